@@ -1,0 +1,69 @@
+# shellcheck shell=bash
+# What scripts/bench and scripts/soak share: each sources this file, builds its programs, and runs its driver from cluster-tests.
+
+readonly root="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
+keep=false
+folder=""
+driver=""
+failed=false
+
+fail() {
+    printf 'error: %s\n' "$*" >&2
+    exit 1
+}
+usage() { sed -n '2,/^set /{/^set /d;s/^# \{0,1\}//p}' "$0"; }
+
+# Ends the driver and all that it started: they are one process group.
+finish() {
+    trap '' HUP INT TERM
+    [[ -z "$driver" ]] || kill -KILL -- "-$driver" 2>/dev/null || true
+    if [[ -z "$folder" ]]; then
+        return
+    elif "$keep" || "$failed"; then
+        printf 'data and logs are kept in %s\n' "$folder" >&2
+    else
+        # Those that have just been killed may still be writing.
+        rm -rf -- "$folder" 2>/dev/null || { sleep 1 && rm -rf -- "$folder"; }
+    fi
+}
+
+arguments=()
+for argument in "$@"; do
+    case "$argument" in
+    -h | --help)
+        usage
+        exit 0
+        ;;
+    --keep) keep=true ;;
+    *) arguments+=("$argument") ;;
+    esac
+done
+
+# $1, or where it is under $2.
+absolute() { [[ "$1" == /* ]] && printf '%s' "$1" || printf '%s/%s' "$2" "$1"; }
+target="$(absolute "${CARGO_TARGET_DIR:-target}" "$root")"
+under="$(absolute "${TMPDIR:-$target}" "$PWD")"
+readonly target under
+# The toolchain is pinned in the repository; the paths among the arguments are the caller's.
+build() { (cd "$root" && cargo build --profile dist "$@"); }
+
+# Runs the example $1 of cluster-tests in a new directory, with the further arguments and those of the script. Exits with its exit code.
+run_driver() {
+    local name="$1" commit code=0
+    shift
+    trap finish EXIT
+    trap 'exit 129' HUP
+    trap 'exit 130' INT
+    trap 'exit 143' TERM
+    mkdir -p "$under"
+    folder="$(mktemp -d "$under/$name.XXXXXX")"
+    commit="$(git -C "$root" describe --always --dirty --abbrev=12 2>/dev/null || echo unknown)"
+    # With job control, a job is a process group of its own, which the terminal's Ctrl-C does not reach before this script has heard of it.
+    set -m
+    "$target/dist/examples/$name" --dir "$folder" --node "$target/dist/curfew" --commit "$commit" "$@" ${arguments[@]+"${arguments[@]}"} </dev/null &
+    driver=$!
+    set +m
+    wait "$driver" || code=$?
+    ((code != 1)) || failed=true
+    exit "$code"
+}
