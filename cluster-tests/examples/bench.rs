@@ -42,6 +42,12 @@ fn check(options: &BenchOptions) -> Result<(), String> {
     if !watchdog::leads_its_group() {
         return Err("start it by scripts/bench, which ends all that is started here".to_owned());
     }
+    if !options.node.is_file() {
+        return Err(format!(
+            "--node {} is no file; name a built curfew program",
+            options.node.display()
+        ));
+    }
     disk::kind(&options.dir)?.durable()
 }
 
@@ -76,6 +82,7 @@ fn measure(options: &BenchOptions) -> BenchReport {
         setting,
         lines: told.lines,
         context,
+        noise: told.noise,
         seconds: progress.seconds(),
     }
 }

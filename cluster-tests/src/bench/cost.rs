@@ -1,9 +1,9 @@
-//! Computes how much CPU time and disk writing a request cost the server. On a machine that also
-//! runs other programs, this says more than the elapsed time.
+//! Computes the CPU time, the context switches and the disk writing that a request cost the server.
+//! On a machine that also runs other programs, this says more than the elapsed time.
 
 use super::NoFigure;
 use super::figure::RoundSpread;
-use super::process::{calm, usage};
+use super::process::{Usage, calm, context_switches, usage};
 use super::wrk::WrkResult;
 use serde::Serialize;
 
@@ -20,6 +20,10 @@ pub struct CostedRun {
 struct Cost {
     cpu_us: f64,
     written_bytes: f64,
+    /// Of the process that wrote most.
+    node_written_bytes: f64,
+    wake_ups: f64,
+    context_switches: f64,
 }
 
 /// Runs `drive`, and measures what these processes used until they were idle again.
@@ -30,17 +34,48 @@ pub fn turn(
     pids: &[u32],
     drive: impl FnOnce() -> Result<WrkResult, NoFigure>,
 ) -> Result<CostedRun, NoFigure> {
-    let before = usage(pids);
+    let before = Counters::read(pids);
     let outcome = drive()?;
     calm(pids);
-    let cost = before.zip(usage(pids)).map(|(before, after)| {
-        let each = |before, after| per_request(before, after, outcome.requests);
-        Cost {
-            cpu_us: each(before.cpu_us, after.cpu_us),
-            written_bytes: each(before.written_bytes, after.written_bytes),
-        }
-    });
+    let cost = before
+        .zip(Counters::read(pids))
+        .map(|(before, after)| before.cost_until(&after, outcome.requests));
     Ok(CostedRun { outcome, cost })
+}
+
+/// What the processes of one side have used since they started.
+struct Counters {
+    each: Vec<Usage>,
+    wake_ups: u64,
+    context_switches: u64,
+}
+
+impl Counters {
+    fn read(pids: &[u32]) -> Option<Self> {
+        let (wake_ups, context_switches) = context_switches(pids)?;
+        Some(Self {
+            each: pids
+                .iter()
+                .map(|pid| usage(&[*pid]))
+                .collect::<Option<_>>()?,
+            wake_ups,
+            context_switches,
+        })
+    }
+
+    fn cost_until(&self, after: &Self, requests: u64) -> Cost {
+        let each = |of: fn(&Usage) -> u64| {
+            let both = self.each.iter().zip(&after.each);
+            both.map(move |(before, after)| per_request(of(before), of(after), requests))
+        };
+        Cost {
+            cpu_us: each(|it| it.cpu_us).sum(),
+            written_bytes: each(|it| it.written_bytes).sum(),
+            node_written_bytes: each(|it| it.written_bytes).fold(0.0, f64::max),
+            wake_ups: per_request(self.wake_ups, after.wake_ups, requests),
+            context_switches: per_request(self.context_switches, after.context_switches, requests),
+        }
+    }
 }
 
 #[expect(clippy::cast_precision_loss, reason = "counts of one run")]
@@ -55,6 +90,12 @@ pub struct Costs {
     pub cpu_us: BothSides,
     /// Bytes written to disk.
     pub written_bytes: BothSides,
+    /// Bytes written to disk by the node that wrote most.
+    pub node_written_bytes: BothSides,
+    /// How often a thread waited and was woken.
+    pub wake_ups: BothSides,
+    /// The wake-ups, and how often a thread had to give up its processor.
+    pub context_switches: BothSides,
 }
 
 /// The values of both sides.
@@ -87,6 +128,9 @@ impl Costs {
         Some(Self {
             cpu_us: both(|it| it.cpu_us)?,
             written_bytes: both(|it| it.written_bytes)?,
+            node_written_bytes: both(|it| it.node_written_bytes)?,
+            wake_ups: both(|it| it.wake_ups)?,
+            context_switches: both(|it| it.context_switches)?,
         })
     }
 }
@@ -112,6 +156,9 @@ mod tests {
             cost: cpu_us.map(|cpu_us| Cost {
                 cpu_us,
                 written_bytes: 2.0 * cpu_us,
+                node_written_bytes: cpu_us,
+                wake_ups: 1.0,
+                context_switches: 2.0,
             }),
         }
     }
@@ -133,6 +180,31 @@ mod tests {
         );
         assert!(Costs::of(&[turn_of(Some(1.0)), turn_of(None)], &[turn_of(Some(1.0))]).is_none());
         assert!(Costs::of(&[], &[]).is_none());
+    }
+
+    #[test]
+    fn node_that_writes_most_stands_for_each() {
+        let counters = |written: [u64; 2], count| Counters {
+            each: written
+                .map(|written_bytes| Usage {
+                    cpu_us: count,
+                    written_bytes,
+                })
+                .to_vec(),
+            wake_ups: count,
+            context_switches: 3 * count,
+        };
+        let cost = Cost {
+            cpu_us: 4.0,
+            written_bytes: 80.0,
+            node_written_bytes: 70.0,
+            wake_ups: 2.0,
+            context_switches: 6.0,
+        };
+        assert_eq!(
+            counters([900, 0], 10).cost_until(&counters([1_000, 700], 30), 10),
+            cost
+        );
     }
 
     #[test]

@@ -19,6 +19,10 @@ pub const RANGE: &str = "/v3/kv/range";
 /// The length of a value: about the length of an encoded session.
 pub const VALUE_BYTES: usize = 200;
 
+/// The settings that decide about durability, for the notes of the report.
+pub const SETTINGS_IN_WORDS: &str = "Durability: etcd and Curfew have their default settings; only names, addresses and directories are set, and \
+    ETCD_* is removed from the environment. Both acknowledge a write after two of three nodes have synced their log to the same disk.";
+
 const NODES: usize = 3;
 const UP_WITHIN: Duration = Duration::from_secs(20);
 

@@ -36,6 +36,13 @@ impl RoundSpread {
         })
     }
 
+    /// The distance from the smallest to the largest value, in percent of the median; `None` if the
+    /// median is zero.
+    #[must_use]
+    pub fn width_percent(&self) -> Option<f64> {
+        (self.median > 0.0).then(|| 100.0 * (self.max - self.min) / self.median)
+    }
+
     /// Divides these values by those of `other`, round by round. The two values of a round were
     /// measured shortly one after the other, so a machine that becomes slower affects both. `None`
     /// if there is no round, the numbers of rounds differ, or a value of `other` is zero.
@@ -75,6 +82,8 @@ pub enum RowTarget {
     AtMost(f64),
     /// Curfew's own figure must be at least this.
     AtLeast(f64),
+    /// The line only informs.
+    None,
 }
 
 /// Whether a row meets its target.
@@ -85,6 +94,8 @@ pub enum TargetVerdict {
     Pass,
     /// The target is missed.
     Short,
+    /// The line has no target.
+    NoTarget,
 }
 
 impl RowTarget {
@@ -97,6 +108,7 @@ impl RowTarget {
             Self::RatioAtMost(most) => ratio?.median <= most,
             Self::AtMost(most) => ours.median <= most,
             Self::AtLeast(least) => ours.median >= least,
+            Self::None => return Some(TargetVerdict::NoTarget),
         };
         Some(if met {
             TargetVerdict::Pass

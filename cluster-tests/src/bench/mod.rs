@@ -9,9 +9,9 @@
 //!
 //! - [`rows`] has the measurements.
 //! - [`figure`] computes medians and ratios. [`report`] makes the table.
-//! - [`wire`], [`crowd`] and [`wrk`] send requests.
+//! - [`wire`], [`crowd`], [`swarm`] and [`wrk`] send requests. [`revocations`] runs verifiers.
 //! - [`process`] starts and ends programs. [`cost`] computes what a request cost them.
-//! - [`disk`] and [`setting`] describe the machine.
+//! - [`disk`], [`setting`] and [`noise`] describe the machine.
 //! - [`etcd`], [`redis`], [`bare`] and [`sockets`] are the peers. [`ours`] is Curfew's side.
 
 pub mod bare;
@@ -20,15 +20,18 @@ pub mod crowd;
 pub mod disk;
 pub mod etcd;
 pub mod figure;
+pub mod noise;
 pub mod options;
 pub mod ours;
 pub mod process;
 pub mod progress;
 pub mod redis;
 pub mod report;
+pub mod revocations;
 pub mod rows;
 pub mod setting;
 pub mod sockets;
+pub mod swarm;
 pub mod watchdog;
 pub mod wire;
 pub mod wrk;

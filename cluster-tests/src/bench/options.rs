@@ -100,8 +100,8 @@ pub struct BenchOptions {
     /// An empty directory for all data. It must be on a disk, not in memory
     #[arg(long, hide = true)]
     pub dir: PathBuf,
-    /// The released node program
-    #[arg(long, hide = true)]
+    /// The node program to measure. The last one counts
+    #[arg(long, value_name = "FILE", value_parser = absolute, overrides_with = "node")]
     pub node: PathBuf,
     /// The program of the bare server
     #[arg(long, hide = true)]
@@ -112,6 +112,11 @@ pub struct BenchOptions {
     /// The commit from which the programs were built
     #[arg(long, hide = true, default_value = "unknown")]
     pub commit: String,
+}
+
+/// The absolute path, because the programs run in other directories.
+fn absolute(path: &str) -> std::io::Result<PathBuf> {
+    std::path::absolute(path)
 }
 
 /// The sizes that follow from the options.
@@ -160,7 +165,7 @@ impl BenchOptions {
             run_seconds: if self.quick { 2 } else { 8 },
             writes: if self.quick { 300 } else { 1_000 },
             kills: if self.quick { 10 } else { 30 },
-            everywhere_seconds: if self.quick { 5 } else { 20 },
+            everywhere_seconds: if self.quick { 3 } else { 10 },
         }
     }
 }
@@ -211,8 +216,8 @@ impl BenchSizes {
                 turns * (self.writes_within().as_secs() + calm)
                     + (self.rounds as u64 + 1) * Self::fill_within(self.writes).as_secs()
             }
-            // There are five kinds of runs: idle, bare sockets, under load, and two with more
-            // verifiers. One run may use its full time limit.
+            // There are five kinds of runs: idle, under load, two with more verifiers, and those of
+            // the bare sockets. One run may use its full time limit.
             RowId::P5 => {
                 let runs = 5 * (self.rounds as u64 + 1);
                 COME_UP_SECONDS
@@ -294,6 +299,13 @@ mod tests {
         );
         assert!(quick.bound() < whole.bound());
         assert_eq!(plan(&["--quick", "--sessions", "250000"]).sessions, 250_000);
+    }
+
+    #[test]
+    fn named_node_program_replaces_the_built_one() {
+        let given = ["bench", "--dir", "/d", "--node", "/n", "--bare", "/b", "--verify", "/v", "--node", "old"];
+        let node = BenchOptions::try_parse_from(given).expect("right usage").node;
+        assert!(node.is_absolute() && node.ends_with("old"), "{node:?}");
     }
 
     #[test]

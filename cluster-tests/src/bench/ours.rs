@@ -22,6 +22,8 @@ pub const AUTHENTICATE: &str = "/v1/sessions/authenticate";
 pub const REVOKE: &str = "/v1/sessions/revoke";
 /// Connections that fill a node with sessions.
 pub const FILLERS: u64 = 64;
+/// Clients that start sessions in P3.
+pub const STARTERS: u64 = 256;
 
 /// The program that is measured, and the directory for its data.
 #[derive(Debug)]
@@ -99,6 +101,25 @@ pub fn api(cluster: &TestCluster, id: u64) -> SocketAddr {
         .expect("the harness gives addresses in numbers")
 }
 
+/// The address of the leader's `api` listener.
+#[must_use]
+pub fn leader(cluster: &TestCluster) -> SocketAddr {
+    api(cluster, cluster.wait_leader())
+}
+
+/// Ends a cluster and removes its data, so that many clusters do not fill the disk. The logs stay.
+pub fn discard(cluster: TestCluster) {
+    let nodes = cluster.running();
+    nodes.iter().for_each(|id| cluster.kill(*id));
+    nodes.iter().for_each(|id| cluster.wipe(*id));
+}
+
+/// A request that starts a session of this user.
+#[must_use]
+pub fn start(to: SocketAddr, key: &str, user: &str) -> Vec<u8> {
+    post(to, START, Some(key), &json!({"user_id": user}).to_string())
+}
+
 /// Starts `count` sessions at `to`, each for another user. Returns the credentials of `keep` of
 /// them, chosen evenly.
 ///
@@ -121,14 +142,7 @@ pub fn fill(
         status: 201,
         within: super::options::BenchSizes::fill_within(count),
     };
-    let request = |n| {
-        post(
-            to,
-            START,
-            Some(key),
-            &json!({"user_id": format!("{users}-{n:09}")}).to_string(),
-        )
-    };
+    let request = |n| start(to, key, &format!("{users}-{n:09}"));
     work(
         &job,
         request,

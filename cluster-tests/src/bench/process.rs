@@ -3,6 +3,7 @@
 
 use super::NoFigure;
 use crate::clock::{now_us, park};
+use rustix::process::{Resource, getrlimit, setrlimit};
 use std::fs::File;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -38,6 +39,14 @@ pub fn free_addresses(count: usize) -> std::io::Result<Vec<SocketAddr>> {
         .iter()
         .map(std::net::TcpListener::local_addr)
         .collect()
+}
+
+/// Raises this process' limit of open files as far as it may.
+pub fn allow_many_files() {
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    // Ignore an error: the present limit may be enough.
+    let _ = setrlimit(Resource::Nofile, limit);
 }
 
 /// A server that runs until this is dropped.
@@ -250,6 +259,33 @@ pub fn resident_bytes(pid: u32) -> Option<u64> {
     Some(kib * 1_024)
 }
 
+/// How often the threads of these processes left a processor: to wait, and in total. Each wait ends
+/// with a wake-up. Threads that have ended are not counted.
+#[must_use]
+pub fn context_switches(pids: &[u32]) -> Option<(u64, u64)> {
+    let (mut waits, mut all) = (0, 0);
+    for pid in pids {
+        for thread in std::fs::read_dir(format!("/proc/{pid}/task"))
+            .ok()?
+            .flatten()
+        {
+            let status = std::fs::read_to_string(thread.path().join("status")).unwrap_or_default();
+            let (voluntary, forced) = switches_of(&status).unwrap_or_default();
+            waits += voluntary;
+            all += voluntary + forced;
+        }
+    }
+    Some((waits, all))
+}
+
+fn switches_of(status: &str) -> Option<(u64, u64)> {
+    let count = |name| {
+        let line = status.lines().find_map(|line| line.strip_prefix(name))?;
+        line.trim().parse().ok()
+    };
+    count("voluntary_ctxt_switches:").zip(count("nonvoluntary_ctxt_switches:"))
+}
+
 fn written_bytes(pid: u32) -> Option<u64> {
     let told = std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
     told.lines()
@@ -326,6 +362,13 @@ mod tests {
             .until_up(Duration::from_secs(20), || false)
             .expect_err("it is never up");
         assert!(why.to_string().contains("port taken"), "{why}");
+    }
+
+    #[test]
+    fn both_kinds_of_context_switches_are_read() {
+        let status = "Name:\ta\nvoluntary_ctxt_switches:\t12\nnonvoluntary_ctxt_switches:\t5\n";
+        assert_eq!(switches_of(status), Some((12, 5)));
+        assert_eq!(switches_of(""), None);
     }
 
     #[test]

@@ -3,14 +3,16 @@
 use super::NoFigure;
 use super::cost::Costs;
 use super::figure::{RoundSpread, RowTarget, TargetVerdict};
+use super::noise::{self, RowNoise};
 use super::options::{BenchSizes, ROUNDS_SENSIBLE, RowId};
 use super::progress::grouped;
+use super::revocations::Lapses;
 use comfy_table::{ContentArrangement, Table};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 /// The width of the table. Longer cells are wrapped.
-const WIDTH: u16 = 150;
+const WIDTH: u16 = 190;
 
 /// The unit of a figure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -21,6 +23,12 @@ pub enum Unit {
     /// Milliseconds; less is better.
     #[serde(rename = "ms")]
     Milliseconds,
+    /// Microseconds; less is better.
+    #[serde(rename = "us")]
+    Microseconds,
+    /// How often something happens for one request; less is better.
+    #[serde(rename = "per request")]
+    PerRequest,
     /// A number without a unit.
     #[serde(rename = "count")]
     Count,
@@ -53,6 +61,9 @@ pub struct TableLine {
     /// The single values, if the figure is a percentile of them.
     of: Vec<f64>,
     costs: Option<Costs>,
+    lapses: Option<Lapses>,
+    /// Why the line misses its target, whatever its figures are.
+    short_because: Option<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -85,6 +96,8 @@ impl TableLine {
                 .ok_or_else(|| NoFigure::because("there are not as many rounds of both sides")),
             of: Vec::new(),
             costs: None,
+            lapses: None,
+            short_because: None,
         }
     }
 
@@ -96,6 +109,8 @@ impl TableLine {
             result: Err(why),
             of: Vec::new(),
             costs: None,
+            lapses: None,
+            short_because: None,
         }
     }
 
@@ -113,12 +128,40 @@ impl TableLine {
         self
     }
 
+    /// Adds the lost streams and stale verifiers of all rounds. With any, the line is short.
+    #[must_use]
+    pub fn with_lapses(mut self, lapses: Lapses) -> Self {
+        self.lapses = Some(lapses);
+        if lapses.any() { self.short() } else { self }
+    }
+
+    /// Makes the line short, whatever its figures are.
+    #[must_use]
+    pub fn short_because(mut self, why: String) -> Self {
+        self.short_because = Some(why);
+        self.short()
+    }
+
+    fn short(mut self) -> Self {
+        if let Ok(rounds) = &mut self.result {
+            rounds.verdict = TargetVerdict::Short;
+        }
+        self
+    }
+
+    /// The median of Curfew's rounds, if they were measured.
+    #[must_use]
+    pub fn our_median(&self) -> Option<f64> {
+        self.result.as_ref().ok().map(|it| it.ours.median)
+    }
+
     /// The costs of this line in words: the CPU time, and the bytes written to disk if the peer
     /// writes any.
     fn costs_in_words(&self) -> Option<String> {
         let Costs {
             cpu_us,
             written_bytes,
+            ..
         } = self.costs.as_ref()?;
         let mut words = format!(
             "{:?} {:.0} and {:.0} us",
@@ -166,14 +209,13 @@ impl TableLine {
                 format!("skipped ({why})"),
             ],
             Ok(it) => {
-                let ours = if it.ratio.is_some() {
-                    unit.words(it.ours.median)
-                } else {
-                    format!("{}{}", unit.words(it.ours.median), spread(&it.ours, unit))
-                };
+                let mut ours = unit.with_spread(&it.ours);
+                if let Some(lapses) = self.lapses {
+                    ours += &format!("; {lapses}");
+                }
                 let beside = it.peer.as_ref().map_or_else(
                     || "-".to_owned(),
-                    |spread| format!("{} {}", peer.unwrap_or("-"), unit.words(spread.median)),
+                    |spread| format!("{} {}", peer.unwrap_or("-"), unit.with_spread(spread)),
                 );
                 let ratio = it.ratio.as_ref().map_or_else(
                     || "-".to_owned(),
@@ -182,7 +224,9 @@ impl TableLine {
                 let verdict = match it.verdict {
                     TargetVerdict::Pass => "pass",
                     TargetVerdict::Short => "short",
+                    TargetVerdict::NoTarget => "-",
                 };
+                let why = self.short_because.as_ref();
                 [
                     name,
                     what.to_owned(),
@@ -190,7 +234,7 @@ impl TableLine {
                     beside,
                     ratio,
                     target,
-                    verdict.to_owned(),
+                    why.map_or_else(|| verdict.to_owned(), |why| format!("{verdict} ({why})")),
                 ]
             }
         }
@@ -212,6 +256,12 @@ impl TableLine {
         if let Some(costs) = &self.costs {
             line["cost_of_a_request"] = json!(costs);
         }
+        if let Some(lapses) = &self.lapses {
+            line["lapses"] = json!(lapses);
+        }
+        if let Some(why) = &self.short_because {
+            line["short_because"] = json!(why);
+        }
         match &self.result {
             Ok(it) => {
                 line["ours"] = json!(it.ours);
@@ -228,14 +278,6 @@ impl TableLine {
     }
 }
 
-fn spread(of: &RoundSpread, unit: Unit) -> String {
-    if of.rounds.len() > 1 {
-        format!(" ({}..{})", unit.words(of.min), unit.words(of.max))
-    } else {
-        String::new()
-    }
-}
-
 impl RowQuestion {
     fn target_words(&self, target: RowTarget) -> String {
         match target {
@@ -243,23 +285,47 @@ impl RowQuestion {
             RowTarget::RatioAtMost(most) => format!("<= {most} x"),
             RowTarget::AtMost(most) => format!("<= {}", self.unit.words(most)),
             RowTarget::AtLeast(least) => format!(">= {}", self.unit.words(least)),
+            RowTarget::None => "-".to_owned(),
         }
     }
 }
 
 impl Unit {
+    /// The median, and the smallest and the largest value if there are several rounds.
+    pub(super) fn with_spread(self, of: &RoundSpread) -> String {
+        let median = self.words(of.median);
+        if of.rounds.len() > 1 {
+            format!(
+                "{median} ({}..{})",
+                self.number(of.min),
+                self.number(of.max)
+            )
+        } else {
+            median
+        }
+    }
+
+    fn words(self, figure: f64) -> String {
+        let unit = match self {
+            Self::PerSecond => "/s",
+            Self::Milliseconds => " ms",
+            Self::Microseconds => " us",
+            Self::PerRequest | Self::Count => "",
+            Self::Bytes => " bytes",
+        };
+        self.number(figure) + unit
+    }
+
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
         reason = "figures are positive and far below 2^53"
     )]
-    fn words(self, figure: f64) -> String {
+    pub(super) fn number(self, figure: f64) -> String {
         match self {
-            Self::PerSecond => format!("{}/s", grouped(figure.round() as u64)),
-            Self::Milliseconds if figure < 10.0 => format!("{figure:.2} ms"),
-            Self::Milliseconds => format!("{} ms", grouped(figure.round() as u64)),
-            Self::Count => grouped(figure.round() as u64),
-            Self::Bytes => format!("{figure:.1} bytes"),
+            Self::Milliseconds | Self::PerRequest if figure < 10.0 => format!("{figure:.2}"),
+            Self::Bytes if figure < 100.0 => format!("{figure:.1}"),
+            _ => grouped(figure.round() as u64),
         }
     }
 }
@@ -275,6 +341,8 @@ pub struct BenchReport {
     pub lines: Vec<TableLine>,
     /// Notes, and figures without a target: one sentence each.
     pub context: Vec<String>,
+    /// What disturbed each measurement.
+    pub noise: Vec<RowNoise>,
     /// The duration of the whole run, seconds.
     pub seconds: u64,
 }
@@ -300,7 +368,9 @@ impl BenchReport {
         for line in &self.lines {
             table.add_row(line.cells());
         }
-        let above: Vec<String> = self.setting.iter().cloned().chain(self.caution()).collect();
+        let mut above = self.setting.clone();
+        above.push(self.noise_in_words());
+        above.extend(self.caution());
         let below: Vec<String> = self
             .costs()
             .iter()
@@ -308,6 +378,24 @@ impl BenchReport {
             .map(|it| format!("- {it}"))
             .collect();
         format!("{}\n\n{table}\n\n{}\n", above.join("\n"), below.join("\n"))
+    }
+
+    /// What else ran on the machine, and the line whose rounds differ most.
+    fn noise_in_words(&self) -> String {
+        let widths = self.lines.iter().filter_map(|line| {
+            let rounds = line.result.as_ref().ok()?;
+            let width = rounds
+                .ratio
+                .as_ref()
+                .unwrap_or(&rounds.ours)
+                .width_percent()?;
+            (width > 0.0).then_some((line.question.row, width))
+        });
+        let widest = widths.max_by(|a, b| a.1.total_cmp(&b.1));
+        let spread = widest.map_or_else(String::new, |(row, width)| {
+            format!(" The rounds differ most in {row:?}: by {width:.0} % of their median.")
+        });
+        noise::in_words(&self.noise) + &spread
     }
 
     fn costs(&self) -> Option<String> {
@@ -353,6 +441,7 @@ impl BenchReport {
             "setting": self.setting,
             "lines": self.lines.iter().map(TableLine::json).collect::<Vec<_>>(),
             "context": self.context,
+            "noise": {"noisy": noise::is_noisy(&self.noise), "rows": self.noise, "words": self.noise_in_words()},
             "quotable": self.caution().is_none(),
             "seconds": self.seconds,
         })
@@ -396,6 +485,7 @@ mod tests {
             setting: vec!["2 cores".to_owned()],
             lines,
             context: vec!["Redis: quoted".to_owned()],
+            noise: Vec::new(),
             seconds: 7,
         }
     }
@@ -412,8 +502,8 @@ mod tests {
             [
                 "P3",
                 "sessions started",
-                "20,000/s",
-                "etcd PUT 10,000/s",
+                "20,000/s (18,000..21,000)",
+                "etcd PUT 10,000/s (9,000..10,000)",
                 "2.10 (1.80..2.22)",
                 ">= 2 x",
                 "pass"
@@ -432,6 +522,43 @@ mod tests {
                 "short"
             ]
         );
+    }
+
+    #[test]
+    fn lost_stream_makes_a_fast_line_short() {
+        let line = |streams_lost| {
+            TableLine::measured(LOSS, vec![12.0], Vec::new()).with_lapses(Lapses {
+                streams_lost,
+                stale: 0,
+            })
+        };
+        assert_eq!(line(0).cells()[6], "pass");
+        let [_, _, ours, .., verdict] = line(3).cells();
+        assert_eq!([ours, verdict], ["12 ms; 3 streams lost, 0 stale", "short"]);
+        assert_eq!(line(3).json()["lapses"]["streams_lost"], 3);
+        let unloaded = line(0).short_because("no load".to_owned());
+        assert_eq!(unloaded.cells()[6], "short (no load)");
+        assert_eq!(unloaded.json()["verdict"], "short");
+    }
+
+    #[test]
+    fn line_without_a_target_has_no_verdict() {
+        let question = RowQuestion {
+            target: RowTarget::None,
+            ..STARTS
+        };
+        let line = TableLine::measured(question, vec![1.0], vec![2.0]);
+        assert_eq!(line.cells()[4..], ["0.50 (0.50..0.50)", "-", "-"]);
+    }
+
+    #[test]
+    fn widest_spread_stands_above_the_table() {
+        let lines = vec![
+            TableLine::measured(STARTS, vec![10.0, 40.0], vec![5.0, 19.0]),
+            TableLine::measured(LOSS, vec![90.0, 100.0, 120.0], Vec::new()),
+        ];
+        let table = report(lines, false).table();
+        assert!(table.contains("differ most in P10: by 30 %"), "{table}");
     }
 
     #[test]
@@ -464,6 +591,9 @@ mod tests {
             let costs = Costs {
                 cpu_us: both(71.4, 120.0),
                 written_bytes: both(1_900.0, written),
+                node_written_bytes: both(700.0, written),
+                wake_ups: both(1.0, 2.0),
+                context_switches: both(2.0, 3.0),
             };
             TableLine::measured(STARTS, vec![1.0], vec![1.0]).costing(Some(costs))
         };

@@ -22,7 +22,12 @@ pub fn setting(options: &BenchOptions) -> Vec<String> {
     .collect();
     let plan = options.plan();
     vec![
-        format!("commit {}; {}", options.commit, programs.join("; ")),
+        format!(
+            "commit {}; node program {}; {}",
+            options.commit,
+            options.node.display(),
+            programs.join("; ")
+        ),
         format!(
             "{cores} cores{}{}; load average at the start {}",
             cpu(),
@@ -34,7 +39,7 @@ pub fn setting(options: &BenchOptions) -> Vec<String> {
             options.dir.display()
         ),
         format!(
-            "{} rounds, ours and the peer's in turn after a warm-up of both; runs of {} s; medians, and of ratios the spread.",
+            "{} rounds, ours and the peer's in turn after a warm-up of both; runs of {} s; medians (min..max).",
             plan.rounds,
             progress::grouped(plan.run_seconds)
         ),

@@ -7,10 +7,10 @@
 
 use super::NoFigure;
 use super::figure::percentile;
+use super::process;
 use crate::clock::{now_us, park};
 use rustix::buffer::spare_capacity;
 use rustix::event::epoll;
-use rustix::process::{Resource, getrlimit, setrlimit};
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,8 +19,6 @@ use std::time::Duration;
 
 /// About as many bytes as the feed writes for the revocation of a session.
 const FRAME: [u8; 330] = [b'.'; 330];
-/// Threads that write: one for each node of P5.
-const WRITERS: usize = 3;
 /// Threads that read: as many as the verifiers of P5 have on two processors.
 const READERS: usize = 2;
 /// The pause between two rounds.
@@ -28,16 +26,26 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The time limit of a round.
 const WITHIN: Duration = Duration::from_secs(10);
 
+/// What the bare sockets do, for the notes of the report.
+#[must_use]
+pub fn in_words() -> String {
+    format!(
+        "Bare sockets: one thread for each node writes {} bytes to its share of as many TCP connections on loopback as there are verifiers, and \
+         {READERS} threads read them with epoll; as many messages as revocations, {} ms apart. They have no HTTP, heartbeat, acknowledgement or \
+         JWT. Their time counts from the signal to the writers; ours counts from the acknowledgement, when the nodes may have begun to send. \
+         The nodes run meanwhile, without verifiers.",
+        FRAME.len(),
+        PAUSE.as_millis()
+    )
+}
+
 /// Measures the time from the signal to the writers until the last socket was read. Returns the
 /// 99th percentile of the rounds, microseconds.
 ///
 /// # Errors
 /// When the sockets cannot be opened, or a round takes too long.
-pub fn p99_us(sockets: usize, rounds: usize) -> Result<u64, NoFigure> {
-    let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
-    // Ignore an error: the present limit may be enough.
-    let _ = setrlimit(Resource::Nofile, limit);
+pub fn p99_us(sockets: usize, writers: usize, rounds: usize) -> Result<u64, NoFigure> {
+    process::allow_many_files();
     let (near, far) = connected(sockets)?;
     let (last, lasts) = channel();
     let left = AtomicUsize::new(0);
@@ -47,10 +55,10 @@ pub fn p99_us(sockets: usize, rounds: usize) -> Result<u64, NoFigure> {
             scope.spawn(move || read_all(part, left, &last));
         }
         let mut near = near.into_iter();
-        let writers: Vec<Sender<()>> = (0..WRITERS)
+        let writers: Vec<Sender<()>> = (0..writers)
             .map(|_| {
                 let (tell, told) = channel();
-                let part = near.by_ref().take(sockets.div_ceil(WRITERS)).collect();
+                let part = near.by_ref().take(sockets.div_ceil(writers)).collect();
                 scope.spawn(move || write_all(part, &told));
                 tell
             })
@@ -139,6 +147,6 @@ mod tests {
 
     #[test]
     fn all_sockets_are_read_and_threads_end() {
-        assert!(p99_us(7, 3).expect("a figure") > 0);
+        assert!(p99_us(7, 3, 3).expect("a figure") > 0);
     }
 }

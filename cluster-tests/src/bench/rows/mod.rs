@@ -11,6 +11,7 @@ mod verifier;
 use super::NoFigure;
 use super::cost::{CostedRun, Costs};
 use super::figure::RowTarget;
+use super::noise::{MachineTicks, RowNoise};
 use super::options::{BenchSizes, RowId, WARM_UP_SECONDS};
 use super::ours::Site;
 use super::process::calm;
@@ -42,6 +43,8 @@ pub struct RowResults {
     pub lines: Vec<TableLine>,
     /// Notes for the end of the report.
     pub notes: Vec<String>,
+    /// What disturbed each measurement.
+    pub noise: Vec<RowNoise>,
 }
 
 impl BenchContext {
@@ -87,10 +90,10 @@ impl BenchContext {
         let Some(first) = questions.first().filter(|it| self.plan.has(it.row)) else {
             return;
         };
-        let lines = arranged
-            .as_ref()
-            .map_err(NoFigure::clone)
-            .and_then(|it| caught(|| measure(it)));
+        let lines = watching_noise(first.row, &mut told.noise, || {
+            let arranged = arranged.as_ref().map_err(NoFigure::clone)?;
+            caught(|| measure(arranged))
+        });
         told.lines.extend(lines.unwrap_or_else(|why| {
             self.progress
                 .say(&format!("{:?} skipped: {why}", first.row));
@@ -152,6 +155,19 @@ impl BenchContext {
 
 /// Threads of wrk, in every row and for both sides.
 const WRK_THREADS: u64 = 2;
+
+/// Calls `measure`. If that succeeds, adds to `noise` what disturbed it.
+fn watching_noise<T>(
+    row: RowId,
+    noise: &mut Vec<RowNoise>,
+    measure: impl FnOnce() -> Result<T, NoFigure>,
+) -> Result<T, NoFigure> {
+    let before = MachineTicks::now();
+    let measured = measure()?;
+    let ticks = before.zip(MachineTicks::now());
+    noise.extend(ticks.and_then(|(before, after)| before.until(after, row)));
+    Ok(measured)
+}
 
 /// Calls the test harness, which panics when something fails. Turns the panic into an error.
 fn caught<T>(what: impl FnOnce() -> Result<T, NoFigure>) -> Result<T, NoFigure> {

@@ -4,12 +4,12 @@
 use super::alone::probe;
 use super::{BenchContext, RowResults, caught, ms, per_second, question, throughput};
 use crate::bench::NoFigure;
-use crate::bench::cost::{CostedRun, turn};
+use crate::bench::cost::{BothSides, CostedRun, Costs, turn};
 use crate::bench::crowd::{CrowdRequests, work};
 use crate::bench::etcd::{self, Etcd};
 use crate::bench::figure::{RowTarget, percentile};
 use crate::bench::options::{BenchSizes, RowId};
-use crate::bench::ours::{self, FILLERS, REVOKE, START};
+use crate::bench::ours::{self, FILLERS, REVOKE, STARTERS};
 use crate::bench::report::{RowQuestion, TableLine, Unit};
 use crate::bench::wire::{Wire, WireReply, post};
 use crate::bench::wrk::{UNIQUE, Wrk};
@@ -19,19 +19,47 @@ use serde_json::json;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-const STARTS: RowQuestion = question(
+pub(super) const STARTS: RowQuestion = question(
     RowId::P3,
     "sessions started, 256 clients",
     Unit::PerSecond,
     Some("etcd PUT"),
-    RowTarget::RatioAtLeast(2.0),
+    RowTarget::RatioAtLeast(2.5),
 );
 const STARTS_P99: RowQuestion = question(
     RowId::P3,
     "the same: p99",
     Unit::Milliseconds,
     Some("etcd PUT"),
-    RowTarget::RatioAtMost(1.0),
+    RowTarget::RatioAtMost(0.5),
+);
+const STARTS_WRITTEN: RowQuestion = question(
+    RowId::P3,
+    "written to disk for one start, by the node that writes most",
+    Unit::Bytes,
+    Some("etcd PUT"),
+    RowTarget::AtMost(1_500.0),
+);
+const STARTS_CPU: RowQuestion = question(
+    RowId::P3,
+    "processor time of one start, all nodes",
+    Unit::Microseconds,
+    Some("etcd PUT"),
+    RowTarget::None,
+);
+const STARTS_WAKE_UPS: RowQuestion = question(
+    RowId::P3,
+    "wake-ups for one start, all nodes",
+    Unit::PerRequest,
+    Some("etcd PUT"),
+    RowTarget::None,
+);
+const STARTS_SWITCHES: RowQuestion = question(
+    RowId::P3,
+    "context switches for one start, all nodes",
+    Unit::PerRequest,
+    Some("etcd PUT"),
+    RowTarget::None,
 );
 const REVOCATION: RowQuestion = question(
     RowId::P4,
@@ -48,7 +76,6 @@ const STRICT: RowQuestion = question(
     RowTarget::RatioAtLeast(3.0),
 );
 
-const STARTERS: u64 = 256;
 const READERS: u64 = 64;
 
 /// Both clusters.
@@ -63,13 +90,22 @@ pub(super) fn measure(bench: &BenchContext, told: &mut RowResults) {
     // Rows that leave much data behind run last.
     bench.row(&[REVOCATION], told, &trio, |it| it.revocation(bench));
     bench.row(&[STRICT], told, &trio, |it| it.strict(bench));
-    bench.row(&[STARTS, STARTS_P99], told, &trio, |it| it.starts(bench));
+    let starts = [
+        STARTS,
+        STARTS_P99,
+        STARTS_WRITTEN,
+        STARTS_CPU,
+        STARTS_WAKE_UPS,
+        STARTS_SWITCHES,
+    ];
+    bench.row(&starts, told, &trio, |it| it.starts(bench));
     if trio.is_ok() {
         told.notes.push(format!(
             "P3, P4: both sides are asked at their leader; P6: both at a follower. etcd is asked through its JSON gateway, values of {} bytes. Its gRPC \
              figure is not measured: Debian packages no tool for it.",
             etcd::VALUE_BYTES
         ));
+        told.notes.push(etcd::SETTINGS_IN_WORDS.to_owned());
     }
 }
 
@@ -95,21 +131,14 @@ impl Trio {
     }
 
     fn leader(&self) -> SocketAddr {
-        ours::api(&self.cluster, self.cluster.wait_leader())
+        ours::leader(&self.cluster)
     }
 
     fn starts(&self, bench: &BenchContext) -> Result<Vec<TableLine>, NoFigure> {
         let wrk = self.wrk()?;
         let ours = |round: usize| {
             let to = self.leader();
-            let start = |user: &str| {
-                post(
-                    to,
-                    START,
-                    Some(self.cluster.root_key()),
-                    &json!({"user_id": user}).to_string(),
-                )
-            };
+            let start = |user: &str| ours::start(to, self.cluster.root_key(), user);
             starts_with_a_jwt(&Wire::open(to)?.ask(&start("p3"))?)?;
             let request = wrk.fresh("p3-ours", &start(&format!("p3-{round}-{UNIQUE}")))?;
             turn(&ours::pids(&self.cluster), || {
@@ -130,9 +159,23 @@ impl Trio {
             |it: &CostedRun| format!("{} p99 {:.1} ms", throughput(it), ms(it.outcome.p99_us));
         let (ours, peer) = bench.alternate(RowId::P3, &self.pids(), words, ours, peer)?;
         let p99 = |of: &[CostedRun]| of.iter().map(|it| ms(it.outcome.p99_us)).collect();
+        let costs = Costs::of(&ours, &peer);
+        let cost = |question, of: fn(&Costs) -> &BothSides| match costs.as_ref().map(of) {
+            Some(it) => {
+                TableLine::measured(question, it.ours.rounds.clone(), it.peer.rounds.clone())
+            }
+            None => TableLine::skipped(
+                question,
+                NoFigure::Missing("the system does not report it".to_owned()),
+            ),
+        };
         Ok(vec![
             per_second(STARTS, &ours, &peer),
             TableLine::measured(STARTS_P99, p99(&ours), p99(&peer)),
+            cost(STARTS_WRITTEN, |it| &it.node_written_bytes),
+            cost(STARTS_CPU, |it| &it.cpu_us),
+            cost(STARTS_WAKE_UPS, |it| &it.wake_ups),
+            cost(STARTS_SWITCHES, |it| &it.context_switches),
         ])
     }
 
