@@ -1,13 +1,13 @@
 //! The `main` of `scripts/bench`; see [`cluster_tests::bench`].
 
 use clap::Parser as _;
-use cluster_tests::bench::options::BenchOptions;
+use cluster_tests::bench::options::{BenchOptions, RowId};
 use cluster_tests::bench::ours::Site;
 use cluster_tests::bench::progress::{ProgressPrinter, grouped};
 use cluster_tests::bench::report::BenchReport;
 use cluster_tests::bench::rows::BenchContext;
 use cluster_tests::bench::setting::setting;
-use cluster_tests::bench::{NoFigure, disk, redis, watchdog};
+use cluster_tests::bench::{disk, redis, watchdog};
 use std::io::{self, Write as _};
 use std::path::Path;
 use std::process::ExitCode;
@@ -22,15 +22,16 @@ fn main() -> ExitCode {
         return ExitCode::from(USAGE);
     }
     let report = measure(&options);
-    if let Err(error) = tell(&report, options.json.as_deref()) {
+    let told = tell(&report, options.json.as_deref());
+    let drawn = match options.picture.zip(report.picture()) {
+        Some((file, picture)) => std::fs::write(file, picture),
+        None => Ok(()),
+    };
+    if let Err(error) = told.and(drawn) {
         eprintln!("error: the figures cannot be written: {error}");
         return ExitCode::FAILURE;
     }
-    let failed = report
-        .lines
-        .iter()
-        .any(|line| matches!(line.why_skipped(), Some(NoFigure::Failed(_))));
-    if failed {
+    if report.has_failed() {
         ExitCode::FAILURE
     } else {
         ExitCode::SUCCESS
@@ -39,6 +40,18 @@ fn main() -> ExitCode {
 
 /// Checks what must be true before any program is started.
 fn check(options: &BenchOptions) -> Result<(), String> {
+    options.check()?;
+    for file in options.picture.iter().chain(&options.json) {
+        if file
+            .parent()
+            .is_some_and(|it| !it.as_os_str().is_empty() && !it.is_dir())
+        {
+            return Err(format!(
+                "{} cannot be written; create its directory",
+                file.display()
+            ));
+        }
+    }
     if !watchdog::leads_its_group() {
         return Err("start it by scripts/bench, which ends all that is started here".to_owned());
     }
@@ -72,16 +85,16 @@ fn measure(options: &BenchOptions) -> BenchReport {
         progress,
     };
     let told = bench.measure();
-    let context = [
-        told.notes,
-        vec![redis_in_words(&options.dir, &plan, progress)],
-    ]
-    .concat();
+    let mut context = told.notes;
+    if plan.rows != [RowId::Growth] {
+        context.push(redis_in_words(&options.dir, &plan, progress));
+    }
     BenchReport {
         plan,
         setting,
         lines: told.lines,
         context,
+        growth: told.growth,
         noise: told.noise,
         seconds: progress.seconds(),
     }

@@ -8,8 +8,10 @@
 //! This is not a test: `cargo test` asserts no time.
 //!
 //! - [`rows`] has the measurements.
-//! - [`figure`] computes medians and ratios. [`report`] makes the table.
-//! - [`wire`], [`crowd`], [`swarm`] and [`wrk`] send requests. [`revocations`] runs verifiers.
+//! - [`figure`] computes medians and ratios. [`report`] makes the table. [`growth`] has the figures
+//!   of `--growth`, and [`picture`] draws them.
+//! - [`wire`], [`crowd`], [`swarm`] and [`wrk`] send requests.
+//! - [`revocations`] and [`followers`] run verifiers.
 //! - [`process`] starts and ends programs. [`cost`] computes what a request cost them.
 //! - [`disk`], [`setting`] and [`noise`] describe the machine.
 //! - [`etcd`], [`redis`], [`bare`] and [`sockets`] are the peers. [`ours`] is Curfew's side.
@@ -20,9 +22,12 @@ pub mod crowd;
 pub mod disk;
 pub mod etcd;
 pub mod figure;
+pub mod followers;
+pub mod growth;
 pub mod noise;
 pub mod options;
 pub mod ours;
+pub mod picture;
 pub mod process;
 pub mod progress;
 pub mod redis;

@@ -7,6 +7,9 @@ use serde::Serialize;
 /// A row is disturbed if the host and other processes took more than this share of the machine.
 const NOISY_PERCENT: f64 = 5.0;
 
+/// The shares of a measurement with fewer ticks would be too coarse.
+const TICKS_MIN: u64 = 200;
+
 /// The processor time since the machine started, in ticks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MachineTicks {
@@ -54,11 +57,14 @@ impl MachineTicks {
         })
     }
 
-    /// What disturbed `row` between this reading and a later one; `None` if no tick has passed.
+    /// What disturbed `row` between this reading and a later one; `None` if too few ticks have passed.
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "ticks of one run")]
     pub fn until(self, later: Self, row: RowId) -> Option<RowNoise> {
-        let all = later.all.checked_sub(self.all).filter(|it| *it > 0)? as f64;
+        let all = later
+            .all
+            .checked_sub(self.all)
+            .filter(|it| *it >= TICKS_MIN)? as f64;
         Some(RowNoise {
             row,
             steal_percent: 100.0 * later.stolen.saturating_sub(self.stolen) as f64 / all,
@@ -132,6 +138,13 @@ mod tests {
         assert_eq!(shares(noise(600, 30)), (3.0, 20.0));
         assert_eq!(shares(noise(810, 0)), (0.0, 0.0));
         assert_eq!(MachineTicks::of("cpu 1 2", 0), None);
+    }
+
+    #[test]
+    fn short_measurement_has_no_shares() {
+        let at = |user| MachineTicks::of(&format!("cpu {user} 0 0 0 0 0 0 0"), 0).expect("valid");
+        assert_eq!(at(0).until(at(TICKS_MIN - 1), RowId::P3), None);
+        assert!(at(0).until(at(TICKS_MIN), RowId::P3).is_some());
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The options of the benchmark, and the sizes and time limits that follow from them.
 
+use super::growth::GrowthPlan;
 use super::process::CALM_WITHIN;
 use clap::{Parser, ValueEnum};
 use serde::Serialize;
@@ -29,6 +30,8 @@ pub const VERIFY_WITHIN_SECONDS: u64 = 60;
 pub const RESTART_SECONDS: u64 = 30;
 /// The time limit for one snapshot of P9, seconds.
 pub const SNAPSHOT_SECONDS: u64 = 30;
+/// The time limit for one round of the growth at all sizes, without the filling, seconds.
+const GROWTH_ROUND_SECONDS: u64 = 400;
 /// The time limit for measuring Redis, seconds.
 const CONTEXT_SECONDS: u64 = 90;
 
@@ -56,6 +59,8 @@ pub enum RowId {
     P9,
     /// Kill the leader, until the cluster works again.
     P10,
+    /// End the sessions of all users, until all nodes and verifiers refuse them.
+    L1,
     /// Read the session of a web framework.
     S1,
     /// Store a changed session of a web framework on three nodes.
@@ -72,6 +77,8 @@ pub enum RowId {
     V4,
     /// Like V1, while the verifier remembers many revocations.
     V5,
+    /// P3, P5 and S1 to S3 at several sizes. It is measured only on request.
+    Growth,
 }
 
 /// Compares Curfew with other programs on this machine, and prints one table. Start it with
@@ -82,6 +89,13 @@ pub struct BenchOptions {
     /// Measure only these rows, for example P1,P3
     #[arg(long, value_delimiter = ',', value_enum, ignore_case = true)]
     pub only: Vec<RowId>,
+    /// Measure how P3, P5 and S1 to S3 change with the number of sessions, nodes and verifiers, in
+    /// place of the usual rows. --only chooses among these five
+    #[arg(long)]
+    pub growth: bool,
+    /// Draw the growth into this SVG file
+    #[arg(long, value_name = "FILE")]
+    pub picture: Option<PathBuf>,
     /// The number of rounds of each row
     #[arg(long, default_value_t = ROUNDS_SENSIBLE, value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..=100))]
     pub rounds: usize,
@@ -89,8 +103,8 @@ pub struct BenchOptions {
     /// quoted
     #[arg(long)]
     pub quick: bool,
-    /// The number of sessions to store for P1, P2 and P7 to P9 (default: 1,000,000; with --quick:
-    /// 100,000)
+    /// The number of sessions to store for P1, P2, P7 to P9, L1 and S3, and the largest number of
+    /// the growth (default: 1,000,000; with --quick: 100,000)
     #[arg(long, value_parser = clap::value_parser!(u64).range(100..=5_000_000))]
     pub sessions: Option<u64>,
     /// Also write the figures to this file as JSON. With -, the JSON goes to standard output and
@@ -128,7 +142,7 @@ pub struct BenchSizes {
     pub rounds: usize,
     /// Whether `--quick` is set.
     pub quick: bool,
-    /// Sessions stored for P1, P2 and P7 to P9.
+    /// Sessions stored for P1, P2, P7 to P9, L1 and S3.
     pub sessions: u64,
     /// The number of credentials that the requests of P1, P2 and P6 use.
     pub sample: u64,
@@ -140,23 +154,55 @@ pub struct BenchSizes {
     pub kills: usize,
     /// Seconds of a run of P5.
     pub everywhere_seconds: u64,
+    /// The sizes of the growth, if it is measured.
+    pub growth: Option<GrowthPlan>,
 }
 
 impl BenchOptions {
+    /// Checks that the options fit together.
+    ///
+    /// # Errors
+    /// What is wrong, and what to do.
+    pub fn check(&self) -> Result<(), String> {
+        let grows = |row: &&RowId| GrowthPlan::ROWS.contains(row) || **row == RowId::Growth;
+        if let Some(row) = self.only.iter().find(|row| self.growth && !grows(row)) {
+            return Err(format!(
+                "--growth does not measure {row:?}; choose among {:?}",
+                GrowthPlan::ROWS
+            ));
+        }
+        if self.picture.is_some() && self.plan().growth.is_none() {
+            return Err("--picture draws the growth; add --growth".to_owned());
+        }
+        Ok(())
+    }
+
+    fn growth_rows(&self) -> Vec<RowId> {
+        let all = self.only.is_empty() || self.only.contains(&RowId::Growth);
+        let rows = GrowthPlan::ROWS.into_iter();
+        rows.filter(|row| all || self.only.contains(row)).collect()
+    }
+
     /// Computes the sizes.
     #[must_use]
     pub fn plan(&self) -> BenchSizes {
         let sessions = self
             .sessions
             .unwrap_or(if self.quick { 100_000 } else { 1_000_000 });
-        let mut rows = if self.only.is_empty() {
-            RowId::value_variants().to_vec()
+        let mut rows = if self.growth {
+            vec![RowId::Growth]
+        } else if self.only.is_empty() {
+            let all = RowId::value_variants().iter().copied();
+            all.filter(|row| *row != RowId::Growth).collect()
         } else {
             self.only.clone()
         };
         rows.sort_unstable();
         rows.dedup();
         BenchSizes {
+            growth: rows
+                .contains(&RowId::Growth)
+                .then(|| GrowthPlan::new(self.growth_rows(), sessions, self.quick)),
             rows,
             rounds: self.rounds,
             quick: self.quick,
@@ -231,6 +277,17 @@ impl BenchSizes {
             // Each has runs with one client and with many, after a node or three have started.
             RowId::S1 | RowId::S2 => COME_UP_SECONDS + 2 * driven,
             RowId::S3 => COME_UP_SECONDS + Self::fill_within(self.sessions).as_secs(),
+            RowId::L1 => {
+                COME_UP_SECONDS
+                    + Self::fill_within(self.sessions).as_secs()
+                    + self.rounds as u64 * 2 * RESTART_SECONDS
+            }
+            // The largest size is filled three times at most, and all others together twice a round.
+            RowId::Growth => {
+                let smaller = Self::fill_within(self.sessions / 2).as_secs();
+                3 * Self::fill_within(self.sessions).as_secs()
+                    + self.rounds as u64 * (2 * smaller + GROWTH_ROUND_SECONDS)
+            }
             RowId::P7 => calm,
             RowId::P8 => self.rounds as u64 * 2 * RESTART_SECONDS,
             RowId::P9 => (self.rounds as u64 + 1) * 2 * (SNAPSHOT_SECONDS + calm),
@@ -255,20 +312,26 @@ mod tests {
     use super::*;
 
     fn plan(arguments: &[&str]) -> BenchSizes {
+        options(arguments).plan()
+    }
+
+    fn options(arguments: &[&str]) -> BenchOptions {
         let given = [
             "bench", "--dir", "/d", "--node", "/n", "--bare", "/b", "--verify", "/v",
         ]
         .iter()
         .chain(arguments);
-        BenchOptions::try_parse_from(given)
-            .expect("right usage")
-            .plan()
+        BenchOptions::try_parse_from(given).expect("right usage")
     }
 
     #[test]
     fn default_plan_measures_all_rows_at_full_size() {
         let plan = plan(&[]);
-        assert_eq!(plan.rows, RowId::value_variants());
+        assert_eq!(
+            [&plan.rows[..], &[RowId::Growth]].concat(),
+            RowId::value_variants()
+        );
+        assert_eq!(plan.growth, None);
         assert_eq!(
             (plan.rounds, plan.sessions, plan.kills, plan.quick),
             (5, 1_000_000, 30, false)
@@ -289,6 +352,37 @@ mod tests {
     }
 
     #[test]
+    fn growth_is_chosen_by_flag_or_name() {
+        let rows = |arguments: &[&str]| {
+            let plan = plan(arguments);
+            (plan.rows, plan.growth.expect("it is chosen").rows)
+        };
+        let all = GrowthPlan::ROWS.to_vec();
+        assert_eq!(rows(&["--growth"]), (vec![RowId::Growth], all.clone()));
+        assert_eq!(
+            rows(&["--only", "growth,P3"]),
+            (vec![RowId::P3, RowId::Growth], all)
+        );
+        assert_eq!(
+            rows(&["--growth", "--only", "S2,P3"]),
+            (vec![RowId::Growth], vec![RowId::P3, RowId::S2])
+        );
+    }
+
+    #[test]
+    fn options_that_need_growth_are_checked() {
+        let check = |arguments: &[&str]| options(arguments).check();
+        assert!(
+            check(&["--growth", "--only", "P3,P1"]).is_err_and(|why| why.contains("measure P1"))
+        );
+        assert!(check(&["--picture", "a.svg"]).is_err_and(|why| why.contains("add --growth")));
+        assert_eq!(
+            check(&["--only", "P1,growth", "--picture", "a.svg"]),
+            Ok(())
+        );
+    }
+
+    #[test]
     fn quick_plan_is_smaller_and_shorter() {
         let (quick, whole) = (plan(&["--quick"]), plan(&[]));
         assert!(
@@ -303,8 +397,13 @@ mod tests {
 
     #[test]
     fn named_node_program_replaces_the_built_one() {
-        let given = ["bench", "--dir", "/d", "--node", "/n", "--bare", "/b", "--verify", "/v", "--node", "old"];
-        let node = BenchOptions::try_parse_from(given).expect("right usage").node;
+        let given = [
+            "bench", "--dir", "/d", "--node", "/n", "--bare", "/b", "--verify", "/v", "--node",
+            "old",
+        ];
+        let node = BenchOptions::try_parse_from(given)
+            .expect("right usage")
+            .node;
         assert!(node.is_absolute() && node.ends_with("old"), "{node:?}");
     }
 
@@ -315,6 +414,9 @@ mod tests {
             plan(&["--only", "P1", "--sessions", "1000"]).bound() < plan(&["--only", "P1"]).bound()
         );
         assert!(plan(&["--rounds", "9"]).bound() > plan(&[]).bound());
-        assert!(plan(&[]).bound() < Duration::from_secs(8_400));
+        let mut others = plan(&[]);
+        others.rows.retain(|row| *row != RowId::L1);
+        assert!(others.bound() < Duration::from_secs(8_400));
+        assert!(plan(&["--only", "L1"]).bound() < Duration::from_secs(1_200));
     }
 }

@@ -5,10 +5,12 @@ use super::NoFigure;
 use super::crowd::{CrowdRequests, work};
 use super::process;
 use super::progress::ProgressPrinter;
+use super::swarm::{Protocol, Swarm, SwarmRun};
 use super::wire::post;
 use crate::cluster::{ClusterPlan, TestCluster};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Mutex;
@@ -118,6 +120,16 @@ pub fn discard(cluster: TestCluster) {
 #[must_use]
 pub fn start(to: SocketAddr, key: &str, user: &str) -> Vec<u8> {
     post(to, START, Some(key), &json!({"user_id": user}).to_string())
+}
+
+/// Starts one session for each number at the leader, each for another user, with the clients of P3.
+///
+/// # Errors
+/// When a start fails.
+pub fn start_many(cluster: &TestCluster, users: Range<u64>) -> Result<SwarmRun, NoFigure> {
+    let (to, key) = (leader(cluster), cluster.root_key());
+    Swarm::open(to, STARTERS, Protocol::Http)?
+        .send(users, |n| start(to, key, &format!("user-{n:09}")))
 }
 
 /// Starts `count` sessions at `to`, each for another user. Returns the credentials of `keep` of

@@ -1,5 +1,5 @@
-//! Measures Redis, for context: one node, no replication, every write synced. The report quotes the
-//! figures, but no target depends on them.
+//! Runs Redis: one node, no replication, every write synced. It is the peer of S1 and S2, and the
+//! report quotes its figures for context.
 
 use super::NoFigure;
 use super::process::{self, ServerProcess};
@@ -8,6 +8,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
+
+/// The settings that decide about durability, for the notes of the report.
+pub const SETTINGS_IN_WORDS: &str = "Durability: Redis runs with `appendonly yes`, `appendfsync always` and `save \"\"`, so it syncs each write \
+    before it answers. It has no replica. Curfew has its default settings: it answers after a majority of its nodes has synced.";
 
 const UP_WITHIN: Duration = Duration::from_secs(10);
 const RUN_WITHIN: Duration = Duration::from_secs(60);
@@ -27,9 +31,7 @@ pub struct Figures {
 /// # Errors
 /// When Redis is not installed or does not start, or its benchmark prints no figures.
 pub fn measure(folder: &Path, requests: u64) -> Result<Figures, NoFigure> {
-    let missing = |what| NoFigure::not_installed(what, "redis-server");
-    let program = process::find("redis-server").ok_or_else(|| missing("redis-server"))?;
-    let benchmark = process::find("redis-benchmark").ok_or_else(|| missing("redis-benchmark"))?;
+    let (program, benchmark) = (installed("redis-server")?, installed("redis-benchmark")?);
     let at = process::free_addresses(1)?[0];
     let _server = start(&program, folder, at)?;
     let mut command = Command::new(benchmark);
@@ -48,13 +50,16 @@ pub fn measure(folder: &Path, requests: u64) -> Result<Figures, NoFigure> {
     parse(&text).ok_or_else(|| NoFigure::because("redis-benchmark said nothing of use"))
 }
 
-/// A Redis that syncs every write, and the program that asks it, or a node of Curfew.
+/// A Redis that syncs every write.
 #[derive(Debug)]
 pub struct Redis {
     server: ServerProcess,
     at: SocketAddr,
-    benchmark: PathBuf,
 }
+
+/// The program that asks Redis, or a node of Curfew.
+#[derive(Debug)]
+pub struct RedisBenchmark(PathBuf);
 
 /// The requests of one run. `__rand_int__` in the command stands for a number below `keys`.
 #[derive(Debug, Clone, Copy)]
@@ -97,15 +102,11 @@ impl Redis {
     /// # Errors
     /// When it is not installed or does not start.
     pub fn start(folder: &Path) -> Result<Self, NoFigure> {
-        let find = |program| {
-            process::find(program).ok_or_else(|| NoFigure::not_installed(program, "redis-server"))
-        };
-        let (program, benchmark) = (find("redis-server")?, find("redis-benchmark")?);
+        let program = installed("redis-server")?;
         let at = process::free_addresses(1)?[0];
         Ok(Self {
             server: start(&program, folder, at)?,
             at,
-            benchmark,
         })
     }
 
@@ -120,8 +121,18 @@ impl Redis {
     pub fn pid(&self) -> u32 {
         self.server.pid()
     }
+}
 
-    /// Sends requests to this Redis, or to another server with this password.
+impl RedisBenchmark {
+    /// Finds the program.
+    ///
+    /// # Errors
+    /// When it is not installed.
+    pub fn installed() -> Result<Self, NoFigure> {
+        installed("redis-benchmark").map(Self)
+    }
+
+    /// Sends requests to a server. A response that is an error fails the run.
     ///
     /// # Errors
     /// When the benchmark fails or prints no figures.
@@ -131,7 +142,7 @@ impl Redis {
         password: Option<&str>,
         load: &Load<'_>,
     ) -> Result<RunFigures, NoFigure> {
-        let mut command = Command::new(&self.benchmark);
+        let mut command = Command::new(&self.0);
         command
             .args(["-h", &at.ip().to_string()])
             .args(["-p", &at.port().to_string()])
@@ -145,6 +156,10 @@ impl Redis {
         let text = process::run("redis-benchmark", command.args(load.command), within)?;
         run_figures(&text).ok_or_else(|| NoFigure::because("redis-benchmark said nothing of use"))
     }
+}
+
+fn installed(program: &str) -> Result<PathBuf, NoFigure> {
+    process::find(program).ok_or_else(|| NoFigure::not_installed(program, "redis-server"))
 }
 
 /// Reads the last line. Its first cell is the command, and may contain anything.
@@ -173,7 +188,8 @@ fn run_figures(csv: &str) -> Option<RunFigures> {
 }
 
 fn start(program: &Path, folder: &Path, at: SocketAddr) -> Result<ServerProcess, NoFigure> {
-    let data = folder.join("redis");
+    // Each server begins empty.
+    let data = folder.join(format!("redis-{}", at.port()));
     std::fs::create_dir_all(&data)?;
     let mut command = Command::new(program);
     command

@@ -3,8 +3,10 @@
 use super::NoFigure;
 use super::cost::Costs;
 use super::figure::{RoundSpread, RowTarget, TargetVerdict};
+use super::growth::Series;
 use super::noise::{self, RowNoise};
 use super::options::{BenchSizes, ROUNDS_SENSIBLE, RowId};
+use super::picture;
 use super::progress::grouped;
 use super::revocations::Lapses;
 use comfy_table::{ContentArrangement, Table};
@@ -323,6 +325,7 @@ impl Unit {
     )]
     pub(super) fn number(self, figure: f64) -> String {
         match self {
+            Self::Milliseconds if figure > 0.0 && figure < 0.1 => format!("{figure:.3}"),
             Self::Milliseconds | Self::PerRequest if figure < 10.0 => format!("{figure:.2}"),
             Self::Bytes if figure < 100.0 => format!("{figure:.1}"),
             _ => grouped(figure.round() as u64),
@@ -341,6 +344,8 @@ pub struct BenchReport {
     pub lines: Vec<TableLine>,
     /// Notes, and figures without a target: one sentence each.
     pub context: Vec<String>,
+    /// The figures of `--growth`.
+    pub growth: Vec<Series>,
     /// What disturbed each measurement.
     pub noise: Vec<RowNoise>,
     /// The duration of the whole run, seconds.
@@ -351,12 +356,7 @@ impl BenchReport {
     /// The table, with the lines above and below it.
     #[must_use]
     pub fn table(&self) -> String {
-        let mut table = Table::new();
-        table
-            .load_preset(comfy_table::presets::ASCII_MARKDOWN)
-            .set_content_arrangement(ContentArrangement::Dynamic)
-            .set_width(WIDTH);
-        table.set_header([
+        let header = [
             "row",
             "what",
             "ours",
@@ -364,10 +364,9 @@ impl BenchReport {
             "ratio (min..max)",
             "target",
             "verdict",
-        ]);
-        for line in &self.lines {
-            table.add_row(line.cells());
-        }
+        ];
+        let table = table(header, self.lines.iter().map(TableLine::cells))
+            + &table(Series::HEADER, self.growth.iter().flat_map(Series::cells));
         let mut above = self.setting.clone();
         above.push(self.noise_in_words());
         above.extend(self.caution());
@@ -377,19 +376,48 @@ impl BenchReport {
             .chain(&self.context)
             .map(|it| format!("- {it}"))
             .collect();
-        format!("{}\n\n{table}\n\n{}\n", above.join("\n"), below.join("\n"))
+        format!("{}\n\n{table}{}\n", above.join("\n"), below.join("\n"))
+    }
+
+    /// The picture of the growth, if that was measured.
+    #[must_use]
+    pub fn picture(&self) -> Option<String> {
+        let base = self.plan.growth.as_ref()?.base;
+        let caution = if self.plan.quick {
+            Some("A quick run: not to be quoted.")
+        } else {
+            noise::is_noisy(&self.noise).then_some("The machine had other work.")
+        };
+        Some(picture::draw(&self.growth, base, self.plan.rounds, caution))
+    }
+
+    /// Whether a measurement failed. A program that is not installed is no failure.
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        let points = self.growth.iter().flat_map(|series| &series.points);
+        let lines = self.lines.iter().filter_map(TableLine::why_skipped);
+        lines
+            .chain(points.filter_map(|it| it.1.as_ref().err()))
+            .any(|why| matches!(why, NoFigure::Failed(_)))
     }
 
     /// What else ran on the machine, and the line whose rounds differ most.
     fn noise_in_words(&self) -> String {
-        let widths = self.lines.iter().filter_map(|line| {
+        let lines = self.lines.iter().filter_map(|line| {
             let rounds = line.result.as_ref().ok()?;
-            let width = rounds
-                .ratio
-                .as_ref()
-                .unwrap_or(&rounds.ours)
-                .width_percent()?;
-            (width > 0.0).then_some((line.question.row, width))
+            Some((
+                line.question.row,
+                rounds.ratio.as_ref().unwrap_or(&rounds.ours),
+            ))
+        });
+        // The spread of S3 is that of the nodes, not of rounds.
+        let with_rounds = self.growth.iter().filter(|it| it.measure.row != RowId::S3);
+        let points = with_rounds.flat_map(|series| {
+            let figures = series.points.iter().filter_map(|it| it.1.as_ref().ok());
+            figures.map(|it| (series.measure.row, &it.ours))
+        });
+        let widths = lines.chain(points).filter_map(|(row, rounds)| {
+            Some((row, rounds.width_percent().filter(|it| *it > 0.0)?))
         });
         let widest = widths.max_by(|a, b| a.1.total_cmp(&b.1));
         let spread = widest.map_or_else(String::new, |(row, width)| {
@@ -440,6 +468,7 @@ impl BenchReport {
             "plan": self.plan,
             "setting": self.setting,
             "lines": self.lines.iter().map(TableLine::json).collect::<Vec<_>>(),
+            "growth": self.growth.iter().map(Series::json).collect::<Vec<_>>(),
             "context": self.context,
             "noise": {"noisy": noise::is_noisy(&self.noise), "rows": self.noise, "words": self.noise_in_words()},
             "quotable": self.caution().is_none(),
@@ -448,9 +477,26 @@ impl BenchReport {
     }
 }
 
+/// A table and an empty line; nothing if there are no rows.
+fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+    let mut table = Table::new();
+    table
+        .load_preset(comfy_table::presets::ASCII_MARKDOWN)
+        .set_content_arrangement(ContentArrangement::Dynamic)
+        .set_width(WIDTH)
+        .set_header(header)
+        .add_rows(rows);
+    if table.is_empty() {
+        String::new()
+    } else {
+        format!("{table}\n\n")
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::cost::BothSides;
+    use super::super::growth;
     use super::*;
 
     const STARTS: RowQuestion = RowQuestion {
@@ -479,12 +525,14 @@ mod tests {
             writes: 3,
             kills: 4,
             everywhere_seconds: 1,
+            growth: None,
         };
         BenchReport {
             plan,
             setting: vec!["2 cores".to_owned()],
             lines,
             context: vec!["Redis: quoted".to_owned()],
+            growth: Vec::new(),
             noise: Vec::new(),
             seconds: 7,
         }
@@ -559,6 +607,21 @@ mod tests {
         ];
         let table = report(lines, false).table();
         assert!(table.contains("differ most in P10: by 30 %"), "{table}");
+    }
+
+    #[test]
+    fn growth_is_in_table_json_and_picture() {
+        let mut report = report(Vec::new(), false);
+        assert!(report.picture().is_none() && !report.has_failed());
+        report.plan.growth = Some(growth::tests::plan());
+        report.growth = vec![growth::tests::series()];
+        let table = report.table();
+        assert!(
+            table.contains("| nodes: 5 ") && !table.contains("verdict"),
+            "{table}"
+        );
+        assert_eq!(report.json()["growth"][0]["axis"], "nodes");
+        assert!(report.picture().is_some() && report.has_failed());
     }
 
     #[test]

@@ -59,7 +59,9 @@ pub(super) fn measure(bench: &BenchContext, told: &mut RowResults) {
     bench.row(&[STALLED], told, &cluster, |cluster| {
         stalled(bench, cluster)
     });
-    drop(cluster);
+    if let Ok(cluster) = cluster {
+        ours::discard(cluster);
+    }
     let of_p3 = told
         .lines
         .iter()

@@ -2,6 +2,8 @@
 
 mod alone;
 mod everywhere;
+mod growth;
+mod logout;
 mod loss;
 mod sessions;
 mod size;
@@ -11,6 +13,7 @@ mod verifier;
 use super::NoFigure;
 use super::cost::{CostedRun, Costs};
 use super::figure::RowTarget;
+use super::growth::Series;
 use super::noise::{MachineTicks, RowNoise};
 use super::options::{BenchSizes, RowId, WARM_UP_SECONDS};
 use super::ours::Site;
@@ -43,6 +46,8 @@ pub struct RowResults {
     pub lines: Vec<TableLine>,
     /// Notes for the end of the report.
     pub notes: Vec<String>,
+    /// The figures of `--growth`.
+    pub growth: Vec<Series>,
     /// What disturbed each measurement.
     pub noise: Vec<RowNoise>,
 }
@@ -69,11 +74,17 @@ impl BenchContext {
         if has(&[RowId::P10]) {
             loss::measure(self, &mut told);
         }
+        if has(&[RowId::L1]) {
+            logout::measure(self, &mut told);
+        }
         if has(&[RowId::S1, RowId::S2, RowId::S3]) {
             sessions::measure(self, &mut told);
         }
         if has(&[RowId::V1, RowId::V2, RowId::V3, RowId::V4, RowId::V5]) {
             verifier::measure(self, &mut told);
+        }
+        if let Some(plan) = &self.plan.growth {
+            growth::measure(self, plan, &mut told);
         }
         told.lines.sort_by_key(|line| line.question().row);
         told

@@ -99,7 +99,8 @@ pub(super) fn measure(bench: &BenchContext, told: &mut RowResults) {
         STARTS_SWITCHES,
     ];
     bench.row(&starts, told, &trio, |it| it.starts(bench));
-    if trio.is_ok() {
+    if let Ok(trio) = trio {
+        ours::discard(trio.cluster);
         told.notes.push(format!(
             "P3, P4: both sides are asked at their leader; P6: both at a follower. etcd is asked through its JSON gateway, values of {} bytes. Its gRPC \
              figure is not measured: Debian packages no tool for it.",
