@@ -104,6 +104,7 @@ impl<'a> Chart<'a> {
             let y = self.y(value);
             svg += &format!("<path class=\"grid\" d=\"M{LEFT} {y:.1}H{RIGHT}\"/>\n");
             let label = self.series.measure.unit.number(value);
+            let label = if value > 0.0 { &label } else { "0" };
             svg += &text("end", LEFT - 4.0, y + 4.0, label.trim_end_matches(".00"));
         }
         let axis = self.series.axis;
@@ -180,7 +181,7 @@ impl<'a> Chart<'a> {
 
 fn caption(unit: Unit) -> &'static str {
     match unit {
-        Unit::PerSecond => "a second; more is better",
+        Unit::PerSecond => "per second; more is better",
         Unit::Milliseconds => "milliseconds; less is better",
         Unit::Microseconds => "microseconds; less is better",
         Unit::Bytes => "bytes; less is better",
