@@ -94,13 +94,20 @@ impl Followers {
             })
         };
         let last_us = self.each.iter().map(applied_us).max().unwrap_or_default();
-        let refuses = |it: &Verifier| matches!(it.verify(jwt), Err(Refused::Revoked));
-        match self.each.iter().filter(|it| !refuses(&it.0)).count() {
-            0 => Ok(last_us),
-            others => Err(NoFigure::because(format!(
-                "{others} verifiers did not refuse the JWT as revoked"
-            ))),
+        for (verifier, _) in &self.each {
+            // A stale verifier refuses every JWT, which does not show that it knows the revocation.
+            let verdict = wait_for("a fresh verifier", PATIENCE, || {
+                Some(verifier.verify(jwt).err())
+                    .filter(|it| !matches!(it, Some(Refused::Stale { .. })))
+            });
+            if !matches!(verdict, Some(Refused::Revoked)) {
+                let verdict = verdict.map_or_else(|| "accepted".to_owned(), |it| it.to_string());
+                return Err(NoFigure::because(format!(
+                    "a verifier's verdict on a revoked JWT: {verdict}"
+                )));
+            }
         }
+        Ok(last_us)
     }
 }
 
