@@ -15,7 +15,7 @@
 //!   the documents. [`demo`] runs `curfew demo`.
 //! - [`machines`] creates network namespaces, for tests that need more than one machine.
 //! - [`failover`] and [`mod@bench`] measure times and assert nothing. [`interop`] runs the examples
-//!   of the documentation.
+//!   of the documentation. [`soak`] runs a cluster under load for an hour.
 
 #![forbid(unsafe_code)]
 
@@ -44,6 +44,7 @@ pub mod proxy;
 pub mod redis_client;
 pub mod secrets;
 pub mod service;
+pub mod soak;
 mod sse;
 pub mod tries;
 pub mod verifier;

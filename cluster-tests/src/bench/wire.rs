@@ -92,7 +92,7 @@ impl Wire {
 }
 
 /// The status, and the length of the body.
-pub(super) fn read_head(head: &str) -> Option<(u16, usize)> {
+pub(crate) fn read_head(head: &str) -> Option<(u16, usize)> {
     let status = head.strip_prefix("HTTP/1.1 ")?.get(..3)?.parse().ok()?;
     let length = head.lines().find_map(|line| {
         let (name, value) = line.split_once(':')?;

@@ -171,10 +171,16 @@ impl TestCluster {
         &self.layout.seat(id).config_file
     }
 
+    /// The file with a node's log output.
+    #[must_use]
+    pub fn log_file(&self, id: u64) -> &Path {
+        &self.layout.seat(id).log_file
+    }
+
     /// The log output of a node so far.
     #[must_use]
     pub fn log(&self, id: u64) -> String {
-        std::fs::read_to_string(&self.layout.seat(id).log_file).unwrap_or_default()
+        std::fs::read_to_string(self.log_file(id)).unwrap_or_default()
     }
 
     /// The nodes whose process runs and is not paused.
@@ -530,7 +536,7 @@ fn tail(text: &str, lines: usize) -> String {
 }
 
 /// The value in a line of the Prometheus text format, if the line is of the metric `name`.
-fn metric_value(line: &str, name: &str) -> Option<f64> {
+pub(crate) fn metric_value(line: &str, name: &str) -> Option<f64> {
     let rest = line.strip_prefix(name)?;
     if !rest.starts_with(['{', ' ']) {
         return None;

@@ -58,6 +58,7 @@ mod t71_recover_clock;
 mod t80_no_faults_in_a_release;
 mod t81_the_sync_is_real;
 mod t82_bench;
+mod t83_soak;
 mod t84_existing_applications;
 mod t85_late_writes;
 mod t86_pages_without_a_leader;

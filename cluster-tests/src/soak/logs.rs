@@ -1,0 +1,50 @@
+//! Rotates the logs of the nodes. A node writes a line for each start, which would fill the disk.
+
+use std::fs::OpenOptions;
+use std::io::{Read as _, Result, Write as _};
+use std::path::Path;
+
+/// A longer log is emptied.
+pub(super) const LOG_MAX_BYTES: u64 = 4 << 20;
+
+/// Empties a log that is longer than `max_bytes`. Its lines that are not about a request are added
+/// to the file with the extension `earlier`. The node must have opened the log for appending; a line
+/// that it writes between the last read and the truncation is lost.
+pub(super) fn rotate(file: &Path, max_bytes: u64) -> Result<()> {
+    let mut log = OpenOptions::new().read(true).write(true).open(file)?;
+    if log.metadata()?.len() <= max_bytes {
+        return Ok(());
+    }
+    let mut bytes = Vec::new();
+    log.read_to_end(&mut bytes)?;
+    log.set_len(0)?;
+    let text = String::from_utf8_lossy(&bytes);
+    let kept: String = text
+        .split_inclusive('\n')
+        .filter(|line| !line.contains(" route="))
+        .collect();
+    let mut earlier = OpenOptions::new()
+        .create(true)
+        .append(true)
+        .open(file.with_extension("earlier"))?;
+    earlier.write_all(kept.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_log_loses_only_its_requests() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("log");
+        let text = "elected\nrequest route=/v1/sessions\nsnapshot\n";
+        std::fs::write(&file, text).unwrap();
+        let read = |file: &Path| std::fs::read_to_string(file).unwrap();
+        rotate(&file, 1_000).unwrap();
+        assert_eq!(read(&file), text);
+        rotate(&file, 10).unwrap();
+        assert_eq!(read(&file), "");
+        assert_eq!(read(&file.with_extension("earlier")), "elected\nsnapshot\n");
+    }
+}

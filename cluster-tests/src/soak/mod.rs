@@ -1,0 +1,225 @@
+//! The soak: three nodes work under a steady load for a long time, while keys are rotated and nodes
+//! are killed. It shows whether anything grows, and whether the cluster keeps what it has
+//! acknowledged.
+//!
+//! `scripts/soak` builds and starts this; `examples/soak.rs` has its `main`.
+//!
+//! - `load` sends the requests. `faults` rotates and kills. `witnesses` checks sampled sessions.
+//! - `samples` measures the nodes. `trend` decides whether a figure grows. `report` has the results.
+
+mod connection;
+mod faults;
+mod journal;
+mod load;
+mod logs;
+mod options;
+mod report;
+mod samples;
+mod trend;
+mod witnesses;
+
+pub use journal::{Counts, Failures, Kill};
+pub use options::SoakOptions;
+pub use report::SoakReport;
+pub use samples::{Figure, NodeSample, Sample};
+
+use crate::client::NoAnswer;
+use crate::cluster::TestCluster;
+use crate::http::HttpAnswer;
+use journal::{Journal, retry};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The number of nodes.
+pub const NODES: u64 = 3;
+/// The seconds of full load that are not counted, and those that are.
+const FULL_LOAD_SECONDS: [u64; 2] = [2, 10];
+/// How long an ended session is kept: the shortest time that a policy allows.
+const TOMBSTONE_SECONDS: u64 = 60;
+/// The default of `sessions_max`.
+const SESSIONS_MAX_DEFAULT: u64 = 5_000_000;
+/// The time limit for the nodes to reach the same index. The leader still ends and deletes sessions
+/// for two minutes after the load.
+const EQUAL_WITHIN: Duration = Duration::from_secs(300);
+
+/// Runs the soak on a formed cluster of [`NODES`] nodes. Prints its progress on standard error.
+///
+/// # Panics
+/// When the cluster does not work at the beginning.
+#[must_use]
+pub fn run(cluster: &TestCluster, options: &SoakOptions) -> SoakReport {
+    let (rate, full_rate) = options.rate.map_or_else(
+        || {
+            let full = measure_full_rate(cluster);
+            ((full / 2).max(1), Some(full))
+        },
+        |rate| (rate, None),
+    );
+    let changes = policy_changes(rate);
+    let policy = change_policy(cluster, &changes);
+    let max_staleness_ms = policy["max_staleness_ms"]
+        .as_u64()
+        .expect("a policy has max_staleness_ms");
+    let spared_node = cluster.a_follower();
+    let journal = Arc::new(begin_journal(cluster));
+    let mut report = SoakReport {
+        options: options.clone(),
+        full_rate,
+        rate,
+        policy: changes,
+        spared_node,
+        counts: Counts::default(),
+        witnesses: None,
+        equal_at_index: None,
+        samples: Vec::new(),
+    };
+    report.plan().lines().for_each(|line| journal.say(line));
+
+    let verifiers = witnesses::start_verifiers(cluster, &journal, options.verifiers, &policy);
+    let witnesses = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            load::run(cluster, &journal, Some(rate), options.seconds())
+                .unwrap_or_else(|error| journal.fail(format!("the load has stopped: {error}")));
+        });
+        scope.spawn(|| faults::rotate_keys(cluster, &journal, options));
+        scope.spawn(|| faults::kill_nodes(cluster, &journal, options, spared_node));
+        scope.spawn(|| sample(cluster, &journal, &mut report));
+        witnesses::collect(
+            cluster,
+            &journal,
+            options,
+            &verifiers,
+            Duration::from_millis(max_staleness_ms),
+        )
+    });
+
+    journal.say("the load has ended; checking sampled sessions, verifiers and digests");
+    witnesses::check_on_nodes(cluster, &journal, &witnesses);
+    witnesses::check_fresh(&journal, &verifiers);
+    report.witnesses = Some(witnesses.len());
+    report.equal_at_index = compare_digests(cluster)
+        .map_err(|why| journal.fail(why))
+        .ok();
+    save(&journal, &mut report);
+    report
+}
+
+fn begin_journal(cluster: &TestCluster) -> Journal {
+    Journal::begin((1..=NODES).map(|node| (node, cluster.pid(node))))
+}
+
+/// The starts a second that the cluster acknowledges when the load has no pace.
+fn measure_full_rate(cluster: &TestCluster) -> u64 {
+    let [_, rate] = FULL_LOAD_SECONDS.map(|seconds| {
+        let journal = begin_journal(cluster);
+        load::run(cluster, &journal, None, seconds).expect("the load can use epoll");
+        let starts = journal.counts().starts;
+        starts / seconds
+    });
+    rate
+}
+
+/// The settings with which the state stops growing within the warm-up.
+fn policy_changes(rate: u64) -> Value {
+    let steady_sessions = rate * (load::SESSION_TTL_SECONDS + TOMBSTONE_SECONDS);
+    json!({
+        "sessions_max": (steady_sessions * 3 / 2).clamp(SESSIONS_MAX_DEFAULT, 50_000_000),
+        "tombstone_retention_seconds": TOMBSTONE_SECONDS,
+        // These two decide how long an old signing key stays.
+        "jwt_ttl_seconds": 60,
+        "refresh_by_expired_jwt": {"within_seconds": 60},
+        "idempotency_retention_seconds": 600,
+        "audit_entries_max": 1_000,
+    })
+}
+
+/// Returns the whole policy after the changes.
+fn change_policy(cluster: &TestCluster, changes: &Value) -> Value {
+    let client = cluster.client("policy");
+    let changed = retry(crate::cluster::PATIENCE, |_| {
+        expect_status(
+            200,
+            client.ask_admin(1, "PATCH", "/admin/v1/policy", Some(changes)),
+        )
+    });
+    changed
+        .unwrap_or_else(|why| panic!("the policy cannot be changed: {why}"))
+        .body["policy"]
+        .take()
+}
+
+/// Takes the samples, rotates the logs, and prints one line each minute.
+fn sample(cluster: &TestCluster, journal: &Journal, report: &mut SoakReport) {
+    let client = cluster.client("samples");
+    let (period, end) = (
+        report.options.sample_every_seconds(),
+        report.options.seconds(),
+    );
+    let mut printed: Option<Sample> = None;
+    let mut due = 0;
+    while due < end {
+        due = (journal.second() + 1).next_multiple_of(period).min(end);
+        journal.wait_until(due);
+        report
+            .samples
+            .push(samples::take(cluster, &client, journal));
+        for node in 1..=NODES {
+            logs::rotate(cluster.log_file(node), logs::LOG_MAX_BYTES)
+                .unwrap_or_else(|error| journal.fail(format!("a log cannot be rotated: {error}")));
+        }
+        save(journal, report);
+        if due / 60 > printed.as_ref().map_or(0, |it| it.second / 60) {
+            journal.say(&report.progress_line(printed.as_ref()));
+            printed = report.samples.last().cloned();
+        }
+    }
+}
+
+/// Copies the counts into the report, and writes the JSON.
+fn save(journal: &Journal, report: &mut SoakReport) {
+    report.counts = journal.counts().clone();
+    if let Some(file) = &report.options.json
+        && let Err(error) = report.write_json(file)
+    {
+        journal.fail(format!("{} cannot be written: {error}", file.display()));
+        report.counts = journal.counts().clone();
+    }
+}
+
+/// Asks the nodes until all have reported a digest for the same index (G9). Returns that index.
+fn compare_digests(cluster: &TestCluster) -> Result<u64, String> {
+    let mut seen = BTreeMap::<u64, BTreeMap<u64, String>>::new();
+    let (index, digests) = retry(EQUAL_WITHIN, |_| {
+        for node in 1..=NODES {
+            let digest = cluster
+                .status(node)
+                .ok_or(format!("node {node} gives no status"))?
+                .node
+                .digest;
+            let digests = seen.entry(digest.index).or_default();
+            digests.insert(node, digest.sha256);
+            if digests.len() as u64 == NODES {
+                return Ok((digest.index, digests.clone()));
+            }
+        }
+        Err("the nodes do not reach the same index".to_owned())
+    })?;
+    if digests.values().all(|digest| *digest == digests[&1]) {
+        Ok(index)
+    } else {
+        Err(format!(
+            "the state digests differ at index {index}: {digests:?}"
+        ))
+    }
+}
+
+/// The response if it has this status, else what has happened instead.
+fn expect_status(status: u16, answer: Result<HttpAnswer, NoAnswer>) -> Result<HttpAnswer, String> {
+    match answer {
+        Ok(answer) if answer.status == status => Ok(answer),
+        Ok(answer) => Err(format!("{}: {}", answer.verdict(), answer.body["detail"])),
+        Err(error) => Err(error.to_string()),
+    }
+}

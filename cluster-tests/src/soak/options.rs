@@ -1,0 +1,127 @@
+//! The options of the soak, and the times that follow from them.
+
+use clap::{Parser, value_parser};
+use serde::Serialize;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Microseconds in a second.
+pub(super) const SECOND_US: u64 = 1_000_000;
+/// From six seconds to a week.
+const MINUTES: RangeInclusive<f64> = 0.1..=10_080.0;
+/// The most samples of a run.
+const SAMPLES_MAX: u64 = 720;
+/// The time limit for all that happens before and after the load.
+const BESIDE_THE_LOAD: Duration = Duration::from_secs(1_800);
+
+/// Runs three nodes under a steady load, and says whether anything grows. Start it with
+/// scripts/soak, which builds the programs and stops them at the end.
+#[derive(Debug, Clone, Parser, Serialize)]
+#[command(name = "soak", args_override_self = true)]
+pub struct SoakOptions {
+    /// How long the load runs
+    #[arg(long, default_value_t = 60.0, value_parser = minutes)]
+    pub minutes: f64,
+    /// Starts of sessions a second (default: half of the full load, which is measured first)
+    #[arg(long, value_parser = value_parser!(u64).range(10..=300_000))]
+    pub rate: Option<u64>,
+    /// The time between two rotations of the signing key
+    // A key stays for about 130 s after its rotation, and a cluster has at most 64 keys.
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = value_parser!(u64).range(3..=1_000_000))]
+    pub rotate_every: u64,
+    /// The time between two kills of a node
+    #[arg(long, value_name = "SECONDS", default_value_t = 300, value_parser = value_parser!(u64).range(3..=1_000_000))]
+    pub kill_every: u64,
+    /// The slopes begin after this time
+    #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = value_parser!(u64).range(0..=1_000_000))]
+    pub warm_up: u64,
+    /// The number of verifiers that follow the feed
+    #[arg(long, default_value_t = 30, value_parser = value_parser!(u64).range(1..=150))]
+    pub verifiers: u64,
+    /// Also write the results and all samples to this file as JSON, after each sample
+    #[arg(long, value_name = "FILE")]
+    pub json: Option<PathBuf>,
+    /// The node program
+    #[arg(long, value_name = "PROGRAM")]
+    pub node: PathBuf,
+    /// An empty directory for all data. It must be on a disk, not in memory
+    #[arg(long, hide = true)]
+    pub dir: PathBuf,
+    /// The commit from which the programs were built
+    #[arg(long, hide = true, default_value = "unknown")]
+    pub commit: String,
+}
+
+impl SoakOptions {
+    /// The time limit for the whole run.
+    #[must_use]
+    pub fn bound(&self) -> Duration {
+        Duration::from_secs(self.seconds()) + BESIDE_THE_LOAD
+    }
+
+    /// How long the load runs.
+    pub(super) fn seconds(&self) -> u64 {
+        (self.minutes * 60.0).round() as u64
+    }
+
+    /// The time between two samples.
+    pub(super) fn sample_every_seconds(&self) -> u64 {
+        self.seconds().div_ceil(SAMPLES_MAX)
+    }
+
+    /// The seconds of the run at which something happens that is due every `period` seconds.
+    pub(super) fn every(&self, period: u64) -> impl Iterator<Item = u64> + use<> {
+        (1..self.seconds().div_ceil(period)).map(move |nth| nth * period)
+    }
+}
+
+fn minutes(text: &str) -> Result<f64, String> {
+    text.parse()
+        .ok()
+        .filter(|minutes| MINUTES.contains(minutes))
+        .ok_or_else(|| format!("expected {} to {}", MINUTES.start(), MINUTES.end()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(arguments: &[&str]) -> Result<SoakOptions, clap::Error> {
+        SoakOptions::try_parse_from(
+            ["soak", "--dir", "/d", "--node", "/n"]
+                .iter()
+                .chain(arguments),
+        )
+    }
+
+    #[test]
+    fn default_hour_has_59_rotations_and_11_kills() {
+        let options = parse(&[]).unwrap();
+        assert_eq!(options.every(options.rotate_every).count(), 59);
+        assert_eq!(options.every(options.kill_every).count(), 11);
+        assert_eq!(options.every(options.kill_every).last(), Some(3_300));
+        assert_eq!((options.rate, options.sample_every_seconds()), (None, 5));
+    }
+
+    #[test]
+    fn node_of_the_caller_replaces_the_release() {
+        assert_eq!(
+            parse(&["--node", "/other"]).unwrap().node,
+            PathBuf::from("/other")
+        );
+    }
+
+    #[test]
+    fn values_out_of_range_are_wrong_usage() {
+        for wrong in [
+            ["--minutes", "0"],
+            ["--minutes", "NaN"],
+            ["--rate", "0"],
+            ["--rotate-every", "1"],
+            ["--kill-every", "0"],
+        ] {
+            assert_eq!(parse(&wrong).unwrap_err().exit_code(), 2, "{wrong:?}");
+        }
+    }
+}
