@@ -7,7 +7,7 @@ use cluster_tests::bench::progress::{ProgressPrinter, grouped};
 use cluster_tests::bench::report::BenchReport;
 use cluster_tests::bench::rows::BenchContext;
 use cluster_tests::bench::setting::setting;
-use cluster_tests::bench::{disk, redis, watchdog};
+use cluster_tests::bench::{disk, fleet, redis, watchdog};
 use std::io::{self, Write as _};
 use std::path::Path;
 use std::process::ExitCode;
@@ -16,6 +16,12 @@ use std::process::ExitCode;
 const USAGE: u8 = 2;
 
 fn main() -> ExitCode {
+    if std::env::args_os()
+        .nth(1)
+        .is_some_and(|it| it == fleet::PROCESS_ARGUMENT)
+    {
+        return fleet::serve();
+    }
     let options = BenchOptions::parse();
     if let Err(why) = check(&options) {
         eprintln!("error: {why}");

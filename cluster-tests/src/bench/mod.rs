@@ -22,6 +22,7 @@ pub mod crowd;
 pub mod disk;
 pub mod etcd;
 pub mod figure;
+pub mod fleet;
 pub mod followers;
 pub mod growth;
 pub mod noise;

@@ -61,6 +61,8 @@ pub enum RowId {
     P10,
     /// End the sessions of all users, until all nodes and verifiers refuse them.
     L1,
+    /// Follow three nodes with 10,000 verifiers, and kill one node.
+    F1,
     /// Read the session of a web framework.
     S1,
     /// Store a changed session of a web framework on three nodes.
@@ -288,6 +290,7 @@ impl BenchSizes {
                 3 * Self::fill_within(self.sessions).as_secs()
                     + self.rounds as u64 * (2 * smaller + GROWTH_ROUND_SECONDS)
             }
+            RowId::F1 => COME_UP_SECONDS + 90,
             RowId::P7 => calm,
             RowId::P8 => self.rounds as u64 * 2 * RESTART_SECONDS,
             RowId::P9 => (self.rounds as u64 + 1) * 2 * (SNAPSHOT_SECONDS + calm),

@@ -2,6 +2,7 @@
 
 mod alone;
 mod everywhere;
+mod fleet;
 mod growth;
 mod logout;
 mod loss;
@@ -76,6 +77,9 @@ impl BenchContext {
         }
         if has(&[RowId::L1]) {
             logout::measure(self, &mut told);
+        }
+        if has(&[RowId::F1]) {
+            fleet::measure(self, &mut told);
         }
         if has(&[RowId::S1, RowId::S2, RowId::S3]) {
             sessions::measure(self, &mut told);
