@@ -14,6 +14,7 @@ mod devices;
 mod end;
 mod ended;
 mod explain;
+mod fan_out;
 pub(crate) mod find;
 pub(crate) mod forward_auth;
 pub(crate) mod input;

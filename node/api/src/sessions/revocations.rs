@@ -3,6 +3,7 @@
 //! The hub decides what is sent, in which order, and how fresh it is. This module only transports
 //! it.
 
+use super::fan_out::StreamWaker;
 use crate::error::{Kind, Problem, problems};
 use crate::format::cursor::{self, List};
 use crate::format::header::one_header;
@@ -26,6 +27,7 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 /// The header in which an SSE client sends the last position that it has read.
@@ -131,8 +133,13 @@ pub(crate) async fn stream(call: Call) -> HandlerResult {
         .hub
         .subscribe(subscription)
         .map_err(Problem::from)?;
-    let mut response =
-        head.streaming(stream::unfold(StreamBody { events, invented }, next).take_until(noted));
+    let mut body = StreamBody {
+        events,
+        waker: StreamWaker::new(&call.shared.hub),
+        invented,
+    };
+    let body = stream::poll_fn(move |task| body.poll_next(task));
+    let mut response = head.streaming(body.map(Ok::<_, Infallible>).take_until(noted));
     call.end_by_closing(&mut response);
     Ok(response)
 }
@@ -195,23 +202,24 @@ async fn note_accepting(cluster: Cluster, key_name: String, verifier: Option<Sta
 /// A response in progress: its events, and the check of the client's position while it runs.
 struct StreamBody {
     events: Stream,
+    waker: StreamWaker,
     invented: Option<LocalBoxFuture<'static, ()>>,
 }
 
-/// The next part of the body. The body ends when the hub ends the stream. Dropping the body
-/// unsubscribes.
-async fn next(mut told: StreamBody) -> Option<(Result<Bytes, Infallible>, StreamBody)> {
-    if let Some(invented) = &mut told.invented {
-        tokio::select! {
-            biased;
-            () = invented => {
-                told.invented = None;
-                told.events.lead_back();
-            }
-            bytes = told.events.next() => return bytes.map(|bytes| (Ok(bytes), told)),
+impl StreamBody {
+    /// The next part of the body. The body ends when the hub ends the stream. Dropping the body
+    /// unsubscribes.
+    fn poll_next(&mut self, task: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        let is_over = |check: &mut LocalBoxFuture<'_, ()>| check.poll_unpin(task).is_ready();
+        if self.invented.take_if(is_over).is_some() {
+            self.events.lead_back();
         }
+        let next = self.events.try_next();
+        if next.is_pending() {
+            self.waker.register(task.waker());
+        }
+        next
     }
-    told.events.next().await.map(|bytes| (Ok(bytes), told))
 }
 
 #[derive(Serialize, JsonSchema)]

@@ -4,6 +4,7 @@ use super::frame::{self, HelloData};
 use super::leases::{AckStatus, GONE_MAX, Leases, Report, StalenessBounds};
 use super::pulse::{HeartbeatFacts, Pulse};
 use super::ring::{Head, Item, Overtaken, Place, Ring};
+use super::signal::{Signal, Signals, Urgency};
 use super::stream::{Stream, StreamCursor};
 use super::subscribers::{
     AckError, StaleMode, StreamRegistry, SubscribeError, Subscriber, Subscription,
@@ -74,7 +75,7 @@ struct HubParts {
     inner: Mutex<HubState>,
     closed: AtomicBool,
     head: Head,
-    wake: watch::Sender<()>,
+    wake: Signal,
     /// The lowest index that a verifier with an open stream has acknowledged.
     lowest: watch::Sender<LogIndex>,
     counts: Counts,
@@ -153,7 +154,7 @@ impl Hub {
         let leases = Leases::new(reading.boot, GONE_MAX);
         let (boot, wake, lowest) = (
             dice::nonce().into(),
-            watch::Sender::new(()),
+            Signal::default(),
             watch::Sender::new(leases.lowest()),
         );
         let inner = HubState {
@@ -238,7 +239,7 @@ impl Hub {
         let (facts, caught_up) = (inner.facts, inner.caught_up);
         drop(inner);
         if !silent {
-            self.0.wake.send_replace(());
+            self.0.wake.send(Urgency::AtOnce);
             if caught_up.is_some() {
                 self.measure(events, facts);
             }
@@ -281,7 +282,7 @@ impl Hub {
         inner.ring.push(Item::Keys(frame::keys()));
         (inner.told, inner.keys_changed) = (applied, applied);
         drop(inner);
-        self.0.wake.send_replace(());
+        self.0.wake.send(Urgency::AtOnce);
     }
 
     /// Publishes a heartbeat. Until the next one, `hello`, the list and responses to
@@ -299,7 +300,7 @@ impl Hub {
         ));
         drop(inner);
         self.0.counts.heartbeats.fetch_add(1, Ordering::Relaxed);
-        self.0.wake.send_replace(());
+        self.0.wake.send(Urgency::Heartbeat);
         self.end_useless(facts.now);
     }
 
@@ -315,7 +316,7 @@ impl Hub {
         };
         if !useless.is_empty() {
             self.lock().stream_registry.end(&useless);
-            self.0.wake.send_replace(());
+            self.0.wake.send(Urgency::AtOnce);
         }
     }
 
@@ -330,8 +331,6 @@ impl Hub {
         // backlog.
         let floor = self.0.view.read().revocations_floor();
         let fresh_from = self.fresh_from(&subscription.key_name, subscription.verifier);
-        // Subscribe to wake-ups before reading the ring, so that no item in between is missed.
-        let woken = self.0.wake.subscribe();
         let mut inner = self.lock();
         if self.is_closed() {
             return Err(SubscribeError::Draining);
@@ -377,11 +376,23 @@ impl Hub {
         Ok(Stream::new(
             self.clone(),
             me,
-            woken,
             course,
             fresh_from,
             [Some(hello), keys],
         ))
+    }
+
+    /// Returns a receiver that is signalled whenever streams may have something to send. Get it
+    /// before the first [`Stream::try_next`], so that no signal is missed.
+    #[must_use]
+    pub fn signals(&self) -> Signals {
+        self.0.wake.subscribe()
+    }
+
+    /// The interval between two heartbeats, milliseconds.
+    #[must_use]
+    pub fn heartbeat_ms(&self) -> u64 {
+        self.0.settings.heartbeat_ms
     }
 
     /// Returns the index that must be published before a subscriber may hear that the node is
@@ -506,7 +517,7 @@ impl Hub {
     /// another node from their position.
     pub fn close_all(&self) {
         self.0.closed.store(true, Ordering::SeqCst);
-        self.0.wake.send_replace(());
+        self.0.wake.send(Urgency::AtOnce);
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -515,10 +526,6 @@ impl Hub {
 
     pub(super) fn view(&self) -> &View {
         &self.0.view
-    }
-
-    pub(super) fn settings(&self) -> &FeedLimits {
-        &self.0.settings
     }
 
     pub(super) fn leave(&self, subscriber: &Subscriber) {
@@ -561,7 +568,7 @@ impl Hub {
         inner.confirming = told;
         inner.ring.push(Item::Confirm(frame::confirm(told)));
         drop(inner);
-        self.0.wake.send_replace(());
+        self.0.wake.send(Urgency::AtOnce);
     }
 
     pub(super) fn ack_status(&self, needed: LogIndex, now: BootTime) -> AckStatus {

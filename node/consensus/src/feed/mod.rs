@@ -7,8 +7,8 @@
 //!
 //! This module does not know HTTP, actors or Raft. Its callers report what was applied
 //! ([`Hub::publish`], [`Hub::installed`]) and how fresh the node is ([`Hub::beat`]);
-//! [`Stream::next`] returns bytes. The JSON types are part of the HTTP contract. They are here
-//! because each frame is encoded once for all streams.
+//! [`Stream::try_next`] returns bytes, and [`Hub::signals`] says when to call it. The JSON types are
+//! part of the HTTP contract. They are here because each frame is encoded once for all streams.
 
 mod confirm;
 mod frame;
@@ -17,6 +17,7 @@ mod leases;
 mod list;
 mod pulse;
 mod ring;
+mod signal;
 mod stream;
 mod subscribers;
 #[cfg(test)]
@@ -31,5 +32,6 @@ pub use leases::{
 };
 pub use list::RevocationPage;
 pub use pulse::{HeartbeatFacts, Pulse};
+pub use signal::{Signals, Urgency};
 pub use stream::Stream;
 pub use subscribers::{AckError, StaleMode, SubscribeError, Subscription};

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use curfew_core::domain::{ClusterId, LogIndex, Position, RevocationEntry};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use tokio::sync::watch;
+use std::task::Poll;
 
 /// Number of log entries per read of the state.
 pub(super) const PAGE_ENTRIES: usize = 500;
@@ -100,7 +100,6 @@ impl StreamCursor {
 pub struct Stream {
     hub: Hub,
     me: Arc<Subscriber>,
-    woken: watch::Receiver<()>,
     course: StreamCursor,
     /// From this index on the subscriber may hear that the node is fresh; see [`Hub::fresh_from`].
     fresh_from: Option<LogIndex>,
@@ -112,7 +111,6 @@ impl Stream {
     pub(super) fn new(
         hub: Hub,
         me: Arc<Subscriber>,
-        woken: watch::Receiver<()>,
         course: StreamCursor,
         fresh_from: Option<LogIndex>,
         first: [Option<Bytes>; 2],
@@ -120,7 +118,6 @@ impl Stream {
         Self {
             hub,
             me,
-            woken,
             course,
             fresh_from,
             ready: first.into_iter().flatten().collect(),
@@ -141,21 +138,33 @@ impl Stream {
     }
 
     /// Returns the next frame, a complete Server-Sent Event. `None` if the node is shutting down,
-    /// or the stream's API key has become invalid. Cancel-safe: dropping the future loses no frame.
-    pub async fn next(&mut self) -> Option<Bytes> {
+    /// or the stream's API key has become invalid. After `Pending`, call it again at the next of the
+    /// [`Hub::signals`].
+    pub fn try_next(&mut self) -> Poll<Option<Bytes>> {
         loop {
             if self.me.is_ended() {
-                return None;
+                return Poll::Ready(None);
             }
             if let Some(frame) = self.ready.pop_front() {
-                return Some(frame);
+                return Poll::Ready(Some(frame));
             }
-            self.woken.mark_unchanged();
             match self.refill() {
                 Refill::Again => {}
-                Refill::Nothing => self.woken.changed().await.ok()?,
-                Refill::Closed => return None,
+                Refill::Nothing => return Poll::Pending,
+                Refill::Closed => return Poll::Ready(None),
             }
+        }
+    }
+
+    /// Waits for the next frame.
+    #[cfg(test)]
+    pub(crate) async fn next(&mut self) -> Option<Bytes> {
+        let mut signals = self.hub.signals();
+        loop {
+            if let Poll::Ready(frame) = self.try_next() {
+                return frame;
+            }
+            signals.next().await?;
         }
     }
 
@@ -277,7 +286,7 @@ impl Stream {
         let waited_ms = self
             .course
             .beats_ahead
-            .saturating_mul(self.hub.settings().heartbeat_ms);
+            .saturating_mul(self.hub.heartbeat_ms());
         self.course.lost = waited_ms >= AHEAD_MAX_MS;
     }
 
