@@ -75,8 +75,8 @@ impl Default for FeedSettings {
         Self {
             heartbeat_ms: 250,
             subscriber_queue_max: 1_024,
-            subscribers_max: 10_000,
-            streams_per_key_max: 2_000,
+            subscribers_max: 20_000,
+            streams_per_key_max: 10_000,
         }
     }
 }

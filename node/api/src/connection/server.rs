@@ -32,6 +32,10 @@ const DISCONNECT_WAIT_MAX: Duration = Duration::from_secs(1);
 /// by default the kernel gives up only after 15 minutes. Until then every confirmation of a
 /// revocation would wait for a verifier on that machine.
 const UNSENT_MAX_MS: u32 = 60_000;
+/// How many connections may wait in the kernel to be accepted; `net.core.somaxconn` may allow fewer.
+/// When a node fails, its verifiers connect to the others at once. A connection that finds the queue
+/// full is delayed by a second, which is most of what is left of a lease.
+const BACKLOG: i32 = 16_384;
 /// How long a stopping server waits for running requests, seconds.
 const GRACE_SECONDS: u64 = 5;
 
@@ -138,6 +142,7 @@ impl ServerSocket {
         Factory: ServiceFactory<TcpStream, Config = ()> + 'static,
     {
         give_up_in_time(&self.socket)?;
+        rustix::net::listen(&self.socket, BACKLOG)?;
         let workers = self.workers.max(1);
         let per_worker = (self.connections_max / workers).clamp(1, CONNECTIONS_PER_WORKER_MAX);
         let connections = Connections::new(self.name, per_worker * workers, self.idle_rule);
@@ -201,11 +206,13 @@ where
                 let (client, accepted) = (stream.peer_addr().ok(), accept(stream));
                 let (http, connections) = (http.clone(), connections.clone());
                 async move {
-                    let connection = async {
+                    // Without the box, each async function that passes this large future on would
+                    // reserve room for a copy of it, in every connection.
+                    let connection = Box::pin(async {
                         if let Some(stream) = accepted.await {
                             let _ = http.call((stream, Protocol::Http1, client)).await;
                         }
-                    };
+                    });
                     connections.serve(connection).await;
                     Ok::<_, ()>(())
                 }
