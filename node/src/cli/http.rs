@@ -6,7 +6,7 @@ use super::target::ListenerUrl;
 use super::trust::tls_failure;
 use bytes::{Buf as _, Bytes};
 use reqwest::header::CONTENT_TYPE;
-use reqwest::{ClientBuilder, Method, Response};
+use reqwest::{ClientBuilder, Method, RequestBuilder, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::error::Error;
@@ -128,6 +128,20 @@ impl NodeClient {
         self.post_under(None, path, body)
     }
 
+    /// Sends a POST in the caller's runtime, and discards the body of the response. Returns whether
+    /// the request has succeeded.
+    pub(super) async fn post_unread(&self, path: &str, body: &impl Serialize) -> bool {
+        let Ok(request) = self.request(Method::POST, path, &[], Some(body)) else {
+            return false;
+        };
+        let Ok(mut response) = request.send().await else {
+            return false;
+        };
+        // The connection is used again only if the body was read to its end.
+        while let Ok(Some(_)) = response.chunk().await {}
+        response.status().is_success()
+    }
+
     /// Sends a GET request. Returns the status, whatever it is, and the text of the body.
     pub(super) fn look(&self, path: &str) -> Result<(u16, String), CliError> {
         let answer = self.send(Method::GET, path, &[], None::<&Value>)?;
@@ -193,6 +207,20 @@ impl NodeClient {
         headers: &[(&str, &str)],
         body: Option<&impl Serialize>,
     ) -> Result<Response, CliError> {
+        let request = self.request(method, path, headers, body)?;
+        // `send` starts the time-out, and a timer needs the runtime.
+        self.runtime
+            .block_on(async { request.send().await })
+            .map_err(|error| unreachable(&self.server, &error))
+    }
+
+    fn request(
+        &self,
+        method: Method,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: Option<&impl Serialize>,
+    ) -> Result<RequestBuilder, CliError> {
         let failed = |error: &reqwest::Error| unreachable(&self.server, error);
         let client = self.client.as_ref().map_err(failed)?;
         let mut request = client.request(method, format!("{}{path}", self.server.url));
@@ -206,10 +234,7 @@ impl NodeClient {
             let text = serde_json::to_vec(body).expect("a request is JSON");
             request = request.header(CONTENT_TYPE, "application/json").body(text);
         }
-        // `send` starts the time-out, and a timer needs the runtime.
-        self.runtime
-            .block_on(async { request.send().await })
-            .map_err(|error| failed(&error))
+        Ok(request)
     }
 
     /// Turns an error response into an error. Does not read the body of a success.

@@ -10,6 +10,7 @@ mod driver;
 mod figures;
 mod library;
 mod limits;
+mod load;
 mod measured;
 mod raw_stream;
 mod report;
@@ -28,10 +29,11 @@ use args::{BenchVerb, RevocationArgs};
 use curfew_base::clock::Clock;
 use driver::Driver;
 use library::VerifierCrowd;
+use load::Load;
 use measured::Measurements;
 use raw_stream::RawStream;
 use report::RevocationReport;
-use sessions::{Load, Supply};
+use sessions::Supply;
 use std::fs::File;
 use std::io::Write as _;
 use std::path::Path;
@@ -48,7 +50,7 @@ fn revocation(console: &mut Console<'_>, args: &RevocationArgs) -> Result<(), Cl
     );
     limits::make_room(
         args.subscribers,
-        args.stalled + args.load.min(sessions::LOADERS),
+        args.stalled + args.load.min(load::LOADERS) * u32::try_from(nodes.len()).unwrap_or(1),
     )?;
     // Open the files first, so that no measurement is lost because a file cannot be written.
     let (json, svg) = (create(&args.json)?, create(&args.svg)?);

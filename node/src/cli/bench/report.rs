@@ -2,8 +2,8 @@
 
 use super::args::RevocationArgs;
 use super::figures::{DelayRange, Delays, Summary};
+use super::load::Loaded;
 use super::measured::Measurements;
-use super::sessions::Loaded;
 use super::svg::{Panel, picture};
 use crate::cli::show;
 use serde_json::{Value, json};

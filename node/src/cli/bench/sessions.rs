@@ -1,27 +1,22 @@
-//! Starts sessions over the public HTTP API: the ones to revoke, and additional load.
+//! Starts sessions over the public HTTP API, to revoke them.
 
 use crate::cli::error::CliError;
 use crate::cli::http::NodeClient;
 use crate::cli::target::ListenerUrl;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_base::clock::{BootTime, Clock, wait};
 use curfew_base::dice;
 use serde_json::{Value, json};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::thread::JoinHandle;
-use std::time::Duration;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 /// The route that starts a session.
-const START: &str = "/v1/sessions";
+pub(super) const START: &str = "/v1/sessions";
 /// Number of parallel requests while a batch is started.
 const STARTERS: usize = 8;
 /// Lifetime of a session, seconds. Every policy allows this minimum, so an interrupted run leaves
 /// nothing behind for long.
 const TTL_SECONDS: u64 = 60;
-/// Maximum number of parallel requests for the load.
-pub(super) const LOADERS: u32 = 64;
 
 /// A session that will be revoked.
 #[derive(Clone, Debug)]
@@ -90,11 +85,19 @@ impl Supply {
         )
     }
 
-    fn start(&self, client: &NodeClient) -> Result<BenchSession, CliError> {
+    /// One client for each node.
+    pub(super) fn clients(&self) -> Vec<NodeClient> {
+        (0..self.nodes.len()).map(|nth| self.client(nth)).collect()
+    }
+
+    /// The body of the next request to start a session.
+    pub(super) fn next_start(&self) -> Value {
         let nth = self.started.fetch_add(1, Ordering::Relaxed);
-        let body =
-            json!({"user_id": format!("{}-{nth}", self.user_prefix), "ttl_seconds": TTL_SECONDS});
-        let answer = client.post(START, &body)?;
+        json!({"user_id": format!("{}-{nth}", self.user_prefix), "ttl_seconds": TTL_SECONDS})
+    }
+
+    fn start(&self, client: &NodeClient) -> Result<BenchSession, CliError> {
+        let answer = client.post(START, &self.next_start())?;
         let text = |value: &Value| value.as_str().map(str::to_owned);
         let session =
             text(&answer.json["session"]["session_id"]).zip(text(&answer.json["session_jwt"]));
@@ -144,115 +147,6 @@ impl Supply {
                 .into_inner()
                 .unwrap_or_else(PoisonError::into_inner)
         })
-    }
-}
-
-/// Starts sessions at a fixed rate during the measurement, until it is dropped.
-pub(super) struct Load {
-    shared: Arc<LoadCounters>,
-    threads: Vec<JoinHandle<()>>,
-    began: BootTime,
-    clock: Clock,
-}
-
-struct LoadCounters {
-    supply: Supply,
-    per_second: u64,
-    stop: AtomicBool,
-    turns: AtomicU64,
-    done: AtomicU64,
-    failed: AtomicU64,
-}
-
-/// The result of the load.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
-pub(super) struct Loaded {
-    pub(super) wanted_per_second: u64,
-    pub(super) done_per_second: u64,
-    pub(super) failed: u64,
-}
-
-impl Load {
-    /// Starts the load; `None` if `per_second` is 0.
-    ///
-    /// # Errors
-    /// The operating system refuses a thread.
-    pub(super) fn begin(
-        supply: Supply,
-        per_second: u32,
-        clock: &Clock,
-    ) -> Result<Option<Self>, CliError> {
-        if per_second == 0 {
-            return Ok(None);
-        }
-        let zero = || AtomicU64::new(0);
-        let shared = Arc::new(LoadCounters {
-            supply,
-            per_second: per_second.into(),
-            stop: AtomicBool::new(false),
-            turns: zero(),
-            done: zero(),
-            failed: zero(),
-        });
-        let mut load = Self {
-            shared,
-            threads: Vec::new(),
-            began: clock.boot(),
-            clock: clock.clone(),
-        };
-        for nth in 0..LOADERS.min(per_second) as usize {
-            let (shared, clock, began) = (load.shared.clone(), clock.clone(), load.began);
-            let thread = std::thread::Builder::new()
-                .name("load".to_owned())
-                .spawn(move || shared.start_in_turn(nth, &clock, began));
-            load.threads.push(thread.map_err(|error| {
-                CliError::Failed(format!("a thread for the load cannot be started: {error}"))
-            })?);
-        }
-        Ok(Some(load))
-    }
-
-    /// The result so far.
-    pub(super) fn so_far(&self) -> Loaded {
-        let elapsed_us = self.clock.boot().us_since(self.began).max(1);
-        let count = |of: &AtomicU64| of.load(Ordering::Relaxed);
-        let done_per_second = count(&self.shared.done).saturating_mul(1_000_000) / elapsed_us;
-        Loaded {
-            wanted_per_second: self.shared.per_second,
-            done_per_second,
-            failed: count(&self.shared.failed),
-        }
-    }
-}
-
-impl LoadCounters {
-    /// Starts one session per turn. Each turn has a due time; a late thread starts its session at
-    /// once.
-    fn start_in_turn(&self, nth: usize, clock: &Clock, began: BootTime) {
-        let client = self.supply.client(nth);
-        while !self.stop.load(Ordering::Relaxed) {
-            let due_us = self.turns.fetch_add(1, Ordering::Relaxed) * 1_000_000 / self.per_second;
-            let early_us = due_us.saturating_sub(clock.boot().us_since(began));
-            if early_us > 0 {
-                wait::sleep_thread(Duration::from_micros(early_us));
-            }
-            let counted = if self.supply.start(&client).is_ok() {
-                &self.done
-            } else {
-                &self.failed
-            };
-            counted.fetch_add(1, Ordering::Relaxed);
-        }
-    }
-}
-
-impl Drop for Load {
-    fn drop(&mut self) {
-        self.shared.stop.store(true, Ordering::Relaxed);
-        for thread in self.threads.drain(..) {
-            // A thread that panicked has stopped anyway.
-            let _ = thread.join();
-        }
     }
 }
 
