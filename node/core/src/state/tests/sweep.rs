@@ -29,6 +29,20 @@ fn reap_begins_with_the_oldest_session() {
 }
 
 #[test]
+fn logout_of_everybody_is_one_feed_event() {
+    let mut world = World::new();
+    for n in 1..=9 {
+        world.start(&format!("user-{n}"), n);
+    }
+    world.wait(SECOND);
+    let revoked = world.apply(revoke(Selector::IssuedBefore(world.now)));
+    assert_eq!(told(&revoked).len(), 1);
+    let written = world.apply(Command::FinalizeEndings(FinalizeEndings { max: 9 }));
+    assert_eq!(told(&written), []);
+    assert_eq!(written.outcome, Outcome::Count(9));
+}
+
+#[test]
 fn one_reap_serves_many_cutoffs() {
     let mut world = World::new();
     for n in 1..=9 {
