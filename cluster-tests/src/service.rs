@@ -137,12 +137,26 @@ impl ServiceProcess {
     /// When it takes longer than `within`.
     #[track_caller]
     pub fn terminate(&mut self, within: Duration) -> ExitStatus {
-        let pid = Pid::from_raw(i32::try_from(self.process.id()).expect("a process id"))
-            .expect("a process id is not zero");
-        kill_process(pid, Signal::TERM).expect("it can be signalled");
+        self.signal(Signal::TERM);
         wait_for(&format!("the end of {}", self.name), within, || {
             self.process.try_wait().expect("a child can be waited for")
         })
+    }
+
+    /// Pauses the program with SIGSTOP.
+    pub fn pause(&self) {
+        self.signal(Signal::STOP);
+    }
+
+    /// Lets a paused program continue.
+    pub fn resume(&self) {
+        self.signal(Signal::CONT);
+    }
+
+    fn signal(&self, signal: Signal) {
+        let pid = Pid::from_raw(i32::try_from(self.process.id()).expect("a process id"))
+            .expect("a process id is not zero");
+        kill_process(pid, signal).expect("it can be signalled");
     }
 
     /// The output of the program so far.

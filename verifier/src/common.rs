@@ -90,11 +90,16 @@ impl Common {
     /// How long the verifier stays fresh without new messages. `None` if it is stale, or keys are
     /// being fetched.
     pub(crate) fn settled_for(&self) -> Option<Duration> {
+        self.lease_left().filter(|_| !self.core.keys_are_to_come())
+    }
+
+    /// How long the lease is still valid. `None` if the verifier is stale.
+    pub(crate) fn lease_left(&self) -> Option<Duration> {
         let now = self.core.reading();
         let lease = self
             .core
             .lease()
-            .filter(|lease| lease.check(now).is_some() && !self.core.keys_are_to_come())?;
+            .filter(|lease| lease.check(now).is_some())?;
         Some(Duration::from_micros(lease.left_us(now)))
     }
 
@@ -218,7 +223,7 @@ impl Common {
             listing: shown.listing,
             node: shown.node,
             subscriber: shown.subscriber,
-            position: shown.position,
+            position: shown.position.map(|position| position.to_string().into()),
             revocations: self.core.memory().len(),
             keys: self.core.keys().len(),
             seen: self.core.seen_len(),

@@ -100,14 +100,15 @@ pub enum Loss {
     TimedOut,
     /// The node answered with this status.
     Status(u16),
-    /// The stream was silent for three heartbeats, or for half of `max_staleness`.
+    /// The stream was silent for three heartbeats, or for half of `max_staleness`, and a node has
+    /// shown that it is fresher. Or the stream was silent for 30 seconds more.
     Silent,
     /// The node ended the stream.
     Ended,
     /// The node sent something that cannot be read, for this reason.
     Malformed(String),
     /// The heartbeats of the node have renewed nothing for a long time: the node is cut off from
-    /// the others, or its messages arrive too late.
+    /// the others, or its messages arrive too late. A node has shown that it is fresher.
     NotFresh,
     /// The memory has no room for the revocations that the node sends.
     Full,

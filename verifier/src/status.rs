@@ -1,5 +1,6 @@
 //! The status and the counters of a verifier.
 
+use crate::feed::Position;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -77,7 +78,7 @@ pub(crate) struct StatusSnapshot {
     pub(crate) listing: bool,
     pub(crate) node: Option<Arc<str>>,
     pub(crate) subscriber: Option<Arc<str>>,
-    pub(crate) position: Option<Arc<str>>,
+    pub(crate) position: Option<Position>,
 }
 
 impl StatusBoard {

@@ -30,6 +30,7 @@ mod t36_disk_copies;
 mod t40_paused_follower;
 mod t41_paused_leader;
 mod t42_minority;
+mod t43_paused_streams;
 mod t45_everywhere_under_faults;
 mod t47_accepting_while_stale;
 mod t50_feed_over_a_snapshot;

@@ -20,9 +20,13 @@ use cluster_tests::service::ServiceProcess;
 use serde_json::json;
 use std::time::Duration;
 
-fn sidecar(cluster: &TestCluster) -> ServiceProcess {
-    let nodes =
-        (1..=3).flat_map(|node| ["--node".to_owned(), format!("http://{}", cluster.api(node))]);
+pub(crate) fn sidecar(cluster: &TestCluster, nodes: &[u64]) -> ServiceProcess {
+    let nodes = nodes.iter().flat_map(|node| {
+        [
+            "--node".to_owned(),
+            format!("http://{}", cluster.api(*node)),
+        ]
+    });
     let more = [
         "--listen",
         "127.0.0.1:0",
@@ -47,7 +51,7 @@ fn sidecar(cluster: &TestCluster) -> ServiceProcess {
     )
 }
 
-fn verify(sidecar: &ServiceProcess, jwt: &str) -> HttpAnswer {
+pub(crate) fn verify(sidecar: &ServiceProcess, jwt: &str) -> HttpAnswer {
     sidecar.post("/verify", &json!({ "jwt": jwt }))
 }
 
@@ -66,7 +70,7 @@ fn forward(sidecar: &ServiceProcess, jwt: &str) -> HttpAnswer {
 fn t57_a_sidecar_judges_within_the_bound() {
     let cluster = TestCluster::formed("t57", 3);
     let client = cluster.client("t57");
-    let mut sidecar = sidecar(&cluster);
+    let mut sidecar = sidecar(&cluster, &[1, 2, 3]);
     sidecar.wait("200", PATIENCE, |it| it.get("/readyz", &[]));
 
     let session = client.start_surely(1, "ada/\u{e4}");
@@ -181,7 +185,7 @@ fn refused(sidecar: &ServiceProcess, session: &StartedSession, acknowledged: u64
 
 /// Reads from the sidecar's metrics which node it follows.
 #[track_caller]
-fn followed(cluster: &TestCluster, sidecar: &ServiceProcess) -> u64 {
+pub(crate) fn followed(cluster: &TestCluster, sidecar: &ServiceProcess) -> u64 {
     let metrics = sidecar.get("/metrics", &[]).text;
     let follows = |node: &u64| {
         metrics.contains(&format!(

@@ -1,11 +1,11 @@
 //! Follows one node after the other: fetches the list if necessary, reads the stream, and sends
 //! acknowledgements meanwhile.
 
-use super::http::{HEAD_MIN, HttpResponse, lost};
+use super::http::{HEAD_MAX, HEAD_MIN, HttpResponse, lost};
 use super::nodes::{Left, Nodes, patience};
 use super::open::{Open, Pages, UnderWay};
 use super::url::url;
-use super::{Shared, chance, wait};
+use super::{Shared, chance, scout, wait};
 use crate::fact::Loss;
 use crate::feed::{AckDue, Due, FeedError, LIST_BODY_MAX_BYTES, News, Tracker};
 use crate::status::StatusBoard;
@@ -16,6 +16,11 @@ use std::time::Duration;
 
 /// The longest heartbeat interval that the verifier waits for, whatever a node promises.
 const HEARTBEAT_MAX: Duration = Duration::from_secs(20);
+/// An acknowledgement that no caller waits for is sent after a random time between half of this many
+/// heartbeat intervals and all of them. It then covers all revocations of that time.
+const ACK_HEARTBEATS: u32 = 16;
+/// How much longer than its patience the verifier keeps a silent stream while no node is better.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The pause after a failed acknowledgement: a random time between half of this and all of it.
 const ACK_RETRY: Duration = Duration::from_secs(1);
 /// How many revocations to request for a page of the list: as many as a node allows.
@@ -46,7 +51,10 @@ pub(super) async fn follow(shared: Shared, nodes: Arc<[Arc<str>]>, stale: StaleM
     };
     loop {
         let node = nodes.current().clone();
-        follow.head = nodes.head();
+        // When a node fails, the next one gets all its verifiers at once. A verifier that gave up
+        // early would only add its request to the queue of another node.
+        let lease_left = follow.shared.common.lease_left().unwrap_or_default();
+        follow.head = nodes.head().max(lease_left / 2).min(HEAD_MAX);
         let why = follow.attend(&node, &mut nodes).await;
         let left = follow.leave(node, why);
         wait::sleep(nodes.next(left)).await;
@@ -103,6 +111,7 @@ pub(super) enum Happened {
     AckDue,
     Page(Result<HttpResponse, Loss>),
     ListDue,
+    BetterNode(Arc<str>),
     Look,
 }
 
@@ -205,7 +214,20 @@ impl Follow {
 
     fn take(&mut self, happened: Happened, open: &mut Open, nodes: &mut Nodes) -> Result<(), Loss> {
         match happened {
-            Happened::Silence => return Err(Loss::Silent),
+            Happened::Silence if open.is_silent => return Err(Loss::Silent),
+            Happened::Silence => {
+                open.is_silent = true;
+                open.silence.set(SILENCE_MAX);
+                self.search_if_in_doubt(open, nodes);
+            }
+            Happened::BetterNode(node) => {
+                nodes.prefer(&node);
+                if open.is_silent {
+                    return Err(Loss::Silent);
+                }
+                self.not_fresh += 1;
+                return Err(Loss::NotFresh);
+            }
             Happened::Bytes(Ok(Some(bytes))) => self.heard(&bytes, open, nodes)?,
             Happened::Bytes(Ok(None)) => return Err(Loss::Ended),
             Happened::Bytes(Err(error)) => return Err(lost(&error)),
@@ -218,7 +240,7 @@ impl Follow {
             }
             Happened::Page(answer) => self.paged(answer, open)?,
             Happened::ListDue => open.page = Some(self.page(&open.node, &open.pages)?),
-            Happened::Look => self.look(open)?,
+            Happened::Look => self.look(open, nodes)?,
         }
         self.plan(open)
     }
@@ -247,6 +269,7 @@ impl Follow {
                 .map_or(u64::MAX, |lease| lease.max_staleness_ms());
             open.patience = patience(open.heartbeat, Duration::from_millis(max_staleness_ms));
             open.silence.set(open.patience);
+            open.is_silent = false;
         }
         if !open.greeted && self.tracker.subscriber().is_some() {
             open.greeted = true;
@@ -260,7 +283,13 @@ impl Follow {
             });
         }
         self.show();
-        if beat { self.look(open) } else { Ok(()) }
+        if beat {
+            return self.look(open, nodes);
+        }
+        if open.search.is_some() {
+            self.search_if_in_doubt(open, nodes);
+        }
+        Ok(())
     }
 
     /// Starts what is due and not yet in progress.
@@ -269,9 +298,9 @@ impl Follow {
             AckDue::Now if !open.ack_failed => self.acknowledge(open)?,
             // Wait a random time. If many verifiers acknowledged at once, that would delay the same
             // revocation on its way to others.
-            AckDue::Lazily if !open.ack_at.is_set() => {
-                open.ack_at.set(chance::about(open.heartbeat))
-            }
+            AckDue::Lazily if !open.ack_at.is_set() => open
+                .ack_at
+                .set(chance::about(open.heartbeat * ACK_HEARTBEATS)),
             _ => {}
         }
         if self.tracker.owes_list() && open.page.is_none() && !open.list_at.is_set() {
@@ -341,7 +370,7 @@ impl Follow {
 
     /// Checks what changes with time: the age of the newest anchor, and whether heartbeats renew
     /// anything.
-    fn look(&mut self, open: &mut Open) -> Result<(), Loss> {
+    fn look(&mut self, open: &mut Open, nodes: &Nodes) -> Result<(), Loss> {
         open.looked();
         let old = self
             .tracker
@@ -350,13 +379,22 @@ impl Follow {
         if old && !open.ack_failed {
             self.acknowledge(open)?;
         }
-        if !self.tracker.owes_list()
-            && (self.renews_nothing(open) || self.not_fresh == 0 && self.grows_old(open))
-        {
-            self.not_fresh += 1;
-            return Err(Loss::NotFresh);
-        }
+        self.search_if_in_doubt(open, nodes);
         Ok(())
+    }
+
+    /// Searches for a better node for as long as the stream is silent or does not keep the verifier
+    /// fresh.
+    fn search_if_in_doubt(&self, open: &mut Open, nodes: &Nodes) {
+        let is_behind = !self.tracker.owes_list()
+            && (self.renews_nothing(open) || self.not_fresh == 0 && self.grows_old(open));
+        if !open.is_silent && !is_behind {
+            open.search = None;
+        } else if open.search.is_none() {
+            let position = self.tracker.position().map(ToString::to_string);
+            let search = scout::better_node(self.shared.clone(), nodes.in_turn(), position);
+            open.search = Some(Box::pin(search));
+        }
     }
 
     /// Whether the node's heartbeats have renewed nothing for too long.
@@ -372,13 +410,13 @@ impl Follow {
         Duration::from_micros(self.now_us().saturating_sub(renewed_us)) > patience
     }
 
-    /// Whether the age of our knowledge has reached three quarters of `max_staleness`. A node that
+    /// Whether the age of our knowledge has reached five eighths of `max_staleness`. A node that
     /// is cut off reports this only when it is stale, and then we are stale too. So the verifier
     /// must find another node before that.
     fn grows_old(&self, open: &Open) -> bool {
         let now = self.shared.common.core.reading();
         self.shared.common.core.lease().is_some_and(|lease| {
-            let old = Duration::from_millis(lease.max_staleness_ms()) * 3 / 4;
+            let old = Duration::from_millis(lease.max_staleness_ms()) * 5 / 8;
             Duration::from_micros(lease.age_us(now)) > old.max(open.patience)
         })
     }
@@ -411,14 +449,17 @@ impl Follow {
 
     /// Publishes the status, and wakes those who wait for a fresh verifier.
     fn show(&self) {
-        let position = self
-            .tracker
-            .position()
-            .map(|position| position.to_string().into());
+        let (subscriber, position) = (self.tracker.subscriber(), self.tracker.position());
+        // This runs for each message, so it allocates only for another stream or cluster.
         self.shared.common.board.show(|shown| {
-            shown.subscriber = self.tracker.subscriber().cloned();
+            if shown.subscriber.as_ref() != subscriber {
+                shown.subscriber = subscriber.cloned();
+            }
             shown.listing = self.tracker.owes_list();
-            shown.position = position;
+            match (&mut shown.position, position) {
+                (Some(shown), Some(now)) if shown.cluster == now.cluster => shown.index = now.index,
+                (shown, now) => *shown = now.cloned(),
+            }
         });
         self.shared.look();
     }

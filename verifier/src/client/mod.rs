@@ -8,6 +8,8 @@ mod http;
 mod jwks;
 mod nodes;
 mod open;
+mod scout;
+mod seldom_woken;
 #[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
 mod tls;
 mod url;
@@ -20,6 +22,7 @@ use crate::{BuildError, StaleMode, Verifier};
 pub(crate) use ask::Asks;
 pub(crate) use http::ApiKeyHeader;
 use http::Http;
+use seldom_woken::seldom_woken;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -104,12 +107,17 @@ impl Follower {
         } = self;
         shared.common.begin();
         let _end = End(shared.common.clone());
+        let beside_the_stream = async {
+            tokio::select! {
+                _ = alive.changed() => {}
+                () = jwks::keep(shared.clone(), nodes.clone()) => {}
+                () = look(&shared) => {}
+                () = ask::answer_all(shared.clone(), nodes.clone(), asks) => {}
+            }
+        };
         tokio::select! {
-            _ = alive.changed() => {}
             () = follow::follow(shared.clone(), nodes.clone(), stale) => {}
-            () = jwks::keep(shared.clone(), nodes.clone()) => {}
-            () = look(&shared) => {}
-            () = ask::answer_all(shared.clone(), nodes.clone(), asks) => {}
+            () = seldom_woken(beside_the_stream) => {}
         }
     }
 }

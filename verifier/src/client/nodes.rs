@@ -17,8 +17,8 @@ pub(super) const PAUSE_MAX: Duration = Duration::from_secs(1);
 const REFUSED_MIN: Duration = Duration::from_secs(10);
 /// The longest pause after a refused API key.
 const REFUSED_MAX: Duration = Duration::from_secs(60);
-/// A node is given up when three heartbeats in a row are missing or renew nothing, but not before
-/// this time, unless `max_staleness` is too short for that.
+/// The verifier looks for a better node when three heartbeats in a row are missing or renew nothing,
+/// but not before this time, unless `max_staleness` is too short for that.
 pub(super) const PATIENCE_MIN: Duration = Duration::from_secs(1);
 /// How late any heartbeat may be.
 const LATE_MAX: Duration = Duration::from_millis(500);
@@ -28,6 +28,8 @@ const LATE_MAX: Duration = Duration::from_millis(500);
 pub(super) struct Nodes {
     addresses: Vec<Arc<str>>,
     at: usize,
+    /// The node to follow next, if it is known to be better than the current one.
+    better: Option<usize>,
     failed: u32,
     refused: u32,
 }
@@ -51,6 +53,7 @@ impl Nodes {
         Self {
             addresses,
             at: 0,
+            better: None,
             failed: 0,
             refused: 0,
         }
@@ -58,6 +61,18 @@ impl Nodes {
 
     pub(super) fn current(&self) -> &Arc<str> {
         &self.addresses[self.at]
+    }
+
+    /// All nodes in the order in which they are tried. The current one is the last.
+    pub(super) fn in_turn(&self) -> Vec<Arc<str>> {
+        let mut nodes = self.addresses.clone();
+        nodes.rotate_left(self.at + 1);
+        nodes
+    }
+
+    /// Makes this node the next one.
+    pub(super) fn prefer(&mut self, node: &str) {
+        self.better = self.addresses.iter().position(|known| **known == *node);
     }
 
     /// The current node was useful, so earlier failures are forgotten.
@@ -76,7 +91,8 @@ impl Nodes {
 
     /// Selects the next node, and returns the pause before it is tried.
     pub(super) fn next(&mut self, left: Left) -> Duration {
-        self.at = (self.at + 1) % self.addresses.len();
+        let in_turn = (self.at + 1) % self.addresses.len();
+        self.at = self.better.take().unwrap_or(in_turn);
         match left {
             Left::NotFresh => Duration::ZERO,
             Left::Refused => {

@@ -19,7 +19,7 @@ const ANCHOR_AGAIN: Duration = Duration::from_secs(30);
 const CHECK_INTERVAL: Duration = Duration::from_millis(400);
 
 /// A request in progress beside the stream.
-pub(super) type UnderWay = Pin<Box<dyn Future<Output = Result<HttpResponse, Loss>> + Send>>;
+pub(super) type UnderWay<T = Result<HttpResponse, Loss>> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// The progress of fetching the list.
 #[derive(Default)]
@@ -45,6 +45,10 @@ pub(super) struct Open {
     pub(super) patience: Duration,
     /// Rings when the stream has been silent for too long.
     pub(super) silence: Alarm,
+    /// Whether `silence` has rung since the last event.
+    pub(super) is_silent: bool,
+    /// The search for a better node, while the stream is silent or does not keep the verifier fresh.
+    pub(super) search: Option<UnderWay<Arc<str>>>,
     look: Alarm,
     pub(super) anchor_life: Duration,
     pub(super) ack: Option<UnderWay>,
@@ -72,6 +76,8 @@ impl Open {
             heartbeat: Duration::ZERO,
             patience: PATIENCE_MIN,
             silence,
+            is_silent: false,
+            search: None,
             look: Alarm::default(),
             anchor_life: chance::about(ANCHOR_AGAIN),
             ack: None,
@@ -90,24 +96,27 @@ impl Open {
     }
 
     /// Waits for the next event. If several things happen at once, the next calls return the
-    /// others, so nothing is lost.
+    /// others, so nothing is lost. The stream comes before all that judges it: after a pause of this
+    /// process, its bytes are there and all alarms are due.
     pub(super) async fn next(&mut self) -> Happened {
         if !self.look.is_set() {
             self.look.set(CHECK_INTERVAL);
         }
         tokio::select! {
-            () = self.silence.rings() => Happened::Silence,
-            bytes = self.response.chunk() => Happened::Bytes(bytes),
+            biased;
             answer = done(&mut self.ack) => Happened::Acked(answer),
-            () = self.ack_at.rings() => Happened::AckDue,
             answer = done(&mut self.page) => Happened::Page(answer),
+            () = self.ack_at.rings() => Happened::AckDue,
             () = self.list_at.rings() => Happened::ListDue,
+            bytes = self.response.chunk() => Happened::Bytes(bytes),
+            () = self.silence.rings() => Happened::Silence,
+            node = done(&mut self.search) => Happened::BetterNode(node),
             () = self.look.rings() => Happened::Look,
         }
     }
 }
 
-async fn done(under_way: &mut Option<UnderWay>) -> Result<HttpResponse, Loss> {
+async fn done<T>(under_way: &mut Option<UnderWay<T>>) -> T {
     match under_way {
         Some(request) => {
             let answer = request.await;

@@ -262,6 +262,45 @@ fn silent_stream_is_given_up() {
     assert_eq!(service.connected(), 1 - node);
 }
 
+#[test]
+fn stream_is_kept_while_no_node_is_better() {
+    for health in [MockHealth::Silent, MockHealth::Stale] {
+        let service = Service::of(2, |_| {});
+        let node = service.connected();
+        service.fresh();
+        let comes_to = |wanted: Fact| {
+            service.wait("change of freshness", |fact| {
+                assert!(!matches!(fact, Fact::Lost { .. }), "{fact:?}");
+                (*fact == wanted).then_some(())
+            });
+        };
+        service.nodes.iter().for_each(|node| node.is(health));
+        comes_to(Fact::Stale);
+        service.nodes[node].is(MockHealth::Well);
+        comes_to(Fact::Fresh);
+        assert_eq!(asked(&service.nodes, "/v1/revocations/stream"), 1);
+    }
+}
+
+#[test]
+fn silent_stream_is_left_for_the_fresh_node() {
+    let service = Service::of(4, |_| {});
+    let fresh = (service.connected() + 1) % 4;
+    for node in (0..4).filter(|node| *node != fresh) {
+        service.nodes[node].is(MockHealth::Silent);
+    }
+    assert_eq!(service.connected(), fresh);
+    assert_eq!(asked(&service.nodes, "/v1/revocations/stream"), 2);
+}
+
+#[test]
+fn broken_connection_to_the_only_node_is_replaced() {
+    let service = Service::of(1, |_| {});
+    service.connected();
+    service.nodes[0].is(MockHealth::SilentStreams);
+    service.connected();
+}
+
 /// If a verifier leaves a healthy node, each confirmed revocation must wait until the verifier's
 /// lease has ended.
 #[test]

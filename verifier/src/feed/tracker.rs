@@ -114,7 +114,7 @@ pub enum AckDue {
     /// No acknowledgement is needed.
     #[default]
     No,
-    /// Acknowledge within a heartbeat interval, at a random moment.
+    /// Acknowledge within some seconds, at a random moment: no caller waits for it.
     Lazily,
     /// Acknowledge at once: a confirmation waits for it.
     Now,

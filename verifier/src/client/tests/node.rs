@@ -20,8 +20,10 @@ pub(super) enum MockHealth {
     Stale,
     /// The node is cut off from the others, so its knowledge grows old.
     CutOff,
-    /// The streams of the node are silent.
+    /// The streams of the node are silent, and it reports that it is not fresh.
     Silent,
+    /// The node is fresh, but its streams are silent.
+    SilentStreams,
     /// The node answers lists and streams with this status.
     Status(u16),
 }
@@ -208,8 +210,10 @@ impl Script {
         } else {
             0
         };
-        let fresh =
-            matches!(self.health, MockHealth::Well | MockHealth::CutOff) && cut_off_ms < 2_000;
+        let fresh = matches!(
+            self.health,
+            MockHealth::Well | MockHealth::CutOff | MockHealth::SilentStreams
+        ) && cut_off_ms < 2_000;
         let mut all = json!({
             "index": self.index, "fresh": fresh, "staleness_ms": 5 + cut_off_ms, "max_staleness_ms": 2_000,
             "boot": "boot-1", "t_ms": SystemClock.boot_us().div_ceil(1000), "now": now,
@@ -317,7 +321,10 @@ fn stream(
 }
 
 fn beat(script: &Script) -> String {
-    if script.health == MockHealth::Silent {
+    if matches!(
+        script.health,
+        MockHealth::Silent | MockHealth::SilentStreams
+    ) {
         return String::new();
     }
     format!(

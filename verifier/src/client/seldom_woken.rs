@@ -1,0 +1,75 @@
+//! Lets a future that is seldom woken share a task with one that is woken often.
+
+use std::future::{Future, poll_fn};
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, Wake, Waker};
+
+/// Polls `future` only when it was woken itself. `select!` alone polls all its branches for each
+/// message of the stream, with a lock or a timer in each of them.
+pub(super) async fn seldom_woken<T>(future: impl Future<Output = T>) -> T {
+    let own = Arc::new(OwnWaker {
+        is_woken: AtomicBool::new(true),
+        task: Mutex::new(Waker::noop().clone()),
+    });
+    let (waker, mut task) = (Waker::from(own.clone()), Waker::noop().clone());
+    let mut future = pin!(future);
+    poll_fn(|context| {
+        if !task.will_wake(context.waker()) {
+            task.clone_from(context.waker());
+            *own.task.lock().unwrap_or_else(PoisonError::into_inner) = task.clone();
+        }
+        if own.is_woken.swap(false, Ordering::SeqCst) {
+            future.as_mut().poll(&mut Context::from_waker(&waker))
+        } else {
+            Poll::Pending
+        }
+    })
+    .await
+}
+
+struct OwnWaker {
+    is_woken: AtomicBool,
+    task: Mutex<Waker>,
+}
+
+impl Wake for OwnWaker {
+    fn wake(self: Arc<Self>) {
+        self.is_woken.store(true, Ordering::SeqCst);
+        let task = self
+            .task
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
+        task.wake();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::RefCell;
+
+    #[test]
+    fn future_is_polled_only_after_its_wake() {
+        let wakers = RefCell::new(Vec::new());
+        let mut future = pin!(seldom_woken(poll_fn(|context| {
+            wakers.borrow_mut().push(context.waker().clone());
+            Poll::<()>::Pending
+        })));
+        let task = Arc::new(OwnWaker {
+            is_woken: AtomicBool::new(false),
+            task: Mutex::new(Waker::noop().clone()),
+        });
+        let waker = Waker::from(task.clone());
+        let mut poll = || {
+            let _ = future.as_mut().poll(&mut Context::from_waker(&waker));
+            wakers.borrow().len()
+        };
+        assert_eq!([poll(), poll()], [1, 1]);
+        wakers.borrow()[0].wake_by_ref();
+        assert!(task.is_woken.load(Ordering::SeqCst));
+        assert_eq!([poll(), poll()], [2, 2]);
+    }
+}
