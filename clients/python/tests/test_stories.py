@@ -140,6 +140,34 @@ def test_killed_node_hides_no_revocation(tmp_path: Path) -> None:
         assert verifier.status.node not in (None, followed.url)
 
 
+def stays_on(stream: object, cluster: Cluster, verifier: Verifier) -> None:
+    """The verifier becomes fresh, and gets a revocation on this stream."""
+    session = cluster.start_session("ada")
+    comes_to(verifier, session["session_jwt"], "accepted")
+    revoke_and_watch(cluster, verifier, session)
+    assert verifier._feed.tracker.stream is stream
+
+
+def test_paused_node_keeps_the_stream(cluster: Cluster, verifier: Verifier) -> None:
+    verifier.ready()
+    stream = verifier._feed.tracker.stream
+    for node in cluster.nodes:
+        node.signal(signal.SIGSTOP)
+    try:
+        wait_until("the verifier is stale", lambda: not verifier.status.fresh)
+    finally:
+        for node in cluster.nodes:
+            node.signal(signal.SIGCONT)
+    stays_on(stream, cluster, verifier)
+
+
+def test_blocked_interpreter_keeps_the_stream(cluster: Cluster, verifier: Verifier) -> None:
+    verifier.ready()
+    stream = verifier._feed.tracker.stream
+    ctypes.PyDLL(None).usleep(2_500_000)  # keeps the lock of the interpreter for longer than a lease
+    stays_on(stream, cluster, verifier)
+
+
 def test_wall_clock_that_jumps_voids_freshness(cluster: Cluster, verifier: Verifier) -> None:
     jwt = cluster.start_session("ada")["session_jwt"]
     assert verdict(verifier, jwt) == "accepted"

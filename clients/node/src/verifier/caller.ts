@@ -4,6 +4,7 @@ import type { IncomingMessage } from "node:http";
 
 /** How long a node may take for the head of a response, or for a short one, milliseconds. */
 const TIMEOUT_MS = 3_000;
+const LIST_MAX_BYTES = 16 * 1024 * 1024;
 
 /** A node has refused the API key. */
 export class KeyRefused extends NodeError {
@@ -38,9 +39,9 @@ export class Caller {
   }
 
   /** Reads a page of the list of revocations. */
-  async list(node: URL, query: Readonly<Record<string, string>>, maxBytes: number): Promise<Buffer> {
+  async list(node: URL, query: Readonly<Record<string, string>>, timeoutMs = TIMEOUT_MS): Promise<Buffer> {
     const path = withQuery("/v1/revocations", query);
-    return good(await this.#http.send({ node, path, headers: this.#headers(), timeoutMs: TIMEOUT_MS, signal: this.#signal }, maxBytes)).body;
+    return good(await this.#http.send({ node, path, headers: this.#headers(), timeoutMs, signal: this.#signal }, LIST_MAX_BYTES)).body;
   }
 
   /** Opens the stream of revocations. */

@@ -7,7 +7,6 @@ import { ListNeeded, NotFresh, Subscription, type Feed } from "./subscription.js
 import type { Due } from "./tracker.js";
 import { newNonce, Pause } from "./wait.js";
 
-const LIST_MAX_BYTES = 16 * 1024 * 1024;
 /** A node keeps at most 2,000,000 revocations. */
 const PAGES_MAX = 10_000;
 /** How long to wait for room in the memory before the list is fetched again, milliseconds. */
@@ -77,7 +76,7 @@ export class Follower {
     const after = tracker.position === null ? {} : { after: writePosition(tracker.position) };
     const response = await caller.stream(node, { ack: "1", stale: "fail_closed", nonce: this.#ask(), ...after });
     tracker.reset();
-    return await new Subscription(this.#feed, node, response, this.#notFresh).run(this.#signal);
+    return await new Subscription(this.#feed, this.nodes, node, response, this.#notFresh).run(this.#signal);
   }
 
   async #list(node: URL): Promise<void> {
@@ -86,7 +85,7 @@ export class Follower {
     let cursor: string | null = null;
     for (let page = 0; page < PAGES_MAX; page++) {
       const query = { limit: "1000", nonce: this.#ask(), ...(cursor === null ? {} : { cursor }) };
-      cursor = tracker.list(await caller.list(node, query, LIST_MAX_BYTES));
+      cursor = tracker.list(await caller.list(node, query));
       if (cursor === null) return;
     }
     throw new NodeError("its list of revocations has no end");

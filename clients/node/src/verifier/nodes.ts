@@ -7,7 +7,7 @@ const FIRST_PAUSE_MS = 50;
 const FAILED_PAUSE_MS = { min: 100, max: 1_000 };
 /** The pauses after each node has refused the API key. */
 const REFUSED_PAUSE_MS = { min: 10_000, max: 60_000 };
-/** A silent node is given up after three heartbeats, but not before this time, milliseconds. */
+/** The verifier looks for a better node after three missing heartbeats, but not before this time, milliseconds. */
 export const PATIENCE_MIN_MS = 1_000;
 /** How late any heartbeat may be, milliseconds. */
 const LATE_MAX_MS = 500;
@@ -18,6 +18,8 @@ export type Left = "failed" | "refused" | "not_fresh" | "list_needed";
 export class NodeOrder {
   readonly #nodes: readonly URL[];
   #at = 0;
+  /** The node to follow next, if it is known to be better than the current one. */
+  #better: number | null = null;
   #failed = 0;
   #refused = 0;
 
@@ -38,6 +40,11 @@ export class NodeOrder {
     return this.#refused >= this.#nodes.length;
   }
 
+  /** Makes this node the next one. */
+  prefer(node: URL): void {
+    this.#better = this.#nodes.indexOf(node);
+  }
+
   /** The current node was useful, so earlier failures count no more. */
   wasUseful(): void {
     [this.#failed, this.#refused] = [0, 0];
@@ -46,7 +53,7 @@ export class NodeOrder {
   /** Selects the next node. Returns the pause before it, milliseconds. */
   next(left: Left): number {
     if (left === "list_needed") return about(FIRST_PAUSE_MS);
-    this.#at++;
+    [this.#at, this.#better] = [this.#better ?? this.#at + 1, null];
     if (left === "not_fresh") return 0;
     if (left === "refused") return this.#pause(++this.#refused, REFUSED_PAUSE_MS);
     return this.#pause(++this.#failed, FAILED_PAUSE_MS);

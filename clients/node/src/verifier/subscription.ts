@@ -3,16 +3,24 @@ import type { IncomingMessage } from "node:http";
 import { NodeError } from "../http/http.js";
 import type { Caller } from "./caller.js";
 import type { Core } from "./core.js";
-import { PATIENCE_MIN_MS, patienceMs } from "./nodes.js";
+import { writePosition } from "./messages.js";
+import { PATIENCE_MIN_MS, patienceMs, type NodeOrder } from "./nodes.js";
+import { betterNode } from "./scout.js";
 import type { Due, Tracker } from "./tracker.js";
 import { about, newNonce } from "./wait.js";
 
 /** How old the newest anchor may become before another one is needed, microseconds. */
 const ANCHOR_LIFE_US = 30_000_000;
+/** An acknowledgement that no caller waits for is sent after half of this many heartbeat intervals, or up to all. */
+const ACK_HEARTBEATS = 16;
+/** How much longer than its patience the verifier keeps a silent stream while no node is better, milliseconds. */
+const SILENCE_MAX_MS = 30_000;
 /** The pause after a failed acknowledgement, milliseconds. */
 const ACK_PAUSE_MS = 1_000;
 /** The longest patience with heartbeats that renew nothing, milliseconds. */
 const PATIENCE_MAX_MS = 8_000;
+
+const SILENT = "it has fallen silent";
 
 /** The node works, but its heartbeats do not keep the verifier fresh. */
 export class NotFresh extends NodeError {}
@@ -30,27 +38,32 @@ export interface Feed {
 
 export class Subscription {
   readonly #feed: Feed;
+  readonly #nodes: NodeOrder;
   readonly #node: URL;
   readonly #response: IncomingMessage;
   readonly #openedUs: number;
   /** How many nodes in a row did not keep the verifier fresh. The more, the longer it stays with this one. */
   readonly #notFresh: number;
-  /** Ends the subscription if the node is silent for too long. */
+  /** Rings if the node is silent for too long. */
   #silence: NodeJS.Timeout;
   #patienceMs = PATIENCE_MIN_MS;
   #hasHeard = false;
+  #isSilent = false;
+  /** Ends the search for a better node. */
+  #search: AbortController | null = null;
   #ackTimer: NodeJS.Timeout | null = null;
   /** After a failure, the next acknowledgement waits for its timer, however urgent it is. */
   #hasAckFailed = false;
   #end: ((error: Error) => void) | null = null;
 
-  constructor(feed: Feed, node: URL, response: IncomingMessage, notFresh: number) {
+  constructor(feed: Feed, nodes: NodeOrder, node: URL, response: IncomingMessage, notFresh: number) {
     this.#feed = feed;
+    this.#nodes = nodes;
     this.#node = node;
     this.#response = response;
     this.#openedUs = feed.core.clock.read().bootUs;
     this.#notFresh = notFresh;
-    this.#silence = this.#waitForSilence();
+    this.#silence = this.#waitForSilence(this.#patienceMs);
   }
 
   /** Reads the stream, and returns why it has ended. */
@@ -70,6 +83,7 @@ export class Subscription {
     signal.removeEventListener("abort", abort);
     clearTimeout(this.#silence);
     clearTimeout(this.#ackTimer ?? undefined);
+    this.#search?.abort();
     this.#response.destroy();
     return error;
   }
@@ -82,7 +96,7 @@ export class Subscription {
       if (due.events > 0) this.#heard();
       heard(due);
       if (tracker.needsList) throw new ListNeeded("it cannot send all revocations");
-      if (due.beat) this.#checkFreshness();
+      if (due.beat || this.#search !== null) this.#searchIfInDoubt();
       this.#planAck();
     } catch (error) {
       this.#end(error instanceof Error ? error : new Error(String(error)));
@@ -93,45 +107,77 @@ export class Subscription {
     const { core, tracker } = this.#feed;
     this.#hasHeard = true;
     const patience = tracker.stream === null ? PATIENCE_MIN_MS : patienceMs(tracker.stream.heartbeatMs, core.lease?.maxStalenessMs ?? Infinity);
-    if (patience === this.#patienceMs) {
+    if (patience === this.#patienceMs && !this.#isSilent) {
       this.#silence.refresh();
       return;
     }
-    this.#patienceMs = patience;
+    [this.#patienceMs, this.#isSilent] = [patience, false];
     clearTimeout(this.#silence);
-    this.#silence = this.#waitForSilence();
+    this.#silence = this.#waitForSilence(patience);
   }
 
-  #waitForSilence(): NodeJS.Timeout {
-    const end = (): void => {
+  #waitForSilence(ms: number): NodeJS.Timeout {
+    const ring = (): void => {
       this.#hasHeard = false;
       // After a blocked event loop, timers run before the messages that wait are read. `setImmediate` runs after them.
       setImmediate(() => {
-        if (!this.#hasHeard) this.#end?.(new NodeError("it has fallen silent"));
+        if (!this.#hasHeard) this.#fellSilent();
       });
     };
-    return setTimeout(end, this.#patienceMs).unref();
+    return setTimeout(ring, ms).unref();
   }
 
-  /** Leaves a node whose own knowledge grows old, while the lease is still valid. */
-  #checkFreshness(): void {
+  #fellSilent(): void {
+    if (this.#end === null) return;
+    if (this.#isSilent) {
+      this.#end(new NodeError(SILENT));
+      return;
+    }
+    this.#isSilent = true;
+    this.#silence = this.#waitForSilence(SILENCE_MAX_MS);
+    this.#searchIfInDoubt();
+  }
+
+  /** Searches for a better node for as long as the stream is silent or does not keep the verifier fresh. */
+  #searchIfInDoubt(): void {
+    if (this.#isSilent || this.#isBehind()) {
+      if (this.#search === null) void this.#leaveForBetterNode();
+      return;
+    }
+    this.#search?.abort();
+    this.#search = null;
+  }
+
+  async #leaveForBetterNode(): Promise<void> {
+    const { core, caller, tracker } = this.#feed;
+    const nodes = [...this.#nodes.all.slice(1), this.#node];
+    const after = tracker.position === null ? null : writePosition(tracker.position);
+    this.#search = new AbortController();
+    const better = await betterNode({ core, caller, nodes, after }, this.#search.signal);
+    if (better === null || this.#end === null) return;
+    this.#nodes.prefer(better);
+    this.#end(this.#isSilent ? new NodeError(SILENT) : new NotFresh("it is not up to date"));
+  }
+
+  /** Whether the heartbeats renew nothing, or the node's own knowledge grows old. The lease may still be valid. */
+  #isBehind(): boolean {
     const { core, tracker } = this.#feed;
     const now = core.clock.read();
     const patience = this.#patienceMs;
     const renewedUs = Math.max(tracker.stream?.renewedUs ?? 0, this.#openedUs);
     const renewsNothing = now.bootUs - renewedUs > Math.max(Math.min(patience * 2 ** this.#notFresh, PATIENCE_MAX_MS), patience) * 1000;
-    const oldUs = Math.max((core.lease?.maxStalenessMs ?? Infinity) * 0.75, patience) * 1000;
+    const oldUs = Math.max((core.lease?.maxStalenessMs ?? Infinity) * 0.625, patience) * 1000;
     const growsOld = this.#notFresh === 0 && core.lease !== null && now.bootUs - core.lease.asOfUs > oldUs;
-    if (renewsNothing || growsOld) throw new NotFresh("it is not up to date");
+    return renewsNothing || growsOld;
   }
 
-  /** Acknowledges at once if a confirmation waits or an anchor is needed, else at a random moment soon. */
+  /** Acknowledges at once if a confirmation waits or an anchor is needed, else at a random moment within seconds. */
   #planAck(): void {
     const { core, tracker } = this.#feed;
     if (this.#hasAckFailed || tracker.stream === null) return;
     const isAnchorOld = tracker.stream.anchorAgeUs(core.clock.read()) > ANCHOR_LIFE_US;
     if (tracker.ackDue === "now" || isAnchorOld) void this.#acknowledge();
-    else if (tracker.ackDue === "soon" && this.#ackTimer === null) this.#acknowledgeIn(about(tracker.stream.heartbeatMs));
+    else if (tracker.ackDue === "soon" && this.#ackTimer === null) this.#acknowledgeIn(about(tracker.stream.heartbeatMs * ACK_HEARTBEATS));
   }
 
   #acknowledgeIn(ms: number): void {

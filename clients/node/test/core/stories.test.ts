@@ -149,6 +149,31 @@ suite("a verifier and one node", { skip: noNode }, () => {
     await service.ask(`await session_revoked ${session_jwt}`);
   });
 
+  /** The verifier becomes fresh and gets a revocation, and it has never left a stream. */
+  async function keepsItsStream(verifier: Verifier): Promise<void> {
+    await verifier.ready();
+    const { session, session_jwt } = await client.start({ user_id: "ada" });
+    await client.revoke({ session_id: session.session_id });
+    await until("the revocation has come", () => verdict(verifier, session_jwt) === "session_revoked");
+    assert.equal(verifier.status.problem, null);
+    verifier.close();
+  }
+
+  test("a paused node keeps the stream", async () => {
+    const verifier = await ready();
+    const [node] = cluster.nodes;
+    node?.signal("SIGSTOP");
+    await until("the verifier is stale", () => !verifier.status.fresh).finally(() => node?.signal("SIGCONT"));
+    await keepsItsStream(verifier);
+  });
+
+  test("a blocked event loop keeps the stream", async () => {
+    const verifier = await ready();
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, MAX_STALENESS_MS + 500);
+    assert.equal(verifier.status.fresh, false);
+    await keepsItsStream(verifier);
+  });
+
   test("a JWT of a new key is accepted at once, and one of a withdrawn key is not", async () => {
     const verifier = await ready();
     const old = await client.start({ user_id: "ada" });

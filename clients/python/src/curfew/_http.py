@@ -104,11 +104,14 @@ class Sender:
         return Response(response.status_code, response.headers, body.join())
 
     def open(self, request: Request) -> httpx.Response:
-        """Returns a response whose body is still to be read. ``timeout`` then limits each silence."""
+        """Returns a response whose body is still to be read. ``timeout`` limits the wait for its head."""
+        built = request.build()
         try:
-            return self._own_transport().handle_request(request.build())
+            response = self._own_transport().handle_request(built)
         except httpx.TransportError as error:
             raise NodeError(_reason(error)) from None
+        response.request = built
+        return response
 
     def close(self) -> None:
         """Closes the connections. A later request opens new ones."""
@@ -159,8 +162,10 @@ class AsyncSender:
 _LIMITS = httpx.Limits(max_connections=None, max_keepalive_connections=20, keepalive_expiry=KEEP_ALIVE_SECONDS)
 
 
-def read(response: httpx.Response) -> Iterator[bytes]:
+def read(response: httpx.Response, silence: float) -> Iterator[bytes]:
     """The parts of a body as they arrive. Raises :class:`NodeError` when the connection ends or is silent."""
+    # httpx looks at the time limit again when the body begins.
+    response.request.extensions["timeout"]["read"] = silence
     try:
         yield from response.iter_raw()
     except httpx.TransportError as error:

@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
 ANCHOR_SECONDS = 30.0
 """After a part of this time, an acknowledgement gets a new anchor."""
+ACK_HEARTBEATS = 16
+"""An acknowledgement that no caller waits for is sent after half of this many heartbeat intervals, or up to all."""
 ACK_RETRY_SECONDS = 1.0
 KEYS_SECONDS = 300.0
 KEYS_RETRY_MIN_SECONDS = 0.1
@@ -153,8 +155,8 @@ class Caller:
         if stream.news > stream.acked:
             # If all verifiers acknowledged at once, that would delay the same revocation on its way to others.
             if not self._ack_planned_us:
-                self._ack_planned_us = now.boot_us + random.randrange(stream.heartbeat_ms * 1000 + 1)
-            return self._ack_planned_us
+                self._ack_planned_us = now.boot_us + _us(about(stream.heartbeat_ms * ACK_HEARTBEATS / 1000))
+            return min(self._ack_planned_us, stream.anchored.boot_us + self._anchor_us)
         return stream.anchored.boot_us + self._anchor_us
 
     def _now_us(self) -> int:

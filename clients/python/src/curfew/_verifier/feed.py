@@ -1,4 +1,4 @@
-"""What the two threads of a verifier share: the core, the tracker, and the requests that both send."""
+"""What the threads of a verifier share: the core, the tracker, and the requests that they send."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ class Feed:
         return self.core.is_fresh(self.clocks.read()) and len(self.core.keys) > 0 and bool(self.core.issuers)
 
     def close(self) -> None:
-        """Ends both threads soon, and voids the lease."""
+        """Ends the threads soon, and voids the lease."""
         self.is_closed = True
         self.calls_due.set()
         with self.lock:

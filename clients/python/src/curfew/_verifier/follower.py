@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import socket
+import threading
 import time
 from typing import TYPE_CHECKING
 
@@ -11,18 +12,26 @@ from .._http import NodeError, read
 from .feed import Feed, StatusError, log
 from .messages import FeedError
 from .nodes import Nodes, silence_seconds
+from .scout import Scout, StreamHealth
 
 if TYPE_CHECKING:
     import httpx
 
 HEARTBEAT_MS = 250
-"""What a node promises by default. The first stream is left early if it promises more."""
+"""What a node promises by default."""
+SILENCE_MAX_SECONDS = 30.0
+"""How much longer than its patience the verifier keeps a silent stream while no node is better."""
 PATIENCE_SECONDS_MAX = 8.0
 FULL_PAUSE_SECONDS = 10.0
 
 
-class NotFreshError(Exception):
-    """The heartbeats of a node renew nothing."""
+class BetterNodeError(Exception):
+    """The stream was silent or did not keep the verifier fresh, and a node is better."""
+
+    def __init__(self, node: str, *, is_behind: bool) -> None:
+        super().__init__("it is not up to date" if is_behind else "it has fallen silent")
+        self.node = node
+        self.is_behind = is_behind
 
 
 class ResyncError(Exception):
@@ -45,12 +54,13 @@ class Follower:
         """Never returns before the verifier is closed."""
         feed, nodes = self._feed, self._nodes
         while not feed.is_closed:
-            node, refused, not_fresh = nodes.current, None, False
+            node, refused, better, not_fresh = nodes.current, None, None, False
             try:
                 self._follow(node)
                 trouble = "the stream has ended"
-            except NotFreshError:
-                not_fresh, trouble = True, "it is not up to date"
+            except BetterNodeError as error:
+                better, not_fresh, trouble = error.node, error.is_behind, str(error)
+                self._not_fresh += not_fresh
             except ResyncError:
                 trouble = "the stream has a gap"
             except StatusError as error:
@@ -66,25 +76,18 @@ class Follower:
                 trouble = type(error).__name__
             self._leave(node, trouble, refused)
             if not feed.is_closed:
-                time.sleep(nodes.leave(at_once=not_fresh, refused=refused is not None))
+                time.sleep(nodes.leave(to=better, at_once=not_fresh, refused=refused is not None))
         self._sender.close()
         feed.calls_due.set()
 
     def interrupt(self) -> None:
         """Ends the stream at once."""
-        if stream := self._socket():
-            with contextlib.suppress(OSError):
-                stream.shutdown(socket.SHUT_RDWR)
+        _interrupt(self.response)
 
     def abandon(self) -> None:
         """Closes the socket that a forked child has inherited. Else the node waits for the stream of its parent."""
-        if stream := self._socket():
+        if stream := _socket(self.response):
             stream.close()
-
-    def _socket(self) -> socket.socket | None:
-        stream = self.response and self.response.extensions.get("network_stream")
-        found = stream and stream.get_extra_info("socket")
-        return found if isinstance(found, socket.socket) else None
 
     def _leave(self, node: str, trouble: str, refused: int | None) -> None:
         feed = self._feed
@@ -121,17 +124,33 @@ class Follower:
         try:
             if self.response.status_code != 200:
                 raise StatusError(self.response.status_code)
-            opened_us = feed.clocks.read().boot_us
             with feed.lock:
                 tracker.open()
-            for data in read(self.response):
-                self._receive(node, data, opened_us)
-                if feed.is_closed:
-                    return
+            self._read(node, self.response, SILENCE_MAX_SECONDS + silence)
         finally:
             self.response.close()
 
-    def _receive(self, node: str, data: bytes, opened_us: int) -> None:
+    def _read(self, node: str, response: httpx.Response, silence: float) -> None:
+        """Reads a stream to its end, while a scout watches it."""
+        feed = self._feed
+        opened_us = feed.clocks.read().boot_us
+        health = StreamHealth(self._nodes.in_turn(), lambda: _interrupt(response), opened_us)
+        threading.Thread(target=Scout(feed, health).run, name="curfew-scout", daemon=True).start()
+        try:
+            for data in read(response, silence):
+                self._receive(node, data, opened_us, health)
+                if feed.is_closed:
+                    return
+        except NodeError:
+            if health.better is None:
+                raise
+        finally:
+            health.is_closed = True
+            health.changed.set()
+        if health.better is not None:
+            raise BetterNodeError(health.better, is_behind=health.is_behind)
+
+    def _receive(self, node: str, data: bytes, opened_us: int, health: StreamHealth) -> None:
         feed, tracker = self._feed, self._feed.tracker
         with feed.lock:
             due = tracker.receive(data, feed.clocks.read())
@@ -141,6 +160,7 @@ class Follower:
             raise ResyncError
         if stream is None:
             return
+        health.heard_us, health.patience = feed.clocks.read().boot_us, silence_seconds(stream.heartbeat_ms)
         if feed.node is None:
             self._heartbeat_ms, feed.node = stream.heartbeat_ms, node
             feed.refused_status = None
@@ -151,20 +171,29 @@ class Follower:
         if due.beats:
             self._nodes.were_of_use()
             self._not_fresh = 0 if due.renewed else self._not_fresh
-            self._check_use(opened_us)
+            was_behind = health.is_behind
+            health.is_behind = self._is_behind(max(stream.renewed_us, opened_us), health.patience)
+            if health.is_behind and not was_behind:
+                health.changed.set()
         feed.notify()
 
-    def _check_use(self, opened_us: int) -> None:
-        """Leaves a node whose heartbeats renew nothing, while the lease is still valid."""
-        feed, stream = self._feed, self._feed.tracker.stream
-        if stream is None or not feed.tracker.is_listed:
-            return
-        now_us, patience = feed.clocks.read().boot_us, silence_seconds(stream.heartbeat_ms)
+    def _is_behind(self, renewed_us: int, patience: float) -> bool:
+        """Whether the heartbeats renew nothing, or the node's own knowledge grows old. The lease may still be valid."""
+        now_us, lease = self._feed.clocks.read().boot_us, self._feed.core.lease
         longer = max(patience, min(patience * 2 ** min(self._not_fresh, 8), PATIENCE_SECONDS_MAX))
-        lease = feed.core.lease
-        old_us = max(lease.max_staleness_ms * 750, patience * 1_000_000)
-        if now_us - max(stream.renewed_us, opened_us) > longer * 1_000_000 or (
+        old_us = max(lease.max_staleness_ms * 625, patience * 1_000_000)
+        return now_us - renewed_us > longer * 1_000_000 or (
             self._not_fresh == 0 and lease.until_us > 0 and now_us - lease.as_of_us > old_us
-        ):
-            self._not_fresh += 1
-            raise NotFreshError
+        )
+
+
+def _interrupt(response: httpx.Response | None) -> None:
+    if stream := _socket(response):
+        with contextlib.suppress(OSError):
+            stream.shutdown(socket.SHUT_RDWR)
+
+
+def _socket(response: httpx.Response | None) -> socket.socket | None:
+    stream = response and response.extensions.get("network_stream")
+    found = stream and stream.get_extra_info("socket")
+    return found if isinstance(found, socket.socket) else None

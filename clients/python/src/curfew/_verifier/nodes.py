@@ -46,9 +46,15 @@ class Nodes:
         """The current node has sent a heartbeat, so earlier failures are forgotten."""
         self.failed = self.refused = 0
 
-    def leave(self, *, at_once: bool = False, refused: bool = False) -> float:
-        """Changes to the next node; returns the pause before it, in seconds."""
-        self.urls.append(self.urls.pop(0))
+    def in_turn(self) -> list[str]:
+        """All nodes in the order in which they are tried. The current one is the last."""
+        return self.urls[1:] + self.urls[:1]
+
+    def leave(self, *, to: str | None = None, at_once: bool = False, refused: bool = False) -> float:
+        """Changes to the node ``to``, or else to the next one; returns the pause before it, in seconds."""
+        urls = self.in_turn()
+        first = urls.index(to) if to else 0
+        self.urls = urls[first:] + urls[:first]
         if at_once:
             return 0.0
         if refused:
