@@ -93,7 +93,11 @@ impl Census {
 
 /// The processes with the verifiers. They end when this is dropped.
 #[derive(Debug)]
-pub(super) struct Fleet(Vec<VerifierProcess>);
+pub(super) struct Fleet {
+    /// The number of verifiers that the processes are to run together.
+    pub(super) verifiers: u64,
+    processes: Vec<VerifierProcess>,
+}
 
 #[derive(Debug)]
 struct VerifierProcess {
@@ -103,8 +107,8 @@ struct VerifierProcess {
 }
 
 impl Fleet {
-    /// Starts processes without verifiers.
-    pub(super) fn start(processes: u64) -> Result<Self, NoFigure> {
+    /// Starts the processes. [`Request::Start`] starts their verifiers.
+    pub(super) fn start(processes: u64, verifiers: u64) -> Result<Self, NoFigure> {
         let start = |_| {
             let mut command = Command::new(std::env::current_exe()?);
             command
@@ -121,20 +125,26 @@ impl Fleet {
         (0..processes)
             .map(start)
             .collect::<Result<_, _>>()
-            .map(Self)
+            .map(|processes| Self {
+                verifiers,
+                processes,
+            })
     }
 
     pub(super) fn pids(&self) -> Vec<u32> {
-        self.0.iter().map(|process| process.child.id()).collect()
+        self.processes
+            .iter()
+            .map(|process| process.child.id())
+            .collect()
     }
 
     /// Sends each process the request for its number, and adds up the responses.
     pub(super) fn ask(&mut self, request: impl Fn(usize) -> Request) -> Result<Census, NoFigure> {
-        for (nth, process) in self.0.iter_mut().enumerate() {
+        for (nth, process) in self.processes.iter_mut().enumerate() {
             writeln!(process.requests, "{}", serde_json::json!(request(nth)))?;
         }
         let mut all = Census::default();
-        for process in &mut self.0 {
+        for process in &mut self.processes {
             let mut line = String::new();
             process.responses.read_line(&mut line)?;
             let census = serde_json::from_str(&line);

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const MEMORY: RowQuestion = line(
-    "10,000 verifiers on three nodes: a node's memory for one of them",
+    "10,000 verifiers (quick: 1,000) on three nodes: a node's memory for one of them",
     Unit::Bytes,
     65_536.0,
 );
@@ -42,6 +42,7 @@ const TO_REFUSE: RowQuestion = line(
 const MAX_STALENESS_MS: f64 = 2_000.0;
 const NODES: u64 = 3;
 const VERIFIERS: u64 = 10_000;
+const VERIFIERS_QUICK: u64 = 1_000;
 /// Each process has its own API key, like a service.
 const PROCESSES: u64 = 4;
 /// The time limit for all verifiers to follow a node and to be fresh.
@@ -64,11 +65,16 @@ pub(super) fn measure(bench: &BenchContext, told: &mut RowResults) {
     let mut notes = Vec::new();
     let questions = [MEMORY, CPU, TO_FOLLOW, STALE, TO_REFUSE];
     bench.row(&questions, told, &cluster, |cluster| {
-        let mut fleet = Fleet::start(PROCESSES)?;
+        let verifiers = if bench.plan.quick {
+            VERIFIERS_QUICK
+        } else {
+            VERIFIERS
+        };
+        let mut fleet = Fleet::start(PROCESSES, verifiers)?;
         let session = cluster.client("bench").start_surely(1, "f1");
         bench
             .progress
-            .say(&format!("F1: connecting {} verifiers", grouped(VERIFIERS)));
+            .say(&format!("F1: connecting {} verifiers", grouped(verifiers)));
         let mut lines = idle(cluster, &mut fleet, &mut notes)?;
         bench.progress.say("F1: killing the leader");
         // The figures of the idle streams stand even if the verifiers do not recover.
@@ -90,23 +96,24 @@ fn idle(
     fleet: &mut Fleet,
     notes: &mut Vec<String>,
 ) -> Result<Vec<TableLine>, NoFigure> {
-    let nodes = ours::pids(cluster);
+    let (nodes, verifiers) = (ours::pids(cluster), fleet.verifiers);
     let [empty_cores] = cores([&nodes], EMPTY_FOR)?;
     let empty_bytes = memory(&nodes)?;
     connect(cluster, fleet)?;
     fleet.ask(|_| Request::Reset)?;
     let [node_cores, verifier_cores] = cores([&nodes, &fleet.pids()], IDLE_FOR)?;
-    let bytes = memory(&nodes)?.saturating_sub(empty_bytes) / VERIFIERS;
+    let bytes = memory(&nodes)?.saturating_sub(empty_bytes) / verifiers;
     let census = fleet.ask(|_| Request::Count)?;
     notes.push(format!(
-        "F1: verifiers of the library in {PROCESSES} processes on the same machine. Idle for {} s: the nodes use {node_cores:.2} cores ({empty_cores:.2} without \
+        "F1: {} verifiers of the library in {PROCESSES} processes on the same machine. Idle for {} s: the nodes use {node_cores:.2} cores ({empty_cores:.2} without \
          verifiers), the verifiers {verifier_cores:.2} cores and {} bytes each; {} were stale; streams lost: {}.",
-        IDLE_FOR.as_secs(),
-        grouped(memory(&fleet.pids())? / VERIFIERS),
+grouped(verifiers),
+ IDLE_FOR.as_secs(),
+        grouped(memory(&fleet.pids())? / verifiers),
         grouped(census.stale_us.len() as u64),
         lost_in_words(&census, None)
     ));
-    let us_a_second = (node_cores - empty_cores) * 1e6 / VERIFIERS as f64;
+    let us_a_second = (node_cores - empty_cores) * 1e6 / verifiers as f64;
     Ok(vec![figure(MEMORY, bytes as f64), figure(CPU, us_a_second)])
 }
 
@@ -124,8 +131,9 @@ fn connect(cluster: &TestCluster, fleet: &mut Fleet) -> Result<(), NoFigure> {
     let keys: Vec<String> = (0..PROCESSES).map(new_key).collect();
     // A verifier whose key a node does not know yet would pause for seconds.
     crate::facts::equal_digests(cluster);
+    let count = fleet.verifiers / PROCESSES;
     fleet.ask(|nth| Request::Start {
-        count: VERIFIERS / PROCESSES,
+        count,
         nodes: (1..=NODES).map(|node| address(cluster, node)).collect(),
         issuer: issuer.clone(),
         api_key: keys[nth].clone(),
@@ -144,12 +152,13 @@ fn kill(
     let leader = cluster.wait_leader();
     let (dead, other) = (address(cluster, leader), leader % NODES + 1);
     let before = fleet.ask(|_| Request::Reset)?;
+    let verifiers = fleet.verifiers;
     let killed_us = now_us();
     cluster.kill(leader);
     let acknowledged_us = cluster.client("bench").revoke_surely(other, session).t1;
     let [node_cores, verifier_cores] = cores([&ours::pids(cluster), &fleet.pids()], WATCH_FOR)?;
     let mut census = until_whole(cluster, fleet, |it| {
-        it.revoked == VERIFIERS && !it.following.contains_key(&dead)
+        it.revoked == verifiers && !it.following.contains_key(&dead)
     })?;
     let refusing = fleet
         .ask(|_| Request::Verify(session.jwt.clone()))?
@@ -193,7 +202,7 @@ fn until_whole(
     loop {
         let census = fleet.ask(|_| Request::Count)?;
         let following: u64 = census.following.values().sum();
-        if following == VERIFIERS && census.fresh == VERIFIERS && also(&census) {
+        if following == fleet.verifiers && census.fresh == fleet.verifiers && also(&census) {
             return Ok(census);
         }
         if now_us() > until_us {
