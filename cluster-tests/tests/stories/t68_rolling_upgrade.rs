@@ -130,7 +130,7 @@ fn t68_nodes_are_upgraded_one_by_one() {
     cluster.start(4);
     // The program of the earlier release ends when it reads its own data.
     let (refused_by, reason) = match earlier_program {
-        Some(_) => (4, "encoding version"),
+        Some(_) => (4, "has the store format"),
         None => (1, "node 4 speaks peer protocols"),
     };
     wait_until("node 4 is refused", PATIENCE, || {

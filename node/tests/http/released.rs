@@ -5,7 +5,7 @@
 //! the sessions live for ten years, and an operator has accepted the clock, in case the last entry
 //! is older than 30 days.
 
-use crate::node::{HttpNode, Stopper, fresh_dir, run};
+use crate::node::{HttpNode, Stopper, fresh_dir, run, wait_until};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use curfew_base::clock::Clock;
@@ -14,7 +14,7 @@ use curfew_node::config::{Config, Listen};
 use serde_json::{Value, json};
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const ANNA: &str = "cft_V8DHICoe403Ike_j6TX4vpWS7SsD3m-AW7v4umFAVck";
 const BEN: &str = "cft_ciKTYVR_PcDO_-I1uUQYLmcYsAhRNIk4VTbUoi_8UZM";
@@ -40,13 +40,22 @@ fn copy(from: &Path, to: &Path) {
 
 /// Starts this release with a copy of a released directory. Also returns the root API key.
 fn opened(name: &str) -> (HttpNode, String, Stopper) {
-    let data_dir = fresh_dir(&format!("released-{name}")).join("data");
+    started(copied(name, name))
+}
+
+/// `copy_name` keeps the copies of two tests apart.
+fn copied(name: &str, copy_name: &str) -> PathBuf {
+    let data_dir = fresh_dir(&format!("released-{copy_name}")).join("data");
     copy(
         &Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("tests/released")
             .join(name),
         &data_dir,
     );
+    data_dir
+}
+
+fn started(data_dir: PathBuf) -> (HttpNode, String, Stopper) {
     let root = fs::read_to_string(data_dir.join("root.key")).expect("the root key");
     RecoverClockRequest::leave(&data_dir, ClockRequest::Accept, Clock::system().wall_ms())
         .expect("a request");
@@ -90,6 +99,20 @@ fn directories_of_earlier_format_levels_open_whole() {
             "1f983bdf",
             "cft_1EC0QyO68hHyUd8t6Dr9XmEeM2XGmaNKu1TdgcHeby8",
             "cft_-asumVrwhtMKnu2rR48aO0ZEJ9lBYuPv_Lx9D25lzMw",
+            32_768,
+        ),
+        (
+            "level-18",
+            "662ff926",
+            "cft_8EdjAiRUKm25sZHzrwHnxAKI8vpWghKZ72JI5gUDEj0",
+            "cft_tFzRVAzRHSzb0MJ6d624GQwRjVwrBi9GDNraoxdx_BQ",
+            32_768,
+        ),
+        (
+            "format-4",
+            "679f9ba3",
+            "cft_2wlrufMgXL0b3dEg8jYyPDxgMoSnrL-LYXX1-V14us8",
+            "cft_vnOw_eQTJldtsGA40EcuYVtLfC_ZIjcx2-8c8C06guM",
             32_768,
         ),
     ] {
@@ -148,6 +171,33 @@ fn data_of_sessions_opens_whole() {
     let (dora, stored) = data_of("sess:GzQoI0jwT5yQ2bLkXv7nPd0000000016");
     assert_eq!(dora, "dora");
     assert!(stored.contains(r#""basket":[1,2]"#), "{stored}");
+    stopper.stop().expect("a clean stop");
+}
+
+#[test]
+fn format_3_becomes_format_4_without_a_loss() {
+    let data_dir = copied("level-18", "upgraded");
+    let (node, root, stopper) = started(data_dir.clone());
+    let header = || fs::read_to_string(data_dir.join("FORMAT")).expect("the header");
+    wait_until("the directory has format 4", || {
+        header().contains("format 4")
+    });
+    let body = json!({"user_id": "gustav"});
+    let new = node.ask_as(&root, "POST", "/v1/sessions", Some(&body));
+    let new = new.expect(201, "").body["session_token"].clone();
+    stopper.stop().expect("a clean stop");
+    let segments = fs::read_dir(data_dir.join("log/segments")).expect("the segments");
+    assert_eq!(segments.count(), 1);
+
+    let (node, root, stopper) = started(data_dir);
+    for token in [
+        new,
+        json!("cft_8EdjAiRUKm25sZHzrwHnxAKI8vpWghKZ72JI5gUDEj0"),
+    ] {
+        let body = json!({"session_token": token, "consistency": "strict"});
+        let reply = node.ask_as(&root, "POST", "/v1/sessions/authenticate", Some(&body));
+        reply.expect(200, "");
+    }
     stopper.stop().expect("a clean stop");
 }
 

@@ -30,6 +30,9 @@ const UNFINISHED: &str = "generating";
 const LET_GO_TRIES: usize = 200;
 const LET_GO_PAUSE: Duration = Duration::from_millis(10);
 
+/// A key or a value that was read.
+pub(super) type StoredBytes = sled::IVec;
+
 /// An open database.
 pub(super) struct Database {
     db: sled::Db,

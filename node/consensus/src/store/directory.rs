@@ -2,11 +2,12 @@
 //!
 //! ```text
 //! LOCK        held by the process that uses the directory
-//! FORMAT      curfew-store / format 3 / store <uuid>; written last, so a store with this file is complete
+//! FORMAT      curfew-store / format 4 / store <uuid>; written last, so a store with this file is complete
 //! history     the starts of the node, and what it remembers about other disks (history.rs)
 //! cluster     the cluster id, eight hexadecimal digits; written when the node forms or joins a cluster
 //! marker      what this disk has promised (marker.rs); marker.part is the spare file for the next write
 //! log/ tables/  two sled databases
+//! log/segments/  <number>.seg, the entries of the log; a store of format 3 has them in log/ (log/files.rs)
 //! snapshots/  <index>.snap
 //! ballast     a file to delete when the disk is full (keeper.rs)
 //! ```
@@ -15,7 +16,7 @@
 
 use super::aside::{ASIDE, undo_interrupted};
 use super::database::Database;
-use super::error::OpenError;
+use super::error::{OpenError, StoreError};
 use super::marker::Marker;
 use super::{DataSettings, disk};
 use curfew_core::domain::{ClusterId, StoreUuid};
@@ -23,11 +24,14 @@ use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tracing::info;
 
 /// The format of everything inside the data directory.
-const FORMAT_VERSION: u16 = 3;
+const FORMAT_VERSION: u16 = 4;
+/// The format of stores without segments in the log, and without blocks in the tables.
+const EARLIER_FORMAT: u16 = 3;
 const MAGIC_LINE: &str = "curfew-store";
 /// Endings of names that a directory may hold before its store is created: secrets that were put
 /// there first, notes of a deleted store, the `lost+found` of an ext4 file system, and a store that
@@ -65,6 +69,7 @@ pub(super) struct Directory(Arc<Locked>);
 
 struct Locked {
     path: PathBuf,
+    has_newest_format: AtomicBool,
     _lock: File,
 }
 
@@ -89,12 +94,19 @@ impl Directory {
         refuse_foreign(path)?;
         let directory = Self(Arc::new(Locked {
             path: path.clone(),
+            has_newest_format: AtomicBool::new(true),
             _lock: lock(path)?,
         }));
         let found = read_format(&directory.format())?;
+        if found.is_some_and(|(format, _)| format != FORMAT_VERSION) {
+            directory
+                .0
+                .has_newest_format
+                .store(false, Ordering::Relaxed);
+        }
         directory.make_private()?;
         match found {
-            Some(store) => Ok(OpenDirectory {
+            Some((_, store)) => Ok(OpenDirectory {
                 directory,
                 store,
                 resumed: true,
@@ -117,6 +129,7 @@ impl Directory {
         check_vacant(path)?;
         let directory = Self(Arc::new(Locked {
             path: path.to_owned(),
+            has_newest_format: AtomicBool::new(true),
             _lock: lock(path)?,
         }));
         directory.make_private()?;
@@ -149,12 +162,36 @@ impl Directory {
             disk::remove(&left).map_err(at(&left))?;
         }
         Database::create(&self.log(), settings.log_cache_bytes, store)?;
+        self.create_segments().map_err(at(&self.segments()))?;
         Database::create(&self.tables(), settings.tables_cache_bytes, store)?;
         DirBuilder::new()
             .mode(0o700)
             .create(self.snapshots())
             .map_err(at(&self.snapshots()))?;
         Marker::create(self.marker(), store).map_err(at(&self.marker()))
+    }
+
+    /// False for a store of format 3.
+    pub(super) fn has_newest_format(&self) -> bool {
+        self.0.has_newest_format.load(Ordering::Relaxed)
+    }
+
+    /// Changes a store of format 3 to the newest format.
+    pub(super) fn upgrade_format(&self, store: StoreUuid) -> Result<(), StoreError> {
+        let (segments, format) = (self.segments(), self.format());
+        self.create_segments()
+            .map_err(|error| StoreError::failed("create", &segments, error))?;
+        disk::replace(&format, format_text(store).as_bytes())
+            .map_err(|error| StoreError::failed("write", &format, error))?;
+        self.0.has_newest_format.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn create_segments(&self) -> io::Result<()> {
+        let segments = self.segments();
+        disk::remove(&segments)?;
+        DirBuilder::new().mode(0o700).create(&segments)?;
+        disk::sync_parent(&segments)
     }
 
     /// Writes the header. From now on the store exists.
@@ -218,6 +255,10 @@ impl Directory {
 
     pub(super) fn log(&self) -> PathBuf {
         self.path().join("log")
+    }
+
+    pub(super) fn segments(&self) -> PathBuf {
+        self.log().join("segments")
     }
 
     pub(super) fn tables(&self) -> PathBuf {
@@ -428,8 +469,8 @@ fn format_text(store: StoreUuid) -> String {
     format!("{MAGIC_LINE}\nformat {FORMAT_VERSION}\nstore {store}\n")
 }
 
-/// The store's uuid from its header; `None` when there is no header.
-fn read_format(path: &Path) -> Result<Option<StoreUuid>, OpenError> {
+/// The format and the store's uuid from its header; `None` when there is no header.
+fn read_format(path: &Path) -> Result<Option<(u16, StoreUuid)>, OpenError> {
     let text = match fs::read(path) {
         Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -444,19 +485,20 @@ fn read_format(path: &Path) -> Result<Option<StoreUuid>, OpenError> {
         .and_then(|line| line.strip_prefix("format "))
         .unwrap_or_default()
         .to_owned();
-    if found != FORMAT_VERSION.to_string() {
+    let known = [EARLIER_FORMAT, FORMAT_VERSION];
+    let Some(format) = known.into_iter().find(|known| found == known.to_string()) else {
         return Err(OpenError::UnknownFormat {
             path: path.to_owned(),
             found,
             known: FORMAT_VERSION,
         });
-    }
+    };
     let store = lines
         .next()
         .and_then(|line| line.strip_prefix("store "))
         .and_then(|uuid| uuid.parse().ok());
     match (store, lines.next()) {
-        (Some(store), None) => Ok(Some(store)),
+        (Some(store), None) => Ok(Some((format, store))),
         _ => Err(OpenError::damaged(path, "it names no store uuid")),
     }
 }
@@ -491,7 +533,7 @@ mod tests {
         );
         assert_eq!(
             fs::read_to_string(settings.data_dir.join("FORMAT")).unwrap(),
-            "curfew-store\nformat 3\nstore abababab-abab-abab-abab-abababababab\n"
+            "curfew-store\nformat 4\nstore abababab-abab-abab-abab-abababababab\n"
         );
         drop(made);
         let found = Directory::open(&settings, StoreUuid([1; 16])).unwrap();

@@ -26,13 +26,13 @@ pub enum OpenError {
     #[error("{} already holds the data of a node, and is not overwritten: choose an empty directory", .0.display())]
     Taken(PathBuf),
     /// Another version of curfew wrote the store, in a format that this version cannot read.
-    #[error("{} has the store format {found:?}, but this release reads format {known}: start the release that wrote it", .path.display())]
+    #[error("{} has the store format {found:?}, but this release reads formats up to {known}: start the release that wrote it", .path.display())]
     UnknownFormat {
         /// The header file.
         path: PathBuf,
         /// The format that it names.
         found: String,
-        /// The format that this program reads.
+        /// The newest format that this program reads.
         known: u16,
     },
     /// Data is missing that this disk had promised to keep.

@@ -35,7 +35,6 @@ pub(crate) mod testing;
 mod tests;
 
 pub use aside::{SetAside, undo_interrupted};
-pub(crate) use curfew_core::state::Row;
 pub use directory::{Identity, belongs_to_cluster, check_owner, check_vacant, is_in_use};
 pub(crate) use disk::{RealSync, Syncer};
 pub use entry::LogPos;
@@ -56,7 +55,7 @@ use curfew_core::domain::StoreUuid;
 use database::Database;
 use directory::Directory;
 use keeper::Space;
-use log::{LogState, RecoveredLog};
+use log::{LogFiles, LogState, RecoveredLog};
 use marker::Marker;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -130,8 +129,8 @@ impl Store {
         let identity = Identity::open(directory.clone(), store)?;
         let history = HistoryFile::open(directory.clone(), store)?;
         let marker = Marker::open(directory.marker(), store)?;
-        let log_db = Database::open(
-            &directory.log(),
+        let log_files = LogFiles::open(
+            directory.clone(),
             settings.log_cache_bytes,
             store,
             Arc::clone(&syncer),
@@ -142,11 +141,12 @@ impl Store {
             store,
             syncer,
         )?;
-        let (mut recovered, found_snapshots) = read_both(&log_db, &marker, &directory.snapshots())?;
+        let (mut recovered, found_snapshots) =
+            read_both(&log_files, &marker, &directory.snapshots())?;
         let mut rows = Rows::open(tables_db, health.clone(), directory.clone())?;
         restore(&mut rows, &recovered, &found_snapshots)?;
-        recovered.keeps(&log_db, &marker, rows.written())?;
-        join(&mut recovered, &log_db, &rows)?;
+        recovered.keeps(&log_files.db, &marker, rows.written())?;
+        join(&mut recovered, &log_files, &rows)?;
         let purged = recovered.bounds.last_purged;
         let snapshots = Snapshots::start(
             directory.clone(),
@@ -158,10 +158,9 @@ impl Store {
 
         let tables_durable = rows.durable();
         let shared = Arc::new(LogState::new(
-            log_db,
+            log_files,
             marker,
             health.clone(),
-            directory,
             recovered,
             settings.log_tail_entries,
         ));
@@ -187,7 +186,7 @@ impl Store {
 
 /// Reads the whole log and all snapshots, in parallel because both can take long.
 fn read_both(
-    log: &Database,
+    log: &LogFiles,
     marker: &Marker,
     snapshots: &Path,
 ) -> Result<(RecoveredLog, snapshots::FoundSnapshots), OpenError> {
@@ -235,12 +234,13 @@ fn restore(
 /// their entries, so only a snapshot can take the tables beyond the end of the log. Where both know
 /// an entry, it must be the same one. (Before a snapshot is loaded, the Raft engine truncates the
 /// entries that contradict it.)
-fn join(log: &mut RecoveredLog, log_db: &Database, rows: &Rows) -> Result<(), OpenError> {
+fn join(log: &mut RecoveredLog, files: &LogFiles, rows: &Rows) -> Result<(), OpenError> {
+    let log_db = &files.db;
     let Some(written) = rows.written() else {
         return Ok(());
     };
     if index(log.bounds.last) >= Some(written.index) {
-        return match log.at(log_db, written.index)? {
+        return match log.at(files, written.index)? {
             Some(own) if own != written => Err(OpenError::damaged(
                 log_db.dir(),
                 format!("the log has entry {own}, but the tables have entry {written}"),

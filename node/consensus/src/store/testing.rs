@@ -20,6 +20,22 @@ impl Home {
         Self(tempfile::tempdir().expect("a temporary directory"))
     }
 
+    /// With an empty store of format 3, whose log has its entries in the database.
+    pub(crate) fn of_format_3() -> Self {
+        let home = Self::new();
+        drop(home.open().unwrap());
+        let dir = home.settings().data_dir;
+        std::fs::remove_dir(dir.join("log/segments")).unwrap();
+        let header = format!("curfew-store\nformat 3\nstore {STORE}\n");
+        std::fs::write(dir.join("FORMAT"), header).unwrap();
+        home
+    }
+
+    /// One store of each format.
+    pub(crate) fn of_each_format() -> [Self; 2] {
+        [Self::of_format_3(), Self::new()]
+    }
+
     pub(crate) fn settings(&self) -> DataSettings {
         DataSettings {
             data_dir: self.0.path().join("data"),

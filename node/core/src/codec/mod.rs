@@ -6,7 +6,7 @@
 
 mod level;
 
-pub use level::{LAST_UNRECORDED_LEVEL, NEWEST_LEVEL, OLDEST_LEVEL, needs};
+pub use level::{FORMAT_4_LEVEL, LAST_UNRECORDED_LEVEL, NEWEST_LEVEL, OLDEST_LEVEL, needs};
 pub(crate) use level::{LevelNumber, Since, SinceOr, TextSince};
 
 use bincode::config::{Configuration, LittleEndian, Varint};
@@ -17,6 +17,9 @@ use serde::de::DeserializeOwned;
 /// begins with its level.
 pub const VERSION: u8 = 2;
 const FIRST_NAMED_LEVEL: u32 = LAST_UNRECORDED_LEVEL + 1;
+
+/// Room for a usual session or command, so that the encoder need not move its bytes.
+const USUAL_BYTES: usize = 256;
 
 /// The most bytes that decoding one value may claim.
 pub(crate) const DECODE_MAX_BYTES: usize = 16 * 1024 * 1024;
@@ -87,7 +90,8 @@ fn encode_at<T: Serialize + ?Sized>(at: u32, value: &T) -> (Vec<u8>, u32) {
     } else {
         u8::try_from(at).expect("levels are small numbers")
     };
-    let mut bytes = vec![first];
+    let mut bytes = Vec::with_capacity(USUAL_BYTES);
+    bytes.push(first);
     let (_, needed) = level::during(at, || {
         bincode::serde::encode_into_std_write(value, &mut bytes, config())
             .expect("types of the log serialise without failure")

@@ -67,13 +67,23 @@ pub(crate) async fn run(core: Arc<ClusterCore>, init: MakeInit) {
 /// Proposes what the leader has to record, until this node stops. A write may wait long for a slow
 /// disk, and [`run`] must notice such a disk.
 pub(crate) async fn record_when_due(core: Arc<ClusterCore>) {
+    let mut is_upgraded = false;
     while !core.local.is_draining() {
         wait::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
         core.changes.membership.raise_level().await;
+        is_upgraded = is_upgraded || upgrade_format(&core.local).await;
         bound_session_bytes(&core).await;
         share_audit_log(&core).await;
         record_time(&core).await;
     }
+}
+
+/// Changes the data directory to the newest format, as soon as no member can go back to an earlier
+/// release. Returns whether it has that format.
+async fn upgrade_format(local: &Local) -> bool {
+    local.oldest_protocol() >= codec::FORMAT_4_LEVEL
+        && local.store.health.writable()
+        && local.store.log.upgrade_format().await.is_ok()
 }
 
 /// Makes the first command, if the cluster has none and it is the task of this node.

@@ -106,7 +106,7 @@ impl StateMachine {
         let (answers, rows, events, membership) = self.change(work)?;
         let Some(last) = self.last else { return Ok(()) };
         self.tables
-            .write(last, membership, rows.into_iter().map(store_row).collect())
+            .write(last, membership, rows)
             .await
             .map_err(io_error)?;
         self.tell(last.index, &events);
@@ -384,13 +384,6 @@ impl RaftSnapshotBuilder<Engine> for SnapshotWriting {
             "built a snapshot"
         );
         opened(file)
-    }
-}
-
-fn store_row(row: Row) -> crate::store::Row {
-    crate::store::Row {
-        key: row.key,
-        value: row.value,
     }
 }
 

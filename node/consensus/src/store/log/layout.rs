@@ -1,4 +1,5 @@
-//! The layout of the log in its database.
+//! The layout of the log in its database. Only a store of format 3 writes entries and the committed
+//! position there (files.rs). The segments use the same runs.
 //!
 //! - `e` + index: a run of consecutive entries, the first of which has this index. Each entry is
 //!   stored as `[length u32][entry (entry.rs)]`. A run has at most `PART_BYTES` bytes, unless it is
@@ -14,6 +15,7 @@ use super::super::entry::{LogEntry, LogPos, Vote};
 use super::super::error::StoreError;
 use super::super::fields::{self, Fields, PART_BYTES};
 use std::ops::Range;
+use std::path::Path;
 
 const VOTE: &[u8] = b"mvote";
 const COMMITTED: &[u8] = b"mcommitted";
@@ -46,12 +48,7 @@ impl RunBuilder {
             self.put(batch);
             self.first = entry.at.index;
         }
-        self.bytes.extend_from_slice(
-            &u32::try_from(len)
-                .expect("an entry has at most 16 MiB")
-                .to_be_bytes(),
-        );
-        entry.encode_to(&mut self.bytes);
+        put_record(&mut self.bytes, entry);
         self.next = entry.at.index.saturating_add(1);
     }
 
@@ -68,6 +65,19 @@ impl RunBuilder {
         }
         self.bytes.clear();
     }
+}
+
+/// Adds an entry to a run.
+pub(super) fn put_record(run: &mut Vec<u8>, entry: &LogEntry) {
+    let len = u32::try_from(entry.encoded_len()).expect("an entry has at most 16 MiB");
+    run.extend_from_slice(&len.to_be_bytes());
+    entry.encode_to(run);
+}
+
+/// How many entries a run has. `None` if it ends within a record.
+pub(super) fn count_whole(run: &[u8]) -> Option<u64> {
+    let (count, end) = records(run).fold((0, 0), |(count, _), (_, end)| (count + 1, end));
+    (end == run.len()).then_some(count)
 }
 
 /// The complete records of a run in order, each with the offset at which it ends. The first piece
@@ -126,23 +136,27 @@ pub(super) fn purged(db: &Database) -> Result<Option<LogPos>, StoreError> {
     db.record(PURGED, LogPos::from_bytes)
 }
 
-/// The entries from the index `from` on, and below `to` if that is given, in order. The CRC of each
-/// is checked.
+/// The entries of `wanted`, in order. The CRC of each is checked.
 pub(super) fn entries(
     db: &Database,
-    from: u64,
-    to: Option<u64>,
+    wanted: Range<u64>,
 ) -> Result<impl Iterator<Item = Result<LogEntry, StoreError>> + '_, StoreError> {
-    let begin = run_at(db, from)?.unwrap_or(from);
-    let end = to.map_or(END.to_vec(), |to| entry_key(to).to_vec());
-    let wanted = from..to.unwrap_or(u64::MAX);
-    Ok(runs(db, begin, &end).flat_map(move |run| {
-        let entries = run.and_then(|(first, run)| entries_of(db, first, &run, &wanted));
-        entries.map_or_else(
-            |error| vec![Err(error)],
-            |entries| entries.into_iter().map(Ok).collect(),
-        )
-    }))
+    let begin = run_at(db, wanted.start)?.unwrap_or(wanted.start);
+    Ok(
+        runs(db, begin, &entry_key(wanted.end)).flat_map(move |run| {
+            one_by_one(run.and_then(|(first, run)| entries_of(db.dir(), first, &run, &wanted)))
+        }),
+    )
+}
+
+/// The entries of a read as single results, or its error as the only result.
+pub(super) fn one_by_one(
+    read: Result<Vec<LogEntry>, StoreError>,
+) -> Vec<Result<LogEntry, StoreError>> {
+    read.map_or_else(
+        |error| vec![Err(error)],
+        |entries| entries.into_iter().map(Ok).collect(),
+    )
 }
 
 /// The runs from the index `begin` on, each with its first index. The pieces of a long run are put
@@ -172,8 +186,9 @@ fn runs<'a>(
     })
 }
 
-fn entries_of(
-    db: &Database,
+/// Decodes the entries of `wanted` in a run that begins with the index `first`. An error names `path`.
+pub(super) fn entries_of(
+    path: &Path,
     first: u64,
     run: &[u8],
     wanted: &Range<u64>,
@@ -181,23 +196,19 @@ fn entries_of(
     let (mut entries, mut index, mut read) = (Vec::new(), first, 0);
     for (record, end) in records(run) {
         if wanted.contains(&index) {
-            entries.push(decode(db, index, record)?);
+            entries.push(LogEntry::decode(index, record).ok_or_else(|| damaged(path, index))?);
         }
         (index, read) = (index.saturating_add(1), end);
     }
     if read == run.len() {
         Ok(entries)
     } else {
-        Err(damaged(db, index))
+        Err(damaged(path, index))
     }
 }
 
-fn decode(db: &Database, index: u64, record: &[u8]) -> Result<LogEntry, StoreError> {
-    LogEntry::decode(index, record).ok_or_else(|| damaged(db, index))
-}
-
-fn damaged(db: &Database, index: u64) -> StoreError {
-    db.damaged(format!("entry {index} has a wrong checksum"))
+fn damaged(path: &Path, index: u64) -> StoreError {
+    StoreError::damaged(path, format!("entry {index} has a wrong checksum"))
 }
 
 /// One step of a purge.

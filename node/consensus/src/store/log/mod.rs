@@ -4,23 +4,26 @@
 //! thread writes the log, and one reads the entries that memory does not hold. An asynchronous
 //! caller never blocks its own thread on the disk.
 
+mod files;
 mod layout;
 mod memory;
 mod recover;
+mod round;
+mod segments;
 mod sizes;
 mod writer;
 
+pub(super) use files::LogFiles;
 pub(crate) use memory::LogBounds;
 pub(super) use recover::RecoveredLog;
 
-use super::database::Database;
-use super::directory::Directory;
 use super::entry::{ENTRY_BYTES_MAX, LogEntry, LogPos, Vote};
 use super::error::StoreError;
 use super::health::{Health, Thread};
 use super::keeper::Keeper;
 use super::marker::Marker;
 use memory::{Allowance, LogMemory};
+use segments::FoundSegments;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
@@ -46,13 +49,14 @@ struct LogParts {
 
 /// What the handle and the threads share.
 pub(super) struct LogState {
-    db: Database,
+    files: LogFiles,
     marker: Marker,
     health: Health,
     memory: Arc<Mutex<LogMemory>>,
     synced: watch::Sender<Option<LogPos>>,
     tail_entries: usize,
-    _directory: Directory,
+    /// What the writer continues with. It takes the value when it starts.
+    found_segments: Mutex<Option<FoundSegments>>,
 }
 
 struct Read {
@@ -81,23 +85,22 @@ fn lock(memory: &Mutex<LogMemory>) -> MutexGuard<'_, LogMemory> {
 
 impl LogState {
     pub(super) fn new(
-        db: Database,
+        files: LogFiles,
         marker: Marker,
         health: Health,
-        directory: Directory,
         recovered: RecoveredLog,
         tail_entries: usize,
     ) -> Self {
         let synced = watch::Sender::new(recovered.bounds.last);
-        let memory = Arc::new(Mutex::new(recovered.into_memory()));
+        let (memory, found_segments) = recovered.into_parts();
         Self {
-            db,
+            files,
             marker,
             health,
-            memory,
+            memory: Arc::new(Mutex::new(memory)),
             synced,
             tail_entries,
-            _directory: directory,
+            found_segments: Mutex::new(found_segments),
         }
     }
 
@@ -160,11 +163,11 @@ impl LogState {
         if range.is_empty() {
             return Ok(entries);
         }
-        let mut found = layout::entries(&self.db, range.start, Some(range.end))?;
+        let mut found = self.files.entries(range.clone())?;
         for index in range.clone() {
             let entry = found.next().transpose()?;
             let Some(entry) = entry.filter(|entry| entry.at.index == index) else {
-                return Err(self.db.damaged(format!("entry {index} is missing")));
+                return Err(self.files.db.damaged(format!("entry {index} is missing")));
             };
             if !allowance.takes(&entry) {
                 break;
@@ -183,7 +186,7 @@ impl Log {
     ) -> Result<Self, StoreError> {
         let (jobs, queue) = mpsc::unbounded_channel();
         let (reads, mut asked) = mpsc::channel::<Read>(READS_MAX);
-        let writer = LogWriter::new(Arc::clone(&shared), tables_durable);
+        let writer = LogWriter::new(Arc::clone(&shared), tables_durable)?;
         let reader = Arc::clone(&shared);
         let threads = [
             shared
@@ -295,6 +298,16 @@ impl Log {
             Ok(memory.purge(upto).then_some(LogWork::Purge(upto)))
         })
         .await
+    }
+
+    /// Gives a store of format 3 the newest format: the log continues in segments, and the tables may
+    /// use blocks. After this, releases that read only format 3 refuse the store.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub(crate) async fn upgrade_format(&self) -> Result<(), StoreError> {
+        self.ask_and_wait(|_| Ok(Some(LogWork::UpgradeFormat)))
+            .await
     }
 
     /// Where the log begins and ends, including entries that are not yet durable.

@@ -4,8 +4,10 @@ use super::super::database::{Batch, Database};
 use super::super::entry::{LogPos, Vote};
 use super::super::error::{OpenError, StoreError};
 use super::super::marker::Marker;
+use super::files::LogFiles;
 use super::layout;
 use super::memory::{LogBounds, LogMemory};
+use super::segments::FoundSegments;
 use super::sizes::LogSizes;
 
 /// The log as it was found on the disk.
@@ -15,17 +17,25 @@ pub(in crate::store) struct RecoveredLog {
     vote: Option<Vote>,
     committed: Option<LogPos>,
     sizes: LogSizes,
+    /// `None` in a store of format 3.
+    segments: Option<FoundSegments>,
 }
 
 impl RecoveredLog {
     /// Reads the whole log. Checks every CRC, that no entry is missing, not even the first, and
     /// that the log holds the very entry that the marker names.
-    pub(in crate::store) fn read(db: &Database, marker: &Marker) -> Result<Self, OpenError> {
+    pub(in crate::store) fn read(files: &LogFiles, marker: &Marker) -> Result<Self, OpenError> {
+        let db = &files.db;
+        let segments = files
+            .directory
+            .has_newest_format()
+            .then(|| FoundSegments::scan(&files.segments, files.store))
+            .transpose()?;
         let purged = layout::purged(db)?;
         let promised = marker.promise().committed;
         let first = after(purged);
         let (mut last, mut sizes) = (purged, LogSizes::default());
-        for entry in layout::entries(db, first, None)? {
+        for entry in files.entries(first..u64::MAX)? {
             let entry = entry?;
             let expected = after(last);
             if entry.at.index != expected {
@@ -44,12 +54,16 @@ impl RecoveredLog {
             last_purged: purged,
             last,
         };
+        let committed = layout::committed(db)?;
         Ok(Self {
             bounds,
             first,
             vote: layout::vote(db)?,
-            committed: layout::committed(db)?,
+            committed: segments
+                .as_ref()
+                .map_or(committed, |found| found.committed_or(committed)),
             sizes,
+            segments,
         })
     }
 
@@ -91,7 +105,7 @@ impl RecoveredLog {
     /// later one.
     pub(in crate::store) fn at(
         &self,
-        db: &Database,
+        files: &LogFiles,
         index: u64,
     ) -> Result<Option<LogPos>, StoreError> {
         let mut found = self
@@ -99,7 +113,7 @@ impl RecoveredLog {
             .last_purged
             .filter(|purged| purged.index == index);
         if index >= self.first {
-            for entry in layout::entries(db, index, index.checked_add(1))? {
+            for entry in files.entries(index..index.saturating_add(1))? {
                 found = Some(entry?.at);
             }
         }
@@ -126,19 +140,21 @@ impl RecoveredLog {
         Ok(())
     }
 
-    pub(super) fn into_memory(self) -> LogMemory {
-        LogMemory::new(
+    /// The log for its readers, and the segments for the writer.
+    pub(super) fn into_parts(self) -> (LogMemory, Option<FoundSegments>) {
+        let memory = LogMemory::new(
             self.bounds,
             self.first,
             self.vote,
             self.committed,
             self.sizes,
-        )
+        );
+        (memory, self.segments)
     }
 }
 
 /// The index that follows a position; the log begins at 0.
-fn after(pos: Option<LogPos>) -> u64 {
+pub(super) fn after(pos: Option<LogPos>) -> u64 {
     pos.map_or(0, |pos| pos.index.saturating_add(1))
 }
 

@@ -1,15 +1,17 @@
 //! The thread that writes the log. It takes the waiting jobs into one round with one sync, and
-//! answers only after that sync. Large entries need several rounds and syncs.
+//! answers only after that sync. Large entries need several rounds.
 
-use super::super::database::{Batch, Database};
+use super::super::database::Batch;
 use super::super::entry::{LogEntry, LogPos, Vote};
 use super::super::error::StoreError;
-use super::super::fields;
 use super::super::health::Stats;
 use super::LogState;
-use super::layout::{self, RunBuilder};
+use super::layout;
+use super::recover::after;
+use super::round::{Appended, BATCH_BYTES_MAX, RoundChanges};
+use super::segments::{FoundSegments, SegmentWriter};
 use futures::executor::block_on;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 
@@ -18,11 +20,6 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 const PURGE_CHUNK: usize = 1_000;
 /// The smallest step, so that a purge ends under any load.
 const PURGE_CHUNK_MIN: usize = 2;
-/// How many runs of entries a truncation removes in one batch.
-const TRUNCATE_CHUNK: usize = 1_000;
-/// The most bytes of entries that are written without a sync, unless one entry is longer. With more,
-/// a power cut can damage the database; tables/writer.rs says why.
-const BATCH_BYTES_MAX: usize = 256 * 1024;
 
 /// Receives the result of a job.
 pub(super) type OnWritten = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
@@ -55,6 +52,7 @@ pub(super) enum LogWork {
     Vote(Vote),
     TruncateAfter(Option<LogPos>),
     Purge(LogPos),
+    UpgradeFormat,
 }
 
 pub(super) struct LogWriter {
@@ -64,24 +62,37 @@ pub(super) struct LogWriter {
     /// The end of the log on the disk, including the current round.
     last: Option<LogPos>,
     purge: Purge,
+    /// `None` in a store of format 3.
+    segments: Option<SegmentWriter>,
 }
 
 /// A purge in three stages. `wanted`: it waits until the tables are durable. `granted`: its
 /// position is written, and the entries are being removed. It is over when `next` has passed
-/// `granted`.
+/// `granted`, and no further segment can be deleted.
 #[derive(Default)]
 struct Purge {
     wanted: Option<LogPos>,
     granted: Option<LogPos>,
-    /// The index at which the next step begins.
+    /// The index at which the next step in the database begins.
     next: u64,
+    /// Whether the next step looks for a segment to delete.
+    deletes_segments: bool,
     /// How many keys the next step removes.
     chunk: usize,
 }
 
 impl Purge {
     fn is_removing(&self) -> bool {
+        self.is_removing_keys() || self.deletes_segments
+    }
+
+    fn is_removing_keys(&self) -> bool {
         self.granted.is_some_and(|upto| self.next <= upto.index)
+    }
+
+    fn grant(&mut self, upto: LogPos) {
+        (self.granted, self.deletes_segments) = (Some(upto), true);
+        self.wanted = self.wanted.filter(|wanted| wanted.index > upto.index);
     }
 
     /// Sets the size of the next step, so that the step does not delay the next append for long.
@@ -90,7 +101,9 @@ impl Purge {
     /// before, so an append waits hardly longer than the time since the previous append.
     fn pace(&mut self, appended: Option<Appended>) {
         let chunk = match appended {
-            Some(Appended { entries, more_keys }) => (2 * entries).min(PURGE_CHUNK) + 2 * more_keys,
+            Some(Appended {
+                entries, more_keys, ..
+            }) => (2 * entries).min(PURGE_CHUNK) + 2 * more_keys,
             None => (2 * self.chunk).min(PURGE_CHUNK),
         };
         self.chunk = chunk.max(PURGE_CHUNK_MIN);
@@ -101,19 +114,42 @@ impl LogWriter {
     pub(super) fn new(
         shared: Arc<LogState>,
         tables_durable: watch::Receiver<Option<LogPos>>,
-    ) -> Self {
+    ) -> Result<Self, StoreError> {
         let bounds = shared.memory().bounds;
-        // First remove what an interrupted purge has left.
-        let purge = Purge {
-            granted: bounds.last_purged,
-            ..Purge::default()
-        };
-        Self {
+        let found = (shared
+            .found_segments
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner))
+        .take();
+        let mut writer = Self {
             shared,
             tables_durable,
             last: bounds.last,
-            purge,
+            purge: Purge::default(),
+            segments: None,
+        };
+        if let Some(found) = found {
+            writer.resume_segments(found)?;
         }
+        // First remove what an interrupted purge has left.
+        if let Some(upto) = bounds.last_purged {
+            writer.purge.grant(upto);
+        }
+        Ok(writer)
+    }
+
+    fn resume_segments(&mut self, found: FoundSegments) -> Result<(), StoreError> {
+        let files = &self.shared.files;
+        let committed = self.shared.memory().committed;
+        self.segments = Some(SegmentWriter::resume(
+            files.segments.clone(),
+            found,
+            files.store,
+            Arc::clone(&files.syncer),
+            after(self.last),
+            committed.filter(|committed| covers(self.last, *committed)),
+        )?);
+        Ok(())
     }
 
     /// Works until the store is closed.
@@ -182,73 +218,63 @@ impl LogWriter {
 
     fn write(&mut self, works: Vec<LogWork>) -> Result<Appended, StoreError> {
         let shared = Arc::clone(&self.shared);
-        let mut page = RoundChanges::new(&shared.db);
+        let mut changes = RoundChanges::new(&shared.files.db, self.segments.as_mut());
+        let mut wants_upgrade = false;
         for work in works {
-            self.write_one(work, &mut page)?;
+            match work {
+                LogWork::Append(entries) => {
+                    for entry in &entries {
+                        changes.append(entry)?;
+                        self.last = Some(entry.at);
+                    }
+                }
+                LogWork::Vote(vote) => changes.put_vote(vote),
+                LogWork::TruncateAfter(last) => {
+                    changes.truncate(after(last))?;
+                    self.last = last;
+                }
+                LogWork::Purge(upto) if !covers(self.last, upto) => {
+                    // A snapshot reaches beyond the end of the log, and the next entries follow the
+                    // snapshot. So this purge cannot wait.
+                    shared.promise_committed()?;
+                    changes.put_purged(upto)?;
+                    self.last = Some(upto);
+                    self.purge.grant(upto);
+                }
+                LogWork::Purge(upto) => self.purge.wanted = Some(upto),
+                LogWork::UpgradeFormat => wants_upgrade = true,
+            }
         }
-        if let Some(committed) = self.committed_to_write() {
-            layout::put_committed(&mut page.batch, committed);
+        if let Some(committed) = committed_to_write(&shared, self.last) {
+            changes.put_committed(committed);
         }
-        page.spill()?;
-        if page.is_clean {
-            return Ok(Appended::default());
-        }
-        shared.db.sync()?;
-        if let Some(vote) = page.vote {
+        let (has_synced, vote, appended) = (changes.sync()?, changes.vote, changes.appended);
+        if let Some(vote) = vote {
             shared.marker.promise_vote(vote)?;
             shared.memory().vote = Some(vote);
         }
-        self.publish(&page);
-        Ok(page.appended)
-    }
-
-    fn write_one(&mut self, work: LogWork, page: &mut RoundChanges<'_>) -> Result<(), StoreError> {
-        match work {
-            LogWork::Append(entries) => {
-                for entry in &entries {
-                    page.append(entry)?;
-                    self.last = Some(entry.at);
-                }
-            }
-            LogWork::Vote(vote) => {
-                layout::put_vote(&mut page.batch, vote);
-                page.vote = Some(vote);
-            }
-            LogWork::TruncateAfter(after) => {
-                page.truncate_after(after)?;
-                self.last = after;
-            }
-            LogWork::Purge(upto) if index(self.last) < Some(upto.index) => {
-                // A snapshot reaches beyond the end of the log, and the next entries follow the
-                // snapshot. So the purged position must be written in the same round, before them.
-                self.shared.promise_committed()?;
-                layout::put_purged(&mut page.batch, upto);
-                self.last = Some(upto);
-                self.grant(upto);
-            }
-            LogWork::Purge(upto) => self.purge.wanted = Some(upto),
+        if has_synced {
+            self.publish(appended);
         }
-        Ok(())
+        if wants_upgrade && self.segments.is_none() {
+            // The steps of a purge are not synced otherwise.
+            shared.files.db.sync()?;
+            shared.files.directory.upgrade_format(shared.files.store)?;
+            self.resume_segments(FoundSegments::none())?;
+            tracing::info!("the data directory has the newest format now");
+        }
+        Ok(appended)
     }
 
-    /// The committed position, if it has changed and its entry is already written.
-    #[allow(clippy::option_option)]
-    fn committed_to_write(&self) -> Option<Option<LogPos>> {
-        let mut memory = self.shared.memory();
-        let due = memory.committed_unwritten && index(memory.committed) <= index(self.last);
-        memory.committed_unwritten &= !due;
-        due.then_some(memory.committed)
-    }
-
-    fn publish(&self, page: &RoundChanges<'_>) {
+    fn publish(&self, appended: Appended) {
         let stats = self.shared.health.stats();
         Stats::add(&stats.syncs, 1);
-        let entries = page.appended.entries;
+        let entries = appended.entries;
         if entries > 0 {
             let count = f64::from(u32::try_from(entries).unwrap_or(u32::MAX));
             metrics::histogram!(curfew_base::telemetry::names::STORE_SYNC_ENTRIES).record(count);
             Stats::add(&stats.synced_entries, entries);
-            Stats::add(&stats.synced_bytes, page.bytes);
+            Stats::add(&stats.synced_bytes, appended.bytes);
             stats
                 .last_batch_entries
                 .store(entries as u64, std::sync::atomic::Ordering::Relaxed);
@@ -259,34 +285,72 @@ impl LogWriter {
         }
     }
 
-    fn grant(&mut self, upto: LogPos) {
-        self.purge.granted = Some(upto);
-        self.purge.wanted = self.purge.wanted.filter(|wanted| wanted.index > upto.index);
-    }
-
-    /// Continues a purge: writes its position once the tables allow it, and removes a chunk of
-    /// entries. Neither needs its own sync.
+    /// Continues a purge: writes its position once the tables allow it, and removes some entries.
     fn purge_step(&mut self) -> Result<(), StoreError> {
-        let shared = Arc::clone(&self.shared);
         let durable = *self.tables_durable.borrow();
         if let Some(upto) = self.purge.wanted.filter(|wanted| covers(durable, *wanted)) {
-            shared.promise_committed()?;
+            self.shared.promise_committed()?;
             let mut batch = Batch::default();
             layout::put_purged(&mut batch, upto);
-            shared.db.apply(batch)?;
-            self.grant(upto);
-        }
-        if let Some(upto) = self.purge.granted.filter(|_| self.purge.is_removing()) {
-            let removal =
-                layout::remove_first(&shared.db, self.purge.next, upto.index, self.purge.chunk)?;
-            if removal.batch.len() > 0 {
-                shared.db.apply(removal.batch)?;
+            self.apply(batch)?;
+            self.purge.grant(upto);
+            if let Some(segments) = &mut self.segments {
+                segments.close_segment();
             }
-            Stats::add(&shared.health.stats().purged_entries, removal.entries);
-            self.purge.next = removal.next.unwrap_or_else(|| upto.index.saturating_add(1));
+        }
+        let Some(upto) = self.purge.granted else {
+            return Ok(());
+        };
+        let removed = if self.purge.is_removing_keys() {
+            self.remove_keys(upto.index)?
+        } else {
+            self.delete_segment(upto.index)?
+        };
+        Stats::add(&self.shared.health.stats().purged_entries, removed);
+        Ok(())
+    }
+
+    /// Removes a chunk of entries from the database. Returns their number.
+    fn remove_keys(&mut self, upto: u64) -> Result<usize, StoreError> {
+        let db = &self.shared.files.db;
+        let removal = layout::remove_first(db, self.purge.next, upto, self.purge.chunk)?;
+        if removal.batch.len() > 0 {
+            self.apply(removal.batch)?;
+        }
+        self.purge.next = removal.next.unwrap_or_else(|| upto.saturating_add(1));
+        Ok(removal.entries)
+    }
+
+    /// Deletes one segment, if the purge has one left. Returns the number of its entries.
+    fn delete_segment(&mut self, upto: u64) -> Result<usize, StoreError> {
+        let deleted = match &mut self.segments {
+            Some(segments) if self.purge.deletes_segments => segments.delete_oldest(upto)?,
+            _ => None,
+        };
+        self.purge.deletes_segments = deleted.is_some();
+        Ok(usize::try_from(deleted.unwrap_or(0)).unwrap_or(usize::MAX))
+    }
+
+    /// Changes the database between two rounds. The next round syncs the database only if its entries
+    /// go there.
+    fn apply(&self, batch: Batch) -> Result<(), StoreError> {
+        let db = &self.shared.files.db;
+        db.apply(batch)?;
+        if self.segments.is_some() {
+            db.sync()?;
         }
         Ok(())
     }
+}
+
+/// The committed position, if it has changed and the log on the disk, which ends at `last`, has its
+/// entry.
+#[allow(clippy::option_option)]
+fn committed_to_write(shared: &LogState, last: Option<LogPos>) -> Option<Option<LogPos>> {
+    let mut memory = shared.memory();
+    let due = memory.committed_unwritten && index(memory.committed) <= index(last);
+    memory.committed_unwritten &= !due;
+    due.then_some(memory.committed)
 }
 
 /// The jobs for the next round. Their callers wait for each other, so there are no more after
@@ -301,84 +365,6 @@ fn waiting(first: Option<LogJob>, jobs: &mut UnboundedReceiver<LogJob>) -> Vec<L
         waiting.push(job);
     }
     waiting
-}
-
-/// What a round has appended.
-#[derive(Clone, Copy, Default)]
-struct Appended {
-    entries: usize,
-    /// How many more keys than one the long entries have.
-    more_keys: usize,
-}
-
-/// The changes that a round has collected so far.
-struct RoundChanges<'a> {
-    db: &'a Database,
-    batch: Batch,
-    run: RunBuilder,
-    /// Whether nothing has been written yet.
-    is_clean: bool,
-    vote: Option<Vote>,
-    appended: Appended,
-    bytes: usize,
-    /// How many bytes of entries are in the batch or in the run.
-    unwritten: usize,
-}
-
-impl<'a> RoundChanges<'a> {
-    fn new(db: &'a Database) -> Self {
-        Self {
-            db,
-            batch: Batch::default(),
-            run: RunBuilder::default(),
-            is_clean: true,
-            vote: None,
-            appended: Appended::default(),
-            bytes: 0,
-            unwritten: 0,
-        }
-    }
-
-    fn append(&mut self, entry: &LogEntry) -> Result<(), StoreError> {
-        let len = entry.encoded_len();
-        if self.unwritten > 0 && self.unwritten + len > BATCH_BYTES_MAX {
-            self.spill()?;
-            self.db.sync()?;
-        }
-        self.run.push(entry, &mut self.batch);
-        self.appended.entries += 1;
-        self.appended.more_keys += fields::continuations(len) as usize;
-        self.bytes += entry.payload.len();
-        self.unwritten += len;
-        Ok(())
-    }
-
-    /// Removes from the end backwards, so that no crash leaves a gap.
-    fn truncate_after(&mut self, after: Option<LogPos>) -> Result<(), StoreError> {
-        self.spill()?;
-        loop {
-            let batch = layout::remove_last(
-                self.db,
-                after.map_or(0, |after| after.index.saturating_add(1)),
-                TRUNCATE_CHUNK,
-            )?;
-            if batch.len() == 0 {
-                return Ok(());
-            }
-            self.batch = batch;
-            self.spill()?;
-        }
-    }
-
-    fn spill(&mut self) -> Result<(), StoreError> {
-        self.run.put(&mut self.batch);
-        self.unwritten = 0;
-        if self.batch.len() > 0 {
-            self.is_clean = false;
-            self.db.apply(std::mem::take(&mut self.batch))?;
-        }
-        Ok(())
-    }
 }
 
 fn index(pos: Option<LogPos>) -> Option<u64> {

@@ -1,6 +1,7 @@
 //! The layout of the tables in their database.
 //!
 //! - `r` + key: a row (row.rs).
+//! - `b` + key: a block of rows (blocks.rs). A row under its own key takes precedence.
 //! - `x` + key + part u32: the rest of a long row.
 //! - `mapplied`: the position of the last applied entry.
 //! - `mmembership`: the last membership.
@@ -12,6 +13,7 @@ use super::super::entry::LogPos;
 use super::super::error::StoreError;
 use super::super::fields::{self, PART_BYTES};
 use super::super::row::{self, SnapshotMeta, TablesMeta};
+use super::blocks::{BLOCKS, Block, RowBytes};
 use bytes::Bytes;
 use std::collections::HashMap;
 
@@ -65,22 +67,71 @@ pub(super) fn wide(db: &Database) -> Result<Wide, StoreError> {
     Ok(wide)
 }
 
+/// The highest key of a stored row of this kind; empty if there is none.
+pub(super) fn highest_key(db: &Database, kind: u8) -> Result<Vec<u8>, StoreError> {
+    let mut highest = Vec::new();
+    for (first, end) in [ROWS, BLOCKS] {
+        let end = kind
+            .checked_add(1)
+            .map_or(end.to_vec(), |next| [first, &[next]].concat());
+        if let Some(pair) = db.range(&[first, &[kind]].concat(), &end).next_back() {
+            highest = highest.max(pair?.0[1..].to_vec());
+        }
+    }
+    Ok(highest)
+}
+
+/// The rows of a block that are not stored under their own keys too.
+pub(super) fn without_own_key<'a>(
+    db: &Database,
+    rows: Vec<RowBytes<'a>>,
+) -> Result<Vec<RowBytes<'a>>, StoreError> {
+    let mut without = Vec::new();
+    for (key, value) in rows {
+        if db.get(&row_key(key))?.is_none() {
+            without.push((key, value));
+        }
+    }
+    Ok(without)
+}
+
 /// Calls `each` for every row in key order. The CRC of each row is checked.
 pub(super) fn each_row(
     db: &Database,
     mut each: impl FnMut(&[u8], &[u8]) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
-    for pair in db.range(ROWS.0, ROWS.1) {
-        let (key, head) = pair?;
-        let key = &key[1..];
-        if head.len() < PART_BYTES {
-            each(key, checked(db, key, &head)?)?;
-        } else {
-            let record = whole(db, key, &head)?;
-            each(key, checked(db, key, &record)?)?;
+    let mut own_rows = db.range(ROWS.0, ROWS.1).peekable();
+    for block in Block::all_from(db, &[]) {
+        for (key, value) in block?.rows(db)? {
+            let mut is_replaced = false;
+            while let Some(pair) =
+                own_rows.next_if(|pair| !pair.as_ref().is_ok_and(|(own, _)| own[1..] > *key))
+            {
+                let (own, head) = pair?;
+                is_replaced = own[1..] == *key;
+                own_row(db, &own[1..], &head, &mut each)?;
+            }
+            if !is_replaced {
+                each(key, value)?;
+            }
         }
     }
-    Ok(())
+    own_rows
+        .try_for_each(|pair| pair.and_then(|(own, head)| own_row(db, &own[1..], &head, &mut each)))
+}
+
+/// Calls `each` for the row whose record begins with `head`.
+fn own_row(
+    db: &Database,
+    key: &[u8],
+    head: &[u8],
+    each: &mut impl FnMut(&[u8], &[u8]) -> Result<(), StoreError>,
+) -> Result<(), StoreError> {
+    if head.len() < PART_BYTES {
+        each(key, checked(db, key, head)?)
+    } else {
+        each(key, checked(db, key, &whole(db, key, head)?)?)
+    }
 }
 
 fn whole(db: &Database, key: &[u8], head: &[u8]) -> Result<Vec<u8>, StoreError> {
@@ -101,12 +152,13 @@ fn checked<'a>(db: &Database, key: &[u8], record: &'a [u8]) -> Result<&'a [u8], 
     })
 }
 
-/// Prepares the removal of at most `max` rows or continuations. The batch is empty when none is
+/// Prepares the removal of at most `max` rows, blocks or continuations. The batch is empty when none is
 /// left.
 pub(super) fn remove_some(db: &Database, max: usize) -> Result<Batch, StoreError> {
     let mut batch = Batch::default();
     for pair in db
         .range(ROWS.0, ROWS.1)
+        .chain(db.range(BLOCKS.0, BLOCKS.1))
         .chain(db.range(CONTINUATIONS.0, CONTINUATIONS.1))
         .take(max)
     {

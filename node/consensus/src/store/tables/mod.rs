@@ -5,7 +5,9 @@
 //! that it contains, and is synced (writer.rs says why). After a crash the log is replayed from
 //! `last_applied`, so the log is not purged beyond what is durable here.
 
+mod blocks;
 mod layout;
+mod placement;
 mod rows;
 mod writer;
 

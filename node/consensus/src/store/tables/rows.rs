@@ -8,9 +8,9 @@ use super::super::error::StoreError;
 use super::super::health::{Health, Stats};
 use super::super::row::SnapshotMeta;
 use super::super::snapshots::SnapshotFile;
-use super::layout::{self, Wide};
+use super::layout;
+use super::placement::{Placement, RowChange};
 use super::writer::Write;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -19,12 +19,12 @@ const REPLACE_CHUNK: usize = 1_000;
 
 pub(in crate::store) struct Rows {
     pub(super) db: Arc<Database>,
-    wide: Wide,
+    placement: Placement,
     /// The last entry whose rows are written.
     pub(super) written: Option<LogPos>,
     durable: watch::Sender<Option<LogPos>>,
     health: Health,
-    _directory: Directory,
+    directory: Directory,
 }
 
 impl Rows {
@@ -33,14 +33,14 @@ impl Rows {
         health: Health,
         directory: Directory,
     ) -> Result<Self, StoreError> {
-        let (wide, written) = (layout::wide(&db)?, layout::meta(&db)?.last_applied);
+        let (placement, written) = (Placement::of(&db)?, layout::meta(&db)?.last_applied);
         Ok(Self {
             db: Arc::new(db),
-            wide,
+            placement,
             written,
             durable: watch::Sender::new(written),
             health,
-            _directory: directory,
+            directory,
         })
     }
 
@@ -77,16 +77,18 @@ impl Rows {
         let Some(last) = writes.last() else {
             return Ok(());
         };
-        let mut newest = BTreeMap::new();
-        for row in writes.iter().flat_map(|write| &write.rows) {
-            newest.insert(&row.key[..], row.value.as_deref());
-        }
-        let mut batch = Batch::default();
-        let mut bytes = 0;
-        for (key, value) in &newest {
-            layout::put_row(&mut batch, &mut self.wide, key, *value);
-            bytes += key.len() + value.map_or(0, <[u8]>::len);
-        }
+        let rows = writes.iter().flat_map(|write| &write.rows).rev();
+        let mut newest: Vec<_> = rows
+            .map(|row| (&row.key[..], row.value.as_deref()))
+            .collect();
+        // The sort is stable, so the last change of a key comes first.
+        newest.sort_by_key(|(key, _)| *key);
+        newest.dedup_by_key(|(key, _)| *key);
+        let mut batch = self.batch(&newest)?;
+        let bytes = newest
+            .iter()
+            .map(|(key, value)| key.len() + value.map_or(0, <[u8]>::len))
+            .sum();
         if let Some((at, membership)) = writes
             .iter()
             .rev()
@@ -102,6 +104,11 @@ impl Rows {
         Stats::add(&stats.table_rows, newest.len());
         Stats::add(&stats.table_bytes, bytes);
         Ok(())
+    }
+
+    fn batch(&mut self, changes: &[RowChange<'_>]) -> Result<Batch, StoreError> {
+        let may_use_blocks = self.directory.has_newest_format();
+        self.placement.batch(&self.db, changes, may_use_blocks)
     }
 
     /// Makes everything durable that is written.
@@ -135,7 +142,7 @@ impl Rows {
     }
 
     fn clear(&mut self) -> Result<(), StoreError> {
-        self.wide.clear();
+        self.placement = Placement::default();
         loop {
             let batch = layout::remove_some(&self.db, REPLACE_CHUNK)?;
             if batch.len() == 0 {
@@ -146,14 +153,22 @@ impl Rows {
     }
 
     fn fill(&mut self, file: &SnapshotFile) -> Result<(), StoreError> {
-        let mut batch = Batch::default();
-        for pair in file.rows() {
-            let (key, value) = pair?;
-            layout::put_row(&mut batch, &mut self.wide, &key, Some(&value));
-            if batch.len() >= REPLACE_CHUNK {
-                self.db.apply(std::mem::take(&mut batch))?;
+        let mut pairs = file.rows();
+        loop {
+            let rows: Vec<_> = pairs
+                .by_ref()
+                .take(REPLACE_CHUNK)
+                .collect::<Result<_, _>>()?;
+            if rows.is_empty() {
+                return Ok(());
             }
+            let mut changes: Vec<_> = rows
+                .iter()
+                .map(|(key, value)| (&key[..], Some(&value[..])))
+                .collect();
+            changes.sort_by_key(|(key, _)| *key);
+            let batch = self.batch(&changes)?;
+            self.db.apply(batch)?;
         }
-        self.db.apply(batch)
     }
 }

@@ -6,9 +6,9 @@ fn entry_key(index: u64) -> Vec<u8> {
     [&b"e"[..], &index.to_be_bytes()].concat()
 }
 
-/// A closed store with the entries 0 to 9, all of them committed. Each entry had its own sync.
+/// A closed store of format 3 with the entries 0 to 9, all of them committed. Each entry had its own sync.
 fn lived() -> Home {
-    let home = Home::new();
+    let home = Home::of_format_3();
     let opened = home.open().unwrap();
     (0..10).for_each(|index| append(&opened, entries(index..index + 1, 10)));
     opened.log.save_committed(Some(at(9)));

@@ -174,49 +174,51 @@ fn kill_after(mut child: Child, acknowledgements: usize, known: &mut Acknowledge
 
 #[test]
 fn acknowledged_writes_survive_a_kill() {
-    let home = Home::new();
-    let mut known = Acknowledged::default();
-    for acknowledgements in [1, 30, 3, 75, 200] {
-        let child = worker().env(DIR, home.settings().data_dir).spawn().unwrap();
-        kill_after(child, acknowledgements, &mut known);
+    for home in Home::of_each_format() {
+        let mut known = Acknowledged::default();
+        for acknowledgements in [1, 30, 3, 75, 200] {
+            let child = worker().env(DIR, home.settings().data_dir).spawn().unwrap();
+            kill_after(child, acknowledgements, &mut known);
 
-        let opened = home.open().unwrap();
-        let LogBounds { last_purged, last } = opened.log.state();
-        let (first, end) = (
-            last_purged.map_or(0, |purged| purged.index + 1),
-            last.map_or(0, |last| last.index + 1),
-        );
-        assert!(
-            known.entry < Some(end),
-            "{known:?}, and the log ends before {end}"
-        );
-        assert_eq!(
-            block_on(opened.log.read(0..end)).unwrap(),
-            (first..end).map(entry).collect::<Vec<_>>()
-        );
-        assert!(
-            opened.log.vote().map_or(0, |vote| vote.term) >= known.vote,
-            "{known:?}, and the vote is {:?}",
-            opened.log.vote()
-        );
-        let (rows, meta) = load(&opened.tables);
-        let applied = meta.last_applied.map(|applied| applied.index);
-        assert!(
-            applied >= known.tables,
-            "{known:?}, and the tables end at {applied:?}"
-        );
-        let newest = (0..=applied.unwrap_or(0))
-            .rev()
-            .take(KEYS as usize)
-            .map(row_of);
-        let expected: BTreeMap<_, _> = newest.map(|row| (row.key, row.value.unwrap())).collect();
-        assert_eq!(
-            rows.into_iter().collect::<BTreeMap<_, _>>(),
-            if applied.is_some() {
-                expected
-            } else {
-                BTreeMap::new()
-            }
-        );
+            let opened = home.open().unwrap();
+            let LogBounds { last_purged, last } = opened.log.state();
+            let (first, end) = (
+                last_purged.map_or(0, |purged| purged.index + 1),
+                last.map_or(0, |last| last.index + 1),
+            );
+            assert!(
+                known.entry < Some(end),
+                "{known:?}, and the log ends before {end}"
+            );
+            assert_eq!(
+                block_on(opened.log.read(0..end)).unwrap(),
+                (first..end).map(entry).collect::<Vec<_>>()
+            );
+            assert!(
+                opened.log.vote().map_or(0, |vote| vote.term) >= known.vote,
+                "{known:?}, and the vote is {:?}",
+                opened.log.vote()
+            );
+            let (rows, meta) = load(&opened.tables);
+            let applied = meta.last_applied.map(|applied| applied.index);
+            assert!(
+                applied >= known.tables,
+                "{known:?}, and the tables end at {applied:?}"
+            );
+            let newest = (0..=applied.unwrap_or(0))
+                .rev()
+                .take(KEYS as usize)
+                .map(row_of);
+            let expected: BTreeMap<_, _> =
+                newest.map(|row| (row.key, row.value.unwrap())).collect();
+            assert_eq!(
+                rows.into_iter().collect::<BTreeMap<_, _>>(),
+                if applied.is_some() {
+                    expected
+                } else {
+                    BTreeMap::new()
+                }
+            );
+        }
     }
 }

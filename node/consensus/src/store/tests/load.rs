@@ -107,7 +107,7 @@ fn table_sync_fails_when_the_log_fails() {
 
 #[test]
 fn a_purge_gives_way_to_appends() {
-    let home = Home::new();
+    let home = Home::of_format_3();
     let (opened, gate) = gated(&home);
     // Entries of this length have a run each.
     let entries = |indexes| entries(indexes, 4_000);

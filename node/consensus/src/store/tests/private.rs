@@ -83,6 +83,7 @@ fn every_file_is_private_to_its_owner() {
         "ballast",
         "db",
         "conf",
+        "00000000000000000000.seg",
         "00000000000000000009.snap",
     ] {
         assert!(

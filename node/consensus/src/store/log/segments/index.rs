@@ -1,0 +1,79 @@
+//! Says in which frame each entry is.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+/// One read takes further frames until it has this many bytes.
+const READ_BYTES: u64 = 256 * 1024;
+
+/// The entries of a frame that no later frame has replaced, and where the frame has its run.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct StoredRun {
+    pub(super) entries: Range<u64>,
+    pub(super) segment: u64,
+    pub(super) bytes: Range<u64>,
+}
+
+/// The runs of all segments, in the order of the log.
+#[derive(Default)]
+pub(super) struct RunIndex {
+    runs: VecDeque<StoredRun>,
+    /// The segment of the newest frame, and the index that follows its entries.
+    end: Option<(u64, u64)>,
+}
+
+impl RunIndex {
+    /// Adds the run of the newest frame.
+    pub(super) fn push(&mut self, run: StoredRun) {
+        let first = run.entries.start;
+        while self
+            .runs
+            .pop_back_if(|last| last.entries.start >= first)
+            .is_some()
+        {}
+        if let Some(last) = self.runs.back_mut() {
+            last.entries.end = last.entries.end.min(first);
+        }
+        self.end = Some((run.segment, run.entries.end));
+        if !run.entries.is_empty() {
+            self.runs.push_back(run);
+        }
+    }
+
+    /// The index from which on only the segments count. `None` if they have no frame.
+    pub(super) fn begin(&self) -> Option<u64> {
+        let first = self.runs.front().map(|run| run.entries.start);
+        first.or(self.end.map(|(_, end)| end))
+    }
+
+    /// The first runs with entries of `wanted`, as many as one read takes from one segment.
+    pub(super) fn next_read(&self, wanted: &Range<u64>) -> Vec<StoredRun> {
+        let at = self
+            .runs
+            .partition_point(|run| run.entries.end <= wanted.start);
+        let Some(first) = self.runs.get(at) else {
+            return Vec::new();
+        };
+        let is_near = |run: &StoredRun| {
+            run.segment == first.segment && run.bytes.start - first.bytes.start < READ_BYTES
+        };
+        self.runs
+            .range(at..)
+            .take_while(|run| run.entries.start < wanted.end && is_near(run))
+            .cloned()
+            .collect()
+    }
+
+    /// Forgets the oldest segment, if it has no entry after `upto`. Returns how many entries it had.
+    /// The segment of the newest frame stays, because that frame says where the log ends.
+    pub(super) fn forget(&mut self, segment: u64, upto: u64) -> Option<u64> {
+        let own = self.runs.partition_point(|run| run.segment <= segment);
+        let last = own.checked_sub(1).map(|last| &self.runs[last]);
+        let is_needed = last.is_some_and(|run| run.entries.end - 1 > upto)
+            || self.end.is_none_or(|(newest, _)| newest <= segment);
+        (!is_needed).then(|| {
+            let runs = self.runs.drain(..own);
+            runs.map(|run| run.entries.end - run.entries.start).sum()
+        })
+    }
+}
