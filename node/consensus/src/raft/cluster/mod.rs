@@ -12,6 +12,7 @@ pub(crate) mod disk_pace;
 pub(crate) mod followers;
 pub(crate) mod former_self;
 pub(crate) mod forming;
+mod gather;
 pub(crate) mod handle;
 pub(crate) mod leadership;
 mod long_outage;

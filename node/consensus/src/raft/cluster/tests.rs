@@ -106,6 +106,6 @@ fn queue_of_writes_is_bounded_in_bytes() {
     assert_eq!(endings.iter().flatten().count(), 64);
     assert!(queue.push(Bytes::from_static(b"small")).is_none());
     // A write gives its room back when it has its result.
-    drop(waiting.try_recv().expect("the first write"));
+    drop(waiting.waiting.try_recv().expect("the first write"));
     assert!(queue.push(megabyte).is_some());
 }

@@ -1,6 +1,7 @@
 //! The writes that wait to be proposed or forwarded. Each queue has a task that empties it in
 //! batches.
 
+use super::gather::{BatchUnderWay, Pickup, ResultsPending};
 use crate::raft::engine::types::{BATCH_BYTES_MAX, Engine, Proposal};
 use crate::raft::peers::calls::{CallError, Calls};
 use crate::raft::peers::handshake::WAS_REMOVED;
@@ -13,11 +14,11 @@ use crate::raft::peers::wire::{
 use bytes::Bytes;
 use curfew_core::codec;
 use curfew_core::command::{Command, Request};
-use futures::StreamExt;
+use futures::{FutureExt as _, StreamExt};
 use openraft::error::ClientWriteError;
 use openraft::raft::WriteResult;
 use std::sync::Arc;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 /// How long the leader may take for a batch of forwarded writes, milliseconds.
 pub(crate) const FORWARD_TIMEOUT_MS: u64 = 5_000;
@@ -28,6 +29,9 @@ const WRITES_WAITING_MAX: usize = 8_192;
 const WRITES_WAITING_KIB_MAX: usize = 64 << 10;
 /// How many writes are sent in one batch, unless they have more than [`BATCH_BYTES_MAX`].
 const BATCH_MAX: usize = 512;
+/// When this many writes wait, they gather no longer. In larger batches all callers would wait for Raft
+/// together, and the threads that answer them would have nothing to do meanwhile.
+const BATCH_ENOUGH: usize = 96;
 
 /// An encoded request.
 pub(super) struct Submission {
@@ -37,14 +41,16 @@ pub(super) struct Submission {
 
 /// The channel for the result of a write, and the room that the write has until then.
 struct Reply {
-    ended: oneshot::Sender<EndedWrite>,
+    ended: oneshot::Sender<(EndedWrite, Option<Pickup>)>,
+    /// Set when the write goes into a batch.
+    pickup: Option<Pickup>,
     _room: OwnedSemaphorePermit,
 }
 
 impl Reply {
     /// Sends the result. Does nothing if the caller has stopped waiting.
     fn send(self, ended: impl Into<EndedWrite>) {
-        let _ = self.ended.send(ended.into());
+        let _ = self.ended.send((ended.into(), self.pickup));
     }
 }
 
@@ -68,24 +74,110 @@ impl From<ProposalResult> for EndedWrite {
 pub(crate) struct WriteQueue {
     waiting: mpsc::Sender<Submission>,
     room: Arc<Semaphore>,
+    hurry: Arc<Notify>,
+}
+
+/// The end of a [`WriteQueue`] from which its task takes the writes.
+pub(super) struct WaitingWrites {
+    pub(super) waiting: mpsc::Receiver<Submission>,
+    hurry: Arc<Notify>,
+    /// The last batch that the task has sent.
+    under_way: Option<BatchUnderWay>,
 }
 
 impl WriteQueue {
-    pub(super) fn new() -> (Self, mpsc::Receiver<Submission>) {
+    pub(super) fn new() -> (Self, WaitingWrites) {
         let (waiting, queue) = mpsc::channel(WRITES_WAITING_MAX);
         let room = Arc::new(Semaphore::new(WRITES_WAITING_KIB_MAX));
-        (Self { waiting, room }, queue)
+        let hurry = Arc::new(Notify::new());
+        let queue = WaitingWrites {
+            waiting: queue,
+            hurry: hurry.clone(),
+            under_way: None,
+        };
+        (
+            Self {
+                waiting,
+                room,
+                hurry,
+            },
+            queue,
+        )
     }
 
-    /// Queues an encoded request. Returns `None` if too much waits already.
-    pub(crate) fn push(&self, body: Bytes) -> Option<oneshot::Receiver<EndedWrite>> {
+    /// Queues an encoded request, and returns the wait for its result. Returns `None` if too much
+    /// waits already.
+    pub(crate) fn push(&self, body: Bytes) -> Option<impl Future<Output = EndedWrite> + use<>> {
         let kib = u32::try_from(body.len() / 1024 + 1).ok()?;
         let room = self.room.clone().try_acquire_many_owned(kib).ok()?;
         let (ended, ending) = oneshot::channel();
-        let reply = Reply { ended, _room: room };
+        let reply = Reply {
+            ended,
+            pickup: None,
+            _room: room,
+        };
         self.waiting.try_send(Submission { body, reply }).ok()?;
-        Some(ending)
+        if self.waiting.max_capacity() - self.waiting.capacity() == BATCH_ENOUGH {
+            self.hurry();
+        }
+        Some(ending.map(|ending| {
+            ending.map_or(ProposalResult::Unknown(()).into(), |(ended, _pickup)| ended)
+        }))
     }
+
+    /// Lets the waiting writes go on without gathering further ones.
+    pub(crate) fn hurry(&self) {
+        self.hurry.notify_one();
+    }
+}
+
+impl WaitingWrites {
+    /// Moves the next writes into `writes`. Returns false when the queue is closed.
+    async fn take(&mut self, writes: &mut Vec<Submission>) -> bool {
+        if let Some(under_way) = self.under_way.take()
+            && self.waiting.len() < BATCH_ENOUGH
+        {
+            tokio::select! {
+                () = under_way.gather() => {}
+                () = self.hurry.notified() => {}
+            }
+        }
+        // A call to hurry was meant for the writes that are taken now.
+        let _ = self.hurry.notified().now_or_never();
+        self.waiting.recv_many(writes, BATCH_MAX).await > 0
+    }
+
+    /// Takes one batch from the beginning of `writes`.
+    fn batch(&mut self, writes: &mut Vec<Submission>) -> (Vec<Bytes>, BatchReplies) {
+        let (under_way, pickup, results) = BatchUnderWay::new();
+        self.under_way = Some(under_way);
+        let (bodies, replies) = writes
+            .drain(..fitting(writes))
+            .map(|one| {
+                let pickup = Some(pickup.clone());
+                (
+                    one.body,
+                    Reply {
+                        pickup,
+                        ..one.reply
+                    },
+                )
+            })
+            .unzip();
+        (
+            bodies,
+            BatchReplies {
+                replies,
+                _results: results,
+            },
+        )
+    }
+}
+
+/// The replies to the writes of a batch, in their order.
+struct BatchReplies {
+    replies: Vec<Reply>,
+    _results: ResultsPending,
 }
 
 /// The queues of local and of forwarded writes.
@@ -106,10 +198,9 @@ impl WriteQueues {
 }
 
 /// Stamps waiting writes with cluster time, and gives them to openraft in batches.
-async fn propose_waiting(local: Arc<Local>, queue: mpsc::Receiver<Submission>) {
-    let mut queue = queue;
+async fn propose_waiting(local: Arc<Local>, mut queue: WaitingWrites) {
     let mut batch = Vec::with_capacity(BATCH_MAX);
-    while queue.recv_many(&mut batch, BATCH_MAX).await > 0 {
+    while queue.take(&mut batch).await {
         let Some(raft) = local.raft() else { continue };
         if !local.time.can_stamp() || !local.disks.has_served() {
             // The first stamp sets the time of the whole cluster, so the leader must know the time.
@@ -135,10 +226,11 @@ async fn propose_waiting(local: Arc<Local>, queue: mpsc::Receiver<Submission>) {
         }
         let stamp = local.time.stamp();
         while !batch.is_empty() {
-            let (proposals, replies): (Vec<_>, Vec<_>) = batch
-                .drain(..fitting(&batch))
-                .map(|one| (Proposal::new(stamp, &one.body), one.reply))
-                .unzip();
+            let (bodies, replies) = queue.batch(&mut batch);
+            let proposals: Vec<_> = bodies
+                .iter()
+                .map(|body| Proposal::new(stamp, body))
+                .collect();
             match raft.client_write_many(proposals).await {
                 Ok(results) => {
                     tokio::spawn(send_endings(results, replies));
@@ -169,9 +261,9 @@ async fn send_endings(
         'static,
         Result<WriteResult<Engine>, openraft::error::Fatal<Engine>>,
     >,
-    replies: Vec<Reply>,
+    batch: BatchReplies,
 ) {
-    for reply in replies {
+    for reply in batch.replies {
         let ending = match results.next().await {
             Some(Ok(Ok(written))) => ProposalResult::Done((written.response.0, written.response.1)),
             Some(Ok(Err(error))) => refused(&error),
@@ -193,20 +285,18 @@ fn refused(error: &ClientWriteError<Engine>) -> ProposalResult {
 }
 
 /// Sends waiting writes to the leader in batches. Several batches may be in flight.
-async fn forward_waiting(local: Arc<Local>, calls: Arc<Calls>, queue: mpsc::Receiver<Submission>) {
-    let mut queue = queue;
+async fn forward_waiting(local: Arc<Local>, calls: Arc<Calls>, mut queue: WaitingWrites) {
     let mut batch = Vec::with_capacity(BATCH_MAX);
-    while queue.recv_many(&mut batch, BATCH_MAX).await > 0 {
+    while queue.take(&mut batch).await {
         while !batch.is_empty() {
-            let next = batch.drain(..fitting(&batch)).collect();
-            tokio::spawn(forward(local.clone(), calls.clone(), next));
+            let (bodies, replies) = queue.batch(&mut batch);
+            tokio::spawn(forward(local.clone(), calls.clone(), bodies, replies));
         }
     }
 }
 
-async fn forward(local: Arc<Local>, calls: Arc<Calls>, batch: Vec<Submission>) {
-    let (bodies, replies): (Vec<_>, Vec<_>) =
-        batch.into_iter().map(|one| (one.body, one.reply)).unzip();
+async fn forward(local: Arc<Local>, calls: Arc<Calls>, bodies: Vec<Bytes>, batch: BatchReplies) {
+    let replies = batch.replies;
     let nothing = |endings| Proposed {
         endings,
         lease_bound_ms: 0,
@@ -288,9 +378,9 @@ mod tests {
     fn batch_ends_at_a_megabyte() {
         let (queue, mut waiting) = WriteQueue::new();
         for bytes in [10, BATCH_BYTES_MAX / 2, BATCH_BYTES_MAX, 10, 10] {
-            queue.push(Bytes::from(vec![0; bytes])).expect("room");
+            assert!(queue.push(Bytes::from(vec![0; bytes])).is_some());
         }
-        let mut writes: Vec<_> = std::iter::from_fn(|| waiting.try_recv().ok()).collect();
+        let mut writes: Vec<_> = std::iter::from_fn(|| waiting.waiting.try_recv().ok()).collect();
         assert_eq!(fitting(&writes), 3);
         writes.drain(..3);
         assert_eq!(fitting(&writes), 2);

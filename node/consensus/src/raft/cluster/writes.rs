@@ -89,11 +89,10 @@ impl Writes {
         let patience = Deadline::after(Duration::from_millis(LEADER_PATIENCE_MS));
         let mut perhaps_done = false;
         loop {
-            let ended =
-                match timeout_at(deadline, self.attempt(body.clone(), needed_protocol)).await {
-                    Ok(ended) => ended,
-                    Err(_) => return Err(ProposeError::Unknown),
-                };
+            let attempt = self.attempt(body.clone(), needed_protocol, revokes(&request.command));
+            let Ok(ended) = timeout_at(deadline, attempt).await else {
+                return Err(ProposeError::Unknown);
+            };
             match ended.ending {
                 // The command was too old because this node's cluster time was behind the leader's.
                 // The refusal is itself an entry, and applying it corrects the time. A write of session
@@ -129,11 +128,10 @@ impl Writes {
                     } else {
                         VISIBLE_WAIT_MS
                     };
-                    let _ = timeout(
-                        Duration::from_millis(at_most.min(VISIBLE_WAIT_MS)),
-                        self.applied.at_least(index),
-                    )
-                    .await;
+                    if self.applied.get() < index {
+                        let at_most = Duration::from_millis(at_most.min(VISIBLE_WAIT_MS));
+                        let _ = timeout(at_most, self.applied.at_least(index)).await;
+                    }
                     return Ok(Done {
                         index,
                         outcome,
@@ -195,7 +193,7 @@ impl Writes {
         .map(|_| ())
     }
 
-    async fn attempt(&self, body: Bytes, needed_protocol: u32) -> EndedWrite {
+    async fn attempt(&self, body: Bytes, needed_protocol: u32, is_urgent: bool) -> EndedWrite {
         let queue = match self.local.leader() {
             None => return ProposalResult::NotDone(NOT_DONE_NO_LEADER).into(),
             Some(leader) if leader == self.local.node_id() => &self.queues.here,
@@ -212,10 +210,13 @@ impl Writes {
             }
             Some(_) => &self.queues.forward,
         };
-        match queue.push(body) {
-            Some(ending) => ending.await.unwrap_or(ProposalResult::Unknown(()).into()),
-            None => ProposalResult::NotDone(NOT_DONE_OVERLOADED).into(),
+        let Some(ending) = queue.push(body) else {
+            return ProposalResult::NotDone(NOT_DONE_OVERLOADED).into();
+        };
+        if is_urgent {
+            queue.hurry();
         }
+        ending.await
     }
 
     /// Waits until the known leader has changed, but at most `at_most`.
@@ -271,8 +272,6 @@ impl Writes {
             endings.push(match one {
                 Some(ending) => timeout_at(deadline, ending)
                     .await
-                    .ok()
-                    .and_then(Result::ok)
                     .map_or(ProposalResult::Unknown(()), |ended| ended.ending),
                 None => ProposalResult::NotDone(NOT_DONE_OVERLOADED),
             });

@@ -1,0 +1,79 @@
+//! Decides how long writes gather before they become a batch.
+//!
+//! A batch costs each member two messages, a sync and several wake-ups, however small it is. So the
+//! next batch waits until the callers of the last one have picked up their results. On an idle node
+//! that is at once. On a busy node the callers wait for their threads, and so would those of the next
+//! batch: gathering costs them nothing, and saves the work of many small batches.
+
+use curfew_base::clock::wait::timeout;
+use std::convert::Infallible;
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+
+/// How long the next batch waits for the results of the last one. With a slow disk or a long line,
+/// several batches are under way together.
+const RESULTS_WAIT_MAX: Duration = Duration::from_millis(5);
+/// How long it then waits for the callers.
+const PICKUP_WAIT_MAX: Duration = Duration::from_millis(10);
+
+/// A batch that was proposed or forwarded.
+pub(super) struct BatchUnderWay {
+    results: oneshot::Receiver<Infallible>,
+    pickups: mpsc::Receiver<Infallible>,
+}
+
+/// Lives until all results of the batch are sent.
+pub(super) struct ResultsPending {
+    _open: oneshot::Sender<Infallible>,
+}
+
+/// Goes with each result, and lives until the caller has that result.
+#[derive(Clone)]
+pub(super) struct Pickup {
+    _open: mpsc::Sender<Infallible>,
+}
+
+impl BatchUnderWay {
+    pub(super) fn new() -> (Self, Pickup, ResultsPending) {
+        let ((pickup, pickups), (pending, results)) = (mpsc::channel(1), oneshot::channel());
+        (
+            Self { results, pickups },
+            Pickup { _open: pickup },
+            ResultsPending { _open: pending },
+        )
+    }
+
+    /// Returns when the next batch may follow.
+    pub(super) async fn gather(mut self) {
+        if timeout(RESULTS_WAIT_MAX, self.results).await.is_ok() {
+            let _ = timeout(PICKUP_WAIT_MAX, self.pickups.recv()).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt as _;
+    use std::pin::pin;
+
+    #[tokio::test]
+    async fn next_batch_follows_the_last_pickup() {
+        let (under_way, first, results) = BatchUnderWay::new();
+        let (second, mut gather) = (first.clone(), pin!(under_way.gather()));
+        drop((results, first));
+        assert!(gather.as_mut().now_or_never().is_none());
+        drop(second);
+        assert!(gather.now_or_never().is_some());
+    }
+
+    #[tokio::test]
+    async fn stuck_batch_does_not_stop_the_next() {
+        for has_results in [false, true] {
+            let (under_way, _pickup, results) = BatchUnderWay::new();
+            let _pending = (!has_results).then_some(results);
+            let gathered = timeout(Duration::from_secs(60), under_way.gather()).await;
+            assert!(gathered.is_ok(), "with results: {has_results}");
+        }
+    }
+}
