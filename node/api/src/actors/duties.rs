@@ -16,15 +16,31 @@ use curfew_core::command::{
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The most commands of one kind in one round. The next round does the rest.
+/// The most commands of one kind in one round. The next round does the rest; see [`Backlog`].
 const PER_ROUND_MAX: usize = 20;
 
 /// Returns the next command of one kind, or `None` if there is nothing to do. The number limits how
 /// many sessions the command may handle.
 type Next = fn(&dyn Proposer, u64) -> Option<Command>;
 
-/// The kinds of work, in the order in which they are done.
-const KINDS: [Next; 5] = [expire, reap, trim, retire, delete_private];
+/// The kinds of work, in the order in which they are done, and what it means if a round leaves some.
+const KINDS: [(Next, Backlog); 5] = [
+    (expire, Backlog::Grows),
+    (reap, Backlog::CanWait),
+    (trim, Backlog::Grows),
+    (retire, Backlog::CanWait),
+    (delete_private, Backlog::CanWait),
+];
+
+/// The work that a round has left.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Backlog {
+    /// There is none, or it does not grow with the load.
+    CanWait,
+    /// Sessions expire as fast as they start. With one round a second, their records would pile up
+    /// until no session can start.
+    Grows,
+}
 
 /// The smallest limit of sessions per command, and the limit of the first command in a round. On a
 /// slow disk even smaller commands would not be faster.
@@ -44,19 +60,27 @@ pub(super) enum DutyError {
     Refused(Refusal),
 }
 
-/// Runs one round: one command after the other.
+/// Runs one round: one command after the other. `before` is what the round before has left.
 ///
 /// # Errors
 /// The first command that fails ends the round.
 pub(super) async fn round(
     proposer: &dyn Proposer,
     ring: &Arc<SecretRing>,
-) -> Result<(), DutyError> {
-    for next in KINDS {
-        let mut max = LEAST_MAX;
-        for _ in 0..PER_ROUND_MAX {
+    before: Backlog,
+) -> Result<Backlog, DutyError> {
+    let mut backlog = Backlog::CanWait;
+    for (next, rest) in KINDS {
+        // Under load every command is slow, because it waits behind the starts. Small commands would
+        // then end fewer sessions than start meanwhile.
+        let least = match before.min(rest) {
+            Backlog::CanWait => LEAST_MAX,
+            Backlog::Grows => SWEEP_ENTRY_MAX,
+        };
+        let mut max = least;
+        for number in 1..=PER_ROUND_MAX {
             if !proposer.is_leader() {
-                return Ok(());
+                return Ok(Backlog::CanWait);
             }
             let Some(command) = next(proposer, max) else {
                 break;
@@ -64,7 +88,7 @@ pub(super) async fn round(
             let expires = matches!(command, Command::Expire(_));
             let slow = Deadline::after(SLOW);
             let done = proposer.propose(dice::command_id(), command).await?;
-            max = next_max(max, slow.has_passed());
+            max = next_max(max, slow.has_passed()).max(least);
             match done.outcome {
                 Outcome::Count(0) => break,
                 Outcome::Count(ended) if expires => {
@@ -76,13 +100,15 @@ pub(super) async fn round(
                 | Outcome::Count(_)
                 | Outcome::Replayed(_) => {}
             }
+            if number == PER_ROUND_MAX {
+                backlog = backlog.max(rest);
+            }
         }
     }
     if proposer.is_leader() && proposer.view().read().rotation_due(proposer.now()) {
-        rotate(proposer, ring).await
-    } else {
-        Ok(())
+        rotate(proposer, ring).await?;
     }
+    Ok(backlog)
 }
 
 fn next_max(max: u64, was_slow: bool) -> u64 {

@@ -2,7 +2,7 @@
 //! keys were used on this node, and writes this node's calls to the audit log. On the leader it
 //! also runs the [`duties`].
 
-use super::duties::{self, DutyError};
+use super::duties::{self, Backlog, DutyError};
 use super::rounds::every;
 use super::seen::{Posted, count};
 use super::shared::ActorContext;
@@ -102,7 +102,7 @@ impl Maintenance {
         self.note_keys(ctx);
         self.write_audit(ctx);
         if self.shared.proposer.is_leader() && !self.on_duty && !self.pause.holds() {
-            self.go_on_duty(ctx);
+            self.go_on_duty(Backlog::CanWait, ctx);
         }
     }
 
@@ -189,14 +189,21 @@ impl Maintenance {
         );
     }
 
-    fn go_on_duty(&mut self, ctx: &mut Context<Self>) {
+    fn go_on_duty(&mut self, before: Backlog, ctx: &mut Context<Self>) {
         self.on_duty = true;
         let shared = self.shared.clone();
-        let duty = async move { duties::round(&*shared.proposer, &shared.ring).await };
-        let then = |ending: Result<(), DutyError>, keeper: &mut Self, _: &mut Context<Self>| {
+        let duty = async move { duties::round(&*shared.proposer, &shared.ring, before).await };
+        let then = |ending: Result<Backlog, DutyError>,
+                    keeper: &mut Self,
+                    ctx: &mut Context<Self>| {
             keeper.on_duty = false;
             match ending {
-                Ok(()) => keeper.pause = Pause::default(),
+                Ok(backlog) => {
+                    keeper.pause = Pause::default();
+                    if backlog == Backlog::Grows {
+                        keeper.go_on_duty(backlog, ctx);
+                    }
+                }
                 Err(error) => {
                     keeper.pause.failed();
                     tracing::debug!(%error, rounds = keeper.pause.left, "the periodic work of the leader failed and pauses");

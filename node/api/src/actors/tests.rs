@@ -803,6 +803,22 @@ async fn only_the_leader_expires_sessions_and_deletes_records() {
 }
 
 #[actix_rt::test]
+async fn backlog_of_expired_sessions_needs_no_further_round() {
+    let house = House::new();
+    // One round ends at most 18,750 sessions.
+    (0..19_000).for_each(|_| drop(house.started()));
+    house.pass(86_400_000 * 3);
+    *house.proposer.leads.lock().unwrap() = true;
+    house.actors.keeper_round().await;
+    let expired = |command: &Command| match command {
+        Command::Expire(expire) => expire.due.len(),
+        _ => 0,
+    };
+    let all = |commands: &[Command]| commands.iter().map(expired).sum::<usize>() == 19_000;
+    assert!(all(&house.commands(all).await));
+}
+
+#[actix_rt::test]
 async fn keeper_pauses_after_failures() {
     let house = House::new();
     house.started();

@@ -17,9 +17,13 @@ impl House {
 
     /// Runs one round of the leader's duties.
     async fn keeper_duties(&self) {
-        duties::round(&Shortcut(self.proposer.clone()), &self.ring)
-            .await
-            .unwrap();
+        duties::round(
+            &Shortcut(self.proposer.clone()),
+            &self.ring,
+            duties::Backlog::CanWait,
+        )
+        .await
+        .unwrap();
     }
 }
 
