@@ -40,7 +40,7 @@ impl Default for RaftSettings {
             election_max_ms: 300,
             refresh_interval_ms: 100,
             snapshot_min_entries: 50_000,
-            snapshot_state_share_percent: 25,
+            snapshot_state_share_percent: 50,
             purge_keep_entries: 10_000,
         }
     }
