@@ -30,7 +30,7 @@ pub fn command_id() -> CommandId {
 /// The id of a new session.
 #[must_use]
 pub fn session_id() -> SessionId {
-    SessionId(bytes())
+    SessionId(public_id())
 }
 
 /// The 256 bits of a new session token.
@@ -77,7 +77,13 @@ pub fn nonce() -> String {
 /// An id for a request that has none: 16 bytes, base64url.
 #[must_use]
 pub fn request_id() -> String {
-    URL_SAFE_NO_PAD.encode(AHEAD.with_borrow_mut(Ahead::take))
+    URL_SAFE_NO_PAD.encode(public_id())
+}
+
+/// 16 bytes for an id that is no secret, such as that of a JWT.
+#[must_use]
+pub fn public_id() -> [u8; 16] {
+    AHEAD.with_borrow_mut(Ahead::take)
 }
 
 /// Random bytes that were drawn in advance. Every request needs an id, and an id is not secret. One

@@ -24,7 +24,7 @@ pub(super) fn mint(
         session,
         policy: &policy,
         now,
-        jti: dice::bytes(),
+        jti: dice::public_id(),
     })?;
     count(&shared.counters.minted);
     if let Some(alg) = keys.signing_alg() {

@@ -17,6 +17,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
+use std::io::Write as _;
 
 /// The reason in a session that ended to make room for a newer one.
 const EVICTED: &str = "session limit";
@@ -118,10 +119,21 @@ impl<'a> SessionAnswer<'a> {
             body.pop();
             body.extend_from_slice(b",\"session_jwt\":\"");
             body.extend_from_slice(jwt.as_bytes());
-            body.extend_from_slice(format!("\",\"jwt_expires_at\":\"{expires_at}\"}}").as_bytes());
+            write!(body, "\",\"jwt_expires_at\":\"{expires_at}\"}}").map_err(|_| unreadable())?;
         }
         Ok(body)
     }
+}
+
+/// A copy of the body of a [`SessionAnswer`], with the member `session_token`.
+pub(super) fn with_session_token(body: &[u8], token: &str) -> Vec<u8> {
+    const NAME: &[u8] = b",\"session_token\":";
+    let mut whole = Vec::with_capacity(body.len() + NAME.len() + token.len() + 2);
+    whole.extend_from_slice(body.strip_suffix(b"}").expect("the body is a JSON object"));
+    whole.extend_from_slice(NAME);
+    serde_json::to_writer(&mut whole, token).expect("a text can be written to memory");
+    whole.push(b'}');
+    whole
 }
 
 /// The body of the response to a valid credential. A visitor who has not logged in has no JWT.

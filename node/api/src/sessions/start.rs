@@ -3,7 +3,7 @@
 use super::credential::SessionCredential;
 use super::input::{self, NewSession, StartRequest};
 use super::jwt;
-use super::shape::{SessionAnswer, authenticated};
+use super::shape::{SessionAnswer, with_session_token};
 use crate::error::{Kind, Problem, problems};
 use crate::format::etag;
 use crate::request::call::{Call, Caller, HandlerResult, about};
@@ -12,12 +12,14 @@ use crate::request::handler::WriteRequest;
 use crate::request::kept_responses::{NewResponse, ResponseTerms};
 use crate::request::written::{AppliedWrite, FoundSession, Unwritten};
 use actix_web::HttpResponse;
-use actix_web::http::header::{ETAG, LOCATION};
+use actix_web::http::header::{ContentType, ETAG, LOCATION};
+use bytes::Bytes;
 use curfew_base::dice;
 use curfew_base::telemetry::names;
 use curfew_base::tokens::{Mint, Minted, SessionToken};
 use curfew_core::command::{Outcome, Refusal, Start, StartActor};
 use curfew_core::domain::{Moment, Policy, Session, SessionStatus};
+use std::borrow::Cow;
 use std::sync::Arc;
 
 /// The largest start index that a JWT can carry exactly; no log reaches it. Used to check whether
@@ -93,15 +95,32 @@ impl WriteRequest for StartSession {
             None => SessionToken::from_bytes(written.must_have_shown()?).reveal(),
         };
         let FoundSession { session, status } = written.session()?;
-        let minted = first_jwt(call, &written, &token)?;
-        let mut answer = SessionAnswer::of(session, status)?.with_token(token);
+        let terms = ResponseTerms::of(&call.shared.cluster.view().read());
+        let minted = first_jwt(call, &written)?;
+        let mut answer = SessionAnswer::of(session, status)?;
         if let Some(minted) = &minted {
             answer = answer.with_jwt(minted);
+        }
+        let without_token = Bytes::from(answer.body()?);
+        let body = with_session_token(&without_token, &token);
+        if minted.is_some() && matches!(status, SessionStatus::Active) {
+            // If the session token is presented soon, the response has the same JWT.
+            let credential = SessionCredential::token(&token)?;
+            let said = NewResponse {
+                credential: &credential.name(),
+                at: written.now,
+                until: Moment(u64::MAX),
+                session,
+                minted: minted.as_ref(),
+                body: &without_token,
+            };
+            let state = call.shared.cluster.view().read();
+            call.shared.kept_responses.keep_new(&state, terms, &said);
         }
         let mut head = HttpResponse::Created();
         head.insert_header((LOCATION, format!("/v1/sessions/{}", session.id)))
             .insert_header((ETAG, etag::of_version(session.version)));
-        let mut response = answer.respond(&mut head)?;
+        let mut response = head.content_type(ContentType::json()).body(body);
         about(&mut response, &session.id.0);
         Ok(response)
     }
@@ -113,36 +132,18 @@ impl WriteRequest for StartSession {
 /// started another one. That JWT is already revoked. Its lifetime counts from the start of the
 /// session, so it cannot outlive the record of the revocation, whether this node has seen the
 /// revocation or not.
-fn first_jwt(call: &Call, written: &AppliedWrite, token: &str) -> Result<Option<Minted>, Problem> {
+fn first_jwt(call: &Call, written: &AppliedWrite) -> Result<Option<Minted>, Problem> {
     let FoundSession { session, status } = written.session()?;
     let is_active = matches!(status, SessionStatus::Active);
     if session.user_id.is_none() || (written.is_repeated && !is_active) {
         return Ok(None);
     }
-    let shared = &call.shared;
-    let terms = ResponseTerms::of(&shared.cluster.view().read());
     // The session gets an actor when it is used, not before: most sessions are not used again for
     // minutes.
-    let minted = shared
-        .actors
-        .jwt_apart(session, None, written.now)
-        .map_err(|cause| problems::after_done("the session was started", cause))?;
-    if is_active {
-        // If the session token is presented soon, the response has the same JWT.
-        let credential = SessionCredential::token(token)?;
-        let said = NewResponse {
-            credential: &credential.name(),
-            at: written.now,
-            until: Moment(u64::MAX),
-            session,
-            minted: Some(&minted),
-            body: &authenticated(session, Some(&minted), None)?,
-        };
-        shared
-            .kept_responses
-            .keep_new(&shared.cluster.view().read(), terms, &said);
-    }
-    Ok(Some(minted))
+    let minted = call.shared.actors.jwt_apart(session, None, written.now);
+    minted
+        .map(Some)
+        .map_err(|cause| problems::after_done("the session was started", cause))
 }
 
 /// The error when the application has chosen the token of another active session.
@@ -158,6 +159,9 @@ fn token_taken() -> Problem {
 fn at_present(shared: &ApiContext, session: &Session) -> SessionStatus {
     let now = shared.cluster.now();
     let state = shared.cluster.view().read();
+    if state.has_record(session) {
+        return state.session_status(session, now);
+    }
     let present = state.session_by_rev(session.rev);
     state.session_status(present.as_deref().unwrap_or(session), now)
 }
@@ -233,11 +237,12 @@ pub(super) fn must_fit(
         // A visitor's session has no JWT.
         return Ok(());
     }
-    let session = Session {
-        rev: REV_MAX,
-        changed_at: if draft.changed_at > 0 { REV_MAX } else { 0 },
-        ..draft.clone()
-    };
+    let changed_at = if draft.changed_at > 0 { REV_MAX } else { 0 };
+    let mut session = Cow::Borrowed(draft);
+    if (draft.rev, draft.changed_at) != (REV_MAX, changed_at) {
+        let longest = session.to_mut();
+        (longest.rev, longest.changed_at) = (REV_MAX, changed_at);
+    }
     let mint = Mint {
         issuer: &rules.issuer,
         session: &session,

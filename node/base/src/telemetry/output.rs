@@ -17,6 +17,9 @@ const QUEUE_MAX_BYTES: usize = 1024 * 1024;
 /// The largest write that a pipe accepts as one piece. Larger writes could mix the lines of several
 /// processes.
 const PIECE_MAX_BYTES: usize = 4096;
+/// How long further lines gather after a write. Otherwise each line of a busy node would wake the
+/// thread.
+const GATHER: Duration = Duration::from_millis(5);
 
 /// An output stream of this process. Clones share it.
 #[derive(Clone)]
@@ -154,6 +157,7 @@ impl<W: Write, R: Fn(u64) -> String> OutputWriter<W, R> {
             } = self.shared.take();
             self.write_batch(&lines, dropped);
             drop(flushes);
+            wait::sleep_thread(GATHER);
         }
     }
 

@@ -154,8 +154,11 @@ impl Keys {
     pub fn mint(&self, mint: Mint<'_>) -> Result<Minted, MintError> {
         let signer = self.signer().ok_or(MintError::NoKey)?;
         let (iat, exp) = life(&mint)?;
-        let mut jwt = signer.header.clone();
-        URL_SAFE_NO_PAD.encode_string(payload(&mint, iat, exp)?, &mut jwt);
+        let payload = payload(&mint, iat, exp)?;
+        let others = signer.header.len() + 1 + signer.signature_chars();
+        let mut jwt = String::with_capacity(others + base64_len(payload.len()));
+        jwt.push_str(&signer.header);
+        URL_SAFE_NO_PAD.encode_string(payload, &mut jwt);
         within(jwt.len(), signer.signature_chars())?;
         let signature = signer.sign(&jwt).ok_or(MintError::Signing)?;
         jwt.push('.');
@@ -208,13 +211,43 @@ impl Keys {
     pub fn fits(&self, mint: Mint<'_>) -> Result<(), MintError> {
         let signer = self.signer().ok_or(MintError::NoKey)?;
         let (iat, exp) = life(&mint)?;
-        let payload_bytes =
-            base64::encoded_len(payload(&mint, iat, exp)?.len(), false).unwrap_or(usize::MAX);
-        within(
-            signer.header.len().saturating_add(payload_bytes),
-            LONGEST_SIGNATURE,
-        )
+        let fits = |payload_bytes| {
+            let message_bytes = signer
+                .header
+                .len()
+                .saturating_add(base64_len(payload_bytes));
+            within(message_bytes, LONGEST_SIGNATURE)
+        };
+        match payload_bytes_max(&mint).map(fits) {
+            Some(Ok(())) => Ok(()),
+            _ => fits(payload(&mint, iat, exp)?.len()),
+        }
     }
+}
+
+fn base64_len(bytes: usize) -> usize {
+    base64::encoded_len(bytes, false).unwrap_or(usize::MAX)
+}
+
+/// More bytes than a payload has without its texts: names, numbers and ids.
+const PAYLOAD_FRAME_BYTES: usize = 400;
+/// The most bytes that JSON needs for one byte of a text: `\u0000`.
+const ESCAPED_BYTES_MAX: usize = 6;
+
+/// A bound on the length of the payload, without writing it. `None` if writing it might fail.
+fn payload_bytes_max(mint: &Mint<'_>) -> Option<usize> {
+    let session = mint.session;
+    if session.claims != "{}" || session.audience.is_empty() {
+        return None;
+    }
+    let texts = [mint.issuer, session.user_id.as_deref()?, &session.client_id]
+        .into_iter()
+        .chain(session.audience.iter().map(String::as_str))
+        .chain(session.factors.iter().map(|factor| factor.method.as_str()))
+        .chain(session.actor.iter().map(|actor| actor.user_id.as_str()));
+    // One byte more for each text covers its quotes and its comma.
+    let bytes: usize = texts.map(|text| text.len() + 1).sum();
+    Some(PAYLOAD_FRAME_BYTES + ESCAPED_BYTES_MAX * bytes)
 }
 
 /// The claims that a JWT of the session would have, without `jti`, for a caller that holds the
@@ -348,8 +381,10 @@ fn payload(mint: &Mint<'_>, iat: u64, exp: u64) -> Result<Vec<u8>, MintError> {
         }),
         own: own_claims(session)?,
     };
-    Ok(serde_json::to_vec(&claims)
-        .expect("claims are text, numbers and JSON values with text as names"))
+    let mut payload = Vec::with_capacity(PAYLOAD_FRAME_BYTES + session.claims.len());
+    serde_json::to_writer(&mut payload, &claims)
+        .expect("claims are text, numbers and JSON values with text as names");
+    Ok(payload)
 }
 
 fn audience(session: &Session) -> Result<AudienceClaim<'_>, MintError> {
@@ -754,6 +789,38 @@ mod tests {
                     }
                 }
             }
+        }
+    }
+
+    #[test]
+    fn payload_is_never_longer_than_its_bound() {
+        for len in [0, 1, 200] {
+            let text = "\0".repeat(len);
+            let session = Session {
+                user_id: Some(text.clone()),
+                client_id: text.clone(),
+                audience: vec![text.clone(); 16],
+                factors: (1..=16)
+                    .map(|more| factor(&"\0".repeat(len + more), Moment(u64::MAX)))
+                    .collect(),
+                rev: u64::MAX,
+                changed_at: u64::MAX,
+                claims: "{}".to_owned(),
+                actor: Some(curfew_core::domain::Actor {
+                    rev: 1,
+                    session_id: SessionId([1; 16]),
+                    user_id: text.clone(),
+                    reason: String::new(),
+                }),
+                ..session()
+            };
+            let policy = Policy::default();
+            let mint = Mint {
+                issuer: &text,
+                ..mint(&session, &policy)
+            };
+            let bytes = payload(&mint, u64::MAX, u64::MAX).unwrap().len();
+            assert!(Some(bytes) <= payload_bytes_max(&mint), "{len}: {bytes}");
         }
     }
 

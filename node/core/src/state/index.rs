@@ -5,6 +5,7 @@ use super::api_key_index::ApiKeyIndex;
 use super::bounds::SessionBytes;
 use super::live::{LiveRevs, UserIndex, UserKey};
 use super::load::LoadError;
+use super::revs_by_key::{KeyEntry, RevsByKey, first_bytes};
 use super::rows::{Cutoff, Reach, Remembered, StateTables};
 use crate::domain::{CommandId, Ending, LogIndex, Moment, OwnKey, Session};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -303,8 +304,8 @@ impl Indexes {
 /// insertions.
 #[derive(Default)]
 pub(super) struct FoundSessions {
-    ids: Vec<(u64, LogIndex)>,
-    tokens: Vec<(u64, LogIndex)>,
+    ids: Vec<KeyEntry>,
+    tokens: Vec<KeyEntry>,
     live: Vec<(UserKey, LogIndex)>,
     ended: Vec<(UserKey, LogIndex)>,
     deadlines: Vec<(Moment, LogIndex)>,
@@ -363,57 +364,6 @@ impl Hasher for FirstBytes {
     fn finish(&self) -> u64 {
         self.0
     }
-}
-
-/// Finds sessions by a random key: their id, or the hash of their token. A hash map would need more
-/// memory, and would stop the log each time it doubles.
-///
-/// The index stores the first eight bytes of each key, with the start index of the session. Two
-/// keys can have the same first eight bytes, although this is rare. So the caller must compare the
-/// whole key.
-#[derive(Clone, Default)]
-pub(super) struct RevsByKey(BTreeSet<(u64, LogIndex)>);
-
-impl RevsByKey {
-    /// Makes the index from all its entries.
-    fn of(entries: Vec<(u64, LogIndex)>) -> Self {
-        Self(entries.into_iter().collect())
-    }
-
-    pub(super) fn insert(&mut self, key: &[u8], rev: LogIndex) {
-        self.0.insert((first_bytes(key), rev));
-    }
-
-    pub(super) fn remove(&mut self, key: &[u8], rev: LogIndex) {
-        self.0.remove(&(first_bytes(key), rev));
-    }
-
-    /// All sessions that may have this key, oldest first.
-    pub(super) fn candidates(
-        &self,
-        key: &[u8],
-    ) -> impl DoubleEndedIterator<Item = LogIndex> + use<'_> {
-        let key = first_bytes(key);
-        self.0
-            .range((key, 0)..=(key, LogIndex::MAX))
-            .map(|(_, rev)| *rev)
-    }
-
-    /// The sessions whose key has the same first eight bytes as the key of an older session.
-    pub(super) fn alike(&self) -> impl Iterator<Item = LogIndex> {
-        let pairs = self.0.iter().zip(self.0.iter().skip(1));
-        pairs
-            .filter(|((one, _), (next, _))| one == next)
-            .map(|(_, (_, rev))| *rev)
-    }
-}
-
-/// The part of a random key that the index holds.
-fn first_bytes(key: &[u8]) -> u64 {
-    u64::from_be_bytes(
-        *key.first_chunk()
-            .expect("ids and hashes have at least 16 bytes"),
-    )
 }
 
 /// The cutoffs that cover the sessions of all users below a start index, as long as they still

@@ -16,6 +16,7 @@ mod ledger;
 mod live;
 mod load;
 mod read;
+mod revs_by_key;
 mod rows;
 mod table;
 

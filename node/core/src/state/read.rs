@@ -285,9 +285,15 @@ impl State {
     /// The row of a session, if it has exactly this record.
     #[must_use]
     pub fn row_of(&self, session: &Session) -> Option<SessionRow> {
-        (self.tables.sessions.get(session.rev)? == *session)
+        self.has_record(session)
             .then(|| self.tables.sessions.row(session.rev))
             .flatten()
+    }
+
+    /// Whether the stored record of a session is exactly this one.
+    #[must_use]
+    pub fn has_record(&self, session: &Session) -> bool {
+        self.tables.sessions.has_record(session)
     }
 
     /// Whether a session still has this row, and no revocation of many sessions has ended it.

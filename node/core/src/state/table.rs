@@ -154,7 +154,8 @@ pub(super) fn checked<R: Record>(key: &[u8], value: &[u8]) -> Result<R, LoadErro
 
 /// The key under which a row is stored.
 pub(super) fn key_bytes<R: Record>(key: R::Key) -> Vec<u8> {
-    let mut bytes = vec![R::TAG];
+    let mut bytes = Vec::with_capacity(1 + size_of::<R::Key>());
+    bytes.push(R::TAG);
     key.append_to(&mut bytes);
     bytes
 }
@@ -217,6 +218,13 @@ impl<R: Record<Key = LogIndex>> PackedTable<R> {
         self.rows.len()
     }
 
+    /// Whether the row of this record's key is exactly this record. Encoding it takes less time than
+    /// decoding the row.
+    pub(super) fn has_record(&self, record: &R) -> bool {
+        let row = self.rows.get(record.key());
+        row.is_some_and(|row| **row == *codec::encode(record))
+    }
+
     /// The row of this key as it is stored.
     pub(super) fn row(&self, rev: LogIndex) -> Option<SessionRow> {
         let row = self.rows.get(rev)?.clone();
@@ -270,13 +278,16 @@ impl<R: Record<Key = LogIndex>> PackedTable<R> {
         self.rows.range(range).map(|(_, row)| record(row))
     }
 
-    pub(super) fn put(&mut self, record: &R, ledger: &mut Ledger) {
+    /// Returns how many bytes the row has.
+    pub(super) fn put(&mut self, record: &R, ledger: &mut Ledger) -> usize {
         let (key, new) = (record.key(), codec::encode(record));
+        let bytes = new.len();
         let old = self.rows.insert(key, Arc::from(&*new));
         if old.is_some() {
             count_of(&self.changes, key).fetch_add(1, Ordering::Relaxed);
         }
         ledger.write(key_bytes::<R>(key), old.as_deref(), Some(new));
+        bytes
     }
 
     pub(super) fn remove(&mut self, key: LogIndex, ledger: &mut Ledger) -> Option<R> {

@@ -54,10 +54,8 @@ impl State {
 
     /// Writes the record of a session that is new, or that [`State::put_session`] changes.
     pub(super) fn store_session(&mut self, session: &Session) {
-        self.tables.sessions.put(session, &mut self.ledger);
-        self.indexes
-            .bytes
-            .add(session, self.tables.sessions.bytes_of(session.rev));
+        let bytes = self.tables.sessions.put(session, &mut self.ledger);
+        self.indexes.bytes.add(session, bytes);
     }
 
     /// Writes an ending into the record of a session. If a visitor's session expires, its record is

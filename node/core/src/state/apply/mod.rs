@@ -97,18 +97,15 @@ impl State {
     fn pass(&mut self, at: Moment) -> Moment {
         // `plus_ms(0)` limits the stamp to the latest moment that can be represented.
         let at = at.plus_ms(0).max(self.last_at());
-        let before = self
-            .tables
-            .time
-            .only()
-            .map_or_else(ClusterTime::default, |time| ClusterTime::clone(time));
-        self.tables.time.put(
-            ClusterTime {
+        let before = self.tables.time.only();
+        // The entries of one batch have the same stamp.
+        if before.is_none_or(|before| before.last_at != at) {
+            let time = ClusterTime {
                 last_at: at,
-                ..before
-            },
-            &mut self.ledger,
-        );
+                ..before.map_or_else(ClusterTime::default, |time| ClusterTime::clone(time))
+            };
+            self.tables.time.put(time, &mut self.ledger);
+        }
         self.forget_outcomes(at, FORGOTTEN_PER_ENTRY);
         self.forget_keyed(at, KEYED_FORGOTTEN_PER_ENTRY);
         at

@@ -68,10 +68,11 @@ impl State {
         let is_theirs = |session: &Arc<Session>| {
             has_logged_in && session.user_id.is_none() && session.client_id == start.client_id
         };
-        if !start.own_token && self.session_by_token(&start.token).is_some() {
-            return Err(Refusal::Taken(()));
-        }
-        if let Some(present) = self.active_under(entry, &start.token) {
+        if !start.own_token {
+            if self.session_by_token(&start.token).is_some() {
+                return Err(Refusal::Taken(()));
+            }
+        } else if let Some(present) = self.active_under(entry, &start.token) {
             return if is_theirs(&present) {
                 Ok(Some(present))
             } else {

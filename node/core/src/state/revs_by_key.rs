@@ -1,0 +1,165 @@
+//! Finds sessions by a random key: their id, or the hash of their token.
+//!
+//! The index is a hash table that grows by one bucket at a time (linear hashing). An ordinary hash map
+//! would need more memory, and would stop the log each time it doubles. A tree of a million keys takes
+//! several reads of memory that is not in the cache of the processor, and this table takes two.
+//!
+//! The index stores the first eight bytes of each key, with the start index of the session. Two keys can
+//! have the same first eight bytes, although this is rare. So the caller must compare the whole key.
+
+use crate::domain::LogIndex;
+
+/// How many entries the buckets have on average at most.
+const BUCKET_ENTRIES: usize = 16;
+/// A full bucket grows by an eighth and this many entries, so that little memory stays unused.
+const SPARE_ENTRIES: usize = 4;
+
+/// The first eight bytes of a key, and a start index.
+pub(super) type KeyEntry = (u64, LogIndex);
+
+/// The index.
+#[derive(Clone)]
+pub(super) struct RevsByKey {
+    /// Never empty. Each bucket is sorted.
+    buckets: Vec<Vec<KeyEntry>>,
+    len: usize,
+}
+
+impl Default for RevsByKey {
+    fn default() -> Self {
+        Self::of(Vec::new())
+    }
+}
+
+impl RevsByKey {
+    /// Makes the index from all its entries.
+    pub(super) fn of(mut entries: Vec<KeyEntry>) -> Self {
+        let count = entries.len() / BUCKET_ENTRIES + 1;
+        let bucket = |(key, _): &KeyEntry| bucket_of(*key, count);
+        entries.sort_unstable_by_key(|entry| (bucket(entry), *entry));
+        let mut buckets = vec![Vec::new(); count];
+        for own in entries.chunk_by(|one, next| bucket(one) == bucket(next)) {
+            buckets[bucket(&own[0])] = own.to_vec();
+        }
+        Self {
+            buckets,
+            len: entries.len(),
+        }
+    }
+
+    pub(super) fn insert(&mut self, key: &[u8], rev: LogIndex) {
+        let entry = (first_bytes(key), rev);
+        let bucket = self.bucket_mut(entry.0);
+        let Err(at) = bucket.binary_search(&entry) else {
+            return;
+        };
+        if bucket.len() == bucket.capacity() {
+            bucket.reserve_exact(bucket.len() / 8 + SPARE_ENTRIES);
+        }
+        bucket.insert(at, entry);
+        self.len += 1;
+        if self.len > self.buckets.len() * BUCKET_ENTRIES {
+            self.add_bucket();
+        }
+    }
+
+    pub(super) fn remove(&mut self, key: &[u8], rev: LogIndex) {
+        let entry = (first_bytes(key), rev);
+        let bucket = self.bucket_mut(entry.0);
+        let Ok(at) = bucket.binary_search(&entry) else {
+            return;
+        };
+        bucket.remove(at);
+        if bucket.len() <= bucket.capacity() / 4 {
+            bucket.shrink_to(bucket.len() * 2);
+        }
+        self.len -= 1;
+    }
+
+    /// All sessions that may have this key, oldest first.
+    pub(super) fn candidates(
+        &self,
+        key: &[u8],
+    ) -> impl DoubleEndedIterator<Item = LogIndex> + use<'_> {
+        let key = first_bytes(key);
+        let bucket = &self.buckets[bucket_of(key, self.buckets.len())];
+        let from = &bucket[bucket.partition_point(|(other, _)| *other < key)..];
+        let count = from.iter().take_while(|(other, _)| *other == key).count();
+        from[..count].iter().map(|(_, rev)| *rev)
+    }
+
+    /// The sessions whose key has the same first eight bytes as the key of an older session.
+    pub(super) fn alike(&self) -> impl Iterator<Item = LogIndex> {
+        let pairs = self.buckets.iter().flat_map(|bucket| bucket.windows(2));
+        pairs
+            .filter(|pair| pair[0].0 == pair[1].0)
+            .map(|pair| pair[1].1)
+    }
+
+    fn bucket_mut(&mut self, key: u64) -> &mut Vec<KeyEntry> {
+        let at = bucket_of(key, self.buckets.len());
+        &mut self.buckets[at]
+    }
+
+    /// The new bucket takes about half of the entries of one other bucket.
+    fn add_bucket(&mut self) {
+        let new = self.buckets.len();
+        let divided = &mut self.buckets[new - (1 << new.ilog2())];
+        let mut moved: Vec<_> = divided
+            .extract_if(.., |(key, _)| bucket_of(*key, new + 1) == new)
+            .collect();
+        divided.shrink_to(divided.len() + SPARE_ENTRIES);
+        moved.shrink_to(moved.len() + SPARE_ENTRIES);
+        self.buckets.push(moved);
+    }
+}
+
+/// The lowest bits of a key choose its bucket: one bit more if the bucket of that number exists.
+fn bucket_of(key: u64, buckets: usize) -> usize {
+    let all = buckets.next_power_of_two();
+    let at = key as usize & (all - 1);
+    if at < buckets { at } else { at - all / 2 }
+}
+
+/// The part of a random key that the index holds.
+pub(super) fn first_bytes(key: &[u8]) -> u64 {
+    u64::from_be_bytes(
+        *key.first_chunk()
+            .expect("ids and hashes have at least 16 bytes"),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use std::collections::BTreeSet;
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
+        #[test]
+        fn index_behaves_like_an_ordered_set(
+            loaded in prop::collection::btree_set((0u64..200, 0u64..4), 0..100),
+            steps in prop::collection::vec((0u64..200, 0u64..4, prop::bool::weighted(0.7)), 1..800),
+        ) {
+            let mut index = RevsByKey::of(loaded.iter().copied().collect());
+            let mut plain: BTreeSet<KeyEntry> = loaded;
+            for (key, rev, inserts) in steps {
+                if inserts {
+                    index.insert(&key.to_be_bytes(), rev);
+                    plain.insert((key, rev));
+                } else {
+                    index.remove(&key.to_be_bytes(), rev);
+                    plain.remove(&(key, rev));
+                }
+            }
+            for key in 0..200u64 {
+                let expected = plain.range((key, 0)..(key + 1, 0)).map(|(_, rev)| *rev);
+                prop_assert!(index.candidates(&key.to_be_bytes()).eq(expected));
+            }
+            let keys: BTreeSet<_> = plain.iter().map(|(key, _)| key).collect();
+            prop_assert_eq!((index.len, index.alike().count()), (plain.len(), plain.len() - keys.len()));
+        }
+    }
+}
