@@ -806,7 +806,14 @@ async fn only_the_leader_expires_sessions_and_deletes_records() {
 async fn backlog_of_expired_sessions_needs_no_further_round() {
     let house = House::new();
     // One round ends at most 18,750 sessions.
-    (0..19_000).for_each(|_| drop(house.started()));
+    for number in 1..=19_000 {
+        // The index of the ids expects their first bytes to differ.
+        let session_id = SessionId(u128::from(number).to_le_bytes());
+        house.proposer.apply(Command::Start(Start {
+            session_id,
+            ..start(number, None)
+        }));
+    }
     house.pass(86_400_000 * 3);
     *house.proposer.leads.lock().unwrap() = true;
     house.actors.keeper_round().await;
