@@ -5,10 +5,15 @@
 //! the sessions live for ten years, and an operator has accepted the clock, in case the last entry
 //! is older than 30 days.
 
+use crate::client::HttpReply;
 use crate::node::{HttpNode, Stopper, fresh_dir, run, wait_until};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use curfew_base::clock::Clock;
+use curfew_base::tokens::hash_of_presented;
+use curfew_consensus::raft::recover;
+use curfew_consensus::store::{DataSettings, Store};
+use curfew_core::domain::{Cause, StoreUuid};
 use curfew_node::boot::{ClockRequest, RecoverClockRequest};
 use curfew_node::config::{Config, Listen};
 use serde_json::{Value, json};
@@ -70,6 +75,28 @@ fn started(data_dir: PathBuf) -> (HttpNode, String, Stopper) {
     (node, root.trim().to_owned(), stopper)
 }
 
+/// Checks that a released directory has the revocation of a session, and that a node has refused the
+/// session. The record of that ending is older than its retention. So a node deletes it a second after
+/// its start, and then does not know the session.
+fn assert_revoked(name: &str, token: &str, reply: &HttpReply) {
+    let settings = DataSettings {
+        data_dir: copied(name, &format!("{name}-stored")),
+        ballast_bytes: 0,
+        ..DataSettings::default()
+    };
+    let store = Store::open(&settings, StoreUuid([1; 16])).expect("the store");
+    let view = recover(&store).expect("the state").view;
+    let session = view.read().session_by_token(&hash_of_presented(token));
+    let cause = session.and_then(|session| Some(session.ended.clone()?.cause));
+    assert!(
+        matches!(cause, Some(Cause::Revoked(_))),
+        "{name}: {cause:?}"
+    );
+    let code = reply.body["code"].as_str();
+    let is_refused = matches!(code, Some("session_revoked" | "session_not_found"));
+    assert!(reply.status == 401 && is_refused, "{name}: {reply:?}");
+}
+
 #[test]
 fn directories_of_earlier_format_levels_open_whole() {
     for (name, cluster, anna, ben, data_max_bytes) in [
@@ -127,7 +154,7 @@ fn directories_of_earlier_format_levels_open_whole() {
             (&json!("anna"), &json!("phone")),
             "{name}"
         );
-        authenticate(ben).expect(401, "session_revoked");
+        assert_revoked(name, ben, &authenticate(ben));
         let ask = |target: &str| node.ask_as(&root, "GET", target, None).expect(200, "").body;
         let policy = ask("/admin/v1/policy");
         assert_eq!(
@@ -189,7 +216,10 @@ fn format_3_becomes_format_4_without_a_loss() {
     let segments = fs::read_dir(data_dir.join("log/segments")).expect("the segments");
     assert_eq!(segments.count(), 1);
 
-    let (node, root, stopper) = started(data_dir);
+    // A stopped node keeps its directory locked until this process ends.
+    let again = data_dir.with_file_name("again");
+    copy(&data_dir, &again);
+    let (node, root, stopper) = started(again);
     for token in [
         new,
         json!("cft_8EdjAiRUKm25sZHzrwHnxAKI8vpWghKZ72JI5gUDEj0"),
@@ -216,7 +246,7 @@ fn directory_of_format_3_opens_whole() {
         Some(2),
         "{anna}"
     );
-    authenticate(BEN).expect(401, "session_revoked");
+    assert_revoked("format-3", BEN, &authenticate(BEN));
     authenticate(CARLA).expect(200, "");
 
     let ask =
