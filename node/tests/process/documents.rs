@@ -106,6 +106,11 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ),
     (
         "docs/benchmarks.md",
+        "scripts/soak",
+        "it takes an hour; cluster-tests/tests/stories/t83_soak.rs runs a short one",
+    ),
+    (
+        "docs/benchmarks.md",
         "curfew bench revocation",
         "it takes 30 s; cluster-tests/tests/stories/t82_bench.rs runs it for 2 s",
     ),
