@@ -273,6 +273,17 @@ fn in_query(route: &Route, name: &str) -> (Value, &'static str) {
             one_of(&["local", "strict"]),
             "`local`: the node answers from memory. `strict`: it asks a majority of the nodes first.",
         ),
+        "status" if route.pattern == "/admin/v1/sessions" => {
+            (one_of(&["active", "ended"]), "Which sessions to list.")
+        }
+        "user_id" => (
+            json!({"type": "string", "minLength": 1}),
+            "List the sessions of this user.",
+        ),
+        "ip_address" => (
+            json!({"type": "string", "minLength": 1}),
+            "List the sessions with this address.",
+        ),
         "status" => (one_of(&["active", "all"]), "Which sessions to list."),
         "confirm" => (
             one_of(&["quorum", "everywhere"]),

@@ -5,6 +5,7 @@
 //! lacks the scope.
 
 use crate::actors::ActorsSeen;
+use crate::admin::activity::ActivityShape;
 use crate::admin::api_keys::{ApiKeyShown, KeyPage, NewKeyRequest, RotateKeyRequest};
 use crate::admin::audit::AuditPage;
 use crate::admin::backup::{BackupCounted, BackupRequest, StoredRequest};
@@ -16,7 +17,10 @@ use crate::admin::import::{ImportAnswer, ImportRequest};
 use crate::admin::invitations::{InvitationCreated, InvitationList, InviteRequest};
 use crate::admin::keyring::{KeyringChanged, KeyringShape, RotateRequest, WithdrawRequest};
 use crate::admin::policy::{PolicyAnswer, PolicyRequest, SettingList};
+use crate::admin::receipts::ReceiptShape;
+use crate::admin::search::{SearchRequest, SearchResult};
 use crate::admin::secrets::Rewrapped;
+use crate::admin::sessions::{DeviceAnswer, DevicePage};
 use crate::admin::stolen::{ReplaceSecretRequest, SecretReplaced};
 use crate::console::sign_in::SignedIn;
 use crate::error::Kind;
@@ -205,6 +209,16 @@ routes! {
         takes StoredRequest, gives 200 BackupCounted;
     POST   "/admin/v1/sessions/import"               ADMIN Needs(AdminWrite),      Write, [] => write::<admin::import::ImportSessions>,
         takes ImportRequest, up to ManySessions, gives 200 ImportAnswer, or [Conflict NoLeader];
+    GET    "/admin/v1/sessions"                      ADMIN Needs(AdminRead),       Read,  ["user_id" "ip_address" "status" "limit" "cursor" "consistency"] => admin::sessions::list,
+        gives 200 DevicePage<'static>;
+    GET    "/admin/v1/sessions/{session_id}"         ADMIN Needs(AdminRead),       Read,  ["consistency"] => read::<admin::sessions::ShowDevice>,
+        gives 200 DeviceAnswer<'static>, or [UnknownSession];
+    POST   "/admin/v1/search"                        ADMIN Needs(AdminRead),       Read,  ["consistency"] => admin::search::search,
+        takes SearchRequest, gives 200 SearchResult;
+    GET    "/admin/v1/activity"                      ADMIN Needs(AdminRead),       Read,  ["consistency"] => read::<admin::activity::ShowActivity>,
+        gives 200 ActivityShape<'static>;
+    GET    "/admin/v1/receipts/{position}"           ADMIN Needs(AdminRead),       Read,  ["consistency"] => admin::receipts::show,
+        gives 200 ReceiptShape<'static>, or [UnknownReceipt];
     GET    "/admin/v1/audit"                         ADMIN Needs(AdminRead),       Read,  ["after" "limit" "cursor" "key_name" "consistency"] => read::<admin::audit::ListAudit>,
         gives 200 AuditPage<'static>;
     GET    "/admin/v1/actors"                        ADMIN Needs(AdminRead),       Watch, [] => admin::cluster::actors,

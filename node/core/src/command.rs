@@ -8,7 +8,7 @@ use crate::codec::{Since, TextSince};
 use crate::domain::{
     ApiKey, ApiKeyId, AuditRecord, Blob, ClusterId, CommandId, Factor, Idempotency, InvitationId,
     JwtTyp, KeyHash, KeyRecord, KeyWriter, Keyring, LogIndex, Moment, NodeId, Policy, PreviousKey,
-    RevocationEntry, SealedSecret, Session, SessionId, StoreUuid, TokenHash, WrappedKey,
+    Receipt, RevocationEntry, SealedSecret, Session, SessionId, StoreUuid, TokenHash, WrappedKey,
 };
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -128,6 +128,8 @@ tagged! {
         40 => DropVisitors(Vec<LogIndex>) since 16,
         /// Replaces the data beside a session.
         41 => PutData(PutData) since 16,
+        /// Keeps the receipt of a confirmed revocation. The first receipt of a revocation stays.
+        42 => KeepReceipt(Box<Receipt>) since 20,
     }
 }
 

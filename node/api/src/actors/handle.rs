@@ -12,6 +12,7 @@ use super::proposer::Proposer;
 use super::registry::{Registry, Wake};
 use super::seen::{ActorsSeen, Counters, Posted, count};
 use super::shared::{ActorContext, ActorSettings};
+use super::signed::SignedJwts;
 use super::slots::{Live, Slots};
 use super::turn::{self, PatchError};
 use super::uses::{self, Uses};
@@ -83,6 +84,7 @@ impl Actors {
             rounds,
             slots,
             counters,
+            signed: SignedJwts::new(),
             uses,
             audit,
             sweep,
@@ -377,6 +379,11 @@ impl Actors {
     #[must_use]
     pub fn observe(&self) -> ActorsSeen {
         self.shared.counters.seen(self.shared.settings.live_max)
+    }
+
+    /// How many JWTs this node has signed in the step of the activity that contains this moment.
+    pub(crate) fn signed_in_step(&self, at: Moment) -> u64 {
+        self.shared.signed.in_step(at)
     }
 
     /// Starts a round of the keeper now, so that last-seen times are proposed before the node

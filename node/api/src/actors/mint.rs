@@ -27,6 +27,7 @@ pub(super) fn mint(
         jti: dice::public_id(),
     })?;
     count(&shared.counters.minted);
+    shared.signed.add(now);
     if let Some(alg) = keys.signing_alg() {
         counter!(names::JWT_ISSUED_TOTAL, "alg" => alg.name()).increment(1);
     }

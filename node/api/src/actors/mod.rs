@@ -25,6 +25,7 @@ mod rounds;
 mod seen;
 mod session;
 mod shared;
+mod signed;
 mod slots;
 #[cfg(test)]
 mod tests;

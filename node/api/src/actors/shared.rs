@@ -3,6 +3,7 @@
 use super::audit::AuditQueue;
 use super::proposer::Proposer;
 use super::seen::Counters;
+use super::signed::SignedJwts;
 use super::slots::Slots;
 use super::uses::Uses;
 use arc_swap::ArcSwapOption;
@@ -36,6 +37,7 @@ pub(super) struct ActorContext {
     pub(super) rounds: bool,
     pub(super) slots: Slots,
     pub(super) counters: Arc<Counters>,
+    pub(super) signed: SignedJwts,
     /// The API keys that were used on this node.
     pub(super) uses: Uses,
     /// The calls that are to be written to the audit log.

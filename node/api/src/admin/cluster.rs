@@ -476,6 +476,10 @@ struct MemberShape<'a> {
     #[schemars(with = "String")]
     store_uuid: StoreUuid,
     reachable: Option<bool>,
+    /// When the member was last heard; `null` while it answers, or if that is not known.
+    #[serde(serialize_with = "display_if_there")]
+    #[schemars(with = "Option<String>")]
+    unreachable_since: Option<Moment>,
     matched_index: Option<LogIndex>,
     lag_ms: Option<u64>,
     clock_offset_ms: Option<i64>,
@@ -532,6 +536,7 @@ impl<'a> MemberShape<'a> {
             api: &member.api,
             store_uuid: member.store_uuid,
             reachable: member.reachable,
+            unreachable_since: member.unreachable_since,
             matched_index: member.matched_index,
             lag_ms: member.lag_ms,
             clock_offset_ms: member.clock_offset_ms,
@@ -618,6 +623,7 @@ mod tests {
             api: "127.0.0.1:7410".to_owned(),
             store_uuid: UUID.parse().expect("a uuid"),
             reachable: Some(true),
+            unreachable_since: None,
             matched_index: Some(4711),
             lag_ms: Some(2),
             clock_offset_ms: Some(1),

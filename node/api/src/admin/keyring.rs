@@ -255,6 +255,10 @@ pub(crate) struct KeyringChanged {
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct KeyringShape {
     generation: u64,
+    /// When the leader will replace the signing key by itself.
+    #[serde(serialize_with = "display_if_there")]
+    #[schemars(with = "Option<String>")]
+    next_rotation_at: Option<Moment>,
     keys: Vec<SigningKey>,
 }
 
@@ -292,6 +296,7 @@ impl KeyringShape {
             .collect();
         Self {
             generation: keyring.generation,
+            next_rotation_at: state.next_rotation_at(),
             keys,
         }
     }

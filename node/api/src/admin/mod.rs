@@ -1,6 +1,8 @@
 //! The routes of operators: the cluster and its members, the policy, signing keys, API keys,
-//! invitations, backups and the audit log.
+//! invitations, backups, the audit log, the activity of the last hour, the search for sessions, and
+//! receipts.
 
+pub(crate) mod activity;
 pub(crate) mod api_keys;
 pub(crate) mod audit;
 pub(crate) mod backup;
@@ -10,5 +12,9 @@ pub(crate) mod import;
 pub(crate) mod invitations;
 pub(crate) mod keyring;
 pub(crate) mod policy;
+pub(crate) mod receipts;
+mod scan;
+pub(crate) mod search;
 pub(crate) mod secrets;
+pub(crate) mod sessions;
 pub(crate) mod stolen;

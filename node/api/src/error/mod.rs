@@ -94,6 +94,8 @@ kinds! {
     UnknownApiKey = 404 "api_key_not_found" "No such API key";
     /// No invitation has the id in the path.
     UnknownInvitation = 404 "invitation_not_found" "No such invitation";
+    /// No receipt is kept for the position in the path.
+    UnknownReceipt = 404 "receipt_not_found" "No such receipt";
     /// The path exists, but does not take this method.
     MethodNotAllowed = 405 "method_not_allowed" "The method is not allowed here";
     /// The body did not arrive in time.
@@ -296,6 +298,7 @@ impl Problem {
             Kind::SessionEnded,
             Kind::VersionMismatch,
             Kind::UnknownApiKey,
+            Kind::UnknownReceipt,
         ];
         !self.is_final && lifted.contains(&self.kind)
     }

@@ -16,6 +16,8 @@ pub(crate) enum List {
     ApiKeys = 3,
     /// The audit log, after an index of its chain.
     Audit = 4,
+    /// The sessions of a user or an address, below a start index.
+    NewestSessions = 5,
 }
 
 /// Writes the cursor of the page after `index`.

@@ -70,6 +70,7 @@ impl Call {
             query,
             started,
             is_local: path.is_local,
+            is_on_admin: path.listener == ListenerName::Admin,
             key: None,
             user_token: None,
             console,
@@ -85,6 +86,9 @@ impl Call {
         call.identify(route.access).await?;
         if route.audited().is_some_and(|kind| kind != Audited::Start) {
             call.request.extensions_mut().insert(call.caller.clone());
+        }
+        if route.audited() == Some(Audited::Read) {
+            call.only_reads();
         }
         if !is_of_proxy {
             check_headers(route, call.headers())?;

@@ -1,7 +1,7 @@
 //! Notes calls for the audit log: those of admins, revocations, and calls that were refused for
 //! their API key or scope. For any other request this only finds that there is nothing to note.
 
-use super::call::{Caller, Selected};
+use super::call::{Caller, ConsoleRead, Selected};
 use super::context::ApiContext;
 use super::route::Route;
 use crate::actors::Audited;
@@ -72,6 +72,16 @@ impl<'a> AuditNote<'a> {
         self.status = status;
     }
 
+    fn is_noted(&self) -> bool {
+        let is_audited = |(_, request): &(Audited, Rc<Request>)| {
+            let extensions = request.extensions();
+            // An open console reads every few seconds. Its sign-in shows who looks.
+            let is_left_out = self.code.is_none() && extensions.contains::<ConsoleRead>();
+            extensions.contains::<Caller>() && !is_left_out
+        };
+        self.refused.is_some() || self.audited.as_ref().is_some_and(is_audited)
+    }
+
     /// The record of the call; `None` if it does not belong in the audit log.
     fn record(&mut self) -> Option<(Audited, AuditRecord)> {
         let (route, at) = (self.route?, self.shared.cluster.now());
@@ -127,10 +137,7 @@ impl<'a> AuditNote<'a> {
 impl Drop for AuditNote<'_> {
     fn drop(&mut self) {
         // A second panic would end the process.
-        let has_caller =
-            |(_, request): &(Audited, Rc<Request>)| request.extensions().get::<Caller>().is_some();
-        let is_noted = self.refused.is_some() || self.audited.as_ref().is_some_and(has_caller);
-        if !is_noted || std::thread::panicking() {
+        if std::thread::panicking() || !self.is_noted() {
             return;
         }
         if let Some((kind, record)) = self.record() {

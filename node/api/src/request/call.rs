@@ -70,6 +70,8 @@ pub(crate) struct Call {
     pub(crate) started: BootTime,
     /// Whether the listener accepts connections only from this machine.
     pub(crate) is_local: bool,
+    /// Whether the request came on the `admin` listener.
+    pub(crate) is_on_admin: bool,
     /// The scope that the route needs, and the hash of the API key that was sent; `None` on a route
     /// that needs no key.
     pub(super) key: Option<(ApiScope, KeyHash)>,
@@ -164,6 +166,13 @@ impl Call {
             target,
             reason: reason.cloned(),
         });
+    }
+
+    /// Notes for the audit log that this request changes nothing.
+    pub(crate) fn only_reads(&self) {
+        if self.console.is_some() {
+            self.request.extensions_mut().insert(ConsoleRead);
+        }
     }
 
     /// Whether the route changes the cluster outside its replicated state.
@@ -308,6 +317,9 @@ pub(crate) struct Selected {
     pub(crate) target: Option<String>,
     pub(crate) reason: Option<String>,
 }
+
+/// Marks a request with the cookie of the console that changes nothing.
+pub(super) struct ConsoleRead;
 
 /// The id of the session, user or key that a request was about. The log shows only a keyed hash of
 /// it.

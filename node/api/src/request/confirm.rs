@@ -83,7 +83,10 @@ impl ConfirmLevel {
         written: &mut AppliedWrite,
     ) -> Result<Option<Confirmation>, Problem> {
         match self.begin(call, written).await? {
-            Some(confirming) => confirming.finish(watch::Sender::default()).await.map(Some),
+            Some(confirming) => {
+                let result = confirming.finish(watch::Sender::default()).await?;
+                Ok(Some(result.confirmed))
+            }
             None => Ok(None),
         }
     }
@@ -138,7 +141,7 @@ impl Confirming {
     pub(crate) async fn finish(
         self,
         received: watch::Sender<Reports>,
-    ) -> Result<Confirmation, Problem> {
+    ) -> Result<ConfirmResult, Problem> {
         let Self {
             shared,
             started,
@@ -147,16 +150,48 @@ impl Confirming {
         } = self;
         match shared.cluster.confirm(what, place, received).await {
             Some(confirmed) => {
-                let shape = Confirmation::of(shared.cluster.node_id(), confirmed);
-                Ok(Confirmation {
+                let nodes = confirmed.nodes.iter();
+                let nodes = nodes.map(|node| NodeProgress::of(node, started)).collect();
+                let confirmed = Confirmation {
                     elapsed_us: shared.clock.boot().us_since(started),
-                    ..shape
-                })
+                    ..Confirmation::of(shared.cluster.node_id(), confirmed)
+                };
+                Ok(ConfirmResult { confirmed, nodes })
             }
-            None => Err(Problem::new(
-                Kind::OutcomeUnknown,
-                "the revocation was applied, but not confirmed: this node is shutting down. Retry on another node",
-            )),
+            None => Err(shutting_down()),
+        }
+    }
+}
+
+/// The error when the node stops during a confirmation.
+pub(crate) fn shutting_down() -> Problem {
+    Problem::new(
+        Kind::OutcomeUnknown,
+        "the revocation was applied, but not confirmed: this node is shutting down. Retry on another node",
+    )
+}
+
+/// The result of a confirmation: in sum, and node by node.
+#[derive(Clone)]
+pub(crate) struct ConfirmResult {
+    pub(crate) confirmed: Confirmation,
+    pub(crate) nodes: Vec<NodeProgress>,
+}
+
+impl ConfirmResult {
+    /// Cuts each list of groups and of API keys to this length. The counts stay complete.
+    pub(crate) fn shorten(&mut self, most: usize) {
+        let Confirmation {
+            waited_for,
+            unbounded,
+            unbounded_more,
+            ..
+        } = &mut self.confirmed;
+        *unbounded_more += unbounded.len().saturating_sub(most) as u64;
+        unbounded.truncate(most);
+        waited_for.truncate(most);
+        for verifiers in self.nodes.iter_mut().flat_map(|node| &mut node.verifiers) {
+            verifiers.api_keys.truncate(most);
         }
     }
 }
@@ -190,6 +225,11 @@ pub(crate) struct NodeProgress {
     applied: Option<bool>,
     /// The verifiers that follow the node; `null` before it has applied the revocation.
     verifiers: Option<VerifierProgress>,
+    /// Microseconds from the request until the node reported that it has applied the revocation.
+    applied_after_us: Option<u64>,
+    /// Microseconds from the request until the node reported that its verifiers refuse too, except
+    /// unbounded ones. `null` if it has not reported that.
+    refused_after_us: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
@@ -205,13 +245,15 @@ pub(crate) struct VerifierProgress {
 }
 
 impl NodeProgress {
-    pub(crate) fn of(node: &NodeConfirmed) -> Self {
+    /// `started` is when the request arrived.
+    pub(crate) fn of(node: &NodeConfirmed, started: BootTime) -> Self {
         let applied = match node.reply {
             NodeReply::Applied => Some(true),
             NodeReply::Behind => Some(false),
             NodeReply::Silent | NodeReply::Left => None,
         };
-        let verifiers = node.verifiers.as_ref().map(|report| {
+        let reported = node.verifiers.as_ref().filter(|_| applied == Some(true));
+        let verifiers = reported.map(|report| {
             let Report {
                 acked,
                 waiting,
@@ -235,6 +277,8 @@ impl NodeProgress {
             node_id: node.node_id,
             applied,
             verifiers,
+            applied_after_us: node.applied_at.map(|at| at.us_since(started)),
+            refused_after_us: node.refused_at.map(|at| at.us_since(started)),
         }
     }
 }
@@ -332,6 +376,7 @@ impl Confirmation {
             node_id,
             reply,
             verifiers,
+            ..
         }: NodeConfirmed,
     ) {
         self.nodes.total += 1;
@@ -494,6 +539,8 @@ mod tests {
             node_id,
             reply,
             verifiers,
+            applied_at: None,
+            refused_at: None,
         }
     }
 

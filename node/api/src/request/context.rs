@@ -2,6 +2,7 @@
 
 use super::client_address::IpNetwork;
 use super::kept_responses::KeptResponses;
+use super::receipt_quota::ReceiptQuota;
 use crate::actors::Actors;
 use arc_swap::ArcSwapOption;
 use curfew_base::clock::Clock;
@@ -17,6 +18,8 @@ use tokio::sync::Semaphore;
 
 /// How many requests with an unknown API key may wait for a barrier. Further ones are refused.
 const UNKNOWN_KEYS_MAX: usize = 1_024;
+/// How many searches may visit all sessions at the same time. Further ones wait.
+const SCANS_MAX: usize = 2;
 
 /// The keys that this node signs and verifies with. Empty until the cluster has formed; replaced
 /// whenever the keyring changes.
@@ -90,6 +93,10 @@ pub(crate) struct ApiContext {
     pub(crate) unknown_keys: Semaphore,
     /// Responses of `authenticate` that can be sent again.
     pub(crate) kept_responses: KeptResponses,
+    /// Limits the searches that visit all sessions.
+    pub(crate) scans: Arc<Semaphore>,
+    /// Limits the writes of receipts.
+    pub(crate) receipt_quota: ReceiptQuota,
     draining: AtomicBool,
 }
 
@@ -108,6 +115,8 @@ impl ApiContext {
             settings: deps.settings,
             unknown_keys: Semaphore::new(UNKNOWN_KEYS_MAX),
             kept_responses: KeptResponses::default(),
+            scans: Arc::new(Semaphore::new(SCANS_MAX)),
+            receipt_quota: ReceiptQuota::default(),
             draining: AtomicBool::new(false),
         }
     }

@@ -19,6 +19,7 @@ pub(crate) mod kept_responses;
 mod oauth_client;
 pub(crate) mod own_token;
 pub(crate) mod position;
+pub(crate) mod receipt_quota;
 pub(crate) mod route;
 pub(crate) mod scope;
 pub(crate) mod user_session;

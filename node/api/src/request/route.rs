@@ -100,6 +100,7 @@ impl Route {
                 Some(Audited::Start)
             }
             RouteAccess::User if self.effect.changes() => Some(Audited::Revocation),
+            RouteAccess::Scope(AdminRead) if !self.effect.changes() => Some(Audited::Read),
             RouteAccess::Scope(AdminRead | AdminWrite | AdminMembers | AdminKeys)
                 if self.method == Method::GET =>
             {

@@ -27,6 +27,8 @@ impl FoundSession {
 pub(crate) struct AppliedWrite {
     /// The log index of the write.
     pub(crate) index: LogIndex,
+    /// The index of its first entry, if it has several.
+    pub(crate) first_index: Option<LogIndex>,
     /// How many sessions the write ended, or the number that was passed to `Call::note`.
     pub(crate) count: Option<u64>,
     /// The time from which a JWT in the response counts its lifetime.
@@ -68,6 +70,7 @@ impl AppliedWrite {
     pub(crate) fn at(index: LogIndex) -> Self {
         Self {
             index,
+            first_index: None,
             count: None,
             now: Moment::default(),
             is_repeated: false,

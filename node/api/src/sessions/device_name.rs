@@ -55,20 +55,43 @@ const BROWSERS: &[(&str, &str)] = &[
 
 /// The device with this `User-Agent`; `None` if the text tells nothing.
 pub(super) fn device_name(user_agent: &str) -> Option<String> {
-    let system = named(SYSTEMS, user_agent);
-    let program = if user_agent.starts_with("Mozilla/") {
-        named(BROWSERS, user_agent).map(|browser| match (browser, system) {
+    match (browser(user_agent), system(user_agent)) {
+        (Some(program), Some(system)) => Some(format!("{program} on {system}")),
+        (program, system) => program.or_else(|| system.map(str::to_owned)),
+    }
+}
+
+/// The operating system, such as "macOS".
+pub(super) fn system(user_agent: &str) -> Option<&'static str> {
+    named(SYSTEMS, user_agent)
+}
+
+/// The browser or app, such as "Chrome".
+pub(super) fn browser(user_agent: &str) -> Option<String> {
+    if user_agent.starts_with("Mozilla/") {
+        named(BROWSERS, user_agent).map(|browser| match (browser, system(user_agent)) {
             // Small browsers of other systems name Safari too.
             ("Safari", Some("Android" | "Linux" | "Windows")) => "Browser".to_owned(),
             _ => browser.to_owned(),
         })
     } else {
         app_name(user_agent)
-    };
-    match (program, system) {
-        (Some(program), Some(system)) => Some(format!("{program} on {system}")),
-        (program, system) => program.or_else(|| system.map(str::to_owned)),
     }
+}
+
+/// The model of an Android device, as in `(Linux; Android 15; Pixel 9 Build/AP4A)`. Other systems
+/// name none.
+pub(super) fn model(user_agent: &str) -> Option<&str> {
+    let (_, after) = user_agent.split_once("; Android ")?;
+    let (_, model) = after.split_once("; ")?;
+    let model = model.split([';', ')']).next()?;
+    let model = model.split(" Build/").next()?.trim();
+    // Chrome hides the model behind `K`. Firefox names only the kind of device, and old browsers
+    // their language.
+    let is_language =
+        model.len() == 5 && model.as_bytes()[2] == b'-' && model.starts_with(char::is_lowercase);
+    let is_model = !is_language && !["", "K", "wv", "Mobile", "Tablet"].contains(&model);
+    (is_model && model.chars().count() <= APP_CHARS_MAX).then_some(model)
 }
 
 fn named(names: &[(&str, &'static str)], user_agent: &str) -> Option<&'static str> {
@@ -95,6 +118,26 @@ fn app_name(user_agent: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_real_model_is_named() {
+        for (inside, wanted) in [
+            ("Linux; Android 15; Pixel 9", Some("Pixel 9")),
+            (
+                "Linux; U; Android 14; SM-S918B Build/UP1A; wv",
+                Some("SM-S918B"),
+            ),
+            ("Linux; Android 10; K", None),
+            ("Linux; U; Android 4.4; en-us; Nexus 5", None),
+            ("Android 15; Mobile; rv:133.0", None),
+            ("Macintosh; Intel Mac OS X 10_15_7", None),
+            ("Linux; Android 15", None),
+        ] {
+            let user_agent =
+                format!("Mozilla/5.0 ({inside}) AppleWebKit/537.36 (KHTML, like Gecko)");
+            assert_eq!(model(&user_agent), wanted, "{inside}");
+        }
+    }
     use proptest::prelude::*;
 
     #[test]

@@ -4,6 +4,7 @@
 //! A session sees only those that its own application has started. So an API key with
 //! `own_sessions` cannot reach more sessions through these routes.
 
+use super::device::{Attributes, DeviceActor};
 use super::device_name::device_name;
 use super::end::{end, must_be_own};
 use super::ended::ended;
@@ -24,7 +25,6 @@ use curfew_core::domain::{Moment, Session, SessionId};
 use curfew_core::state::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 use std::cmp::Reverse;
 use std::sync::Arc;
 
@@ -69,33 +69,18 @@ struct DeviceShape {
     actor: Option<DeviceActor>,
 }
 
-/// Who acts as the user, and why.
-#[derive(Serialize, JsonSchema)]
-struct DeviceActor {
-    user_id: String,
-    reason: String,
-}
-
 impl DeviceShape {
     fn of(session: &Session, current: bool) -> Self {
-        let attributes: Map<String, Value> =
-            serde_json::from_str(&session.attributes).unwrap_or_default();
-        let text = |name: &str| {
-            let text = attributes.get(name).and_then(Value::as_str);
-            text.filter(|text| !text.is_empty()).map(str::to_owned)
-        };
+        let attributes = Attributes::of(&session.attributes);
         Self {
             session_id: session.id,
             current,
-            device: text("user_agent").and_then(|text| device_name(&text)),
-            place: text("place"),
-            ip_address: text("ip_address"),
+            device: attributes.text("user_agent").and_then(device_name),
+            place: attributes.text("place").map(str::to_owned),
+            ip_address: attributes.text("ip_address").map(str::to_owned),
             started_at: session.started_at,
             last_seen_at: session.last_seen_at,
-            actor: session.actor.as_ref().map(|actor| DeviceActor {
-                user_id: actor.user_id.clone(),
-                reason: actor.reason.clone(),
-            }),
+            actor: DeviceActor::of(session),
         }
     }
 }
@@ -194,6 +179,6 @@ impl WriteRequest for EndDevices {
             Self::One(id) => id.0.as_slice(),
             Self::Others(user) => user.user_id.as_bytes(),
         };
-        ended(call, written, ConfirmLevel::Quorum, tag).await
+        ended(call, written, ConfirmLevel::Quorum, tag, None).await
     }
 }

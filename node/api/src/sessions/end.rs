@@ -2,6 +2,7 @@
 
 use super::credential::{JWT_AS_TOKEN, TOKEN_AS_JWT};
 use super::ended::{answer, ended};
+use super::keep_receipt::{Subject, Target};
 use super::search::Search;
 use super::{find, input, jwt};
 use crate::error::{Kind, Problem, problems};
@@ -37,6 +38,9 @@ impl WriteRequest for RevokeSessions {
             }),
             request.reason.as_ref(),
         );
+        if request.dry_run {
+            call.only_reads();
+        }
         match &request.target {
             // This ends the sessions of all users, so the scope `sessions:revoke` is not enough.
             RevokeTarget::IssuedBefore(_) => call.caller.need(ApiScope::AdminWrite)?,
@@ -98,7 +102,17 @@ impl WriteRequest for RevokeSessions {
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        ended(call, written, self.0.confirm, &self.0.target.tag()).await
+        let CheckedRevoke {
+            target,
+            reason,
+            confirm,
+            ..
+        } = &self.0;
+        let subject = target.of_receipt().map(|target| Subject {
+            target,
+            reason: reason.clone(),
+        });
+        ended(call, written, *confirm, &target.tag(), subject).await
     }
 }
 
@@ -125,7 +139,7 @@ pub(super) async fn must_be_own(
         session.is_some_and(|session| !call.caller.may_act_on(&session))
     };
     if is_of_others {
-        Err(answer(call, 0, call.shared.cluster.applied(), None, dry_run)?.into())
+        Err(answer(call, 0, call.shared.cluster.applied(), dry_run)?.into())
     } else {
         Ok(())
     }
@@ -199,7 +213,11 @@ impl WriteRequest for EndSession {
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        ended(call, written, self.confirm, &self.id.0).await
+        let subject = Subject {
+            target: Target::Id(self.id),
+            reason: self.reason.clone(),
+        };
+        ended(call, written, self.confirm, &self.id.0, Some(subject)).await
     }
 }
 
@@ -266,7 +284,7 @@ async fn rehearse(call: &Call, selector: &Selector) -> HandlerResult {
         _ => Ok((state.count_revocable(selector, now), state.last_applied())),
     });
     let (revoked, index) = counted.await?;
-    answer(call, revoked, index, None, true)
+    answer(call, revoked, index, true)
 }
 
 /// The sessions to revoke.
@@ -296,9 +314,19 @@ impl RevokeTarget {
             Self::Application(application) => application.as_bytes().to_vec(),
         }
     }
-}
 
-impl RevokeTarget {
+    /// What a receipt shows.
+    fn of_receipt(&self) -> Option<Target> {
+        Some(match self {
+            Self::Id(id) => Target::Id(*id),
+            Self::Token(hash) => Target::Token(*hash),
+            Self::Jwt(jwt) => Target::Id(claimed_session(jwt)?),
+            Self::User(user) | Self::UserBefore(user, _) => Target::User(user.user_id.clone()),
+            Self::IssuedBefore(_) => Target::All,
+            Self::Application(application) => Target::Application(application.clone()),
+        })
+    }
+
     /// What the audit log shows. A credential is replaced by the id of its session.
     fn shown(&self, state: &State) -> String {
         let by_credential = |id: Option<SessionId>| {

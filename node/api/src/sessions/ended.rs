@@ -1,9 +1,12 @@
 //! The response to a revocation: one JSON object, or events for a caller that watches the
 //! confirmation.
 
+use super::keep_receipt::{ReceiptDraft, Subject};
 use crate::error::{Kind, Problem};
 use crate::request::call::{Call, HandlerResult, about};
-use crate::request::confirm::{ConfirmLevel, Confirmation, Confirming, NodeProgress};
+use crate::request::confirm::{
+    ConfirmLevel, ConfirmResult, Confirmation, Confirming, NodeProgress, shutting_down,
+};
 use crate::request::context::ApiContext;
 use crate::request::position;
 use crate::request::written::AppliedWrite;
@@ -31,6 +34,12 @@ pub(crate) struct SessionsEnded {
     /// Which nodes and verifiers have acknowledged the revocation; only with `confirm=everywhere`.
     #[serde(skip_serializing_if = "Option::is_none")]
     confirmed: Option<Confirmation>,
+    /// What each node has reported; only with `confirm=everywhere`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    nodes: Option<Vec<NodeProgress>>,
+    /// The position of the receipt; only if the cluster will keep one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    receipt: Option<String>,
     elapsed_ms: u64,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     dry_run: bool,
@@ -55,51 +64,110 @@ struct UnconfirmedEvent<'a> {
     detail: &'a str,
 }
 
-/// The response to a revocation. A replay shows the original number of sessions.
+/// A confirmation that has ended, and the position of its receipt if the cluster will keep one.
+type Finished = Result<(ConfirmResult, Option<Position>), Problem>;
+
+impl SessionsEnded {
+    fn new(revoked: u64, at: Position, elapsed_ms: u64) -> Self {
+        Self {
+            revoked,
+            index: at.index,
+            position: at.to_string(),
+            confirmed: None,
+            nodes: None,
+            receipt: None,
+            elapsed_ms,
+            dry_run: false,
+        }
+    }
+
+    fn confirmed(self, (result, receipt): (ConfirmResult, Option<Position>)) -> Self {
+        Self {
+            confirmed: Some(result.confirmed),
+            nodes: Some(result.nodes),
+            receipt: receipt.map(|position| position.to_string()),
+            ..self
+        }
+    }
+
+    fn respond(&self, at: Position) -> HttpResponse {
+        let mut response = HttpResponse::Ok().json(self);
+        position::put(&mut response, at);
+        response
+    }
+}
+
+/// The response to a revocation. A replay shows the original number of sessions. A confirmed
+/// revocation gets a receipt about `subject`.
 pub(super) async fn ended(
     call: &Call,
     mut written: AppliedWrite,
     confirm: ConfirmLevel,
     tag: &[u8],
+    subject: Option<Subject>,
 ) -> HandlerResult {
     let (revoked, index) = (written.count.unwrap_or(0), written.index);
     let mut response = match confirm.begin(call, &mut written).await? {
-        Some(confirming) if asks_for_events(call.headers()) => {
-            watched(call, revoked, index, confirming)?
+        Some(confirming) => {
+            let at = position::of(&call.shared, index)?;
+            let draft = subject.and_then(|subject| ReceiptDraft::new(call, &written, subject));
+            if asks_for_events(call.headers()) {
+                let (sender, received) = watch::channel(Reports::default());
+                watched(
+                    call,
+                    revoked,
+                    at,
+                    received,
+                    finish(call, confirming, draft, sender),
+                )
+            } else {
+                let finished = finish(call, confirming, draft, watch::Sender::default()).await?;
+                let elapsed_ms = call.shared.clock.boot().ms_since(call.started);
+                SessionsEnded::new(revoked, at, elapsed_ms)
+                    .confirmed(finished)
+                    .respond(at)
+            }
         }
-        Some(confirming) => answer(
-            call,
-            revoked,
-            index,
-            Some(confirming.finish(watch::Sender::default()).await?),
-            false,
-        )?,
-        None => answer(call, revoked, index, None, false)?,
+        None => answer(call, revoked, index, false)?,
     };
     about(&mut response, tag);
     Ok(response)
 }
 
-/// The response with these numbers.
-pub(super) fn answer(
+/// Runs a confirmation, and keeps its receipt.
+///
+/// If an operator closes the connection, the confirmation goes on for the sake of the receipt. If an
+/// application does, the confirmation ends and frees its place.
+fn finish(
     call: &Call,
-    revoked: u64,
-    index: LogIndex,
-    confirmed: Option<Confirmation>,
-    dry_run: bool,
-) -> HandlerResult {
+    confirming: Confirming,
+    draft: Option<ReceiptDraft>,
+    received: watch::Sender<Reports>,
+) -> LocalBoxFuture<'static, Finished> {
+    let goes_on = call.is_on_admin && draft.is_some();
+    let finished = async move {
+        let result = confirming.finish(received).await?;
+        let receipt = draft.and_then(|draft| draft.keep(&result));
+        Ok((result, receipt))
+    };
+    if goes_on {
+        let task = actix_web::rt::spawn(finished);
+        task.map(|ended| ended.unwrap_or_else(|_| Err(shutting_down())))
+            .boxed_local()
+    } else {
+        finished.boxed_local()
+    }
+}
+
+/// The response to a revocation that is not confirmed.
+pub(super) fn answer(call: &Call, revoked: u64, index: LogIndex, dry_run: bool) -> HandlerResult {
     let at = position::of(&call.shared, index)?;
     let elapsed_ms = call.shared.clock.boot().ms_since(call.started);
-    let mut response = HttpResponse::Ok().json(SessionsEnded {
-        revoked,
-        index,
-        position: at.to_string(),
-        confirmed,
-        elapsed_ms,
+    Ok(SessionsEnded {
         dry_run,
-    });
-    position::put(&mut response, at);
-    Ok(response)
+        ..SessionsEnded::new(revoked, at, elapsed_ms)
+    }
+    .respond(at))
 }
 
 /// Whether the caller accepts events, but not JSON. A caller that accepts both gets JSON, as before
@@ -130,15 +198,18 @@ struct WatchedConfirmation {
     revoked: u64,
     at: Position,
     received: watch::Receiver<Reports>,
-    confirmation: LocalBoxFuture<'static, Result<Confirmation, Problem>>,
+    confirmation: LocalBoxFuture<'static, Finished>,
 }
 
-/// Events `progress` while the confirmation runs. The last event is `ended`, with what [`answer`]
-/// would show, or `problem`.
-fn watched(call: &Call, revoked: u64, index: LogIndex, confirming: Confirming) -> HandlerResult {
-    let at = position::of(&call.shared, index)?;
-    let (sender, received) = watch::channel(Reports::default());
-    let confirmation = confirming.finish(sender).boxed_local();
+/// Events `progress` while the confirmation runs. The last event is `ended`, with the JSON response,
+/// or `problem`.
+fn watched(
+    call: &Call,
+    revoked: u64,
+    at: Position,
+    received: watch::Receiver<Reports>,
+    confirmation: LocalBoxFuture<'static, Finished>,
+) -> HttpResponse {
     let watched = WatchedConfirmation {
         shared: call.shared.clone(),
         started: call.started,
@@ -153,7 +224,7 @@ fn watched(call: &Call, revoked: u64, index: LogIndex, confirming: Confirming) -
     let mut response = head.streaming(stream::unfold(Some(watched), next));
     position::put(&mut response, at);
     call.end_by_closing(&mut response);
-    Ok(response)
+    response
 }
 
 async fn next(
@@ -180,7 +251,7 @@ impl WatchedConfirmation {
             .received
             .borrow_and_update()
             .values()
-            .map(NodeProgress::of)
+            .map(|node| NodeProgress::of(node, self.started))
             .collect();
         let (revoked, index, position) = (self.revoked, self.at.index, self.at.to_string());
         event(
@@ -195,22 +266,11 @@ impl WatchedConfirmation {
         )
     }
 
-    fn last_event(&self, confirmed: Result<Confirmation, Problem>) -> Bytes {
+    fn last_event(&self, confirmed: Finished) -> Bytes {
         match confirmed {
-            Ok(confirmed) => {
-                let (revoked, index, position) = (self.revoked, self.at.index, self.at.to_string());
-                let (elapsed_ms, dry_run) = (self.elapsed_ms(), false);
-                event(
-                    "ended",
-                    &SessionsEnded {
-                        revoked,
-                        index,
-                        position,
-                        confirmed: Some(confirmed),
-                        elapsed_ms,
-                        dry_run,
-                    },
-                )
+            Ok(finished) => {
+                let ended = SessionsEnded::new(self.revoked, self.at, self.elapsed_ms());
+                event("ended", &ended.confirmed(finished))
             }
             Err(problem) => {
                 let kind: Kind = problem.kind();

@@ -43,6 +43,7 @@ impl Search<'_> {
         }
         let mut index = call.shared.cluster.view().read().last_applied();
         let (mut within, mut revoked) = (0..index + 1, 0);
+        let mut first_index = None;
         loop {
             let (found, next) = self.page(
                 call,
@@ -65,6 +66,7 @@ impl Search<'_> {
                     .await
                     .map_err(|error| in_part(revoked, error.into()))?;
                 index = done.index;
+                first_index.get_or_insert(index);
                 revoked += match AppliedWrite::of(done) {
                     Err(Unwritten::RefusedByAll(problem)) => {
                         return Err(Unwritten::RefusedByAll(in_part(revoked, problem)));
@@ -78,12 +80,13 @@ impl Search<'_> {
             }
         }
         if dry_run {
-            return Err(answer(call, revoked, index, None, true)?.into());
+            return Err(answer(call, revoked, index, true)?.into());
         }
         metrics::counter!(names::SESSIONS_REVOKED_TOTAL).increment(revoked);
         call.note(revoked).await;
         Ok(AppliedWrite {
             count: Some(revoked),
+            first_index,
             ..AppliedWrite::at(index)
         }
         .confirmed_in(place))

@@ -268,7 +268,7 @@ pub(crate) fn status_name(status: &SessionStatus) -> &'static str {
     }
 }
 
-fn ended_at(status: &SessionStatus) -> Option<Moment> {
+pub(super) fn ended_at(status: &SessionStatus) -> Option<Moment> {
     match status {
         SessionStatus::Active => None,
         SessionStatus::Expired(deadline) => Some(deadline.at),
@@ -278,9 +278,14 @@ fn ended_at(status: &SessionStatus) -> Option<Moment> {
 
 /// Who revoked the session, and why; `None` if it was not revoked.
 pub(crate) fn revoked(status: &SessionStatus) -> Option<RevokedShape<'_>> {
-    let SessionStatus::Ended(Ending { at, index, cause }) = status else {
-        return None;
-    };
+    match status {
+        SessionStatus::Ended(ending) => revoked_by(ending),
+        SessionStatus::Active | SessionStatus::Expired(_) => None,
+    }
+}
+
+/// The same for an ending.
+pub(crate) fn revoked_by(Ending { at, index, cause }: &Ending) -> Option<RevokedShape<'_>> {
     let (reason, by) = match cause {
         Cause::Expired(_) => return None,
         Cause::Revoked(revoked) => (revoked.reason.as_deref(), revoked.by.clone()),

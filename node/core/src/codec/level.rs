@@ -39,12 +39,15 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
     (17, "changes of a session that end its older JWTs"),
     (18, "sessions in which one user acts as another"),
     (FORMAT_4_LEVEL, "data directories of format 4"),
+    (RECEIPTS_LEVEL, "receipts of confirmed revocations"),
 ];
 
 /// Releases up to this level do not record the level of a cluster, and their records do not name it.
 pub const LAST_UNRECORDED_LEVEL: u32 = 14;
 /// From this level on, no member can go back to a release that reads only data format 3.
 pub const FORMAT_4_LEVEL: u32 = 19;
+/// From this level on, the cluster keeps receipts.
+pub const RECEIPTS_LEVEL: u32 = 20;
 /// The level of the oldest releases that a cluster may still contain.
 pub const OLDEST_LEVEL: u32 = 13;
 /// The newest level that this release knows.

@@ -6,7 +6,9 @@
 
 mod level;
 
-pub use level::{FORMAT_4_LEVEL, LAST_UNRECORDED_LEVEL, NEWEST_LEVEL, OLDEST_LEVEL, needs};
+pub use level::{
+    FORMAT_4_LEVEL, LAST_UNRECORDED_LEVEL, NEWEST_LEVEL, OLDEST_LEVEL, RECEIPTS_LEVEL, needs,
+};
 pub(crate) use level::{LevelNumber, Since, SinceOr, TextSince};
 
 use bincode::config::{Configuration, LittleEndian, Varint};
@@ -117,4 +119,11 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     } else {
         Err(DecodeError::Trailing(body.len() - read))
     }
+}
+
+/// Decodes only the first members of a record, as a tuple that borrows from the bytes. `None` if
+/// the record does not begin with such members.
+pub(crate) fn decode_head<'a, T: bincode::BorrowDecode<'a, ()>>(record: &'a [u8]) -> Option<T> {
+    let decoded = bincode::borrow_decode_from_slice(record.get(1..)?, bincode::config::standard());
+    decoded.ok().map(|(head, _)| head)
 }

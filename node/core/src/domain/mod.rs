@@ -19,6 +19,7 @@ mod moment;
 mod own_key;
 mod policy;
 mod policy_rules;
+mod receipt;
 mod revocation;
 mod rfc3339;
 mod session;
@@ -48,6 +49,7 @@ pub use moment::{Moment, Stamp};
 pub use own_key::{KeyWriter, OwnKey, SESSION_KEY_MAX_BYTES};
 pub use policy::{Acr, AcrTable, LimitMode, Policy, Preset, RefreshByExpiredJwt, SessionLimit};
 pub use policy_rules::{ACR_SETS_MAX, BrokenRule, METHOD_MAX_CHARS, NodeTiming, is_method};
+pub use receipt::{Receipt, ReceiptDevice, ReceiptScope};
 pub use revocation::{
     AllScope, ChangeScope, KeyScope, Revocation, RevocationEntry, RevocationScope, SessionScope,
     UserScope,

@@ -103,6 +103,12 @@ pub(crate) const AUDIT_ENTRIES_DEFAULT: u64 = 100_000;
 /// sends more.
 pub const AUDIT_BATCH_MAX: usize = 500;
 
+/// The most receipts of calls on one listener. A further one replaces the oldest.
+pub(super) const RECEIPTS_PER_LISTENER_MAX: usize = if cfg!(test) { 4 } else { 1_000 };
+/// The most bytes of a receipt. A larger one is refused with `Refusal::AboveCap`. A usual receipt
+/// has less than 1,000.
+pub const RECEIPT_MAX_BYTES: usize = 16 * 1024;
+
 /// The least value of the average that bounds the bytes of all sessions. The bound is the average,
 /// multiplied by the number of sessions that the policy allows. At the bound, no session starts
 /// until there is room. A usual session has 150 to 400 bytes.

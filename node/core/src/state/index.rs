@@ -5,6 +5,7 @@ use super::api_key_index::ApiKeyIndex;
 use super::bounds::SessionBytes;
 use super::live::{LiveRevs, UserIndex, UserKey};
 use super::load::LoadError;
+use super::receipts::ReceiptShares;
 use super::revs_by_key::{KeyEntry, RevsByKey, first_bytes};
 use super::rows::{Cutoff, Reach, Remembered, StateTables};
 use crate::domain::{CommandId, Ending, LogIndex, Moment, OwnKey, Session};
@@ -43,6 +44,9 @@ pub(super) struct Indexes {
     /// The sessions in which a user acts as another, without an ending in their record: the start
     /// indexes of the actor's own session and of the acting one.
     pub(super) acting: BTreeSet<(LogIndex, LogIndex)>,
+    /// The sessions of the console without an ending in their record.
+    consoles: BTreeSet<(UserKey, LogIndex)>,
+    pub(super) receipts: ReceiptShares,
     /// How many bytes the data beside the sessions has.
     pub(super) data_bytes: u64,
 }
@@ -62,6 +66,12 @@ fn visitor_place(session: &Session) -> Option<(bool, LogIndex)> {
 fn acting_place(session: &Session) -> Option<(LogIndex, LogIndex)> {
     let actor = session.actor.as_ref().filter(|_| session.ended.is_none())?;
     Some((actor.rev, session.rev))
+}
+
+/// The place of a session in [`Indexes::consoles`], if it is one of the console.
+fn console_place(session: &Session) -> Option<(UserKey, LogIndex)> {
+    (session.is_of_console() && session.ended.is_none())
+        .then(|| (UserKey::of(session.user_id.as_deref()), session.rev))
 }
 
 impl Indexes {
@@ -86,6 +96,9 @@ impl Indexes {
         }
         for key in tables.api_keys.values() {
             indexes.api_keys.found(key)?;
+        }
+        for receipt in tables.receipts.values() {
+            indexes.receipts.add(receipt);
         }
         for row in tables.accepting.values() {
             if indexes
@@ -119,6 +132,7 @@ impl Indexes {
             key_ends,
             visitors,
             acting,
+            consoles,
             bytes,
             data_bytes,
         } = found;
@@ -131,6 +145,7 @@ impl Indexes {
             visitors.into_iter().collect(),
         );
         self.acting = acting.into_iter().collect();
+        self.consoles = consoles.into_iter().collect();
         self.data_bytes = data_bytes;
         self.users.found(live, ended);
         let twins = |rev: LogIndex, index: &RevsByKey, key: fn(&Session) -> &[u8]| {
@@ -255,6 +270,20 @@ impl Indexes {
         live - self.users.waiting_within(floor, rev)
     }
 
+    /// How many sessions of the console have no ending in their record and no cutoff that covers
+    /// them: of one user id, or of all. Only those below the start index `rev` count.
+    pub(super) fn active_consoles(&self, user: Option<UserKey>, rev: LogIndex) -> u64 {
+        let consoles = match user {
+            Some(user) => self.consoles.range((user, 0)..(user, rev)),
+            None => self.consoles.range(..),
+        };
+        let uncovered = self.wide.floor()..rev;
+        let is_active = |(user, rev): &&(UserKey, LogIndex)| {
+            uncovered.contains(rev) && self.users.covering_key(*user, *rev).is_none()
+        };
+        consoles.filter(is_active).count() as u64
+    }
+
     /// The oldest sessions that a cutoff covers and whose ending is not yet in their record, at
     /// most `max`.
     pub(super) fn waiting_under(&self, cutoff: &Cutoff, max: usize) -> Vec<LogIndex> {
@@ -281,6 +310,7 @@ impl Indexes {
         };
         self.visitors.extend(visitor_place(session));
         self.acting.extend(acting_place(session));
+        self.consoles.extend(console_place(session));
     }
 
     fn unset_times(&mut self, session: &Session) {
@@ -295,6 +325,9 @@ impl Indexes {
         }
         if let Some(place) = acting_place(session) {
             self.acting.remove(&place);
+        }
+        if let Some(place) = console_place(session) {
+            self.consoles.remove(&place);
         }
     }
 }
@@ -313,6 +346,7 @@ pub(super) struct FoundSessions {
     key_ends: Vec<(Moment, LogIndex)>,
     visitors: Vec<(bool, LogIndex)>,
     acting: Vec<(LogIndex, LogIndex)>,
+    consoles: Vec<(UserKey, LogIndex)>,
     bytes: SessionBytes,
     data_bytes: u64,
 }
@@ -325,6 +359,7 @@ impl FoundSessions {
         self.tokens.push((first_bytes(&session.token.0), rev));
         self.visitors.extend(visitor_place(session));
         self.acting.extend(acting_place(session));
+        self.consoles.extend(console_place(session));
         if let Some(ending) = &session.ended {
             self.ended.push((user, rev));
             match &session.own_key {

@@ -213,6 +213,20 @@ impl UserIndex {
             .map(|(_, rev)| *rev)
     }
 
+    /// The user's sessions below a start index, newest first: those without an ending in their
+    /// record, and those with one.
+    pub(super) fn newest_revs(
+        &self,
+        user: UserKey,
+        below: LogIndex,
+    ) -> [impl Iterator<Item = LogIndex>; 2] {
+        [&self.live, &self.ended].map(|revs| {
+            revs.range((user, 0)..(user, below))
+                .rev()
+                .map(|(_, rev)| *rev)
+        })
+    }
+
     /// The user's earliest cutoff that covers a session, whatever its record says.
     pub(super) fn covering(&self, session: &Session) -> Option<&Arc<Cutoff>> {
         // Usually there is no cutoff at all. Then no hash of the user id is needed.
@@ -223,7 +237,7 @@ impl UserIndex {
             .map(|key| &self.cutoffs[&key].cutoff)
     }
 
-    fn covering_key(&self, user: UserKey, rev: LogIndex) -> Option<(UserKey, LogIndex)> {
+    pub(super) fn covering_key(&self, user: UserKey, rev: LogIndex) -> Option<(UserKey, LogIndex)> {
         // A cutoff excepts only an active session. So if the newest cutoff does not cover a
         // session, no cutoff does.
         self.newest_cutoff(user)

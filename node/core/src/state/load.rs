@@ -1,6 +1,7 @@
 //! Builds a state from its rows, when the store is opened and when a snapshot is installed. This
 //! rebuilds the indexes and checks the rows.
 
+use super::activity::Activity;
 use super::apply::Replaced;
 use super::index::{FoundSessions, Indexes};
 use super::ledger::{Digest, Ledger};
@@ -98,6 +99,7 @@ impl Loader {
             tables.api_keys.values().next_back().map(|it| it.index),
             tables.accepting.values().next_back().map(|it| it.index),
             tables.invitations.values().next_back().map(|it| it.index),
+            tables.receipts.values().next_back().map(|it| it.index),
             tables
                 .stolen_ended
                 .only()
@@ -117,6 +119,7 @@ impl Loader {
         }
         let indexes = Indexes::rebuilt(&tables, sessions)?;
         Ok(State {
+            activity: Activity::since(tables.time.only().map(|time| time.last_at)),
             tables,
             indexes,
             ledger: Ledger::starting_with(digest),

@@ -5,6 +5,7 @@
 //! that have applied the same index hold the same rows, and their digests are equal (G9).
 
 mod accepting;
+mod activity;
 mod api_key_index;
 mod apply;
 mod bounds;
@@ -16,20 +17,24 @@ mod ledger;
 mod live;
 mod load;
 mod read;
+mod receipts;
 mod revs_by_key;
 mod rows;
+mod search;
 mod table;
 
 #[cfg(test)]
 mod tests;
 
 pub use accepting::Accepting;
+pub use activity::{ACTIVITY_STEP_MS, ACTIVITY_STEPS, ActivityPoint, Logout, LogoutScope};
 pub use apply::{KeyedEnding, NewCluster, OldSessions};
 pub use bounds::{
     ACCEPT_SECONDS_MAX, ACCEPTING_KEYS_MAX, API_KEY_NOTE_INTERVAL_MS, API_KEY_OVERLAP_MAX_MS,
     API_KEYS_NOTED_MAX, AUDIT_BATCH_MAX, AUDIT_ENTRIES_MAX, DATA_TOTAL_MAX_BYTES, EVICTIONS_MAX,
     EXPIRED_API_KEY_LIFE_MS, EXPIRED_INVITATION_LIFE_MS, FACTORS_MAX, INVITATION_LIFE_MAX_MS,
-    INVITATION_USES_MAX, KEYED_LIFE_MIN_MS, KEYS_ENDED_MAX, PUT_AGE_MAX_MS, TOMBSTONE_LIFE_MIN_MS,
+    INVITATION_USES_MAX, KEYED_LIFE_MIN_MS, KEYS_ENDED_MAX, PUT_AGE_MAX_MS, RECEIPT_MAX_BYTES,
+    TOMBSTONE_LIFE_MIN_MS,
 };
 pub(crate) use bounds::{
     API_KEYS_MAX, AUDIT_ENTRIES_DEFAULT, COUNTED_EXACTLY_MAX, EARLIER_ISSUERS_MAX, INVITATIONS_MAX,
@@ -38,10 +43,12 @@ pub(crate) use bounds::{
 pub use ledger::{Row, digest_of};
 pub use load::{LoadError, Loader};
 pub use rows::{AuditChain, ClusterFacts, SessionData, Stolen, StolenEnded};
+pub use search::{SessionCounts, StoredSession};
 pub use table::SessionRow;
 
 use crate::command::{Event, Outcome};
 use crate::domain::{Keyring, LogIndex, Moment, PolicyInForce, Stamp};
+use activity::Activity;
 use apply::Replaced;
 use index::Indexes;
 use ledger::Ledger;
@@ -57,6 +64,7 @@ pub struct State {
     last_applied: LogIndex,
     unformed: Unformed,
     replaced: Replaced,
+    activity: Activity,
 }
 
 /// The values that apply before the first command of the cluster.

@@ -278,6 +278,14 @@ impl<R: Record<Key = LogIndex>> PackedTable<R> {
         self.rows.range(range).map(|(_, row)| record(row))
     }
 
+    /// The rows below a key as they are stored, the highest key first.
+    pub(super) fn stored_below(
+        &self,
+        key: LogIndex,
+    ) -> impl Iterator<Item = &(LogIndex, Arc<[u8]>)> {
+        self.rows.range(..key).rev()
+    }
+
     /// Returns how many bytes the row has.
     pub(super) fn put(&mut self, record: &R, ledger: &mut Ledger) -> usize {
         let (key, new) = (record.key(), codec::encode(record));

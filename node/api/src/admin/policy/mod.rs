@@ -107,6 +107,7 @@ impl WriteRequest for ChangePolicy {
             );
             call.selects((!target.is_empty()).then_some(target), None);
             if self.change.dry_run {
+                call.only_reads();
                 return Err(wanted.rehearsed(call, changed)?.into());
             }
             let next =

@@ -110,16 +110,22 @@ type MemberReport = (NodeId, Option<Report>);
 /// What the members have reported so far. A member that has not reported is [`NodeReply::Silent`].
 pub type Reports = BTreeMap<NodeId, NodeConfirmed>;
 
-fn reported(node_id: NodeId, report: Option<Report>) -> NodeConfirmed {
-    NodeConfirmed {
-        node_id,
-        reply: if report.is_some() {
-            NodeReply::Applied
-        } else {
-            NodeReply::Behind
+/// Adds the report of a member, which came at `now`.
+fn note_report(all: &mut Reports, (node_id, report): MemberReport, now: BootTime) {
+    let node = match report {
+        Some(report) => NodeConfirmed {
+            node_id,
+            reply: NodeReply::Applied,
+            applied_at: all
+                .get(&node_id)
+                .and_then(|node| node.applied_at)
+                .or(Some(now)),
+            refused_at: report.complete.then_some(now),
+            verifiers: Some(report),
         },
-        verifiers: report,
-    }
+        None => NodeConfirmed::unconfirmed(node_id, NodeReply::Behind, None),
+    };
+    all.insert(node_id, node);
 }
 
 /// Runs confirmations, and reports to those of other nodes.
@@ -220,16 +226,7 @@ impl Confirmations {
         // Ask all members at once: this node may be behind while the others are not.
         let asked = self.member_history().members().clone();
         asked.iter().copied().for_each(&mut ask);
-        let silent = |node_id| {
-            (
-                node_id,
-                NodeConfirmed {
-                    node_id,
-                    reply: NodeReply::Silent,
-                    verifiers: None,
-                },
-            )
-        };
+        let silent = |id| (id, NodeConfirmed::unconfirmed(id, NodeReply::Silent, None));
         received.send_replace(asked.iter().copied().map(silent).collect());
         self.collect_until_applied(&mut reports, &received, what.index, until)
             .await;
@@ -255,11 +252,8 @@ impl Confirmations {
             .await;
         metrics::counter!(names::REVOCATION_CONFIRMS_TOTAL, "path" => if early { "early" } else { "timer" }).increment(1);
         let mut received = received.borrow().clone();
-        let not_reported = |node_id, reply| NodeConfirmed {
-            node_id,
-            reply,
-            verifiers: self.last_known(node_id, what),
-        };
+        let not_reported =
+            |id, reply| NodeConfirmed::unconfirmed(id, reply, self.last_known(id, what));
         let of_member = |id: NodeId| match received.remove(&id) {
             Some(report) if report.reply == NodeReply::Applied => report,
             Some(report) => not_reported(id, report.reply),
@@ -319,7 +313,9 @@ impl Confirmations {
         loop {
             tokio::select! {
                 _ = &mut applied => return,
-                Some((id, report)) = reports.recv() => received.send_modify(|all| { all.insert(id, reported(id, report)); }),
+                Some(report) = reports.recv() => {
+                    received.send_modify(|all| note_report(all, report, self.local.clock.boot()));
+                }
             }
         }
     }
@@ -369,10 +365,8 @@ impl Confirmations {
             };
             // The loop reads the clock again: how long a wait was meant to last is not a
             // measurement.
-            if let Ok((id, report)) = timeout(span(now, wake_at), next).await {
-                received.send_modify(|all| {
-                    all.insert(id, reported(id, report));
-                });
+            if let Ok(report) = timeout(span(now, wake_at), next).await {
+                received.send_modify(|all| note_report(all, report, clock.boot()));
             }
         }
     }

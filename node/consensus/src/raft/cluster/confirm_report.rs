@@ -3,6 +3,7 @@
 
 use crate::feed::{LeaseCountUnknown, Report, WaitingVerifiers, Why, lease_ms};
 use crate::raft::peers::wire::{ConfirmReport, ConfirmRow};
+use curfew_base::clock::BootTime;
 use curfew_core::domain::NodeId;
 use curfew_core::state::Accepting;
 use std::sync::Arc;
@@ -17,6 +18,24 @@ pub struct NodeConfirmed {
     /// What the node reports about the verifiers that follow it. If it did not report: how many
     /// they were, according to its last message. `None`: not known.
     pub verifiers: Option<Report>,
+    /// When its first report came that it has applied the revocation.
+    pub applied_at: Option<BootTime>,
+    /// When its report came that no verifier is left to wait for.
+    pub refused_at: Option<BootTime>,
+}
+
+impl NodeConfirmed {
+    /// A node that has not reported that it has applied the revocation.
+    #[must_use]
+    pub fn unconfirmed(node_id: NodeId, reply: NodeReply, verifiers: Option<Report>) -> Self {
+        Self {
+            node_id,
+            reply,
+            verifiers,
+            applied_at: None,
+            refused_at: None,
+        }
+    }
 }
 
 /// How a node took part in a confirmation.
@@ -301,6 +320,8 @@ mod tests {
             node_id,
             reply: NodeReply::Applied,
             verifiers,
+            applied_at: Some(BootTime(1)),
+            refused_at: Some(BootTime(1)),
         }
     }
 
@@ -321,11 +342,7 @@ mod tests {
         for reply in [NodeReply::Silent, NodeReply::Behind, NodeReply::Left] {
             let nodes = [
                 applied(1, u64::MAX),
-                NodeConfirmed {
-                    node_id: 2,
-                    reply,
-                    verifiers: None,
-                },
+                NodeConfirmed::unconfirmed(2, reply, None),
             ];
             let why = WhyUnvouched::Node(reply);
             assert_eq!(
@@ -403,11 +420,7 @@ mod tests {
             })
         };
         let keys: Vec<_> = (0..100).map(key).collect();
-        let silent = |node_id| NodeConfirmed {
-            node_id,
-            reply: NodeReply::Silent,
-            verifiers: None,
-        };
+        let silent = |node_id| NodeConfirmed::unconfirmed(node_id, NodeReply::Silent, None);
         let all = UnboundedVerifiers::of(&[silent(1), silent(2)], keys.iter(), None);
         assert_eq!(
             (all.groups.len(), all.more),

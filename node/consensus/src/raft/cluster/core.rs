@@ -74,7 +74,7 @@ impl ClusterCore {
             calls.clone(),
             hub.clone(),
             applied.clone(),
-            followers,
+            followers.clone(),
             member_history.clone(),
         );
         let membership = Arc::new(Membership::new(
@@ -116,6 +116,7 @@ impl ClusterCore {
             forming: forming.clone(),
             leadership: changes.leadership.clone(),
             announcer,
+            followers,
             backups: Mutex::default(),
         };
         Self {

@@ -66,6 +66,12 @@ impl LastCounts {
         self.counts.insert(id, (followers, now));
     }
 
+    /// When the last numbers of a member came. If the leader has forwarded them, they were up to
+    /// [`PASSED_ON_MS`] old then.
+    pub(crate) fn heard_at(&self, id: NodeId) -> Option<BootTime> {
+        self.counts.get(&id).map(|(_, at)| *at)
+    }
+
     /// The numbers that are recent enough to forward.
     pub(crate) fn recent(&self, now: BootTime) -> impl Iterator<Item = (NodeId, Followers)> {
         let recent = self

@@ -1,6 +1,7 @@
 //! The status of a node and of its cluster.
 
 use super::announce::Announcer;
+use super::followers::FollowerCounts;
 use super::forming::Forming;
 use super::leadership::{LeaderSeen, Leadership};
 use super::monitor::{MEMBERS_TIMEOUT_MS, MemberMonitor, is_reachable};
@@ -10,7 +11,7 @@ use crate::raft::engine::types::Engine;
 use crate::raft::peers::calls::Calls;
 use crate::raft::peers::local::{Local, RELEASE};
 use crate::raft::peers::wire::{Answered, BackupStatus, MemberFacts, NodeFacts, PeerRequest};
-use curfew_core::domain::{ClusterId, LogIndex, NodeId, StoreUuid};
+use curfew_core::domain::{ClusterId, LogIndex, Moment, NodeId, StoreUuid};
 use futures::future::join_all;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
@@ -50,6 +51,8 @@ pub struct MemberStatus {
     /// Whether it has acknowledged the leader within the last second; `None` when the leader could
     /// not be asked.
     pub reachable: Option<bool>,
+    /// When it was last heard, by cluster time; `None` while it answers, or if that is not known.
+    pub unreachable_since: Option<Moment>,
     /// The last index at which its log is known to match the leader's.
     pub matched_index: Option<LogIndex>,
     /// Milliseconds since it last acknowledged the leader.
@@ -132,6 +135,7 @@ pub(crate) struct StatusReporter {
     pub(crate) forming: Arc<Forming>,
     pub(crate) leadership: Arc<Leadership>,
     pub(crate) announcer: Arc<Announcer>,
+    pub(crate) followers: Arc<FollowerCounts>,
     pub(crate) backups: Mutex<BackupStatus>,
 }
 
@@ -195,7 +199,30 @@ impl StatusReporter {
             fresh: Some(fresh),
             staleness_ms,
             backups: Some(backups),
+            // Without a word from the leader, this answer decides.
+            unreachable_since: member
+                .unreachable_since
+                .filter(|_| member.reachable.is_some()),
             ..member
+        }
+    }
+
+    /// When a member was last heard. `known` is what the leader knows about it, if the leader has
+    /// answered. A new leader has never heard a member that failed before the election. Then this
+    /// node's own knowledge counts, or else the election.
+    fn last_heard(&self, id: NodeId, known: Option<&MemberFacts>) -> Option<Moment> {
+        let here = || {
+            let heard_at = self.followers.last_counts().heard_at(id)?;
+            Some(self.local.clock.boot().ms_since(heard_at))
+        };
+        match known.and_then(|known| known.lag_ms).or_else(here) {
+            Some(ms_ago) => Some(Moment(self.local.time.now().0.saturating_sub(ms_ago))),
+            None => known.and(
+                self.leadership
+                    .recent_leaders()
+                    .first()
+                    .map(|leader| leader.at),
+            ),
         }
     }
 
@@ -274,6 +301,7 @@ impl StatusReporter {
                 (false, true) => Role::Follower,
                 (false, false) => Role::Learner,
             };
+            let answers = known.map_or(*id == self.local.node_id(), |one| one.reachable);
             MemberStatus {
                 node_id: *id,
                 role,
@@ -282,6 +310,7 @@ impl StatusReporter {
                 api: member.api.clone(),
                 store_uuid: member.store_uuid,
                 reachable: known.map(|one| one.reachable),
+                unreachable_since: self.last_heard(*id, known).filter(|_| !answers),
                 matched_index: known.and_then(|one| one.matched),
                 lag_ms: known.and_then(|one| one.lag_ms),
                 clock_offset_ms: known.and_then(|one| one.clock_offset_ms),

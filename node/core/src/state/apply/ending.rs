@@ -70,6 +70,10 @@ impl State {
             index: ending.index,
             at: ending.at,
         };
+        // An ending from an earlier entry was counted with its cutoff.
+        if ending.index == self.last_applied {
+            self.activity.ended(session, &ending);
+        }
         let is_useless = session.user_id.is_none() && matches!(ending.cause, Cause::Expired(_));
         self.put_session(
             session,
@@ -152,6 +156,7 @@ impl State {
                 by,
                 reason,
             });
+            self.count_cutoff(&cutoff, self.active_sessions());
             self.indexes.wide.insert(entry.index, cutoff.clone());
             self.tables.cutoffs.put(cutoff, &mut self.ledger);
         }

@@ -305,20 +305,21 @@ impl State {
             .map(|next| next.created_at.plus_ms(self.policy().key_lead_ms))
     }
 
-    /// Whether the next key should become the signing key. It should if the signing key has signed
-    /// for its full time, or if the two keys have different algorithms. In both cases the next key
-    /// must have been published for its lead time.
+    /// When the next key should become the signing key: when the signing key has signed for its full
+    /// time, or at once if the two keys have different algorithms. In both cases the next key must
+    /// have been published for its lead time. `None` without keys.
+    #[must_use]
+    pub fn next_rotation_at(&self) -> Option<Moment> {
+        let (signer, next) = (self.keyring().signing()?, self.keyring().next()?);
+        let signs_from = signer.signs_from.filter(|_| signer.alg == next.alg);
+        let served_at = signs_from.map(|from| from.plus_ms(self.policy().key_rotation_ms));
+        self.next_key_signs_from().max(served_at)
+    }
+
+    /// Whether [`State::next_rotation_at`] has come.
     #[must_use]
     pub fn rotation_due(&self, now: Moment) -> bool {
-        let (keyring, policy) = (self.keyring(), self.policy());
-        let (Some(signer), Some(next)) = (keyring.signing(), keyring.next()) else {
-            return false;
-        };
-        let served = signer
-            .signs_from
-            .is_none_or(|from| now >= from.plus_ms(policy.key_rotation_ms));
-        (served || signer.alg != next.alg)
-            && self.next_key_signs_from().is_some_and(|from| now >= from)
+        self.next_rotation_at().is_some_and(|at| now >= at)
     }
 
     /// Whether any key should be unpublished or retired at `now`.

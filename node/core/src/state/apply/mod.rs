@@ -106,6 +106,7 @@ impl State {
             };
             self.tables.time.put(time, &mut self.ledger);
         }
+        self.step_activity(at);
         self.forget_outcomes(at, FORGOTTEN_PER_ENTRY);
         self.forget_keyed(at, KEYED_FORGOTTEN_PER_ENTRY);
         at
@@ -216,6 +217,7 @@ impl State {
             Command::NoteKeyRead(token) => here(self.note_key_read(entry, &token)),
             Command::DropVisitors(revs) => here(self.drop_visitors(entry, &revs)),
             Command::PutData(put) => self.once(entry, drawn, |state| state.put_data(entry, put)),
+            Command::KeepReceipt(receipt) => here(self.keep_receipt(*receipt)),
             Command::SetAuditEntriesMax(set) => self.once(entry, drawn, |state| {
                 state.set_audit_entries_max(entry, set)
             }),

@@ -171,6 +171,9 @@ impl State {
             refused_at: None,
         };
         let session = self.begin(entry, start, replaced, Some(key))?;
+        if !matches!(put.condition, PutCondition::Import(())) {
+            self.activity.started(&session);
+        }
         self.write_data(SessionData {
             rev: session.rev,
             version: 1,

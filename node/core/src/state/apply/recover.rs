@@ -13,6 +13,7 @@ use crate::domain::{
     ApiKey, KeyRecord, KeyState, Lingering, LogIndex, Moment, PolicyInForce, PreviousKey,
 };
 use crate::state::State;
+use crate::state::activity::Activity;
 use crate::state::rows::{ClusterTime, Floor, StoredOutcome};
 use std::sync::Arc;
 
@@ -94,6 +95,8 @@ impl State {
             },
             &mut self.ledger,
         );
+        self.activity = Activity::default();
+        self.step_activity(to);
         self.end_everything(entry, REASON, until);
         self.begin_keys_again(entry, keyring, |key| moved(back, key));
         self.move_policy(back);

@@ -161,6 +161,7 @@ impl State {
             by,
             reason,
         });
+        self.count_cutoff(&cutoff, count);
         self.indexes.users.cut_off(cutoff.clone());
         self.tables.cutoffs.put(cutoff, &mut self.ledger);
         self.end_acting_of_covered(entry);
@@ -197,6 +198,7 @@ impl State {
                 by,
                 reason,
             });
+            self.count_cutoff(&cutoff, count);
             self.indexes.wide.insert(rev_below, cutoff.clone());
             self.tables.cutoffs.put(cutoff, &mut self.ledger);
             self.end_acting_of_covered(entry);

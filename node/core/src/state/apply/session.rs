@@ -30,6 +30,7 @@ impl State {
         let added = data.as_ref().map_or(0, |data| data.0.len());
         self.make_room_for_data(entry, added, visitor.as_ref().map(|visitor| visitor.rev))?;
         let session = self.begin(entry, start, visitor.as_ref(), None)?;
+        self.activity.started(&session);
         if let Some(data) = data {
             self.add_data(session.rev, data);
         }

@@ -28,7 +28,8 @@ use super::ledger::Digest;
 use super::load::LoadError;
 use super::table::{PackedTable, Record, Table};
 use crate::domain::{
-    ApiKey, AuditEntry, Invitation, JwtTyp, Keyring, PolicyInForce, RevocationEntry, Session,
+    ApiKey, AuditEntry, Invitation, JwtTyp, Keyring, PolicyInForce, Receipt, RevocationEntry,
+    Session,
 };
 
 /// All tables of the state.
@@ -57,6 +58,7 @@ pub(super) struct StateTables {
     pub(super) bytes_bound: Table<BytesBound>,
     pub(super) audit_shares: Table<AuditShares>,
     pub(super) data: PackedTable<SessionData>,
+    pub(super) receipts: Table<Receipt>,
 }
 
 impl StateTables {
@@ -85,6 +87,7 @@ impl StateTables {
             .chain(self.bytes_bound.rows())
             .chain(self.audit_shares.rows())
             .chain(self.data.rows())
+            .chain(self.receipts.rows())
     }
 
     /// Replaces a row by that of an earlier state, if both are equal. Only for the kinds that need much
@@ -135,6 +138,7 @@ impl StateTables {
                 .data
                 .load(key, value, digest)
                 .map(|_| found.add_data(value.len())),
+            Receipt::TAG => self.receipts.load(key, value, digest),
             unknown => Err(LoadError::UnknownTag(unknown)),
         }
     }

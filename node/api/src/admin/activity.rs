@@ -1,0 +1,196 @@
+//! The logins and logouts of the whole cluster in the last hour, as this node has counted them.
+
+use crate::error::Problem;
+use crate::format::display::{display, display_if_there};
+use crate::request::call::{Call, Caller, HandlerResult};
+use crate::request::handler::ReadRequest;
+use crate::request::scope::ApiScope;
+use crate::sessions::device::{FoundDevice, SessionDevice};
+use crate::sessions::shape::{RevokedShape, revoked_by};
+use actix_web::HttpResponse;
+use curfew_core::domain::{Moment, Position};
+use curfew_core::state::{ACTIVITY_STEP_MS, ActivityPoint, Logout, LogoutScope, State};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// `GET /admin/v1/activity`
+pub(crate) struct ShowActivity;
+
+/// What the response needs from the state.
+pub(crate) struct FoundActivity {
+    now: Moment,
+    since: Moment,
+    points: Vec<ActivityPoint>,
+    logins: Vec<FoundDevice>,
+    logouts: Vec<FoundLogout>,
+}
+
+struct FoundLogout {
+    logout: Logout,
+    device: Option<FoundDevice>,
+    receipt: Option<Position>,
+}
+
+impl ReadRequest for ShowActivity {
+    type Found = FoundActivity;
+
+    async fn read(_: &mut Call) -> Result<Self, Problem> {
+        Ok(Self)
+    }
+
+    fn decide(&self, call: &Call, state: &State, now: Moment) -> Result<FoundActivity, Problem> {
+        let mut found = FoundActivity {
+            now,
+            since: state.activity_since().unwrap_or(now),
+            points: state.activity(now),
+            logins: Vec::new(),
+            logouts: Vec::new(),
+        };
+        let caller = &call.caller;
+        if caller.scopes.has(ApiScope::SessionsRead) {
+            let logins = state
+                .newest_logins()
+                .filter_map(|rev| state.session_by_rev(rev));
+            let own = logins.filter(|session| caller.may_act_on(session));
+            found.logins = own
+                .map(|session| FoundDevice::of(state, session, now))
+                .collect();
+            let logouts = state
+                .newest_logouts()
+                .map(|it| FoundLogout::of(state, it, now));
+            found.logouts = logouts
+                .filter(|logout| logout.is_shown_to(caller))
+                .collect();
+        }
+        Ok(found)
+    }
+
+    fn answer(&self, call: &Call, found: FoundActivity) -> HandlerResult {
+        let point = |&ActivityPoint {
+                         at,
+                         active,
+                         logins,
+                         logouts,
+                     }: &ActivityPoint| PointShape {
+            at,
+            active,
+            logins,
+            logouts,
+            jwts: call.shared.actors.signed_in_step(at),
+        };
+        Ok(HttpResponse::Ok().json(ActivityShape {
+            now: found.now,
+            since: found.since,
+            active_sessions: found.points.last().map_or(0, |point| point.active),
+            logins: found.points.iter().map(|point| point.logins).sum(),
+            logouts: found.points.iter().map(|point| point.logouts).sum(),
+            step_seconds: ACTIVITY_STEP_MS / 1000,
+            points: found.points.iter().map(point).collect(),
+            newest_logins: found.logins.iter().map(SessionDevice::of).collect(),
+            newest_logouts: found.logouts.iter().filter_map(LogoutShape::of).collect(),
+        }))
+    }
+}
+
+impl FoundLogout {
+    fn of(state: &State, logout: &Logout, now: Moment) -> Self {
+        let session = match logout.scope {
+            LogoutScope::Session(rev) => state.session_by_rev(rev),
+            LogoutScope::User | LogoutScope::All => None,
+        };
+        let device = session.map(|session| FoundDevice::of(state, session, now));
+        let receipt = match &device {
+            Some(device) => device.receipt,
+            None => state
+                .receipt_at(logout.ending.index)
+                .map(|receipt| receipt.position()),
+        };
+        Self {
+            logout: logout.clone(),
+            device,
+            receipt,
+        }
+    }
+
+    /// A key with `own_sessions` sees only single sessions of its application.
+    fn is_shown_to(&self, caller: &Caller) -> bool {
+        match &self.device {
+            Some(device) => caller.may_act_on(&device.session),
+            None => caller.own_sessions_only().is_none(),
+        }
+    }
+}
+
+/// The logins and logouts of the cluster in the last hour.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Activity")]
+pub(crate) struct ActivityShape<'a> {
+    #[serde(serialize_with = "display")]
+    #[schemars(with = "String")]
+    now: Moment,
+    /// From when on this node has counted.
+    #[serde(serialize_with = "display")]
+    #[schemars(with = "String")]
+    since: Moment,
+    active_sessions: u64,
+    logins: u64,
+    logouts: u64,
+    step_seconds: u64,
+    /// Oldest first. The last step is still running.
+    points: Vec<PointShape>,
+    newest_logins: Vec<SessionDevice<'a>>,
+    newest_logouts: Vec<LogoutShape<'a>>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "ActivityPoint")]
+struct PointShape {
+    /// When the step begins.
+    #[serde(serialize_with = "display")]
+    #[schemars(with = "String")]
+    at: Moment,
+    /// The active sessions at the end of the step.
+    active: u64,
+    logins: u64,
+    logouts: u64,
+    /// The JWTs that this node has signed.
+    jwts: u64,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Logout")]
+struct LogoutShape<'a> {
+    #[serde(flatten)]
+    revoked: RevokedShape<'a>,
+    /// `session`, `user` or `all`.
+    scope: &'static str,
+    sessions: u64,
+    user_id: Option<&'a str>,
+    #[serde(serialize_with = "display_if_there")]
+    #[schemars(with = "Option<String>")]
+    receipt: Option<Position>,
+    device: Option<SessionDevice<'a>>,
+}
+
+impl<'a> LogoutShape<'a> {
+    fn of(
+        FoundLogout {
+            logout,
+            device,
+            receipt,
+        }: &'a FoundLogout,
+    ) -> Option<Self> {
+        Some(Self {
+            revoked: revoked_by(&logout.ending)?,
+            scope: match logout.scope {
+                LogoutScope::Session(_) => "session",
+                LogoutScope::User => "user",
+                LogoutScope::All => "all",
+            },
+            sessions: logout.sessions,
+            user_id: logout.user_id.as_deref(),
+            receipt: *receipt,
+            device: device.as_ref().map(SessionDevice::of),
+        })
+    }
+}

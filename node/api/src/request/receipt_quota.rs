@@ -1,0 +1,46 @@
+//! Limits how many receipts a node writes. Each receipt is one more log entry, and an application
+//! may confirm every logout.
+
+use curfew_base::clock::BootTime;
+use std::sync::{Mutex, PoisonError};
+
+/// The most receipts that a node writes in a second for calls on `api`.
+const API_PER_SECOND_MAX: u32 = 10;
+/// The same for calls on `admin`.
+const ADMIN_PER_SECOND_MAX: u32 = 200;
+
+/// For `api` and for `admin`: when the current second began, and the receipts since then.
+#[derive(Default)]
+pub(crate) struct ReceiptQuota(Mutex<[(BootTime, u32); 2]>);
+
+impl ReceiptQuota {
+    /// Counts a receipt. Returns whether the node may write it.
+    pub(crate) fn take(&self, is_on_admin: bool, now: BootTime) -> bool {
+        let mut seconds = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (began, taken) = &mut seconds[usize::from(is_on_admin)];
+        if now.ms_since(*began) >= 1_000 {
+            (*began, *taken) = (now, 0);
+        }
+        *taken = taken.saturating_add(1);
+        *taken
+            <= if is_on_admin {
+                ADMIN_PER_SECOND_MAX
+            } else {
+                API_PER_SECOND_MAX
+            }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flood_on_api_leaves_room_for_admin() {
+        let (quota, now) = (ReceiptQuota::default(), BootTime(5_000_000));
+        assert_eq!((0..1_000).filter(|_| quota.take(false, now)).count(), 10);
+        assert!(quota.take(true, now));
+        assert!(!quota.take(false, now.plus_ms(999)));
+        assert!(quota.take(false, now.plus_ms(1_000)));
+    }
+}
