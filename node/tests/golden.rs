@@ -508,7 +508,8 @@ fn every_command_has_its_golden_bytes() {
             .chain(policies)
             .collect::<Vec<_>>(),
     );
-    assert_complete::<Command>("command", commands.iter().map(Command::tag));
+    // Later commands are in the test of their level.
+    assert_complete::<Command>("command", commands.iter().map(Command::tag).chain([42]));
     assert_complete::<Selector>("selector", selectors().iter().map(Selector::tag));
     assert_complete::<KeyState>(
         "key state",
@@ -695,12 +696,75 @@ fn level_18_has_its_golden_bytes() {
     assert!(lines.iter().all(|(_, bytes)| bytes[0] == 18));
 }
 
+/// The same for receipts.
+#[test]
+fn level_20_has_its_golden_bytes() {
+    let text = |text: &str| Some(text.to_owned());
+    let mut state = eventful();
+    let (index, at) = (state.last_applied() + 1, state.last_at());
+    let receipt = Receipt {
+        cluster: ClusterId(0x7f3a_c210),
+        index: 3,
+        first_index: 2,
+        at: Moment(1_767_261_600_000),
+        node_id: 1,
+        is_of_admin: true,
+        revoked: Revoked {
+            by: "root".to_owned(),
+            reason: text("stolen"),
+        },
+        sessions: 4,
+        scope: ReceiptScope::Session(()),
+        user_id: text("ann"),
+        application: text("shop"),
+        device: Some(ReceiptDevice {
+            session_id: SessionId([1; 16]),
+            name: text("Laptop"),
+            browser: text("Chrome"),
+            system: text("macOS"),
+            ip_address: text("192.0.2.7"),
+            place: None,
+        }),
+        elapsed_ms: 13,
+        confirmed: "{}".to_owned(),
+        nodes: "[]".to_owned(),
+    };
+    let scopes = [
+        ReceiptScope::Session(()),
+        ReceiptScope::User(()),
+        ReceiptScope::All(()),
+        ReceiptScope::Application(()),
+    ];
+    let command = Command::KeepReceipt(Box::new(receipt));
+    let mut lines = vec![line("command 42", &command)];
+    lines.extend(
+        scopes
+            .iter()
+            .map(|scope| line(&format!("scope {}", scope.tag()), scope)),
+    );
+    state.apply(
+        index,
+        at,
+        Request {
+            id: CommandId([0xee; 16]),
+            drawn_at: at,
+            command,
+            idempotency: None,
+        },
+    );
+    let rows = state.rows().filter(|(key, _)| key[0] == 24);
+    lines.extend(rows.map(|(key, value)| (format!("row {}", hex(&key)), value)));
+    assert_golden("level-20.txt", &lines);
+    assert!(lines.iter().all(|(_, bytes)| bytes[0] == 20));
+    assert_complete::<ReceiptScope>("scope", scopes.iter().map(ReceiptScope::tag));
+}
+
 /// Level 19 changes no record, only the data directory: `released/format-4` is its sample.
 #[test]
 fn newest_level_has_a_sample() {
     assert_eq!(
         codec::NEWEST_LEVEL,
-        19,
+        20,
         "a new level needs a test with samples of its own"
     );
 }

@@ -64,6 +64,7 @@ mod t84_existing_applications;
 mod t85_late_writes;
 mod t86_pages_without_a_leader;
 mod t87_acting;
+mod t88_receipts_and_activity;
 mod t91_withdrawal;
 mod t92_api_keys;
 mod t93_after_a_theft;

@@ -137,8 +137,13 @@ fn section(route: &Route) -> (&'static str, &'static str) {
 
 fn operation(route: &Route, schemas: &mut Schemas) -> Value {
     let (group, description) = section(route);
-    let is_telling =
-        |word: &&str| !word.is_empty() && !["v1", "admin", "well", "known"].contains(word);
+    // The same path exists without `/admin`.
+    let keeps_admin = route.pattern == "/admin/v1/sessions/{session_id}";
+    let is_telling = |word: &&str| match *word {
+        "" | "v1" | "well" | "known" => false,
+        "admin" => keeps_admin,
+        _ => true,
+    };
     let words = route
         .pattern
         .split(['/', '{', '}', '.', '-'])

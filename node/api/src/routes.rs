@@ -331,6 +331,7 @@ mod tests {
             "/v1/sessions/explain",
             "/v1/revocations/ack",
             "/oauth2/introspect",
+            "/admin/v1/search",
         ];
         patterns.contains(&route.pattern) || route.pattern.starts_with("/admin/v1/backup")
     }

@@ -227,10 +227,13 @@ fn watched_confirmation_tells_each_report() {
         })
         .collect();
     let verifiers = json!({"acked": 1, "waiting": 1, "lease_expired": 0, "unbounded": 0, "api_keys": ["billing"]});
-    assert!(
-        reports.contains(&&json!({"node_id": 1, "applied": true, "verifiers": verifiers})),
-        "{reports:?}"
-    );
+    let applied_after_us = ended["nodes"][0]["applied_after_us"]
+        .as_u64()
+        .expect("a time");
+    let waiting = json!({"node_id": 1, "applied": true, "verifiers": verifiers,
+        "applied_after_us": applied_after_us, "refused_after_us": null});
+    assert!(reports.contains(&&waiting), "{reports:?}");
+    assert_eq!(ended["receipt"], ended["position"]);
     assert_eq!(
         (*last, &ended["revoked"], &ended["confirmed"]["early"]),
         ("ended", &json!(1), &json!(false))

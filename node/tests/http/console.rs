@@ -1,7 +1,7 @@
 //! The console: its page, its cookie, and what the cookie stands for.
 
 use crate::client::{HttpReply, send};
-use crate::node::{HttpNode, KEY, node};
+use crate::node::{HttpNode, KEY, node, start_in, wait_until};
 use serde_json::{Value, json};
 
 const SESSION: &str = "/console/session";
@@ -259,4 +259,89 @@ fn applications_cannot_use_or_make_a_console() {
         )
         .expect(401, "api_key_invalid");
     }
+}
+
+#[test]
+fn audit_log_leaves_out_the_consoles_reads() {
+    let (node, _stopper) = start_in("http-console-audit");
+    let (_, key) = make_key(
+        node,
+        "night",
+        &[
+            "admin:read",
+            "admin:write",
+            "sessions:read",
+            "sessions:revoke",
+        ],
+    );
+    let cookie = cookie(&sign_in(node, &key).expect(201, ""));
+    let search = json!({"text": "a-pasted-secret"});
+    for (method, target, body, status) in [
+        ("GET", "/admin/v1/cluster", None, 200),
+        ("GET", "/admin/v1/activity", None, 200),
+        ("POST", "/admin/v1/search", Some(search.clone()), 200),
+        (
+            "POST",
+            "/v1/sessions/revoke",
+            Some(json!({"user_id": "ann", "dry_run": true})),
+            200,
+        ),
+        (
+            "PATCH",
+            "/admin/v1/policy",
+            Some(json!({"leeway_seconds": 4, "dry_run": true})),
+            200,
+        ),
+        (
+            "POST",
+            "/v1/sessions/revoke",
+            Some(json!({"user_id": "bob"})),
+            200,
+        ),
+        ("POST", "/admin/v1/keys/rotate", None, 403),
+    ] {
+        assert_eq!(
+            ask(node, &cookie, method, target, body.as_ref()).status,
+            status,
+            "{target}"
+        );
+    }
+    node.ask_as(&key, "POST", "/admin/v1/search", Some(&search))
+        .expect(200, "");
+    // A change also writes all calls that wait.
+    ask(node, &cookie, "DELETE", SESSION, None).expect(200, "");
+    let log = || node.get("/admin/v1/audit?key_name=night").expect(200, "");
+    wait_until("the sign-out is recorded", || log().text.contains("DELETE"));
+    let log = log();
+    let entries = log.body["entries"].as_array().expect("a list").iter();
+    let call =
+        |it: &Value| format!("{} {} x{}", it["method"], it["path"], it["count"]).replace('"', "");
+    let mut calls: Vec<String> = entries.map(call).collect();
+    calls.sort();
+    assert_eq!(
+        calls,
+        [
+            "DELETE /console/session x1",
+            "POST /admin/v1/keys/rotate x1",
+            "POST /admin/v1/search x1",
+            "POST /console/session x1",
+            "POST /v1/sessions/revoke x1",
+        ]
+    );
+    assert!(
+        log.text.contains("user_id bob") && !log.text.contains("pasted"),
+        "{log:?}"
+    );
+}
+
+#[test]
+fn console_users_are_found_only_when_meant() {
+    let node = node();
+    let (id, key) = make_key(node, "console-found", &["admin:read"]);
+    sign_in(node, &key).expect(201, "");
+    let is_found = |text: &str| {
+        let found = node.post("/admin/v1/search", &json!({"text": text, "limit": 100}));
+        found.expect(200, "").text.contains(&id)
+    };
+    assert_eq!((is_found("consol"), is_found("Console")), (false, true));
 }

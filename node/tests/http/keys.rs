@@ -281,3 +281,28 @@ fn concurrent_rotations_count_once_each() {
         (Some(1 + done), Some(2 + done as usize))
     );
 }
+
+#[test]
+fn next_rotation_follows_the_policy() {
+    let (node, _stopper) = crate::node::start_in("http-next-rotation");
+    let moment = |value: &serde_json::Value| {
+        curfew_core::domain::Moment::from_rfc3339(value.as_str().expect("a text"))
+            .expect("a moment")
+    };
+    let change = |body| {
+        node.ask("PATCH", "/admin/v1/policy", Some(&body))
+            .expect(200, "")
+    };
+    change(json!({"key_rotation_seconds": 3 * 86_400}));
+    let keys = node.get("/admin/v1/keys").body;
+    let served_at = moment(&keys["keys"][0]["signs_from"]).plus_ms(3 * 86_400_000);
+    assert_eq!(moment(&keys["next_rotation_at"]), served_at);
+
+    // A key of another algorithm signs as soon as it may.
+    change(json!({"jwt_alg": "EdDSA"}));
+    let keys = node.get("/admin/v1/keys").body;
+    let mut all = keys["keys"].as_array().expect("a list").iter();
+    let next = all.find(|key| key["state"] == "next").expect("a next key");
+    assert_eq!(keys["next_rotation_at"], next["signs_from"]);
+    assert!(moment(&next["signs_from"]) < served_at);
+}

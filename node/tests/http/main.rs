@@ -3,6 +3,7 @@
 #![allow(missing_docs, clippy::unwrap_used)]
 
 mod acting;
+mod activity;
 mod again;
 mod api_keys;
 mod attacks;
@@ -30,9 +31,11 @@ mod own_sessions;
 mod own_tokens;
 mod policy;
 mod public;
+mod receipts;
 mod redis;
 mod released;
 mod scopes;
+mod search;
 mod session_data;
 mod sidecar;
 mod stopping;

@@ -66,10 +66,21 @@ fn assert_lacks(reply: HttpReply, scope: &str, what: &str) {
 /// A new member can do everything, so inviting one needs every scope.
 const EVERY_SCOPE: (&str, &str) = ("POST", "/admin/v1/cluster/invitations");
 
+/// The routes of operators that always show sessions or user ids.
+const SHOW_SESSIONS: [&str; 3] = [
+    "/admin/v1/search",
+    "/admin/v1/sessions",
+    "/admin/v1/sessions/{session_id}",
+];
+
 #[test]
 fn every_route_needs_exactly_its_own_scope() {
     let node = node();
     let keys = ScopeKeys::made(node, "routes");
+    let reader = node.api_key(
+        "routes that show sessions",
+        &["admin:read", "sessions:read"],
+    );
     for route in ROUTES {
         let Some(scope) = scope_of(route) else {
             continue;
@@ -87,15 +98,23 @@ fn every_route_needs_exactly_its_own_scope() {
         } else {
             assert_lacks(refused, scope, &what);
         }
-        if (method, route.pattern) == EVERY_SCOPE {
+        let shows_sessions = SHOW_SESSIONS.contains(&route.pattern);
+        if shows_sessions || (method, route.pattern) == EVERY_SCOPE {
             assert_lacks(
                 node.ask_as(keys.all_but("sessions:read"), method, &target, None),
                 "sessions:read",
                 &what,
             );
+        }
+        if (method, route.pattern) == EVERY_SCOPE {
             continue;
         }
-        let let_in = node.ask_as(keys.only(scope), method, &target, None);
+        let key = if shows_sessions {
+            &reader.key
+        } else {
+            keys.only(scope)
+        };
+        let let_in = node.ask_as(key, method, &target, None);
         assert!(
             !matches!(let_in.status, 401 | 403 | 500),
             "{what}: {let_in:?}"

@@ -2,7 +2,7 @@
 
 use crate::error::Problem;
 use crate::format::display::{display, display_if_there};
-use crate::request::call::{Call, Caller, HandlerResult};
+use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::ReadRequest;
 use crate::request::scope::ApiScope;
 use crate::sessions::device::{FoundDevice, SessionDevice};
@@ -46,20 +46,16 @@ impl ReadRequest for ShowActivity {
             logins: Vec::new(),
             logouts: Vec::new(),
         };
-        let caller = &call.caller;
-        if caller.scopes.has(ApiScope::SessionsRead) {
+        if call.caller.scopes.has(ApiScope::SessionsRead) {
             let logins = state
                 .newest_logins()
                 .filter_map(|rev| state.session_by_rev(rev));
-            let own = logins.filter(|session| caller.may_act_on(session));
-            found.logins = own
+            found.logins = logins
                 .map(|session| FoundDevice::of(state, session, now))
                 .collect();
-            let logouts = state
+            found.logouts = state
                 .newest_logouts()
-                .map(|it| FoundLogout::of(state, it, now));
-            found.logouts = logouts
-                .filter(|logout| logout.is_shown_to(caller))
+                .map(|it| FoundLogout::of(state, it, now))
                 .collect();
         }
         Ok(found)
@@ -109,14 +105,6 @@ impl FoundLogout {
             logout: logout.clone(),
             device,
             receipt,
-        }
-    }
-
-    /// A key with `own_sessions` sees only single sessions of its application.
-    fn is_shown_to(&self, caller: &Caller) -> bool {
-        match &self.device {
-            Some(device) => caller.may_act_on(&device.session),
-            None => caller.own_sessions_only().is_none(),
         }
     }
 }

@@ -49,10 +49,6 @@ pub(crate) async fn show(call: Call) -> HandlerResult {
         }
         found => found?,
     };
-    let own = call.caller.own_sessions_only();
-    if own.is_some() && own != receipt.application.as_deref() {
-        return Err(unknown(position));
-    }
     if receipt.user_id.is_some() || receipt.device.is_some() {
         call.caller.need(ApiScope::SessionsRead)?;
     }

@@ -2,10 +2,10 @@
 //! cost memory for each session and time for each start.
 //!
 //! A scan runs on a thread of its own, and holds the lock of the state for one slice at a time. It
-//! stops when its caller has gone.
+//! stops when its request is dropped.
 
 use crate::error::{Kind, Problem};
-use crate::request::call::{Call, Caller};
+use crate::request::call::Call;
 use crate::sessions::device::Attributes;
 use curfew_base::clock::wait;
 use curfew_core::domain::{CONSOLE_CLIENT_ID, LogIndex, Session};
@@ -24,7 +24,6 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 /// What a running scan may use.
 pub(super) struct Scan<'a> {
     pub(super) view: &'a View,
-    pub(super) caller: &'a Caller,
     is_abandoned: &'a dyn Fn() -> bool,
 }
 
@@ -43,13 +42,12 @@ pub(super) async fn run<T: Send + 'static>(
             "this node runs too many searches; retry later",
         ));
     };
-    let (view, caller) = (call.shared.cluster.view().clone(), call.caller.clone());
+    let view = call.shared.cluster.view().clone();
     let (sender, result) = oneshot::channel();
     tokio::task::spawn_blocking(move || {
         let _place = place;
         let found = work(&Scan {
             view: &view,
-            caller: &caller,
             is_abandoned: &|| sender.is_closed(),
         });
         let _ = sender.send(found);
@@ -78,18 +76,15 @@ impl Scan<'_> {
         }
     }
 
-    /// Visits the sessions with an address on which the caller may act, newest first. Sessions of
-    /// the console are left out.
+    /// Visits the sessions with an address, newest first. Sessions of the console are left out.
     pub(super) fn at_address(
         &self,
         wanted: IpAddr,
         mut visit: impl FnMut(&State, Arc<Session>) -> ControlFlow<()>,
     ) {
         self.all(|state, stored| {
-            let is_wanted = has_address(stored.attributes(), wanted) && {
-                let application = stored.client_id();
-                application != CONSOLE_CLIENT_ID && self.caller.may_act_for(application)
-            };
+            let is_wanted =
+                has_address(stored.attributes(), wanted) && stored.client_id() != CONSOLE_CLIENT_ID;
             let session = is_wanted
                 .then(|| state.session_by_rev(stored.rev))
                 .flatten();

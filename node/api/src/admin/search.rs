@@ -100,10 +100,7 @@ fn first_user_ids(scan: &Scan, text: &str, most: usize) -> Vec<String> {
         write_lower_case(id, &mut lower);
         let matches = !id.is_empty() && lower.starts_with(&beginning);
         if matches && last.as_ref().is_none_or(|last| lower <= *last) {
-            let application = stored.client_id();
-            if scan.caller.may_act_for(application)
-                && (with_consoles || application != CONSOLE_CLIENT_ID)
-            {
+            if with_consoles || stored.client_id() != CONSOLE_CLIENT_ID {
                 first.insert((lower.clone(), id != text, id.to_owned()));
             }
             if first.len() > most {
@@ -131,11 +128,7 @@ fn write_lower_case(text: &str, lower: &mut String) {
 
 /// `None` if the last record of the user was deleted during the scan.
 fn count_user(scan: &Scan, user_id: String, now: Moment) -> Option<UserMatch> {
-    let application = scan.caller.own_sessions_only();
-    let counts = scan
-        .view
-        .read()
-        .count_sessions_of_user(&user_id, application, now);
+    let counts = scan.view.read().count_sessions_of_user(&user_id, now);
     (counts.active + counts.ended > 0).then_some(UserMatch {
         user_id,
         active_sessions: counts.active,

@@ -126,27 +126,23 @@ fn owner(call: &Call) -> Result<Owner, Problem> {
 
 impl Listing {
     async fn of_user(mut self, call: &Call, user: &str) -> Self {
-        let (view, application) = (call.shared.cluster.view(), call.caller.own_sessions_only());
-        self.counts = view
-            .read()
-            .count_sessions_of_user(user, application, self.now);
-        while self.add_slice(call, &view.read(), user) {
+        let view = call.shared.cluster.view();
+        self.counts = view.read().count_sessions_of_user(user, self.now);
+        while self.add_slice(&view.read(), user) {
             tokio::task::yield_now().await;
         }
         self
     }
 
     /// Looks at the next sessions of a user. Returns whether to go on.
-    fn add_slice(&mut self, call: &Call, state: &State, user: &str) -> bool {
+    fn add_slice(&mut self, state: &State, user: &str) -> bool {
         let revs = state.newest_revs_of_user(user, !self.wants_active, self.below, SLICE);
         for session in revs.iter().filter_map(|rev| state.session_by_rev(*rev)) {
             if self.is_full() {
                 return false;
             }
             let rev = session.rev;
-            if call.caller.may_act_on(&session) {
-                self.offer(state, session);
-            }
+            self.offer(state, session);
             self.below = rev;
         }
         revs.len() == SLICE

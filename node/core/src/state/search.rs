@@ -97,29 +97,21 @@ impl State {
         revs
     }
 
-    /// Counts the sessions of a user: of one application, or of all.
+    /// Counts the sessions of a user.
     ///
-    /// Only the newest sessions are read. If the user has more, the counts of one application are
-    /// too low. Those of all applications then come from the indexes, where an expired session is
-    /// active until an entry records its ending.
+    /// Only the newest sessions are read. If the user has more, the counts come from the indexes,
+    /// where an expired session is active until an entry records its ending.
     #[must_use]
-    pub fn count_sessions_of_user(
-        &self,
-        user: &str,
-        application: Option<&str>,
-        now: Moment,
-    ) -> SessionCounts {
+    pub fn count_sessions_of_user(&self, user: &str, now: Moment) -> SessionCounts {
         let user = UserKey::of(Some(user));
         let revs = || self.indexes.users.newest_revs(user, LogIndex::MAX);
         let newest = revs().into_iter().flat_map(|revs| revs.take(READ_MAX));
         let mut counts = SessionCounts::default();
         for session in newest.filter_map(|rev| self.tables.sessions.get(rev)) {
-            if application.is_none_or(|application| application == session.client_id) {
-                counts.add(&session, &self.session_status(&session, now));
-            }
+            counts.add(&session, &self.session_status(&session, now));
         }
         let [live, ended] = revs().map(|revs| revs.take(COUNTED_MAX).count());
-        if application.is_none() && live.max(ended) > READ_MAX {
+        if live.max(ended) > READ_MAX {
             counts.active = self.indexes.active_of(user);
             counts.ended = (live as u64).saturating_sub(counts.active) + ended as u64;
         }

@@ -3,6 +3,7 @@
 
 mod accepting;
 mod acting;
+mod activity;
 mod api_keys;
 mod audit;
 mod change;
@@ -13,10 +14,12 @@ mod load;
 mod memory;
 mod own_keys;
 mod policy;
+mod receipts;
 mod recover;
 mod restore;
 mod revoke;
 mod rewrap;
+mod search;
 mod session_bytes;
 mod start;
 mod stolen;
@@ -124,6 +127,15 @@ impl World {
 
     fn revoke_user(&mut self, user: &str, except: Option<u8>) -> Applied {
         self.apply(revoke_user(user, except))
+    }
+
+    /// Replaces the state by one that is loaded from its rows, as after a restart.
+    fn reload(&mut self) {
+        let mut loader = super::Loader::new();
+        for (key, value) in self.state.rows() {
+            loader.row(&key, &value).expect("a row");
+        }
+        self.state = loader.finish(self.index).expect("a state");
     }
 
     fn trim(&mut self) -> Outcome {

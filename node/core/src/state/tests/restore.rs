@@ -94,7 +94,7 @@ fn new_cluster(now: Moment, sessions: OldSessions) -> NewCluster {
 
 impl World {
     /// Restores the state a minute later.
-    fn restore(&mut self, sessions: OldSessions) -> LogIndex {
+    pub(super) fn restore(&mut self, sessions: OldSessions) -> LogIndex {
         self.wait(MINUTE);
         self.index = self.state.restore(new_cluster(self.now, sessions)).unwrap();
         self.index

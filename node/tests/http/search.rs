@@ -1,0 +1,193 @@
+//! The search for users and addresses, and the lists of their sessions.
+
+use crate::node::{HttpNode, node};
+use serde_json::{Value, json};
+
+const CHROME_ON_MAC: &str = "Mozilla/5.0 (Macintosh; Intel Mac OS X 10_15_7) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/131.0.0.0 Safari/537.36";
+
+fn search(node: HttpNode, body: &Value) -> Value {
+    node.post("/admin/v1/search", body).expect(200, "").body
+}
+
+/// One member of each entry of a list.
+fn each(list: &Value, name: &str) -> Value {
+    list.as_array()
+        .expect("a list")
+        .iter()
+        .map(|it| it[name].clone())
+        .collect()
+}
+
+/// The ids on all pages of a list.
+fn listed(node: HttpNode, query: &str) -> Vec<String> {
+    let (mut ids, mut cursor) = (Vec::new(), String::new());
+    loop {
+        let page = node
+            .get(&format!("/admin/v1/sessions?{query}{cursor}"))
+            .expect(200, "")
+            .body;
+        let on_page: Vec<String> =
+            serde_json::from_value(each(&page["sessions"], "session_id")).unwrap();
+        ids.extend(on_page);
+        match page["next_cursor"].as_str() {
+            Some(next) => cursor = format!("&cursor={next}"),
+            None => return ids,
+        }
+    }
+}
+
+#[test]
+fn users_are_found_by_their_beginning() {
+    let node = node();
+    for user in [
+        "find-ä-2",
+        "FIND-Ä",
+        "find-ä",
+        "Find-Ä-1",
+        "find-ä-3",
+        "find-ä",
+        "find-b",
+        "not-find-ä",
+    ] {
+        node.start(user);
+    }
+    node.post("/v1/sessions/revoke", &json!({"user_id": "Find-Ä-1"}))
+        .expect(200, "");
+    let found = search(node, &json!({"text": "find-ä", "limit": 4}));
+    assert_eq!(
+        each(&found["users"], "user_id"),
+        json!(["find-ä", "FIND-Ä", "Find-Ä-1", "find-ä-2"])
+    );
+    assert_eq!(
+        each(&found["users"], "active_sessions"),
+        json!([2, 1, 0, 1])
+    );
+    assert_eq!(each(&found["users"], "ended_sessions"), json!([0, 0, 1, 0]));
+    assert_eq!(found["more_users"], true);
+    assert_eq!(
+        search(node, &json!({"text": "FIND-ä", "limit": 5}))["more_users"],
+        false
+    );
+    assert_eq!(
+        search(node, &json!({"text": "find-c"})),
+        json!({"users": [], "more_users": false, "addresses": []})
+    );
+}
+
+#[test]
+fn address_leads_to_its_sessions() {
+    let node = node();
+    let start = |attributes| {
+        node.start_with(&json!({"user_id": "address-1", "attributes": attributes}))
+            .id
+    };
+    let old = start(json!({"ip_address": "2001:db8:31::1"}));
+    let ended = start(json!({"ip": "2001:DB8:31:0::1"}));
+    let new = start(json!({"ip": "2001:db8:31::1"}));
+    start(json!({"ip": "2001:db8:31::11"}));
+    node.post("/v1/sessions/revoke", &json!({"session_id": ended}))
+        .expect(200, "");
+    assert_eq!(
+        search(node, &json!({"text": "2001:0db8:0031:0:0:0:0:1"}))["addresses"],
+        json!([{"ip_address": "2001:db8:31::1", "active_sessions": 2, "ended_sessions": 1}])
+    );
+    assert_eq!(
+        search(node, &json!({"text": "2001:db8:31::2"}))["addresses"],
+        json!([])
+    );
+    assert_eq!(
+        listed(node, "ip_address=2001:db8:31::1&limit=1"),
+        [new, old]
+    );
+    assert_eq!(
+        listed(node, "ip_address=2001:db8:31::1&status=ended"),
+        [ended]
+    );
+}
+
+#[test]
+fn long_lists_have_each_session_once() {
+    let node = node();
+    // More sessions than one slice of a list or of a scan has.
+    let mut ids: Vec<String> = (0..520).map(|_| node.start("many-1").id).collect();
+    let oldest = ids.remove(0);
+    node.post("/v1/sessions/revoke", &json!({"session_id": oldest}))
+        .expect(200, "");
+    ids.reverse();
+    assert_eq!(listed(node, "user_id=many-1&limit=300"), ids);
+    assert_eq!(listed(node, "user_id=many-1&status=ended"), [oldest]);
+    let page = node.get("/admin/v1/sessions?user_id=many-1&limit=1").body;
+    assert_eq!(
+        json!([page["active_sessions"], page["ended_sessions"]]),
+        json!([519, 1])
+    );
+
+    node.start("many-0");
+    (0..520).for_each(|_| drop(node.start("many-2")));
+    let found = search(node, &json!({"text": "many-"}));
+    assert_eq!(
+        each(&found["users"], "active_sessions"),
+        json!([1, 519, 520])
+    );
+}
+
+#[test]
+fn session_shows_its_device() {
+    let node = node();
+    let attributes = json!({"device_name": "MacBook Air", "device": "laptop", "user_agent": CHROME_ON_MAC,
+        "place": "Berlin", "ip": "192.0.2.31"});
+    let session = node.start_with(&json!({"user_id": "device-31", "attributes": attributes}));
+    let shown = node
+        .get(&format!("/admin/v1/sessions/{}", session.id))
+        .expect(200, "");
+    let at = shown.text_of("/session/started_at");
+    let wanted = json!({"session_id": session.id, "user_id": "device-31", "status": "active", "name": "MacBook Air",
+        "browser": "Chrome", "system": "macOS", "place": "Berlin", "ip_address": "192.0.2.31",
+        "user_agent": CHROME_ON_MAC, "application": "root", "started_at": at, "last_seen_at": at, "ended_at": null,
+        "revoked": null, "actor": null, "receipt": null});
+    assert_eq!(shown.body["session"], wanted);
+}
+
+#[test]
+fn bound_key_cannot_search() {
+    let node = node();
+    let make = |scopes| {
+        let body = json!({"name": "search bound", "scopes": scopes, "own_sessions": true});
+        node.post("/admin/v1/api-keys", &body)
+    };
+    // The routes of operators rely on this: they show the sessions of all applications.
+    make(json!(["admin:read", "sessions:read"])).expect(400, "invalid_field");
+    let key = make(json!(["sessions:read"]))
+        .expect(201, "")
+        .text_of("/key");
+    node.ask_as(
+        &key,
+        "POST",
+        "/admin/v1/search",
+        Some(&json!({"text": "a"})),
+    )
+    .expect(403, "insufficient_scope");
+}
+
+#[test]
+fn invalid_searches_are_refused() {
+    let node = node();
+    for body in [
+        json!({"text": "a", "limit": 0}),
+        json!({"text": "a", "limit": 101}),
+        json!({"text": 1}),
+    ] {
+        node.post("/admin/v1/search", &body)
+            .expect(400, "invalid_field");
+    }
+    for query in [
+        "",
+        "user_id=a&ip_address=::1",
+        "ip_address=a",
+        "user_id=a&status=all",
+        "user_id=a&cursor=a",
+    ] {
+        node.get(&format!("/admin/v1/sessions?{query}"))
+            .expect(400, "invalid_field");
+    }
+}
