@@ -97,6 +97,26 @@ export interface components {
             at: string;
             method: string;
         };
+        /** @description What one node has reported while a confirmation runs. */
+        NodeProgress: {
+            /** @description Whether the node refuses what was revoked; `null` if it has not answered. */
+            applied: boolean | null;
+            /**
+             * Format: uint64
+             * @description Microseconds from the request until the node reported that it has applied the revocation.
+             */
+            applied_after_us: number | null;
+            /** Format: uint64 */
+            node_id: number;
+            /**
+             * Format: uint64
+             * @description Microseconds from the request until the node reported that its verifiers refuse too, except
+             *     unbounded ones. `null` if it has not reported that.
+             */
+            refused_after_us: number | null;
+            /** @description The verifiers that follow the node; `null` before it has applied the revocation. */
+            verifiers: components["schemas"]["VerifierProgress"] | null;
+        };
         Nodes: {
             /** Format: uint64 */
             acked: number;
@@ -196,7 +216,11 @@ export interface components {
             elapsed_ms: number;
             /** Format: uint64 */
             index: number;
+            /** @description What each node has reported; only with `confirm=everywhere`. */
+            nodes?: components["schemas"]["NodeProgress"][] | null;
             position: string;
+            /** @description The position of the receipt; only if the cluster will keep one. */
+            receipt?: string | null;
             /** Format: uint64 */
             revoked: number;
         };
@@ -232,6 +256,24 @@ export interface components {
              */
             verifiers?: number | null;
             why: string;
+        };
+        VerifierProgress: {
+            /** Format: uint64 */
+            acked: number;
+            /**
+             * @description The names of the API keys of those that have not acknowledged; not of all, if there are
+             *     many.
+             */
+            api_keys: string[];
+            /** Format: uint64 */
+            lease_expired: number;
+            /** Format: uint64 */
+            unbounded: number;
+            /**
+             * Format: uint64
+             * @description They may accept what was revoked until their lease expires.
+             */
+            waiting: number;
         };
         Verifiers: {
             /** Format: uint64 */
@@ -274,6 +316,7 @@ export type Confirmation = components['schemas']['Confirmation'];
 export type Consistency = components['schemas']['Consistency'];
 export type FactorRequest = components['schemas']['FactorRequest'];
 export type FactorShape = components['schemas']['FactorShape'];
+export type NodeProgress = components['schemas']['NodeProgress'];
 export type Nodes = components['schemas']['Nodes'];
 export type Problem = components['schemas']['Problem'];
 export type RevokeRequest = components['schemas']['RevokeRequest'];
@@ -284,6 +327,7 @@ export type SessionShape = components['schemas']['SessionShape'];
 export type SessionsEnded = components['schemas']['SessionsEnded'];
 export type StartRequest = components['schemas']['StartRequest'];
 export type Unbounded = components['schemas']['Unbounded'];
+export type VerifierProgress = components['schemas']['VerifierProgress'];
 export type Verifiers = components['schemas']['Verifiers'];
 export type WaitedFor = components['schemas']['WaitedFor'];
 export type $defs = Record<string, never>;

@@ -223,6 +223,33 @@ class SessionAnswer(TypedDict):
     session_token: NotRequired[str]
 
 
+class VerifierProgress(TypedDict):
+    """A part of a response."""
+
+    acked: int
+    api_keys: list[str]
+    """The names of the API keys of those that have not acknowledged; not of all, if there are many."""
+    lease_expired: int
+    unbounded: int
+    waiting: int
+    """They may accept what was revoked until their lease expires."""
+
+
+class NodeProgress(TypedDict):
+    """What one node has reported while a confirmation runs."""
+
+    applied: bool | None
+    """Whether the node refuses what was revoked; `null` if it has not answered."""
+    applied_after_us: int | None
+    """Microseconds from the request until the node reported that it has applied the revocation."""
+    node_id: int
+    refused_after_us: int | None
+    """Microseconds from the request until the node reported that its verifiers refuse too, except
+    unbounded ones. `null` if it has not reported that."""
+    verifiers: VerifierProgress | None
+    """The verifiers that follow the node; `null` before it has applied the revocation."""
+
+
 class SessionsEnded(TypedDict):
     """The result of a revocation."""
 
@@ -231,7 +258,11 @@ class SessionsEnded(TypedDict):
     dry_run: NotRequired[bool]
     elapsed_ms: int
     index: int
+    nodes: NotRequired[list[NodeProgress]]
+    """What each node has reported; only with `confirm=everywhere`."""
     position: str
+    receipt: NotRequired[str]
+    """The position of the receipt; only if the cluster will keep one."""
     revoked: int
 
 
