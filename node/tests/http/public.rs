@@ -271,7 +271,8 @@ fn operators_see_cluster_actors_and_metrics() {
     assert_eq!(
         names("/members/0"),
         sorted(
-            "node_id role voter peer api store_uuid reachable matched_index lag_ms clock_offset_ms version secret_ids fresh staleness_ms backups"
+            "node_id role voter peer api store_uuid reachable unreachable_since matched_index lag_ms \
+             clock_offset_ms version secret_ids fresh staleness_ms backups"
         )
     );
     assert_eq!(

@@ -3,7 +3,8 @@
 use crate::node::{HttpNode, node};
 use serde_json::{Value, json};
 
-const CHROME_ON_MAC: &str = "Mozilla/5.0 (Macintosh; Intel Mac OS X 10_15_7) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/131.0.0.0 Safari/537.36";
+const CHROME_ON_MAC: &str = "Mozilla/5.0 (Macintosh; Intel Mac OS X 10_15_7) \
+    AppleWebKit/537.36 (KHTML, like Gecko) Chrome/131.0.0.0 Safari/537.36";
 
 fn search(node: HttpNode, body: &Value) -> Value {
     node.post("/admin/v1/search", body).expect(200, "").body

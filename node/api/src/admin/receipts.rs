@@ -78,7 +78,8 @@ fn unknown(position: Position) -> Problem {
     Problem::new(
         Kind::UnknownReceipt,
         format!(
-            "there is no receipt {position}; the cluster keeps only the newest receipts of revocations with confirm=everywhere"
+            "there is no receipt {position}; the cluster keeps only the newest receipts of \
+             revocations with confirm=everywhere"
         ),
     )
 }
