@@ -1,14 +1,37 @@
-//! `curfew demo`, as a user runs it in a terminal.
+//! `curfew demo`, as a user runs it in a terminal, and its page in a browser.
 
 use crate::binary::{self, without_settings};
+use crate::browser::Browser;
 use crate::cluster::{ClusterSlot, PATIENCE};
 use crate::facts::{wait_for, wait_until};
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
+use serde_json::{Value, json};
 use std::fs::File;
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
+
+/// The page must fit these screens. On the last three, the story must fit without scrolling.
+const SCREENS: [(u32, u32); 6] = [
+    (360, 740),
+    (768, 1024),
+    (1024, 768),
+    (1280, 800),
+    (1440, 900),
+    (1920, 1080),
+];
+/// Returns the elements whose content is wider than they are. It measures with the font of the page,
+/// and with the wide font that many Linux systems fall back to.
+const OVERFLOWS: &str = "return ['', 'DejaVu Sans'].flatMap((font) => {
+    document.body.style.fontFamily = font;
+    const boxes = 'html, header, #steps, #guide, button, .box, .devices, .screen, .content, .measure, fieldset';
+    const found = [...document.querySelectorAll(boxes)].filter((it) => it.scrollWidth > it.clientWidth);
+    const nodes = document.getElementById('nodes');
+    if (innerWidth >= 1280 && nodes.getBoundingClientRect().bottom + scrollY > innerHeight) found.push(nodes);
+    document.body.style.fontFamily = '';
+    return found.map((it) => `${font}: ${it.outerHTML.slice(0, 120)}`);
+})";
 
 /// A running demo. Dropping it kills its processes.
 #[derive(Debug)]
@@ -100,6 +123,79 @@ impl Drop for DemoProcess {
             let _ = kill_process_group(self.group(), Signal::KILL);
             let _ = self.process.wait();
         }
+    }
+}
+
+/// The page of the demo in a browser.
+#[derive(Debug, Clone, Copy)]
+pub struct DemoPage<'a>(pub &'a Browser);
+
+impl DemoPage<'_> {
+    /// Waits until the main button offers this step, and presses it with the keyboard. The button
+    /// must have the focus.
+    #[track_caller]
+    pub fn takes_step(self, label: &str) {
+        self.offers(label);
+        self.0.presses("\n");
+    }
+
+    /// Waits until the main button offers this step.
+    #[track_caller]
+    pub fn offers(self, label: &str) {
+        self.shows("body:not(.acting) #go:not([aria-disabled])", label);
+    }
+
+    /// Waits until an element has this text in it, and returns all its text.
+    #[track_caller]
+    pub fn shows(self, selector: &str, text: &str) -> String {
+        wait_until(&format!("{selector} shows {text:?}"), PATIENCE, || {
+            let shown = self.0.run(&format!(
+                "return document.querySelector({})?.innerText",
+                json!(selector)
+            ));
+            let shown = shown.as_str().filter(|shown| shown.contains(text));
+            shown
+                .map(str::to_owned)
+                .ok_or_else(|| self.0.run("return document.body.innerText").to_string())
+        })
+    }
+
+    /// Presses the button of a node with the keyboard.
+    #[track_caller]
+    pub fn changes_node(self, id: u64, label: &str) {
+        let button = format!("body:not(.acting) [aria-label='{label}: node {id}']");
+        self.shows(&button, label);
+        let _ = self.0.run(&format!(
+            "document.querySelector({}).focus()",
+            json!(button)
+        ));
+        self.0.presses("\n");
+    }
+
+    /// What the page reads from the demo.
+    #[must_use]
+    pub fn story(self) -> Value {
+        self.0
+            .run("return fetch('/story').then((answer) => answer.json())")
+    }
+
+    /// Checks the page on each screen, in light and in dark.
+    ///
+    /// # Panics
+    /// When something overflows.
+    #[track_caller]
+    pub fn fits(self, state: &str) {
+        for (width, height) in SCREENS {
+            for scheme in ["light", "dark"] {
+                self.0.looks(width, height, scheme);
+                assert_eq!(
+                    self.0.run(OVERFLOWS),
+                    json!([]),
+                    "{state}, {scheme}, at {width} pixels"
+                );
+            }
+        }
+        self.0.looks(1280, 800, "light");
     }
 }
 

@@ -35,6 +35,7 @@ const PACKAGES: &[(&str, &str, &[&str])] = &[
     ("src", "clap", &["cli"]),
     ("src", "figment", &["config"]),
     ("src", "http_body_util", &["bucket"]),
+    ("src", "jsonwebtoken", &["demo"]),
     ("src", "md5", &["bucket"]),
     ("src", "nix", &["boot"]),
     ("src", "object_store", &["bucket"]),

@@ -33,7 +33,7 @@ pub(super) enum CurfewCommand {
     /// Run a verifier beside a service: it verifies JWTs over HTTP without asking a node about each
     /// one
     Verifier(VerifierArgs),
-    /// Try Curfew on this machine: three nodes, and a shop with a login in two browser windows
+    /// Try Curfew on this machine: three nodes, two devices, and a page that shows a logout
     Demo(DemoArgs),
     /// Check the configuration
     Config(ConfigArgs),
@@ -156,7 +156,7 @@ impl ServeArgs {
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct DemoArgs {
-    /// Port of the first window; the second one has the next port
+    /// Port of the page; the demo uses the next port too
     #[arg(long, default_value_t = 8080, value_parser = clap::value_parser!(u16).range(1..=65534))]
     pub(super) port: u16,
     /// Run a node of the demo, with the settings in this file, until standard input ends

@@ -1,27 +1,51 @@
-//! `curfew demo`: three nodes and a small shop on this machine. It shows that a user who logs out
-//! everywhere is logged out on the other device within milliseconds.
+//! `curfew demo`: three nodes, a small shop and two devices on this machine. One page shows that a
+//! user who logs out everywhere is refused within milliseconds, also while a node is dead or cut off.
 //!
-//! `shop` and `sessions` are also the example for your own service. They use only what any service
-//! can use: the HTTP API of the nodes, and the crate `curfew-verifier`.
+//! `shop`, `cookies` and `sessions` are also the example for your own service. They use only what any
+//! service can use: the HTTP API of the nodes, and the crate `curfew-verifier`.
 
+mod browser;
+mod cables;
+mod callers;
+mod cookies;
+mod examples;
 mod nodes;
+mod ordinary;
+mod page;
+mod server;
 mod sessions;
 mod shop;
+mod story;
 
 pub use nodes::stop_with_parent;
 
+use cables::{Cables, Relays};
 use curfew_base::clock::Clock;
 use curfew_base::clock::wait;
 use curfew_verifier::Verifier;
 use nodes::DemoNodes;
 use sessions::DemoClient;
-use shop::{Device, Shop};
+use shop::{Device, Pressed, Shop};
 use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
+use story::Story;
 use tokio::signal::unix::{SignalKind, signal};
 
+const SHOP_SCOPES: &[&str] = &[
+    "sessions:read",
+    "sessions:write",
+    "sessions:revoke",
+    "revocations:read",
+];
+/// The page shows this key to every user of this machine, so the key cannot change the cluster.
+const CONSOLE_SCOPES: &[&str] = &[
+    "admin:read",
+    "sessions:read",
+    "sessions:revoke",
+    "revocations:read",
+];
 /// How long the nodes may take to form a cluster.
 const START_MAX: Duration = Duration::from_secs(60);
 
@@ -45,26 +69,13 @@ pub enum DemoError {
     Verifier(String),
 }
 
-/// Runs the demo until SIGINT, SIGTERM or SIGHUP. The shop has the addresses `port` and `port + 1`.
-/// `tell` gets what the user should read.
+/// Runs the demo until SIGINT, SIGTERM or SIGHUP. The page and the shop have the ports `port` and
+/// `port + 1`. `tell` gets what the user should read.
 ///
 /// # Errors
 /// See [`DemoError`]. Nothing is left behind.
 pub fn run(port: u16, mut tell: impl FnMut(&str)) -> Result<(), DemoError> {
-    // The two devices have different host names, because browsers do not keep the cookies of two
-    // ports apart.
-    let devices = [
-        Device {
-            name: "Laptop",
-            host: "127.0.0.1",
-            port,
-        },
-        Device {
-            name: "Phone",
-            host: "localhost",
-            port: port.saturating_add(1),
-        },
-    ];
+    let devices = devices(port);
     let mut listeners = Vec::new();
     for device in &devices {
         listeners.push(
@@ -76,45 +87,94 @@ pub fn run(port: u16, mut tell: impl FnMut(&str)) -> Result<(), DemoError> {
         let stopped = stop_signal().map_err(|error| DemoError::Io("wait for signals", error))?;
         tokio::pin!(stopped);
         tell("Three nodes are starting ...");
-        let nodes = Arc::new(DemoNodes::start()?);
+        let relays = Relays::bind().await.map_err(|error| DemoError::Io("find free ports", error))?;
+        let nodes = Arc::new(DemoNodes::start(relays.ports)?);
         // Threads of the shop may still hold the nodes at the end, so this stops them without
         // waiting for `Drop`.
         let _end = AtEnd(&nodes);
-        let preparing = async {
-            wait::timeout(START_MAX, nodes.all_ready()).await.unwrap_or_else(|_| Err(nodes.why_not_ready()))?;
-            let api_key = nodes.create_api_key().await?;
-            let sessions = Arc::new(DemoClient::new(nodes.client.clone(), nodes.api_urls(), api_key.clone()));
-            let mut shops = Vec::new();
-            for (at, device) in devices.iter().enumerate() {
-                // Each device uses another instance of the shop, with a verifier and a node of its
-                // own.
-                let mut urls = nodes.api_urls();
-                urls.rotate_left(at);
-                let verifier = Verifier::builder().nodes(urls).api_key(&api_key).issuer(nodes.issuer()).start();
-                let verifier = verifier.map_err(|error| DemoError::Verifier(error.to_string()))?;
-                verifier.ready().await;
-                let [first, second] = &devices;
-                let other = if at == 0 { second } else { first };
-                shops.push(Shop { device: *device, other: *other, near: at, sessions: sessions.clone(), verifier, nodes: nodes.clone() });
-            }
-            Ok(shops)
-        };
-        let shops = tokio::select! {
-            shops = preparing => shops?,
+        let cables = relays.start(&nodes);
+        let (shops, story) = tokio::select! {
+            prepared = prepare(devices, &nodes, cables) => prepared?,
             () = &mut stopped => return Ok(()),
         };
-        let serving = shop::serve(shops, listeners, Clock::system()).map_err(|error| DemoError::Io("start the shop", error))?;
-        let [laptop, phone] = &devices;
-        tell(&format!(
-            "Open both in a browser, side by side:\n  {}   (laptop)\n  {}   (phone)\nLog in on both. Then log out everywhere on one of them. Ctrl-C ends the \
-             demo.",
-            laptop.address(),
-            phone.address()
-        ));
-        stopped.await;
+        let serving = server::serve(shops, listeners, &story).map_err(|error| DemoError::Io("start the shop", error))?;
+        let playing = async {
+            story.begin().await;
+            let [first, second] = devices.map(|device| device.address());
+            tell(&format!(
+                "Open the first address in a browser:\n  {first}   (the demo)\n  \
+                 {second}   (the same page, from the second instance of the shop)\nCtrl-C ends the demo."
+            ));
+            story.keep_renewing().await;
+        };
+        tokio::select! {
+            () = playing => {}
+            () = stopped => {}
+        }
         serving.stop().await;
         Ok(())
     })
+}
+
+/// The two devices have different host names, because browsers do not keep the cookies of two ports
+/// apart. Their IP addresses are reserved for examples (RFC 5737).
+fn devices(port: u16) -> [Device; 2] {
+    [
+        Device {
+            name: "Laptop",
+            model: "MacBook Air",
+            ip_address: "203.0.113.69",
+            host: "127.0.0.1",
+            port,
+        },
+        Device {
+            name: "Phone",
+            model: "iPhone",
+            ip_address: "198.51.100.24",
+            host: "localhost",
+            port: port.saturating_add(1),
+        },
+    ]
+}
+
+/// Waits for the cluster. Then gives each device an instance of the shop with a verifier of its own.
+async fn prepare(
+    devices: [Device; 2],
+    nodes: &Arc<DemoNodes>,
+    cables: Cables,
+) -> Result<([Shop; 2], Arc<Story>), DemoError> {
+    wait::timeout(START_MAX, nodes.all_ready())
+        .await
+        .unwrap_or_else(|_| Err(nodes.why_not_ready()))?;
+    let api_key = nodes.create_api_key("shop", SHOP_SCOPES).await?;
+    let console_key = nodes.create_api_key("visitor", CONSOLE_SCOPES).await?;
+    let clock = Clock::system();
+    let sessions = Arc::new(DemoClient::new(
+        nodes.client.clone(),
+        nodes.api_urls(),
+        api_key.clone(),
+    ));
+    let pressed = Arc::new(Pressed::new(clock.clone()));
+    let shop = async |device, other| {
+        let verifier = Verifier::builder()
+            .nodes(nodes.api_urls())
+            .api_key(&api_key)
+            .issuer(nodes.issuer())
+            .start();
+        let verifier = verifier.map_err(|error| DemoError::Verifier(error.to_string()))?;
+        verifier.ready().await;
+        Ok::<_, DemoError>(Shop {
+            device,
+            other,
+            sessions: sessions.clone(),
+            verifier,
+            pressed: pressed.clone(),
+        })
+    };
+    let [laptop, phone] = devices;
+    let shops = [shop(laptop, phone).await?, shop(phone, laptop).await?];
+    let story = Story::new(&shops, nodes.clone(), cables, console_key, clock);
+    Ok((shops, Arc::new(story)))
 }
 
 struct AtEnd<'a>(&'a DemoNodes);

@@ -16,22 +16,34 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-const COUNT: usize = 3;
+pub(super) const COUNT: usize = 3;
 /// How often the start looks at the nodes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a node may take to say whether it is ready.
-const READY_MAX: Duration = Duration::from_millis(500);
+const READY_MAX: Duration = Duration::from_secs(2);
 /// How long the cluster may take to create an API key.
 const KEY_MAX: Duration = Duration::from_secs(15);
+/// How long the client keeps an unused connection. The shop closes one after 5 seconds.
+const IDLE_MAX: Duration = Duration::from_secs(3);
 
 pub(super) struct DemoNodes {
     processes: [Mutex<Option<Child>>; COUNT],
     /// The ports of `api`, `admin` and `peer` of each node.
     ports: [[u16; 3]; COUNT],
+    /// The port at which the other nodes reach each node: that of its relay.
+    relay_ports: [u16; COUNT],
     program: PathBuf,
-    /// Sends requests to the nodes.
+    /// Sends requests to the nodes and to the shop.
     pub(super) client: Client,
     folder: Folder,
+}
+
+/// What a node says about itself.
+#[derive(Default)]
+pub(super) struct NodeHealth {
+    pub(super) is_ready: bool,
+    /// The id of the leader that this node hears.
+    pub(super) leader: Option<usize>,
 }
 
 /// A folder that only this user can read, and that is deleted at the end.
@@ -66,17 +78,19 @@ impl Drop for Folder {
 
 impl DemoNodes {
     /// Starts the processes. They form a cluster by themselves.
-    pub(super) fn start() -> Result<Self, DemoError> {
+    pub(super) fn start(relay_ports: [u16; COUNT]) -> Result<Self, DemoError> {
         let failed = |what| move |error| DemoError::Io(what, error);
         let folder = Folder::create().map_err(failed("create its folder"))?;
         let nodes = Self {
             processes: Default::default(),
             ports: free_ports().map_err(failed("find free ports"))?,
+            relay_ports,
             program: std::env::current_exe().map_err(failed("find its own program"))?,
             // Do not load the CAs of the operating system: it may have none.
             client: Client::builder()
                 .no_proxy()
                 .tls_certs_only([])
+                .pool_idle_timeout(IDLE_MAX)
                 .build()
                 .map_err(|error| DemoError::Answer(error.to_string()))?,
             folder,
@@ -98,7 +112,7 @@ impl DemoNodes {
         let quoted = |path: &Path| Value::from(path.to_string_lossy()).to_string();
         let in_folder = |name: &str| quoted(&self.folder.0.join(name));
         let peer = |at: usize| {
-            let [api, _, peer] = self.ports[at];
+            let (api, peer) = (self.ports[at][0], self.relay_ports[at]);
             format!(
                 "{{ id = {}, peer = \"127.0.0.1:{peer}\", api = \"127.0.0.1:{api}\" }}",
                 at + 1
@@ -197,19 +211,65 @@ impl DemoNodes {
 
     /// Whether each node is ready for requests.
     pub(super) async fn are_ready(&self) -> Vec<bool> {
-        let looks = self.api_urls().into_iter().map(|url| {
-            let request = self.client.get(format!("{url}/readyz")).timeout(READY_MAX);
-            async { request.send().await.is_ok_and(|it| it.status() == 200) }
-        });
+        let health = self.health().await;
+        health.iter().map(|node| node.is_ready).collect()
+    }
+
+    /// Asks each node about itself.
+    pub(super) async fn health(&self) -> Vec<NodeHealth> {
+        let urls = self.api_urls();
+        let looks = urls
+            .iter()
+            .map(async |url| self.health_at(url).await.unwrap_or_default());
         futures::future::join_all(looks).await
     }
 
-    /// Creates the API key of the shop, as an operator does with `curfew api-keys create`.
-    pub(super) async fn create_api_key(&self) -> Result<String, DemoError> {
+    async fn health_at(&self, url: &str) -> Option<NodeHealth> {
+        let request = self.client.get(format!("{url}/readyz?verbose"));
+        let answer = request.timeout(READY_MAX).send().await.ok()?;
+        let is_ready = answer.status() == 200;
+        let body: Value = serde_json::from_slice(&answer.bytes().await.ok()?).ok()?;
+        let mut conditions = body["conditions"].as_array()?.iter();
+        let leader = conditions
+            .find(|condition| condition["name"] == "leader")
+            .and_then(|condition| {
+                condition["detail"]
+                    .as_str()?
+                    .strip_prefix("node ")?
+                    .parse()
+                    .ok()
+            });
+        Some(NodeHealth { is_ready, leader })
+    }
+
+    /// The id of each node's process, if it runs.
+    pub(super) fn process_ids(&self) -> [Option<u32>; COUNT] {
+        std::array::from_fn(|at| {
+            let mut process = self.process(at);
+            let child = process.as_mut()?;
+            matches!(child.try_wait(), Ok(None)).then(|| child.id())
+        })
+    }
+
+    /// The port of a node's `peer` listener.
+    pub(super) fn peer_port(&self, at: usize) -> u16 {
+        self.ports[at][2]
+    }
+
+    pub(super) fn console_url(&self, at: usize) -> String {
+        format!("http://127.0.0.1:{}/console", self.ports[at][1])
+    }
+
+    /// Creates an API key, as an operator does with `curfew api-keys create`.
+    pub(super) async fn create_api_key(
+        &self,
+        name: &str,
+        scopes: &[&str],
+    ) -> Result<String, DemoError> {
         let root_key = fs::read_to_string(self.folder.0.join("root.key"))
             .map_err(|error| DemoError::Io("read the root API key", error))?;
         let url = format!("http://127.0.0.1:{}/admin/v1/api-keys", self.ports[0][1]);
-        let body = json!({"name": "shop", "scopes": ["sessions:read", "sessions:write", "sessions:revoke", "revocations:read"]});
+        let body = json!({"name": name, "scopes": scopes});
         let request = self
             .client
             .post(url)

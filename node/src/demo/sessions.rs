@@ -31,17 +31,21 @@ impl DemoClient {
         }
     }
 
-    /// Sends a request to the node `near`, and to the next one if that node does not answer, or
+    /// Sends a request to the node `first`, and to the next one if that node does not answer, or
     /// cannot. All attempts have the same `Idempotency-Key`, so the cluster does what they ask only
     /// once. `None` if no node could answer.
     pub(super) async fn ask(
         &self,
-        near: usize,
+        first: Option<&str>,
         path: &'static str,
         body: Value,
     ) -> Option<DemoAnswer> {
         let key = dice::nonce();
-        let (before, after) = self.nodes.split_at(near);
+        let first = self
+            .nodes
+            .iter()
+            .position(|node| Some(node.as_str()) == first);
+        let (before, after) = self.nodes.split_at(first.unwrap_or_default());
         for node in after.iter().chain(before) {
             let request = self
                 .client

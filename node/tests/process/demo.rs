@@ -91,6 +91,37 @@ impl Window {
     }
 }
 
+fn refuses_other_sites_and_wrong_paths(window: &mut Window) {
+    for path in [
+        "/console-key",
+        "/devices/laptop/logout",
+        "/nodes/1/unplug",
+        "/nodes/1/kill",
+    ] {
+        for (name, value) in [("Sec-Fetch-Site", "same-site"), ("Host", "shop.example")] {
+            let request = window.agent.post(format!("{}{path}", window.url));
+            let answer = request.header(name, value).send_empty().expect("an answer");
+            assert_eq!(answer.status(), 404, "{path} with {name}: {value}");
+        }
+    }
+    assert_eq!(window.get("/console-key").status(), 404);
+    for path in [
+        "/nodes/0/kill",
+        "/nodes/4/unplug",
+        "/nodes/1/burn",
+        "/devices/watch/login",
+    ] {
+        assert_eq!(window.post(path, &json!({})).0, 404, "{path}");
+    }
+    let page = window.get("/");
+    assert_eq!(
+        page.headers()["content-security-policy"],
+        "default-src 'self'; frame-ancestors 'none'"
+    );
+    let ready: Vec<bool> = window.get("/nodes").body_mut().read_json().expect("JSON");
+    assert_eq!(ready.len(), 3);
+}
+
 #[test]
 fn logout_everywhere_reaches_the_other_window() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), two_ports());
@@ -116,6 +147,7 @@ fn logout_everywhere_reaches_the_other_window() {
     let [mut laptop, mut phone] = [Window::new(addresses[0]), Window::new(addresses[1])];
 
     assert_eq!(laptop.user(), Value::Null);
+    refuses_other_sites_and_wrong_paths(&mut laptop);
     for window in [&mut laptop, &mut phone] {
         assert_eq!(
             window

@@ -1,0 +1,160 @@
+//! The browser of a device. It has cookies of its own, and uses its instance of the shop over HTTP.
+
+use super::cookies::{JWT, SESSION};
+use super::shop::Device;
+use reqwest::header::{CONTENT_TYPE, COOKIE, HOST, SET_COOKIE, USER_AGENT};
+use reqwest::{Client, Method, RequestBuilder, Response};
+use serde::Serialize;
+use serde_json::{Value, json};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// How long the shop may take. It may try each node for 5 seconds.
+const ANSWER_MAX: Duration = Duration::from_secs(20);
+
+pub(super) struct DeviceBrowser {
+    pub(super) device: Device,
+    user_agent: &'static str,
+    client: Client,
+    cookies: Mutex<Cookies>,
+}
+
+#[derive(Clone, Default)]
+struct Cookies {
+    session: String,
+    /// The browser keeps the JWT after a logout, as a thief would.
+    jwt: String,
+}
+
+/// How the shop answers a request of the device.
+#[derive(Serialize, Default)]
+pub(super) struct ShopVerdict {
+    /// 0 if the shop did not answer.
+    status: u16,
+    /// The error code of a refusal.
+    code: Option<String>,
+    /// The user, if the shop accepts the JWT.
+    pub(super) user: Option<String>,
+}
+
+/// An open stream of `/watch`.
+pub(super) struct SessionWatch(Response);
+
+impl DeviceBrowser {
+    pub(super) fn new(device: Device, user_agent: &'static str, client: Client) -> Self {
+        Self {
+            device,
+            user_agent,
+            client,
+            cookies: Mutex::default(),
+        }
+    }
+
+    pub(super) fn jwt(&self) -> String {
+        self.cookies().jwt.clone()
+    }
+
+    /// Returns `None` if the shop could not start a session.
+    pub(super) async fn log_in(&self, user: &str) -> Option<()> {
+        let request = self
+            .request(Method::POST, "/session/start")
+            .header(CONTENT_TYPE, "application/json");
+        let answer = succeeded(request.body(json!({"user": user}).to_string())).await?;
+        let (session, jwt) = (set_cookie(&answer, SESSION)?, set_cookie(&answer, JWT)?);
+        *self.cookies() = Cookies { session, jwt };
+        Some(())
+    }
+
+    /// Gets a new JWT, if the session is still active.
+    pub(super) async fn renew(&self) {
+        let session = self.cookies().session.clone();
+        let Some(answer) = succeeded(self.request(Method::POST, "/session/renew")).await else {
+            return;
+        };
+        let mut cookies = self.cookies();
+        match set_cookie(&answer, JWT) {
+            // The device has logged in again meanwhile.
+            _ if cookies.session != session => {}
+            Some(jwt) => cookies.jwt = jwt,
+            None => cookies.session.clear(),
+        }
+    }
+
+    /// Sends the JWT to the shop, whose verifier checks it.
+    pub(super) async fn verdict(&self) -> ShopVerdict {
+        let Ok(answer) = self.request(Method::GET, "/who").send().await else {
+            return ShopVerdict::default();
+        };
+        let status = answer.status().as_u16();
+        let body = json_of(answer).await.unwrap_or_default();
+        let text = |name: &str| body[name].as_str().map(str::to_owned);
+        ShopVerdict {
+            status,
+            code: text("code"),
+            user: text("user"),
+        }
+    }
+
+    /// Begins to watch the session. `None` if the shop does not accept it.
+    pub(super) async fn watch(&self) -> Option<SessionWatch> {
+        succeeded(self.request(Method::GET, "/watch"))
+            .await
+            .map(SessionWatch)
+    }
+
+    /// Returns the shop's response when the cluster has confirmed the logout.
+    pub(super) async fn log_out_everywhere(&self) -> Option<Value> {
+        json_of(succeeded(self.request(Method::POST, "/end-everywhere")).await?).await
+    }
+
+    fn request(&self, method: Method, path: &str) -> RequestBuilder {
+        let (Device { host, port, .. }, Cookies { session, jwt }) =
+            (self.device, self.cookies().clone());
+        let cookies = [(SESSION, session), (JWT, jwt)]
+            .into_iter()
+            .filter(|(_, value)| !value.is_empty());
+        let cookies: Vec<_> = cookies
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect();
+        self.client
+            .request(method, format!("http://127.0.0.1:{port}{path}"))
+            .header(HOST, format!("{host}:{port}"))
+            .header(USER_AGENT, self.user_agent)
+            .header(COOKIE, cookies.join("; "))
+            .timeout(ANSWER_MAX)
+    }
+
+    fn cookies(&self) -> MutexGuard<'_, Cookies> {
+        self.cookies.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl SessionWatch {
+    /// Waits for the end of the stream. Returns whether the verifier has revoked the session.
+    pub(super) async fn ends_by_revocation(self) -> bool {
+        let events = self.0.text().await;
+        events.is_ok_and(|events| events.contains("event: ended"))
+    }
+}
+
+async fn succeeded(request: RequestBuilder) -> Option<Response> {
+    let answer = request.send().await.ok()?;
+    answer.status().is_success().then_some(answer)
+}
+
+async fn json_of(answer: Response) -> Option<Value> {
+    serde_json::from_slice(&answer.bytes().await.ok()?).ok()
+}
+
+/// The value that a response gives to a cookie, unless it deletes the cookie.
+fn set_cookie(answer: &Response, name: &str) -> Option<String> {
+    answer
+        .headers()
+        .get_all(SET_COOKIE)
+        .iter()
+        .find_map(|header| {
+            let (cookie, _attributes) = header.to_str().ok()?.split_once(';')?;
+            let value = cookie.strip_prefix(name)?.strip_prefix('=')?;
+            (!value.is_empty()).then(|| value.to_owned())
+        })
+}

@@ -1,0 +1,93 @@
+//! A service with an ordinary JWT library. It checks the signature and the expiry with the published
+//! keys, and learns of no revocation.
+
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::jwk::JwkSet;
+use jsonwebtoken::{Algorithm, DecodingKey, Validation};
+use reqwest::Client;
+use serde::{Deserialize, Serialize};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// How long a node may take to send the keys.
+const KEYS_MAX: Duration = Duration::from_secs(2);
+
+pub(super) struct OrdinaryService {
+    client: Client,
+    nodes: Vec<String>,
+    validation: Validation,
+    keys: Mutex<JwkSet>,
+}
+
+/// What the library says about a JWT.
+#[derive(Serialize)]
+#[serde(tag = "verdict", rename_all = "snake_case")]
+pub(super) enum OrdinaryVerdict {
+    Accepted { seconds_left: u64 },
+    Expired,
+    Invalid,
+}
+
+#[derive(Deserialize)]
+struct Claims {
+    exp: u64,
+}
+
+impl OrdinaryService {
+    pub(super) fn new(client: Client, nodes: Vec<String>, issuer: &str) -> Self {
+        let mut validation = Validation::new(Algorithm::ES256);
+        validation.set_issuer(&[issuer]);
+        validation.set_audience(&["curfew"]);
+        // By default, the library accepts a JWT for another minute after its expiry.
+        validation.leeway = 0;
+        let keys = Mutex::new(JwkSet { keys: Vec::new() });
+        Self {
+            client,
+            nodes,
+            validation,
+            keys,
+        }
+    }
+
+    pub(super) async fn verify(&self, jwt: &str) -> OrdinaryVerdict {
+        let Some(key) = self.key_of(jwt).await else {
+            return OrdinaryVerdict::Invalid;
+        };
+        match jsonwebtoken::decode::<Claims>(jwt, &key, &self.validation) {
+            Ok(token) => OrdinaryVerdict::Accepted {
+                seconds_left: token
+                    .claims
+                    .exp
+                    .saturating_sub(jsonwebtoken::get_current_timestamp()),
+            },
+            Err(error) if matches!(error.kind(), ErrorKind::ExpiredSignature) => {
+                OrdinaryVerdict::Expired
+            }
+            Err(_) => OrdinaryVerdict::Invalid,
+        }
+    }
+
+    /// The key that the JWT names. For an unknown one, the service fetches the keys again.
+    async fn key_of(&self, jwt: &str) -> Option<DecodingKey> {
+        let kid = jsonwebtoken::decode_header(jwt).ok()?.kid?;
+        for node in &self.nodes {
+            if self.keys().find(&kid).is_some() {
+                break;
+            }
+            if let Some(keys) = self.fetch_keys(node).await {
+                *self.keys() = keys;
+            }
+        }
+        DecodingKey::from_jwk(self.keys().find(&kid)?).ok()
+    }
+
+    async fn fetch_keys(&self, node: &str) -> Option<JwkSet> {
+        let request = self.client.get(format!("{node}/.well-known/jwks.json"));
+        let answer = request.timeout(KEYS_MAX).send().await.ok()?;
+        serde_json::from_slice(&answer.bytes().await.ok()?).ok()
+    }
+
+    fn keys(&self) -> MutexGuard<'_, JwkSet> {
+        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,97 @@
+//! The files of the page, and the routes that its script calls.
+
+use super::examples;
+use super::nodes::COUNT;
+use super::story::Story;
+use actix_web::{HttpResponse, web};
+use serde_json::json;
+
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+/// The path, the media type and the text of each file.
+const FILES: &[(&str, &str, &str)] = &[
+    (
+        "/",
+        "text/html; charset=utf-8",
+        include_str!("page/index.html"),
+    ),
+    (
+        "/demo.css",
+        "text/css; charset=utf-8",
+        include_str!("page/demo.css"),
+    ),
+    ("/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
+    ("/demo.js", SCRIPT, include_str!("page/demo.js")),
+    ("/guide.js", SCRIPT, include_str!("page/guide.js")),
+    ("/next.js", SCRIPT, include_str!("page/next.js")),
+    ("/view.js", SCRIPT, include_str!("page/view.js")),
+];
+
+pub(super) fn routes(config: &mut web::ServiceConfig) {
+    for &(path, media_type, text) in FILES {
+        let file = move || async move { HttpResponse::Ok().content_type(media_type).body(text) };
+        config.route(path, web::get().to(file));
+    }
+    config
+        .route("/story", web::get().to(show))
+        .route(
+            "/examples",
+            web::get().to(async || web::Json(examples::all())),
+        )
+        .route("/console-key", web::post().to(console_key))
+        .route("/devices/{name}/{action}", web::post().to(use_device))
+        .route("/nodes", web::get().to(nodes))
+        .route("/nodes/{id}/{action}", web::post().to(change_node));
+}
+
+async fn show(story: web::Data<Story>) -> HttpResponse {
+    HttpResponse::Ok().json(story.view().await)
+}
+
+/// The API key with which the visitor signs in to the console.
+async fn console_key(story: web::Data<Story>) -> HttpResponse {
+    HttpResponse::Ok().json(json!({"key": story.console_key}))
+}
+
+/// Logs in on a device, or logs out everywhere from it.
+async fn use_device(story: web::Data<Story>, path: web::Path<(String, String)>) -> HttpResponse {
+    let (name, action) = path.into_inner();
+    let done = match (story.device_named(&name), action.as_str()) {
+        (Some(at), "login") => story.log_in(at).await,
+        (Some(at), "logout") => story.into_inner().log_out_everywhere(at).await,
+        _ => return HttpResponse::NotFound().finish(),
+    };
+    match done {
+        Ok(()) => HttpResponse::NoContent().finish(),
+        Err(error) => HttpResponse::ServiceUnavailable().json(json!({"why": error.to_string()})),
+    }
+}
+
+/// Whether each node is ready.
+async fn nodes(story: web::Data<Story>) -> HttpResponse {
+    HttpResponse::Ok().json(story.nodes.are_ready().await)
+}
+
+/// Kills or starts a node, or pulls or plugs in its cable.
+async fn change_node(story: web::Data<Story>, path: web::Path<(usize, String)>) -> HttpResponse {
+    let (id, action) = path.into_inner();
+    let Some(at) = id.checked_sub(1).filter(|at| *at < COUNT) else {
+        return HttpResponse::NotFound().finish();
+    };
+    let nodes = story.nodes.clone();
+    let done = match action.as_str() {
+        "kill" => web::block(move || nodes.kill(at)).await.is_ok(),
+        "start" => web::block(move || nodes.run(at))
+            .await
+            .is_ok_and(|started| started.is_ok()),
+        "unplug" | "plug" => {
+            story.cables.set_pulled(at, action == "unplug");
+            true
+        }
+        _ => return HttpResponse::NotFound().finish(),
+    };
+    if done {
+        HttpResponse::NoContent().finish()
+    } else {
+        HttpResponse::InternalServerError().finish()
+    }
+}

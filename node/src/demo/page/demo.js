@@ -1,0 +1,61 @@
+// Reads the story from the demo again and again, and sends the visitor's actions to it.
+
+import { ENDED, nextStep } from './guide.js';
+import { showConsoleLink, showWaysOn } from './next.js';
+import { showGuide, showProblem, showStory } from './view.js';
+
+const POLL_MS = 250;
+const POLL_AFTER_END_MS = 2000;
+
+/** Counts the reads, so that a late response does not replace a newer one. */
+let asked = 0;
+let shown = 0;
+let isActing = false;
+let hasEnded = false;
+
+async function refresh() {
+  const number = ++asked;
+  const story = await fetch('/story').then((answer) => answer.json()).catch(() => null);
+  if (number < shown || isActing) return;
+  shown = number;
+  // A new demo on this port has another API key.
+  if (story && hasEnded) return location.reload();
+  hasEnded = !story;
+  document.body.classList.remove('loading');
+  document.body.classList.toggle('ended', hasEnded);
+  showGuide(story ? nextStep(story) : ENDED, act);
+  if (!story) return;
+  showStory(story, act);
+  showConsoleLink(story);
+}
+
+/** Sends the requests of one action, then shows its result. */
+async function act(paths) {
+  if (isActing) return;
+  isActing = true;
+  document.body.classList.add('acting');
+  let problem = '';
+  for (const path of paths) problem ||= await post(path);
+  showProblem(problem);
+  // Reads that began before the end of the action are outdated.
+  shown = asked + 1;
+  isActing = false;
+  await refresh();
+  document.body.classList.remove('acting');
+}
+
+/** Returns what went wrong, or an empty text. */
+async function post(path) {
+  const answer = await fetch(path, { method: 'POST' }).catch(() => null);
+  if (!answer || answer.ok) return '';
+  const body = await answer.json().catch(() => ({}));
+  return body.why ?? `The demo answered with status ${answer.status}. Try again.`;
+}
+
+async function poll() {
+  if (!isActing && (!document.hidden || asked === 0)) await refresh();
+  setTimeout(poll, hasEnded ? POLL_AFTER_END_MS : POLL_MS);
+}
+
+poll();
+showWaysOn();

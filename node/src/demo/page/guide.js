@@ -1,0 +1,96 @@
+// Decides from the state of the story what the page says, and what its main button does.
+//
+// A step has a `title` and a `text`, the `label` of the button, and the `paths` that the button requests.
+// `chapter` is its place in the header.
+
+export const FAULTS = ['none', 'killed', 'cut'];
+const LOGIN = { label: 'Log in again', paths: ['/devices/laptop/login', '/devices/phone/login'] };
+const LOGOUT = { label: 'Log out everywhere', paths: ['/devices/laptop/logout'] };
+
+export const ENDED = {
+  title: 'The demo has ended.',
+  text: 'To see it again, run “curfew demo” in a terminal.',
+  label: 'Waiting for the demo',
+};
+
+export const isGone = (node) => !node.running || !node.plugged;
+export const works = (node) => !isGone(node) && node.ready;
+
+export function nextStep(story) {
+  const gone = story.nodes.filter(isGone);
+  const step = gone.length > 1 ? withoutMajority(gone) : gone.length ? withFault(story, gone[0]) : healthy(story);
+  const open = FAULTS.findIndex((fault) => !(fault in story.logouts.ms_by_fault));
+  const chapter = gone.length ? FAULTS.indexOf(faultOf(gone[0])) : open < 0 ? FAULTS.length : open;
+  return { chapter, ...step };
+}
+
+function healthy(story) {
+  const done = story.logouts.ms_by_fault;
+  const leader = story.nodes.find((node) => node.leads);
+  if (!story.settled || !story.nodes.every(works)) {
+    return waiting('The nodes find each other.', 'A node that was away gets everything that it has missed.');
+  }
+  if (story.laptop.user && story.phone.user) {
+    const title = 'Ada is logged in on her laptop and her phone.';
+    return { title, text: 'Then her phone is stolen. How soon can she lock the thief out?', ...LOGOUT };
+  }
+  if (story.laptop.user || story.phone.user) {
+    return { title: 'Ada is logged in on one device.', text: 'Log in on the other one too.', ...LOGIN };
+  }
+  if (!story.logouts.last) return { title: 'Ada is logged out.', text: 'Log in to see a logout.', ...LOGIN };
+  if (!('killed' in done)) {
+    return {
+      title: 'The shop refuses the stolen JWT. An ordinary service does not.',
+      text: 'Does that hold when a server dies? Kill the process of the node that leads the cluster.',
+      label: 'Kill the leader',
+      paths: [`/nodes/${leader.id}/kill`],
+    };
+  }
+  if (!('cut' in done)) {
+    return {
+      title: 'All three nodes work again.',
+      text: 'Now the harder case: a leader that still runs, but cannot reach the other nodes.',
+      label: 'Pull the leader’s cable',
+      paths: [`/nodes/${leader.id}/unplug`],
+    };
+  }
+  return {
+    title: 'The logout held with a dead node, and with a node that was cut off.',
+    text: 'Your application needs only a few lines for this. Or go on here: what if two nodes fail?',
+    label: 'Use it in your application',
+    target: 'next',
+  };
+}
+
+function withFault(story, node) {
+  const title = `Node ${node.id} is ${node.running ? 'cut off' : 'dead'}.`;
+  if (!story.settled) return waiting(title, 'The other two agree on a leader, and the verifiers change to them.');
+  if (story.laptop.user && story.phone.user) {
+    return { title: `${title} Ada is logged in.`, text: 'Is the logout still as fast?', ...LOGOUT };
+  }
+  if (story.logouts.last?.fault === faultOf(node) && !story.laptop.user && !story.phone.user) {
+    const text = node.running
+      ? `Node ${node.id} cannot know of it. So it stops accepting sessions within 2 seconds, and lets no thief in.`
+      : 'Bring the node back. It learns of the logout before it answers a request.';
+    return { title: `The logout did not need node ${node.id}.`, text, ...repair(node) };
+  }
+  const leader = story.nodes.find((it) => it.leads);
+  return { title: `${title} Node ${leader.id} leads.`, text: 'Two of three nodes are enough to go on.', ...LOGIN };
+}
+
+function withoutMajority(gone) {
+  return {
+    title: `${gone.length === 2 ? 'Two' : 'All'} nodes are gone, so logins and logouts stop.`,
+    text: 'Within 2 seconds the shop answers 503, and does not guess. No session is lost. Bring nodes back to go on.',
+    ...repair(gone[0]),
+  };
+}
+
+const faultOf = (node) => (node.running ? 'cut' : 'killed');
+const waiting = (title, text) => ({ title, text, label: 'Waiting for the cluster' });
+
+function repair({ id, running }) {
+  return running
+    ? { label: `Plug node ${id} in again`, paths: [`/nodes/${id}/plug`] }
+    : { label: `Start node ${id} again`, paths: [`/nodes/${id}/start`] };
+}

@@ -1,0 +1,46 @@
+// The end of the page: the programs for the visitor's application, and the way into the console.
+
+import { works } from './guide.js';
+
+const byId = (id) => document.getElementById(id);
+const read = (path, method) => fetch(path, { method }).then((answer) => answer.json());
+
+export async function showWaysOn() {
+  const [examples, { key }] = await Promise.all([read('/examples', 'GET'), read('/console-key', 'POST')]);
+  byId('frameworks').append(...examples.map(choice));
+  byId('frameworks').querySelector('input').checked = true;
+  showProgram(examples[0].code);
+  byId('key').value = key;
+  byId('key').onfocus = () => byId('key').select();
+  byId('console').onclick = () => void copy(key, 'The API key');
+  byId('copy-program').onclick = () => copy(byId('program').textContent, 'The code');
+}
+
+/** The console of a dead node does not load, and that of a node that is cut off refuses the key. */
+export function showConsoleLink({ nodes }) {
+  byId('console').href = (nodes.find(works) ?? nodes.find((node) => node.running) ?? nodes[0]).console;
+}
+
+function choice({ framework, code }) {
+  const onchange = () => showProgram(code);
+  const label = document.createElement('label');
+  label.append(Object.assign(document.createElement('input'), { type: 'radio', name: 'framework', onchange }));
+  label.append(framework);
+  return label;
+}
+
+/** Marks the comments, and the lines that use Curfew. */
+function showProgram(code) {
+  const part = (className, textContent) => Object.assign(document.createElement('span'), { className, textContent });
+  const parts = code.split('\n').flatMap((line) => {
+    const [, statement, comment = ''] = line.match(/^(.*?)((?:^| )(?:\/\/|#) .*)?$/);
+    const usesCurfew = /curfew|session\.|requireLogin|login_required/i.test(statement);
+    return [part(usesCurfew ? 'marked' : '', statement), part('comment', comment), '\n'];
+  });
+  byId('program').replaceChildren(...parts);
+}
+
+async function copy(text, what) {
+  const isCopied = await navigator.clipboard?.writeText(text).then(() => true, () => false);
+  byId('copied').textContent = isCopied ? `${what} is copied.` : `${what} is not copied. Select it, and copy it.`;
+}

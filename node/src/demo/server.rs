@@ -1,0 +1,82 @@
+//! The HTTP servers of the demo, and their guards. Each has one instance of the shop, and the page.
+
+use super::page;
+use super::shop::{self, Shop};
+use super::story::Story;
+use actix_web::dev::ServerHandle;
+use actix_web::guard::{self, GuardContext};
+use actix_web::http::Method;
+use actix_web::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, LOCATION};
+use actix_web::middleware::DefaultHeaders;
+use actix_web::{App, HttpRequest, HttpResponse, HttpServer, web};
+use std::io;
+use std::net::TcpListener;
+use std::sync::Arc;
+
+const POLICY: &str = "default-src 'self'; frame-ancestors 'none'";
+
+/// The running servers.
+pub(super) struct Serving(Vec<ServerHandle>);
+
+impl Serving {
+    pub(super) async fn stop(self) {
+        // A stream of `/watch` does not end by itself.
+        futures::future::join_all(self.0.iter().map(|server| server.stop(false))).await;
+    }
+}
+
+/// Serves each instance of the shop on its listener.
+pub(super) fn serve(
+    shops: [Shop; 2],
+    listeners: Vec<TcpListener>,
+    story: &Arc<Story>,
+) -> io::Result<Serving> {
+    let mut serving = Vec::new();
+    for (shop, listener) in shops.into_iter().zip(listeners) {
+        let (shop, story) = (web::Data::new(shop), web::Data::from(story.clone()));
+        let app = move || {
+            let headers = DefaultHeaders::new()
+                .add((CONTENT_SECURITY_POLICY, POLICY))
+                .add((CACHE_CONTROL, "no-store"));
+            let routes = web::scope("")
+                .guard(guard::Host(shop.device.host))
+                .guard(guard::fn_guard(is_own_page))
+                .configure(|config| shop::routes(config, &shop))
+                .configure(page::routes);
+            App::new()
+                .app_data(shop.clone())
+                .app_data(story.clone())
+                .wrap(headers)
+                .service(routes)
+                .default_service(web::to(elsewhere))
+        };
+        let server = HttpServer::new(app)
+            .workers(1)
+            // Otherwise the event of `/watch` can wait 40 ms for a delayed ACK.
+            .tcp_nodelay(true)
+            .disable_signals()
+            .listen(listener)?
+            .run();
+        serving.push(server.handle());
+        actix_web::rt::spawn(server);
+    }
+    Ok(Serving(serving))
+}
+
+/// Whether the request may change something: a page of another site cannot send one from the user's
+/// browser.
+fn is_own_page(request: &GuardContext<'_>) -> bool {
+    let site = request.head().headers().get("sec-fetch-site");
+    request.head().method == Method::GET || site.is_none_or(|site| site == "same-origin")
+}
+
+/// Sends a browser that uses another name of this machine to the right address.
+async fn elsewhere(shop: web::Data<Shop>, request: HttpRequest) -> HttpResponse {
+    if request.path() == "/" {
+        HttpResponse::Found()
+            .insert_header((LOCATION, shop.device.address()))
+            .finish()
+    } else {
+        HttpResponse::NotFound().finish()
+    }
+}

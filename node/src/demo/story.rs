@@ -1,0 +1,301 @@
+//! The story that the page shows: the two devices, the nodes, and the measured logouts.
+//!
+//! The story lives in this process, so a reload or a second tab shows the same.
+
+use super::browser::{DeviceBrowser, SessionWatch, ShopVerdict};
+use super::cables::Cables;
+use super::nodes::{COUNT, DemoNodes};
+use super::ordinary::{OrdinaryService, OrdinaryVerdict};
+use super::shop::{Shop, ms};
+use curfew_base::clock::{BootTime, Clock, wait};
+use curfew_verifier::Verifier;
+use futures::future::{join, join_all};
+use serde::Serialize;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+const USER: &str = "ada";
+const LAPTOP_AGENT: &str = "Mozilla/5.0 (Macintosh; Intel Mac OS X 10_15_7) AppleWebKit/537.36 \
+                            (KHTML, like Gecko) Chrome/140.0.0.0 Safari/537.36";
+const PHONE_AGENT: &str = "Mozilla/5.0 (iPhone; CPU iPhone OS 18_6 like Mac OS X) AppleWebKit/605.1.15 \
+                           (KHTML, like Gecko) Version/18.6 Mobile/15E148 Safari/604.1";
+/// How often a device asks for a new JWT.
+const RENEW_INTERVAL: Duration = Duration::from_secs(20);
+
+pub(super) struct Story {
+    pub(super) nodes: Arc<DemoNodes>,
+    pub(super) cables: Cables,
+    pub(super) console_key: String,
+    /// The laptop and the phone.
+    browsers: [DeviceBrowser; 2],
+    verifiers: [Verifier; 2],
+    ordinary: OrdinaryService,
+    clock: Clock,
+    /// Held during a login or a logout, because two tabs may ask at once.
+    acting: tokio::sync::Mutex<()>,
+    logouts: Mutex<Logouts>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StoryError {
+    #[error("No node could start the session. Try again when two nodes work.")]
+    Login,
+    #[error("No node has confirmed the logout. Try again when two nodes work.")]
+    Logout,
+}
+
+/// What was wrong with the cluster during a logout.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Fault {
+    None,
+    Killed,
+    Cut,
+}
+
+#[derive(Clone, Default, Serialize)]
+struct Logouts {
+    last: Option<Logout>,
+    /// The figure of the last logout with each fault, milliseconds.
+    ms_by_fault: BTreeMap<Fault, f64>,
+}
+
+/// A measured logout. All times count from the moment at which the device sent its request.
+#[derive(Clone, Serialize)]
+struct Logout {
+    #[serde(skip)]
+    began: BootTime,
+    fault: Fault,
+    /// When the last device was refused.
+    ms: f64,
+    /// How many devices were refused.
+    devices: usize,
+    confirmation: Confirmation,
+}
+
+/// Whether the cluster has confirmed that no node and no verifier accepts the sessions.
+#[derive(Clone, Serialize)]
+#[serde(tag = "state", rename_all = "snake_case")]
+enum Confirmation {
+    Waiting,
+    Confirmed { ms: f64, waited_for: Value },
+    Failed,
+}
+
+/// Everything that the page shows.
+#[derive(Serialize)]
+pub(super) struct StoryView {
+    nodes: Vec<NodeView>,
+    /// Whether there is a leader, and both verifiers follow a node that works.
+    settled: bool,
+    laptop: ShopVerdict,
+    phone: ShopVerdict,
+    /// What an ordinary library says about the JWT of the phone.
+    ordinary: OrdinaryVerdict,
+    logouts: Logouts,
+}
+
+#[derive(Serialize)]
+struct NodeView {
+    id: usize,
+    running: bool,
+    plugged: bool,
+    ready: bool,
+    leads: bool,
+    console: String,
+}
+
+impl NodeView {
+    fn works(&self) -> bool {
+        self.running && self.plugged && self.ready
+    }
+}
+
+impl Story {
+    pub(super) fn new(
+        shops: &[Shop; 2],
+        nodes: Arc<DemoNodes>,
+        cables: Cables,
+        console_key: String,
+        clock: Clock,
+    ) -> Self {
+        let browser =
+            |shop: &Shop, agent| DeviceBrowser::new(shop.device, agent, nodes.client.clone());
+        Self {
+            browsers: [
+                browser(&shops[0], LAPTOP_AGENT),
+                browser(&shops[1], PHONE_AGENT),
+            ],
+            verifiers: shops.each_ref().map(|shop| shop.verifier.clone()),
+            ordinary: OrdinaryService::new(nodes.client.clone(), nodes.api_urls(), &nodes.issuer()),
+            nodes,
+            cables,
+            console_key,
+            clock,
+            acting: tokio::sync::Mutex::default(),
+            logouts: Mutex::default(),
+        }
+    }
+
+    /// Logs in on both devices, so that the visitor's first click is the logout.
+    pub(super) async fn begin(&self) {
+        for at in 0..self.browsers.len() {
+            // After a failure, the page offers the login.
+            let _ = self.log_in(at).await;
+        }
+        // The ordinary service fetches the keys now, while all nodes run.
+        self.ordinary.verify(&self.browsers[1].jwt()).await;
+    }
+
+    /// Keeps the JWTs of the devices valid. This never returns.
+    pub(super) async fn keep_renewing(&self) {
+        loop {
+            wait::sleep(RENEW_INTERVAL).await;
+            join_all(self.browsers.iter().map(DeviceBrowser::renew)).await;
+        }
+    }
+
+    pub(super) fn device_named(&self, name: &str) -> Option<usize> {
+        let mut browsers = self.browsers.iter();
+        browsers.position(|browser| browser.device.name.eq_ignore_ascii_case(name))
+    }
+
+    /// Logs in on a device, unless it is logged in.
+    pub(super) async fn log_in(&self, at: usize) -> Result<(), StoryError> {
+        let _acting = self.acting.lock().await;
+        let browser = &self.browsers[at];
+        if browser.verdict().await.user.is_some() {
+            return Ok(());
+        }
+        browser.log_in(USER).await.ok_or(StoryError::Login)
+    }
+
+    /// Logs out everywhere from a device, and returns when the verifiers refuse both devices. The
+    /// confirmation may come later: it waits for the lease of a node that does not answer.
+    pub(super) async fn log_out_everywhere(self: Arc<Self>, from: usize) -> Result<(), StoryError> {
+        let _acting = self.acting.lock().await;
+        let watches = join_all(self.browsers.iter().map(DeviceBrowser::watch)).await;
+        if watches[from].is_none() {
+            // Another tab was faster, or the shop cannot verify. The page shows either.
+            return Ok(());
+        }
+        let (fault, began) = (self.fault(), self.clock.boot());
+        let story = self.clone();
+        let confirming = tokio::spawn(async move { story.confirm_logout(from, began).await });
+        let refusals = watches
+            .into_iter()
+            .map(|watch| self.ms_until_refused(watch, began));
+        let devices_ms: Vec<_> = join_all(refusals).await.into_iter().flatten().collect();
+        let ms = devices_ms
+            .iter()
+            .copied()
+            .reduce(f64::max)
+            .ok_or(StoryError::Logout)?;
+        let confirmation = Confirmation::Waiting;
+        let mut logouts = self.logouts();
+        logouts.ms_by_fault.insert(fault, ms);
+        logouts.last = Some(Logout {
+            began,
+            fault,
+            ms,
+            devices: devices_ms.len(),
+            confirmation,
+        });
+        let story = self.clone();
+        tokio::spawn(async move {
+            let confirmation = confirming.await.unwrap_or(Confirmation::Failed);
+            if let Some(last) = story
+                .logouts()
+                .last
+                .as_mut()
+                .filter(|last| last.began == began)
+            {
+                last.confirmation = confirmation;
+            }
+        });
+        Ok(())
+    }
+
+    async fn confirm_logout(&self, from: usize, began: BootTime) -> Confirmation {
+        match self.browsers[from].log_out_everywhere().await {
+            Some(mut answer) => Confirmation::Confirmed {
+                ms: self.ms_since(began),
+                waited_for: answer["waited_for"].take(),
+            },
+            None => Confirmation::Failed,
+        }
+    }
+
+    async fn ms_until_refused(&self, watch: Option<SessionWatch>, began: BootTime) -> Option<f64> {
+        watch?
+            .ends_by_revocation()
+            .await
+            .then(|| self.ms_since(began))
+    }
+
+    /// Asks the nodes, both instances of the shop and the ordinary service.
+    pub(super) async fn view(&self) -> StoryView {
+        let nodes = self.node_views().await;
+        // The logouts come first. So a view with a new figure never shows a device as logged in.
+        let logouts = self.logouts().clone();
+        let [laptop, phone] = &self.browsers;
+        let ordinary = self.ordinary.verify(&phone.jwt()).await;
+        let (laptop, phone) = join(laptop.verdict(), phone.verdict()).await;
+        StoryView {
+            settled: self.is_settled(&nodes),
+            nodes,
+            laptop,
+            phone,
+            ordinary,
+            logouts,
+        }
+    }
+
+    async fn node_views(&self) -> Vec<NodeView> {
+        let health = self.nodes.health().await;
+        let (processes, pulled) = (self.nodes.process_ids(), self.cables.pulled());
+        let followers = |id| health.iter().filter(|node| node.leader == Some(id)).count();
+        let view = |at: usize| NodeView {
+            id: at + 1,
+            running: processes[at].is_some(),
+            plugged: !pulled[at],
+            ready: health[at].is_ready,
+            leads: health[at].leader == Some(at + 1) && followers(at + 1) > COUNT / 2,
+            console: self.nodes.console_url(at),
+        };
+        (0..COUNT).map(view).collect()
+    }
+
+    fn is_settled(&self, nodes: &[NodeView]) -> bool {
+        let urls = self.nodes.api_urls();
+        let works = |url: &str| {
+            nodes
+                .iter()
+                .zip(&urls)
+                .any(|(node, own)| own == url && node.works())
+        };
+        let mut statuses = self.verifiers.iter().map(Verifier::status);
+        nodes.iter().any(|node| node.leads && node.works())
+            && statuses.all(|status| status.fresh && status.node.as_deref().is_some_and(works))
+    }
+
+    fn fault(&self) -> Fault {
+        if self.nodes.process_ids().contains(&None) {
+            Fault::Killed
+        } else if self.cables.pulled().contains(&true) {
+            Fault::Cut
+        } else {
+            Fault::None
+        }
+    }
+
+    fn ms_since(&self, began: BootTime) -> f64 {
+        ms(self.clock.boot().us_since(began))
+    }
+
+    fn logouts(&self) -> MutexGuard<'_, Logouts> {
+        self.logouts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
