@@ -33,6 +33,11 @@ const OVERFLOWS: &str = "return ['', 'DejaVu Sans'].flatMap((font) => {
     return found.map((it) => `${font}: ${it.outerHTML.slice(0, 120)}`);
 })";
 
+/// Notes in `pressed` the text of the next button that is pressed, if that button has an action.
+const NOTE_PRESS: &str = "window.pressed = null;
+    const note = ({ target }) => (pressed = target.ariaDisabled ? null : target.textContent);
+    addEventListener('click', note, { capture: true, once: true })";
+
 /// A running demo. Dropping it kills its processes.
 #[derive(Debug)]
 pub struct DemoProcess {
@@ -135,8 +140,13 @@ impl DemoPage<'_> {
     /// must have the focus.
     #[track_caller]
     pub fn takes_step(self, label: &str) {
-        self.offers(label);
-        self.0.presses("\n");
+        self.uses("#go", label, || self.0.presses("\n"));
+    }
+
+    /// Waits until the main button offers this step, and clicks it.
+    #[track_caller]
+    pub fn clicks_step(self, label: &str) {
+        self.uses("#go", label, || self.0.clicks(label));
     }
 
     /// Waits until the main button offers this step.
@@ -160,16 +170,32 @@ impl DemoPage<'_> {
         })
     }
 
-    /// Presses the button of a node with the keyboard.
+    /// Gives a button the focus, and presses it with the keyboard.
     #[track_caller]
-    pub fn changes_node(self, id: u64, label: &str) {
-        let button = format!("body:not(.acting) [aria-label='{label}: node {id}']");
-        self.shows(&button, label);
-        let _ = self.0.run(&format!(
-            "document.querySelector({}).focus()",
-            json!(button)
-        ));
-        self.0.presses("\n");
+    pub fn presses(self, button: &str, label: &str) {
+        self.uses(button, label, || {
+            let _ = self.0.run(&format!(
+                "document.querySelector({}).focus()",
+                json!(button)
+            ));
+            self.0.presses("\n");
+        });
+    }
+
+    /// A button does nothing during an election, which a busy machine can cause at any time. Then this
+    /// presses again, as a visitor would.
+    #[track_caller]
+    fn uses(self, button: &str, label: &str, press: impl Fn()) {
+        wait_for(&format!("a press of {label:?}"), PATIENCE, || {
+            self.shows(
+                &format!("body:not(.acting) {button}:not([aria-disabled])"),
+                label,
+            );
+            let _ = self.0.run(NOTE_PRESS);
+            press();
+            let pressed = self.0.run("return pressed");
+            (pressed == label).then_some(())
+        });
     }
 
     /// What the page reads from the demo.

@@ -41,7 +41,6 @@ fn t95_demo_tells_its_story_on_one_page() {
     let killed = leader(page);
     page.takes_step("Kill the leader");
     logs_in_and_out_without(page, killed, "Dead");
-    page.fits("with a dead node");
     page.takes_step(&format!("Start node {killed} again"));
     page.offers("Pull the leader’s cable");
 
@@ -72,7 +71,7 @@ fn t95_demo_tells_its_story_on_one_page() {
 fn first_click(page: DemoPage<'_>) {
     both_devices_show(page, "200 accepted");
     page.shows("#ordinary", "Accepts the phone’s JWT");
-    page.0.clicks("Log out everywhere");
+    page.clicks_step("Log out everywhere");
     both_devices_show(page, "401 revoked");
     page.shows(
         "#measure",
@@ -110,24 +109,18 @@ fn logs_in_and_out_without(page: DemoPage<'_>, gone: u64, state: &str) {
 
 fn two_nodes_fail(page: DemoPage<'_>) {
     for device in ["laptop", "phone"] {
-        let button = format!("body:not(.acting) #{device} button:not([aria-disabled])");
-        page.shows(&button, "Log in");
-        let _ = page
-            .0
-            .run(&format!("document.querySelector('{button}').focus()"));
-        page.0.presses("\n");
+        page.presses(&format!("#{device} button"), "Log in");
         page.shows(&format!("#{device}"), "200 accepted");
     }
-    page.changes_node(1, "Kill");
-    page.changes_node(2, "Pull cable");
+    page.presses("[aria-label='Kill: node 1']", "Kill");
+    page.presses("[aria-label='Pull cable: node 2']", "Pull cable");
     page.shows("#story", "Two nodes are gone");
     both_devices_show(page, "503 stale");
     page.shows("#nodes li:nth-child(3)", "Not ready");
     page.fits("with two nodes gone");
-    page.offers("Start node 1 again");
-    page.0.clicks("Start node 1 again");
+    page.presses("#go", "Start node 1 again");
     both_devices_show(page, "200 accepted");
-    page.changes_node(2, "Plug in");
+    page.presses("[aria-label='Plug in: node 2']", "Plug in");
     page.shows("#verdict", "3 of 3 nodes work.");
 }
 

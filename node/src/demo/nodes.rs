@@ -121,8 +121,10 @@ impl DemoNodes {
         let peers = (0..COUNT).map(peer).collect::<Vec<_>>().join(", ");
         for (at, [api, admin, peer]) in self.ports.iter().enumerate() {
             let settings = format!(
-                "[node]\nid = {}\ndata_dir = {}\n[api]\nlisten = \"127.0.0.1:{api}\"\n[admin]\nlisten = \"127.0.0.1:{admin}\"\n\
-                 [peer]\nlisten = \"127.0.0.1:{peer}\"\n[cluster]\nissuer = \"{}\"\nsecret_file = {}\nroot_key_file = {}\npeers = [{peers}]\n",
+                "[node]\nid = {}\ndata_dir = {}\n\
+                 [api]\nlisten = \"127.0.0.1:{api}\"\n[admin]\nlisten = \"127.0.0.1:{admin}\"\n\
+                 [peer]\nlisten = \"127.0.0.1:{peer}\"\n\
+                 [cluster]\nissuer = \"{}\"\nsecret_file = {}\nroot_key_file = {}\npeers = [{peers}]\n",
                 at + 1,
                 in_folder(&format!("data-{}", at + 1)),
                 self.issuer(),

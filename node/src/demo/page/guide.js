@@ -31,16 +31,17 @@ function healthy(story) {
     return waiting('The nodes find each other.', 'A node that was away gets everything that it has missed.');
   }
   if (story.laptop.user && story.phone.user) {
-    const title = 'Ada is logged in on her laptop and her phone.';
-    return { title, text: 'Then her phone is stolen. How soon can she lock the thief out?', ...LOGOUT };
+    const title = 'You are logged in on your laptop and your phone.';
+    return { title, text: 'Now your phone is stolen. How soon can you lock the thief out?', ...LOGOUT };
   }
   if (story.laptop.user || story.phone.user) {
-    return { title: 'Ada is logged in on one device.', text: 'Log in on the other one too.', ...LOGIN };
+    return { title: 'You are logged in on one device.', text: 'Log in on the other one too.', ...LOGIN };
   }
-  if (!story.logouts.last) return { title: 'Ada is logged out.', text: 'Log in to see a logout.', ...LOGIN };
+  if (!story.logouts.last) return { title: 'You are logged out.', text: 'Log in to see a logout.', ...LOGIN };
   if (!('killed' in done)) {
+    const ordinary = story.ordinary.verdict === 'accepted' ? 'does not' : 'needed minutes';
     return {
-      title: 'The shop refuses the stolen JWT. An ordinary service does not.',
+      title: `The shop refuses the stolen JWT. An ordinary service ${ordinary}.`,
       text: 'Does that hold when a server dies? Kill the process of the node that leads the cluster.',
       label: 'Kill the leader',
       paths: [`/nodes/${leader.id}/kill`],
@@ -66,7 +67,7 @@ function withFault(story, node) {
   const title = `Node ${node.id} is ${node.running ? 'cut off' : 'dead'}.`;
   if (!story.settled) return waiting(title, 'The other two agree on a leader, and the verifiers change to them.');
   if (story.laptop.user && story.phone.user) {
-    return { title: `${title} Ada is logged in.`, text: 'Is the logout still as fast?', ...LOGOUT };
+    return { title: `${title} You are logged in.`, text: 'Is the logout still as fast?', ...LOGOUT };
   }
   if (story.logouts.last?.fault === faultOf(node) && !story.laptop.user && !story.phone.user) {
     const text = node.running

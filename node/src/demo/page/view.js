@@ -39,7 +39,7 @@ function showDevice(name, story, act) {
   const [device, { status, code, user }] = [byId(name), story[name]];
   const canCheck = status === 200 || status === 401;
   const [state, icon, title, subtitle] = user
-    ? ['in', 'person', 'Hello, Ada', 'Logged in']
+    ? ['in', 'person', `Hello, ${user}`, 'Logged in']
     : canCheck
       ? ['out', 'lock', 'Logged out', 'JWT refused']
       : ['paused', 'pause', 'Please wait', 'Cannot check'];
@@ -124,7 +124,7 @@ function showNode(item, node, act) {
 
 function goTo(section) {
   section.focus({ preventScroll: true });
-  section.scrollIntoView();
+  section.scrollIntoView({ behavior: matchMedia('(prefers-reduced-motion)').matches ? 'instant' : 'smooth' });
 }
 
 /** A button without an action can keep the focus, which `disabled` would take away. */
