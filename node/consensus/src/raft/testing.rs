@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio::runtime::{Handle, Runtime};
 
 /// How long to wait for a condition on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// How to start a test node.
 pub(crate) struct Plan {

@@ -289,49 +289,38 @@ pub(crate) async fn keep_disk_history(local: Arc<Local>, reads: Arc<Reads>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::testing::{Plan, TestNode, root_key_of, wait_for};
+    use crate::raft::testing::{PATIENCE, Plan, TestNode, root_key_of, wait_for};
     use curfew_base::clock::Clock;
     use curfew_core::domain::KeyHash;
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    /// Forms a cluster of three that node 2 leads. Returns the hash of the root key, which is made
-    /// after `prepare`.
-    async fn root_key_if_node_2_leads(prepare: impl AsyncFnOnce(&TestNode)) -> Option<KeyHash> {
-        let can_init = Arc::new(AtomicBool::new(false));
-        let nodes = TestNode::forming(
-            (1..=3)
-                .map(|id| Plan::new(id).can_init(can_init.clone()))
-                .collect(),
-        )
-        .await;
-        let [first, second, _] = nodes.as_slice() else {
-            panic!("three nodes")
+    /// Forms a cluster of three, and moves the leadership to node 2. A node can make the root key
+    /// only when its flag is set.
+    async fn led_by_node_2() -> (Vec<TestNode>, [Arc<AtomicBool>; 3]) {
+        let can_init = [(); 3].map(|()| Arc::new(AtomicBool::new(false)));
+        let plans = (1..).zip(&can_init);
+        let plans = plans.map(|(id, flag)| Plan::new(id).can_init(flag.clone()));
+        let nodes = TestNode::forming(plans.collect()).await;
+        // On a busy machine, an election can come between. Then the transfer says that it failed.
+        let moved = async {
+            while !nodes[1].cluster.is_leader() {
+                if nodes[1].cluster.transfer(Some(2)).await.is_err() {
+                    wait::sleep(Duration::from_millis(20)).await;
+                }
+            }
         };
-        let hears_second = |node: &TestNode| {
-            node.cluster
-                .0
-                .monitor
-                .facts()
-                .iter()
-                .any(|one| one.node_id == 2 && one.reachable)
-        };
-        wait_for("a leader hears node 2", || {
-            nodes
-                .iter()
-                .any(|node| node.cluster.is_leader() && hears_second(node))
-        })
-        .await;
-        if !second.cluster.is_leader() {
-            first.cluster.transfer(Some(2)).await.expect("transferred");
+        wait::timeout(PATIENCE, moved).await.expect("node 2 leads");
+        (nodes, can_init)
+    }
+
+    /// Lets the nodes with these flags make the root key. Returns its hash, as `node` knows it.
+    async fn root_key(node: &TestNode, can_init: &[Arc<AtomicBool>]) -> Option<KeyHash> {
+        for flag in can_init {
+            flag.store(true, Ordering::Relaxed);
         }
-        wait_for("node 2 leads", || second.cluster.is_leader()).await;
-        prepare(first).await;
-        can_init.store(true, Ordering::Relaxed);
-        wait_for("the cluster is ready", || {
-            second.cluster.view().read().cluster().is_some()
-        })
-        .await;
-        second.cluster.view().read().root_key().copied()
+        let is_ready = || node.cluster.view().read().cluster().is_some();
+        wait_for("the cluster is ready", is_ready).await;
+        node.cluster.view().read().root_key().copied()
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -349,18 +338,24 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn first_node_makes_root_key_though_another_leads() {
-        assert_eq!(
-            root_key_if_node_2_leads(async |_| ()).await,
-            Some(root_key_of(1))
-        );
+        let (nodes, can_init) = led_by_node_2().await;
+        assert_eq!(root_key(&nodes[1], &can_init).await, Some(root_key_of(1)));
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn leader_makes_root_key_if_first_node_stops() {
-        let stop = async |first: &TestNode| {
-            first.cluster.drain().await;
-            first.cluster.shutdown().await.expect("stopped");
-        };
-        assert_eq!(root_key_if_node_2_leads(stop).await, Some(root_key_of(2)));
+        let (nodes, can_init) = led_by_node_2().await;
+        let term = nodes[1].cluster.status().await.term;
+        nodes[0].cluster.drain().await;
+        nodes[0].cluster.shutdown().await.expect("stopped");
+        let key = root_key(&nodes[1], &can_init[1..]).await;
+        // The leader waits for seconds. On a busy machine, node 3 may win an election meanwhile.
+        let status = nodes[1].cluster.status().await;
+        let leaders = status.recent_leaders.iter().filter(|it| it.term >= term);
+        let leaders: Vec<NodeId> = leaders.map(|it| it.node_id).collect();
+        assert!(
+            leaders.iter().any(|id| key == Some(root_key_of(*id))),
+            "none of the leaders {leaders:?} made the root key"
+        );
     }
 }
