@@ -35,7 +35,7 @@ const KINDS: [(Next, Backlog); 5] = [
 /// The work that a round has left.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Backlog {
-    /// There is none, or it does not grow with the load.
+    /// The next round may come after the usual pause: no work is left, or load does not add to it.
     CanWait,
     /// Sessions expire as fast as they start. With one round a second, their records would pile up
     /// until no session can start.

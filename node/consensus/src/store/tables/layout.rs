@@ -67,7 +67,8 @@ pub(super) fn wide(db: &Database) -> Result<Wide, StoreError> {
     Ok(wide)
 }
 
-/// The highest key of a stored row of this kind; empty if there is none.
+/// Returns the highest key of this kind among the single rows and the blocks. The result is empty if
+/// the tables have no row of this kind.
 pub(super) fn highest_key(db: &Database, kind: u8) -> Result<Vec<u8>, StoreError> {
     let mut highest = Vec::new();
     for (first, end) in [ROWS, BLOCKS] {
