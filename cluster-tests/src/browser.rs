@@ -105,6 +105,21 @@ impl Browser {
         self.command("/url", &json!({ "url": url }));
     }
 
+    /// Presses the browser's Back button.
+    pub fn back(&self) {
+        self.command("/back", &json!({}));
+    }
+
+    /// Presses the browser's Forward button.
+    pub fn forward(&self) {
+        self.command("/forward", &json!({}));
+    }
+
+    /// Loads the page again.
+    pub fn reload(&self) {
+        self.command("/refresh", &json!({}));
+    }
+
     /// Opens a new window, and continues in it.
     #[track_caller]
     pub fn opens_window(&self) {
@@ -178,6 +193,18 @@ impl Browser {
         });
     }
 
+    /// Waits until an expression of JavaScript is true in the page.
+    #[track_caller]
+    pub fn waits(&self, expression: &str) {
+        let script = format!(
+            "return Boolean({expression}) || `${{location.hash}}: ${{document.body.innerText}}`"
+        );
+        wait_until(expression, PATIENCE, || match self.run(&script) {
+            Value::Bool(true) => Ok(()),
+            shown => Err(shown.to_string()),
+        });
+    }
+
     /// Types into the field with this name. A `\n` presses Enter.
     #[track_caller]
     pub fn types(&self, field: &str, text: &str) {
@@ -201,11 +228,14 @@ impl Browser {
         );
     }
 
-    /// Clicks the first button, link or check box with this text.
+    /// Clicks the first button, link, check box or summary with this text. If a dialog is open, only
+    /// its elements count.
     #[track_caller]
     pub fn clicks(&self, text: &str) {
-        let found =
-            self.element(&format!("//*[(self::button or self::a or self::label) and not(@disabled) and contains(normalize-space(.), \"{text}\")]"));
+        let found = self.element(&format!(
+            "//*[(self::button or self::a or self::label or self::summary) and not(@disabled) \
+             and (ancestor::dialog or not(//dialog[@open])) and contains(normalize-space(.), \"{text}\")]"
+        ));
         self.command(&format!("/element/{found}/click"), &json!({}));
     }
 

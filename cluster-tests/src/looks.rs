@@ -1,4 +1,4 @@
-//! Checks that everybody can use a page: on a wide and a narrow screen, in light and in dark.
+//! Checks that everybody can use a page: at four widths, in light and in dark.
 
 use crate::binary;
 use crate::browser::Browser;
@@ -9,14 +9,13 @@ use serde_json::{Value, json};
 const AXE: &str = "AXE_CORE";
 const WIDE: (u32, u32) = (1280, 800);
 const NARROW: (u32, u32) = (360, 740);
+const SCREENS: [(u32, u32); 4] = [(1920, 1080), WIDE, (768, 1024), NARROW];
 
 /// Returns the findings, each as one text.
 const FIND: &str = "return axe.run({ resultTypes: ['violations'], preload: false }).then(({ violations }) => \
                     violations.flatMap(({ id, nodes }) => nodes.map((node) => `${id}: ${node.html}: ${node.failureSummary}`)))";
-/// Returns the elements that make the page scroll sideways.
-const TOO_WIDE: &str = "const wide = document.documentElement.clientWidth;
-    if (document.documentElement.scrollWidth <= wide) return [];
-    return [...document.querySelectorAll('body *')].filter((it) => it.getBoundingClientRect().right > wide).map((it) => it.outerHTML.slice(0, 200))";
+/// Returns what does not fit, each as one text.
+const MEASURE: &str = include_str!("looks.js");
 
 /// The checks of a page.
 #[derive(Debug)]
@@ -49,7 +48,7 @@ impl Looks {
     /// Checks the page that the browser shows.
     ///
     /// # Panics
-    /// When axe finds something, or when the page scrolls sideways.
+    /// When axe finds something, or when something does not fit (`looks.js`).
     #[track_caller]
     pub fn check(&self, browser: &Browser, page: &str) {
         if let Some(axe) = self
@@ -59,11 +58,11 @@ impl Looks {
         {
             let _ = browser.run(axe);
         }
-        for (width, height) in [WIDE, NARROW] {
+        for (width, height) in SCREENS {
             for scheme in ["light", "dark"] {
                 browser.looks(width, height, scheme);
                 assert_eq!(
-                    self.find(browser),
+                    self.find(browser, (width, height)),
                     Vec::<String>::new(),
                     "{page}, {scheme}, at {width} pixels"
                 );
@@ -72,14 +71,15 @@ impl Looks {
         browser.looks(WIDE.0, WIDE.1, "light");
     }
 
-    fn find(&self, browser: &Browser) -> Vec<String> {
-        let too_wide = browser.run(TOO_WIDE);
-        let found = if self.axe.is_some() {
+    fn find(&self, browser: &Browser, screen: (u32, u32)) -> Vec<String> {
+        let misfits = browser.run(MEASURE);
+        // axe is slow, and the other two screens have no elements or colours of their own.
+        let found = if self.axe.is_some() && [WIDE, NARROW].contains(&screen) {
             browser.run(FIND)
         } else {
             json!([])
         };
-        [&too_wide, &found]
+        [&misfits, &found]
             .into_iter()
             .flat_map(Value::as_array)
             .flatten()

@@ -13,13 +13,19 @@ use std::path::Path;
 const WINDOW: (u32, u32) = (440, 740);
 const GAP: u32 = 16;
 
+/// Whether this run makes the pictures.
+#[must_use]
+pub fn are_wanted() -> bool {
+    std::env::var_os("CURFEW_MAKE_PICTURES").is_some()
+}
+
 /// Saves what the browser shows in a window of this size as `docs/pictures/<name>.png`, if pictures
 /// are wanted.
 ///
 /// # Panics
 /// When the file cannot be written.
 pub fn save(browser: &Browser, (width, height): (u32, u32), name: &str) {
-    if std::env::var_os("CURFEW_MAKE_PICTURES").is_some() {
+    if are_wanted() {
         let picture = taken(browser, (width, height));
         let file =
             Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../docs/pictures/{name}.png"));

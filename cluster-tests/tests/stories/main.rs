@@ -5,6 +5,7 @@
 //! The tests start in the order of their names. `t01` takes longest, mostly by waiting, so it
 //! starts first and others run beside it.
 
+mod console;
 mod service;
 mod t01_rotation_under_load;
 mod t10_start_anywhere;
@@ -73,6 +74,7 @@ mod t95_demo;
 mod t96_console_cluster;
 mod t97_console_of_many_sessions;
 mod t98_console_dialogs;
+mod t99_console_addresses;
 
 use cluster_tests::client::{ReadLevel, ReadOutcome, StartedSession, WriteOutcome};
 use cluster_tests::cluster::{PATIENCE, TestCluster};

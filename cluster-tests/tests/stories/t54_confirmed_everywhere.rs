@@ -28,10 +28,10 @@ use std::time::Duration;
 const GENEROUS_MS: u64 = 4_000;
 
 /// A subscriber that acknowledges every revocation at once.
-struct AckingSubscriber(Arc<FeedSubscriber>);
+pub(super) struct AckingSubscriber(Arc<FeedSubscriber>);
 
 impl AckingSubscriber {
-    fn on(cluster: &TestCluster, node: u64) -> Self {
+    pub(super) fn on(cluster: &TestCluster, node: u64) -> Self {
         let follower = Arc::new(cluster.follow(node, None, "ack=1&stale=fail_closed"));
         let (theirs, client) = (Arc::downgrade(&follower), cluster.client("verifier"));
         std::thread::spawn(move || {
@@ -62,7 +62,7 @@ impl AckingSubscriber {
 
     /// Waits until the node has a lease that is younger than the stream. By then the node has told
     /// the leader about this verifier.
-    fn wait_counted(&self) {
+    pub(super) fn wait_counted(&self) {
         self.0.wait("a lease of after it began", PATIENCE, |told| {
             let mut beats = told
                 .iter()

@@ -4,15 +4,18 @@
 //!    as the one to upgrade. After its upgrade, they name none.
 //! 2. The leader is killed. Every other node names the new one first among the recent leaders.
 //! 3. In a browser: a node is paused, and a user's sessions end. The receipt first shows which
-//!    nodes refuse them, then that the lease of the paused node has expired.
-//! 4. The sessions of all users end, that of the console too. The receipt stays over the form for
+//!    nodes refuse them and after how long, then that the lease of the paused node has expired.
+//! 4. The node of the console is cut off. The page says so, and shows no old good news. A reload
+//!    keeps the reader signed in. The page continues when the node is back.
+//! 5. The sessions of all users end, that of the console too. The receipt stays over the form for
 //!    signing in.
 
-use super::t98_console_dialogs::confirm_number;
+use super::console::{choose, close, confirm_number, view};
 use cluster_tests::binary;
 use cluster_tests::browser::Browser;
 use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
 use cluster_tests::facts::wait_until;
+use cluster_tests::looks::Looks;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -136,35 +139,72 @@ fn t96_receipt_is_drawn_while_it_arrives() {
 
     client.start_surely(1, "ada");
     let paused = if cluster.wait_leader() == 3 { 2 } else { 3 };
-    let _ = browser.run("location.hash = '#/sessions/ada'");
+    view(&browser, "sessions/ada", "1 active session");
     browser.clicks("End all");
     browser.sees("This ends 1 session");
     // The page notes everything that the receipt has said.
     let _ = browser.run(
-        "window.said = ''; new MutationObserver(() => { window.said += document.querySelector('dialog')?.innerText ?? '' })
+        "window.said = '';
+         new MutationObserver(() => { window.said += document.querySelector('dialog')?.innerText ?? '' })
            .observe(document.body, {subtree: true, childList: true, characterData: true})",
     );
     cluster.pause(paused);
     browser.clicks("End 1 session");
-    browser.sees("its lease has expired");
+    browser.sees(&format!(
+        "Node {paused} did not answer; its lease has expired"
+    ));
     cluster.resume(paused);
+    browser.sees("Refused everywhere after");
+    browser.sees("2 of 3 nodes confirmed it after");
     let said = browser.run("return window.said");
     let said = said.as_str().expect("a text");
     assert!(
-        said.contains("has not answered yet") && said.contains("refuses them"),
+        said.contains("has not answered yet") && said.contains("Refused on 2 of 3 nodes after"),
         "{said}"
     );
-    browser.clicks("Close");
+    close(&browser);
     cluster.all_fresh();
 
+    is_cut_off_and_back(&browser, &cluster);
+
     client.start_surely(1, "eve");
-    let _ = browser.run("location.hash = '#/sessions'");
+    view(&browser, "sessions", "After a leak");
     browser.clicks("End older sessions of all users");
     browser.clicks("Now");
     browser.clicks("Count them");
     browser.sees("Consoles that were opened before that moment end too");
     confirm_number(&browser);
-    let _ = browser.run("document.querySelector('dialog button.danger').click()");
+    choose(&browser);
     browser.sees("Your session of the console has ended");
-    browser.sees("3 of 3 have acknowledged");
+    browser.sees("Refused everywhere after");
+}
+
+fn is_cut_off_and_back(browser: &Browser, cluster: &TestCluster) {
+    view(browser, "cluster", "Healthy: 3 of 3 nodes, 1 may fail");
+    cluster.cut_off(1);
+    browser.sees("Node 1 is cut off since");
+    browser.sees("Out of date");
+    let page = browser.run("return document.querySelector('main').textContent");
+    let page = page.as_str().expect("a text");
+    for old_news in ["Up to date", "fresh", "Leader", "Healthy"] {
+        assert!(!page.contains(old_news), "{old_news}: {page}");
+    }
+    let states = "return [...document.querySelectorAll('tbody .badge')].map((it) => it.innerText)";
+    assert_eq!(
+        browser.run(states),
+        json!(["Cut off", "Unknown", "Unknown"])
+    );
+    Looks::new("t96").check(browser, "a node that is cut off");
+
+    browser.reload();
+    browser.sees("Node 1 is cut off since");
+    browser.sees("You are on node 1");
+    let has_form = "return document.querySelector('.signin') !== null";
+    assert_eq!(browser.run(has_form), json!(false));
+    view(browser, "sessions/ada", "This node cannot show this now");
+
+    cluster.heal();
+    cluster.all_fresh();
+    browser.sees("This user has no active session.");
+    browser.sees("Healthy");
 }

@@ -1,13 +1,14 @@
-//! The console for a reader, and for a user with very many sessions. Skipped if `chromium` or
+//! The console for a reader, with very many users and sessions. Skipped if `chromium` or
 //! `chromedriver` is not installed.
 //!
-//! 1. A user has 10,000 sessions.
-//! 2. An API key that can only read opens the console. It turns the pages of these sessions, each
-//!    with little work for the browser.
+//! 1. There are 100,000 users. One more has 10,000 sessions.
+//! 2. An API key that can only read opens the console. It finds one of the users by the beginning of
+//!    the id. It turns the pages of the sessions, each with little work for the browser. Back, a
+//!    reload and "Previous" keep the page.
 //! 3. It sees every view, and none has a button or a field that changes something.
 //! 4. The root key ends all 10,000 sessions at once.
 
-use super::t94_console::sign_in;
+use super::console::{ENTER, UP, close, sign_in, view};
 use cluster_tests::bench::wire::{self, Wire};
 use cluster_tests::binary;
 use cluster_tests::browser::Browser;
@@ -16,28 +17,30 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 const CONNECTIONS: usize = 100;
-const SESSIONS_OF_EACH: usize = 100;
+const USERS: usize = 100_000;
+const SESSIONS_OF_ADA: usize = 10_000;
 const PAGES: usize = 5;
 /// The processor time that the browser may need to show the next sessions. It needs about 50 ms,
 /// and much more if it gets all of them at once.
 const WORK_OF_A_PAGE_MAX: Duration = Duration::from_millis(300);
 
-/// These buttons turn pages.
-const HARMLESS: [&str; 4] = ["Previous", "Next", "Newest", "Older"];
-/// Returns the buttons and fields of the view, without its search and the check boxes that filter.
+/// This button leads to the search.
+const HARMLESS: [&str; 1] = ["Find"];
+/// Returns the buttons and fields of the view, without its filters.
 const CONTROLS: &str =
-    "return [...document.querySelectorAll('main button, main input:not([type=checkbox])')]
+    "return [...document.querySelectorAll('main :is(button, input, select, textarea)')]
     .filter((it) => !it.closest('[role=search]')).map((it) => it.innerText || it.name)";
 
 #[test]
-fn t97_readers_see_10000_sessions_and_change_none() {
+fn t97_readers_see_100000_users_and_change_none() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
         Err(why) => return binary::skip("t97", &why),
     };
     let cluster =
         TestCluster::formed_as(ClusterPlan::new("t97", 1).settings(super::BESIDE_A_BROWSER));
-    start_many(&cluster, "ada");
+    start_many(&cluster, USERS, |at| format!("User-{at:06}"));
+    start_many(&cluster, SESSIONS_OF_ADA, |_| "ada".to_owned());
     let client = cluster.client("t97");
     let reader =
         json!({"name": "support", "scopes": ["sessions:read", "revocations:read", "admin:read"]});
@@ -45,24 +48,24 @@ fn t97_readers_see_10000_sessions_and_change_none() {
         .admin(1, "POST", "/admin/v1/api-keys", Some(&reader))
         .done("an API key");
 
-    browser.go(&format!(
-        "http://{}/console#/sessions/ada",
-        cluster.admin(1)
-    ));
+    browser.go(&format!("http://{}/console", cluster.admin(1)));
     sign_in(
         &browser,
         reader.body["key"].as_str().expect("the API key"),
         "Sign out",
     );
-    browser.sees("Page 1");
+    browser.sees("110,000");
+    finds_one_of_many(&browser);
+
+    view(&browser, "sessions/ada", "Page 1");
     browser.devtools("Performance.enable", &json!({"timeDomain": "threadTicks"}));
     let before = work(&browser);
     for page in 2..=PAGES {
         browser.clicks("Next");
         browser.sees(&format!("Page {page}"));
         assert_eq!(
-            browser.run("return document.querySelectorAll('tbody tr').length"),
-            json!(100)
+            browser.run("return document.querySelectorAll('.devices > li').length"),
+            json!(50)
         );
     }
     let each = (work(&browser) - before) / u32::try_from(PAGES - 1).expect("few");
@@ -72,51 +75,84 @@ fn t97_readers_see_10000_sessions_and_change_none() {
         "each page of sessions takes the browser {each:?}"
     );
 
-    browser.clicks("ses_");
-    browser.sees("Expires if unused");
-    only_shows(&browser, "a session");
+    keeps_the_page(&browser);
+
     for (name, text) in [
+        ("overview", "Newest logins"),
+        ("sessions", "on any page to find"),
         ("sessions/ada", "Page 1"),
-        ("cluster", "1 of 1"),
+        ("cluster", "1 of 1 node"),
         ("live", "Revocations"),
-        ("keys", "signing"),
+        ("keys", "Signs next"),
         ("policy", "max_staleness_ms"),
-        ("api-keys", "support"),
+        ("api-keys", "made by root"),
         ("audit", "POST /console/session"),
     ] {
-        let _ = browser.run(&format!("location.hash = '#/{name}'"));
-        browser.sees(text);
+        view(&browser, name, text);
         only_shows(&browser, name);
     }
+    // A link cannot open a dialog that the API key may not use.
+    view(
+        &browser,
+        "sessions/ada?dialog=end&dialog.user=ada",
+        "Page 1",
+    );
+    browser.waits("location.hash === '#/sessions/ada' && !document.querySelector('dialog')");
 
     browser.clicks("Sign out");
     browser.sees("You have signed out.");
     sign_in(&browser, cluster.root_key(), "Sign out");
-    let _ = browser.run("location.hash = '#/sessions/ada'");
     browser.clicks("End all");
-    browser.sees("This ends 10000 sessions");
-    browser.clicks("End 10000 sessions");
-    browser.sees("1 of 1 have acknowledged");
-    browser.clicks("Close");
+    browser.sees("This ends 10,000 sessions");
+    browser.clicks("End 10,000 sessions");
+    browser.sees("1 node confirmed it");
+    close(&browser);
     browser.sees("This user has no active session.");
     assert_eq!(browser.complaints(), Vec::<String>::new());
 }
 
-/// Starts the sessions of one user, over few connections.
-fn start_many(cluster: &TestCluster, user: &str) {
+fn finds_one_of_many(browser: &Browser) {
+    browser.types("what", "user-0");
+    browser.sees("More users");
+    browser.presses(&format!("{UP}{ENTER}"));
+    browser.sees("These are the first 100.");
+    browser.types("what", "uSER-09999");
+    browser.sees("User-099997");
+    browser.presses("9\n");
+    browser.waits("document.querySelector('h1').innerText === 'User-099999'");
+    browser.types("what", "user-1\n");
+    browser.sees("No such user");
+}
+
+/// The browser shows the last page of those that were turned.
+fn keeps_the_page(browser: &Browser) {
+    let first = "return document.querySelector('.devices > li').dataset.key";
+    let before = browser.run(first);
+    browser.clicks("Details");
+    browser.clicks("ses_");
+    browser.sees("Expires if unused");
+    only_shows(browser, "a session");
+    browser.back();
+    browser.sees(&format!("Page {PAGES}"));
+    browser.reload();
+    browser.sees(&format!("Page {PAGES}"));
+    assert_eq!(browser.run(first), before);
+    browser.clicks("Previous");
+    browser.sees(&format!("Page {}", PAGES - 1));
+}
+
+/// Starts so many sessions, over few connections.
+fn start_many(cluster: &TestCluster, sessions: usize, user: fn(usize) -> String) {
     let to = cluster.api(1).parse().expect("an address");
-    let request = wire::post(
-        to,
-        "/v1/sessions",
-        Some(cluster.root_key()),
-        &json!({ "user_id": user }).to_string(),
-    );
+    let key = Some(cluster.root_key());
     std::thread::scope(|scope| {
-        for _ in 0..CONNECTIONS {
-            scope.spawn(|| {
+        for first in 0..CONNECTIONS {
+            scope.spawn(move || {
                 let mut wire = Wire::open(to).expect("the node listens");
-                for _ in 0..SESSIONS_OF_EACH {
-                    let reply = wire.ask(&request).expect("an answer");
+                for at in (first..sessions).step_by(CONNECTIONS) {
+                    let body = json!({ "user_id": user(at) }).to_string();
+                    let reply = wire.ask(&wire::post(to, "/v1/sessions", key, &body));
+                    let reply = reply.expect("an answer");
                     assert_eq!(reply.status, 201, "{reply:?}");
                 }
             });

@@ -8,53 +8,27 @@
 //!    The new secret stays on the page until the reader has stored it.
 //! 4. The sessions of all users end after the reader has typed their number.
 
-use super::t94_console::sign_in;
+use super::console::{ENTER, ESCAPE, choose, confirm_number, has_dialog, sign_in, view};
 use cluster_tests::binary;
 use cluster_tests::browser::Browser;
-use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
-use cluster_tests::facts::wait_until;
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use serde_json::json;
 
-const ENTER: &str = "\n";
-const ESCAPE: &str = "\u{e00c}";
 const USERS: usize = 3;
-
-/// Types the number that the dialog asks for.
-#[track_caller]
-pub(super) fn confirm_number(browser: &Browser) {
-    let number = browser.run("return document.querySelector('[name=typed]').pattern");
-    browser.types("typed", number.as_str().expect("a number"));
-}
-
-/// Clicks the dangerous button of the dialog.
-#[track_caller]
-fn choose(browser: &Browser) {
-    let _ = browser.run("document.querySelector('dialog button.danger').click()");
-}
 
 /// Presses Enter several times, beginning at the first dangerous button of the page.
 #[track_caller]
 fn press_enter_again_and_again(browser: &Browser) {
     let _ = browser.run("document.querySelector('main button.danger').focus()");
-    for _ in 0..5 {
+    browser.presses(ENTER);
+    has_dialog(browser, true);
+    for _ in 0..4 {
         browser.presses(ENTER);
         // A request that the dialog may have sent is answered before this one.
         let _ = browser.run(
             "return fetch('/livez').then(() => new Promise((resolve) => setTimeout(resolve)))",
         );
     }
-}
-
-#[track_caller]
-fn has_dialog(browser: &Browser, expected: bool) {
-    wait_until(&format!("a dialog is open: {expected}"), PATIENCE, || {
-        let open = browser.run("return document.querySelector('dialog') !== null");
-        if open == json!(expected) {
-            Ok(())
-        } else {
-            Err(open.to_string())
-        }
-    });
 }
 
 #[test]
@@ -86,10 +60,7 @@ fn t98_dangerous_dialogs_need_more_than_enter() {
             Some(&json!({"name": "operator", "scopes": scopes})),
         )
         .done("an API key");
-    let view = |name: &str, text: &str| {
-        let _ = browser.run(&format!("location.hash = '#/{name}'"));
-        browser.sees(text);
-    };
+    let view = |name: &str, text: &str| view(&browser, name, text);
     let is_active = |session: &str| {
         client
             .ask_admin(1, "GET", &format!("/v1/sessions/{session}"), None)
@@ -104,7 +75,7 @@ fn t98_dangerous_dialogs_need_more_than_enter() {
         made.body["key"].as_str().expect("the API key"),
         "Sign out",
     );
-    browser.sees("After a leak");
+    view("sessions", "After a leak");
     press_enter_again_and_again(&browser);
     has_dialog(&browser, true);
     assert!(
@@ -124,8 +95,9 @@ fn t98_dangerous_dialogs_need_more_than_enter() {
         "Enter has withdrawn a key: {keys}"
     );
 
-    view("api-keys", "operator");
+    view("api-keys", "made by root");
     browser.clicks("Rotate");
+    has_dialog(&browser, true);
     // Without an overlap, the console's session ends at once.
     let _ = browser.run("document.querySelector('[name=minutes]').value = 0");
     choose(&browser);
@@ -137,6 +109,7 @@ fn t98_dangerous_dialogs_need_more_than_enter() {
     let secret = browser.run("return document.querySelector('dialog pre').innerText");
     browser.clicks("I have stored it");
     has_dialog(&browser, false);
+    browser.waits("!location.hash.includes('dialog')");
     sign_in(
         &browser,
         secret.as_str().expect("the new secret"),
@@ -156,7 +129,7 @@ fn t98_dangerous_dialogs_need_more_than_enter() {
     let _ = browser.run("document.querySelector('[name=typed]').value = ''");
     confirm_number(&browser);
     choose(&browser);
-    browser.sees("1 of 1 have acknowledged");
+    browser.sees("1 node confirmed it");
     assert!(!sessions.iter().any(|session| is_active(&session.session)));
     let complaints: Vec<String> = browser
         .complaints()

@@ -8,7 +8,10 @@ export class Failure extends Error {
   }
 }
 
-/** `answered`: the node answers. `lost`: it does not. `cutoff`: it has lost the other nodes. `signedout`: the console's session has ended. */
+/** Whether a request failed because the node does not answer, or does not reach a majority of the nodes. */
+export const isOutage = (failure) => failure.status === 0 || failure.code === 'node_stale';
+
+/** `signedout`: the console's session has ended. `changed`: the console has changed something. */
 export const events = new EventTarget();
 const tell = (name) => events.dispatchEvent(new Event(name));
 
@@ -49,7 +52,20 @@ async function lastEvent(stream, each, heard) {
 
 const isStream = (response) => response.headers.get('Content-Type')?.startsWith('text/event-stream');
 
-async function request(method, path, { body, headers = {}, patience = PATIENCE_MS, each } = {}) {
+/** The requests that have no answer yet. */
+const pending = new Set();
+/** While the reader signs out: a promise that says whether that has worked. */
+let closing = null;
+
+async function request(method, path, options) {
+  // After the sign-out, the node would refuse this request, and write that into the audit log. No page waits for it.
+  if (closing && (await closing)) return new Promise(() => {});
+  const sent = send(method, path, options);
+  pending.add(sent);
+  return sent.finally(() => pending.delete(sent));
+}
+
+async function send(method, path, { body, headers = {}, patience = PATIENCE_MS, each } = {}) {
   const { signal, heard, stop } = impatience(patience);
   let response;
   let text;
@@ -65,7 +81,6 @@ async function request(method, path, { body, headers = {}, patience = PATIENCE_M
     if (isStream(response)) event = await lastEvent(response.body, each, heard);
     else text = await response.text();
   } catch {
-    tell('lost');
     throw new Failure(0, 'lost', 'The node does not answer.');
   } finally {
     stop();
@@ -76,7 +91,7 @@ async function request(method, path, { body, headers = {}, patience = PATIENCE_M
 /** What an answer holds. An HTML page is never from the node: its API sends none. */
 function content({ response, text }) {
   const type = response.headers.get('Content-Type') ?? '';
-  if (type.includes('html')) throw new Failure(response.status, 'unknown', `A proxy answered ${response.status} in place of the node.`);
+  if (type.includes('html')) throw new Failure(0, 'lost', `A proxy answered ${response.status} in place of the node.`);
   return type.includes('json') ? JSON.parse(text) : text;
 }
 
@@ -85,13 +100,10 @@ function read(answer) {
   if (event?.name === 'ended') return event.data;
   if (event) throw new Failure(event.data.status, event.data.code, event.data.detail);
   const value = content(answer);
-  tell(value.code === 'node_stale' ? 'cutoff' : 'answered');
   if (response.ok) return value;
-  const failure = new Failure(response.status, value.code ?? 'unknown', value.detail ?? `The node answered ${response.status}.`);
-  if (response.status === 401 && ENDED.includes(failure.code)) {
-    localStorage.removeItem(USED);
-    tell('signedout');
-  }
+  const detail = value.detail ?? `The node answered ${response.status}.`;
+  const failure = new Failure(response.status, value.code ?? 'unknown', detail);
+  if (response.status === 401 && ENDED.includes(failure.code)) tell('signedout');
   throw failure;
 }
 
@@ -107,49 +119,51 @@ export async function readiness() {
   throw new Failure(status, 'unknown', value.detail ?? `The node answered ${status}.`);
 }
 
-/** Asks something whose parameters must not stand in a URL. */
-export const ask = async (path, body) => read(await request('POST', path, { body }));
+/** Asks something that changes nothing. The parameters are in the body, because they may be secret. */
+export const ask = async (path, body, method = 'POST') => read(await request(method, path, { body }));
+
+const UNKNOWN = 'The node did not answer in time, so the outcome is unknown. Look at the page before you try again.';
 
 /**
- * Changes something. After an unknown outcome, it asks again under the same `Idempotency-Key`, so it is done once. With
- * `each`, a revocation that waits for all nodes and verifiers tells how far it has come.
+ * Changes something. After an unknown outcome, it asks again under the same `Idempotency-Key`, so the node does it
+ * once. A revocation that waits for all nodes and verifiers reports its progress to `each`.
  */
 export async function change(method, path, body, headers = {}, each = undefined) {
-  const accept = each && { Accept: 'text/event-stream' };
-  const options = { body, headers: { 'Idempotency-Key': crypto.randomUUID(), ...accept, ...headers }, patience: 15000, each };
+  const all = { 'Idempotency-Key': crypto.randomUUID(), ...(each && { Accept: 'text/event-stream' }), ...headers };
   for (let tries = 1; ; tries += 1) {
     try {
-      return read(await request(method, path, options));
+      const result = read(await request(method, path, { body, headers: all, patience: 15000, each }));
+      tell('changed');
+      return result;
     } catch (failure) {
-      const isUnknown = failure.status === 0 || failure.status === 504;
-      if (!isUnknown) throw failure;
-      if (tries === 3) throw new Failure(failure.status, failure.code, 'The outcome is unknown: the node did not answer in time. Look at the present state before you try again.');
+      if (failure.status !== 0 && failure.status !== 504) throw failure;
+      if (tries === 3) throw new Failure(failure.status, failure.code, UNKNOWN);
     }
     await new Promise((resolve) => setTimeout(resolve, 500 * tries));
   }
 }
 
 const SESSION = '/console/session';
-// When the reader last used the console, in any of its tabs. Scripts cannot see the cookie; this says that there may be one.
-const USED = 'curfew-console-used-at';
-
-/** Notes that the reader uses the console. */
-export const used = () => localStorage.setItem(USED, Date.now());
-export const unusedForMs = () => Date.now() - Number(localStorage.getItem(USED) ?? Date.now());
 
 /** Exchanges an API key for the cookie. The browser does not keep the key. */
-export async function signIn(key) {
+export const openSession = async (key) =>
   read(await request('POST', SESSION, { headers: { Authorization: `Bearer ${key}` } }));
-  used();
-}
 
-/** Who has signed in; `null` if nobody has. */
-export const signedIn = async () => (localStorage.getItem(USED) ? get(SESSION) : null);
+/** The name and the scopes of the API key that the cookie stands for. */
+export const showSession = () => get(SESSION);
 
 /** Ends the session of the console. Fails if the session may still be valid. */
-export async function signOut() {
-  const answer = await request('DELETE', SESSION);
-  // With 401, the session had ended before.
-  if (answer.response.status !== 401) read(answer);
-  localStorage.removeItem(USED);
+export async function closeSession() {
+  const closed = Promise.allSettled(pending).then(async () => {
+    const answer = await send('DELETE', SESSION);
+    // With 401, the session had ended before.
+    if (answer.response.status !== 401) read(answer);
+  });
+  closing = closed.then(
+    () => true,
+    () => false,
+  );
+  await closed.finally(() => {
+    closing = null;
+  });
 }

@@ -1,75 +1,131 @@
-// Ends sessions: first the count, then the confirmation, then the receipt.
+// The dialogs that end sessions: first the count, then the confirmation, then the receipt.
 
-import { ask, change } from './api.js';
-import { confirm, open, problem, thisPage } from './dialog.js';
-import { check, field, h, time } from './dom.js';
-import { receipt, sessionsOf } from './receipt.js';
+import { goToDialog } from './address.js';
+import { Failure, ask, change } from './api.js';
+import { caller } from './caller.js';
+import { showDevice } from './details.js';
+import { deviceFacts, deviceIcon, deviceName, line } from './device.js';
+import { h } from './dom.js';
+import { ago, exactly } from './format.js';
+import { field, named, sessionCount } from './parts.js';
+import { receipt } from './receipt.js';
+import { renameDialog } from './router.js';
 
 const PATH = '/v1/sessions/revoke';
 
-const count = async (selected) => (await ask(PATH, { ...selected, dry_run: true })).revoked;
-
-/** Ends the selected sessions. `what` says which these are, as a text or as elements. `done` runs afterwards. */
-export async function end(selected, what, done = () => {}) {
-  const isHere = thisPage();
-  try {
-    const number = await count(selected);
-    if (isHere()) review(selected, what, number, done);
-  } catch (failure) {
-    if (isHere()) open('The sessions were not counted', (show, close) => show(problem(failure), closing(close)));
-  }
-}
-
-/** Ends what started before a moment that the reader chooses. `selected` is the user, or empty for everybody. */
-export function endOlder(selected, whose, done = () => {}) {
-  const isHere = thisPage();
-  const now = () => {
-    const present = new Date();
-    document.querySelector('#field-before').value = new Date(present - present.getTimezoneOffset() * 60000).toISOString().slice(0, 19);
+/** Ends one `session`; or those of a `user`, perhaps `except` one; or those that started `before` a moment. */
+export async function end(parameters) {
+  const { session, user, except, before } = parameters;
+  const selected = session
+    ? { session_id: session }
+    : { user_id: user, except_session_id: except, issued_before: before };
+  if (before && Number.isNaN(Date.parse(before)))
+    throw new Failure(400, 'invalid_field', 'This link has no valid time.');
+  const [{ revoked: total }, device] = await Promise.all([
+    ask(PATH, { ...selected, dry_run: true }),
+    session && showDevice(session),
+  ]);
+  const subject = {
+    device,
+    user_id: device ? device.user_id : (user ?? null),
+    scope: device ? 'session' : user ? 'user' : 'all',
   };
-  confirm({
-    title: `End older sessions of ${whose}`,
-    content: [field('Started before', { name: 'before', type: 'datetime-local', step: 1, required: true, max: '9999-12-30T00:00:00' },
-      'In the time zone of this browser. Sessions that started at this moment or later stay.'),
-    h('button', { type: 'button', onclick: now }, 'Now')],
-    button: 'Count them',
-    async act(form) {
-      const before = { ...selected, issued_before: new Date(form.get('before')).toISOString() };
-      const number = await count(before);
-      // The next dialog opens when this one has closed, so that the focus returns to the page at the end.
-      setTimeout(() => {
-        if (isHere()) review(before, ['sessions of ', h('bdi', {}, whose), ' that started before ', time(before.issued_before)], number, done);
-      });
-    },
-  });
-}
-
-const closing = (close) => h('p', { class: 'actions' }, h('button', { class: 'main', onclick: close }, 'Close'));
-
-function review(selected, what, number, done) {
-  const title = ['End ', what, '?'];
-  if (number === 0) return open(title, (show, close) => show(h('p', {}, 'There is no active session to end.'), closing(close)));
-  confirm({
+  const title = [
+    'End ',
+    device
+      ? ['the session of ', named(device.user_id ?? 'a visitor'), ' on ', named(deviceName(device))]
+      : [
+          except ? 'all other sessions' : before ? 'older sessions' : 'all sessions',
+          ' of ',
+          named(user ?? 'all users'),
+        ],
+    '?',
+  ];
+  if (total === 0) return { title, content: 'There is no active session to end.' };
+  return {
     title,
     content: [
-      h('p', {}, 'This ends ', h('strong', {}, sessionsOf(number)), '. Their users have to log in again.'),
-      selected.issued_before && !selected.user_id && h('p', {}, 'Consoles that were opened before that moment end too, perhaps also this one.'),
-      field('Reason', { name: 'reason', maxlength: 255, autocomplete: 'off' }, 'Stands in the audit log, and verifiers hear it. May be empty.'),
-      check('Wait until no node and no verifier accepts them', 'everywhere', true),
+      device &&
+        h(
+          'div',
+          { class: 'card row' },
+          line(deviceIcon(device), named(deviceName(device)), [...deviceFacts(device), ago(device.last_seen_at)]),
+        ),
+      h(
+        'p',
+        {},
+        'This ends ',
+        h('strong', {}, sessionCount(total)),
+        before && [' that started before ', exactly(before)],
+        '. ',
+        effect(subject.scope),
+      ),
+      field(
+        'Reason (optional)',
+        { name: 'reason', maxlength: 255 },
+        'The receipt and the audit log show it, and verifiers receive it.',
+      ),
     ],
-    button: `End ${sessionsOf(number)}`,
+    button: `End ${sessionCount(total)}`,
     danger: true,
-    typed: selected.user_id || selected.session_id ? null : number,
+    typed: subject.scope === 'all' && total,
     async act(form, draw) {
-      const reason = form.get('reason').trim();
-      const body = { ...selected, ...(reason && { reason }), confirm: form.get('everywhere') ? 'everywhere' : 'quorum' };
-      let nodes = [];
-      const ended = await change('POST', PATH, body, {}, (progress) => {
-        nodes = progress.nodes;
-        draw(receipt(progress, nodes));
-      });
-      done();
-      return receipt(ended, nodes);
+      const ended = await revoke(selected, subject, form.get('reason').trim() || undefined, draw);
+      if (ended.isKept) renameDialog(parameters, 'receipt', { position: ended.position });
+      return receipt(ended);
     },
-  });
+  };
+}
+
+const effect = (scope) =>
+  ({
+    session: 'The user has to log in again on this device. The other devices stay logged in.',
+    user: 'The user has to log in again on these devices.',
+    all: 'Their users have to log in again. Consoles that were opened before that moment end too, perhaps this one.',
+  })[scope];
+
+/** Draws the receipt while it arrives. Returns all that the last one needs. */
+async function revoke(selected, subject, reason, draw) {
+  const about = { ...subject, reason, by: caller.key_name, at: new Date().toISOString() };
+  let nodes = [];
+  const progress = (report) => {
+    nodes = report.nodes;
+    draw(receipt({ ...about, ...report, isRunning: true }));
+  };
+  const ended = await change('POST', PATH, { ...selected, reason, confirm: 'everywhere' }, {}, progress)
+    // A node waits for a limited number of confirmations. The sessions must end all the same.
+    .catch((failure) =>
+      failure.code === 'overloaded' ? change('POST', PATH, { ...selected, reason }) : Promise.reject(failure),
+    );
+  return { ...about, nodes, ...ended, isKept: Boolean(ended.receipt) };
+}
+
+/** Asks for the moment before which the sessions of a `user`, or of all users, shall end. */
+export function endOlder({ user }) {
+  const setNow = () => {
+    const now = new Date();
+    const local = new Date(now - now.getTimezoneOffset() * 60000);
+    document.querySelector('#field-before').value = local.toISOString().slice(0, 19);
+  };
+  return {
+    title: ['End older sessions of ', named(user ?? 'all users')],
+    content: [
+      field(
+        'Started before',
+        { name: 'before', type: 'datetime-local', step: 1, required: true, max: '9999-12-30T00:00' },
+        'In the time zone of this browser. Sessions that started at this moment or later stay.',
+      ),
+      h('button', { type: 'button', class: 'small', onclick: setNow }, 'Now'),
+    ],
+    button: 'Count them',
+    async act(form) {
+      const before = new Date(form.get('before')).toISOString();
+      // The node refuses a moment in the future. The reader can still correct it in this dialog.
+      await ask(PATH, { user_id: user, issued_before: before, dry_run: true }).catch((failure) =>
+        Promise.reject(Object.assign(failure, failure.status === 400 && { field: 'before' })),
+      );
+      document.querySelector('dialog')?.classList.remove('waits');
+      goToDialog('end', { user, before });
+    },
+  };
 }

@@ -1,7 +1,7 @@
-// What the cluster revokes, asked for every second. So the views can show at once what has ended, and the page finds out
-// when its node is lost.
+// Asks every second what the cluster has revoked. So the views show at once what has ended.
 
-import { get } from './api.js';
+import { Failure, get } from './api.js';
+import { repeat } from './repeat.js';
 
 /** Has an event `revocations` when there are new ones. */
 export const feed = new EventTarget();
@@ -15,28 +15,18 @@ const FOUND_MAX = 10000;
 /** At first, the page shows the revocations of so many log entries. */
 const EARLIER_ENTRIES = 1000;
 
-let round = 0;
-
-/** Begins to follow the revocations. Without the scope for that, it only asks whether the node is there. */
-export async function follow(mayRead) {
-  round += 1;
+/** Begins to follow the revocations. Returns the same as `repeat`. */
+export function follow() {
   heard.length = 0;
-  const mine = round;
   let after = null;
-  while (round === mine) {
+  return repeat(EVERY_MS, async () => {
     try {
-      if (mayRead) after = await next(after);
-      else await get('/livez');
-    } catch {
-      // The page says by itself that the node is lost, or that the session has ended.
+      after = await next(after);
+    } catch (failure) {
+      // The header says by itself that the node is lost, or that the session has ended.
+      if (!(failure instanceof Failure)) throw failure;
     }
-    await new Promise((resolve) => setTimeout(resolve, EVERY_MS));
-  }
-}
-
-/** Ends it. */
-export function unfollow() {
-  round += 1;
+  });
 }
 
 /** Fetches the revocations after a position, and returns the position that they reach to. */
@@ -45,14 +35,15 @@ async function next(after) {
   const found = [];
   let page = {};
   do {
-    const query = new URLSearchParams({ after: from, limit: 1000, ...(page.next_cursor && { cursor: page.next_cursor }) });
+    const query = new URLSearchParams({ after: from, limit: 1000 });
+    if (page.next_cursor) query.set('cursor', page.next_cursor);
     page = await get(`/v1/revocations?${query}`);
     found.push(...page.revocations);
   } while (page.next_cursor && found.length < FOUND_MAX);
   if (found.length > 0) {
     heard.unshift(...found.toReversed().slice(0, HEARD_MAX));
     heard.length = Math.min(heard.length, HEARD_MAX);
-    feed.dispatchEvent(new CustomEvent('revocations', { detail: found }));
+    feed.dispatchEvent(new Event('revocations'));
   }
   return page.position;
 }

@@ -1,72 +1,155 @@
-// The keys that sign JWTs.
+// The keys that sign JWTs, by what each is for.
 
-import { change, get } from './api.js';
-import { confirm } from './dialog.js';
-import { badge, check, field, h, table, time } from './dom.js';
-import { bars } from './plot.js';
+import { href } from './address.js';
+import { Failure, change, get } from './api.js';
+import { can } from './caller.js';
+import { h } from './dom.js';
+import { ago, amount, duration, when } from './format.js';
+import { badge, check, field, heading, opens, section, shortId, table } from './parts.js';
+import { bar } from './plot.js';
 
-const STATE = { signing: 'good', next: 'plain', verifying: 'plain', retired: 'plain', withdrawn: 'bad' };
-const DAY_MS = 86400000;
+const PATH = '/admin/v1/keys';
 
-export function keys(page) {
-  const may = page.caller.can('admin:keys');
-  const again = page.every(5000, 'keys', async () => {
-    const [{ keys: all }, { policy }] = await Promise.all([get('/admin/v1/keys'), get('/admin/v1/policy')]);
-    const rows = all.map((key) => [h('code', {}, key.kid), badge(STATE[key.state] ?? 'plain', key.state), key.alg, time(key.created_at), time(key.signs_from), time(key.signed_until), time(key.retires_at),
-      may && key.state !== 'withdrawn' ? h('button', { class: 'danger', onclick: () => withdraw(key, again), 'aria-label': `Withdraw ${key.kid}` }, 'Withdraw …') : '–']);
-    page.show('keys', h('div', { class: 'head' }, h('h1', {}, 'Signing keys'), may && h('button', { onclick: () => rotate(again) }, 'Rotate …')),
-      timeLine(all, policy.key_rotation_seconds * 1000),
-      table('The keys that sign JWTs', ['Key', 'State', 'Algorithm', 'Made', 'Signs from', 'Signed until', 'Verifies until', 'Actions'], rows));
-  });
+export const keys = {
+  title: 'Signing keys',
+  everyMs: 5000,
+  load: () => Promise.all([get(PATH), get('/admin/v1/policy')]),
+  draw([{ keys: all, next_rotation_at: turn }, { policy }]) {
+    const inState = (...states) => all.filter(({ state }) => states.includes(state)).toReversed();
+    const [[signer], [next], old, gone] = [
+      inState('signing'),
+      inState('next'),
+      inState('verifying'),
+      inState('retired', 'withdrawn'),
+    ];
+    const every = amount(policy.key_rotation_seconds, 'seconds');
+    return [
+      heading(
+        'Signing keys',
+        [
+          'The cluster changes the key every ',
+          h('a', { href: href('policy') }, every),
+          ' by itself. That logs out no user.',
+        ],
+        can('admin:keys') && opens('Rotate now …', 'rotate'),
+      ),
+      h(
+        'div',
+        { class: 'halves', 'data-key': 'keys' },
+        signer &&
+          card(
+            signer,
+            'Signs now',
+            ['Took over ', ago(signer.signs_from)],
+            'Every new JWT has the signature of this key.',
+            turn && age(signer, turn),
+          ),
+        next &&
+          card(
+            next,
+            'Signs next',
+            turn ? ['Takes over ', when(turn)] : 'Takes over when you rotate',
+            'Services can fetch this key already, so none is surprised by it.',
+          ),
+      ),
+      old.length > 0 &&
+        section(
+          'Only verify',
+          { about: 'These keys sign no more. Their JWTs are still good.' },
+          table(
+            'Keys that only verify',
+            ['Key', 'Algorithm', 'Stopped signing', 'Retires', 'Actions'],
+            old.map((key) => [
+              key.kid,
+              shortId(key.kid),
+              key.alg,
+              ago(key.signed_until),
+              when(key.retires_at),
+              withdraws(key),
+            ]),
+          ),
+        ),
+      gone.length > 0 &&
+        section(
+          'Out of use',
+          { about: 'Nodes and verifiers refuse the JWTs of these keys.' },
+          table(
+            'Keys out of use',
+            ['Key', 'Algorithm', 'State', 'Made'],
+            gone.map((key) => [
+              key.kid,
+              shortId(key.kid),
+              key.alg,
+              badge('plain', key.state === 'withdrawn' ? 'Withdrawn' : 'Retired'),
+              ago(key.created_at),
+            ]),
+          ),
+        ),
+    ];
+  },
+};
+
+const withdraws = ({ kid }) =>
+  can('admin:keys') &&
+  opens('Withdraw …', 'withdraw', { kid }, { class: 'small danger', 'aria-label': `Withdraw ${kid}` });
+
+const card = (key, purpose, figure, about, more) =>
+  h(
+    'div',
+    { class: 'card tile signer', 'data-key': key.kid },
+    h('h2', {}, purpose),
+    h('div', { class: 'figure' }, figure),
+    h('p', { class: 'quiet' }, about),
+    more,
+    h('div', { class: 'foot' }, badge('plain', key.alg), shortId(key.kid), withdraws(key)),
+  );
+
+/** How much of its time the signing key has used. */
+function age({ signs_from: from }, turn) {
+  return bar(Math.max(0.001, Date.now() - Date.parse(from)) / Math.max(1, Date.parse(turn) - Date.parse(from)));
 }
 
-/** A bar for each key: from when it was made, while it signs, and until its last JWT has no use. */
-function timeLine(all, rotationMs) {
-  const now = Date.now();
-  const at = (moment) => (moment ? Date.parse(moment) : null);
-  const signer = all.find(({ state }) => state === 'signing');
-  const turn = Math.max(now, (at(signer?.signs_from) ?? now) + rotationMs);
-  const spans = all.map((key) => {
-    const made = at(key.created_at);
-    if (key.state === 'next') return { key, made, from: turn, until: turn, over: turn };
-    const until = at(key.signed_until) ?? turn;
-    return { key, made, from: at(key.signs_from) ?? until, until, over: at(key.retires_at) ?? until };
-  });
-  const [first, last] = [Math.min(...spans.map(({ made }) => made)), Math.max(now + DAY_MS, ...spans.map(({ over }) => over))];
-  const place = (moment) => (moment - first) / (last - first);
-  const mark = ['now', place(now) - 0.002, place(now) + 0.002];
-  const rows = spans.map(({ key, made, from, until, over }) => [key.kid.slice(0, 8),
-    [['made', place(made), place(from)], [key.state === 'withdrawn' ? 'bad' : 'full', place(from), place(until)], ['rest', place(until), place(over)], mark], key.state]);
-  return h('div', { class: 'tile' }, bars(rows), h('p', { class: 'ends' }, time(new Date(first).toISOString()), time(new Date(last).toISOString())),
-    h('p', { class: 'legend' }, h('small', {}, h('i', { class: 'made' }), ' made and published ', h('i', { class: 'full' }), ' signs ', h('i', { class: 'rest' }), ' only verifies ',
-      h('i', { class: 'now' }), ' now. When the next key begins to sign follows from the policy.')));
-}
-
-function rotate(again) {
-  confirm({
-    title: 'Let the next key sign?',
-    content: [h('p', {}, 'Valid JWTs stay valid. The cluster also does this by itself, as the policy says.'),
-      check('Also if verifiers may not know the next key yet', 'force')],
+export async function rotateKey() {
+  const next = (await get(PATH)).keys.find(({ state }) => state === 'next');
+  const isYoung = next && Date.parse(next.signs_from) > Date.now();
+  return {
+    title: 'Let the next key sign now?',
+    content: [
+      h('p', {}, 'New JWTs get the signature of the next key. Valid JWTs stay valid, and no user is logged out.'),
+      isYoung &&
+        check(
+          'Rotate although the next key is new',
+          { name: 'force', required: true },
+          `It has been public for ${duration(Math.max(1, (Date.now() - Date.parse(next.created_at)) / 1000))}. ` +
+            'A service without a Curfew verifier may not have fetched it yet, and refuses new JWTs until it does.',
+        ),
+    ],
     button: 'Rotate',
     danger: true,
-    async act(form) {
-      await change('POST', '/admin/v1/keys/rotate', { force: form.get('force') !== null });
-      again();
-    },
-  });
+    act: async (form) => void (await change('POST', `${PATH}/rotate`, { force: form.has('force') })),
+  };
 }
 
-function withdraw({ kid }, again) {
-  confirm({
+export async function withdrawKey({ kid }) {
+  const key = (await get(PATH)).keys.find((one) => one.kid === kid);
+  if (!key) throw new Failure(404, 'unknown_key', 'The cluster has no such signing key.');
+  return {
     title: 'Withdraw this key?',
-    content: [h('p', {}, h('code', {}, kid)), h('p', {}, 'For a key that has leaked. Services refuse every JWT that it has signed, at once. The sessions stay: clients get a new JWT for their session token.'),
-      field('Reason', { name: 'reason', maxlength: 255, autocomplete: 'off' })],
+    content: [
+      h('p', {}, shortId(kid)),
+      h(
+        'p',
+        {},
+        'Do this if the key has leaked. Nodes and verifiers refuse all of its JWTs at once. ' +
+          'The sessions stay: each client gets a new JWT for its session token.',
+      ),
+      field('Reason (optional)', { name: 'reason', maxlength: 255 }),
+    ],
     button: 'Withdraw',
     danger: true,
     async act(form) {
-      const reason = form.get('reason').trim();
-      await change('POST', `/admin/v1/keys/${encodeURIComponent(kid)}/withdraw`, reason ? { reason } : {});
-      again();
+      const reason = form.get('reason').trim() || undefined;
+      await change('POST', `${PATH}/${encodeURIComponent(kid)}/withdraw`, { reason });
     },
-  });
+  };
 }

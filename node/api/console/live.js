@@ -1,78 +1,72 @@
-// What happens now: the rates of this node, and the revocations of the whole cluster.
+// What happens now: the last hour, how long refusals take, and each revocation.
 
+import { href } from './address.js';
 import { get } from './api.js';
-import { badge, h, table, time } from './dom.js';
-import { feed, heard } from './feed.js';
-import { bars, line } from './plot.js';
+import { can } from './caller.js';
+import { h } from './dom.js';
+import { heard } from './feed.js';
+import { ago, elapsed, number } from './format.js';
+import { period } from './overview.js';
+import { empty, heading, named, section, shortId, table, tile, userLink } from './parts.js';
+import { bar, counts } from './plot.js';
 
-const EVERY_MS = 1000;
-const POINTS = 120;
+const SHOWN_MAX = 50;
 
-// What is counted: the name on the page, and the counter in /metrics.
-const RATES = [
-  ['Sessions started', 'curfew_sessions_started_total'],
-  ['JWTs signed', 'curfew_jwt_issued_total'],
-  ['Sessions revoked', 'curfew_sessions_revoked_total'],
-];
-
-// From the time stamp of the leader, so the time until the acknowledgement is in it too.
+// The name on the page, and the histogram in /metrics. Both count from the leader's time stamp.
 const LATENCIES = [
-  ['Until this node refused it', 'curfew_revocation_applied_seconds'],
-  ['Until a verifier of this node refused it', 'curfew_revocation_acknowledged_seconds'],
+  ['Until this node refused', 'curfew_revocation_applied_seconds'],
+  ['Until a verifier of this node acknowledged', 'curfew_revocation_acknowledged_seconds'],
 ];
 
-export function live(page) {
-  const points = RATES.map(() => []);
-  let before = null;
-  page.show('rates', h('h1', {}, 'Live'));
-  page.show('latency');
-  page.every(EVERY_MS, 'rates', async () => {
-    const text = await get('/metrics');
-    const now = { at: performance.now(), counts: RATES.map(([, name]) => sum(text, name)) };
-    if (before) {
-      const seconds = (now.at - before.at) / 1000;
-      // A restarted node counts from 0.
-      now.counts.forEach((count, at) => points[at].push(Math.max(0, count - before.counts[at]) / seconds));
-      points.forEach((line) => line.splice(0, line.length - POINTS));
-    }
-    before = now;
-    page.show('rates', h('div', { class: 'head' }, h('h1', {}, 'Live'), h('span', {}, `Active sessions: ${sum(text, 'curfew_sessions_active').toLocaleString()}`)),
-      h('p', {}, h('small', {}, 'Per second through this node, in the last two minutes.')),
-      h('div', { class: 'tiles' }, RATES.map(([name], at) => plot(name, points[at]))));
-    page.show('latency', h('h2', {}, 'From a revocation to the refusal'),
-      h('p', {}, h('small', {}, 'All revocations since this node started, counted from the time stamp of the leader.')),
-      h('div', { class: 'tiles wide' }, LATENCIES.map(([title, name]) => latency(title, buckets(text, name)))));
-  });
-  if (!page.caller.can('revocations:read')) {
-    page.show('feed', h('p', { class: 'note' }, 'With the scope revocations:read, this page shows each revocation within a second.'));
-    return;
-  }
-  const show = () => page.show('feed', h('h2', {}, 'Revocations'), table('Revocations, the newest first', ['When', 'Log entry', 'What', 'Reason'],
-    heard.map((revocation) => [time(revocation.at), String(revocation.index), what(revocation), revocation.reason ?? '–']),
-    'None lately. The next one appears here by itself.'));
-  page.on(feed, 'revocations', show);
-  show();
+export const live = {
+  title: 'Live',
+  followsFeed: () => true,
+  everyMs: 2000,
+  load: () => Promise.all([get('/admin/v1/activity'), get('/metrics')]),
+  draw([activity, metrics]) {
+    const jwts = activity.points.reduce((sum, point) => sum + point.jwts, 0);
+    return [
+      heading('Live', `What the cluster did ${period(activity)}. Point at a column to see its figure.`),
+      h(
+        'div',
+        { class: 'tiles three' },
+        tile('Logins', number(activity.logins), counts(activity, 'logins')),
+        tile('Logouts', number(activity.logouts), counts(activity, 'logouts')),
+        tile('JWTs that this node signed', number(jwts), counts(activity, 'jwts')),
+      ),
+      section(
+        'From a revocation to the refusal',
+        { about: 'All revocations since this node started.' },
+        h(
+          'div',
+          { class: 'halves' },
+          LATENCIES.map(([title, name]) => latency(title, buckets(metrics, name))),
+        ),
+      ),
+      section('Revocations', { about: 'The newest first. The next one appears here within a second.' }, revocations()),
+    ];
+  },
+};
+
+function revocations() {
+  if (!can('revocations:read')) return empty('Not allowed', 'This list needs an API key with revocations:read.');
+  if (heard.length === 0) return empty('None lately');
+  const row = (one, at) => [
+    `${one.index} ${one.session_id ?? at}`,
+    what(one),
+    one.reason && named(one.reason),
+    ago(one.at),
+  ];
+  return table('Revocations, the newest first', ['What', 'Reason', 'When'], heard.slice(0, SHOWN_MAX).map(row));
 }
 
-/** The sum of a metric over all its labels. */
-function sum(text, name) {
-  const values = text.split('\n').filter((line) => line.startsWith(`${name} `) || line.startsWith(`${name}{`));
-  return values.reduce((total, line) => total + Number(line.slice(line.lastIndexOf(' '))), 0);
-}
-
-function what({ scope, session_id: session, user_id: user, except_session_id: except, kid }) {
-  const of = h('a', { href: `#/sessions/${encodeURIComponent(user)}` }, h('bdi', {}, user));
-  if (scope === 'session') return [badge('plain', 'session'), ' ', h('a', { class: 'id', href: `#/session/${session}` }, session), ' of ', of];
-  if (scope === 'user') return [badge('warn', 'user'), except ? ' all but one session of ' : ' all sessions of ', of];
-  if (scope === 'key') return [badge('bad', 'signing key'), ' ', h('code', {}, kid)];
-  return [badge('bad', scope), ' sessions of all users'];
-}
-
-/** A line that ends with the present value. */
-function plot(name, points) {
-  const value = (points.at(-1) ?? 0).toFixed(1);
-  const highest = Math.max(0, ...points).toFixed(1);
-  return h('div', { class: 'tile plot' }, h('small', {}, name), h('div', {}, value, h('small', {}, ` highest ${highest}`)), line(points, POINTS));
+function what({ scope, session_id: session, user_id: user = null, except_session_id: except, kid }) {
+  const one = h('a', { href: href('session', session) }, 'One session');
+  if (scope === 'session') return [one, ' of ', userLink(user)];
+  if (scope === 'change') return [one, ' has changed; its older JWTs end'];
+  if (scope === 'user') return [except ? 'All but one session of ' : 'All sessions of ', userLink(user)];
+  if (scope === 'key') return ['All JWTs of the signing key ', shortId(kid)];
+  return 'Sessions of all users';
 }
 
 /** How many samples of a histogram are in each bucket: `[upper bound in seconds, number]`. */
@@ -84,18 +78,27 @@ function buckets(text, name) {
   return whole.map(([bound, count], at) => [bound, count - (at ? whole[at - 1][1] : 0)]);
 }
 
-const within = (seconds) => (seconds === Infinity ? 'more than 10 s' : seconds < 1 ? `≤ ${Number((seconds * 1000).toFixed(1))} ms` : `≤ ${seconds} s`);
+function within(seconds) {
+  if (seconds === Infinity) return 'over 10 s';
+  return `≤ ${seconds < 1 ? `${Number((seconds * 1000).toFixed(1))} ms` : elapsed(seconds * 1e6)}`;
+}
 
 /** How long the refusal took, as a distribution. */
 function latency(title, samples) {
   const total = samples.reduce((sum, [, count]) => sum + count, 0);
-  if (total === 0) return h('div', { class: 'tile' }, h('h3', {}, title), h('p', {}, 'There was none since this node started.'));
+  if (total === 0) return tile(title, '–', h('p', { class: 'quiet' }, 'There was none yet.'));
   const quantile = (share) => {
     let sum = 0;
     return within(samples.find(([, count]) => (sum += count) >= total * share)[0]);
   };
-  const last = samples.findLastIndex(([, count]) => count > 0);
+  const used = samples.slice(0, samples.findLastIndex(([, count]) => count > 0) + 1);
   const most = Math.max(...samples.map(([, count]) => count));
-  return h('div', { class: 'tile' }, h('h3', {}, title), h('p', {}, `Half took ${quantile(0.5)}, 99 % took ${quantile(0.99)}.`),
-    bars(samples.slice(0, last + 1).map(([bound, count]) => [within(bound), [['full', 0, count / most]], count.toLocaleString()])));
+  const row = ([bound, count]) =>
+    h('li', {}, h('span', {}, within(bound)), bar(count / most), h('span', { class: 'amount' }, number(count)));
+  return tile(
+    title,
+    quantile(0.5),
+    h('p', { class: 'quiet' }, `for half of them; ${quantile(0.99)} for 99 %`),
+    h('ul', { class: 'bars' }, used.map(row)),
+  );
 }

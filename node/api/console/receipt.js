@@ -1,57 +1,197 @@
-// The receipt of a revocation: who refuses the sessions by now. It is drawn again with each report of a node.
+// The receipt of a revocation: who refuses the sessions, and after how long. The dialog draws it again with each
+// report of a node. The cluster keeps it, so `#/receipt/<position>` shows it later on any node.
 
-import { badge, facts, h } from './dom.js';
+import { href } from './address.js';
+import { get } from './api.js';
+import { deviceFacts, deviceName } from './device.js';
+import { h } from './dom.js';
+import { count, duration, elapsed, exactly, listed, utc } from './format.js';
+import { sign } from './icons.js';
+import { copies, dotted, empty, heading, named, sessionCount, userLink } from './parts.js';
+import { bar } from './plot.js';
 
-const DOTS_MAX = 200;
+/** Why the revocation waited for something else than a silent node, by `why` in `waited_for`. */
+const WAITED = {
+  not_acknowledged: 'did not acknowledge',
+  gone: 'had lost the connection',
+  many_gone: 'many verifiers had just lost their connection',
+  restarted: 'the node had just started, and did not know its earlier verifiers',
+  members_unknown: 'the node had just started, and did not know who had left the cluster',
+};
 
-/** A number of sessions, as text. */
-export const sessionsOf = (number) => (number === 1 ? '1 session' : `${number} sessions`);
+/** The receipt that the cluster keeps; `null` if it has none. */
+export const loadReceipt = (position) =>
+  get(`/admin/v1/receipts/${encodeURIComponent(position)}`).then(
+    (kept) => ({ ...kept, isKept: true }),
+    (failure) => (failure.status === 404 ? null : Promise.reject(failure)),
+  );
 
-/** `ended` is the last event `progress`, or the whole answer, which also has `confirmed`. `nodes` is what each node has reported. */
-export function receipt(ended, nodes) {
-  const { revoked, confirmed, elapsed_ms: elapsed, index } = ended;
-  const isRunning = nodes.length > 0 && !confirmed;
-  const head = h('p', { role: 'status' }, badge('good', 'Ended'), ` ${sessionsOf(revoked)}, stored on a majority of the nodes as log entry ${index}.`,
-    isRunning ? ' Waiting for all nodes and verifiers …' : ` It took ${elapsed} ms.`);
-  if (!confirmed && nodes.length === 0) return h('div', { class: 'receipt' }, head);
-  const totals = confirmed ?? soFar(nodes);
-  return h('div', { class: 'receipt' }, head, facts([share('Nodes', totals.nodes), share('Verifiers', totals.verifiers)]),
-    nodes.length > 0 && h('ul', { class: 'reports' }, nodes.map((node) => report(node, !isRunning))),
-    confirmed && rest(confirmed));
+const unknown = () =>
+  empty(
+    'No such receipt',
+    'The cluster keeps only the newest receipts, and none of another cluster. The audit log has the revocation itself.',
+  );
+
+export const keptReceipt = {
+  title: 'Receipt',
+  load: ({ id }) => loadReceipt(id),
+  draw: (kept) => [
+    heading(
+      'Receipt',
+      'What the nodes and the verifiers reported when the sessions ended.',
+      kept?.device && h('a', { class: 'button', href: href('session', kept.device.session_id) }, 'Show the session'),
+    ),
+    kept ? h('div', { class: 'card paper' }, receipt(kept)) : unknown(),
+  ],
+};
+
+export async function receiptDialog({ position }) {
+  const kept = await loadReceipt(position);
+  return { title: 'Receipt', content: kept ? receipt(kept) : unknown() };
 }
 
-function soFar(nodes) {
-  const sum = (of) => nodes.reduce((total, { verifiers }) => total + (verifiers ? of(verifiers) : 0), 0);
-  return {
-    nodes: { acked: nodes.filter(({ applied }) => applied).length, lease_expired: 0, total: nodes.length },
-    verifiers: { acked: sum((it) => it.acked), lease_expired: sum((it) => it.lease_expired), total: sum((it) => it.acked + it.waiting + it.lease_expired + it.unbounded) },
-  };
+/** `ended` has the members of a kept receipt. With `isRunning`, it has no `confirmed` yet. */
+export function receipt(ended) {
+  const { nodes, confirmed, isRunning, isKept, position } = ended;
+  const { level, words, took, detail } = summary(ended);
+  const link = `${location.origin}/console${href('receipt', position)}`;
+  const longest = Math.max(1, ...nodes.map((node) => node.refused_after_us ?? confirmed?.elapsed_us ?? 0));
+  const element = h(
+    'div',
+    { class: 'receipt' },
+    h(
+      'div',
+      { class: 'hero', role: 'status' },
+      sign(level),
+      h('h2', {}, words, took !== undefined && [' after ', h('span', { class: 'took' }, elapsed(took))]),
+      h('p', { class: 'subject' }, subject(ended)),
+      h('p', { class: 'quiet' }, detail),
+    ),
+    nodes.length > 0 &&
+      h(
+        'ul',
+        { class: 'reports' },
+        nodes.map((node) => report(node, longest, isRunning)),
+      ),
+    confirmed && notes(confirmed),
+    h(
+      'p',
+      { class: 'quiet signed' },
+      dotted(['Ended by ', named(ended.by)], exactly(ended.at), ended.reason && ['“', named(ended.reason), '”']),
+    ),
+  );
+  if (!isKept) return element;
+  const text = [...element.querySelectorAll('.hero > *')].map((part) => part.textContent).filter(Boolean);
+  element.append(
+    h(
+      'div',
+      { class: 'share' },
+      h('a', { class: 'cut', href: link }, link),
+      copies('Copy link', link),
+      copies('Copy as text', [...text, `Ended by ${ended.by} at ${utc(ended.at)}.`, link].join('\n')),
+    ),
+  );
+  return element;
 }
 
-function share(kind, { acked, lease_expired: expired, total }) {
-  if (total === 0) return [kind, 'none has an open stream'];
-  return [kind, h('progress', { max: total, value: acked + expired, 'aria-label': kind }),
-    ` ${acked} of ${total} have acknowledged`, expired ? `; the leases of ${expired} have expired` : ''];
+/** "Refused everywhere after 13 ms", as a link to the receipt. */
+export function receiptLink(kept) {
+  const { words, took } = summary(kept);
+  return h('a', { href: href('receipt', kept.position) }, `${words} after ${elapsed(took)}`);
 }
 
-/** One node, with a dot for each of its verifiers. */
-function report({ node_id: id, applied, verifiers }, isOver) {
-  const state = applied ? badge('good', 'refuses them')
-    : isOver ? badge('warn', 'its lease has expired')
-      : badge('plain', applied === false ? 'has not applied it yet' : 'has not answered yet');
-  if (!verifiers) return h('li', {}, `Node ${id} `, state);
-  const { acked, waiting, lease_expired: expired, unbounded, api_keys: keys } = verifiers;
-  const some = (number, kind) => Array(Math.min(number, DOTS_MAX)).fill(kind);
-  const dots = [...some(unbounded, 'bad'), ...some(waiting + expired, isOver ? 'warn' : 'open'), ...some(acked, 'good')];
-  return h('li', {}, `Node ${id} `, state, acked + waiting + expired + unbounded > 0 && [
-    h('span', { class: 'dots', 'aria-hidden': 'true' }, dots.slice(0, DOTS_MAX).map((kind) => h('i', { class: kind }))),
-    h('small', {}, `${acked} of ${acked + waiting + expired + unbounded} verifiers`, keys.length > 0 && [isOver ? '; not: ' : '; waiting for: ', h('bdi', {}, keys.join(', '))])]);
+/** What has ended: "ann on MacBook Air · Chrome · 203.0.113.69". */
+function subject({ scope, user_id: user, device, revoked }) {
+  if (device) return dotted([userLink(user), ' on ', named(deviceName(device))], ...deviceFacts(device));
+  const whose = user !== null ? userLink(user) : { all: 'all users', application: 'an application' }[scope];
+  return [sessionCount(revoked), whose && [' of ', whose]];
 }
 
-/** Who has not acknowledged, according to the whole answer. */
-function rest({ waited_for: waited, unbounded }) {
-  const group = ({ node_id: node, why, api_key: key, verifiers: count }) =>
-    h('li', {}, `Node ${node}: ${why}`, key ? [', API key ', h('bdi', {}, key)] : '', count === undefined ? '' : `, verifiers: ${count}`);
-  return [waited.length > 0 && [h('h3', {}, 'Did not acknowledge; their leases have expired'), h('ul', {}, waited.map(group))],
-    unbounded.length > 0 && [h('h3', {}, 'May still accept: these verifiers accept while they are stale'), h('ul', {}, unbounded.map(group))]];
+const verifierCount = ({ verifiers: of }) => (of ? of.acked + of.waiting + of.lease_expired + of.unbounded : 0);
+
+/** The heading, its figure in microseconds, and one more sentence. */
+function summary({ nodes, confirmed, isRunning, elapsed_ms: ms }) {
+  if (!confirmed && !isRunning) {
+    return {
+      level: 'good',
+      words: 'Ended',
+      took: ms * 1000,
+      detail:
+        'A majority of the nodes has stored it. The node ' +
+        'was too busy to collect the reports; the others refuse within the time that the policy sets.',
+    };
+  }
+  const done = nodes.filter(({ applied }) => applied);
+  const acked = done.reduce((sum, { verifiers }) => sum + (verifiers?.acked ?? 0), 0);
+  const quick = Math.max(0, ...done.map((node) => node.refused_after_us ?? node.applied_after_us ?? 0));
+  const share = done.length === nodes.length ? count(done.length, 'node') : `${done.length} of ${nodes.length} nodes`;
+  const who = listed([share, ...(acked > 0 ? [count(acked, 'verifier')] : [])]);
+  if (isRunning) {
+    return done.length === 0
+      ? { level: 'plain', words: 'Ended', detail: 'The nodes report now …' }
+      : { level: 'plain', words: `Refused on ${share}`, took: quick, detail: 'Waiting for the others …' };
+  }
+  const took = confirmed.elapsed_us;
+  if (confirmed.unbounded.length > 0) {
+    return { level: 'warn', words: 'Refused on all nodes', took, detail: 'Some verifiers may still accept.' };
+  }
+  const detail =
+    confirmed.waited_for.length === 0
+      ? `${who} confirmed it.`
+      : `${who} confirmed it after ${elapsed(quick)}. Then Curfew waited until nothing else could accept it.`;
+  return { level: 'good', words: 'Refused everywhere', took, detail };
+}
+
+/** One node: what it said, and a bar for how long that took. */
+function report(node, longest, isRunning) {
+  const { node_id: id, applied, verifiers } = node;
+  const [total, took] = [verifierCount(node), node.refused_after_us ?? node.applied_after_us];
+  const isWhole = applied && (total === 0 || verifiers.acked === total);
+  const silent = applied === false ? 'is behind' : isRunning ? 'has not answered yet' : 'did not answer';
+  const text = !applied
+    ? `${silent}${isRunning ? '' : '; its lease has expired, so it accepts no session'}`
+    : total === 0
+      ? 'refuses'
+      : `refuses, with ${isWhole ? '' : `${verifiers.acked} of `}${count(total, 'verifier')}`;
+  const level = isWhole ? 'good' : isRunning ? 'plain' : 'warn';
+  return h(
+    'li',
+    { 'data-key': `node-${id}` },
+    sign(level),
+    h('span', {}, h('strong', {}, `Node ${id}`), ' ', text),
+    applied && took !== null && [bar(took / longest), h('span', { class: 'amount' }, elapsed(took))],
+  );
+}
+
+/** The verifiers that did not acknowledge, and other reasons for a wait. */
+function notes({ waited_for: waited, unbounded, unbounded_more: more }) {
+  const group = ({ node_id: node, api_key: key, verifiers }) => [
+    verifiers ? count(verifiers, 'verifier') : 'Verifiers',
+    key && [' with the API key ', named(key)],
+    ` on node ${node}`,
+  ];
+  const late = waited
+    .filter(({ why }) => WAITED[why])
+    .map((one) =>
+      h(
+        'li',
+        {},
+        one.api_key
+          ? [group(one), ` ${WAITED[one.why]}. Without a lease, a verifier accepts no session.`]
+          : `Node ${one.node_id}: ${WAITED[one.why]}.`,
+      ),
+    );
+  const open = unbounded.map((one) =>
+    h(
+      'li',
+      {},
+      group(one),
+      ' did not acknowledge, and may accept while stale',
+      one.accept_seconds ? `, for up to ${duration(one.accept_seconds)}.` : '.',
+    ),
+  );
+  const all = [...open, more && h('li', {}, `So may ${count(more, 'more group')} of verifiers.`), ...late].filter(
+    Boolean,
+  );
+  return all.length > 0 && h('ul', { class: 'note' }, all);
 }

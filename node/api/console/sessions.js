@@ -1,131 +1,197 @@
-// Finds sessions and shows them.
+// The devices of a user, the sessions from an address, and the page that leads to both.
 
-import { ask, get } from './api.js';
-import { problem } from './dialog.js';
-import { badge, facts, field, h, plain, prose, table, time } from './dom.js';
-import { end, endOlder } from './end.js';
-import { feed } from './feed.js';
+import { href, withQuery } from './address.js';
+import { get } from './api.js';
+import { can } from './caller.js';
+import { deviceFacts, deviceIcon, deviceName, hasName, line, members, moment } from './device.js';
+import { h } from './dom.js';
+import { heard } from './feed.js';
+import { activeSessions, focusSearch, search } from './find.js';
+import { ago, number } from './format.js';
+import { icon } from './icons.js';
+import { newestLogins } from './overview.js';
+import { badge, empty, facts, folded, heading, named, opens, pageQuery, pager, section, userLink } from './parts.js';
 
-const PAGE = 100;
-const isJwt = (text) => /^eyJ[\w-]*\.[\w-]+\.[\w-]*$/.test(text);
-const isCredential = (text) => text.startsWith('cft_') || isJwt(text);
-const explain = (text) => ask('/v1/sessions/explain', { [isJwt(text) ? 'session_jwt' : 'session_token']: text });
-const pathOf = (id) => `/v1/sessions/${encodeURIComponent(id)}`;
+const PAGE = 50;
+const USERS_MAX = 100;
 
-const STATUS = { active: 'good', revoked: 'bad', expired: 'plain' };
-const status = (session) => badge(STATUS[session.status] ?? 'plain', session.status);
-const device = ({ attributes }) => Object.entries(attributes).map(([name, value]) => h('span', { class: 'pair' }, h('small', {}, name), ' ', plain(value)));
-const factors = (list) => list.map(({ method }) => method).join(', ') || '–';
+const statusOf = (query) => (query.status === 'ended' ? 'ended' : 'active');
+const list = (filter, query) =>
+  get(`/admin/v1/sessions?${pageQuery(query, { ...filter, status: statusOf(query), limit: PAGE })}`);
 
-/** The search, and the sessions of a user: `#/sessions/<user id>`. */
-export function sessions(page) {
-  const user = page.parts.join('/');
-  const find = async (event) => {
-    event.preventDefault();
-    const text = event.target.elements.what.value.trim();
-    if (isCredential(text) || await isOwnToken(text)) return explainCredential(page, event.target, text);
-    const hash = text.startsWith('ses_') ? `#/session/${encodeURIComponent(text)}` : `#/sessions/${encodeURIComponent(text)}`;
-    if (location.hash === hash) dispatchEvent(new Event('hashchange'));
-    else location.hash = hash;
-  };
-  page.show('find', h('h1', {}, 'Sessions'), h('form', { class: 'row', onsubmit: find, role: 'search' },
-    field('User id, session id, session token or JWT', { name: 'what', required: true, value: user, autocomplete: 'off', spellcheck: 'false', maxlength: 16384 }),
-    h('button', { class: 'main' }, 'Find')));
-  const { can } = page.caller;
-  if (!user && can('sessions:revoke') && can('admin:write')) {
-    page.show('older', h('h2', {}, 'After a leak'), h('p', {}, 'End the sessions of all users that started before a moment.'),
-      h('p', { class: 'actions' }, h('button', { class: 'danger', onclick: () => endOlder({}, 'all users') }, 'End older sessions of all users …')));
+/** `#/sessions/<user id>` shows a user, `#/sessions?q=<text>` the users whose id begins with a text. */
+export const sessions = {
+  title: 'Sessions',
+  everyMs: 5000,
+  followsFeed: ({ id }) => heard.some(({ scope, user_id: user }) => id && (scope === 'all' || user === id)),
+  async load({ id, query }) {
+    if (!id) return query.q ? search(query.q, USERS_MAX) : get('/admin/v1/activity');
+    const found = await list({ user_id: id }, query);
+    return isUnknown(found) ? { ...found, similar: (await search(id, 5)).users } : found;
+  },
+  draw: (found, { id, query }) => (id ? user(id, found, query) : query.q ? users(query.q, found) : start(found)),
+};
+
+/** `#/address/<IP address>` */
+export const ofAddress = {
+  title: 'Address',
+  everyMs: 10000,
+  load: ({ id, query }) => list({ ip_address: id }, query),
+  draw: (found, { id, query }) => [
+    heading(named(id), 'Sessions that were started from this address.'),
+    devices(found, query, true, 'No active session has this address.'),
+  ],
+};
+
+const isUnknown = (found) => found.active_sessions + found.ended_sessions === 0;
+
+function start(activity) {
+  const what = 'A user by the beginning of the id, an IP address, a session id, a session token or a JWT.';
+  return [
+    heading('Sessions', 'Find a user, and end the session of a device everywhere.'),
+    h(
+      'div',
+      { class: 'card row' },
+      line(
+        h('span', { class: 'avatar' }, icon('search')),
+        ['Press ', h('kbd', {}, '/'), ' on any page to find'],
+        [what],
+        h('button', { class: 'main', onclick: focusSearch }, 'Find'),
+      ),
+    ),
+    newestLogins(activity),
+    can('sessions:revoke', 'admin:write') &&
+      section('After a leak', {
+        about: 'End the sessions of all users that started before a moment. These users have to log in again.',
+        action: opens('End older sessions of all users …', 'end-older', {}, { class: 'danger' }),
+      }),
+  ];
+}
+
+const userList = (found) =>
+  h(
+    'ul',
+    { class: 'card list' },
+    found.map((one) =>
+      h(
+        'li',
+        { 'data-key': one.user_id },
+        line(h('span', { class: 'avatar' }, icon('user')), userLink(one.user_id), [
+          activeSessions(one.active_sessions),
+          one.last_seen_at && ['last seen ', ago(one.last_seen_at)],
+        ]),
+      ),
+    ),
+  );
+
+const users = (text, found) => [
+  heading(
+    ['Users that begin with “', named(text), '”'],
+    found.more_users && `These are the first ${USERS_MAX}. Type more of the id to find the others.`,
+  ),
+  found.users.length > 0 ? userList(found.users) : empty('No such user', 'No user id begins with this text.'),
+];
+
+function user(id, found, query) {
+  if (isUnknown(found)) {
+    return [
+      heading(named(id)),
+      empty(
+        'No such user',
+        'Curfew has no session of this user, active or ended. It forgets an ended session ' +
+          'after some time, and a user with the last one.',
+      ),
+      found.similar.length > 0 && section('Similar ids', {}, userList(found.similar)),
+    ];
   }
-  if (user) list(page, user);
-  else document.querySelector('#field-what').focus();
+  const may = can('sessions:revoke') && found.active_sessions > 0;
+  return [
+    heading(
+      named(id),
+      activeSessions(found.active_sessions),
+      may && [
+        opens('End older ones …', 'end-older', { user: id }),
+        opens('End all …', 'end', { user: id }, { class: 'danger' }),
+      ],
+    ),
+    devices(found, query, false, 'This user has no active session.'),
+  ];
 }
 
-/** A session token that an application has chosen looks like any other text, and must not get into a URL either. */
-async function isOwnToken(text) {
-  if (text.startsWith('ses_') || !/^[!-~]{20,256}$/.test(text)) return false;
-  return explain(text).then(() => true, () => false);
+function devices(found, query, showsUsers, noneActive) {
+  const status = statusOf(query);
+  const tab = (name, text, total) =>
+    h(
+      'a',
+      { href: withQuery({ status: name === 'ended' && name }), 'aria-current': name === status && 'page' },
+      text,
+      ' ',
+      h('span', { class: 'quiet' }, number(total)),
+    );
+  const none = query.after
+    ? 'This page has no sessions any more.'
+    : status === 'active'
+      ? noneActive
+      : 'Curfew has no ended session here.';
+  return [
+    h(
+      'nav',
+      { class: 'tabs', 'aria-label': 'Status', 'data-key': 'tabs' },
+      tab('active', 'Active', found.active_sessions),
+      tab('ended', 'Ended', found.ended_sessions),
+    ),
+    found.sessions.length === 0
+      ? empty(none)
+      : h(
+          'ul',
+          { class: 'card list devices', 'data-key': 'devices' },
+          found.sessions.map((one) => device(one, showsUsers)),
+        ),
+    pager(found.next_cursor),
+    found.sessions.length > 0 &&
+      !found.sessions.some(hasName) &&
+      h(
+        'small',
+        {},
+        'To see devices by name, let your ' +
+          'application start sessions with the attributes user_agent and ip_address, and device_name if it knows one.',
+      ),
+  ];
 }
 
-/** Shows which session a credential belongs to, and whether it is good. The credential goes into a body, never into a URL. */
-async function explainCredential(page, form, text) {
-  try {
-    const explained = await explain(text);
-    form.reset();
-    page.show('found', explanation(explained),
-      explained.session_id && h('p', {}, h('a', { href: `#/session/${explained.session_id}` }, 'Show the session')));
-  } catch (failure) {
-    page.show('found', problem(failure));
-  }
-}
-
-function list(page, user) {
-  const cursors = [null];
-  let all = false;
-  const load = async () => {
-    const query = new URLSearchParams({ limit: PAGE, status: all ? 'all' : 'active' });
-    if (cursors.at(-1)) query.set('cursor', cursors.at(-1));
-    const { sessions: found, next_cursor: next } = await get(`/v1/users/${encodeURIComponent(user)}/sessions?${query}`);
-    const rows = found.map((session) => [h('a', { class: 'id', href: `#/session/${session.session_id}` }, session.session_id), status(session),
-      time(session.started_at), time(session.last_seen_at), factors(session.factors), h('div', { class: 'pairs' }, device(session))]);
-    const turn = (change) => () => {
-      change();
-      again();
-    };
-    page.show('list',
-      h('div', { class: 'head' }, h('h2', {}, 'Sessions of ', h('bdi', {}, user)),
-        h('label', { class: 'check' }, h('input', { type: 'checkbox', onchange: turn(() => { all = !all; cursors.length = 1; }) }), 'Ended ones too'),
-        page.caller.can('sessions:revoke') && [
-          h('button', { class: 'danger', onclick: () => end({ user_id: user }, `all sessions of ${user}`, again) }, 'End all …'),
-          h('button', { class: 'danger', onclick: () => endOlder({ user_id: user }, user, again) }, 'End older ones …')]),
-      table(`Sessions of ${user}, oldest first`, ['Session', 'Status', 'Started', 'Last seen', 'Factors', 'Attributes'], rows,
-        all ? 'The cluster knows no session of this user.' : 'This user has no active session.'),
-      h('p', { class: 'actions' },
-        h('button', { disabled: cursors.length === 1, onclick: turn(() => cursors.pop()) }, 'Previous'),
-        h('span', {}, `Page ${cursors.length}`),
-        h('button', { disabled: !next, onclick: turn(() => cursors.push(next)) }, 'Next')));
-  };
-  const again = page.every(5000, 'list', load);
-  page.on(feed, 'revocations', ({ detail }) => {
-    if (detail.some(({ scope, user_id: of }) => scope === 'all' || of === user)) again();
-  });
-}
-
-/** One session: `#/session/<session id>`. */
-export function session(page) {
-  const id = page.parts.join('/');
-  const again = page.every(5000, 'session', async () => {
-    const [{ session: found }, explained] = await Promise.all([get(pathOf(id)), get(`${pathOf(id)}/explain`)]);
-    const user = found.user_id;
-    const may = page.caller.can('sessions:revoke');
-    const values = (object) => (Object.keys(object).length ? facts(Object.entries(object).map(([name, value]) => [name, plain(value)])) : '–');
-    page.show('session',
-      h('h1', {}, 'Session'),
-      explanation(explained),
+function device(session, showsUser) {
+  const { session_id: id, status, revoked, actor, receipt } = session;
+  const [name, isActive] = [deviceName(session), status === 'active'];
+  const ended = revoked
+    ? ['ended ', ago(session.ended_at), ' by ', named(revoked.by)]
+    : ['expired ', ago(session.ended_at)];
+  const about = [...deviceFacts(session, { hasLink: !showsUser }), isActive ? ago(session.last_seen_at) : ended];
+  const title = [
+    showsUser && [userLink(session.user_id), ' on '],
+    named(name),
+    actor && [' ', badge('warn', 'Staff'), ' ', named(actor.user_id), ' acts as the user'],
+  ];
+  return h(
+    'li',
+    { 'data-key': id },
+    line(
+      deviceIcon(session),
+      title,
+      about,
+      isActive && can('sessions:revoke') && opens('End', 'end', { session: id }, { 'aria-label': `End ${name}` }),
+      receipt && h('a', { class: 'button', href: href('receipt', receipt) }, 'Receipt'),
+    ),
+    folded(
+      'Details',
       facts([
-        ['Session id', h('code', {}, found.session_id)],
-        ['User', user === null ? '– (a visitor who has not logged in)' : h('a', { href: `#/sessions/${encodeURIComponent(user)}` }, h('bdi', {}, user))],
-        found.actor && ['Acting as the user', h('bdi', {}, found.actor.user_id), ` (${found.actor.reason})`],
-        ['Started', time(found.started_at)],
-        ['Last seen', time(found.last_seen_at)],
-        ['Expires', time(found.expires_at)],
-        ['Expires if unused', time(found.idle_expires_at)],
-        found.ended_at && ['Ended', time(found.ended_at)],
-        found.revoked && ['Revoked by', found.revoked.by, found.revoked.reason ? ` (${found.revoked.reason})` : ''],
-        ['Factors', found.factors.length ? found.factors.map(({ method, at }) => h('div', {}, method, ' at ', time(at))) : '–'],
-        ['Audience', found.audience.join(', ')],
-        ['Version', String(found.version)],
+        ['Session', h('a', { href: href('session', id) }, h('code', {}, id))],
+        ['Application', named(session.application)],
+        ['Started', moment(session.started_at)],
+        ['Last seen', moment(session.last_seen_at)],
+        session.ended_at && ['Ended', moment(session.ended_at)],
+        revoked?.reason && ['Reason', named(revoked.reason)],
+        ...members(session.attributes),
       ]),
-      h('h2', {}, 'Attributes'), values(found.attributes),
-      h('h2', {}, 'Claims'), values(found.claims),
-      may && h('p', { class: 'actions' },
-        h('button', { class: 'danger', disabled: found.status !== 'active', onclick: () => end({ session_id: id }, 'this session', again) }, 'End this session …'),
-        user !== null && [
-          h('button', { class: 'danger', onclick: () => end({ user_id: user, except_session_id: id }, `all other sessions of ${user}`, again) }, 'End all others of the user …'),
-          h('button', { class: 'danger', onclick: () => end({ user_id: user }, `all sessions of ${user}`, again) }, 'End all of the user …')]));
-  });
-  page.on(feed, 'revocations', again);
-}
-
-function explanation({ detail, status: state }) {
-  return h('p', { class: 'note' }, badge(STATUS[state] ?? 'plain', state), ' ', prose(detail));
+    ),
+  );
 }

@@ -298,6 +298,13 @@ fn audit_log_leaves_out_the_consoles_reads() {
             Some(json!({"user_id": "bob"})),
             200,
         ),
+        (
+            "PATCH",
+            "/admin/v1/policy",
+            Some(json!({"leeway_seconds": 400, "dry_run": true})),
+            400,
+        ),
+        ("GET", "/admin/v1/sessions/ses_unknown", None, 404),
         ("POST", "/admin/v1/keys/rotate", None, 403),
     ] {
         assert_eq!(

@@ -144,7 +144,7 @@ fn session_shows_its_device() {
     let at = shown.text_of("/session/started_at");
     let wanted = json!({"session_id": session.id, "user_id": "device-31", "status": "active", "name": "MacBook Air",
         "browser": "Chrome", "system": "macOS", "place": "Berlin", "ip_address": "192.0.2.31",
-        "user_agent": CHROME_ON_MAC, "application": "root", "started_at": at, "last_seen_at": at, "ended_at": null,
+        "attributes": attributes, "application": "root", "started_at": at, "last_seen_at": at, "ended_at": null,
         "revoked": null, "actor": null, "receipt": null});
     assert_eq!(shown.body["session"], wanted);
 }

@@ -31,21 +31,40 @@ files! {
     "index.html" "text/html; charset=utf-8";
     "style.css" "text/css; charset=utf-8";
     "icon.svg" "image/svg+xml";
+    "address.js" SCRIPT;
     "api.js" SCRIPT;
     "apikeys.js" SCRIPT;
     "app.js" SCRIPT;
     "audit.js" SCRIPT;
+    "caller.js" SCRIPT;
     "cluster.js" SCRIPT;
+    "details.js" SCRIPT;
+    "device.js" SCRIPT;
     "dialog.js" SCRIPT;
     "dom.js" SCRIPT;
     "end.js" SCRIPT;
     "feed.js" SCRIPT;
+    "find.js" SCRIPT;
+    "format.js" SCRIPT;
+    "frame.js" SCRIPT;
+    "health.js" SCRIPT;
+    "icons.js" SCRIPT;
     "keys.js" SCRIPT;
     "live.js" SCRIPT;
+    "members.js" SCRIPT;
+    "overview.js" SCRIPT;
+    "parts.js" SCRIPT;
     "plot.js" SCRIPT;
     "policy.js" SCRIPT;
     "receipt.js" SCRIPT;
+    "repeat.js" SCRIPT;
+    "router.js" SCRIPT;
+    "routes.js" SCRIPT;
     "sessions.js" SCRIPT;
+    "settings.js" SCRIPT;
+    "status.js" SCRIPT;
+    "values.js" SCRIPT;
+    "verdict.js" SCRIPT;
 }
 
 /// `GET /console`

@@ -76,8 +76,7 @@ impl<'a> AuditNote<'a> {
         let is_audited = |(_, request): &(Audited, Rc<Request>)| {
             let extensions = request.extensions();
             // An open console reads every few seconds. Its sign-in shows who looks.
-            let is_left_out = self.code.is_none() && extensions.contains::<ConsoleRead>();
-            extensions.contains::<Caller>() && !is_left_out
+            extensions.contains::<Caller>() && !extensions.contains::<ConsoleRead>()
         };
         self.refused.is_some() || self.audited.as_ref().is_some_and(is_audited)
     }

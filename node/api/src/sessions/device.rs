@@ -38,7 +38,8 @@ pub(super) struct DeviceFacts {
     pub(super) place: Option<String>,
     /// The attribute `ip_address`, else `ip`.
     pub(super) ip_address: Option<String>,
-    user_agent: Option<String>,
+    /// All attributes, as the application has sent them.
+    attributes: Map<String, Value>,
 }
 
 impl DeviceFacts {
@@ -54,7 +55,7 @@ impl DeviceFacts {
             system: user_agent.and_then(system).map(str::to_owned),
             place: attributes.text("place").map(str::to_owned),
             ip_address: attributes.ip_address().map(str::to_owned),
-            user_agent: user_agent.map(str::to_owned),
+            attributes: attributes.0,
         }
     }
 }

@@ -71,6 +71,9 @@ impl WriteRequest for ChangePolicy {
     async fn read(call: &mut Call) -> Result<Self, Problem> {
         let in_header = Expected::read(call.headers())?;
         let change = PolicyChange::read(call.body_of_type(PATCH_TYPES).await?)?;
+        if change.dry_run {
+            call.only_reads();
+        }
         let expected = match change.version {
             Some(version) if !in_header.allows(version) => {
                 return Err(Problem::field(
@@ -107,7 +110,6 @@ impl WriteRequest for ChangePolicy {
             );
             call.selects((!target.is_empty()).then_some(target), None);
             if self.change.dry_run {
-                call.only_reads();
                 return Err(wanted.rehearsed(call, changed)?.into());
             }
             let next =

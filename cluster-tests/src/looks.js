@@ -1,0 +1,37 @@
+// Measures the page, and returns what does not fit. `looks.rs` runs this as the body of a function.
+
+const found = [];
+const note = (what, element) => found.push(`${what}: ${element.outerHTML.slice(0, 200)}`);
+
+/** Elements for screen readers are clipped to one pixel on purpose. */
+const isShown = (element) => element.checkVisibility() && !ancestors(element).some(isClipped);
+const isClipped = (element) => getComputedStyle(element).clipPath !== 'none';
+const ancestors = (element) => (element ? [element, ...ancestors(element.parentElement)] : []);
+
+/** How many lines the text of an element takes. */
+function lines(element) {
+  const range = document.createRange();
+  range.selectNodeContents(element);
+  const middles = [...range.getClientRects()].map(({ top, bottom }) => (top + bottom) / 2);
+  const height = parseFloat(getComputedStyle(element).fontSize);
+  return middles.filter((middle, at) => middles.slice(0, at).every((other) => Math.abs(other - middle) > height))
+    .length;
+}
+
+const page = document.documentElement;
+if (page.scrollWidth > page.clientWidth) found.push(`the page is ${page.scrollWidth} pixels wide`);
+
+for (const element of [...document.querySelectorAll('body :not(svg *, option)')].filter(isShown)) {
+  const { overflowX, textOverflow } = getComputedStyle(element);
+  const isField = element.matches('input, select, textarea');
+  const isTooWide = element.clientWidth > 0 && element.scrollWidth > element.clientWidth + 1 && !isField;
+  // A block of code may scroll.
+  if (isTooWide && overflowX === 'visible') note('its content sticks out', element);
+  else if (isTooWide && textOverflow !== 'ellipsis' && !element.matches('pre')) note('cut without a sign', element);
+  const isTooHigh = element.scrollHeight > element.clientHeight + 1 && !isField;
+  if (isTooHigh && overflowX !== 'visible' && !element.matches('dialog, nav, pre')) note('cut below', element);
+  if (element.matches('button, .button, .badge') && lines(element) > 1) note('breaks in two', element);
+  const lettersOnLine = element.matches('code:not(pre *)') && element.textContent.length / lines(element);
+  if (lettersOnLine && lines(element) > 2 && lettersOnLine < 12) note('runs down the page', element);
+}
+return found;

@@ -1,0 +1,67 @@
+// The part of the URL after `#` holds the view, its filters, its page and the open dialog:
+// `#/sessions/ann?status=ended&dialog=end&dialog.user=ann`. Browsers do not send this part to the node.
+
+/** Has the event `moved` after each change of the address. */
+export const address = new EventTarget();
+
+const isOfDialog = (name) => name === 'dialog' || name.startsWith('dialog.');
+
+function decode(text) {
+  try {
+    return decodeURIComponent(text);
+  } catch {
+    return text;
+  }
+}
+
+/** The address of a view. `id` names what it shows. Empty members of `query` are left out. */
+export function href(view, id = '', query = {}) {
+  const search = String(new URLSearchParams(Object.entries(query).filter(([, value]) => value)));
+  return `#/${view}${id === '' ? '' : `/${encodeURIComponent(id)}`}${search && `?${search}`}`;
+}
+
+/** The present address. `page` is the address without the dialog. */
+export function here() {
+  const [, view, id, search] = /^#?\/?([^/?]*)\/?([^?]*)\??(.*)$/s.exec(location.hash);
+  const all = [...new URLSearchParams(search)];
+  const query = Object.fromEntries(all.filter(([name]) => !isOfDialog(name)));
+  const ofDialog = all.filter(([name]) => isOfDialog(name));
+  const dialog = Object.fromEntries(ofDialog.map(([name, value]) => [name.slice('dialog.'.length) || 'name', value]));
+  return { view, id: decode(id), query, page: href(view, decode(id), query), dialog: dialog.name ? dialog : null };
+}
+
+/** The address of the present view with other filters. */
+export function withQuery(query) {
+  const { view, id } = here();
+  return href(view, id, query);
+}
+
+const tell = () => address.dispatchEvent(new Event('moved'));
+addEventListener('hashchange', tell);
+
+/** Goes to an address. The history entry keeps `state`, which is not in the URL. */
+export function go(to, state = {}) {
+  history[to === location.hash ? 'replaceState' : 'pushState'](state, '', to);
+  tell();
+}
+
+/** The address of the present page with a dialog. */
+export function withDialog(name, parameters = {}) {
+  const named = Object.entries(parameters).map(([key, value]) => [`dialog.${key}`, value]);
+  return withQuery({ ...here().query, dialog: name, ...Object.fromEntries(named) });
+}
+
+/** Opens a dialog. It takes the place of an open one, so that Back always returns to the page. */
+export function goToDialog(name, parameters) {
+  if (here().dialog) history.replaceState(history.state, '', withDialog(name, parameters));
+  else history.pushState({ isOverPage: true }, '', withDialog(name, parameters));
+  tell();
+}
+
+/** Takes the dialog out of the address. */
+export function leaveDialog() {
+  if (!here().dialog) return;
+  if (history.state?.isOverPage) return history.back();
+  history.replaceState(history.state, '', here().page);
+  tell();
+}

@@ -1,0 +1,103 @@
+// Numbers, durations and moments in words.
+
+import { h } from './dom.js';
+
+export const number = (value) => value.toLocaleString('en');
+
+/** "1 node", "3 nodes". */
+export const count = (value, noun) => `${number(value)} ${noun}${value === 1 ? '' : 's'}`;
+
+const AND = new Intl.ListFormat('en-GB');
+
+/** "2, 3 and 5". */
+export const listed = (parts) => AND.format(parts.map(String));
+
+/** Each unit with its size, the largest first. */
+export const UNITS = {
+  seconds: [
+    ['day', 86400],
+    ['hour', 3600],
+    ['minute', 60],
+    ['second', 1],
+  ],
+  milliseconds: [
+    ['second', 1000],
+    ['millisecond', 1],
+  ],
+  bytes: [
+    ['GiB', 2 ** 30],
+    ['MiB', 2 ** 20],
+    ['KiB', 2 ** 10],
+    ['byte', 1],
+  ],
+};
+
+/** The largest unit in which `value` is a whole number, and its size. */
+export const unitOf = (value, kind) =>
+  UNITS[kind].find(([, size]) => value && value % size === 0) ?? UNITS[kind].at(-1);
+
+/** An exact amount with its unit: "30 days", "64 KiB". `kind` is a name in `UNITS`. */
+export function amount(value, kind) {
+  const [unit, size] = unitOf(value, kind);
+  return unit.endsWith('B') ? `${number(value / size)} ${unit}` : count(value / size, unit);
+}
+
+/** A duration, rounded to its largest unit: "3 minutes". */
+export function duration(seconds) {
+  const [unit, size] = UNITS.seconds.find(([, size]) => seconds >= size * 0.995) ?? UNITS.seconds.at(-1);
+  return count(Math.round(seconds / size), unit);
+}
+
+/** How long a refusal took: "0.8 ms", "13 ms", "2.1 s". */
+export function elapsed(microseconds) {
+  const ms = microseconds / 1000;
+  if (ms >= 999.5) return `${(ms / 1000).toFixed(1)} s`;
+  return `${ms < 1 ? Math.max(0.1, ms).toFixed(1) : Math.round(ms)} ms`;
+}
+
+const LOCAL = new Intl.DateTimeFormat(undefined, { dateStyle: 'medium', timeStyle: 'medium' });
+const DAY = new Intl.DateTimeFormat(undefined, { dateStyle: 'medium' });
+const CLOCK = new Intl.DateTimeFormat(undefined, { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' });
+
+export const utc = (moment) => `${new Date(moment).toISOString().slice(0, 19).replace('T', ' ')} UTC`;
+
+/** "08:15" in the reader's time zone, with the date if that is not today. */
+export function clock(moment) {
+  const date = new Date(moment);
+  const isToday = date.toDateString() === new Date().toDateString();
+  return isToday ? CLOCK.format(date) : `${DAY.format(date)}, ${CLOCK.format(date)}`;
+}
+
+function hoverable(moment, text) {
+  const date = new Date(moment);
+  return h('time', { datetime: date.toISOString(), title: `${LOCAL.format(date)} (${utc(date)})` }, text);
+}
+
+const secondsUntil = (moment) => (new Date(moment) - Date.now()) / 1000;
+
+/** A past moment: "3 minutes ago". The exact time shows on hover. */
+export function ago(moment) {
+  if (!moment) return '–';
+  const seconds = -secondsUntil(moment);
+  return hoverable(moment, seconds < 60 ? 'just now' : `${duration(seconds)} ago`);
+}
+
+/** A moment that may be in the future: "in 30 days". */
+export function when(moment) {
+  const seconds = moment ? secondsUntil(moment) : 0;
+  return seconds >= 1 ? hoverable(moment, `in ${duration(seconds)}`) : ago(moment);
+}
+
+/** A moment in the reader's time zone, to the second. */
+export const exactly = (moment) => hoverable(moment, LOCAL.format(new Date(moment)));
+
+/** A text of the node, with its moments in the reader's time zone. */
+export const prose = (text) =>
+  text.split(/(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z)/).map((part, at) => (at % 2 ? exactly(part) : part));
+
+/** A text of the node as a sentence. It leaves a name such as `user_id` in lower case. */
+export const sentence = (text) =>
+  text.replace(/^[a-z](?=[a-z]*\b(?![.:]))/, (first) => first.toUpperCase()).replace(/[^.!?]$/, '$&.');
+
+/** A JSON value as text; a text without its quotes. */
+export const plain = (value) => (typeof value === 'string' ? value : JSON.stringify(value));

@@ -1,0 +1,71 @@
+// Asks the node every second how it and its cluster are. The header, the overview and the view of the cluster all
+// show this one answer, so they cannot contradict each other.
+
+import { get, readiness } from './api.js';
+import { repeat } from './repeat.js';
+
+const EVERY_MS = 1000;
+/** The browser remembers the ids and the addresses of the nodes, for a reload while this node is cut off. */
+const NODES = 'curfew-console-nodes';
+
+/**
+ * `outage` is `lost` if the node does not answer, `cutoff` if it does not reach a majority, else `null`. During an
+ * outage, `cluster` is the last answer before it, and `outageSince` its start if that is known. The event `checked`
+ * follows each answer.
+ */
+export const health = Object.assign(new EventTarget(), {
+  outage: null,
+  outageSince: null,
+  cluster: null,
+  conditions: [],
+  nodeId: null,
+});
+
+/** Begins to ask. Returns the same as `repeat`. */
+export const watchHealth = () =>
+  repeat(EVERY_MS, async (isWanted) => {
+    const [cluster, ready] = await Promise.allSettled([get('/admin/v1/cluster'), readiness()]);
+    if (!isWanted()) return;
+    if (cluster.value) remember(cluster.value);
+    health.cluster = cluster.value ?? health.cluster ?? JSON.parse(localStorage.getItem(NODES));
+    health.nodeId = health.cluster?.node_id ?? null;
+    note(cluster.value ? null : cluster.reason.code === 'node_stale' ? 'cutoff' : 'lost', ready.value);
+  });
+
+/** The same before the sign-in. The node then says only whether it is ready. */
+export const watchReadiness = () =>
+  repeat(EVERY_MS, async (isWanted) => {
+    const ready = await readiness().catch(() => null);
+    if (!isWanted()) return;
+    health.cluster = null;
+    const isCutOff = ready?.failing.includes('fresh') && !ready.failing.includes('formed');
+    note(!ready ? 'lost' : isCutOff ? 'cutoff' : null, ready);
+  });
+
+function remember({ node_id, members }) {
+  const nodes = JSON.stringify({
+    node_id,
+    members: members.map(({ node_id, api, voter }) => ({ node_id, api, voter })),
+  });
+  if (localStorage.getItem(NODES) !== nodes) localStorage.setItem(NODES, nodes);
+}
+
+/** Whether this page has seen the node at work. Only then does it know when an outage began. */
+let hasWorked = false;
+
+function note(outage, ready) {
+  const conditions = ready?.conditions ?? [];
+  if (outage !== health.outage) {
+    const [, staleMs] = /staleness (\d+) ms/.exec(conditions.find(({ name }) => name === 'fresh')?.detail) ?? [];
+    health.outageSince = staleMs ? Date.now() - Number(staleMs) : hasWorked ? Date.now() : null;
+  }
+  hasWorked = !outage;
+  Object.assign(health, { outage, conditions });
+  health.dispatchEvent(new Event('checked'));
+}
+
+/** Waits for the first answer, or for the news that there is none. */
+export async function firstCheck() {
+  if (health.cluster || health.outage) return;
+  await new Promise((resolve) => health.addEventListener('checked', resolve, { once: true }));
+}

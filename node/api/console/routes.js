@@ -1,0 +1,47 @@
+// The menu, the views and the dialogs, each with the scopes that it needs. Every console has `admin:read`.
+
+import { apiKeys, newApiKey, revokeApiKey, rotateApiKey } from './apikeys.js';
+import { audit } from './audit.js';
+import { cluster } from './cluster.js';
+import { session } from './details.js';
+import { end, endOlder } from './end.js';
+import { keys, rotateKey, withdrawKey } from './keys.js';
+import { live } from './live.js';
+import { changeMember, invite, manageMember, replaceMember, takeBack } from './members.js';
+import { overview } from './overview.js';
+import { policy } from './policy.js';
+import { keptReceipt, receiptDialog } from './receipt.js';
+import { ofAddress, sessions } from './sessions.js';
+
+const READ = ['sessions:read'];
+
+/** `menu` is the icon of a view in the menu. `under` names the item that is marked for a view without one. */
+export const VIEWS = {
+  overview: { view: overview, scopes: [], menu: 'overview' },
+  sessions: { view: sessions, scopes: READ, menu: 'user' },
+  address: { view: ofAddress, scopes: READ, under: 'sessions' },
+  session: { view: session, scopes: READ, under: 'sessions' },
+  receipt: { view: keptReceipt, scopes: READ, under: 'sessions' },
+  live: { view: live, scopes: [], menu: 'live' },
+  cluster: { view: cluster, scopes: [], menu: 'cluster' },
+  policy: { view: policy, scopes: [], menu: 'policy' },
+  keys: { view: keys, scopes: [], menu: 'key' },
+  'api-keys': { view: apiKeys, scopes: [], menu: 'code' },
+  audit: { view: audit, scopes: [], menu: 'log' },
+};
+
+export const DIALOGS = {
+  end: { dialog: end, scopes: [...READ, 'sessions:revoke'] },
+  'end-older': { dialog: endOlder, scopes: [...READ, 'sessions:revoke'] },
+  receipt: { dialog: receiptDialog, scopes: READ },
+  manage: { dialog: manageMember, scopes: [] },
+  change: { dialog: changeMember, scopes: [] },
+  replace: { dialog: replaceMember, scopes: ['admin:members'] },
+  invite: { dialog: invite, scopes: ['admin:members'] },
+  'take-back': { dialog: takeBack, scopes: ['admin:members'] },
+  rotate: { dialog: rotateKey, scopes: ['admin:keys'] },
+  withdraw: { dialog: withdrawKey, scopes: ['admin:keys'] },
+  'new-api-key': { dialog: newApiKey, scopes: ['admin:write'] },
+  'rotate-api-key': { dialog: rotateApiKey, scopes: ['admin:write'] },
+  'revoke-api-key': { dialog: revokeApiKey, scopes: ['admin:write'] },
+};
