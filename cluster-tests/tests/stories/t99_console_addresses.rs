@@ -199,7 +199,7 @@ fn changes_the_policy(browser: &Browser, client: &RecordingClient) {
     );
 
     has_dialog(browser, false);
-    browser.types("session_ttl_seconds", "0");
+    browser.types("session_ttl_seconds", &format!("{SELECT_ALL}8"));
     browser.sees("1 unsaved change");
     browser.clicks("API keys");
     browser.clicks("Discard and leave");

@@ -98,7 +98,11 @@ function target(text) {
 
 const row = (entry) => [
   String(entry.index),
-  [meaning(entry), entry.count > 1 && ` (${number(entry.count)} times)`, h('small', {}, h('code', {}, callOf(entry)))],
+  [
+    meaning(entry),
+    entry.count > 1 && ` (${number(entry.count)} times)`,
+    h('small', { class: 'cut', title: callOf(entry) }, h('code', {}, callOf(entry))),
+  ],
   (entry.target || entry.reason) && [
     target(entry.target ?? ''),
     entry.reason && h('small', {}, '“', named(entry.reason), '”'),
