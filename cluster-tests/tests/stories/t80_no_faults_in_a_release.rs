@@ -1,4 +1,4 @@
-//! No fault can be injected into `curfew`.
+//! The environment cannot inject a fault into `curfew`.
 //!
 //! The names of the variables that inject faults are in the program `faulty`, and none of them is
 //! in `curfew`.

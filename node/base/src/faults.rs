@@ -1,7 +1,8 @@
 //! Faults that tests inject into a node.
 //!
 //! Only the program `faulty` (`examples/faulty.rs`) calls [`enable`]. `curfew` never does, so its
-//! binary does not even contain the names of these settings.
+//! binary does not even contain the names of these settings. The nodes of `curfew demo` call
+//! [`use_relays`], so that the visitor can pull their cables.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -41,6 +42,17 @@ pub fn enable() -> Result<(), String> {
     FAULTS
         .set(faults)
         .map_err(|_| "the faults are enabled already".to_owned())
+}
+
+/// Lets this process reach each of these nodes at a port of this machine. Enables no other fault.
+pub fn use_relays(ports: impl Iterator<Item = (u64, u16)>) {
+    FAULTS.get_or_init(|| Faults {
+        wall_offset_file: None,
+        peer_addresses: ports
+            .map(|(id, port)| (id, format!("127.0.0.1:{port}")))
+            .collect(),
+        protocol: None,
+    });
 }
 
 /// The faults of this process; `None` if they are not enabled.

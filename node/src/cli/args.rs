@@ -162,6 +162,15 @@ pub(super) struct DemoArgs {
     /// Run a node of the demo, with the settings in this file, until standard input ends
     #[arg(long, hide = true, value_name = "FILE")]
     pub(super) node: Option<PathBuf>,
+    /// The ports on this machine through which that node reaches node 1, 2 and 3
+    #[arg(
+        long,
+        hide = true,
+        value_name = "PORT",
+        num_args = 3,
+        requires = "node"
+    )]
+    pub(super) relays: Vec<u16>,
 }
 
 #[derive(Debug, ClapArgs)]

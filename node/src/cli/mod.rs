@@ -124,9 +124,11 @@ fn run_on(
             return start(console, prepared, errors, serve);
         }
         Some(CurfewCommand::Demo(DemoArgs {
-            node: Some(file), ..
+            node: Some(file),
+            relays,
+            ..
         })) => {
-            crate::demo::stop_with_parent();
+            crate::demo::become_node(&relays);
             return start(console, load(&ServeArgs::of_file(file)), errors, serve);
         }
         Some(CurfewCommand::Demo(args)) => demo::run(console, &args),

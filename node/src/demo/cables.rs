@@ -1,12 +1,10 @@
 //! The network between the nodes, with a cable for each node that the visitor can pull.
 //!
-//! The other nodes reach a node only through its relay. While the cable at either end is pulled, an
+//! A node reaches each other node only through a relay. While the cable at either end is pulled, an
 //! open connection falls silent, and a new one fails.
 
-use super::callers::Callers;
 use super::nodes::{COUNT, DemoNodes};
 use curfew_base::clock::wait;
-use futures::FutureExt as _;
 use rustix::net::sockopt::set_socket_linger;
 use std::io;
 use std::sync::Arc;
@@ -21,45 +19,48 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// The pause after a failed `accept`, for example when the process has too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The listeners of the relays. The settings of the nodes need their ports.
+/// The listeners of the relays, one for each direction between two nodes.
 pub(super) struct Relays {
-    listeners: Vec<TcpListener>,
-    pub(super) ports: [u16; COUNT],
+    /// Each with the index of the node that calls, and of the node that it calls.
+    listeners: Vec<(usize, usize, TcpListener)>,
+    /// For each node, the ports at which it reaches all nodes. Its own place has 0.
+    pub(super) ports: [[u16; COUNT]; COUNT],
 }
 
 /// Whether the cable of each node is pulled.
 #[derive(Clone)]
 pub(super) struct Cables(watch::Sender<[bool; COUNT]>);
 
-/// The relay in front of one node.
+/// The way from one node to another.
 #[derive(Clone)]
 struct Relay {
+    from: usize,
     to: usize,
     peer_port: u16,
-    callers: Callers,
     cables: Cables,
 }
 
 impl Relays {
     pub(super) async fn bind() -> io::Result<Self> {
-        let (mut listeners, mut ports) = (Vec::new(), [0; COUNT]);
-        for port in &mut ports {
-            let listener = TcpListener::bind("127.0.0.1:0").await?;
-            *port = listener.local_addr()?.port();
-            listeners.push(listener);
+        let (mut listeners, mut ports) = (Vec::new(), [[0; COUNT]; COUNT]);
+        for (from, ports) in ports.iter_mut().enumerate() {
+            for to in (0..COUNT).filter(|to| *to != from) {
+                let listener = TcpListener::bind("127.0.0.1:0").await?;
+                ports[to] = listener.local_addr()?.port();
+                listeners.push((from, to, listener));
+            }
         }
         Ok(Self { listeners, ports })
     }
 
     /// Runs the relays until the runtime ends.
-    pub(super) fn start(self, nodes: &Arc<DemoNodes>) -> Cables {
+    pub(super) fn start(self, nodes: &DemoNodes) -> Cables {
         let cables = Cables(watch::Sender::default());
-        let callers = Callers::start(nodes.clone());
-        for (to, listener) in self.listeners.into_iter().enumerate() {
+        for (from, to, listener) in self.listeners {
             let relay = Relay {
+                from,
                 to,
                 peer_port: nodes.peer_port(to),
-                callers: callers.clone(),
                 cables: cables.clone(),
             };
             tokio::spawn(relay.accept(listener));
@@ -100,34 +101,21 @@ impl Relay {
     }
 
     async fn forward(&self, mut caller: TcpStream) -> io::Result<()> {
-        let ports = (caller.peer_addr()?.port(), caller.local_addr()?.port());
-        let from = self.callers.find(ports).shared();
-        // The search for the caller takes time, so a new connection waits for it only if it matters.
-        let pulled = self.cables.pulled();
-        if pulled[self.to] || (pulled.contains(&true) && self.is_cut(from.clone().await, &pulled)) {
+        let is_cut = |pulled: &[bool; COUNT]| pulled[self.from] || pulled[self.to];
+        if is_cut(&self.cables.pulled()) {
             // A reset leaves no socket in TIME_WAIT.
             return Ok(set_socket_linger(&caller, Some(Duration::ZERO))?);
         }
         let mut node = TcpStream::connect(("127.0.0.1", self.peer_port)).await?;
         caller.set_nodelay(true)?;
         node.set_nodelay(true)?;
-        let cut = async {
-            let from = from.await;
-            self.cables.until(|pulled| self.is_cut(from, pulled)).await;
-            from
-        };
-        let from = tokio::select! {
+        tokio::select! {
             biased;
-            from = cut => from,
+            () = self.cables.until(is_cut) => {}
             copied = tokio::io::copy_bidirectional(&mut caller, &mut node) => return copied.map(drop),
-        };
-        let plugged = self.cables.until(|pulled| !self.is_cut(from, pulled));
+        }
+        let plugged = self.cables.until(|pulled| !is_cut(pulled));
         let _ = wait::timeout(SILENCE_MAX, plugged).await;
         Ok(())
-    }
-
-    /// An unknown caller may be any node.
-    fn is_cut(&self, from: Option<usize>, pulled: &[bool; COUNT]) -> bool {
-        pulled[self.to] || from.map_or(pulled.contains(&true), |from| pulled[from])
     }
 }

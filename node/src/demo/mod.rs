@@ -6,7 +6,6 @@
 
 mod browser;
 mod cables;
-mod callers;
 mod cookies;
 mod examples;
 mod nodes;
@@ -17,7 +16,7 @@ mod sessions;
 mod shop;
 mod story;
 
-pub use nodes::stop_with_parent;
+pub use nodes::become_node;
 
 use cables::{Cables, Relays};
 use curfew_base::clock::Clock;

@@ -2,8 +2,8 @@
 
 use super::DemoError;
 use curfew_base::clock::wait;
-use curfew_base::dice;
 use curfew_base::secret::hex;
+use curfew_base::{dice, faults};
 use reqwest::Client;
 use reqwest::header::CONTENT_TYPE;
 use serde_json::{Value, json};
@@ -30,8 +30,8 @@ pub(super) struct DemoNodes {
     processes: [Mutex<Option<Child>>; COUNT],
     /// The ports of `api`, `admin` and `peer` of each node.
     ports: [[u16; 3]; COUNT],
-    /// The port at which the other nodes reach each node: that of its relay.
-    relay_ports: [u16; COUNT],
+    /// For each node, the ports of the relays through which it reaches the others.
+    relay_ports: [[u16; COUNT]; COUNT],
     program: PathBuf,
     /// Sends requests to the nodes and to the shop.
     pub(super) client: Client,
@@ -78,7 +78,7 @@ impl Drop for Folder {
 
 impl DemoNodes {
     /// Starts the processes. They form a cluster by themselves.
-    pub(super) fn start(relay_ports: [u16; COUNT]) -> Result<Self, DemoError> {
+    pub(super) fn start(relay_ports: [[u16; COUNT]; COUNT]) -> Result<Self, DemoError> {
         let failed = |what| move |error| DemoError::Io(what, error);
         let folder = Folder::create().map_err(failed("create its folder"))?;
         let nodes = Self {
@@ -112,7 +112,7 @@ impl DemoNodes {
         let quoted = |path: &Path| Value::from(path.to_string_lossy()).to_string();
         let in_folder = |name: &str| quoted(&self.folder.0.join(name));
         let peer = |at: usize| {
-            let (api, peer) = (self.ports[at][0], self.relay_ports[at]);
+            let [api, _, peer] = self.ports[at];
             format!(
                 "{{ id = {}, peer = \"127.0.0.1:{peer}\", api = \"127.0.0.1:{api}\" }}",
                 at + 1
@@ -160,7 +160,9 @@ impl DemoNodes {
         }
         command
             .args(["demo", "--node"])
-            .arg(self.folder.0.join(format!("node-{}.toml", at + 1)));
+            .arg(self.folder.0.join(format!("node-{}.toml", at + 1)))
+            .arg("--relays")
+            .args(self.relay_ports[at].map(|port| port.to_string()));
         *process = Some(
             command
                 .stdin(Stdio::piped())
@@ -336,9 +338,17 @@ fn free_ports() -> io::Result<[[u16; 3]; COUNT]> {
     Ok(ports)
 }
 
+/// Prepares this process to be a node of the demo. `relays` has a port for each node, the first one
+/// for node 1; with 0, this node needs no relay for that one.
+pub fn become_node(relays: &[u16]) {
+    let relays = (1..).zip(relays.iter().copied());
+    faults::use_relays(relays.filter(|(_, port)| *port != 0));
+    stop_with_parent();
+}
+
 /// Stops this process when the demo that started it has ended. Even if the demo was killed, the
 /// pipe on standard input is closed then.
-pub fn stop_with_parent() {
+fn stop_with_parent() {
     std::thread::spawn(|| {
         let _ = io::copy(&mut io::stdin(), &mut io::sink());
         let _ =
