@@ -12,25 +12,10 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 
-/// The page must fit these screens. On the last three, the story must fit without scrolling.
-const SCREENS: [(u32, u32); 6] = [
-    (360, 740),
-    (768, 1024),
-    (1024, 768),
-    (1280, 800),
-    (1440, 900),
-    (1920, 1080),
-];
-/// Returns the elements whose content is wider than they are. It measures with the font of the page,
-/// and with the wide font that many Linux systems fall back to.
-const OVERFLOWS: &str = "return ['', 'DejaVu Sans'].flatMap((font) => {
+/// Returns whether the first screen has the whole story, also in a wide font.
+const IS_ON_ONE_SCREEN: &str = "return ['DejaVu Sans', ''].every((font) => {
     document.body.style.fontFamily = font;
-    const boxes = 'html, header, #steps, #guide, button, .box, .devices, .screen, .content, .measure, fieldset';
-    const found = [...document.querySelectorAll(boxes)].filter((it) => it.scrollWidth > it.clientWidth);
-    const nodes = document.getElementById('nodes');
-    if (innerWidth >= 1280 && nodes.getBoundingClientRect().bottom + scrollY > innerHeight) found.push(nodes);
-    document.body.style.fontFamily = '';
-    return found.map((it) => `${font}: ${it.outerHTML.slice(0, 120)}`);
+    return document.getElementById('nodes').getBoundingClientRect().bottom + scrollY <= innerHeight;
 })";
 
 /// Notes in `pressed` the text of the next button that is pressed, if that button has an action.
@@ -205,23 +190,17 @@ impl DemoPage<'_> {
             .run("return fetch('/story').then((answer) => answer.json())")
     }
 
-    /// Checks the page on each screen, in light and in dark.
+    /// Checks that a laptop shows the story without scrolling.
     ///
     /// # Panics
-    /// When something overflows.
+    /// When it does not.
     #[track_caller]
-    pub fn fits(self, state: &str) {
-        for (width, height) in SCREENS {
-            for scheme in ["light", "dark"] {
-                self.0.looks(width, height, scheme);
-                assert_eq!(
-                    self.0.run(OVERFLOWS),
-                    json!([]),
-                    "{state}, {scheme}, at {width} pixels"
-                );
-            }
+    pub fn is_on_one_screen(self, state: &str) {
+        for (width, height) in [(1440, 900), (1280, 800)] {
+            self.0.looks(width, height, "light");
+            let is_so = self.0.run(IS_ON_ONE_SCREEN);
+            assert_eq!(is_so, true, "{state}, at {width} pixels");
         }
-        self.0.looks(1280, 800, "light");
     }
 }
 

@@ -8,6 +8,20 @@ const isShown = (element) => element.checkVisibility() && !ancestors(element).so
 const isClipped = (element) => getComputedStyle(element).clipPath !== 'none';
 const ancestors = (element) => (element ? [element, ...ancestors(element.parentElement)] : []);
 
+/** A drawing may stick out of its element on purpose, but no text and no control. */
+function hasTextOutside(element) {
+  const { right } = element.getBoundingClientRect();
+  const texts = document.createTreeWalker(element, NodeFilter.SHOW_TEXT);
+  const range = document.createRange();
+  while (texts.nextNode()) {
+    range.selectNode(texts.currentNode);
+    if (isShown(texts.currentNode.parentElement) && range.getBoundingClientRect().right > right + 1) return true;
+  }
+  return [...element.querySelectorAll('button, input, select')].some(
+    (it) => it.getBoundingClientRect().right > right + 1,
+  );
+}
+
 /** How many lines the text of an element takes. */
 function lines(element) {
   const range = document.createRange();
@@ -18,20 +32,29 @@ function lines(element) {
     .length;
 }
 
-const page = document.documentElement;
-if (page.scrollWidth > page.clientWidth) found.push(`the page is ${page.scrollWidth} pixels wide`);
+function measure() {
+  const page = document.documentElement;
+  if (page.scrollWidth > page.clientWidth) found.push(`the page is ${page.scrollWidth} pixels wide`);
 
-for (const element of [...document.querySelectorAll('body :not(svg *, option)')].filter(isShown)) {
-  const { overflowX, textOverflow } = getComputedStyle(element);
-  const isField = element.matches('input, select, textarea');
-  const isTooWide = element.clientWidth > 0 && element.scrollWidth > element.clientWidth + 1 && !isField;
-  // A block of code may scroll.
-  if (isTooWide && overflowX === 'visible') note('its content sticks out', element);
-  else if (isTooWide && textOverflow !== 'ellipsis' && !element.matches('pre')) note('cut without a sign', element);
-  const isTooHigh = element.scrollHeight > element.clientHeight + 1 && !isField;
-  if (isTooHigh && overflowX !== 'visible' && !element.matches('dialog, nav, pre')) note('cut below', element);
-  if (element.matches('button, .button, .badge') && lines(element) > 1) note('breaks in two', element);
-  const lettersOnLine = element.matches('code:not(pre *)') && element.textContent.length / lines(element);
-  if (lettersOnLine && lines(element) > 2 && lettersOnLine < 12) note('runs down the page', element);
+  for (const element of [...document.querySelectorAll('body :not(svg *, option)')].filter(isShown)) {
+    const { overflowX, textOverflow } = getComputedStyle(element);
+    const isField = element.matches('input, select, textarea');
+    const isTooWide = element.clientWidth > 0 && element.scrollWidth > element.clientWidth + 1 && !isField;
+    if (isTooWide && overflowX === 'visible' && hasTextOutside(element)) note('its text sticks out', element);
+    // A block of code may scroll.
+    if (isTooWide && overflowX !== 'visible' && textOverflow !== 'ellipsis' && !element.matches('pre'))
+      note('cut without a sign', element);
+    const isTooHigh = element.scrollHeight > element.clientHeight + 1 && !isField;
+    if (isTooHigh && overflowX !== 'visible' && !element.matches('dialog, nav, pre')) note('cut below', element);
+    if (element.matches('button, .button, .badge') && lines(element) > 1) note('breaks in two', element);
+    const lettersOnLine = element.matches('code:not(pre *)') && element.textContent.length / lines(element);
+    if (lettersOnLine && lines(element) > 2 && lettersOnLine < 12) note('runs down the page', element);
+  }
 }
-return found;
+
+// The page's own font, and a wide one that many Linux machines have in its place.
+for (const font of ['DejaVu Sans', '']) {
+  document.body.style.fontFamily = font;
+  measure();
+}
+return [...new Set(found)];

@@ -2,7 +2,7 @@
 
 use crate::binary;
 use crate::browser::Browser;
-use serde_json::{Value, json};
+use serde_json::json;
 
 /// The file `axe.min.js` of the npm package `axe-core`. It finds what hinders people with
 /// disabilities.
@@ -45,46 +45,40 @@ impl Looks {
         }
     }
 
-    /// Checks the page that the browser shows.
+    /// Checks the page that the browser shows: [`fits`], then axe.
     ///
     /// # Panics
-    /// When axe finds something, or when something does not fit (`looks.js`).
+    /// When something does not fit, or axe finds something.
     #[track_caller]
     pub fn check(&self, browser: &Browser, page: &str) {
-        if let Some(axe) = self
-            .axe
-            .as_ref()
-            .filter(|_| browser.run("return typeof axe") == json!("undefined"))
-        {
+        fits(browser, page);
+        let Some(axe) = &self.axe else { return };
+        if browser.run("return typeof axe") == json!("undefined") {
             let _ = browser.run(axe);
         }
-        for (width, height) in SCREENS {
-            for scheme in ["light", "dark"] {
-                browser.looks(width, height, scheme);
-                assert_eq!(
-                    self.find(browser, (width, height)),
-                    Vec::<String>::new(),
-                    "{page}, {scheme}, at {width} pixels"
-                );
-            }
-        }
-        browser.looks(WIDE.0, WIDE.1, "light");
-    }
-
-    fn find(&self, browser: &Browser, screen: (u32, u32)) -> Vec<String> {
-        let misfits = browser.run(MEASURE);
         // axe is slow, and the other two screens have no elements or colours of their own.
-        let found = if self.axe.is_some() && [WIDE, NARROW].contains(&screen) {
-            browser.run(FIND)
-        } else {
-            json!([])
-        };
-        [&misfits, &found]
-            .into_iter()
-            .flat_map(Value::as_array)
-            .flatten()
-            .filter_map(Value::as_str)
-            .map(str::to_owned)
-            .collect()
+        finds_nothing(browser, page, &[WIDE, NARROW], FIND);
     }
+}
+
+/// Measures the page that the browser shows, on all screens.
+///
+/// # Panics
+/// When something does not fit (`looks.js`).
+#[track_caller]
+pub fn fits(browser: &Browser, page: &str) {
+    finds_nothing(browser, page, &SCREENS, MEASURE);
+}
+
+/// Runs a script on each screen, in light and in dark. It must return an empty list.
+#[track_caller]
+fn finds_nothing(browser: &Browser, page: &str, screens: &[(u32, u32)], script: &str) {
+    for (width, height) in screens {
+        for scheme in ["light", "dark"] {
+            browser.looks(*width, *height, scheme);
+            let found = browser.run(script);
+            assert_eq!(found, json!([]), "{page}, {scheme}, at {width} pixels");
+        }
+    }
+    browser.looks(WIDE.0, WIDE.1, "light");
 }

@@ -186,7 +186,8 @@ fn ends_a_stolen_laptop(browser: &Browser, looks: &Looks, cluster: &TestCluster)
     browser.clicks("End all others");
     browser.sees("This ends 2 sessions");
     browser.clicks("End 2 sessions");
-    browser.sees("Refused everywhere after");
+    browser.waits("document.querySelector('dialog .share')");
+    browser.sees("2 sessions of ada");
     close(browser);
     browser.go("about:blank");
     browser.turns();

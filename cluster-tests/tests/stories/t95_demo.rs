@@ -14,7 +14,7 @@ use cluster_tests::browser::Browser;
 use cluster_tests::cluster::PATIENCE;
 use cluster_tests::demo::{DemoPage, DemoProcess};
 use cluster_tests::facts::wait_for;
-use cluster_tests::looks::Looks;
+use cluster_tests::looks::{self, Looks};
 use cluster_tests::pictures;
 use serde_json::{Value, json};
 
@@ -34,7 +34,7 @@ fn t95_demo_tells_its_story_on_one_page() {
     let (demo, [first, second]) = DemoProcess::start();
     browser.go(&first);
     page.offers("Log out everywhere");
-    page.fits("at the start");
+    page.is_on_one_screen("at the start");
     looks.check(&browser, "the demo at the start");
     first_click(page);
 
@@ -53,7 +53,7 @@ fn t95_demo_tells_its_story_on_one_page() {
     let cut = leader(page);
     page.takes_step("Pull the leader’s cable");
     logs_in_and_out_without(page, cut, "Cut off, refuses");
-    page.fits("with a node that is cut off");
+    page.is_on_one_screen("with a node that is cut off");
     looks.check(&browser, "the demo with a node that is cut off");
     page.takes_step(&format!("Plug node {cut} in again"));
     page.takes_step("Use it in your application");
@@ -117,7 +117,8 @@ fn two_nodes_fail(page: DemoPage<'_>) {
     page.shows("#story", "Two nodes are gone");
     both_devices_show(page, "503 stale");
     page.shows("#nodes li:nth-child(3)", "Not ready");
-    page.fits("with two nodes gone");
+    page.is_on_one_screen("with two nodes gone");
+    looks::fits(page.0, "the demo with two nodes gone");
     page.presses("#go", "Start node 1 again");
     both_devices_show(page, "200 accepted");
     page.presses("[aria-label='Plug in: node 2']", "Plug in");
