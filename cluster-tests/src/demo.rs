@@ -128,6 +128,17 @@ impl DemoPage<'_> {
         self.uses("#go", label, || self.0.presses("\n"));
     }
 
+    /// As [`Self::takes_step`], until the page offers another step. During an election, a login or a
+    /// logout can fail. The page then offers it again.
+    #[track_caller]
+    pub fn completes_step(self, label: &str) {
+        wait_for(&format!("the end of {label:?}"), PATIENCE, || {
+            self.takes_step(label);
+            let next = self.shows("body:not(.acting) #go:not([aria-disabled])", "");
+            (next != label).then_some(())
+        });
+    }
+
     /// Waits until the main button offers this step, and clicks it.
     #[track_caller]
     pub fn clicks_step(self, label: &str) {

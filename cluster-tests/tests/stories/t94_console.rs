@@ -2,14 +2,15 @@
 //!
 //! 1. A wrong API key is refused. The root key opens the overview of node 1.
 //! 2. A user id with HTML stays text. A long id and a long user agent fit every screen.
-//! 3. A laptop is stolen. The operator ends its session with the keyboard alone, and gets a receipt.
-//! 4. The link of the receipt opens on node 2, in another window. That console ends the user's other
+//! 3. Every view opens, and everybody can use it (`looks`).
+//! 4. A laptop is stolen. The operator ends its session with the keyboard alone, and gets a receipt.
+//! 5. The link of the receipt opens on node 2, in another window. That console ends the user's other
 //!    sessions, and they disappear from the first window without reloading.
-//! 5. A follower is killed. The page marks it within 2 seconds, and says what that means.
-//! 6. Every view opens, and everybody can use it (`looks`). The browser has reported no error of
-//!    the page, the page has asked no other host, and the audit log has none of its reads.
-//! 7. Node 1 is killed. The page says so, and continues when the node is back.
-//! 8. The session of the console is revoked, and the page asks for a new sign-in.
+//! 6. A follower is killed. The page marks it within 2 seconds, and says what that means.
+//! 7. The audit log has none of the console's reads. The browser has reported no error of the page,
+//!    and the page has asked no other host.
+//! 8. Node 1 is killed. The page says so, and continues when the node is back.
+//! 9. The session of the console is revoked, and the page asks for a new sign-in.
 
 use super::console::{ENTER, TAB, close, has_dialog, sign_in, view};
 use super::t54_confirmed_everywhere::AckingSubscriber;
@@ -102,16 +103,18 @@ fn t94_console_shows_and_ends_sessions() {
     );
     browser.sees("You are on node 1");
 
-    ends_a_stolen_laptop(&browser, &looks, &cluster);
     shows_odd_texts(&browser, &looks, &client);
-    marks_a_killed_node(&browser, &looks, &cluster);
     opens_every_view(&browser, &looks, &client);
+    ends_a_stolen_laptop(&browser, &looks, &cluster);
+    marks_a_killed_node(&browser, &looks, &cluster);
+    has_no_reads_in_the_audit_log(&client);
     assert_eq!(browser.foreign(), json!([]));
     assert_eq!(browser.complaints(), Vec::<String>::new());
 
+    view(&browser, "audit", "Laptop stolen");
     cluster.kill(1);
     browser.sees("Connection lost");
-    browser.sees("POST /console/session");
+    browser.sees("Laptop stolen");
     cluster.start(1);
     cluster.all_fresh();
     browser.waits("document.querySelector('#connection').innerText === ''");
@@ -124,6 +127,9 @@ fn t94_console_shows_and_ends_sessions() {
 
 fn ends_a_stolen_laptop(browser: &Browser, looks: &Looks, cluster: &TestCluster) {
     let client = cluster.client("t94-laptop");
+    // A node that has just started holds its first confirmation back for as long as a lease lasts.
+    let first = cluster.client("t94-first").everywhere().patience(PATIENCE);
+    first.revoke_user(1, "nobody", None).done("a confirmation");
     let verifiers = [1, 2, 2, 3].map(|node| AckingSubscriber::on(cluster, node));
     verifiers.iter().for_each(AckingSubscriber::wait_counted);
     let device = |user, agent, ip, place| {
@@ -195,7 +201,7 @@ fn ends_a_stolen_laptop(browser: &Browser, looks: &Looks, cluster: &TestCluster)
     view(browser, "sessions/ada?status=ended", "Receipt");
 
     view(browser, "overview", "Laptop stolen");
-    browser.waits("[...document.querySelectorAll('.tile .figure')].map((it) => it.innerText).join() === '2,5,3,None yet'");
+    browser.waits("[...document.querySelectorAll('.tile .figure')].map((it) => it.innerText).join() === '3,7,4,None yet'");
     if pictures::are_wanted() {
         fill_the_plots(cluster);
         pictures::save(browser, PICTURE, "console-overview");
@@ -234,7 +240,7 @@ fn shows_odd_texts(browser: &Browser, looks: &Looks, client: &RecordingClient) {
     log_in(
         client,
         &user,
-        &json!({"user_agent": agent, "device_name": "m".repeat(200)}),
+        &json!({"user_agent": agent, "device_name": "m".repeat(200), "ip": "192.0.2.1"}),
     );
     browser.types("what", "WWW");
     browser.sees("1 active session");
@@ -275,7 +281,7 @@ fn marks_a_killed_node(browser: &Browser, looks: &Looks, cluster: &TestCluster) 
     view(browser, "overview", "Node 3 is down since");
     browser.sees("Logins go on. One more failure would stop them.");
     browser.sees("Start node 3 again");
-    looks.check(browser, "the overview");
+    looks.check(browser, "the overview with a node that is down");
     cluster.start(3);
     cluster.all_fresh();
     browser.sees("Healthy: 3 of 3 nodes");
@@ -292,7 +298,8 @@ fn opens_every_view(browser: &Browser, looks: &Looks, client: &RecordingClient) 
         .done("an API key");
     for (name, text) in [
         ("sessions", "After a leak"),
-        ("address/203.0.113.69?status=ended", "ada on MacBook Air"),
+        ("overview", "Newest logouts"),
+        ("address/192.0.2.1?status=ended", "www on mmm"),
         ("live", "All sessions of www"),
         ("keys", "Only verify"),
         ("policy", "max_staleness_ms"),
@@ -307,7 +314,9 @@ fn opens_every_view(browser: &Browser, looks: &Looks, client: &RecordingClient) 
             assert_eq!(browser.run(dates), json!(["in 30 days"]));
         }
     }
-    // Only the console has asked for these.
+}
+
+fn has_no_reads_in_the_audit_log(client: &RecordingClient) {
     let log = client.ask_admin(1, "GET", "/admin/v1/audit?limit=1000", None);
     let log = log.expect("an answer").body["entries"].to_string();
     assert!(log.contains("Laptop stolen"), "{log}");

@@ -100,7 +100,11 @@ fn t98_dangerous_dialogs_need_more_than_enter() {
     has_dialog(&browser, true);
     // Without an overlap, the console's session ends at once.
     let _ = browser.run("document.querySelector('[name=minutes]').value = 0");
+    // The reader presses Escape while the node has not answered yet.
+    cluster.pause(1);
     choose(&browser);
+    browser.presses(ESCAPE);
+    cluster.resume(1);
     browser.sees("Your session of the console has ended");
     for _ in 0..2 {
         browser.presses(ENTER);

@@ -201,6 +201,9 @@ fn changes_the_policy(browser: &Browser, client: &RecordingClient) {
     has_dialog(browser, false);
     browser.types("session_ttl_seconds", &format!("{SELECT_ALL}8"));
     browser.sees("1 unsaved change");
+    browser.clicks("Sign out");
+    browser.clicks("Stay");
+    has_dialog(browser, false);
     browser.clicks("API keys");
     browser.clicks("Discard and leave");
     browser.sees("There is no API key besides the root key");

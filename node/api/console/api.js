@@ -16,6 +16,10 @@ export const events = new EventTarget();
 const tell = (name) => events.dispatchEvent(new Event(name));
 
 const PATIENCE_MS = 5000;
+/** A receipt is silent while it waits for a lease. The policy allows one of 60 seconds. */
+const LEASE_PATIENCE_MS = 70000;
+/** For a request that visits all sessions. */
+export const SCAN = { patience: 30000 };
 const ENDED = ['api_key_missing', 'api_key_invalid'];
 
 /** Aborts a request when the node has been silent for so long. */
@@ -23,11 +27,11 @@ function impatience(ms) {
   const controller = new AbortController();
   let timer;
   const stop = () => clearTimeout(timer);
-  const heard = () => {
+  const heard = (next) => {
     stop();
-    timer = setTimeout(() => controller.abort(), ms);
+    timer = setTimeout(() => controller.abort(), next);
   };
-  heard();
+  heard(ms);
   return { signal: controller.signal, heard, stop };
 }
 
@@ -38,7 +42,7 @@ async function lastEvent(stream, each, heard) {
   for (;;) {
     const { done, value } = await reader.read();
     if (done) throw new Error('The stream has ended early.');
-    heard();
+    heard(LEASE_PATIENCE_MS);
     const events = (rest + value).split('\n\n');
     rest = events.pop();
     for (const event of events) {
@@ -108,7 +112,7 @@ function read(answer) {
 }
 
 /** Reads from the node. */
-export const get = async (path) => read(await request('GET', path));
+export const get = async (path, options) => read(await request('GET', path, options));
 
 /** The state of the node, which it tells with the status 503 too. */
 export async function readiness() {
@@ -120,7 +124,8 @@ export async function readiness() {
 }
 
 /** Asks something that changes nothing. The parameters are in the body, because they may be secret. */
-export const ask = async (path, body, method = 'POST') => read(await request(method, path, { body }));
+export const ask = async (path, body, { method = 'POST', patience } = {}) =>
+  read(await request(method, path, { body, patience }));
 
 const UNKNOWN = 'The node did not answer in time, so the outcome is unknown. Look at the page before you try again.';
 

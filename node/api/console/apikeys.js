@@ -41,7 +41,7 @@ const purposeOf = (scopes) => PURPOSES.find(([, , of]) => String(of.toSorted()) 
 
 export const apiKeys = {
   title: 'API keys',
-  everyMs: 5000,
+  everyMs: () => 5000,
   load: ({ query }) => get(`${PATH}?${pageQuery(query, { limit: 50 })}`),
   draw: ({ api_keys: all, next_cursor: next }) => [
     heading(

@@ -9,7 +9,7 @@ import { frame } from './frame.js';
 import { health, watchHealth, watchReadiness } from './health.js';
 import { logo } from './icons.js';
 import { field, problem } from './parts.js';
-import { startRouter, stopRouter } from './router.js';
+import { startRouter, stopRouter, unlessChanged } from './router.js';
 import { DIALOGS, VIEWS } from './routes.js';
 import { verdictCard } from './status.js';
 
@@ -92,7 +92,7 @@ async function signOut(note) {
 async function begin() {
   await identify();
   if (!caller) return showSignIn(null, true);
-  show(frame(() => signOut('You have signed out.')));
+  show(frame(() => unlessChanged(() => signOut('You have signed out.'))));
   loops = [watchHealth(), can('revocations:read') && follow()].filter(Boolean);
   startRouter(VIEWS, DIALOGS);
 }

@@ -34,7 +34,7 @@ const meaning = (entry) => CALLS.find(([pattern]) => pattern.test(callOf(entry))
 
 export const audit = {
   title: 'Audit log',
-  everyMs: 5000,
+  everyMs: () => 5000,
   load: ({ query }) => newest(query),
   draw: ({ entries, next }, { query }) => [
     heading('Audit log', 'Who has changed what, from where. What you only look at in the console is not recorded.'),

@@ -20,7 +20,7 @@ export async function identify() {
   caller =
     localStorage.getItem(USED) &&
     (await showSession().catch((failure) => {
-      const remembered = isOutage(failure) && localStorage.getItem(CALLER);
+      const remembered = (isOutage(failure) || failure.status >= 500) && localStorage.getItem(CALLER);
       if (!remembered) throw failure;
       return JSON.parse(remembered);
     }));
@@ -34,4 +34,5 @@ export function forget() {
 }
 
 /** Calls `listener` when another tab signs in or out. */
-export const onOtherTab = (listener) => addEventListener('storage', ({ key }) => key === CALLER && listener());
+export const onOtherTab = (listener) =>
+  addEventListener('storage', ({ key, newValue }) => key === CALLER && (caller || newValue) && listener());

@@ -6,14 +6,14 @@ import { h } from './dom.js';
 import { ago, amount, count, number, prose, sentence, when } from './format.js';
 import { firstCheck, health } from './health.js';
 import { sign } from './icons.js';
-import { badge, facts, folded, heading, named, opens, section, shortId, table } from './parts.js';
+import { badge, facts, folded, heading, named, opens, quiet, section, shortId, table } from './parts.js';
 import { isLeading, memberState, verdictCard } from './status.js';
 import { CONDITIONS } from './verdict.js';
 
 export const cluster = {
   title: 'Cluster',
   showsHealth: true,
-  everyMs: 5000,
+  everyMs: () => 5000,
   async load() {
     const asked = get('/admin/v1/cluster/invitations').catch((failure) =>
       isOutage(failure) ? { invitations: [] } : Promise.reject(failure),
@@ -85,13 +85,7 @@ function conditions(all) {
       'li',
       {},
       sign(ok ? 'good' : needed ? 'bad' : 'warn'),
-      h(
-        'span',
-        {},
-        h('strong', {}, CONDITIONS[name]?.[ok ? 0 : 1] ?? name),
-        ' ',
-        h('span', { class: 'quiet' }, prose(sentence(detail))),
-      ),
+      h('span', {}, h('strong', {}, CONDITIONS[name]?.[ok ? 0 : 1] ?? name), ' ', quiet(prose(sentence(detail)))),
     );
   const list = (some) => h('ul', { class: 'checks' }, some.map(item));
   // The checks and the outage are two answers. For a moment, the first may not know of the second.
@@ -141,12 +135,7 @@ const consensus = ({ cluster_id: id, term, node, recent_leaders: leaders }) =>
       leaders
         .slice(0, 5)
         .map((leader) =>
-          h(
-            'div',
-            {},
-            `Node ${leader.node_id} `,
-            h('span', { class: 'quiet' }, `in term ${leader.term}, elected `, ago(leader.at)),
-          ),
+          h('div', {}, `Node ${leader.node_id} `, quiet(`in term ${leader.term}, elected `, ago(leader.at))),
         ),
     ],
   ]);

@@ -4,7 +4,7 @@ import { href } from './address.js';
 import { h } from './dom.js';
 import { ago, plain, utc } from './format.js';
 import { icon } from './icons.js';
-import { dotted, named } from './parts.js';
+import { dotted, named, quiet } from './parts.js';
 
 const MACHINES = { macOS: 'Mac', Windows: 'Windows PC', Linux: 'Linux PC', ChromeOS: 'Chromebook' };
 
@@ -43,8 +43,14 @@ export const line = (picture, title, about, ...last) =>
     last.some(Boolean) && h('div', { class: 'actions' }, last),
   );
 
+/** Who has ended a session. The node names a session if that is a newer login, or the user's other device. */
+export function endedBy({ by, reason }) {
+  if (!by.startsWith('ses_')) return named(by);
+  return reason === 'session limit' ? 'a newer login' : 'the user';
+}
+
 /** A moment in UTC, and how long ago it was. */
-export const moment = (at, relative = ago) => [utc(at), ' ', h('span', { class: 'quiet' }, '(', relative(at), ')')];
+export const moment = (at, relative = ago) => [utc(at), ' ', quiet('(', relative(at), ')')];
 
 /** The members of a JSON object, as pairs for `facts`. */
 export const members = (object) =>

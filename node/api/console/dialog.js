@@ -49,17 +49,18 @@ export function openDialog({ title, content = [], button, cancel = 'Cancel', dan
   const [heading, body] = [h('h2', { id: 'dialog-title' }, title), h('div', {})];
   const dialog = h('dialog', { 'aria-labelledby': heading.id }, heading, body);
   dialog.openedFrom = document.activeElement;
+  let hasResult = false;
   const close = () => dialog.close();
   dialog.addEventListener('close', () => {
-    // Escape closes a dialog too.
-    if (dialog.querySelector('.once')) return dialog.showModal();
+    // Escape closes a dialog too. But a request that is sent cannot be cancelled, and its answer may have a secret.
+    const isDue = dialog.matches('.waits') && !hasResult;
+    if (isDue || dialog.querySelector('.once')) return dialog.showModal();
     dialog.remove();
     focusPage(dialog.openedFrom);
     onClose?.();
   });
   const focusFirst = () => (body.querySelector('[data-first], input, select') ?? body.querySelector('button'))?.focus();
 
-  let hasResult = false;
   const showResult = (result) => {
     // A receipt has a heading of its own.
     heading.classList.toggle('unseen', result.matches('.receipt'));

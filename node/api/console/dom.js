@@ -23,7 +23,7 @@ export const svg = (tag, attributes = {}, ...children) =>
  * Makes `shown` look like `wanted`, and changes only what differs. So a live page keeps its focus and its selection.
  * An element with `data-key` stays with its key: a focused button never becomes the button of another session.
  */
-export function update(shown, wanted) {
+function update(shown, wanted) {
   if (shown.nodeName !== wanted.nodeName || shown.id !== wanted.id) return shown.replaceWith(wanted);
   if (shown.nodeType === Node.TEXT_NODE) {
     if (shown.data !== wanted.data) shown.data = wanted.data;
@@ -41,7 +41,7 @@ export function update(shown, wanted) {
 }
 
 /** Gives `parent` these children, in the way of `update`. */
-export function updateChildren(parent, children) {
+function updateChildren(parent, children) {
   const keyOf = (node) => node.dataset?.key;
   const wantedKeys = new Set(children.map(keyOf));
   const kept = new Map();
@@ -67,5 +67,5 @@ export function updateChildren(parent, children) {
   while (next) removeNext();
 }
 
-/** Gives `parent` this content, which may be all that `h` takes as children. */
+/** Gives `parent` this content in the way of `update`. The content may be all that `h` takes as children. */
 export const fill = (parent, ...content) => updateChildren(parent, [...h('div', {}, content).childNodes]);

@@ -2,7 +2,7 @@
 // A credential goes into the body of a request, never into a URL.
 
 import { go, href } from './address.js';
-import { Failure, ask } from './api.js';
+import { Failure, SCAN, ask } from './api.js';
 import { fill, h } from './dom.js';
 import { count, sentence } from './format.js';
 import { icon } from './icons.js';
@@ -23,7 +23,7 @@ const cleaned = (text) =>
     .replace(/^(["'])((?:cft_|eyJ|ses_).*)\1$/, '$2');
 
 /** Users whose id begins with `text`, and sessions from the address `text`. */
-export const search = (text, limit) => ask('/admin/v1/search', { text, limit });
+export const search = (text, limit) => ask('/admin/v1/search', { text, limit }, SCAN);
 
 export const activeSessions = (number) => (number ? count(number, 'active session') : 'No active session');
 

@@ -1,7 +1,7 @@
 // Asks the node every second how it and its cluster are. The header, the overview and the view of the cluster all
 // show this one answer, so they cannot contradict each other.
 
-import { get, readiness } from './api.js';
+import { get, isOutage, readiness } from './api.js';
 import { repeat } from './repeat.js';
 
 const EVERY_MS = 1000;
@@ -9,13 +9,14 @@ const EVERY_MS = 1000;
 const NODES = 'curfew-console-nodes';
 
 /**
- * `outage` is `lost` if the node does not answer, `cutoff` if it does not reach a majority, else `null`. During an
- * outage, `cluster` is the last answer before it, and `outageSince` its start if that is known. The event `checked`
- * follows each answer.
+ * `outage` is `lost` if the node does not answer, `cutoff` if it does not reach a majority, `refused` if it answers
+ * with another `error`, else `null`. During an outage, `cluster` is the last answer before it, and `outageSince` its
+ * start if that is known. The event `checked` follows each answer.
  */
 export const health = Object.assign(new EventTarget(), {
   outage: null,
   outageSince: null,
+  error: null,
   cluster: null,
   conditions: [],
   nodeId: null,
@@ -26,10 +27,11 @@ export const watchHealth = () =>
   repeat(EVERY_MS, async (isWanted) => {
     const [cluster, ready] = await Promise.allSettled([get('/admin/v1/cluster'), readiness()]);
     if (!isWanted()) return;
+    health.error = cluster.reason?.message;
     if (cluster.value) remember(cluster.value);
     health.cluster = cluster.value ?? health.cluster ?? JSON.parse(localStorage.getItem(NODES));
     health.nodeId = health.cluster?.node_id ?? null;
-    note(cluster.value ? null : cluster.reason.code === 'node_stale' ? 'cutoff' : 'lost', ready.value);
+    note(outageOf(cluster.reason), ready.value);
   });
 
 /** The same before the sign-in. The node then says only whether it is ready. */
@@ -41,6 +43,12 @@ export const watchReadiness = () =>
     const isCutOff = ready?.failing.includes('fresh') && !ready.failing.includes('formed');
     note(!ready ? 'lost' : isCutOff ? 'cutoff' : null, ready);
   });
+
+function outageOf(failure) {
+  if (!failure) return null;
+  if (!isOutage(failure)) return 'refused';
+  return failure.status === 0 ? 'lost' : 'cutoff';
+}
 
 function remember({ node_id, members }) {
   const nodes = JSON.stringify({

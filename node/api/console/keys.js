@@ -12,7 +12,7 @@ const PATH = '/admin/v1/keys';
 
 export const keys = {
   title: 'Signing keys',
-  everyMs: 5000,
+  everyMs: () => 5000,
   load: () => Promise.all([get(PATH), get('/admin/v1/policy')]),
   draw([{ keys: all, next_rotation_at: turn }, { policy }]) {
     const inState = (...states) => all.filter(({ state }) => states.includes(state)).toReversed();

@@ -21,7 +21,7 @@ const LATENCIES = [
 export const live = {
   title: 'Live',
   followsFeed: () => true,
-  everyMs: 2000,
+  everyMs: () => 2000,
   load: () => Promise.all([get('/admin/v1/activity'), get('/metrics')]),
   draw([activity, metrics]) {
     const jwts = activity.points.reduce((sum, point) => sum + point.jwts, 0);

@@ -2,12 +2,12 @@
 
 import { get, isOutage } from './api.js';
 import { can } from './caller.js';
-import { deviceFacts, deviceIcon, deviceName, line } from './device.js';
+import { deviceFacts, deviceIcon, deviceName, endedBy, line } from './device.js';
 import { h } from './dom.js';
 import { ago, clock, number } from './format.js';
 import { firstCheck, health } from './health.js';
 import { icon } from './icons.js';
-import { empty, heading, named, section, sessionCount, tile, userLink } from './parts.js';
+import { empty, heading, named, quiet, section, sessionCount, tile, userLink } from './parts.js';
 import { counts, levels } from './plot.js';
 import { loadReceipt, receiptLink } from './receipt.js';
 import { verdictCard } from './status.js';
@@ -23,7 +23,7 @@ export const overview = {
   title: 'Overview',
   followsFeed: () => true,
   showsHealth: true,
-  everyMs: 2000,
+  everyMs: () => 2000,
   async load() {
     const asked = get('/admin/v1/activity')
       .then(withReceipts)
@@ -95,9 +95,9 @@ export function newestLogins({ newest_logins: logins }) {
       { 'data-key': device.session_id },
       line(
         deviceIcon(device),
-        [userLink(device.user_id), ' ', h('span', { class: 'quiet' }, 'on ', named(deviceName(device)))],
+        [userLink(device.user_id), ' ', quiet('on ', named(deviceName(device)))],
         deviceFacts(device).some(Boolean) ? deviceFacts(device) : [['Started by ', named(device.application)]],
-        h('span', { class: 'quiet' }, ago(device.started_at)),
+        quiet(ago(device.started_at)),
       ),
     );
   return section(
@@ -125,8 +125,8 @@ function newestLogouts({ newest_logouts: logouts }) {
             device ? ['on ', named(deviceName(device))] : sessions !== null && `(${sessionCount(sessions)})`,
           ),
         ],
-        [kept ? receiptLink(kept) : ['Ended by ', named(by)], reason && named(reason)],
-        h('span', { class: 'quiet' }, ago(at)),
+        [kept ? receiptLink(kept) : ['Ended by ', endedBy({ by, reason })], reason && named(reason)],
+        quiet(ago(at)),
       ),
     );
   return section(

@@ -27,6 +27,9 @@ export const section = (title, { about, action }, ...content) =>
     content,
   );
 
+/** Words that matter less than those beside them. */
+export const quiet = (...words) => h('span', { class: 'quiet' }, words);
+
 /** A state as a word with a colour: `good`, `bad`, `warn` or `plain`. */
 export const badge = (level, text) => h('span', { class: `badge ${level}` }, text);
 
@@ -178,7 +181,7 @@ export function pager(next) {
     'nav',
     { class: 'actions pager', 'aria-label': 'Pages', 'data-key': 'pager' },
     link('Previous', trail.length > 0 && trail.slice(0, -1)),
-    h('span', { class: 'quiet' }, `Page ${number(trail.length + 1)}`),
+    quiet(`Page ${number(trail.length + 1)}`),
     link('Next', next && [...trail, next]),
   );
 }

@@ -5,7 +5,7 @@ import { can } from './caller.js';
 import { openDialog } from './dialog.js';
 import { h } from './dom.js';
 import { UNITS, ago, count, sentence } from './format.js';
-import { heading, problem, section } from './parts.js';
+import { heading, problem, quiet, section } from './parts.js';
 import { redraw } from './router.js';
 import { grouped } from './settings.js';
 import { entryOf, hasUnits, inWords, refusals, valueOf } from './values.js';
@@ -24,7 +24,7 @@ let isSaved = false;
 
 export const policy = {
   title: 'Policy',
-  everyMs: 5000,
+  everyMs: () => 5000,
   load: () => Promise.all([get(PATH), get(`${PATH}/settings`)]),
   draw([loaded, { settings }]) {
     const { policy: values, version, since } = saved?.version > loaded.version ? saved : loaded;
@@ -175,7 +175,7 @@ async function check() {
   let found = new Map(all.filter(({ error }) => error).map(({ setting, error }) => [setting.name, error]));
   let answer = null;
   try {
-    if (all.length > 0 && found.size === 0) answer = await ask(PATH, { ...wanted, dry_run: true }, 'PATCH');
+    if (all.length > 0 && found.size === 0) answer = await ask(PATH, { ...wanted, dry_run: true }, { method: 'PATCH' });
   } catch (failure) {
     if (!(failure instanceof Failure)) throw failure;
     found = refusals(failure.message, shown.settings);
@@ -198,7 +198,7 @@ async function review(event) {
       'li',
       {},
       h('div', { class: 'title' }, setting.label),
-      h('div', {}, h('span', { class: 'quiet' }, inWords(setting, from), ' → '), h('strong', {}, inWords(setting, to))),
+      h('div', {}, quiet(`${inWords(setting, from)} → `), h('strong', {}, inWords(setting, to))),
       h('div', { class: 'quiet' }, setting.effect),
     );
   };

@@ -132,7 +132,7 @@ function summary({ nodes, confirmed, isRunning, elapsed_ms: ms }) {
       : { level: 'plain', words: `Refused on ${share}`, took: quick, detail: 'Waiting for the others …' };
   }
   const took = confirmed.elapsed_us;
-  if (confirmed.unbounded.length > 0) {
+  if (confirmed.unbounded.length > 0 || confirmed.unbounded_more) {
     return { level: 'warn', words: 'Refused on all nodes', took, detail: 'Some verifiers may still accept.' };
   }
   const detail =

@@ -2,7 +2,8 @@
 //
 // A view is an object:
 // - `title`: its name, for the tab of the browser and for errors.
-// - `load(address)`: asks the node, every `everyMs`. `draw(loaded, address)` returns the content.
+// - `load(address, loadedBefore)`: asks the node, every `everyMs(address)`.
+// - `draw(loaded, address)`: returns the content.
 // - `showsHealth`: it shows the verdict, and the router draws it again after each check.
 // - `followsFeed(address)`: whether it loads again at once after a revocation.
 // - `hasChanges()` and `discard()`, if it has a form that the reader may leave unsaved.
@@ -78,9 +79,9 @@ function openPage(at, isReturn) {
   page = opened;
   main().setAttribute('aria-busy', 'true');
   redraw();
-  opened.loop = repeat(view.everyMs ?? EVERY_MS, async (isWanted) => {
+  opened.loop = repeat(view.everyMs?.(at) ?? EVERY_MS, async (isWanted) => {
     try {
-      Object.assign(opened, { loaded: { value: await view.load?.(at) }, failure: null });
+      Object.assign(opened, { loaded: { value: await view.load?.(at, opened.loaded?.value) }, failure: null });
     } catch (failure) {
       if (!(failure instanceof Failure)) throw failure;
       opened.failure = failure;
@@ -161,9 +162,16 @@ export function renameDialog(from, name, parameters) {
 
 /** Returns to the page with the unsaved form, and asks there. */
 function askBeforeLeaving() {
-  const [target, isNew, { view }] = [location.hash, !history.state?.isSeen, page];
+  const [target, isNew] = [location.hash, !history.state?.isSeen];
   if (isNew) history.back();
   else history.pushState({ isSeen: true }, '', page.at.page);
+  unlessChanged(() => (isNew ? go(target) : history.back()));
+}
+
+/** Runs `leave`. If the page has an unsaved form, the reader has to agree first. */
+export function unlessChanged(leave) {
+  const view = page?.view;
+  if (!view?.hasChanges?.()) return leave();
   removeDialogs();
   openDialog({
     title: 'Leave without saving?',
@@ -173,8 +181,7 @@ function askBeforeLeaving() {
     danger: true,
     act() {
       view.discard();
-      if (isNew) go(target);
-      else history.back();
+      leave();
     },
   });
 }
@@ -182,5 +189,8 @@ function askBeforeLeaving() {
 address.addEventListener('moved', route);
 events.addEventListener('changed', () => page?.loop.now());
 feed.addEventListener('revocations', () => page?.view.followsFeed?.(page.at) && page.loop.now());
-health.addEventListener('checked', () => page?.view.showsHealth && redraw());
+health.addEventListener('checked', () => {
+  if (page?.view.showsHealth) redraw();
+  if (page?.failure && isOutage(page.failure) && !health.outage) page.loop.now();
+});
 addEventListener('beforeunload', (event) => page?.view.hasChanges?.() && event.preventDefault());

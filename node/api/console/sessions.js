@@ -1,33 +1,51 @@
 // The devices of a user, the sessions from an address, and the page that leads to both.
 
 import { href, withQuery } from './address.js';
-import { get } from './api.js';
+import { SCAN, get } from './api.js';
 import { can } from './caller.js';
-import { deviceFacts, deviceIcon, deviceName, hasName, line, members, moment } from './device.js';
+import { deviceFacts, deviceIcon, deviceName, endedBy, hasName, line, members, moment } from './device.js';
 import { h } from './dom.js';
 import { heard } from './feed.js';
 import { activeSessions, focusSearch, search } from './find.js';
 import { ago, number } from './format.js';
 import { icon } from './icons.js';
 import { newestLogins } from './overview.js';
-import { badge, empty, facts, folded, heading, named, opens, pageQuery, pager, section, userLink } from './parts.js';
+import {
+  badge,
+  empty,
+  facts,
+  folded,
+  heading,
+  named,
+  opens,
+  pageQuery,
+  pager,
+  quiet,
+  section,
+  userLink,
+} from './parts.js';
 
 const PAGE = 50;
 const USERS_MAX = 100;
+/** A search visits all sessions, so an open page repeats it seldom. */
+const SCAN_EVERY_MS = 5 * 60 * 1000;
 
 const statusOf = (query) => (query.status === 'ended' ? 'ended' : 'active');
 const list = (filter, query) =>
-  get(`/admin/v1/sessions?${pageQuery(query, { ...filter, status: statusOf(query), limit: PAGE })}`);
+  get(
+    `/admin/v1/sessions?${pageQuery(query, { ...filter, status: statusOf(query), limit: PAGE })}`,
+    filter.ip_address && SCAN,
+  );
 
 /** `#/sessions/<user id>` shows a user, `#/sessions?q=<text>` the users whose id begins with a text. */
 export const sessions = {
   title: 'Sessions',
-  everyMs: 5000,
+  everyMs: ({ query }) => (query.q ? SCAN_EVERY_MS : 5000),
   followsFeed: ({ id }) => heard.some(({ scope, user_id: user }) => id && (scope === 'all' || user === id)),
-  async load({ id, query }) {
+  async load({ id, query }, before) {
     if (!id) return query.q ? search(query.q, USERS_MAX) : get('/admin/v1/activity');
     const found = await list({ user_id: id }, query);
-    return isUnknown(found) ? { ...found, similar: (await search(id, 5)).users } : found;
+    return isUnknown(found) ? { ...found, similar: before?.similar ?? (await search(id, 5)).users } : found;
   },
   draw: (found, { id, query }) => (id ? user(id, found, query) : query.q ? users(query.q, found) : start(found)),
 };
@@ -35,7 +53,7 @@ export const sessions = {
 /** `#/address/<IP address>` */
 export const ofAddress = {
   title: 'Address',
-  everyMs: 10000,
+  everyMs: () => SCAN_EVERY_MS,
   load: ({ id, query }) => list({ ip_address: id }, query),
   draw: (found, { id, query }) => [
     heading(named(id), 'Sessions that were started from this address.'),
@@ -126,7 +144,7 @@ function devices(found, query, showsUsers, noneActive) {
       { href: withQuery({ status: name === 'ended' && name }), 'aria-current': name === status && 'page' },
       text,
       ' ',
-      h('span', { class: 'quiet' }, number(total)),
+      quiet(number(total)),
     );
   const none = query.after
     ? 'This page has no sessions any more.'
@@ -163,7 +181,7 @@ function device(session, showsUser) {
   const { session_id: id, status, revoked, actor, receipt } = session;
   const [name, isActive] = [deviceName(session), status === 'active'];
   const ended = revoked
-    ? ['ended ', ago(session.ended_at), ' by ', named(revoked.by)]
+    ? ['ended ', ago(session.ended_at), ' by ', endedBy(revoked)]
     : ['expired ', ago(session.ended_at)];
   const about = [...deviceFacts(session, { hasLink: !showsUser }), isActive ? ago(session.last_seen_at) : ended];
   const title = [

@@ -6,7 +6,7 @@
 const NEW_ONLY = 'Applies to new sessions. Existing sessions keep their end.';
 const AT_ONCE = 'Applies at once, on all nodes.';
 
-export const GROUPS = [
+const GROUPS = [
   [
     'How long users stay logged in',
     {

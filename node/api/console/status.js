@@ -5,6 +5,7 @@ import { h } from './dom.js';
 import { prose } from './format.js';
 import { health } from './health.js';
 import { sign } from './icons.js';
+import { quiet } from './parts.js';
 import { verdict } from './verdict.js';
 
 const present = () => verdict(health, Date.now());
@@ -22,7 +23,7 @@ export function statusLink() {
   const { level, short, title } = present();
   return [
     h('a', { href: href('overview'), title }, h('i', { class: `dot ${level}` }), short),
-    health.nodeId && h('span', { class: 'quiet' }, `You are on node ${health.nodeId}`),
+    health.nodeId && quiet(`You are on node ${health.nodeId}`),
   ];
 }
 
@@ -40,7 +41,7 @@ export function outageNote() {
 
 /** The state of a member as a level and a word. During an outage, this node knows only about itself. */
 export function memberState({ node_id: id, reachable, fresh }) {
-  if (health.outage && id !== health.nodeId) return ['plain', 'Unknown'];
+  if (health.outage === 'refused' || (health.outage && id !== health.nodeId)) return ['plain', 'Unknown'];
   if (health.outage) return ['bad', health.outage === 'lost' ? 'Does not answer' : 'Cut off'];
   if (reachable === false) return ['bad', 'Down'];
   if (fresh === false) return ['warn', 'Behind'];
@@ -61,7 +62,7 @@ function chip(member) {
       { href: href('cluster') },
       h('i', { class: `dot ${level}` }),
       `Node ${member.node_id}`,
-      h('span', { class: 'quiet' }, level === 'good' && isLeading(member) ? 'Leader' : word),
+      quiet(level === 'good' && isLeading(member) ? 'Leader' : word),
     ),
   );
 }

@@ -30,18 +30,32 @@ const idsOf = (members) => members.map(({ node_id: id }) => id);
  */
 export function verdict(health, now) {
   const self = health.nodeId ? `Node ${health.nodeId}` : 'This node';
+  if (health.outage === 'refused') return refused(self, health.error);
   if (health.outage) return (health.outage === 'lost' ? lost : cutOff)(self, since(health.outageSince));
   const { cluster, conditions } = health;
-  if (!cluster) return { level: 'plain', short: 'Checking …', title: 'Checking the cluster …', effect: '', steps: [] };
-  return (
-    noLeader(self, cluster) ??
-    down(cluster) ??
-    failing(self, conditions) ??
-    behind(cluster) ??
-    backupTrouble(cluster, now) ??
-    healthy(cluster)
-  );
+  if (!cluster) return CHECKING;
+  const troubles = [
+    noLeader(self, cluster),
+    down(cluster),
+    failing(self, conditions, cluster),
+    behind(cluster),
+    backupTrouble(cluster, now),
+  ].filter(Boolean);
+  if (troubles.length === 0) return healthy(cluster);
+  const worst = troubles.find(({ level }) => level === 'bad') ?? troubles[0];
+  const others = troubles.filter((other) => other !== worst).map(({ title }) => `Look at this too. ${title}.`);
+  return { ...worst, steps: [...worst.steps, ...others] };
 }
+
+const CHECKING = { level: 'plain', short: 'Checking …', title: 'Checking the cluster …', effect: '', steps: [] };
+
+const refused = (self, error) => ({
+  level: 'plain',
+  short: 'Unknown',
+  title: `${self} does not say how the cluster is`,
+  effect: sentence(error),
+  steps: ['Wait a moment, or open the console of another node.'],
+});
 
 const lost = (self, time) => ({
   level: 'bad',
@@ -111,15 +125,20 @@ function down({ members, failure_tolerance: spare }) {
   };
 }
 
-function failing(self, conditions) {
+function failing(self, conditions, { members }) {
   const failed = conditions.filter(({ ok }) => !ok).toSorted((one, other) => other.needed - one.needed);
   if (failed.length === 0) return null;
   const [{ name, needed }] = failed;
+  const [isAlone, isFull] = [members.length === 1, failed.some((one) => one.name === 'disk')];
+  const stopped = isAlone ? 'Logins have stopped.' : 'Use the other nodes: this one is not ready for requests.';
+  const full = isAlone
+    ? 'New logins fail until the disk has space.'
+    : 'Logins go on while a majority of the nodes has space.';
   return {
-    level: needed ? 'bad' : 'warn',
+    level: needed || (isFull && isAlone) ? 'bad' : 'warn',
     short: `${self} needs attention`,
     title: `${self}: ${(CONDITIONS[name]?.[1] ?? name).toLowerCase()}`,
-    effect: needed ? 'This node is not ready for requests. Logins go on at the other nodes.' : 'Logins go on.',
+    effect: needed ? stopped : isFull ? full : 'Logins go on.',
     steps: failed.map(({ detail }) => sentence(detail)),
   };
 }
@@ -166,7 +185,7 @@ function backupTrouble(cluster, now) {
       failed.length > 0
         ? `The backup of ${nodes(idsOf(failed)).toLowerCase()} has failed`
         : `There is no backup since ${clock(newest)}`,
-    effect: 'All nodes work, and logins go on.',
+    effect: 'Logins go on.',
     steps: [
       ...failed.map(({ node_id: id, backups: of }) => `Node ${id} says: ${sentence(of.failure)}`),
       'Check the place where the backups go. `curfew backup --out FILE` makes one now.',
@@ -181,7 +200,7 @@ function healthy({ members, failure_tolerance: spare, earlier_releases: earlier 
     title: `Healthy: ${members.length} of ${count(members.length, 'node')}, ${spare || 'none'} may fail`,
     effect: spare
       ? 'Every node answers and is up to date. There is nothing to do.'
-      : 'Logins and logouts work. With three nodes, they would also work while one is down.',
+      : 'Logins and logouts work. With three nodes that vote, they would also work while one is down.',
     steps: earlier ? [`Finish the upgrade: ${nodesAre(earlier).toLowerCase()} on an earlier release.`] : [],
   };
 }

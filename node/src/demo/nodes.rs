@@ -17,6 +17,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 pub(super) const COUNT: usize = 3;
+/// The nodes share their machine with a browser. With these time-outs, its work causes no election.
+const ELECTIONS: &str = "[raft]\nelection_min_ms = 500\nelection_max_ms = 750\n";
 /// How often the start looks at the nodes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a node may take to say whether it is ready.
@@ -124,7 +126,7 @@ impl DemoNodes {
                 "[node]\nid = {}\ndata_dir = {}\n\
                  [api]\nlisten = \"127.0.0.1:{api}\"\n[admin]\nlisten = \"127.0.0.1:{admin}\"\n\
                  [peer]\nlisten = \"127.0.0.1:{peer}\"\n\
-                 [cluster]\nissuer = \"{}\"\nsecret_file = {}\nroot_key_file = {}\npeers = [{peers}]\n",
+                 [cluster]\nissuer = \"{}\"\nsecret_file = {}\nroot_key_file = {}\npeers = [{peers}]\n{ELECTIONS}",
                 at + 1,
                 in_folder(&format!("data-{}", at + 1)),
                 self.issuer(),

@@ -1,6 +1,7 @@
 //! The logins and logouts of the last hour.
 
-use crate::node::start_in;
+use crate::node::{KEY, start_in};
+use crate::receipts;
 use serde_json::json;
 
 #[test]
@@ -10,14 +11,10 @@ fn activity_shows_logins_and_logouts() {
         node.start_with(&json!({"user_id": "ann", "attributes": {"device": "MacBook Air"}}));
     (0..3).for_each(|_| drop(node.start("bob")));
     let phone = node.start("ann");
-    let revoke = |body| node.post("/v1/sessions/revoke", &body).expect(200, "").body;
+    let revoke = |body| node.post("/v1/sessions/revoke", &body).expect(200, "");
     revoke(json!({"session_id": laptop.id, "reason": "stolen"}));
-    let receipt = revoke(json!({"user_id": "bob", "confirm": "everywhere"}))["receipt"].clone();
-    node.get(&format!(
-        "/admin/v1/receipts/{}",
-        receipt.as_str().expect("a position")
-    ))
-    .expect(200, "");
+    let revoked = revoke(json!({"user_id": "bob", "confirm": "everywhere"}));
+    let receipt = receipts::receipt(node, KEY, &revoked).body["position"].clone();
 
     let shown = node.get("/admin/v1/activity").expect(200, "").body;
     let figures = ["active_sessions", "logins", "logouts", "step_seconds"];

@@ -25,13 +25,11 @@ fn revoke(node: HttpNode, key: &str, mut body: Value) -> HttpReply {
     .expect(200, "")
 }
 
-fn receipt(node: HttpNode, key: &str, revoked: &HttpReply) -> HttpReply {
-    node.ask_as(
-        key,
-        "GET",
-        &format!("/admin/v1/receipts/{}", revoked.text_of("/receipt")),
-        None,
-    )
+/// The node writes a receipt after its response, and a slow disk delays that.
+pub(crate) fn receipt(node: HttpNode, key: &str, revoked: &HttpReply) -> HttpReply {
+    let path = format!("/admin/v1/receipts/{}", revoked.text_of("/receipt"));
+    wait_until("the receipt is kept", || node.get(&path).status == 200);
+    node.ask_as(key, "GET", &path, None)
 }
 
 fn receipt_of_session(node: HttpNode, id: &str) -> Value {
