@@ -9,14 +9,16 @@
 //! 4. The root key ends all 10,000 sessions at once.
 
 use super::console::{ENTER, UP, close, sign_in, view};
-use cluster_tests::bench::wire::{self, Wire};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use cluster_tests::binary;
 use cluster_tests::browser::Browser;
+use cluster_tests::client::RecordingClient;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-const CONNECTIONS: usize = 100;
+const IMPORTED_AT_ONCE: usize = 1_000;
 const USERS: usize = 100_000;
 const SESSIONS_OF_ADA: usize = 10_000;
 const PAGES: usize = 5;
@@ -39,9 +41,13 @@ fn t97_readers_see_100000_users_and_change_none() {
     };
     let cluster =
         TestCluster::formed_as(ClusterPlan::new("t97", 1).settings(super::BESIDE_A_BROWSER));
-    start_many(&cluster, USERS, |at| format!("User-{at:06}"));
-    start_many(&cluster, SESSIONS_OF_ADA, |_| "ada".to_owned());
     let client = cluster.client("t97");
+    let shop = json!({"name": "shop", "scopes": ["sessions:read", "sessions:write"]});
+    client
+        .admin(1, "POST", "/admin/v1/api-keys", Some(&shop))
+        .done("an application");
+    import_many(&client, USERS, |at| format!("User-{at:06}"));
+    import_many(&client, SESSIONS_OF_ADA, |_| "ada".to_owned());
     let reader =
         json!({"name": "support", "scopes": ["sessions:read", "revocations:read", "admin:read"]});
     let reader = client
@@ -141,23 +147,21 @@ fn keeps_the_page(browser: &Browser) {
     browser.sees(&format!("Page {}", PAGES - 1));
 }
 
-/// Starts so many sessions, over few connections.
-fn start_many(cluster: &TestCluster, sessions: usize, user: fn(usize) -> String) {
-    let to = cluster.api(1).parse().expect("an address");
-    let key = Some(cluster.root_key());
-    std::thread::scope(|scope| {
-        for first in 0..CONNECTIONS {
-            scope.spawn(move || {
-                let mut wire = Wire::open(to).expect("the node listens");
-                for at in (first..sessions).step_by(CONNECTIONS) {
-                    let body = json!({ "user_id": user(at) }).to_string();
-                    let reply = wire.ask(&wire::post(to, "/v1/sessions", key, &body));
-                    let reply = reply.expect("an answer");
-                    assert_eq!(reply.status, 201, "{reply:?}");
-                }
-            });
-        }
-    });
+/// Imports so many sessions of an Express application. That is quicker than to start them, because
+/// the node signs no JWT.
+fn import_many(client: &RecordingClient, sessions: usize, user: fn(usize) -> String) {
+    let session = |at: usize| {
+        let (user, encode) = (user(at), |text: String| STANDARD.encode(text));
+        let value = json!({"cookie": {"path": "/"}, "passport": {"user": user}});
+        json!({"key": encode(format!("sess:{user}-{at:020}")), "value": encode(value.to_string())})
+    };
+    for first in (0..sessions).step_by(IMPORTED_AT_ONCE) {
+        let part: Vec<Value> = (first..first + IMPORTED_AT_ONCE).map(session).collect();
+        let body = json!({"application": "shop", "sessions": part});
+        let imported = client.admin(1, "POST", "/admin/v1/sessions/import", Some(&body));
+        let words = &imported.done("an import").body["sessions"];
+        assert_eq!(*words, json!(vec!["stored"; IMPORTED_AT_ONCE]));
+    }
 }
 
 /// Checks that the view has no button and no field that changes something.
