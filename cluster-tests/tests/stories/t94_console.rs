@@ -111,7 +111,7 @@ fn t94_console_shows_and_ends_sessions() {
     assert_eq!(browser.foreign(), json!([]));
     assert_eq!(browser.complaints(), Vec::<String>::new());
 
-    view(&browser, "audit", "Laptop stolen");
+    view(&browser, "audit?text=laptop", "Laptop stolen");
     cluster.kill(1);
     browser.sees("Connection lost");
     browser.sees("Laptop stolen");
@@ -208,17 +208,20 @@ fn ends_a_stolen_laptop(browser: &Browser, looks: &Looks, cluster: &TestCluster)
     }
 }
 
-/// Users log in and out for five minutes, which is what the plots of a young node show.
+/// Users log in and out for three minutes, so that the plots have something to show.
 fn fill_the_plots(cluster: &TestCluster) {
-    let client = cluster.client("t94-plots").everywhere();
-    for turn in 1..=600_usize {
+    let client = cluster.client("t94-plots");
+    for turn in 1..=360_usize {
         let number = turn * turn % 997;
         let agent = [MAC, IPHONE, WINDOWS][number % 3];
         let ip = format!("198.51.100.{}", number % 250);
         let attributes = json!({"user_agent": agent, "ip_address": ip});
         let session = log_in(&client, &format!("user-{number}"), &attributes);
         if number % 4 == 0 {
-            client.revoke_surely(1, &session);
+            let logout = json!({"session_id": session.session, "confirm": "everywhere"});
+            client
+                .admin(1, "POST", "/v1/sessions/revoke", Some(&logout))
+                .done("a logout");
         }
         park(Duration::from_millis(number as u64));
     }

@@ -155,13 +155,17 @@ fn t96_receipt_is_drawn_while_it_arrives() {
     ));
     cluster.resume(paused);
     browser.sees("Refused everywhere after");
-    browser.sees("2 of 3 nodes confirmed it after");
+    browser.sees("Refused on 2 of 3 nodes after");
     let said = browser.run("return window.said");
     let said = said.as_str().expect("a text");
-    assert!(
-        said.contains("has not answered yet") && said.contains("Refused on 2 of 3 nodes after"),
-        "{said}"
-    );
+    let before_the_end = said.split("Refused everywhere").next().expect("a text");
+    for words in [
+        "has not answered yet",
+        "Refused on 2 of 3 nodes after",
+        "Waiting for the others",
+    ] {
+        assert!(before_the_end.contains(words), "{words}: {said}");
+    }
     close(&browser);
     cluster.all_fresh();
 

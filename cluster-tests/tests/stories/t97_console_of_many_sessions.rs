@@ -111,7 +111,8 @@ fn t97_readers_see_100000_users_and_change_none() {
     browser.clicks("End all");
     browser.sees("This ends 10,000 sessions");
     browser.clicks("End 10,000 sessions");
-    browser.sees("1 node confirmed it");
+    browser.sees("Refused everywhere after");
+    browser.sees("Node 1 refuses");
     close(&browser);
     browser.sees("This user has no active session.");
     assert_eq!(browser.complaints(), Vec::<String>::new());

@@ -133,7 +133,8 @@ fn t98_dangerous_dialogs_need_more_than_enter() {
     let _ = browser.run("document.querySelector('[name=typed]').value = ''");
     confirm_number(&browser);
     choose(&browser);
-    browser.sees("1 node confirmed it");
+    browser.sees("Refused everywhere after");
+    browser.sees("Node 1 refuses");
     assert!(!sessions.iter().any(|session| is_active(&session.session)));
     let complaints: Vec<String> = browser
         .complaints()

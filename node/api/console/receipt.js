@@ -135,11 +135,12 @@ function summary({ nodes, confirmed, isRunning, elapsed_ms: ms }) {
   if (confirmed.unbounded.length > 0 || confirmed.unbounded_more) {
     return { level: 'warn', words: 'Refused on all nodes', took, detail: 'Some verifiers may still accept.' };
   }
-  const detail =
-    confirmed.waited_for.length === 0
-      ? `${who} confirmed it.`
-      : `${who} confirmed it after ${elapsed(quick)}. Then Curfew waited until nothing else could accept it.`;
-  return { level: 'good', words: 'Refused everywhere', took, detail };
+  if (confirmed.waited_for.length === 0 || done.length === 0) {
+    return { level: 'good', words: 'Refused everywhere', took, detail: `${who} confirmed it.` };
+  }
+  // The wait for a silent node must not hide how soon the others refused.
+  const detail = `Refused everywhere after ${elapsed(took)}, when nothing else could accept it any more.`;
+  return { level: 'good', words: `Refused on ${who}`, took: quick, detail };
 }
 
 /** One node: what it said, and a bar for how long that took. */

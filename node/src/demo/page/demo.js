@@ -58,4 +58,4 @@ async function poll() {
 }
 
 poll();
-showWaysOn();
+showWaysOn(act);

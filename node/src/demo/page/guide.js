@@ -4,7 +4,7 @@
 // `chapter` is its place in the header.
 
 export const FAULTS = ['none', 'killed', 'cut'];
-const LOGIN = { label: 'Log in again', paths: ['/devices/laptop/login', '/devices/phone/login'] };
+export const LOGIN = { label: 'Log in again', paths: ['/devices/laptop/login', '/devices/phone/login'] };
 const LOGOUT = { label: 'Log out everywhere', paths: ['/devices/laptop/logout'] };
 
 export const ENDED = {

@@ -1,18 +1,22 @@
 // The end of the page: the programs for the visitor's application, and the way into the console.
 
-import { works } from './guide.js';
+import { LOGIN, works } from './guide.js';
 
 const byId = (id) => document.getElementById(id);
 const read = (path, method) => fetch(path, { method }).then((answer) => answer.json());
 
-export async function showWaysOn() {
+export async function showWaysOn(act) {
   const [examples, { key }] = await Promise.all([read('/examples', 'GET'), read('/console-key', 'POST')]);
   byId('frameworks').append(...examples.map(choice));
   byId('frameworks').querySelector('input').checked = true;
   showProgram(examples[0].code);
   byId('key').value = key;
   byId('key').onfocus = () => byId('key').select();
-  byId('console').onclick = () => void copy(key, 'The API key');
+  byId('console').onclick = () => {
+    copy(key, 'The API key');
+    // The story ends with a logout. The visitor needs a session to end in the console.
+    act(LOGIN.paths);
+  };
   byId('copy-program').onclick = () => copy(byId('program').textContent, 'The code');
 }
 
