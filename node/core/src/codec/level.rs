@@ -40,6 +40,10 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
     (18, "sessions in which one user acts as another"),
     (FORMAT_4_LEVEL, "data directories of format 4"),
     (RECEIPTS_LEVEL, "receipts of confirmed revocations"),
+    (
+        APPLICATIONS_LEVEL,
+        "applications, conditions on writes under a key, keys under another cluster secret",
+    ),
 ];
 
 /// Releases up to this level do not record the level of a cluster, and their records do not name it.
@@ -48,6 +52,8 @@ pub const LAST_UNRECORDED_LEVEL: u32 = 14;
 pub const FORMAT_4_LEVEL: u32 = 19;
 /// From this level on, the cluster keeps receipts.
 pub const RECEIPTS_LEVEL: u32 = 20;
+/// From this level on, the cluster keeps applications apart.
+pub const APPLICATIONS_LEVEL: u32 = 21;
 /// The level of the oldest releases that a cluster may still contain.
 pub const OLDEST_LEVEL: u32 = 13;
 /// The newest level that this release knows.

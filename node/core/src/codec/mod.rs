@@ -7,7 +7,8 @@
 mod level;
 
 pub use level::{
-    FORMAT_4_LEVEL, LAST_UNRECORDED_LEVEL, NEWEST_LEVEL, OLDEST_LEVEL, RECEIPTS_LEVEL, needs,
+    APPLICATIONS_LEVEL, FORMAT_4_LEVEL, LAST_UNRECORDED_LEVEL, NEWEST_LEVEL, OLDEST_LEVEL,
+    RECEIPTS_LEVEL, needs,
 };
 pub(crate) use level::{LevelNumber, Since, SinceOr, TextSince};
 
