@@ -84,7 +84,7 @@ impl IssuedSession {
         }
     }
 
-    fn of(index: LogIndex) -> &'static Self {
+    fn started_at(index: LogIndex) -> &'static Self {
         &CLUSTER.1[index as usize]
     }
 }
@@ -299,7 +299,7 @@ impl LeaseSimulation {
         self.verifier_reading(it);
         let ended: Vec<&str> = (1..=*upto)
             .filter(|index| self.history.is_revocation(*index))
-            .map(|index| &*IssuedSession::of(index).revocation)
+            .map(|index| &*IssuedSession::started_at(index).revocation)
             .collect();
         let more = format!(
             r#""nonce":"{nonce}","position":"{}","next_cursor":null,"revocations":[{}]"#,
@@ -390,7 +390,7 @@ impl LeaseSimulation {
                 let ended = if late {
                     ""
                 } else {
-                    &IssuedSession::of(index).revocation
+                    &IssuedSession::started_at(index).revocation
                 };
                 self.hear(
                     it,
@@ -559,7 +559,10 @@ impl LeaseSimulation {
         if self.nature.mistake == Some(Mistake::VerifierLooksFirst) {
             let (last, memory) = (self.history.last(), self.verifiers[it].core.memory());
             let unknown = |index: &LogIndex| {
-                last - index < 64 && memory.knows(&IssuedSession::of(*index).claims).is_none()
+                last - index < 64
+                    && memory
+                        .knows(&IssuedSession::started_at(*index).claims)
+                        .is_none()
             };
             let unknown = self
                 .history
@@ -587,7 +590,7 @@ impl LeaseSimulation {
             assert_eq!(
                 self.verifiers[it]
                     .core
-                    .verify(&IssuedSession::of(0).jwt)
+                    .verify(&IssuedSession::started_at(0).jwt)
                     .is_ok(),
                 fresh.is_some(),
                 "only a fresh verifier accepts a good JWT"
@@ -608,7 +611,7 @@ impl LeaseSimulation {
         let core = &self.verifiers[it].core;
         let broken = self.history.revocations(0).take(4).find_map(|index| {
             let why = self.history.forbids(index, began)?;
-            accepts(core, IssuedSession::of(index)).then_some((index, why))
+            accepts(core, IssuedSession::started_at(index)).then_some((index, why))
         });
         if let Some((index, why)) = broken {
             self.violated(&format!("verifier {it}"), index, &why);

@@ -59,7 +59,7 @@ impl SeenSecrets {
     #[must_use]
     pub fn leaks(&self, places: &[PathBuf]) -> Vec<String> {
         let secrets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let needles = SecretIndex::of(&secrets);
+        let needles = SecretIndex::new(&secrets);
         let mut files = Vec::new();
         places.iter().for_each(|place| collect(place, &mut files));
         files
@@ -105,7 +105,7 @@ struct SecretIndex<'a> {
 }
 
 impl<'a> SecretIndex<'a> {
-    fn of(secrets: &'a BTreeSet<String>) -> Self {
+    fn new(secrets: &'a BTreeSet<String>) -> Self {
         let mut needles = Self {
             firsts: vec![0; (1 << 24) / 64],
             by_start: HashMap::new(),

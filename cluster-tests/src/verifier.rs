@@ -20,7 +20,7 @@ impl JwksVerifier {
     /// # Panics
     /// When the value is not a JWKS with only ES256 keys.
     #[must_use]
-    pub fn of(jwks: &Value) -> Self {
+    pub fn from_jwks(jwks: &Value) -> Self {
         let member = |key: &Value, name: &str| {
             URL_SAFE_NO_PAD
                 .decode(key[name].as_str().unwrap_or_default())

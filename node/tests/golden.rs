@@ -138,14 +138,14 @@ fn policies() -> Vec<Policy> {
 
 fn keyring() -> Keyring {
     let states = [
-        KeyState::Signing(()),
-        KeyState::Next(()),
-        KeyState::Verifying(()),
-        KeyState::Retired(()),
-        KeyState::Withdrawn(()),
-        KeyState::Unpublished(()),
+        SigningKeyState::Signing(()),
+        SigningKeyState::Next(()),
+        SigningKeyState::Verifying(()),
+        SigningKeyState::Retired(()),
+        SigningKeyState::Withdrawn(()),
+        SigningKeyState::Unpublished(()),
     ];
-    let key = |state: KeyState| KeyRecord {
+    let key = |state: SigningKeyState| SigningKeyRecord {
         kid: format!("kid-{}", state.tag()),
         alg: Alg::Es256(()),
         state,
@@ -156,7 +156,7 @@ fn keyring() -> Keyring {
         retires_at: None,
         max_jwt_ttl_seconds: 300,
         public: vec![4; 65],
-        wrapped: WrappedKey {
+        wrapped: WrappedSigningKey {
             secret_id: [5; 8],
             nonce: [6; 12],
             ciphertext: vec![7; 9],
@@ -168,7 +168,7 @@ fn keyring() -> Keyring {
     }
 }
 
-fn next_key() -> KeyRecord {
+fn next_key() -> SigningKeyRecord {
     keyring().keys.remove(1)
 }
 
@@ -188,7 +188,7 @@ fn init() -> Init {
         format_level: 1,
         policy: Policy::default(),
         keyring: keyring(),
-        root_key: KeyHash([8; 32]),
+        root_key: SecretHash([8; 32]),
     }
 }
 
@@ -234,7 +234,7 @@ fn selectors() -> Vec<Selector> {
 fn invitation() -> CreateInvitation {
     CreateInvitation {
         id: InvitationId([1; 12]),
-        hash: KeyHash([8; 32]),
+        hash: SecretHash([8; 32]),
         uses: 2,
         life_ms: 1_800_000,
         by: "root".to_owned(),
@@ -263,7 +263,7 @@ fn end_stolen() -> EndStolen {
         .keys
         .into_iter()
         .take(2)
-        .map(|key| KeyRecord {
+        .map(|key| SigningKeyRecord {
             kid: format!("new {}", key.kid),
             ..key
         })
@@ -274,15 +274,15 @@ fn end_stolen() -> EndStolen {
             generation: 1,
             keys,
         },
-        root_key: KeyHash([3; 32]),
+        root_key: SecretHash([3; 32]),
         keep_sessions: false,
-        api_key_filler: Some(KeyHash([2; 32])),
+        api_key_filler: Some(SecretHash([2; 32])),
     }
 }
 
 fn commands_of_level_16() -> Vec<Command> {
     let put = |lifetime, condition, writer| {
-        Command::PutUnderKey(PutUnderKey {
+        Command::StoreSession(StoreSession {
             session_id: SessionId([5; 16]),
             token: TokenHash([2; 32]),
             user_id: Some("ann".to_owned()),
@@ -296,7 +296,7 @@ fn commands_of_level_16() -> Vec<Command> {
         })
     };
     let remove = |condition| {
-        Command::RemoveKey(RemoveKey {
+        Command::EndStoredSession(EndStoredSession {
             token: TokenHash([2; 32]),
             condition,
             client_id: "shop".to_owned(),
@@ -307,31 +307,31 @@ fn commands_of_level_16() -> Vec<Command> {
         put(
             AskedLifetime::Any(()),
             PutCondition::Always(()),
-            KeyWriter::ReadsOnItsConnection(()),
+            SessionWriter::ReadsOnItsConnection(()),
         ),
         put(
             AskedLifetime::Ms(86_400_000),
             PutCondition::IfAbsent(()),
-            KeyWriter::NewKeyIfEmpty(()),
+            SessionWriter::NewKeyIfEmpty(()),
         ),
         put(
             AskedLifetime::Keep(()),
             PutCondition::IfPresent(()),
-            KeyWriter::Unknown(()),
+            SessionWriter::Unknown(()),
         ),
         put(
             AskedLifetime::Any(()),
             PutCondition::Import(()),
-            KeyWriter::NewKeyAtLogin(()),
+            SessionWriter::NewKeyAtLogin(()),
         ),
         remove(RemoveCondition::Always(())),
         remove(RemoveCondition::Version(3)),
         remove(RemoveCondition::Imported(())),
-        Command::RenewKey(RenewKey {
+        Command::RenewStoredSession(RenewStoredSession {
             rev: 4711,
             ttl_ms: Some(86_400_000),
         }),
-        Command::NoteKeyRead(TokenHash([2; 32])),
+        Command::NoteSessionRead(TokenHash([2; 32])),
         Command::DropVisitors(vec![7, 4711]),
         Command::PutData(PutData {
             session_id: SessionId([1; 16]),
@@ -378,21 +378,21 @@ fn commands() -> Vec<Command> {
             store_uuid: StoreUuid([9; 16]),
         }),
         Command::ResetRoot(ResetRoot {
-            root_key: KeyHash([8; 32]),
+            root_key: SecretHash([8; 32]),
         }),
-        Command::RotateKey(RotateKey {
+        Command::RotateSigningKey(RotateSigningKey {
             generation: 2,
             force: true,
             next: next_key(),
         }),
-        Command::WithdrawKey(WithdrawKey {
+        Command::WithdrawSigningKey(WithdrawSigningKey {
             generation: 2,
             kid: "kid-2".to_owned(),
             next: next_key(),
             reason: Some("stolen".to_owned()),
         }),
-        Command::RetireKeys(RetireKeys { generation: 2 }),
-        Command::RewrapKeys(RewrapKeys {
+        Command::RetireSigningKeys(RetireSigningKeys { generation: 2 }),
+        Command::RewrapSigningKeys(RewrapSigningKeys {
             generation: 2,
             wrapped: vec![("kid-2".to_owned(), next_key().wrapped)],
         }),
@@ -406,13 +406,13 @@ fn commands() -> Vec<Command> {
             name: "shop-1".to_owned(),
             application: "shop".to_owned(),
             scopes: 5,
-            hash: KeyHash([8; 32]),
+            hash: SecretHash([8; 32]),
             expires_at: Some(Moment(1_769_853_600_000)),
             by: "root".to_owned(),
         }),
         Command::RotateApiKey(RotateApiKey {
             id: ApiKeyId([1; 12]),
-            hash: KeyHash([9; 32]),
+            hash: SecretHash([9; 32]),
             overlap_ms: 3_600_000,
         }),
         Command::RevokeApiKey(RevokeApiKey {
@@ -511,7 +511,7 @@ fn every_command_has_its_golden_bytes() {
     // Later commands are in the test of their level.
     assert_complete::<Command>("command", commands.iter().map(Command::tag).chain([42]));
     assert_complete::<Selector>("selector", selectors().iter().map(Selector::tag));
-    assert_complete::<KeyState>(
+    assert_complete::<SigningKeyState>(
         "key state",
         keyring().keys.iter().map(|key| key.state.tag()),
     );
@@ -585,13 +585,16 @@ fn level_15_has_its_golden_bytes() {
 /// The same for the commands and rows of sessions under keys of an application.
 #[test]
 fn level_16_has_its_golden_bytes() {
-    let key = |writer, refused_at| OwnKey {
+    let key = |writer, refused_at| OwnSessionKey {
         writer,
         was_read: true,
         refused_at,
     };
     let own_key = Session {
-        own_key: Some(key(KeyWriter::Unknown(()), Some(Moment(1_767_261_600_000)))),
+        own_key: Some(key(
+            SessionWriter::Unknown(()),
+            Some(Moment(1_767_261_600_000)),
+        )),
         ..session(None)
     };
     let policy = Policy {
@@ -784,13 +787,13 @@ fn every_outcome_has_its_golden_bytes() {
         Refusal::Taken(()),
         Refusal::KeyringChanged(3),
         Refusal::NextKeyTooYoung(Moment(1_767_261_600_000)),
-        Refusal::UnknownKey(()),
+        Refusal::UnknownSigningKey(()),
         Refusal::PolicyChanged(2),
         Refusal::UnknownApiKey(()),
         Refusal::NameTaken(()),
         Refusal::InFuture(Moment(1_767_261_600_000)),
         Refusal::OtherBody(()),
-        Refusal::TooManyKeyed(()),
+        Refusal::TooManyIdempotentWrites(()),
         Refusal::ClockIsSound(Moment(1_767_261_600_000)),
         Refusal::UnknownInvitation(()),
         Refusal::InvitationClosed(()),
@@ -833,7 +836,7 @@ fn parts_of_rows_have_their_golden_bytes() {
             except_session_id: Some(SessionId([3; 16])),
         }),
         RevocationScope::All(AllScope { rev_below: 4711 }),
-        RevocationScope::Key(KeyScope {
+        RevocationScope::Key(SigningKeyScope {
             kid: "kid-1".to_owned(),
         }),
     ];
@@ -976,7 +979,7 @@ fn eventful() -> State {
         name: "shop-1".to_owned(),
         application: "shop".to_owned(),
         scopes: 5,
-        hash: KeyHash([7; 32]),
+        hash: SecretHash([7; 32]),
         expires_at: Some(Moment(1_769_853_600_000)),
         by: "root".to_owned(),
     };
@@ -988,7 +991,7 @@ fn eventful() -> State {
         Command::CreateApiKey(create),
         Command::RotateApiKey(RotateApiKey {
             id: api_key,
-            hash: KeyHash([9; 32]),
+            hash: SecretHash([9; 32]),
             overlap_ms: 3_600_000,
         }),
         Command::NoteApiKeys(NoteApiKeys {

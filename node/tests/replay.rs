@@ -14,7 +14,7 @@ mod model;
 
 use curfew_core::command::{Command, Event, Selector, UserSelector};
 use curfew_core::domain::{
-    Cause, KeyHash, LogIndex, Moment, RevocationEntry, Session, SessionStatus,
+    Cause, LogIndex, Moment, RevocationEntry, SecretHash, Session, SessionStatus,
 };
 use curfew_core::state::{Loader, State, digest_of};
 use log::{ReplayEntry, SCOPES, apply, logs, name, replay, user_id};
@@ -76,7 +76,7 @@ fn assert_same(one: &State, other: &State) {
     );
     assert!(one.accepting().eq(other.accepting()));
     for (hash, later_ms) in
-        (0..9).flat_map(|hash| [0, 1_000, 30_000].map(|ms| (KeyHash([hash; 32]), ms)))
+        (0..9).flat_map(|hash| [0, 1_000, 30_000].map(|ms| (SecretHash([hash; 32]), ms)))
     {
         let now = one.last_at().plus_ms(later_ms);
         assert_eq!(one.still_opens(&hash, now), other.still_opens(&hash, now));

@@ -2,9 +2,12 @@
 //! which may be late, doubled or replaced. A verifier that fetches the JWKS once a day, and hears
 //! of nothing in between, refuses no healthy JWT. Every JWT that may be exchanged can be exchanged.
 
-use curfew_core::command::{Command, Init, Outcome, Refusal, Request, RetireKeys, RotateKey};
+use curfew_core::command::{
+    Command, Init, Outcome, Refusal, Request, RetireSigningKeys, RotateSigningKey,
+};
 use curfew_core::domain::{
-    Alg, ClusterId, CommandId, KeyHash, KeyRecord, KeyState, Keyring, Moment, Policy, WrappedKey,
+    Alg, ClusterId, CommandId, Keyring, Moment, Policy, SecretHash, SigningKeyRecord,
+    SigningKeyState, WrappedSigningKey,
 };
 use curfew_core::state::State;
 use proptest::prelude::*;
@@ -20,8 +23,8 @@ const CACHED_MS: u64 = 300 * SECOND;
 /// staleness of the node are part of that day.
 const FETCH_EVERY_MS: u64 = DAY - CACHED_MS - 2 * SECOND;
 
-fn key(kid: String, state: KeyState) -> KeyRecord {
-    KeyRecord {
+fn key(kid: String, state: SigningKeyState) -> SigningKeyRecord {
+    SigningKeyRecord {
         kid,
         alg: Alg::Es256(()),
         state,
@@ -32,7 +35,7 @@ fn key(kid: String, state: KeyState) -> KeyRecord {
         retires_at: None,
         max_jwt_ttl_seconds: 0,
         public: vec![4; 65],
-        wrapped: WrappedKey {
+        wrapped: WrappedSigningKey {
             secret_id: [5; 8],
             nonce: [6; 12],
             ciphertext: vec![7; 9],
@@ -72,8 +75,8 @@ impl KeyringCluster {
         let keyring = Keyring {
             generation: 1,
             keys: vec![
-                key("k0".into(), KeyState::Signing(())),
-                key("k1".into(), KeyState::Next(())),
+                key("k0".into(), SigningKeyState::Signing(())),
+                key("k1".into(), SigningKeyState::Next(())),
             ],
         };
         let mut cluster = Self {
@@ -89,7 +92,7 @@ impl KeyringCluster {
             format_level: 1,
             policy,
             keyring,
-            root_key: KeyHash([0; 32]),
+            root_key: SecretHash([0; 32]),
         };
         assert_eq!(cluster.run(Command::Init(init)), Outcome::Done(()));
         cluster
@@ -118,9 +121,9 @@ impl KeyringCluster {
     fn rotation(&self, name: &str) -> Command {
         let next = key(
             format!("k-{}-{name}", self.state.last_applied()),
-            KeyState::Next(()),
+            SigningKeyState::Next(()),
         );
-        Command::RotateKey(RotateKey {
+        Command::RotateSigningKey(RotateSigningKey {
             generation: self.state.keyring().generation,
             force: false,
             next,
@@ -134,7 +137,7 @@ impl KeyringCluster {
                 if self.state.retirement_due(self.now) =>
             {
                 assert_eq!(
-                    self.run(Command::RetireKeys(RetireKeys { generation })),
+                    self.run(Command::RetireSigningKeys(RetireSigningKeys { generation })),
                     Outcome::Done(())
                 );
             }

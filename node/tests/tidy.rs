@@ -1,5 +1,6 @@
 //! Checks the rules of ARCHITECTURE.md that Cargo cannot check: which modules may use a package,
-//! that modules have no circular dependencies, and that `curfew-core` is pure.
+//! that modules have no circular dependencies, that `curfew-core` is pure, and that no function is
+//! called `of`.
 //!
 //! This is a text search, not a parser. It ignores comments.
 
@@ -128,9 +129,32 @@ fn modules_use_each_other_in_one_direction() {
 }
 
 #[test]
+fn no_function_is_called_of() {
+    let node = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let not_yet = ["store", "redis", "sessions", "request"].map(|it| node.join("api/src").join(it));
+    let tests = ["tests", "../verifier/tests", "../cluster-tests"];
+    let folders = CRATES.iter().chain(&tests);
+    let mut files: Vec<_> = folders.flat_map(|it| rust_files(&node.join(it))).collect();
+    files.retain(|file| !not_yet.iter().any(|it| file.starts_with(it)));
+    files.retain(|file| defines_of(&std::fs::read_to_string(file).expect("it can be read")));
+    assert!(
+        files.is_empty(),
+        "a function in {files:?} is called `of`; say what it does: `new`, `parse`, `from_state`"
+    );
+}
+
+fn defines_of(text: &str) -> bool {
+    let is_of = |rest: &str| matches!(rest.get(..3), Some("of(" | "of<"));
+    text.split("fn ").skip(1).any(is_of)
+}
+
+#[test]
 fn planted_mistakes_are_found() {
+    let defined = |name| defines_of(&format!("pub const fn {name}() {{}}"));
+    assert!(defined("of") && defined("of<'a>") && !defined("offset") && !defined("size_of"));
+
     let files = |files: &[(&str, &str)]| {
-        let parsed = files.iter().map(|(name, text)| File::of(name, text));
+        let parsed = files.iter().map(|(name, text)| File::parse(name, text));
         parsed.collect::<Vec<_>>()
     };
     let used = |text| !users_of(&files(&[("a.rs", text)]), "sled::Db", |it| &it.all).is_empty();
@@ -199,7 +223,7 @@ fn read(krate: &str) -> Vec<File> {
     let files = rust_files(&root).into_iter().map(|path| {
         let text = std::fs::read_to_string(&path).expect("a source file can be read");
         let name = path.strip_prefix(&root).expect("found below the root");
-        File::of(&name.to_string_lossy(), &text)
+        File::parse(&name.to_string_lossy(), &text)
     });
     files.collect()
 }
@@ -219,7 +243,7 @@ fn rust_files(folder: &Path) -> Vec<PathBuf> {
 
 impl File {
     /// `name` is relative to the root of the crate.
-    fn of(name: &str, text: &str) -> Self {
+    fn parse(name: &str, text: &str) -> Self {
         let name = name.trim_end_matches(".rs");
         let name = name.strip_suffix("/mod").unwrap_or(name);
         let module: Vec<String> = name

@@ -211,7 +211,7 @@ mod tests {
             expires_at,
             jwt_id: text.into(),
             audience: std::iter::empty().collect(),
-            all: AllClaims::of(text.as_bytes().to_vec(), 0).unwrap(),
+            all: AllClaims::from_decoded(text.as_bytes().to_vec(), 0).unwrap(),
         };
         Arc::new(Known::new(0, 0, claims))
     }

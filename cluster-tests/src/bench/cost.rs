@@ -110,9 +110,9 @@ pub struct BothSides {
 impl Costs {
     /// The costs of these runs; `None` if the system did not report them.
     #[must_use]
-    pub fn of(ours: &[CostedRun], peer: &[CostedRun]) -> Option<Self> {
+    pub fn from_runs(ours: &[CostedRun], peer: &[CostedRun]) -> Option<Self> {
         let spread = |turns: &[CostedRun], of: fn(&Cost) -> f64| {
-            RoundSpread::of(
+            RoundSpread::from_rounds(
                 turns
                     .iter()
                     .map(|it| it.cost.as_ref().map(of))
@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn costs_are_of_all_rounds_or_of_none() {
-        let costs = Costs::of(
+        let costs = Costs::from_runs(
             &[turn_of(Some(40.0)), turn_of(Some(42.0))],
             &[turn_of(Some(20.0)), turn_of(Some(20.0))],
         )
@@ -178,8 +178,10 @@ mod tests {
             ),
             (41.0, 20.0, 84.0)
         );
-        assert!(Costs::of(&[turn_of(Some(1.0)), turn_of(None)], &[turn_of(Some(1.0))]).is_none());
-        assert!(Costs::of(&[], &[]).is_none());
+        assert!(
+            Costs::from_runs(&[turn_of(Some(1.0)), turn_of(None)], &[turn_of(Some(1.0))]).is_none()
+        );
+        assert!(Costs::from_runs(&[], &[]).is_none());
     }
 
     #[test]

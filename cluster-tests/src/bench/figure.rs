@@ -18,7 +18,7 @@ pub struct RoundSpread {
 impl RoundSpread {
     /// Computes the spread of these rounds; `None` if there are none.
     #[must_use]
-    pub fn of(rounds: Vec<f64>) -> Option<Self> {
+    pub fn from_rounds(rounds: Vec<f64>) -> Option<Self> {
         let mut sorted = rounds.clone();
         sorted.sort_by(f64::total_cmp);
         let (min, max) = (*sorted.first()?, *sorted.last()?);
@@ -58,7 +58,7 @@ impl RoundSpread {
                     .map(|(a, b)| a / b)
                     .collect()
             })
-            .and_then(Self::of)
+            .and_then(Self::from_rounds)
     }
 }
 
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     fn spread(rounds: &[f64]) -> RoundSpread {
-        RoundSpread::of(rounds.to_vec()).expect("there are rounds")
+        RoundSpread::from_rounds(rounds.to_vec()).expect("there are rounds")
     }
 
     #[test]
@@ -135,7 +135,7 @@ mod tests {
         );
         assert_eq!(spread(&[4.0, 1.0, 2.0, 3.0]).median, 2.5);
         assert_eq!(spread(&[7.0]).median, 7.0);
-        assert_eq!(RoundSpread::of(Vec::new()), None);
+        assert_eq!(RoundSpread::from_rounds(Vec::new()), None);
     }
 
     #[test]

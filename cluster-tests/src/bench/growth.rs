@@ -46,7 +46,7 @@ impl Axis {
 
     /// The size of `scale` on this axis.
     #[must_use]
-    pub fn of(self, scale: Scale) -> u64 {
+    pub fn value_at(self, scale: Scale) -> u64 {
         match self {
             Self::Sessions => scale.sessions,
             Self::Nodes => scale.nodes,
@@ -181,7 +181,11 @@ impl Series {
                 ),
                 Err(why) => ("-".to_owned(), None, format!("skipped ({why})")),
             };
-            let size = format!("{}: {}", self.axis.name(), grouped(self.axis.of(*scale)));
+            let size = format!(
+                "{}: {}",
+                self.axis.name(),
+                grouped(self.axis.value_at(*scale))
+            );
             [
                 format!("{row:?}"),
                 what.to_owned(),
@@ -221,8 +225,8 @@ pub(super) mod tests {
     /// P5 with 1, 3 and 5 nodes. The second point has failed, and the third has lost a stream.
     pub(in crate::bench) fn series() -> Series {
         let figures = |rounds: [f64; 3], streams_lost| PointFigures {
-            ours: RoundSpread::of(rounds.to_vec()).expect("there are rounds"),
-            sockets: RoundSpread::of(vec![10.0]),
+            ours: RoundSpread::from_rounds(rounds.to_vec()).expect("there are rounds"),
+            sockets: RoundSpread::from_rounds(vec![10.0]),
             lapses: Some(Lapses {
                 streams_lost,
                 stale: 0,

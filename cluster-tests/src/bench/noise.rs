@@ -41,10 +41,10 @@ impl MachineTicks {
             .filter_map(|it| std::fs::read_to_string(it.path().join("stat")).ok())
             .filter_map(|stat| own_ticks(&stat, group))
             .sum();
-        Self::of(&std::fs::read_to_string("/proc/stat").ok()?, own)
+        Self::parse(&std::fs::read_to_string("/proc/stat").ok()?, own)
     }
 
-    fn of(stat: &str, own: i64) -> Option<Self> {
+    fn parse(stat: &str, own: i64) -> Option<Self> {
         let words = stat.lines().next()?.split_whitespace().skip(1).take(8);
         let ticks: Vec<u64> = words.map(|it| it.parse().ok()).collect::<Option<_>>()?;
         let [user, nice, system, _idle, _iowait, irq, softirq, stolen] = ticks[..] else {
@@ -120,13 +120,13 @@ mod tests {
     use super::*;
 
     fn noise(own: i64, stolen: u64) -> RowNoise {
-        let before = MachineTicks::of("cpu  100 0 50 800 0 0 0 50 0 0\ncpu0 1", 120);
+        let before = MachineTicks::parse("cpu  100 0 50 800 0 0 0 50 0 0\ncpu0 1", 120);
         let after = format!(
             "cpu  700 10 240 {} 0 0 0 {} 0 0",
             1_000 - stolen,
             50 + stolen
         );
-        let after = MachineTicks::of(&after, 120 + own).expect("valid");
+        let after = MachineTicks::parse(&after, 120 + own).expect("valid");
         let noise = before.expect("valid").until(after, RowId::P3);
         noise.expect("time has passed")
     }
@@ -137,12 +137,13 @@ mod tests {
         assert_eq!(shares(noise(800, 0)), (0.0, 0.0));
         assert_eq!(shares(noise(600, 30)), (3.0, 20.0));
         assert_eq!(shares(noise(810, 0)), (0.0, 0.0));
-        assert_eq!(MachineTicks::of("cpu 1 2", 0), None);
+        assert_eq!(MachineTicks::parse("cpu 1 2", 0), None);
     }
 
     #[test]
     fn short_measurement_has_no_shares() {
-        let at = |user| MachineTicks::of(&format!("cpu {user} 0 0 0 0 0 0 0"), 0).expect("valid");
+        let at =
+            |user| MachineTicks::parse(&format!("cpu {user} 0 0 0 0 0 0 0"), 0).expect("valid");
         assert_eq!(at(0).until(at(TICKS_MIN - 1), RowId::P3), None);
         assert!(at(0).until(at(TICKS_MIN), RowId::P3).is_some());
     }

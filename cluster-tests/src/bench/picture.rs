@@ -113,7 +113,7 @@ impl<'a> Chart<'a> {
                 "middle",
                 self.x(nth),
                 BOTTOM + 15.0,
-                &grouped(axis.of(*scale)),
+                &grouped(axis.value_at(*scale)),
             );
         }
         svg + &text(

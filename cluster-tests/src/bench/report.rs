@@ -81,8 +81,8 @@ impl TableLine {
     #[must_use]
     pub fn measured(question: RowQuestion, ours: Vec<f64>, peer: Vec<f64>) -> Self {
         let whole = || {
-            let ours = RoundSpread::of(ours)?;
-            let peer = RoundSpread::of(peer);
+            let ours = RoundSpread::from_rounds(ours)?;
+            let peer = RoundSpread::from_rounds(peer);
             let ratio = peer.as_ref().and_then(|it| ours.over(it));
             let verdict = question.target.judge(&ours, ratio.as_ref())?;
             Some(ComparedRounds {
@@ -118,7 +118,7 @@ impl TableLine {
 
     /// Adds the single values of which the figure is a percentile.
     #[must_use]
-    pub fn of(mut self, values: Vec<f64>) -> Self {
+    pub fn with_values(mut self, values: Vec<f64>) -> Self {
         self.of = values;
         self
     }
@@ -647,8 +647,8 @@ mod tests {
     #[test]
     fn request_costs_are_below_the_table() {
         let both = |ours, peer| BothSides {
-            ours: RoundSpread::of(vec![ours]).expect("a round"),
-            peer: RoundSpread::of(vec![peer]).expect("a round"),
+            ours: RoundSpread::from_rounds(vec![ours]).expect("a round"),
+            peer: RoundSpread::from_rounds(vec![peer]).expect("a round"),
         };
         let line = |written| {
             let costs = Costs {

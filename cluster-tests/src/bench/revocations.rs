@@ -49,7 +49,7 @@ pub struct Lapses {
 impl Lapses {
     /// The sum of these runs.
     #[must_use]
-    pub fn of(runs: &[RevocationRun]) -> Self {
+    pub fn from_runs(runs: &[RevocationRun]) -> Self {
         Self {
             streams_lost: runs.iter().map(|it| it.lapses.streams_lost).sum(),
             stale: runs.iter().map(|it| it.lapses.stale).sum(),
@@ -151,7 +151,10 @@ mod tests {
         let runs = [read(0, 0, 0), read(2, 0, 0), read(1, 4, 0)].map(|it| it.expect("a figure"));
         assert_eq!(runs[0].to_string(), "p99 7.50 ms");
         assert!(runs[1].lapses.any());
-        assert_eq!(Lapses::of(&runs).to_string(), "4 streams lost, 3 stale");
+        assert_eq!(
+            Lapses::from_runs(&runs).to_string(),
+            "4 streams lost, 3 stale"
+        );
     }
 
     #[test]

@@ -144,7 +144,7 @@ impl<'a> Swarm<'a> {
         loop {
             let due = due(sent, now_us() - began);
             if due.is_none() && free.len() == self.clients.len() {
-                return Ok(SwarmRun::of(times, refused, now_us() - began));
+                return Ok(SwarmRun::from_times(times, refused, now_us() - began));
             }
             while due.is_some_and(|due| sent < due)
                 && let Some(nth) = free.pop()
@@ -274,7 +274,7 @@ pub fn redis_command(words: &[&str]) -> Vec<u8> {
 }
 
 impl SwarmRun {
-    fn of(mut times: Vec<u64>, refused: u64, us: u64) -> Self {
+    fn from_times(mut times: Vec<u64>, refused: u64, us: u64) -> Self {
         times.sort_unstable();
         Self {
             requests: times.len() as u64,

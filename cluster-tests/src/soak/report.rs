@@ -86,7 +86,7 @@ impl SoakReport {
                     *it.nodes.get(&node)?.figures.get(&figure)?,
                 ))
             };
-            let trend = Trend::of(&warm.filter_map(value).collect::<Vec<_>>(), figure.noise())?;
+            let trend = Trend::fit(&warm.filter_map(value).collect::<Vec<_>>(), figure.noise())?;
             Some(NodeTrend {
                 figure,
                 node,

@@ -33,7 +33,7 @@ pub(super) struct Trend {
 impl Trend {
     /// The trend of samples, each a second and a value, in the order of time. A rise of less than
     /// `noise` is no growth. `None` if there are too few samples.
-    pub(super) fn of(samples: &[(f64, f64)], noise: f64) -> Option<Self> {
+    pub(super) fn fit(samples: &[(f64, f64)], noise: f64) -> Option<Self> {
         if samples.len() < SAMPLES_MIN {
             return None;
         }
@@ -41,8 +41,8 @@ impl Trend {
             let part = &samples[nth * samples.len() / WINDOWS..(nth + 1) * samples.len() / WINDOWS];
             let (seconds, values) = part.iter().copied().unzip();
             Some((
-                RoundSpread::of(seconds)?.median,
-                RoundSpread::of(values)?.median,
+                RoundSpread::from_rounds(seconds)?.median,
+                RoundSpread::from_rounds(values)?.median,
             ))
         };
         let windows: Vec<(f64, f64)> = (0..WINDOWS).map(window).collect::<Option<_>>()?;
@@ -53,8 +53,8 @@ impl Trend {
         }
         let rising_share =
             slopes.iter().filter(|slope| **slope > 0.0).count() as f64 / slopes.len() as f64;
-        let slope = RoundSpread::of(slopes)?.median;
-        let values = RoundSpread::of(samples.iter().map(|sample| sample.1).collect())?;
+        let slope = RoundSpread::from_rounds(slopes)?.median;
+        let values = RoundSpread::from_rounds(samples.iter().map(|sample| sample.1).collect())?;
         let rise = slope * (samples.last()?.0 - samples.first()?.0);
         Some(Self {
             median: values.median,
@@ -74,7 +74,7 @@ mod tests {
     fn trend(value: impl Fn(f64) -> f64) -> Trend {
         let seconds = (0..600).map(|nth| f64::from(nth) * 5.0);
         let samples: Vec<_> = seconds.map(|second| (second, value(second))).collect();
-        Trend::of(&samples, 16.0).unwrap()
+        Trend::fit(&samples, 16.0).unwrap()
     }
 
     #[test]
@@ -111,6 +111,6 @@ mod tests {
 
     #[test]
     fn few_samples_have_no_trend() {
-        assert_eq!(Trend::of(&[(0.0, 1.0), (5.0, 900.0)], 1.0), None);
+        assert_eq!(Trend::fit(&[(0.0, 1.0), (5.0, 900.0)], 1.0), None);
     }
 }

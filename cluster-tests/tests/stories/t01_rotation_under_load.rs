@@ -130,7 +130,7 @@ fn fetch(cluster: &TestCluster, node: u64) -> JwksVerifier {
             Err(answer.text)
         }
     });
-    JwksVerifier::of(&jwks.body)
+    JwksVerifier::from_jwks(&jwks.body)
 }
 
 fn keys_of(cluster: &TestCluster, node: u64) -> Vec<Value> {

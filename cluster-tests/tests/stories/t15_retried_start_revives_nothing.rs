@@ -17,12 +17,12 @@ use cluster_tests::http::HttpAnswer;
 use serde_json::{Value, json};
 
 /// The writes of this test, each with its own `Idempotency-Key`.
-struct KeyedWrites {
+struct IdempotentWrites {
     client: RecordingClient,
     session: String,
 }
 
-impl KeyedWrites {
+impl IdempotentWrites {
     fn send(
         &self,
         node: u64,
@@ -87,7 +87,7 @@ fn t15_retried_start_revives_no_revoked_session() {
     );
     cluster.start_all();
     cluster.all_fresh();
-    let mut story = KeyedWrites {
+    let mut story = IdempotentWrites {
         client: cluster.client("t15"),
         session: String::new(),
     };
@@ -139,7 +139,7 @@ fn t15_retried_start_revives_no_revoked_session() {
 }
 
 #[track_caller]
-fn first_answers(story: &KeyedWrites, node: u64, [started, changed, ended]: &[HttpAnswer; 3]) {
+fn first_answers(story: &IdempotentWrites, node: u64, [started, changed, ended]: &[HttpAnswer; 3]) {
     let again = story.start(node);
     assert_eq!(
         (again.status, &again.position),
@@ -245,7 +245,7 @@ fn promoted_once(client: &RecordingClient, leader: u64) {
 fn one_of_three(cluster: &TestCluster) {
     let answers: Vec<HttpAnswer> = std::thread::scope(|scope| {
         let ask = |node| {
-            let story = KeyedWrites {
+            let story = IdempotentWrites {
                 client: cluster.client("at once"),
                 session: String::new(),
             };

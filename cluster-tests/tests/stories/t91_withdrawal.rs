@@ -79,7 +79,7 @@ fn t91_withdrawal_refuses_the_jwts_of_one_key() {
     );
 
     // A verifier that fetches the keys as soon as it hears of the change gets the new ones.
-    let verifier = JwksVerifier::of(
+    let verifier = JwksVerifier::from_jwks(
         &client
             .ask(asked, "GET", "/.well-known/jwks.json", None)
             .expect("keys")
@@ -107,7 +107,9 @@ fn t91_withdrawal_refuses_the_jwts_of_one_key() {
         (Some("true"), Some("public, max-age=0"))
     );
     assert!(
-        JwksVerifier::of(&stale.body).kids().contains(&&*second),
+        JwksVerifier::from_jwks(&stale.body)
+            .kids()
+            .contains(&&*second),
         "it cannot know"
     );
 

@@ -35,7 +35,7 @@ pub use listeners::{ListenerDeps, Listeners, TlsOfListeners};
 pub use redis::listener::RedisListener;
 pub use request::call::Effect;
 pub use request::client_address::IpNetwork;
-pub use request::context::{ApiDeps, HttpSettings, KeySource};
+pub use request::context::{ApiDeps, HttpSettings, SigningKeySource};
 pub use request::route::{ListenerName, Route, RouteAccess, status_unavailable};
 pub use request::scope::ApiScope;
 pub use routes::ROUTES;

@@ -561,7 +561,7 @@ impl Route {
             // takes none.
             kinds.extend([
                 Kind::IdempotencyKeyReused,
-                Kind::TooManyKeyed,
+                Kind::TooManyIdempotentWrites,
                 Kind::BodyTimeout,
                 Kind::BodyTooLarge,
             ]);

@@ -84,9 +84,9 @@ use RouteAccess::{Client, Metrics, Open, Proxy, Scope as Needs, User};
 #[rustfmt::skip]
 routes! {
     POST   "/v1/sessions"                            API   Needs(SessionsWrite),   Write, [] => write::<sessions::StartSession>,
-        takes StartRequest, up to SettingAndData, gives 201 SessionAnswer<'static>, or [AbovePolicyCap SessionLimit TokenTaken KeysClosed TokenInvalid TokenExpired SessionNotFound SessionRevoked SessionExpired SessionChanged];
+        takes StartRequest, up to SettingAndData, gives 201 SessionAnswer<'static>, or [AbovePolicyCap SessionLimit TokenTaken SigningKeysClosed TokenInvalid TokenExpired SessionNotFound SessionRevoked SessionExpired SessionChanged];
     POST   "/v1/sessions/authenticate"               API   Needs(SessionsRead),    Read,  [] => sessions::authenticate,
-        takes AuthenticateRequest, gives 200 SessionAnswer<'static>, or [TokenInvalid SessionNotFound SessionRevoked SessionExpired JwtTooOld Reauthenticate KeysClosed AbovePolicyCap NoLeader OutcomeUnknown Conflict IdempotencyKeyReused FirstAnswerGone TooManyKeyed];
+        takes AuthenticateRequest, gives 200 SessionAnswer<'static>, or [TokenInvalid SessionNotFound SessionRevoked SessionExpired JwtTooOld Reauthenticate SigningKeysClosed AbovePolicyCap NoLeader OutcomeUnknown Conflict IdempotencyKeyReused FirstAnswerGone TooManyIdempotentWrites];
     POST   "/v1/sessions/revoke"                     BOTH  Needs(SessionsRevoke),  Write, ["consistency"] => write::<sessions::RevokeSessions>,
         takes RevokeRequest, gives 200 SessionsEnded;
     POST   "/v1/sessions/explain"                    BOTH  Needs(SessionsRead),    Read,  ["consistency"] => read::<sessions::Explain>,
@@ -118,9 +118,9 @@ routes! {
     POST   "/v1/revocations/ack"                     API   Needs(RevocationsRead), Watch, [] => sessions::revocations::ack,
         takes AckRequest, gives 200 AckResponse, or [UnknownSubscriber];
     GET    "/.well-known/jwks.json"                  API   Open,                   Watch, ["alg"] => oauth::jwks::jwks,
-        gives 200 Map<String, Value>, or [KeysClosed];
+        gives 200 Map<String, Value>, or [SigningKeysClosed];
     GET    "/keys/{kid}.pem"                         API   Open,                   Watch, [] => oauth::jwks::pem,
-        gives 200, or [UnknownKey KeysClosed];
+        gives 200, or [UnknownSigningKey SigningKeysClosed];
     GET    "/.well-known/oauth-authorization-server" API  Open,                   Watch, [] => oauth::endpoints::metadata,
         gives 200 Metadata<'static>, or [NotFormed];
     GET    "/.well-known/openid-configuration"       API  Open,                   Watch, [] => oauth::endpoints::metadata,
@@ -185,17 +185,17 @@ routes! {
         takes PolicyRequest, gives 200 PolicyAnswer<'static>, or [VersionMismatch];
     GET    "/admin/v1/keys"                          ADMIN Needs(AdminRead),       Read,  ["consistency"] => read::<admin::keyring::ListSigningKeys>,
         gives 200 KeyringShape;
-    POST   "/admin/v1/keys/rotate"                   ADMIN Needs(AdminKeys),       CertainWrite, [] => write::<admin::keyring::RotateSigningKey>,
+    POST   "/admin/v1/keys/rotate"                   ADMIN Needs(AdminKeys),       CertainWrite, [] => write::<admin::keyring::SigningKeyRotation>,
         may take RotateRequest, gives 200 KeyringChanged, or [NextKeyTooYoung];
-    POST   "/admin/v1/keys/{kid}/withdraw"           ADMIN Needs(AdminKeys),       CertainWrite, [] => write::<admin::keyring::WithdrawSigningKey>,
-        may take WithdrawRequest, gives 200 KeyringChanged, or [UnknownKey];
-    GET    "/admin/v1/api-keys"                      ADMIN Needs(AdminRead),       Read,  ["limit" "cursor" "consistency"] => read::<admin::api_keys::ListKeys>,
+    POST   "/admin/v1/keys/{kid}/withdraw"           ADMIN Needs(AdminKeys),       CertainWrite, [] => write::<admin::keyring::SigningKeyWithdrawal>,
+        may take WithdrawRequest, gives 200 KeyringChanged, or [UnknownSigningKey];
+    GET    "/admin/v1/api-keys"                      ADMIN Needs(AdminRead),       Read,  ["limit" "cursor" "consistency"] => read::<admin::api_keys::ListApiKeys>,
         gives 200 KeyPage<'static>;
-    POST   "/admin/v1/api-keys"                      ADMIN Needs(AdminWrite),      CertainWrite, [] => write::<admin::api_keys::CreateKey>,
+    POST   "/admin/v1/api-keys"                      ADMIN Needs(AdminWrite),      CertainWrite, [] => write::<admin::api_keys::ApiKeyCreation>,
         takes NewKeyRequest, gives 201 ApiKeyShown<'static>;
-    GET    "/admin/v1/api-keys/{key_id}"             ADMIN Needs(AdminRead),       Read,  ["consistency"] => read::<admin::api_keys::ShowKey>,
+    GET    "/admin/v1/api-keys/{key_id}"             ADMIN Needs(AdminRead),       Read,  ["consistency"] => read::<admin::api_keys::ShowApiKey>,
         gives 200 ApiKeyShown<'static>, or [UnknownApiKey];
-    DELETE "/admin/v1/api-keys/{key_id}"             ADMIN Needs(AdminWrite),      Write, [] => write::<admin::api_keys::RevokeKey>,
+    DELETE "/admin/v1/api-keys/{key_id}"             ADMIN Needs(AdminWrite),      Write, [] => write::<admin::api_keys::ApiKeyRevocation>,
         gives 200 WritePosition, or [UnknownApiKey];
     POST   "/admin/v1/api-keys/{key_id}/rotate"      ADMIN Needs(AdminWrite),      CertainWrite, [] => write::<admin::api_keys::ApiKeyRotation>,
         may take RotateKeyRequest, gives 200 ApiKeyShown<'static>, or [UnknownApiKey];

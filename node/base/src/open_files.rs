@@ -42,7 +42,7 @@ pub struct Workers {
 impl Shares {
     /// Splits a limit of open files among the listeners. `api` and `redis` have equal shares.
     #[must_use]
-    pub fn of(limit: usize, workers: Workers) -> Self {
+    pub fn divide(limit: usize, workers: Workers) -> Self {
         let (admin, peer) = (
             (limit / 16).clamp(CONNECTIONS_MIN, ADMIN_MAX),
             (limit / 8).clamp(CONNECTIONS_MIN, PEERS_MAX),
@@ -65,7 +65,7 @@ impl Shares {
     /// The shares for this process. Warns if its limit of open files is too low for them.
     #[must_use]
     pub fn now(workers: Workers) -> Self {
-        let (limit, shares) = (limit(), Self::of(limit(), workers));
+        let (limit, shares) = (limit(), Self::divide(limit(), workers));
         let needed = own_files(workers) + shares.sum();
         if needed > limit {
             tracing::warn!(
@@ -130,7 +130,7 @@ mod tests {
         for limit in [192, 256, 1_024, 4_096, 20_000, 1_048_576] {
             for (api, redis) in [(1, 0), (2, 0), (8, 0), (2, 2)] {
                 let workers = Workers { api, redis };
-                let shares = Shares::of(limit, workers);
+                let shares = Shares::divide(limit, workers);
                 assert!(
                     own_files(workers) + shares.sum() <= limit,
                     "{limit} files, {workers:?}"
@@ -140,7 +140,7 @@ mod tests {
             }
         }
         assert_eq!(
-            Shares::of(1_024, Workers { api: 2, redis: 0 }),
+            Shares::divide(1_024, Workers { api: 2, redis: 0 }),
             Shares {
                 api: 728,
                 admin: 64,
@@ -153,7 +153,7 @@ mod tests {
     #[test]
     fn every_listener_keeps_a_few_connections() {
         assert_eq!(
-            Shares::of(64, Workers { api: 64, redis: 1 }),
+            Shares::divide(64, Workers { api: 64, redis: 1 }),
             Shares {
                 api: CONNECTIONS_MIN,
                 admin: CONNECTIONS_MIN,

@@ -10,7 +10,7 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::{hkdf, hmac};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_core::domain::{SealedSecret, WrappedKey};
+use curfew_core::domain::{SealedSecret, WrappedSigningKey};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -133,7 +133,7 @@ impl ClusterSecret {
         LessSafeKey::new(key)
     }
 
-    fn wrap(&self, kid: &str, pkcs8: &[u8], nonce: [u8; 12]) -> WrappedKey {
+    fn wrap(&self, kid: &str, pkcs8: &[u8], nonce: [u8; 12]) -> WrappedSigningKey {
         let mut ciphertext = pkcs8.to_vec();
         self.wrap
             .seal_in_place_append_tag(
@@ -142,7 +142,7 @@ impl ClusterSecret {
                 &mut ciphertext,
             )
             .expect("a private key is shorter than the limit of AES-GCM");
-        WrappedKey {
+        WrappedSigningKey {
             secret_id: self.id,
             nonce,
             ciphertext,
@@ -274,7 +274,7 @@ impl SecretRing {
     /// # Panics
     /// When `pkcs8` exceeds 64 GiB, the limit of AES-GCM.
     #[must_use]
-    pub fn wrap(&self, kid: &str, pkcs8: &[u8], nonce: [u8; 12]) -> WrappedKey {
+    pub fn wrap(&self, kid: &str, pkcs8: &[u8], nonce: [u8; 12]) -> WrappedSigningKey {
         self.secrets
             .first()
             .expect("a ring has at least one secret")
@@ -292,7 +292,7 @@ impl SecretRing {
         kid: &str,
         pkcs8: &[u8],
         nonce: [u8; 12],
-    ) -> Option<WrappedKey> {
+    ) -> Option<WrappedSigningKey> {
         self.secrets
             .iter()
             .find(|secret| secret.id == *secret_id)
@@ -304,7 +304,7 @@ impl SecretRing {
     ///
     /// # Errors
     /// See [`UnwrapError`].
-    pub fn unwrap(&self, kid: &str, wrapped: &WrappedKey) -> Result<Vec<u8>, UnwrapError> {
+    pub fn unwrap(&self, kid: &str, wrapped: &WrappedSigningKey) -> Result<Vec<u8>, UnwrapError> {
         let secret = self.by_secret_id(&wrapped.secret_id)?;
         let mut bytes = wrapped.ciphertext.clone();
         let opened = secret.wrap.open_in_place(
@@ -325,9 +325,9 @@ impl SecretRing {
     pub fn rewrap(
         &self,
         kid: &str,
-        wrapped: &WrappedKey,
+        wrapped: &WrappedSigningKey,
         nonce: [u8; 12],
-    ) -> Result<Option<WrappedKey>, UnwrapError> {
+    ) -> Result<Option<WrappedSigningKey>, UnwrapError> {
         if wrapped.secret_id == self.first_id() {
             return Ok(None);
         }
@@ -707,7 +707,7 @@ mod tests {
 
         #[test]
         fn unwrapping_any_bytes_never_panics(kid in ".*", ciphertext: Vec<u8>, nonce: [u8; 12]) {
-            let wrapped = WrappedKey { secret_id: secret(1).id, nonce, ciphertext };
+            let wrapped = WrappedSigningKey { secret_id: secret(1).id, nonce, ciphertext };
             prop_assert!(ring(&[1]).unwrap(&kid, &wrapped).is_err());
         }
     }

@@ -7,8 +7,9 @@
 use crate::codec::{Since, TextSince};
 use crate::domain::{
     ApiKey, ApiKeyId, AuditRecord, Blob, ClusterId, CommandId, Factor, Idempotency, InvitationId,
-    JwtTyp, KeyHash, KeyRecord, KeyWriter, Keyring, LogIndex, Moment, NodeId, Policy, PreviousKey,
-    Receipt, RevocationEntry, SealedSecret, Session, SessionId, StoreUuid, TokenHash, WrappedKey,
+    JwtTyp, Keyring, LogIndex, Moment, NodeId, Policy, PreviousApiKey, Receipt, RevocationEntry,
+    SealedSecret, SecretHash, Session, SessionId, SessionWriter, SigningKeyRecord, StoreUuid,
+    TokenHash, WrappedSigningKey,
 };
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -66,13 +67,13 @@ tagged! {
         /// Replaces the root API key.
         11 => ResetRoot(ResetRoot),
         /// Makes the next key the signing key.
-        12 => RotateKey(RotateKey),
+        12 => RotateSigningKey(RotateSigningKey),
         /// Withdraws a key in an emergency.
-        13 => WithdrawKey(WithdrawKey),
+        13 => WithdrawSigningKey(WithdrawSigningKey),
         /// Unpublishes or retires keys whose time has come.
-        14 => RetireKeys(RetireKeys),
+        14 => RetireSigningKeys(RetireSigningKeys),
         /// Encrypts the private keys under another cluster secret.
-        15 => RewrapKeys(RewrapKeys),
+        15 => RewrapSigningKeys(RewrapSigningKeys),
         /// Replaces the policy.
         16 => SetPolicy(SetPolicy),
         /// Creates an API key.
@@ -117,13 +118,13 @@ tagged! {
         /// the leader proposes it when every member can read it.
         35 => RaiseLevel(u32),
         /// Stores the data of a session under a key of the application.
-        36 => PutUnderKey(PutUnderKey) since 16,
+        36 => StoreSession(StoreSession) since 16,
         /// Ends the session under a key of the application.
-        37 => RemoveKey(RemoveKey) since 16,
+        37 => EndStoredSession(EndStoredSession) since 16,
         /// Gives the session under a key of the application a new lifetime.
-        38 => RenewKey(RenewKey) since 16,
+        38 => RenewStoredSession(RenewStoredSession) since 16,
         /// Records that a request has read a key after a login under it had ended.
-        39 => NoteKeyRead(TokenHash) since 16,
+        39 => NoteSessionRead(TokenHash) since 16,
         /// Deletes sessions of visitors, by their start indexes. At most [`SWEEP_ENTRY_MAX`].
         40 => DropVisitors(Vec<LogIndex>) since 16,
         /// Replaces the data beside a session.
@@ -149,7 +150,7 @@ pub struct Init {
     /// A signing key and the next one.
     pub keyring: Keyring,
     /// The hash of the root API key.
-    pub root_key: KeyHash,
+    pub root_key: SecretHash,
 }
 
 /// Starts a session. The session id is also the id of the command, so a repeated start returns the
@@ -209,7 +210,7 @@ pub struct StartActor {
 ///
 /// The outcome is the version of the data; 0 if nothing was stored.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct PutUnderKey {
+pub struct StoreSession {
     /// The id of the session that this write may start. It also identifies the write.
     pub session_id: SessionId,
     /// The hash of the key.
@@ -227,7 +228,7 @@ pub struct PutUnderKey {
     /// When to store the data.
     pub condition: PutCondition,
     /// How the application treats its keys.
-    pub writer: KeyWriter,
+    pub writer: SessionWriter,
     /// What the connection of the writer last read under the key: the start index of the session, or
     /// the index after the last applied entry if there was none. 0: nothing.
     pub read: LogIndex,
@@ -264,7 +265,7 @@ tagged! {
 
 /// Ends the session under a key of the application. The record of a visitor's session is deleted.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct RemoveKey {
+pub struct EndStoredSession {
     /// The hash of the key.
     pub token: TokenHash,
     /// When to end it.
@@ -290,7 +291,7 @@ tagged! {
 
 /// Gives a session under a key of the application a new lifetime, from the entry's time on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct RenewKey {
+pub struct RenewStoredSession {
     /// The start index of the session.
     pub rev: LogIndex,
     /// The lifetime in milliseconds. `None`: the policy decides.
@@ -436,38 +437,38 @@ pub struct RetireNode {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ResetRoot {
     /// The hash of the new key.
-    pub root_key: KeyHash,
+    pub root_key: SecretHash,
 }
 
 /// Makes the next key the signing key, and adds a new next key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct RotateKey {
+pub struct RotateSigningKey {
     /// The generation of the keyring that the proposer saw. `apply` refuses the command if it has
     /// changed.
     pub generation: u64,
     /// Whether to rotate even if the next key has not been published for its lead time.
     pub force: bool,
     /// The new next key. `apply` sets its times and its state.
-    pub next: KeyRecord,
+    pub next: SigningKeyRecord,
 }
 
 /// Withdraws a key: nothing that it has signed is accepted afterwards.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct WithdrawKey {
+pub struct WithdrawSigningKey {
     /// The generation of the keyring that the proposer saw. `apply` refuses the command if it has
     /// changed.
     pub generation: u64,
     /// The id of the key.
     pub kid: String,
     /// The new next key. It is needed if the signing key or the next key is withdrawn.
-    pub next: KeyRecord,
+    pub next: SigningKeyRecord,
     /// The reason that the caller gave. The feed reports it.
     pub reason: Option<String>,
 }
 
 /// Unpublishes and retires the keys whose time has come at the entry's time.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct RetireKeys {
+pub struct RetireSigningKeys {
     /// The generation of the keyring that the proposer saw. `apply` refuses the command if it has
     /// changed.
     pub generation: u64,
@@ -475,12 +476,12 @@ pub struct RetireKeys {
 
 /// Replaces the encrypted private keys by the same keys under another cluster secret.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct RewrapKeys {
+pub struct RewrapSigningKeys {
     /// The generation of the keyring that the proposer saw. `apply` refuses the command if it has
     /// changed.
     pub generation: u64,
     /// The encrypted private keys, each with its kid.
-    pub wrapped: Vec<(String, WrappedKey)>,
+    pub wrapped: Vec<(String, WrappedSigningKey)>,
 }
 
 /// Replaces the policy.
@@ -492,7 +493,7 @@ pub struct SetPolicy {
     /// The new policy.
     pub policy: Policy,
     /// A next key of the new algorithm, if the algorithm changes. It replaces the current next key.
-    pub next: Option<KeyRecord>,
+    pub next: Option<SigningKeyRecord>,
 }
 
 /// Replaces the issuer. It counts as a change of the policy.
@@ -551,7 +552,7 @@ pub struct CreateApiKey {
     /// One bit per scope.
     pub scopes: u32,
     /// The hash of the key, which the proposer has drawn.
-    pub hash: KeyHash,
+    pub hash: SecretHash,
     /// When the key expires, if it does.
     pub expires_at: Option<Moment>,
     /// The name of the API key that creates it.
@@ -595,7 +596,7 @@ pub struct RotateApiKey {
     /// The id of the key.
     pub id: ApiKeyId,
     /// The hash of the new key.
-    pub hash: KeyHash,
+    pub hash: SecretHash,
     /// How long the old secret stays valid, in milliseconds from the entry's time on.
     pub overlap_ms: u64,
 }
@@ -606,7 +607,7 @@ impl RotateApiKey {
     /// ends at once.
     #[must_use]
     pub fn rotated(&self, old: &ApiKey, at: Moment) -> ApiKey {
-        let previous = (self.overlap_ms > 0).then(|| PreviousKey {
+        let previous = (self.overlap_ms > 0).then(|| PreviousApiKey {
             hash: old.hash,
             until: at.plus_ms(self.overlap_ms),
         });
@@ -649,7 +650,7 @@ pub struct CreateInvitation {
     /// The id of the invitation, drawn by the proposer.
     pub id: InvitationId,
     /// The hash of the secret that a new node must present.
-    pub hash: KeyHash,
+    pub hash: SecretHash,
     /// How many nodes may use the invitation.
     pub uses: u64,
     /// How long the invitation is open, in milliseconds from the entry's time on.
@@ -689,13 +690,13 @@ pub struct EndStolen {
     /// The new signing keys, encrypted under that secret.
     pub keyring: Keyring,
     /// The hash of the new root API key.
-    pub root_key: KeyHash,
+    pub root_key: SecretHash,
     /// Whether the sessions stay active.
     pub keep_sessions: bool,
     /// Random bytes, from which `apply` makes new hashes for the API keys. No secret has such a
     /// hash, so each API key is refused until it gets a new secret. `None` keeps the secrets of the
     /// API keys.
-    pub api_key_filler: Option<KeyHash>,
+    pub api_key_filler: Option<SecretHash>,
 }
 
 tagged! {
@@ -759,7 +760,7 @@ tagged! {
         /// The next key may sign only from this moment on, unless the rotation is forced.
         11 => NextKeyTooYoung(Moment),
         /// The keyring has no key with this kid.
-        12 => UnknownKey(()),
+        12 => UnknownSigningKey(()),
         /// The policy has another version than the command expects. Holds the current version.
         13 => PolicyChanged(u64),
         /// The API key does not exist.
@@ -771,7 +772,7 @@ tagged! {
         /// The same `Idempotency-Key` was used with another request body.
         17 => OtherBody(()),
         /// The state already remembers the largest allowed number of keyed writes.
-        18 => TooManyKeyed(()),
+        18 => TooManyIdempotentWrites(()),
         /// Cluster time is not ahead, so there is nothing to recover from. Holds the cluster time.
         19 => ClockIsSound(Moment),
         /// The invitation does not exist.
@@ -792,9 +793,9 @@ pub enum Event {
     /// The ending of a session was written into its record.
     Ended(LogIndex),
     /// The signer or the published keys changed.
-    Keys,
+    SigningKeys,
     /// The same keys are encrypted under another cluster secret.
-    KeysRewrapped,
+    SigningKeysRewrapped,
     /// The policy changed.
     Policy {
         /// The new `max_staleness`, in milliseconds.

@@ -56,10 +56,10 @@ impl BackupFiles {
     /// As [`Backup::open`].
     pub fn header(&self, path: &Path) -> Result<BackupHeader, BackupError> {
         if !is_s3(path) {
-            return BackupHeader::of(fs::File::open(path).map_err(BackupError::Io)?);
+            return BackupHeader::read_from(fs::File::open(path).map_err(BackupError::Io)?);
         }
         let (bucket, address) = self.object(path).map_err(BackupError::Io)?;
-        BackupHeader::of(
+        BackupHeader::read_from(
             bucket
                 .read(&address)
                 .map_err(|error| BackupError::Io(error.into()))?,

@@ -25,7 +25,7 @@ pub(super) struct Schemes {
 }
 
 impl Schemes {
-    pub(super) fn of(config: &Config) -> Self {
+    pub(super) fn from_config(config: &Config) -> Self {
         let scheme = |has_certificate| if has_certificate { "https" } else { "http" };
         Self {
             api: scheme(config.api.certificate_file.is_some()),

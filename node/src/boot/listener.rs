@@ -5,11 +5,11 @@
 //! actors. A subscriber that receives the event `keys` fetches the keys at once, and must get the
 //! new ones. Opening a keyring takes less than a millisecond, and is rare.
 
-use curfew_api::KeySource;
+use curfew_api::SigningKeySource;
 use curfew_api::actors::Actors;
 use curfew_base::clock::wait;
 use curfew_base::secret::SecretRing;
-use curfew_base::tokens::Keys;
+use curfew_base::tokens::SigningKeys;
 use curfew_consensus::feed::{HeartbeatFacts, Hub};
 use curfew_consensus::raft::{Cluster, Listener};
 use curfew_core::command::Event;
@@ -20,12 +20,12 @@ use std::time::Duration;
 
 pub(super) struct EventListener {
     hub: Hub,
-    keys: KeyWatch,
+    keys: SigningKeyWatch,
     actors: OnceLock<Actors>,
 }
 
 impl EventListener {
-    pub(super) fn new(hub: Hub, keys: KeyWatch) -> Self {
+    pub(super) fn new(hub: Hub, keys: SigningKeyWatch) -> Self {
         Self {
             hub,
             keys,
@@ -42,7 +42,7 @@ impl Listener for EventListener {
     fn applied(&self, applied: LogIndex, events: &[Event]) {
         if events
             .iter()
-            .any(|event| matches!(event, Event::Keys | Event::KeysRewrapped))
+            .any(|event| matches!(event, Event::SigningKeys | Event::SigningKeysRewrapped))
         {
             self.keys.reload();
         }
@@ -64,14 +64,14 @@ impl Listener for EventListener {
 }
 
 /// The opened signing keys. They are replaced whenever the replicated keyring changes.
-pub(super) struct KeyWatch {
+pub(super) struct SigningKeyWatch {
     view: View,
     ring: Arc<SecretRing>,
-    keys: KeySource,
+    keys: SigningKeySource,
 }
 
-impl KeyWatch {
-    pub(super) fn new(view: View, ring: Arc<SecretRing>, keys: KeySource) -> Self {
+impl SigningKeyWatch {
+    pub(super) fn new(view: View, ring: Arc<SecretRing>, keys: SigningKeySource) -> Self {
         Self { view, ring, keys }
     }
 
@@ -85,7 +85,7 @@ impl KeyWatch {
         if keyring.keys.is_empty() {
             return;
         }
-        match Keys::open_for(&keyring, &self.ring, typ) {
+        match SigningKeys::open_for(&keyring, &self.ring, typ) {
             Ok(keys) => self.keys.store(Some(Arc::new(keys))),
             Err(error) => {
                 tracing::error!(%error, "the node cannot open the signing keys with its cluster secrets");

@@ -40,7 +40,7 @@ pub use serve::{serve, serve_verifier};
 use crate::config::Config;
 use arc_swap::ArcSwapOption;
 use curfew_api::actors::Actors;
-use curfew_api::{ApiDeps, KeySource, ListenerDeps, Listeners};
+use curfew_api::{ApiDeps, ListenerDeps, Listeners, SigningKeySource};
 use curfew_base::clock::{Clock, ClusterClock, wait};
 use curfew_base::open_files::Shares;
 use curfew_base::secret::SecretRing;
@@ -53,7 +53,7 @@ use curfew_core::command::Init;
 use curfew_core::domain::{ClusterId, Moment};
 use curfew_core::state::View;
 use data_dir::{DataDir, recover};
-use listener::{EventListener, KeyWatch, beat};
+use listener::{EventListener, SigningKeyWatch, beat};
 use ports::Ports;
 use runtimes::{OwnRuntime, aside};
 use settings::{
@@ -284,9 +284,9 @@ fn open_signing_keys(
     view: &View,
     ring: &Arc<SecretRing>,
     hub: &Hub,
-) -> (KeySource, Arc<EventListener>) {
-    let keys: KeySource = Arc::new(ArcSwapOption::empty());
-    let watch = KeyWatch::new(view.clone(), ring.clone(), keys.clone());
+) -> (SigningKeySource, Arc<EventListener>) {
+    let keys: SigningKeySource = Arc::new(ArcSwapOption::empty());
+    let watch = SigningKeyWatch::new(view.clone(), ring.clone(), keys.clone());
     watch.reload();
     (keys, Arc::new(EventListener::new(hub.clone(), watch)))
 }

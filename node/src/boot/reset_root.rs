@@ -8,7 +8,7 @@ use curfew_base::clock::wait;
 use curfew_base::dice;
 use curfew_consensus::raft::Cluster;
 use curfew_core::command::{Command, ResetRoot};
-use curfew_core::domain::KeyHash;
+use curfew_core::domain::SecretHash;
 use std::fmt::Write as _;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ const CHECK_INTERVAL_MS: u64 = 500;
 pub struct ResetRootRequest {
     path: PathBuf,
     /// The hash of the new key.
-    pub key: KeyHash,
+    pub key: SecretHash,
 }
 
 impl ResetRootRequest {
@@ -32,7 +32,7 @@ impl ResetRootRequest {
     ///
     /// # Errors
     /// The data directory cannot be written.
-    pub fn leave(data_dir: &Path, key: KeyHash) -> io::Result<Self> {
+    pub fn leave(data_dir: &Path, key: SecretHash) -> io::Result<Self> {
         let path = data_dir.join(RESET_ROOT_FILE);
         let hex = key
             .0
@@ -77,7 +77,7 @@ impl ResetRootRequest {
     }
 }
 
-fn parse(hex: &str) -> Option<KeyHash> {
+fn parse(hex: &str) -> Option<SecretHash> {
     if hex.len() != 64 || !hex.bytes().all(|b| b.is_ascii_hexdigit()) {
         return None;
     }
@@ -85,7 +85,7 @@ fn parse(hex: &str) -> Option<KeyHash> {
     for (byte, pair) in hash.iter_mut().zip(hex.as_bytes().chunks_exact(2)) {
         *byte = u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()?;
     }
-    Some(KeyHash(hash))
+    Some(SecretHash(hash))
 }
 
 /// Handles the requests on this node, until it stops.
@@ -133,9 +133,9 @@ mod tests {
     fn request_is_found_until_it_is_fulfilled() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(ResetRootRequest::find(dir.path()).unwrap(), None);
-        ResetRootRequest::leave(dir.path(), KeyHash([1; 32])).unwrap();
+        ResetRootRequest::leave(dir.path(), SecretHash([1; 32])).unwrap();
         let left =
-            ResetRootRequest::leave(dir.path(), KeyHash(std::array::from_fn(|n| n as u8 * 8)))
+            ResetRootRequest::leave(dir.path(), SecretHash(std::array::from_fn(|n| n as u8 * 8)))
                 .unwrap();
         let found = ResetRootRequest::find(dir.path()).unwrap().unwrap();
         assert_eq!(found, left);

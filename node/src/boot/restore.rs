@@ -9,7 +9,7 @@ use curfew_base::backup::{
 };
 use curfew_base::clock::{Clock, WALL_FLOOR_MS};
 use curfew_base::dice;
-use curfew_base::tokens::{Keys, first_keyring};
+use curfew_base::tokens::{SigningKeys, first_keyring};
 use curfew_consensus::raft::{self, Advertised};
 use curfew_consensus::store::{
     LogPos, NewStore, SnapshotMeta, StoreError, check_owner, check_vacant, read_snapshot,
@@ -201,7 +201,7 @@ fn record(origin: &Origin, kept: KeptState, now: Moment) -> AuditRecord {
 /// Checks that the cluster secrets open the signing keys of the state.
 fn can_sign(found: &NodeSecrets, state: &State) -> Result<(), BootError> {
     if secrets::given(found)?
-        .is_some_and(|ring| Keys::open_for(state.keyring(), &ring, state.jwt_typ()).is_ok())
+        .is_some_and(|ring| SigningKeys::open_for(state.keyring(), &ring, state.jwt_typ()).is_ok())
     {
         return Ok(());
     }
@@ -345,7 +345,7 @@ pub fn end_exported(
         )));
     }
     let before = state.count_active_at(now);
-    let (mut limits, mut api_keys) = (Limits::of(state), HashMap::new());
+    let (mut limits, mut api_keys) = (Limits::from_state(state), HashMap::new());
     while let Some(part) = lines.next_part().map_err(unusable)? {
         if let Some(existing) = &part.api_keys {
             api_keys = existing
@@ -404,7 +404,7 @@ struct Limits {
 }
 
 impl Limits {
-    fn of(state: &State) -> Self {
+    fn from_state(state: &State) -> Self {
         let policy = state.policy();
         let session_ttl_max_ms = policy
             .session_ttl_max_ms

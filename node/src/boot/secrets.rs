@@ -9,7 +9,7 @@ use crate::config::{
 use curfew_base::secret::{self, ClusterSecret, SecretRing};
 use curfew_base::{dice, tokens};
 use curfew_consensus::raft::NodeKey;
-use curfew_core::domain::KeyHash;
+use curfew_core::domain::SecretHash;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
@@ -109,7 +109,7 @@ pub(super) struct OwnRootKey {
 
 impl OwnRootKey {
     /// The hash of the key, if the settings or an earlier start provided one.
-    pub(super) fn hash_if_known(&self) -> Option<KeyHash> {
+    pub(super) fn hash_if_known(&self) -> Option<SecretHash> {
         self.known
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -118,7 +118,7 @@ impl OwnRootKey {
     }
 
     /// The hash for the first command of a cluster. Generates and stores a key if there is none.
-    pub(super) fn for_init(&self) -> Result<KeyHash, String> {
+    pub(super) fn for_init(&self) -> Result<SecretHash, String> {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if known.is_none() {
             let key = Secret::new(tokens::api_key_of(dice::token_bytes()));

@@ -24,7 +24,7 @@ pub fn serve(config: Config, invitation: Option<InvitationCode>) -> u8 {
             Err(error) => return fail(2, &error),
         };
         open_files::raise_limit();
-        let schemes = banner::Schemes::of(&config);
+        let schemes = banner::Schemes::from_config(&config);
         let starting = async {
             let config = match invitation {
                 Some(code) => join::join(config, code).await?,

@@ -236,7 +236,7 @@ pub(super) async fn note_formed(cluster: Cluster, data_dir: PathBuf) {
 /// Notes beside the data directory to which cluster this machine belongs. That is not possible
 /// everywhere: in a container, for example, only the volume may be writable.
 pub(super) fn note_member(data_dir: &Path, member: Option<(NodeId, ClusterId)>) {
-    if let Some(file) = MemberFile::of(data_dir)
+    if let Some(file) = MemberFile::in_data_dir(data_dir)
         && let Err(error) = file.note(member)
     {
         tracing::debug!(%error, "the node cannot write the file beside its data directory");

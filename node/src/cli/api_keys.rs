@@ -70,7 +70,7 @@ fn create(
             body.insert(member.to_owned(), json!(true));
         }
     }
-    let place = KeyOutput::of(console, args.keep.out.as_deref(), target, true)?;
+    let place = KeyOutput::prepare(console, args.keep.out.as_deref(), target, true)?;
     let answer = client.post(PATH, &Value::Object(body)).inspect_err(|error| {
         let lost = "the API key may exist without a known secret: look for it with `curfew api-keys list`, revoke it, and create another one";
         note_if_done(console, error, lost);
@@ -84,7 +84,7 @@ fn rotate(
     args: &RotateKeyArgs,
 ) -> Result<(), CliError> {
     let client = client(target)?;
-    let place = KeyOutput::of(console, args.keep.out.as_deref(), target, false)?;
+    let place = KeyOutput::prepare(console, args.keep.out.as_deref(), target, false)?;
     let path = format!("{}/rotate", path_of(&client, &args.which)?);
     let answer = client.post(&path, &json!({"overlap_seconds": args.overlap_seconds})).inspect_err(|error| {
         let lost = "the API key may have a new secret that nobody knows: if its old secret is refused, rotate the key again";
@@ -218,7 +218,7 @@ enum KeyOutput {
 impl KeyOutput {
     /// Chooses the destination. `create` refuses an existing file, so that no other key is
     /// overwritten. `rotate` may replace the old key in its file.
-    fn of(
+    fn prepare(
         console: &mut Console<'_>,
         out: Option<&Path>,
         target: &TargetArgs,

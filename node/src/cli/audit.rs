@@ -143,7 +143,7 @@ fn export(console: &mut Console<'_>, client: &NodeClient, after: u64) -> Result<
     let mut next = after;
     for answer in AuditPages::after(client, after, PAGE, None) {
         let answer = answer?;
-        let deleted = ChainLink::of(&answer.json["deleted"])?.index;
+        let deleted = ChainLink::from_json(&answer.json["deleted"])?.index;
         if deleted > next {
             console.note(&format!(
                 "the cluster has deleted the entries {} to {deleted}, so they are missing here",
@@ -175,7 +175,7 @@ struct ChainLink {
 
 impl ChainLink {
     /// Reads an end of the chain from a response.
-    fn of(value: &Value) -> Result<Self, CliError> {
+    fn from_json(value: &Value) -> Result<Self, CliError> {
         let link = value["index"].as_u64().zip(value["hash"].as_str());
         let (index, hash) = link.ok_or_else(|| {
             CliError::Failed("the response does not name the head of the audit log".to_owned())
@@ -206,7 +206,7 @@ impl ChainLink {
             );
             return Err(CliError::Refused(missing));
         }
-        let real = AuditHash::of(&canonical(&entry)).to_string();
+        let real = AuditHash::from_text(&canonical(&entry)).to_string();
         if hash.as_ref().and_then(Value::as_str) != Some(&real) {
             return Err(CliError::Refused(format!(
                 "entry {index} was altered: its hash does not match"
@@ -242,7 +242,7 @@ fn verify_cluster(
     let mut head = None;
     for answer in AuditPages::after(client, 0, PAGE, None) {
         let answer = answer?;
-        let deleted = ChainLink::of(&answer.json["deleted"])?;
+        let deleted = ChainLink::from_json(&answer.json["deleted"])?;
         // The cluster may delete old entries while this command reads.
         if last.as_ref().is_none_or(|last| last.index < deleted.index) {
             last = Some(deleted);
@@ -252,7 +252,7 @@ fn verify_cluster(
             first.get_or_insert(link.index);
             last = Some(link);
         }
-        head = Some(ChainLink::of(&answer.json["head"])?);
+        head = Some(ChainLink::from_json(&answer.json["head"])?);
     }
     match (last, head) {
         (Some(last), Some(head)) if last.index < head.index => Err(CliError::Refused(format!(
@@ -367,12 +367,12 @@ fn compare(
     let mut is_compared = false;
     for answer in AuditPages::after(client, first.index.saturating_sub(1), PAGE, None) {
         let answer = answer?;
-        let head = ChainLink::of(&answer.json["head"])?;
+        let head = ChainLink::from_json(&answer.json["head"])?;
         let end = head.index;
-        let ends = [ChainLink::of(&answer.json["deleted"])?, head];
+        let ends = [ChainLink::from_json(&answer.json["deleted"])?, head];
         let entries = entries_of(&answer)
             .iter()
-            .map(ChainLink::of)
+            .map(ChainLink::from_json)
             .collect::<Result<Vec<_>, _>>()?;
         for real in ends
             .iter()
@@ -487,7 +487,7 @@ mod tests {
         let mut forged = object(serde_json::from_str(&lines[2]).unwrap()).unwrap();
         forged.remove("hash");
         forged.insert("target".to_owned(), json!("user_id 4711"));
-        let hash = AuditHash::of(&canonical(&forged)).to_string();
+        let hash = AuditHash::from_text(&canonical(&forged)).to_string();
         forged.insert("hash".to_owned(), json!(hash));
         lines[2] = canonical(&forged);
         assert_eq!(

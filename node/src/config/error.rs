@@ -37,7 +37,11 @@ pub struct ConfigError {
 }
 
 impl ConfigError {
-    pub(super) fn of(key: &str, source: impl Into<String>, message: impl Into<String>) -> Self {
+    pub(super) fn for_setting(
+        key: &str,
+        source: impl Into<String>,
+        message: impl Into<String>,
+    ) -> Self {
         Self {
             problems: vec![SettingProblem {
                 key: key.to_owned(),

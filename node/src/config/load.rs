@@ -99,7 +99,7 @@ pub(super) fn layers_of(
     let mut layers = Figment::new();
     if let Some(path) = config_file(flags, environment) {
         if path.as_os_str().is_empty() {
-            return Err(ConfigError::of(
+            return Err(ConfigError::for_setting(
                 "",
                 "the configuration file",
                 format!("has no name: set --config or {CONFIG_VARIABLE} to its path, or remove it"),
@@ -147,9 +147,9 @@ fn with_joined(layers: Figment) -> Result<Figment, ConfigError> {
     };
     let source = path.display().to_string();
     let joined = Figment::from(FileLayer { path, toml });
-    let id = joined
-        .find_value("node.id")
-        .map_err(|error| ConfigError::of("node.id", format!("file {source}"), error.to_string()))?;
+    let id = joined.find_value("node.id").map_err(|error| {
+        ConfigError::for_setting("node.id", format!("file {source}"), error.to_string())
+    })?;
     let given = |key: &str, value| GivenSetting {
         source: format!("file {source}"),
         key: key.to_owned(),
@@ -205,7 +205,7 @@ fn file(path: &Path) -> Result<FileLayer, ConfigError> {
 }
 
 fn refuse_file(path: &Path, message: String) -> ConfigError {
-    ConfigError::of("", format!("file {}", path.display()), message)
+    ConfigError::for_setting("", format!("file {}", path.display()), message)
 }
 
 /// Reads the text of a configuration file.
@@ -256,7 +256,7 @@ pub(super) fn variables(
         let source = format!("{ENV_SOURCE} {ENV_PREFIX}{key}");
         let key = key.to_ascii_lowercase().replace(SEPARATOR, ".");
         if key.split('.').any(str::is_empty) {
-            return Err(ConfigError::of(
+            return Err(ConfigError::for_setting(
                 "",
                 source,
                 "is not a setting: the name must have the form CURFEW__SECTION__KEY",
@@ -264,7 +264,7 @@ pub(super) fn variables(
         }
         let value = value
             .into_string()
-            .map_err(|_| ConfigError::of(&key, source.clone(), "is not UTF-8"))?;
+            .map_err(|_| ConfigError::for_setting(&key, source.clone(), "is not UTF-8"))?;
         let value = value
             .parse::<Value>()
             .unwrap_or_else(|impossible| match impossible {});
@@ -283,7 +283,7 @@ pub(super) struct GivenSetting {
 impl GivenSetting {
     fn data_dir(path: &Path) -> Result<Self, ConfigError> {
         let text = path.to_str().ok_or_else(|| {
-            ConfigError::of(
+            ConfigError::for_setting(
                 "node.data_dir",
                 format!("{FLAG_SOURCE}data-dir"),
                 "is not UTF-8",

@@ -85,13 +85,13 @@ impl LocalNode {
                 || absolute(&data_dir_here).ok()
                     == absolute(working_dir.join(&of_system.node.data_dir)).ok()
             {
-                return Ok(Self::of(of_system));
+                return Ok(Self::from_config(of_system));
             }
         }
-        settings(config).map(Self::of)
+        settings(config).map(Self::from_config)
     }
 
-    fn of(config: Config) -> Self {
+    fn from_config(config: Config) -> Self {
         let api_address = config.api_address();
         let Config {
             node,

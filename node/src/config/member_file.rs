@@ -18,7 +18,7 @@ pub struct MemberFile(PathBuf);
 impl MemberFile {
     /// `None` if the data directory is the root of a file system.
     #[must_use]
-    pub fn of(data_dir: &Path) -> Option<Self> {
+    pub fn in_data_dir(data_dir: &Path) -> Option<Self> {
         let data_dir = std::path::absolute(data_dir).ok()?;
         let mut name = data_dir.file_name()?.to_owned();
         name.push(".member");
@@ -64,7 +64,7 @@ impl Config {
         if !self.cluster.alone() || belongs_to_cluster(data_dir) {
             return Ok(());
         }
-        let Some(file) = MemberFile::of(data_dir) else {
+        let Some(file) = MemberFile::in_data_dir(data_dir) else {
             return Ok(());
         };
         let text = file.text().unwrap_or_default();
@@ -78,7 +78,7 @@ impl Config {
         let remedy = format!(
             "if its volume is not mounted, mount it. If the data is lost, run `curfew join` with a new invitation. To form a new cluster, delete {file}"
         );
-        Err(ConfigError::of(
+        Err(ConfigError::for_setting(
             "node.data_dir",
             source,
             format!("has no data, but {member}: {remedy}"),
@@ -95,7 +95,7 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let mut config = Config::default();
         config.node.data_dir = home.path().join("data");
-        let file = MemberFile::of(&config.node.data_dir).unwrap();
+        let file = MemberFile::in_data_dir(&config.node.data_dir).unwrap();
         config.keeps_its_cluster().unwrap();
         file.note(Some((3, ClusterId(7)))).unwrap();
         let refused = config.keeps_its_cluster().unwrap_err().to_string();

@@ -299,7 +299,7 @@ mod tests {
         }
     }
 
-    fn of(texts: &[&str]) -> Vec<Secret> {
+    fn as_secrets(texts: &[&str]) -> Vec<Secret> {
         texts
             .iter()
             .map(|text| Secret((*text).to_owned()))
@@ -308,8 +308,8 @@ mod tests {
 
     fn found(cluster: &[&str], root_key: Option<&str>) -> NodeSecrets {
         NodeSecrets {
-            cluster: of(cluster),
-            root_key: root_key.map(|key| of(&[key])[0].clone()),
+            cluster: as_secrets(cluster),
+            root_key: root_key.map(|key| as_secrets(&[key])[0].clone()),
             warnings: vec![],
             root_key_doubt: None,
         }
@@ -330,7 +330,7 @@ mod tests {
             Some(bench.file("named", &format!("{TWO}\n{ONE}\n"), 0o400));
         assert_eq!(
             bench.secrets(&[]).unwrap().cluster,
-            of(&[TWO, ONE]),
+            as_secrets(&[TWO, ONE]),
             "the first wraps"
         );
         let given = bench.secrets(&[
@@ -352,7 +352,7 @@ mod tests {
         bench.file(CLUSTER_SECRET_FILE, ONE, 0o600);
         assert_eq!(
             bench.secrets(&[]).unwrap().cluster,
-            of(&[ONE]),
+            as_secrets(&[ONE]),
             "a single node that grows keeps its own"
         );
     }
@@ -392,7 +392,7 @@ mod tests {
             refusal.contains("twice") && !refusal.contains(ONE),
             "{refusal}"
         );
-        assert_eq!(format!("{:?}", of(&[ONE])), "[Secret(..)]");
+        assert_eq!(format!("{:?}", as_secrets(&[ONE])), "[Secret(..)]");
     }
     #[test]
     fn surrounded_secrets_cause_warnings_with_their_source() {
@@ -401,7 +401,7 @@ mod tests {
         let secrets = bench
             .secrets(&[(ROOT_KEY_VARIABLE, &format!("'{TWO}'"))])
             .unwrap();
-        assert_eq!(secrets.cluster, of(&[ONE, &format!("\"{ONE}\"")]));
+        assert_eq!(secrets.cluster, as_secrets(&[ONE, &format!("\"{ONE}\"")]));
         let warning = secrets.warnings[0].to_string();
         assert!(
             warning.contains("cluster.secret_file (file ") && warning.contains("quotes"),
@@ -414,7 +414,7 @@ mod tests {
         );
         assert_eq!(
             secrets.root_key,
-            Some(of(&[&format!("'{TWO}'")])[0].clone()),
+            Some(as_secrets(&[&format!("'{TWO}'")])[0].clone()),
             "a cluster may know it so"
         );
     }

@@ -21,7 +21,7 @@ struct Good {
 }
 
 impl Good {
-    fn of(jwt: &str) -> Self {
+    fn from_jwt(jwt: &str) -> Self {
         let parts: Vec<String> = jwt.split('.').map(ToOwned::to_owned).collect();
         let parts: [String; 3] = parts.try_into().expect("three parts");
         Self {
@@ -137,7 +137,7 @@ impl Good {
 fn every_forged_jwt_gets_the_same_refusal() {
     let node = node();
     let session = node.start("attacks-1");
-    let forged = Good::of(&session.jwt).forgeries();
+    let forged = Good::from_jwt(&session.jwt).forgeries();
     assert!(forged.len() > 50);
     for jwt in &forged {
         let reply = node

@@ -27,7 +27,7 @@ struct KeptSession {
 }
 
 impl KeptSession {
-    fn of(client: &ApiClient, user: &str) -> Self {
+    fn start(client: &ApiClient, user: &str) -> Self {
         let (status, body) = client.post("/v1/sessions", &json!({ "user_id": user }));
         assert_eq!(status, 201, "{body}");
         let member = |value: &Value| value.as_str().expect("a text").to_owned();
@@ -123,15 +123,17 @@ fn export_ends_what_ended_after_the_backup() {
         "session_ttl_seconds=86400",
     ]);
     let single = each(SINGLE, |nth| {
-        KeptSession::of(&root, &format!("single-{nth}"))
+        KeptSession::start(&root, &format!("single-{nth}"))
     });
     let users = each(2 * USERS, |nth| {
-        KeptSession::of(&root, &format!("user-{}", nth % USERS))
+        KeptSession::start(&root, &format!("user-{}", nth % USERS))
     });
-    let of_application = each(20, |nth| KeptSession::of(&leaked, &format!("app-{nth}")));
-    let stepped_up = each(20, |nth| KeptSession::of(&root, &format!("careful-{nth}")));
-    let kept = each(20, |nth| KeptSession::of(&root, &format!("kept-{nth}")));
-    let [excepted, other] = [(); 2].map(|()| KeptSession::of(&root, "excepted"));
+    let of_application = each(20, |nth| KeptSession::start(&leaked, &format!("app-{nth}")));
+    let stepped_up = each(20, |nth| {
+        KeptSession::start(&root, &format!("careful-{nth}"))
+    });
+    let kept = each(20, |nth| KeptSession::start(&root, &format!("kept-{nth}")));
+    let [excepted, other] = [(); 2].map(|()| KeptSession::start(&root, "excepted"));
     let follow = ["revocations", "export", "--out", text(&export)];
     let mut exporter = Command::new(env!("CARGO_BIN_EXE_curfew"))
         .args(follow)

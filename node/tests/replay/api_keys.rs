@@ -2,19 +2,19 @@
 
 use curfew_core::command::{CreateApiKey, NoteApiKeys, Outcome, Refusal, RotateApiKey};
 use curfew_core::domain::{
-    ApiKey, ApiKeyId, KeyHash, LogIndex, Moment, PreviousKey, ROOT_KEY_NAME,
+    ApiKey, ApiKeyId, LogIndex, Moment, PreviousApiKey, ROOT_KEY_NAME, SecretHash,
 };
 use curfew_core::state::{API_KEY_NOTE_INTERVAL_MS, EXPIRED_API_KEY_LIFE_MS};
 
 #[derive(Default)]
 pub(super) struct ApiKeys {
-    pub(super) root: Option<KeyHash>,
+    pub(super) root: Option<SecretHash>,
     /// In the order of their creation.
     pub(super) keys: Vec<ApiKey>,
 }
 
 impl ApiKeys {
-    fn is_taken(&self, hash: KeyHash) -> bool {
+    fn is_taken(&self, hash: SecretHash) -> bool {
         self.root == Some(hash)
             || self
                 .keys
@@ -78,7 +78,7 @@ impl ApiKeys {
         key.previous = if rotate.overlap_ms == 0 {
             None
         } else {
-            Some(PreviousKey {
+            Some(PreviousApiKey {
                 hash: old,
                 until: now.plus_ms(rotate.overlap_ms),
             })

@@ -1,12 +1,16 @@
 //! The keyring in the simple model. Each key has its own history, from which its state follows.
 
-use curfew_core::command::{Outcome, Refusal, RewrapKeys, RotateKey, WithdrawKey};
-use curfew_core::domain::{Alg, KeyRecord, KeyState, Keyring, Moment, PolicyInForce, WrappedKey};
+use curfew_core::command::{
+    Outcome, Refusal, RewrapSigningKeys, RotateSigningKey, WithdrawSigningKey,
+};
+use curfew_core::domain::{
+    Alg, Keyring, Moment, PolicyInForce, SigningKeyRecord, SigningKeyState, WrappedSigningKey,
+};
 use curfew_core::state::KEYS_ENDED_MAX;
 
 /// A key as a node proposes it. The state fills in the times when it applies the command.
-pub(super) fn key(kid: &str, state: KeyState) -> KeyRecord {
-    KeyRecord {
+pub(super) fn key(kid: &str, state: SigningKeyState) -> SigningKeyRecord {
+    SigningKeyRecord {
         kid: kid.to_owned(),
         alg: Alg::Es256(()),
         state,
@@ -17,7 +21,7 @@ pub(super) fn key(kid: &str, state: KeyState) -> KeyRecord {
         retires_at: None,
         max_jwt_ttl_seconds: 0,
         public: vec![4; 65],
-        wrapped: WrappedKey {
+        wrapped: WrappedSigningKey {
             secret_id: [5; 8],
             nonce: [6; 12],
             ciphertext: vec![7; 9],
@@ -30,8 +34,8 @@ pub(super) fn first_keyring() -> Keyring {
     Keyring {
         generation: 1,
         keys: vec![
-            key("k0", KeyState::Signing(())),
-            key("k1", KeyState::Next(())),
+            key("k0", SigningKeyState::Signing(())),
+            key("k1", SigningKeyState::Next(())),
         ],
     }
 }
@@ -130,7 +134,7 @@ impl ModelKeyring {
         &mut self,
         in_force: &PolicyInForce,
         now: Moment,
-        rotate: &RotateKey,
+        rotate: &RotateSigningKey,
     ) -> Outcome {
         if rotate.generation != self.generation {
             return Outcome::Refused(Refusal::KeyringChanged(self.generation));
@@ -161,7 +165,7 @@ impl ModelKeyring {
         &mut self,
         in_force: &PolicyInForce,
         now: Moment,
-        withdraw: &WithdrawKey,
+        withdraw: &WithdrawSigningKey,
     ) -> Outcome {
         let Some(was) = self
             .stories
@@ -169,7 +173,7 @@ impl ModelKeyring {
             .find(|it| it.kid == withdraw.kid)
             .map(KeyHistory::name)
         else {
-            return Outcome::Refused(Refusal::UnknownKey(()));
+            return Outcome::Refused(Refusal::UnknownSigningKey(()));
         };
         if matches!(was, "withdrawn" | "retired") {
             return Outcome::Done(());
@@ -205,7 +209,7 @@ impl ModelKeyring {
         self.changed(now, None)
     }
 
-    pub(super) fn rewrap(&mut self, rewrap: &RewrapKeys) -> Outcome {
+    pub(super) fn rewrap(&mut self, rewrap: &RewrapSigningKeys) -> Outcome {
         if rewrap.generation != self.generation {
             return Outcome::Refused(Refusal::KeyringChanged(self.generation));
         }
@@ -214,7 +218,7 @@ impl ModelKeyring {
             .iter()
             .any(|(kid, _)| self.stories.iter().all(|it| it.kid != *kid))
         {
-            return Outcome::Refused(Refusal::UnknownKey(()));
+            return Outcome::Refused(Refusal::UnknownSigningKey(()));
         }
         for (kid, wrapped) in &rewrap.wrapped {
             self.stories

@@ -5,14 +5,14 @@ use crate::keys::{first_keyring, key};
 use curfew_core::codec::NEWEST_LEVEL;
 use curfew_core::command::{
     Command, CreateApiKey, CreateInvitation, DeleteExpired, Expire, Extend, FinalizeEndings, Init,
-    NoteAccepting, NoteApiKeys, Patch, Request, ResetRoot, RetireKeys, RetireNode, Revoke,
-    RevokeApiKey, RewrapKeys, RotateApiKey, RotateKey, Selector, SessionVersion, SetPolicy, Start,
-    StartActor, Touch, UseInvitation, UserSelector, WithdrawKey,
+    NoteAccepting, NoteApiKeys, Patch, Request, ResetRoot, RetireNode, RetireSigningKeys, Revoke,
+    RevokeApiKey, RewrapSigningKeys, RotateApiKey, RotateSigningKey, Selector, SessionVersion,
+    SetPolicy, Start, StartActor, Touch, UseInvitation, UserSelector, WithdrawSigningKey,
 };
 use curfew_core::domain::{
-    ApiKeyId, ClusterId, CommandId, Factor, Idempotency, InvitationId, KeyHash, KeyState,
-    LimitMode, LogIndex, Moment, Policy, SealedSecret, Session, SessionId, SessionLimit,
-    SessionStatus, StoreUuid, TokenHash, WrappedKey,
+    ApiKeyId, ClusterId, CommandId, Factor, Idempotency, InvitationId, LimitMode, LogIndex, Moment,
+    Policy, SealedSecret, SecretHash, Session, SessionId, SessionLimit, SessionStatus,
+    SigningKeyState, StoreUuid, TokenHash, WrappedSigningKey,
 };
 use curfew_core::state::State;
 use proptest::collection::vec;
@@ -177,18 +177,18 @@ enum Recipe {
     Reset {
         byte: u8,
     },
-    RotateKey {
+    RotateSigningKey {
         stale: bool,
         force: bool,
         /// The new key has the `kid` of an existing key.
         twice: bool,
     },
-    WithdrawKey {
+    WithdrawSigningKey {
         pick: Index,
         stale: bool,
     },
-    RetireKeys,
-    RewrapKeys {
+    RetireSigningKeys,
+    RewrapSigningKeys {
         stale: bool,
         /// One `kid` does not exist.
         unknown: bool,
@@ -292,13 +292,13 @@ fn recipes() -> impl Strategy<Value = Recipe> {
         1 => (1u64..4).prop_map(|node| Recipe::Retire { node }),
         1 => any::<u8>().prop_map(|byte| Recipe::Reset { byte }),
         3 => (prop::bool::weighted(0.2), any::<bool>(), prop::bool::weighted(0.1))
-            .prop_map(|(stale, force, twice)| Recipe::RotateKey { stale, force, twice }),
-        2 => (any::<Index>(), prop::bool::weighted(0.2)).prop_map(|(pick, stale)| Recipe::WithdrawKey { pick, stale }),
-        2 => Just(Recipe::RetireKeys),
+            .prop_map(|(stale, force, twice)| Recipe::RotateSigningKey { stale, force, twice }),
+        2 => (any::<Index>(), prop::bool::weighted(0.2)).prop_map(|(pick, stale)| Recipe::WithdrawSigningKey { pick, stale }),
+        2 => Just(Recipe::RetireSigningKeys),
         6 => (api_key_verbs(), 0u8..5, 0u8..9, prop_oneof![Just(0u64), 1_000u64..90_000])
             .prop_map(|(verb, id, hash, ms)| Recipe::ApiKey { verb, id, hash, ms }),
         1 => (prop::bool::weighted(0.2), prop::bool::weighted(0.2), 0u8..3)
-            .prop_map(|(stale, unknown, secret)| Recipe::RewrapKeys { stale, unknown, secret }),
+            .prop_map(|(stale, unknown, secret)| Recipe::RewrapSigningKeys { stale, unknown, secret }),
         2 => (0u8..4, prop_oneof![1u64..100, Just(86_400), Just(86_401)]).prop_map(|(key, seconds)| Recipe::Accepting { key, seconds }),
         3 => (invitation_verbs(), 0u8..3, 0u64..3, prop_oneof![Just(0u64), 1_000u64..90_000])
             .prop_map(|(verb, id, uses, life_ms)| Recipe::Invitation { verb, id, uses, life_ms }),
@@ -558,7 +558,7 @@ impl Scribe {
                 store_uuid: StoreUuid([*node as u8; 16]),
             }),
             Recipe::Reset { byte } => Command::ResetRoot(ResetRoot {
-                root_key: KeyHash([*byte; 32]),
+                root_key: SecretHash([*byte; 32]),
             }),
             Recipe::Policy { policy, stale } => {
                 let expected_version = self.state.policy_in_force().version - u64::from(*stale);
@@ -568,7 +568,7 @@ impl Scribe {
                     next: None,
                 })
             }
-            Recipe::RotateKey {
+            Recipe::RotateSigningKey {
                 stale,
                 force,
                 twice,
@@ -578,13 +578,13 @@ impl Scribe {
                 } else {
                     self.new_kid()
                 };
-                Command::RotateKey(RotateKey {
+                Command::RotateSigningKey(RotateSigningKey {
                     generation: self.generation(*stale),
                     force: *force,
-                    next: key(&kid, KeyState::Next(())),
+                    next: key(&kid, SigningKeyState::Next(())),
                 })
             }
-            Recipe::WithdrawKey { pick, stale } => {
+            Recipe::WithdrawSigningKey { pick, stale } => {
                 let known = self
                     .state
                     .keyring()
@@ -593,16 +593,16 @@ impl Scribe {
                     .map(|key| key.kid.clone())
                     .chain(["unknown".to_owned()])
                     .collect::<Vec<_>>();
-                let next = key(&self.new_kid(), KeyState::Next(()));
+                let next = key(&self.new_kid(), SigningKeyState::Next(()));
                 let (generation, kid) = (self.generation(*stale), pick.get(&known).clone());
-                Command::WithdrawKey(WithdrawKey {
+                Command::WithdrawSigningKey(WithdrawSigningKey {
                     generation,
                     kid,
                     next,
                     reason: None,
                 })
             }
-            Recipe::RetireKeys => Command::RetireKeys(RetireKeys {
+            Recipe::RetireSigningKeys => Command::RetireSigningKeys(RetireSigningKeys {
                 generation: self.generation(false),
             }),
             Recipe::ApiKey { verb, id, hash, ms } => api_key(now, *verb, *id, *hash, *ms),
@@ -616,7 +616,7 @@ impl Scribe {
                 key_name: format!("key-{key}"),
                 accept_seconds: *seconds,
             }),
-            Recipe::RewrapKeys {
+            Recipe::RewrapSigningKeys {
                 stale,
                 unknown,
                 secret,
@@ -624,12 +624,17 @@ impl Scribe {
                 let keys = &self.state.keyring().keys;
                 let kids = keys
                     .iter()
-                    .filter(|key| matches!(key.state, KeyState::Signing(()) | KeyState::Next(())))
+                    .filter(|key| {
+                        matches!(
+                            key.state,
+                            SigningKeyState::Signing(()) | SigningKeyState::Next(())
+                        )
+                    })
                     .map(|key| key.kid.clone());
                 let under = |kid| {
                     (
                         kid,
-                        WrappedKey {
+                        WrappedSigningKey {
                             secret_id: [*secret; 8],
                             nonce: [*secret; 12],
                             ciphertext: vec![*secret],
@@ -640,7 +645,7 @@ impl Scribe {
                     .chain(unknown.then(|| "unknown".to_owned()))
                     .map(under)
                     .collect();
-                Command::RewrapKeys(RewrapKeys {
+                Command::RewrapSigningKeys(RewrapSigningKeys {
                     generation: self.generation(*stale),
                     wrapped,
                 })
@@ -676,7 +681,7 @@ impl Scribe {
 }
 
 fn invitation(verb: InvitationVerb, id: u8, uses: u64, life_ms: u64) -> Command {
-    let (id, hash) = (InvitationId([id; 12]), KeyHash([id; 32]));
+    let (id, hash) = (InvitationId([id; 12]), SecretHash([id; 32]));
     match verb {
         InvitationVerb::Create => Command::CreateInvitation(CreateInvitation {
             id,
@@ -694,7 +699,7 @@ fn invitation(verb: InvitationVerb, id: u8, uses: u64, life_ms: u64) -> Command 
 }
 
 fn api_key(now: Moment, verb: ApiKeyVerb, id: u8, hash: u8, ms: u64) -> Command {
-    let (id, hash) = (ApiKeyId([id; 12]), KeyHash([hash; 32]));
+    let (id, hash) = (ApiKeyId([id; 12]), SecretHash([hash; 32]));
     match verb {
         ApiKeyVerb::Create => Command::CreateApiKey(CreateApiKey {
             id,
@@ -729,7 +734,7 @@ fn init(policy: Policy) -> Init {
         format_level: 1,
         policy,
         keyring: first_keyring(),
-        root_key: KeyHash([7; 32]),
+        root_key: SecretHash([7; 32]),
     }
 }
 

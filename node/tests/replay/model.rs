@@ -237,10 +237,10 @@ impl Model {
                 ExpectedOutcome::Whole(outcome.clone())
             }
             (
-                Command::RotateKey(_)
-                | Command::WithdrawKey(_)
-                | Command::RetireKeys(_)
-                | Command::RewrapKeys(_)
+                Command::RotateSigningKey(_)
+                | Command::WithdrawSigningKey(_)
+                | Command::RetireSigningKeys(_)
+                | Command::RewrapSigningKeys(_)
                 | Command::SetPolicy(_),
                 Some(Outcome::Done(())),
             ) => ExpectedOutcome::Whole(Outcome::Done(())),
@@ -326,10 +326,12 @@ impl Model {
             Command::CreateInvitation(it) => Some(self.invitations.create(index, self.now, it)),
             Command::UseInvitation(it) => Some(self.invitations.join(self.now, it)),
             Command::RevokeInvitation(id) => Some(self.invitations.revoke(*id)),
-            Command::RotateKey(it) => Some(self.keys.rotate(&self.in_force(), self.now, it)),
-            Command::WithdrawKey(it) => Some(self.keys.withdraw(&self.in_force(), self.now, it)),
-            Command::RetireKeys(it) => Some(self.keys.retire(self.now, it.generation)),
-            Command::RewrapKeys(it) => Some(self.keys.rewrap(it)),
+            Command::RotateSigningKey(it) => Some(self.keys.rotate(&self.in_force(), self.now, it)),
+            Command::WithdrawSigningKey(it) => {
+                Some(self.keys.withdraw(&self.in_force(), self.now, it))
+            }
+            Command::RetireSigningKeys(it) => Some(self.keys.retire(self.now, it.generation)),
+            Command::RewrapSigningKeys(it) => Some(self.keys.rewrap(it)),
             // Other commands have their own tests.
             _ => None,
         }

@@ -170,7 +170,7 @@ impl<'a, 'n> Fields<'a, 'n> {
     pub(crate) fn get(&self, group: GroupId, name: &str) -> Option<Value<'a>> {
         let name = name.as_bytes();
         let is_named = |it: &&Field| *it.name == *name || without_class(&it.name) == name;
-        let mut fields = self.of(group).filter(is_named);
+        let mut fields = self.in_group(group).filter(is_named);
         let field = fields.next()?;
         fields.next().is_none().then_some(field.value)
     }
@@ -195,14 +195,14 @@ impl<'a, 'n> Fields<'a, 'n> {
         start: &str,
         end: &str,
     ) -> impl Iterator<Item = (&str, Value<'a>)> {
-        self.of(group).filter_map(move |field| {
+        self.in_group(group).filter_map(move |field| {
             let name = str::from_utf8(&field.name).ok()?;
             let middle = name.strip_prefix(start)?.strip_suffix(end)?;
             Some((middle, field.value))
         })
     }
 
-    fn of(&self, group: GroupId) -> impl Iterator<Item = &Field<'a>> {
+    fn in_group(&self, group: GroupId) -> impl Iterator<Item = &Field<'a>> {
         self.kept.iter().filter(move |field| field.group == group)
     }
 }

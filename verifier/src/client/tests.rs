@@ -23,7 +23,7 @@ struct Service {
 }
 
 impl Service {
-    fn of(count: usize, prepare: impl Fn(&MockNode)) -> Self {
+    fn with_nodes(count: usize, prepare: impl Fn(&MockNode)) -> Self {
         Self::with(count, StaleMode::FailClosed, prepare)
     }
 
@@ -137,7 +137,7 @@ fn asked(nodes: &[MockNode], path: &str) -> usize {
 
 #[test]
 fn verifier_starts_and_stays_with_one_node() {
-    let service = Service::of(3, |_| {});
+    let service = Service::with_nodes(3, |_| {});
     let node = service.connected();
     service.fresh();
     assert!(service.verifier.verify(&service.jwt(1)).is_ok());
@@ -194,7 +194,7 @@ fn verifier_starts_and_stays_with_one_node() {
 
 #[test]
 fn verify_async_waits_for_an_unknown_key() {
-    let service = Service::of(1, |_| {});
+    let service = Service::with_nodes(1, |_| {});
     service.fresh();
     let (stranger, next) = (Signer::new("ES256", "k9"), Signer::new("ES256", "k2"));
     assert_eq!(
@@ -211,7 +211,7 @@ fn verify_async_waits_for_an_unknown_key() {
 
 #[test]
 fn next_node_resumes_from_the_old_position() {
-    let service = Service::of(3, |_| {});
+    let service = Service::with_nodes(3, |_| {});
     let node = service.connected();
     service.fresh();
     service.nodes[node].revoke(11, &[1]);
@@ -246,7 +246,7 @@ fn next_node_resumes_from_the_old_position() {
 
 #[test]
 fn silent_stream_is_given_up() {
-    let service = Service::of(2, |_| {});
+    let service = Service::with_nodes(2, |_| {});
     let node = service.connected();
     service.nodes[node].is(MockHealth::Silent);
     service.wait("silence", |fact| {
@@ -265,7 +265,7 @@ fn silent_stream_is_given_up() {
 #[test]
 fn stream_is_kept_while_no_node_is_better() {
     for health in [MockHealth::Silent, MockHealth::Stale] {
-        let service = Service::of(2, |_| {});
+        let service = Service::with_nodes(2, |_| {});
         let node = service.connected();
         service.fresh();
         let comes_to = |wanted: Fact| {
@@ -284,7 +284,7 @@ fn stream_is_kept_while_no_node_is_better() {
 
 #[test]
 fn silent_stream_is_left_for_the_fresh_node() {
-    let service = Service::of(4, |_| {});
+    let service = Service::with_nodes(4, |_| {});
     let fresh = (service.connected() + 1) % 4;
     for node in (0..4).filter(|node| *node != fresh) {
         service.nodes[node].is(MockHealth::Silent);
@@ -295,7 +295,7 @@ fn silent_stream_is_left_for_the_fresh_node() {
 
 #[test]
 fn broken_connection_to_the_only_node_is_replaced() {
-    let service = Service::of(1, |_| {});
+    let service = Service::with_nodes(1, |_| {});
     service.connected();
     service.nodes[0].is(MockHealth::SilentStreams);
     service.connected();
@@ -305,7 +305,7 @@ fn broken_connection_to_the_only_node_is_replaced() {
 /// lease has ended.
 #[test]
 fn node_with_rare_heartbeats_is_kept() {
-    let service = Service::of(2, |node| node.beats_every(Duration::from_millis(1_200)));
+    let service = Service::with_nodes(2, |node| node.beats_every(Duration::from_millis(1_200)));
     service.fresh();
     let told: Vec<Fact> =
         std::iter::from_fn(|| super::wait::receive(&service.facts, Duration::from_millis(1_800)))
@@ -321,7 +321,7 @@ fn node_with_rare_heartbeats_is_kept() {
 
 #[test]
 fn stale_node_is_left_for_another() {
-    let service = Service::of(2, |_| {});
+    let service = Service::with_nodes(2, |_| {});
     let node = service.connected();
     service.fresh();
     service.nodes[node].is(MockHealth::Stale);
@@ -341,7 +341,7 @@ fn stale_node_is_left_for_another() {
 
 #[test]
 fn isolated_node_is_left_before_freshness_ends() {
-    let service = Service::of(2, |_| {});
+    let service = Service::with_nodes(2, |_| {});
     let node = service.connected();
     service.fresh();
     service.nodes[node].is(MockHealth::CutOff);
@@ -358,7 +358,7 @@ fn isolated_node_is_left_before_freshness_ends() {
 
 #[test]
 fn malformed_node_is_left_for_another() {
-    let service = Service::of(2, |_| {});
+    let service = Service::with_nodes(2, |_| {});
     let node = service.connected();
     service.nodes[node].write(
         "event: revocation\ndata: {\"index\":12,\"revocations\":[{\"scope\":\"planet\"}]}\n\n",
@@ -376,7 +376,7 @@ fn malformed_node_is_left_for_another() {
 
 #[test]
 fn refused_api_key_is_reported_and_retried_slowly() {
-    let service = Service::of(2, |node| node.is(MockHealth::Status(401)));
+    let service = Service::with_nodes(2, |node| node.is(MockHealth::Status(401)));
     for _ in 0..2 {
         service.wait("refusal", |fact| {
             matches!(fact, Fact::KeyRefused { status: 401, .. }).then_some(())
@@ -397,7 +397,7 @@ fn refused_api_key_is_reported_and_retried_slowly() {
 
 #[test]
 fn first_node_that_recovers_is_followed() {
-    let service = Service::of(2, |node| node.is(MockHealth::Status(503)));
+    let service = Service::with_nodes(2, |node| node.is(MockHealth::Status(503)));
     for _ in 0..5 {
         service.wait("loss", |fact| {
             matches!(
@@ -417,7 +417,7 @@ fn first_node_that_recovers_is_followed() {
 
 #[test]
 fn many_unknown_keys_cause_one_fetch() {
-    let service = Service::of(1, |_| {});
+    let service = Service::with_nodes(1, |_| {});
     service.fresh();
     let node = &service.nodes[0];
     let next = Signer::new("ES256", "k2");
@@ -462,7 +462,7 @@ fn many_unknown_keys_cause_one_fetch() {
 
 #[test]
 fn acknowledgements_are_combined_unless_urgent() {
-    let service = Service::of(1, |_| {});
+    let service = Service::with_nodes(1, |_| {});
     service.fresh();
     service.wait("acknowledgement", |fact| {
         matches!(fact, Fact::Acknowledged { index: 10 }).then_some(())
@@ -492,7 +492,7 @@ fn acknowledgements_are_combined_unless_urgent() {
 
 #[test]
 fn refused_acknowledgement_does_not_drop_the_node() {
-    let service = Service::of(1, |node| node.acks_with(404));
+    let service = Service::with_nodes(1, |node| node.acks_with(404));
     service.fresh();
     service.nodes[0].revoke(11, &[1]);
     service.wait("revocation", |fact| {
@@ -511,7 +511,7 @@ fn refused_acknowledgement_does_not_drop_the_node() {
 
 #[test]
 fn gap_is_filled_while_the_stream_continues() {
-    let service = Service::of(1, |_| {});
+    let service = Service::with_nodes(1, |_| {});
     service.fresh();
     let node = &service.nodes[0];
     node.lists(20, &[1]);
@@ -530,7 +530,7 @@ fn gap_is_filled_while_the_stream_continues() {
 
 #[test]
 fn dropping_the_last_clone_stops_the_follower() {
-    let service = Service::of(1, |_| {});
+    let service = Service::with_nodes(1, |_| {});
     service.fresh();
     let clone = service.verifier.clone();
     let mut watch = clone.watch(&clone.verify(&service.jwt(1)).unwrap());

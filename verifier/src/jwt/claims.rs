@@ -59,7 +59,7 @@ impl AllClaims {
     /// Takes a payload of `payload_bytes` bytes, followed by the JWT if it is to be kept. The
     /// caller must check the payload strictly before anything reads the claims. `None` if the bytes
     /// are not UTF-8.
-    pub(crate) fn of(whole: Vec<u8>, payload_bytes: usize) -> Option<Self> {
+    pub(crate) fn from_decoded(whole: Vec<u8>, payload_bytes: usize) -> Option<Self> {
         let whole = String::from_utf8(whole)
             .ok()
             .filter(|whole| whole.is_char_boundary(payload_bytes))?;

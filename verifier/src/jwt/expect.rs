@@ -52,8 +52,8 @@ impl Expect<'_> {
         payload_bytes: usize,
         kid: Text,
     ) -> Result<Claims, JwtError> {
-        let all =
-            AllClaims::of(whole, payload_bytes).ok_or(JwtError::Claims(JsonError::Malformed))?;
+        let all = AllClaims::from_decoded(whole, payload_bytes)
+            .ok_or(JwtError::Claims(JsonError::Malformed))?;
         let raw = Raw::read(all.payload(), CLAIMS_DEPTH_MAX).map_err(JwtError::Claims)?;
         if text(&raw.iss, "iss")? != self.issuer {
             return Err(JwtError::Issuer);

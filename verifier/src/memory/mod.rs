@@ -212,7 +212,7 @@ impl Memory {
                 rev_below,
                 except,
             } => self.users.put(
-                &UserHash::of(user_id),
+                &UserHash::for_user(user_id),
                 *rev_below,
                 *except,
                 until,

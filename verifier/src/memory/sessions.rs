@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Something about each of some sessions, and when the entry ends.
 pub(super) struct Sessions<V> {
-    shards: Shards<HashMap<SessionKey, V, Spread>>,
+    shards: Shards<HashMap<RandomPart, V, Spread>>,
     count: AtomicUsize,
 }
 
@@ -55,9 +55,9 @@ impl Entry for LastChange {
 
 /// The random bytes of a session id.
 #[derive(PartialEq, Eq)]
-struct SessionKey([u8; 16]);
+struct RandomPart([u8; 16]);
 
-impl Hash for SessionKey {
+impl Hash for RandomPart {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let [_, .., _] = self.0;
         state.write_u64(u64::from_le_bytes(
@@ -81,14 +81,14 @@ impl<V> Default for Sessions<V> {
 impl<V: Entry> Sessions<V> {
     pub(super) fn put(&self, id: &SessionId, entry: V, room: &Room) -> Result<(), Full> {
         let mut part = self.shards.write(id.0[15]);
-        if let Some(known) = part.get_mut(&SessionKey(id.0)) {
+        if let Some(known) = part.get_mut(&RandomPart(id.0)) {
             *known = known.and(entry);
             return Ok(());
         }
         room.take()?;
         // Raise the count before the insertion, so that a look-up that reads 0 may skip the table.
         self.count.fetch_add(1, Ordering::Release);
-        part.insert(SessionKey(id.0), entry);
+        part.insert(RandomPart(id.0), entry);
         Ok(())
     }
 
@@ -96,7 +96,7 @@ impl<V: Entry> Sessions<V> {
         if self.count.load(Ordering::Acquire) == 0 {
             return None;
         }
-        self.shards.read(id.0[15]).get(&SessionKey(id.0)).copied()
+        self.shards.read(id.0[15]).get(&RandomPart(id.0)).copied()
     }
 
     /// Deletes the entries of one part that end at `over` or before, and frees the space that the

@@ -22,7 +22,7 @@ pub(super) struct UserHash([u8; 12]);
 
 impl UserHash {
     /// The key of a user id.
-    pub(super) fn of(user_id: &str) -> Self {
+    pub(super) fn for_user(user_id: &str) -> Self {
         let hash = digest(&SHA256, user_id.as_bytes());
         Self(
             hash.as_ref()[..12]
@@ -106,7 +106,7 @@ impl Users {
         if self.count.load(Ordering::Acquire) == 0 {
             return false;
         }
-        let user = UserHash::of(user_id);
+        let user = UserHash::for_user(user_id);
         self.shards.read(user.0[11]).covers(&user, &session.0, rev)
     }
 

@@ -73,7 +73,7 @@ pub(crate) struct Jwt {
 
 impl Jwt {
     /// A valid JWT, as a node issues it: 10 s before the story begins, with a lifetime of 300 s.
-    pub(crate) fn of(user: &str, session: u8, rev: u64) -> Self {
+    pub(crate) fn valid(user: &str, session: u8, rev: u64) -> Self {
         Self::by(Key::First, user, session, rev)
     }
 

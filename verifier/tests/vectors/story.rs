@@ -176,10 +176,10 @@ impl Teller {
             asked: 0,
         };
         teller.jwts(&[
-            ("ada", Jwt::of("ada", 1, 10)),
-            ("bob", Jwt::of("bob", 2, 20)),
-            ("bob2", Jwt::of("bob", 3, 30)),
-            ("cyd", Jwt::of("cyd", 4, 40)),
+            ("ada", Jwt::valid("ada", 1, 10)),
+            ("bob", Jwt::valid("bob", 2, 20)),
+            ("bob2", Jwt::valid("bob", 3, 30)),
+            ("cyd", Jwt::valid("cyd", 4, 40)),
         ]);
         teller
     }

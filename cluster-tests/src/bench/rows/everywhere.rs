@@ -127,7 +127,7 @@ fn stalled(bench: &BenchContext, cluster: &TestCluster) -> Result<Vec<TableLine>
         |round| run(round, 0),
     )?;
     // Lapses without the stalled subscriber would make the ratio look better than it is.
-    let lapses = Lapses::of(&[&with[..], &without].concat());
+    let lapses = Lapses::from_runs(&[&with[..], &without].concat());
     let line = TableLine::measured(STALLED, p99s(&with), p99s(&without));
     Ok(vec![line.with_lapses(lapses)])
 }
@@ -210,7 +210,7 @@ fn sizes(verifiers: u64, round: usize, seconds: u64) -> RunSizes {
 }
 
 fn compared(question: RowQuestion, ours: &[RevocationRun], peer: &[RevocationRun]) -> TableLine {
-    TableLine::measured(question, p99s(ours), p99s(peer)).with_lapses(Lapses::of(ours))
+    TableLine::measured(question, p99s(ours), p99s(peer)).with_lapses(Lapses::from_runs(ours))
 }
 
 pub(super) fn p99s(runs: &[RevocationRun]) -> Vec<f64> {

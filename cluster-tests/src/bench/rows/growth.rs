@@ -18,34 +18,34 @@ use crate::cluster::TestCluster;
 
 const CLUSTER: &[Axis] = &[Axis::Sessions, Axis::Nodes];
 const ALL: &[Axis] = &[Axis::Sessions, Axis::Nodes, Axis::Verifiers];
-const STARTS: Measure = of(RowId::P3, "starts, 256 clients", Unit::PerSecond, CLUSTER);
-const STARTS_P99: Measure = of(
+const STARTS: Measure = measure_for(RowId::P3, "starts, 256 clients", Unit::PerSecond, CLUSTER);
+const STARTS_P99: Measure = measure_for(
     RowId::P3,
     "starts, 256 clients: p99",
     Unit::Milliseconds,
     CLUSTER,
 );
-const REFUSAL: Measure = of(
+const REFUSAL: Measure = measure_for(
     RowId::P5,
     "last verifier refuses: p99",
     Unit::Milliseconds,
     ALL,
 );
-const MEMORY: Measure = of(
+const MEMORY: Measure = measure_for(
     RowId::S3,
     "memory of a session",
     Unit::Bytes,
     &[Axis::Sessions],
 );
-const READS: Measure = of(RowId::S1, "reads, 64 clients", Unit::PerSecond, CLUSTER);
-const READ_P50: Measure = of(
+const READS: Measure = measure_for(RowId::S1, "reads, 64 clients", Unit::PerSecond, CLUSTER);
+const READ_P50: Measure = measure_for(
     RowId::S1,
     "read, 1 client: p50",
     Unit::Milliseconds,
     CLUSTER,
 );
-const WRITES: Measure = of(RowId::S2, "writes, 64 clients", Unit::PerSecond, CLUSTER);
-const WRITE_P50: Measure = of(
+const WRITES: Measure = measure_for(RowId::S2, "writes, 64 clients", Unit::PerSecond, CLUSTER);
+const WRITE_P50: Measure = measure_for(
     RowId::S2,
     "write, 1 client: p50",
     Unit::Milliseconds,
@@ -64,7 +64,7 @@ const REVOCATION_SECONDS: u64 = 4;
 const READ_REQUESTS: [u64; 2] = [2_000, 50_000];
 const WRITE_REQUESTS: [u64; 2] = [300, 15_000];
 
-const fn of(row: RowId, what: &'static str, unit: Unit, axes: &'static [Axis]) -> Measure {
+const fn measure_for(row: RowId, what: &'static str, unit: Unit, axes: &'static [Axis]) -> Measure {
     Measure {
         row,
         what,
@@ -331,8 +331,8 @@ fn refusals(
         sockets.push(bare_sockets(scale.nodes, sizes)?);
     }
     Ok([PointFigures {
-        sockets: RoundSpread::of(p99s(&sockets)),
-        lapses: Some(Lapses::of(&runs)),
+        sockets: RoundSpread::from_rounds(p99s(&sockets)),
+        lapses: Some(Lapses::from_runs(&runs)),
         ..alone(p99s(&runs))?
     }])
 }
@@ -370,7 +370,8 @@ fn commands(
 
 fn alone(rounds: Vec<f64>) -> Result<PointFigures, NoFigure> {
     Ok(PointFigures {
-        ours: RoundSpread::of(rounds).ok_or_else(|| NoFigure::because("there was no round"))?,
+        ours: RoundSpread::from_rounds(rounds)
+            .ok_or_else(|| NoFigure::because("there was no round"))?,
         sockets: None,
         lapses: None,
     })

@@ -97,7 +97,7 @@ fn p99(question: RowQuestion, losses: &[LeaderLoss], of: impl Fn(&LeaderLoss) ->
         .into_iter()
         .collect();
     TableLine::measured(question, figure, Vec::new())
-        .of(losses.iter().map(|it| ms(of(it))).collect())
+        .with_values(losses.iter().map(|it| ms(of(it))).collect())
 }
 
 #[expect(clippy::cast_precision_loss, reason = "a number of reads")]

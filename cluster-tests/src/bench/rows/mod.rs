@@ -212,7 +212,7 @@ fn throughput(turn: &CostedRun) -> String {
 /// A line in requests per second, with what a request cost.
 fn per_second(question: RowQuestion, ours: &[CostedRun], peer: &[CostedRun]) -> TableLine {
     let of = |turns: &[CostedRun]| turns.iter().map(|it| it.outcome.per_second()).collect();
-    TableLine::measured(question, of(ours), of(peer)).costing(Costs::of(ours, peer))
+    TableLine::measured(question, of(ours), of(peer)).costing(Costs::from_runs(ours, peer))
 }
 
 #[expect(clippy::cast_precision_loss, reason = "microseconds of one run")]

@@ -160,7 +160,7 @@ impl Trio {
             |it: &CostedRun| format!("{} p99 {:.1} ms", throughput(it), ms(it.outcome.p99_us));
         let (ours, peer) = bench.alternate(RowId::P3, &self.pids(), words, ours, peer)?;
         let p99 = |of: &[CostedRun]| of.iter().map(|it| ms(it.outcome.p99_us)).collect();
-        let costs = Costs::of(&ours, &peer);
+        let costs = Costs::from_runs(&ours, &peer);
         let cost = |question, of: fn(&Costs) -> &BothSides| match costs.as_ref().map(of) {
             Some(it) => {
                 TableLine::measured(question, it.ours.rounds.clone(), it.peer.rounds.clone())

@@ -10,8 +10,8 @@ use curfew_base::secret::SecretRing;
 use curfew_base::telemetry::names;
 use curfew_consensus::propose::ProposeError;
 use curfew_core::command::{
-    Command, DeleteExpired, Expire, FinalizeEndings, Outcome, Refusal, RetireKeys, RewrapKeys,
-    RotateKey, SWEEP_ENTRY_MAX,
+    Command, DeleteExpired, Expire, FinalizeEndings, Outcome, Refusal, RetireSigningKeys,
+    RewrapSigningKeys, RotateSigningKey, SWEEP_ENTRY_MAX,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -125,7 +125,7 @@ async fn rotate(proposer: &dyn Proposer, ring: &Arc<SecretRing>) -> Result<(), D
         .await
         .map_err(ProposeError::from)?;
     let signs = made.keyring.next().map(|next| next.kid.clone());
-    let command = Command::RotateKey(RotateKey {
+    let command = Command::RotateSigningKey(RotateSigningKey {
         generation: made.keyring.generation,
         force: false,
         next: made.next,
@@ -167,7 +167,7 @@ fn retire(proposer: &dyn Proposer, _max: u64) -> Option<Command> {
     let now = proposer.now();
     let state = proposer.view().read();
     state.retirement_due(now).then(|| {
-        Command::RetireKeys(RetireKeys {
+        Command::RetireSigningKeys(RetireSigningKeys {
             generation: state.keyring().generation,
         })
     })
@@ -178,7 +178,7 @@ fn delete_private(proposer: &dyn Proposer, _max: u64) -> Option<Command> {
     let state = proposer.view().read();
     let wrapped = state.unused_private_keys(now);
     (!wrapped.is_empty()).then(|| {
-        Command::RewrapKeys(RewrapKeys {
+        Command::RewrapSigningKeys(RewrapSigningKeys {
             generation: state.keyring().generation,
             wrapped,
         })

@@ -11,7 +11,7 @@ pub(crate) enum ActError {
     Ended,
     /// This node has no keys: its cluster has not formed.
     #[error("this node has no signing keys yet")]
-    NoKeys,
+    NoSigningKeys,
     /// No JWT could be made.
     #[error("no JWT could be made: {0}")]
     Mint(#[from] MintError),

@@ -21,7 +21,7 @@ use actix::{Actor, Addr, Arbiter, Context};
 use arc_swap::ArcSwapOption;
 use curfew_base::dice;
 use curfew_base::secret::SecretRing;
-use curfew_base::tokens::{HeldJwt, Keys, Minted};
+use curfew_base::tokens::{HeldJwt, Minted, SigningKeys};
 use curfew_consensus::propose::{Done, NotDone, ProposeError};
 use curfew_core::command::{Command, Event, Extend, Patch, Revoke, Start};
 use curfew_core::domain::{
@@ -55,7 +55,7 @@ impl Actors {
     #[must_use]
     pub fn start_up(
         proposer: impl Proposer,
-        keys: Arc<ArcSwapOption<Keys>>,
+        keys: Arc<ArcSwapOption<SigningKeys>>,
         ring: Arc<SecretRing>,
         settings: ActorSettings,
     ) -> Self {
@@ -64,7 +64,7 @@ impl Actors {
 
     pub(super) fn with_rounds(
         proposer: Arc<dyn Proposer>,
-        keys: Arc<ArcSwapOption<Keys>>,
+        keys: Arc<ArcSwapOption<SigningKeys>>,
         ring: Arc<SecretRing>,
         settings: ActorSettings,
         rounds: bool,
@@ -347,8 +347,8 @@ impl Actors {
             match event {
                 Event::Changed(rev) => slots.empty(*rev),
                 Event::Ended(rev) => slots.end(*rev),
-                Event::Keys | Event::Policy { .. } => slots.empty_all(),
-                Event::KeysRewrapped | Event::ApiKeyRevoked(_) => {}
+                Event::SigningKeys | Event::Policy { .. } => slots.empty_all(),
+                Event::SigningKeysRewrapped | Event::ApiKeyRevoked(_) => {}
                 Event::ClockRecovered(_) => {
                     // Setting the clock back ends every session, and the times that the actors hold
                     // are wrong. The sweep finds an actor that starts at this moment.

@@ -5,7 +5,7 @@ use curfew_base::dice;
 use curfew_base::secret::SecretRing;
 use curfew_base::tokens::make_key;
 use curfew_consensus::propose::NotDone;
-use curfew_core::domain::{Alg, KeyRecord, KeyState, Keyring, Moment};
+use curfew_core::domain::{Alg, Keyring, Moment, SigningKeyRecord, SigningKeyState};
 use std::sync::Arc;
 
 /// A new next key, and the keyring that it was made for.
@@ -15,7 +15,7 @@ pub(crate) struct Successor {
     /// this keyring.
     pub(crate) keyring: Arc<Keyring>,
     /// The new key.
-    pub(crate) next: KeyRecord,
+    pub(crate) next: SigningKeyRecord,
 }
 
 /// Makes a next key for this node's current keyring. An RSA key is slow to make, so a blocking
@@ -48,8 +48,8 @@ pub(super) async fn successor_for(
 /// Makes a key, and encrypts its private part under the same cluster secret as the signing key's,
 /// if this node has that secret. Other nodes may not have this node's first secret yet, and must be
 /// able to decrypt the key.
-fn make(ring: &SecretRing, keyring: &Keyring, alg: Alg, now: Moment) -> KeyRecord {
-    let made = make_key(ring, now, KeyState::Next(()), dice::bytes(), alg);
+fn make(ring: &SecretRing, keyring: &Keyring, alg: Alg, now: Moment) -> SigningKeyRecord {
+    let made = make_key(ring, now, SigningKeyState::Next(()), dice::bytes(), alg);
     let rewrapped = keyring
         .signing()
         .filter(|signer| signer.wrapped.secret_id != made.wrapped.secret_id)
@@ -63,7 +63,7 @@ fn make(ring: &SecretRing, keyring: &Keyring, alg: Alg, now: Moment) -> KeyRecor
             )
         });
     match rewrapped {
-        Some(wrapped) => KeyRecord { wrapped, ..made },
+        Some(wrapped) => SigningKeyRecord { wrapped, ..made },
         None => made,
     }
 }

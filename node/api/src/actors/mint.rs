@@ -6,8 +6,8 @@ use super::shared::ActorContext;
 use super::slots::JwtSlot;
 use curfew_base::dice;
 use curfew_base::telemetry::names;
-use curfew_base::tokens::{HeldJwt, Keys, Mint, Minted};
-use curfew_core::domain::{KeyRecord, Moment, Policy, Session};
+use curfew_base::tokens::{HeldJwt, Mint, Minted, SigningKeys};
+use curfew_core::domain::{Moment, Policy, Session, SigningKeyRecord};
 use metrics::counter;
 use std::sync::Arc;
 
@@ -17,8 +17,8 @@ pub(super) fn mint(
     session: &Session,
     now: Moment,
 ) -> Result<Minted, ActError> {
-    let keys = shared.keys.load_full().ok_or(ActError::NoKeys)?;
-    let (issuer, policy) = terms(shared, &keys).ok_or(ActError::NoKeys)?;
+    let keys = shared.keys.load_full().ok_or(ActError::NoSigningKeys)?;
+    let (issuer, policy) = terms(shared, &keys).ok_or(ActError::NoSigningKeys)?;
     let minted = keys.mint(Mint {
         issuer: &issuer,
         session,
@@ -59,7 +59,7 @@ pub(super) fn kept(
 }
 
 /// The issuer and the policy; `None` before the cluster has formed.
-fn terms(shared: &ActorContext, keys: &Keys) -> Option<(String, Arc<Policy>)> {
+fn terms(shared: &ActorContext, keys: &SigningKeys) -> Option<(String, Arc<Policy>)> {
     let state = shared.proposer.view().read();
     let signer = keys.signing_kid().and_then(|kid| state.keyring().get(kid));
     Some((
@@ -71,7 +71,7 @@ fn terms(shared: &ActorContext, keys: &Keys) -> Option<(String, Arc<Policy>)> {
 /// The policy, with the lifetime of a JWT limited by the record of the signing key. The opened keys
 /// may be slightly old. If the key has stopped signing since then, and the policy has allowed
 /// longer lifetimes since then, a JWT could outlive the publication of its key.
-fn within_record(policy: &Arc<Policy>, signer: Option<&KeyRecord>) -> Arc<Policy> {
+fn within_record(policy: &Arc<Policy>, signer: Option<&SigningKeyRecord>) -> Arc<Policy> {
     match signer.map(|signer| signer.max_jwt_ttl_seconds) {
         Some(max) if max < policy.jwt_ttl_seconds => Arc::new(Policy {
             jwt_ttl_seconds: max,
@@ -112,14 +112,14 @@ pub(super) fn serving(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_core::domain::{KeyState, WrappedKey};
+    use curfew_core::domain::{SigningKeyState, WrappedSigningKey};
 
     #[test]
     fn jwt_lifetime_respects_the_signing_keys_record() {
-        let key = |max_jwt_ttl_seconds| KeyRecord {
+        let key = |max_jwt_ttl_seconds| SigningKeyRecord {
             kid: "a".to_owned(),
             alg: curfew_core::domain::Alg::Es256(()),
-            state: KeyState::Verifying(()),
+            state: SigningKeyState::Verifying(()),
             created_at: Moment(0),
             signs_from: None,
             signed_until: None,
@@ -127,7 +127,7 @@ mod tests {
             retires_at: None,
             max_jwt_ttl_seconds,
             public: Vec::new(),
-            wrapped: WrappedKey {
+            wrapped: WrappedSigningKey {
                 secret_id: [0; 8],
                 nonce: [0; 12],
                 ciphertext: Vec::new(),
@@ -137,7 +137,8 @@ mod tests {
             jwt_ttl_seconds: 600,
             ..Policy::default()
         });
-        let life = |signer: Option<&KeyRecord>| within_record(&policy, signer).jwt_ttl_seconds;
+        let life =
+            |signer: Option<&SigningKeyRecord>| within_record(&policy, signer).jwt_ttl_seconds;
         assert_eq!(
             (life(Some(&key(300))), life(Some(&key(900))), life(None)),
             (300, 600, 600)

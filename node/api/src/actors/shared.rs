@@ -8,7 +8,7 @@ use super::slots::Slots;
 use super::uses::Uses;
 use arc_swap::ArcSwapOption;
 use curfew_base::secret::SecretRing;
-use curfew_base::tokens::Keys;
+use curfew_base::tokens::SigningKeys;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub struct ActorSettings {
 /// What all actors share.
 pub(super) struct ActorContext {
     pub(super) proposer: Arc<dyn Proposer>,
-    pub(super) keys: Arc<ArcSwapOption<Keys>>,
+    pub(super) keys: Arc<ArcSwapOption<SigningKeys>>,
     /// Encrypts the private keys that this node makes.
     pub(super) ring: Arc<SecretRing>,
     pub(super) settings: ActorSettings,

@@ -9,13 +9,13 @@ use arc_swap::ArcSwapOption;
 use curfew_base::clock::BootTime;
 use curfew_base::secret::{ClusterSecret, SecretRing};
 use curfew_base::tokens;
-use curfew_base::tokens::{Expect, Keys, Minted, first_keyring};
+use curfew_base::tokens::{Expect, Minted, SigningKeys, first_keyring};
 use curfew_consensus::propose::{Done, NotDone, ProposeError};
 use curfew_core::command::{
     Command, Event, Extend, Init, Outcome, Patch, Request, Revoke, Selector, Start, UserSelector,
 };
 use curfew_core::domain::{
-    ClusterId, CommandId, Idempotency, KeyHash, LogIndex, Moment, Policy, Session, SessionId,
+    ClusterId, CommandId, Idempotency, LogIndex, Moment, Policy, SecretHash, Session, SessionId,
     TokenHash,
 };
 use curfew_core::state::{State, StateWriter, View};
@@ -72,7 +72,7 @@ impl InMemory {
     }
 
     fn apply_after_others(&self, command: Command) -> Done {
-        if matches!(command, Command::Patch(_) | Command::RotateKey(_)) {
+        if matches!(command, Command::Patch(_) | Command::RotateSigningKey(_)) {
             let first = std::mem::take(&mut *self.first.lock().unwrap());
             first
                 .into_iter()
@@ -127,7 +127,7 @@ impl Proposer for Shortcut {
 
 struct House {
     proposer: Arc<InMemory>,
-    keys: Arc<ArcSwapOption<Keys>>,
+    keys: Arc<ArcSwapOption<SigningKeys>>,
     ring: Arc<SecretRing>,
     actors: Actors,
 }
@@ -146,7 +146,7 @@ impl House {
         };
         let keyring = first_keyring(&ring, BEGINNING, &policy, [[1; 12], [2; 12]]);
         let keys = Arc::new(ArcSwapOption::from_pointee(
-            Keys::open(&keyring, &ring).unwrap(),
+            SigningKeys::open(&keyring, &ring).unwrap(),
         ));
         let proposer = Arc::new(InMemory {
             state: StateWriter::new(State::default()),
@@ -165,7 +165,7 @@ impl House {
             format_level: 1,
             policy,
             keyring,
-            root_key: KeyHash([0; 32]),
+            root_key: SecretHash([0; 32]),
         }));
         let actors = Actors::with_rounds(
             Arc::new(Shortcut(proposer.clone())),
@@ -458,19 +458,22 @@ async fn another_signer_gets_another_jwt() {
         &Policy::default(),
         [[3; 12], [4; 12]],
     );
-    house
-        .keys
-        .store(Some(Arc::new(Keys::open(&other, &house.ring).unwrap())));
+    house.keys.store(Some(Arc::new(
+        SigningKeys::open(&other, &house.ring).unwrap(),
+    )));
     let second = house.jwt(&session).await.unwrap();
     assert_ne!(first.kid, second.kid);
-    house.actors.told(&[Event::Keys]);
+    house.actors.told(&[Event::SigningKeys]);
     assert_ne!(
         house.jwt(&session).await.unwrap().jwt,
         second.jwt,
         "the slot was emptied"
     );
     house.keys.store(None);
-    assert_eq!(house.jwt(&session).await.err(), Some(ActError::NoKeys));
+    assert_eq!(
+        house.jwt(&session).await.err(),
+        Some(ActError::NoSigningKeys)
+    );
 }
 
 #[actix_rt::test]

@@ -55,7 +55,7 @@ impl ReadRequest for ShowActivity {
                 .collect();
             found.logouts = state
                 .newest_logouts()
-                .map(|it| FoundLogout::of(state, it, now))
+                .map(|it| FoundLogout::look_up(state, it, now))
                 .collect();
         }
         Ok(found)
@@ -83,13 +83,13 @@ impl ReadRequest for ShowActivity {
             step_seconds: ACTIVITY_STEP_MS / 1000,
             points: found.points.iter().map(point).collect(),
             newest_logins: found.logins.iter().map(SessionDevice::of).collect(),
-            newest_logouts: found.logouts.iter().filter_map(LogoutShape::of).collect(),
+            newest_logouts: found.logouts.iter().filter_map(LogoutShape::new).collect(),
         }))
     }
 }
 
 impl FoundLogout {
-    fn of(state: &State, logout: &Logout, now: Moment) -> Self {
+    fn look_up(state: &State, logout: &Logout, now: Moment) -> Self {
         let session = match logout.scope {
             LogoutScope::Session(rev) => state.session_by_rev(rev),
             LogoutScope::User | LogoutScope::All => None,
@@ -161,7 +161,7 @@ struct LogoutShape<'a> {
 }
 
 impl<'a> LogoutShape<'a> {
-    fn of(
+    fn new(
         FoundLogout {
             logout,
             device,

@@ -38,12 +38,12 @@ pub(crate) struct KeyPage<'a> {
 }
 
 /// `GET /admin/v1/api-keys`
-pub(crate) struct ListKeys {
+pub(crate) struct ListApiKeys {
     limit: usize,
     after: Option<LogIndex>,
 }
 
-impl ReadRequest for ListKeys {
+impl ReadRequest for ListApiKeys {
     type Found = (Vec<Arc<ApiKey>>, Moment);
 
     async fn read(call: &mut Call) -> Result<Self, Problem> {
@@ -57,16 +57,16 @@ impl ReadRequest for ListKeys {
     fn answer(&self, _: &Call, (mut found, now): Self::Found) -> HandlerResult {
         let next_cursor = cut(&mut found, self.limit, List::ApiKeys, |key| key.index);
         Ok(HttpResponse::Ok().json(KeyPage {
-            api_keys: found.iter().map(|key| ApiKeyShape::of(key, now)).collect(),
+            api_keys: found.iter().map(|key| ApiKeyShape::new(key, now)).collect(),
             next_cursor,
         }))
     }
 }
 
 /// `GET /admin/v1/api-keys/{key_id}`
-pub(crate) struct ShowKey(ApiKeyId);
+pub(crate) struct ShowApiKey(ApiKeyId);
 
-impl ReadRequest for ShowKey {
+impl ReadRequest for ShowApiKey {
     type Found = (Arc<ApiKey>, Moment);
 
     async fn read(call: &mut Call) -> Result<Self, Problem> {
@@ -79,26 +79,26 @@ impl ReadRequest for ShowKey {
 
     fn answer(&self, _: &Call, (key, now): Self::Found) -> HandlerResult {
         Ok(HttpResponse::Ok().json(ApiKeyShown {
-            api_key: ApiKeyShape::of(&key, now),
+            api_key: ApiKeyShape::new(&key, now),
             key: None,
         }))
     }
 }
 
 /// `POST /admin/v1/api-keys`
-pub(crate) struct CreateKey {
+pub(crate) struct ApiKeyCreation {
     request: NewKeyRequest,
     made: Option<ApiKey>,
 }
 
-impl WriteRequest for CreateKey {
+impl WriteRequest for ApiKeyCreation {
     async fn read(call: &mut Call) -> Result<Self, Problem> {
         let request: NewKeyRequest = call.body().await?.read()?;
         // Check with time 0, at which no `expires_at` has passed: a retry may arrive after the key
         // has expired.
         may_grant(
             &call.caller,
-            NewKey::of(request.clone(), Moment::default())?.scopes,
+            CheckedApiKey::check(request.clone(), Moment::default())?.scopes,
         )?;
         Ok(Self {
             request,
@@ -107,7 +107,7 @@ impl WriteRequest for CreateKey {
     }
 
     async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        let new = NewKey::of(self.request.clone(), call.shared.cluster.now())?;
+        let new = CheckedApiKey::check(self.request.clone(), call.shared.cluster.now())?;
         let drawn = dice::token_bytes();
         let scopes = new.bits();
         let command = CreateApiKey {
@@ -208,9 +208,9 @@ impl WriteRequest for ApiKeyRotation {
 
 /// `DELETE /admin/v1/api-keys/{key_id}`: revokes a key. The key may have scopes that the caller
 /// lacks, because a revocation grants nothing.
-pub(crate) struct RevokeKey(ApiKeyId);
+pub(crate) struct ApiKeyRevocation(ApiKeyId);
 
-impl WriteRequest for RevokeKey {
+impl WriteRequest for ApiKeyRevocation {
     async fn read(call: &mut Call) -> Result<Self, Problem> {
         id_of(call).map(Self)
     }
@@ -273,7 +273,7 @@ fn handed_over(
             .is_some_and(|previous| previous.hash == hash);
     still_there("the secret in that response", opens.then_some(()))?;
     call.selects(Some(format!("key_id {} ({})", row.id, row.name)), None);
-    let api_key = ApiKeyShape::of(row, call.shared.cluster.now());
+    let api_key = ApiKeyShape::new(row, call.shared.cluster.now());
     let mut response = answer
         .insert_header((CACHE_CONTROL, "no-store"))
         .json(ApiKeyShown {
@@ -322,7 +322,7 @@ struct ApiKeyShape<'a> {
 }
 
 impl<'a> ApiKeyShape<'a> {
-    fn of(key: &'a ApiKey, now: Moment) -> Self {
+    fn new(key: &'a ApiKey, now: Moment) -> Self {
         Self {
             id: key.id,
             name: &key.name,
@@ -342,7 +342,7 @@ impl<'a> ApiKeyShape<'a> {
 
 /// A checked [`NewKeyRequest`].
 #[derive(Debug)]
-struct NewKey {
+struct CheckedApiKey {
     name: String,
     application: String,
     scopes: ApiScopes,
@@ -353,7 +353,7 @@ struct NewKey {
     expires_at: Option<Moment>,
 }
 
-impl NewKey {
+impl CheckedApiKey {
     /// The scopes and the restrictions, as the state stores them.
     fn bits(&self) -> u32 {
         let bit = |yes, bit| if yes { bit } else { 0 };
@@ -362,7 +362,7 @@ impl NewKey {
             | bit(self.new_key_at_login, NEW_KEY_AT_LOGIN)
     }
 
-    fn of(body: NewKeyRequest, now: Moment) -> Result<Self, Problem> {
+    fn check(body: NewKeyRequest, now: Moment) -> Result<Self, Problem> {
         let (name, application) = (
             name("name", body.name)?,
             body.application
@@ -485,7 +485,7 @@ fn overlap_ms(body: JsonObject) -> Result<u64, Problem> {
 mod tests {
     use super::*;
     use crate::format::json;
-    use curfew_core::domain::{KeyHash, PreviousKey};
+    use curfew_core::domain::{PreviousApiKey, SecretHash};
     use serde_json::{Value, json};
 
     const NOW: Moment = Moment(1_767_261_600_000);
@@ -494,8 +494,8 @@ mod tests {
         json::parse_object(body.to_string().as_bytes()).expect("an object")
     }
 
-    fn read(body: &Value) -> Result<NewKey, Problem> {
-        NewKey::of(fields(body).read()?, NOW)
+    fn read(body: &Value) -> Result<CheckedApiKey, Problem> {
+        CheckedApiKey::check(fields(body).read()?, NOW)
     }
 
     #[test]
@@ -597,9 +597,9 @@ mod tests {
             name: "billing".to_owned(),
             application: "shop".to_owned(),
             scopes: 0x8000_0003,
-            hash: KeyHash([2; 32]),
-            previous: Some(PreviousKey {
-                hash: KeyHash([3; 32]),
+            hash: SecretHash([2; 32]),
+            previous: Some(PreviousApiKey {
+                hash: SecretHash([3; 32]),
                 until: NOW.plus_ms(1),
             }),
             created_at: Moment(0),
@@ -609,7 +609,7 @@ mod tests {
             created_by: "root".to_owned(),
         };
         let shown =
-            |now| serde_json::to_value(ApiKeyShape::of(&key, now)).expect("a shape is JSON");
+            |now| serde_json::to_value(ApiKeyShape::new(&key, now)).expect("a shape is JSON");
         let expected = json!({"id": "key_AQEBAQEBAQEBAQEB", "name": "billing", "application": "shop", "scopes": ["sessions:read", "sessions:write"], "own_sessions": false, "new_key_at_login": false,
             "created_at": "1970-01-01T00:00:00.000Z", "created_by": "root", "expires_at": null, "rotated_at": "1970-01-01T00:00:00.001Z",
             "overlap_until": "2026-01-01T10:00:00.001Z", "last_used_at": "1970-01-01T00:00:00.002Z"});

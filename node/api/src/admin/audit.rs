@@ -65,7 +65,7 @@ struct AuditShape<'a> {
 }
 
 impl<'a> AuditShape<'a> {
-    fn of(entry: &'a AuditEntry) -> Self {
+    fn from_entry(entry: &'a AuditEntry) -> Self {
         let AuditEntry {
             index,
             previous,
@@ -136,7 +136,10 @@ impl ReadRequest for ListAudit {
         }: AuditEntries,
     ) -> HandlerResult {
         Ok(HttpResponse::Ok().json(AuditPage {
-            entries: entries.iter().map(|entry| AuditShape::of(entry)).collect(),
+            entries: entries
+                .iter()
+                .map(|entry| AuditShape::from_entry(entry))
+                .collect(),
             head: ChainEnd {
                 index: chain.last,
                 hash: chain.last_hash,
@@ -198,7 +201,8 @@ mod tests {
             count: 7,
         };
         let entry = AuditEntry::after(4, AuditHash([9; 32]), record);
-        let Ok(Value::Object(mut shown)) = serde_json::to_value(AuditShape::of(&entry)) else {
+        let Ok(Value::Object(mut shown)) = serde_json::to_value(AuditShape::from_entry(&entry))
+        else {
             panic!("an entry is an object")
         };
         assert_eq!(

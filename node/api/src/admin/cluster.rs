@@ -25,7 +25,9 @@ const ADDRESS_MAX_BYTES: usize = 255;
 /// the node answers even if there is no leader or no cluster.
 pub(crate) async fn cluster(call: Call) -> HandlerResult {
     strict_if_asked(&call).await?;
-    Ok(HttpResponse::Ok().json(ClusterShape::of(&call.shared.cluster.status().await)))
+    Ok(HttpResponse::Ok().json(ClusterShape::from_status(
+        &call.shared.cluster.status().await,
+    )))
 }
 
 /// `POST /admin/v1/cluster/init`
@@ -47,8 +49,9 @@ impl WriteRequest for FormCluster {
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
         let at = position::of(&call.shared, written.noted())?;
-        let mut response =
-            HttpResponse::Ok().json(ClusterShape::of(&call.shared.cluster.status().await));
+        let mut response = HttpResponse::Ok().json(ClusterShape::from_status(
+            &call.shared.cluster.status().await,
+        ));
         position::put(&mut response, at);
         Ok(response)
     }
@@ -317,7 +320,7 @@ async fn changed(
         .members
         .iter()
         .find(|known| Some(known.node_id) == member)
-        .map(MemberShape::of);
+        .map(MemberShape::from_status);
     let mut response = answer.json(MembershipChanged {
         index,
         position: at.to_string(),
@@ -408,7 +411,7 @@ pub(crate) struct ClusterShape<'a> {
 }
 
 impl<'a> ClusterShape<'a> {
-    fn of(status: &'a ClusterStatus) -> Self {
+    fn from_status(status: &'a ClusterStatus) -> Self {
         let applied = status.node.applied_index.unwrap_or(0);
         let leader = status.leader.map(|id| LeaderShape {
             node_id: id,
@@ -433,12 +436,16 @@ impl<'a> ClusterShape<'a> {
             recent_leaders: status
                 .recent_leaders
                 .iter()
-                .map(LeaderSeenShape::of)
+                .map(LeaderSeenShape::new)
                 .collect(),
             failure_tolerance: status.failure_tolerance,
             earlier_releases: &status.earlier_releases,
-            members: status.members.iter().map(MemberShape::of).collect(),
-            node: NodeShape::of(&status.node),
+            members: status
+                .members
+                .iter()
+                .map(MemberShape::from_status)
+                .collect(),
+            node: NodeShape::from_status(&status.node),
             waiting_for: status.waiting_for.as_deref(),
         }
     }
@@ -460,7 +467,7 @@ struct LeaderSeenShape {
 }
 
 impl LeaderSeenShape {
-    fn of(&LeaderSeen { node_id, term, at }: &LeaderSeen) -> Self {
+    fn new(&LeaderSeen { node_id, term, at }: &LeaderSeen) -> Self {
         Self { node_id, term, at }
     }
 }
@@ -509,7 +516,7 @@ struct BackupShape<'a> {
 }
 
 impl<'a> BackupShape<'a> {
-    fn of(
+    fn from_status(
         BackupStatus {
             every_seconds,
             last_at,
@@ -527,7 +534,7 @@ impl<'a> BackupShape<'a> {
 }
 
 impl<'a> MemberShape<'a> {
-    fn of(member: &'a MemberStatus) -> Self {
+    fn from_status(member: &'a MemberStatus) -> Self {
         Self {
             node_id: member.node_id,
             role: role(member.role),
@@ -547,7 +554,7 @@ impl<'a> MemberShape<'a> {
                 .map(|ids| ids.iter().map(|id| hex(id)).collect()),
             fresh: member.fresh,
             staleness_ms: member.staleness_ms,
-            backups: member.backups.as_ref().map(BackupShape::of),
+            backups: member.backups.as_ref().map(BackupShape::from_status),
         }
     }
 }
@@ -573,7 +580,7 @@ struct DigestShape {
 }
 
 impl NodeShape {
-    fn of(node: &NodeStatus) -> Self {
+    fn from_status(node: &NodeStatus) -> Self {
         Self {
             role: role(node.role),
             last_log_index: node.last_log_index,
@@ -677,7 +684,8 @@ mod tests {
 
     #[test]
     fn cluster_response_has_the_documented_shape() {
-        let shown = serde_json::to_value(ClusterShape::of(&status())).expect("a shape is JSON");
+        let shown =
+            serde_json::to_value(ClusterShape::from_status(&status())).expect("a shape is JSON");
         let expected = json!({"cluster_id": "7f3ac210", "position": "7f3ac210.4711", "node_id": 2,
             "leader": {"node_id": 1, "api": "127.0.0.1:7410"}, "term": 3,
             "recent_leaders": [{"node_id": 1, "term": 3, "at": "2026-01-01T10:00:00.000Z"}], "failure_tolerance": 0,
@@ -713,7 +721,8 @@ mod tests {
             waiting_for,
             ..status()
         };
-        let shown = serde_json::to_value(ClusterShape::of(&alone)).expect("a shape is JSON");
+        let shown =
+            serde_json::to_value(ClusterShape::from_status(&alone)).expect("a shape is JSON");
         assert_eq!(
             (&shown["cluster_id"], &shown["position"], &shown["leader"]),
             (&Value::Null, &Value::Null, &Value::Null)

@@ -72,7 +72,7 @@ pub(crate) async fn export(call: Call) -> HandlerResult {
         .revocations
         .iter()
         .flat_map(|entry| &entry.revocations)
-        .filter_map(|it| ExportedRevocation::of(&it.scope))
+        .filter_map(|it| ExportedRevocation::from_scope(&it.scope))
         .collect();
     let part = ExportPart {
         after: AsText(read.after),

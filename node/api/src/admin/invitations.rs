@@ -107,7 +107,7 @@ impl WriteRequest for NewInvitation {
         let row = still_there("the invitation", row.or_else(|| self.made.clone()))?;
         call.selects(Some(format!("invitation_id {}", row.id)), None);
         let code = code(call, row.id, secret)?;
-        let invitation = InvitationShape::of(&row, call.shared.cluster.now());
+        let invitation = InvitationShape::new(&row, call.shared.cluster.now());
         let mut answer = HttpResponse::Created();
         answer
             .insert_header((
@@ -147,7 +147,7 @@ impl ReadRequest for ListInvitations {
     fn answer(&self, _: &Call, (rows, now): Self::Found) -> HandlerResult {
         let invitations = rows
             .iter()
-            .map(|row| InvitationShape::of(row, now))
+            .map(|row| InvitationShape::new(row, now))
             .collect();
         Ok(HttpResponse::Ok().json(InvitationList { invitations }))
     }
@@ -242,7 +242,7 @@ struct InvitationShape<'a> {
 }
 
 impl<'a> InvitationShape<'a> {
-    fn of(row: &'a Invitation, now: Moment) -> Self {
+    fn new(row: &'a Invitation, now: Moment) -> Self {
         // Check for a node that has not used the invitation yet: no node has the store UUID zero.
         let status = match row.refusal(StoreUuid::default(), now) {
             None => "open",

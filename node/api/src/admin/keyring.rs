@@ -10,8 +10,10 @@ use crate::request::position;
 use crate::request::written::{AppliedWrite, Unwritten};
 use actix_web::HttpResponse;
 use curfew_base::telemetry::names;
-use curfew_core::command::{Command, Outcome, Refusal, RotateKey, WithdrawKey};
-use curfew_core::domain::{KeyRecord, KeyState, Keyring, LogIndex, Moment, check_reason};
+use curfew_core::command::{Command, Outcome, Refusal, RotateSigningKey, WithdrawSigningKey};
+use curfew_core::domain::{
+    Keyring, LogIndex, Moment, SigningKeyRecord, SigningKeyState, check_reason,
+};
 use curfew_core::state::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -50,7 +52,7 @@ impl ReadRequest for ListSigningKeys {
     }
 
     fn decide(&self, _: &Call, state: &State, _: Moment) -> Result<KeyringShape, Problem> {
-        Ok(KeyringShape::of(state))
+        Ok(KeyringShape::from_state(state))
     }
 
     fn answer(&self, _: &Call, keyring: KeyringShape) -> HandlerResult {
@@ -60,14 +62,14 @@ impl ReadRequest for ListSigningKeys {
 
 /// `POST /admin/v1/keys/rotate`: replaces the signing key with the next key. Two simultaneous
 /// requests rotate only once.
-pub(crate) struct RotateSigningKey {
+pub(crate) struct SigningKeyRotation {
     force: bool,
     /// The key id that signed when the request arrived. If another key signs by the time of the
     /// change, the rotation has already happened. Other changes of the keyring do not matter.
     signer: Option<String>,
 }
 
-impl WriteRequest for RotateSigningKey {
+impl WriteRequest for SigningKeyRotation {
     async fn read(call: &mut Call) -> Result<Self, Problem> {
         let signer = signer_of(call.shared.cluster.view().read().keyring());
         let RotateRequest { force } = call.optional_body().await?.read()?;
@@ -101,13 +103,13 @@ impl WriteRequest for RotateSigningKey {
 
 /// `POST /admin/v1/keys/{kid}/withdraw`: withdraws a key. JWTs that it signed are not accepted any
 /// more.
-pub(crate) struct WithdrawSigningKey {
+pub(crate) struct SigningKeyWithdrawal {
     kid: String,
     reason: Option<String>,
     confirm: ConfirmLevel,
 }
 
-impl WriteRequest for WithdrawSigningKey {
+impl WriteRequest for SigningKeyWithdrawal {
     async fn read(call: &mut Call) -> Result<Self, Problem> {
         let kid = kid_of(call)?;
         let WithdrawRequest { reason, confirm } = call.optional_body().await?.read()?;
@@ -189,7 +191,7 @@ fn signer_of(keyring: &Keyring) -> Option<String> {
 }
 
 fn rotation(made: Successor, force: bool) -> Command {
-    Command::RotateKey(RotateKey {
+    Command::RotateSigningKey(RotateSigningKey {
         generation: made.keyring.generation,
         force,
         next: made.next,
@@ -197,7 +199,7 @@ fn rotation(made: Successor, force: bool) -> Command {
 }
 
 fn withdrawal(made: Successor, kid: &str, reason: Option<&String>) -> Command {
-    Command::WithdrawKey(WithdrawKey {
+    Command::WithdrawSigningKey(WithdrawSigningKey {
         generation: made.keyring.generation,
         kid: kid.to_owned(),
         next: made.next,
@@ -228,7 +230,7 @@ fn changed(
     confirmed: Option<confirm::Confirmation>,
 ) -> HandlerResult {
     let at = position::of(&call.shared, index)?;
-    let keyring = KeyringShape::of(&call.shared.cluster.view().read());
+    let keyring = KeyringShape::from_state(&call.shared.cluster.view().read());
     let elapsed_ms = call.shared.clock.boot().ms_since(call.started);
     let mut response = HttpResponse::Ok().json(KeyringChanged {
         keyring,
@@ -287,12 +289,12 @@ struct SigningKey {
 }
 
 impl KeyringShape {
-    fn of(state: &State) -> Self {
+    fn from_state(state: &State) -> Self {
         let keyring = state.keyring();
         let keys = keyring
             .keys
             .iter()
-            .map(|key| SigningKey::of(key, state.next_key_signs_from()))
+            .map(|key| SigningKey::from_record(key, state.next_key_signs_from()))
             .collect();
         Self {
             generation: keyring.generation,
@@ -303,8 +305,8 @@ impl KeyringShape {
 }
 
 impl SigningKey {
-    fn of(key: &KeyRecord, next_signs_from: Option<Moment>) -> Self {
-        let is_next = matches!(key.state, KeyState::Next(()));
+    fn from_record(key: &SigningKeyRecord, next_signs_from: Option<Moment>) -> Self {
+        let is_next = matches!(key.state, SigningKeyState::Next(()));
         Self {
             kid: key.kid.clone(),
             alg: key.alg.name(),

@@ -52,7 +52,7 @@ pub(crate) async fn show(call: Call) -> HandlerResult {
     if receipt.user_id.is_some() || receipt.device.is_some() {
         call.caller.need(ApiScope::SessionsRead)?;
     }
-    Ok(HttpResponse::Ok().json(ReceiptShape::of(&receipt)?))
+    Ok(HttpResponse::Ok().json(ReceiptShape::from_receipt(&receipt)?))
 }
 
 /// Waits for the receipt of a recent revocation. Returns whether it has arrived.
@@ -125,7 +125,7 @@ struct EndedDevice<'a> {
 }
 
 impl<'a> ReceiptShape<'a> {
-    fn of(receipt: &'a Receipt) -> Result<Self, Problem> {
+    fn from_receipt(receipt: &'a Receipt) -> Result<Self, Problem> {
         let raw = |json: &'a str| {
             serde_json::from_str(json)
                 .map_err(|_| Problem::new(Kind::Internal, "the stored receipt cannot be read"))
@@ -146,7 +146,7 @@ impl<'a> ReceiptShape<'a> {
             },
             user_id: receipt.user_id.as_deref(),
             application: receipt.application.as_deref(),
-            device: receipt.device.as_ref().map(EndedDevice::of),
+            device: receipt.device.as_ref().map(EndedDevice::from_receipt),
             elapsed_ms: receipt.elapsed_ms,
             confirmed: raw(&receipt.confirmed)?,
             nodes: raw(&receipt.nodes)?,
@@ -155,7 +155,7 @@ impl<'a> ReceiptShape<'a> {
 }
 
 impl<'a> EndedDevice<'a> {
-    fn of(device: &'a ReceiptDevice) -> Self {
+    fn from_receipt(device: &'a ReceiptDevice) -> Self {
         Self {
             session_id: device.session_id,
             name: device.name.as_deref(),

@@ -71,7 +71,7 @@ impl WriteRequest for KeyRewrap {
                 call.note(index).await;
                 return Ok(AppliedWrite::at(index));
             }
-            let done = call.propose(Command::RewrapKeys(command)).await?;
+            let done = call.propose(Command::RewrapSigningKeys(command)).await?;
             if !matches!(done.outcome, Outcome::Refused(Refusal::KeyringChanged(_))) {
                 let written = AppliedWrite::of(done)?;
                 tracing::info!(

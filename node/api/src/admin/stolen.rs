@@ -19,7 +19,7 @@ use curfew_base::tokens::first_keyring;
 use curfew_consensus::propose::NotDone;
 use curfew_consensus::raft::Holders;
 use curfew_core::command::{Command, EndStolen};
-use curfew_core::domain::{KeyHash, Keyring, LogIndex, Moment, decode_exact};
+use curfew_core::domain::{Keyring, LogIndex, Moment, SecretHash, decode_exact};
 use curfew_core::state::{State, Stolen};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -91,7 +91,7 @@ impl From<Stolen> for EndedCounts {
 /// `POST /admin/v1/secrets/replace`
 pub(crate) struct ReplaceSecret {
     /// `None` for a dry run.
-    root_key: Option<KeyHash>,
+    root_key: Option<SecretHash>,
     keep_sessions: bool,
     keep_api_keys: bool,
     is_rewrapped: bool,
@@ -123,7 +123,7 @@ impl WriteRequest for ReplaceSecret {
                     .root_key_hash
                     .as_deref()
                     .and_then(decode_exact)
-                    .map(KeyHash)
+                    .map(SecretHash)
                     .ok_or_else(wrong)?,
             )
         };
@@ -166,7 +166,7 @@ impl WriteRequest for ReplaceSecret {
             return Err(self.show(call, is_done, None)?.into());
         };
         let keyring = new_keyring(call).await?;
-        let api_key_filler = (!self.keep_api_keys).then(|| KeyHash(dice::bytes()));
+        let api_key_filler = (!self.keep_api_keys).then(|| SecretHash(dice::bytes()));
         let command = EndStolen {
             secret_id,
             keyring,

@@ -37,7 +37,7 @@ pub(crate) struct SignedIn<'a> {
 }
 
 impl<'a> SignedIn<'a> {
-    fn of(call: &'a Call) -> Self {
+    fn from_call(call: &'a Call) -> Self {
         let caller = &call.caller;
         Self {
             key_name: caller.name(),
@@ -49,7 +49,7 @@ impl<'a> SignedIn<'a> {
 
 /// `GET /console/session`
 pub(crate) async fn signed_in(call: Call) -> HandlerResult {
-    Ok(HttpResponse::Ok().json(SignedIn::of(&call)))
+    Ok(HttpResponse::Ok().json(SignedIn::from_call(&call)))
 }
 
 /// `POST /console/session`: exchanges the API key for a cookie.
@@ -112,7 +112,7 @@ impl WriteRequest for SignIn {
         let token = SessionToken::from_bytes(written.must_have_shown()?);
         Ok(HttpResponse::Created()
             .insert_header((SET_COOKIE, console_cookie::set(&token)))
-            .json(SignedIn::of(call)))
+            .json(SignedIn::from_call(call)))
     }
 }
 
@@ -148,6 +148,6 @@ impl WriteRequest for SignOut {
     async fn answer(&self, call: &Call, _: AppliedWrite) -> HandlerResult {
         Ok(HttpResponse::Ok()
             .insert_header((SET_COOKIE, console_cookie::unset()))
-            .json(SignedIn::of(call)))
+            .json(SignedIn::from_call(call)))
     }
 }

@@ -7,7 +7,7 @@ pub(crate) mod problems;
 use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
 use actix_web::http::header::{ALLOW, CACHE_CONTROL, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
-use curfew_core::domain::KeyHash;
+use curfew_core::domain::SecretHash;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -89,7 +89,7 @@ kinds! {
     /// The request names a node that is not a member.
     UnknownMember = 404 "member_not_found" "No such member of the cluster";
     /// No signing key on the keyring has the key id in the path.
-    UnknownKey = 404 "key_not_found" "No such signing key";
+    UnknownSigningKey = 404 "key_not_found" "No such signing key";
     /// No API key has the id in the path.
     UnknownApiKey = 404 "api_key_not_found" "No such API key";
     /// No invitation has the id in the path.
@@ -124,7 +124,7 @@ kinds! {
     /// The `Idempotency-Key` was used with another body.
     IdempotencyKeyReused = 422 "idempotency_key_reused" "The Idempotency-Key was used for another request";
     /// The cluster cannot remember one more write with an `Idempotency-Key`.
-    TooManyKeyed = 429 "too_many_keyed_writes" "The cluster cannot record more writes with an Idempotency-Key";
+    TooManyIdempotentWrites = 429 "too_many_keyed_writes" "The cluster cannot record more writes with an Idempotency-Key";
     /// The API key has as many streams on this node as it may have.
     TooManyStreams = 429 "too_many_streams" "The API key has too many streams on this node";
     /// A bug of this node.
@@ -134,7 +134,7 @@ kinds! {
     /// The node belongs to no cluster yet.
     NotFormed = 503 "not_formed" "The node belongs to no cluster yet";
     /// The node's cluster secrets cannot decrypt the signing keys.
-    KeysClosed = 503 "signing_keys_closed" "The node cannot decrypt the signing keys";
+    SigningKeysClosed = 503 "signing_keys_closed" "The node cannot decrypt the signing keys";
     /// The node cannot prove that its state is recent enough.
     NodeStale = 503 "node_stale" "The node cannot prove that it is up to date";
     /// Certainly not done: a limit of the node or the cluster is reached.
@@ -195,7 +195,7 @@ pub struct Problem {
     challenge: Option<String>,
     allow: Option<String>,
     /// The hash of the API key that was refused, for the audit log.
-    key: Option<Box<KeyHash>>,
+    key: Option<Box<SecretHash>>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -313,7 +313,7 @@ impl Problem {
     }
 
     /// Names the API key that the error is about. The response does not show it.
-    pub(crate) fn of_key(self, hash: Option<KeyHash>) -> Self {
+    pub(crate) fn of_key(self, hash: Option<SecretHash>) -> Self {
         Self {
             key: hash.map(Box::new).or(self.key),
             ..self
@@ -321,7 +321,7 @@ impl Problem {
     }
 
     /// The hash of the API key that was refused, if one was.
-    pub(crate) fn key(&self) -> Option<KeyHash> {
+    pub(crate) fn key(&self) -> Option<SecretHash> {
         self.key.as_deref().copied()
     }
 

@@ -105,7 +105,7 @@ impl From<SubscribeError> for Problem {
                     "this node has reached its limit of {max} streams; connect to another node"
                 ),
             ),
-            SubscribeError::TooManyOfKey(max) => Self::new(
+            SubscribeError::TooManyOfApiKey(max) => Self::new(
                 Kind::TooManyStreams,
                 format!(
                     "the API key has reached its limit of {max} streams on this node; use another node"
@@ -187,7 +187,7 @@ impl From<ActError> for Problem {
                 Kind::SessionExpired,
                 "the session ended during the request; the user must log in again",
             ),
-            ActError::NoKeys => keys_closed(),
+            ActError::NoSigningKeys => keys_closed(),
             ActError::Mint(error) => not_minted(error),
             ActError::Propose(error) => error.into(),
         }
@@ -214,7 +214,7 @@ pub(crate) fn cause_in(problem: &Problem) -> &str {
 /// The error when this node has no key to sign with, although its cluster has formed.
 fn keys_closed() -> Problem {
     Problem::new(
-        Kind::KeysClosed,
+        Kind::SigningKeysClosed,
         "this node lacks the cluster secret that encrypts the signing keys: give it that secret, and restart it",
     )
 }
@@ -222,7 +222,7 @@ fn keys_closed() -> Problem {
 /// The error when no JWT could be made.
 pub(crate) fn not_minted(error: MintError) -> Problem {
     match error {
-        MintError::NoKey => keys_closed(),
+        MintError::NoSigningKey => keys_closed(),
         MintError::Expired => Problem::new(
             Kind::SessionExpired,
             "the absolute lifetime of the session has ended",
@@ -362,9 +362,10 @@ pub(crate) fn refused(refusal: Refusal) -> Problem {
                 "verifiers may not know the next signing key yet; it can sign from {at} on. Wait, or send force"
             ),
         ),
-        Refusal::UnknownKey(()) => {
-            Problem::new(Kind::UnknownKey, "there is no signing key with this kid")
-        }
+        Refusal::UnknownSigningKey(()) => Problem::new(
+            Kind::UnknownSigningKey,
+            "there is no signing key with this kid",
+        ),
         Refusal::PolicyChanged(version) => Problem::new(
             Kind::VersionMismatch,
             format!("the policy has version {version}; read it again, then retry"),
@@ -378,8 +379,8 @@ pub(crate) fn refused(refusal: Refusal) -> Problem {
             "issued_before must not be in the future; cluster time is {now}"
         )),
         Refusal::OtherBody(()) => other_body(),
-        Refusal::TooManyKeyed(()) => Problem::new(
-            Kind::TooManyKeyed,
+        Refusal::TooManyIdempotentWrites(()) => Problem::new(
+            Kind::TooManyIdempotentWrites,
             "the cluster cannot record more writes with an Idempotency-Key; nothing was done. Retry later",
         ),
         Refusal::UnknownInvitation(()) => {
@@ -465,12 +466,15 @@ mod tests {
             assert_eq!(status(unknown), (504, "outcome_unknown"));
         }
         assert_eq!(
-            status(ActError::NoKeys),
+            status(ActError::NoSigningKeys),
             (503, "signing_keys_closed"),
             "without a cluster there is no session to make a JWT for"
         );
         assert_eq!(
-            status(after_done("the session was started", ActError::NoKeys)),
+            status(after_done(
+                "the session was started",
+                ActError::NoSigningKeys
+            )),
             (504, "outcome_unknown"),
             "what is done is never called refused"
         );
@@ -520,7 +524,10 @@ mod tests {
             (Refusal::AboveCap(16), (400, "above_policy_cap")),
             (Refusal::Taken(()), (409, "conflict")),
             (Refusal::OtherBody(()), (422, "idempotency_key_reused")),
-            (Refusal::TooManyKeyed(()), (429, "too_many_keyed_writes")),
+            (
+                Refusal::TooManyIdempotentWrites(()),
+                (429, "too_many_keyed_writes"),
+            ),
         ] {
             assert_eq!(status(refused(refusal)), answer);
         }

@@ -11,7 +11,7 @@ use actix_web::http::header::{
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_base::tokens::Keys;
+use curfew_base::tokens::SigningKeys;
 use curfew_core::domain::Alg;
 
 /// The longest time for which clients may cache the public keys, seconds. It is never longer than
@@ -42,7 +42,7 @@ pub(crate) async fn jwks(call: Call) -> HandlerResult {
     Ok(published(&call, fresh, document, media_type))
 }
 
-fn document<'a>(keys: &'a Keys, alg: Option<&str>) -> Result<&'a str, Problem> {
+fn document<'a>(keys: &'a SigningKeys, alg: Option<&str>) -> Result<&'a str, Problem> {
     match alg {
         None => Ok(keys.jwks()),
         Some("all") => Ok(keys.jwks_of_all()),
@@ -59,7 +59,12 @@ fn document<'a>(keys: &'a Keys, alg: Option<&str>) -> Result<&'a str, Problem> {
 pub(crate) async fn pem(call: Call) -> HandlerResult {
     let fresh = call.shared.cluster.freshness().fresh;
     let keys = jwt::keys(&call.shared)?;
-    let unknown = || Problem::new(Kind::UnknownKey, "no published signing key has this kid");
+    let unknown = || {
+        Problem::new(
+            Kind::UnknownSigningKey,
+            "no published signing key has this kid",
+        )
+    };
     let pem = keys.pem(&call.part("kid")?).ok_or_else(unknown)?;
     Ok(published(&call, fresh, pem, PEM))
 }

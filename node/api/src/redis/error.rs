@@ -3,7 +3,7 @@
 use super::request::TooLarge;
 use crate::error::{Kind, Problem};
 use crate::store::StoreError;
-use curfew_core::domain::KeyHash;
+use curfew_core::domain::SecretHash;
 use std::borrow::Cow;
 use std::fmt;
 
@@ -13,7 +13,7 @@ use std::fmt;
 pub(crate) struct CommandError {
     text: Cow<'static, str>,
     /// The API key that was refused, for the audit log.
-    key: Option<KeyHash>,
+    key: Option<SecretHash>,
 }
 
 /// The result of a command.
@@ -43,7 +43,7 @@ impl CommandError {
     }
 
     /// The API key that was refused, if it is known.
-    pub(crate) fn key(&self) -> Option<KeyHash> {
+    pub(crate) fn key(&self) -> Option<SecretHash> {
         self.key
     }
 

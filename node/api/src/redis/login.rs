@@ -6,14 +6,14 @@ use super::node::RedisNode;
 use crate::request::admission::{caller_of, current_caller, is_api_key};
 use crate::request::call::Caller;
 use curfew_base::tokens;
-use curfew_core::domain::KeyHash;
+use curfew_core::domain::SecretHash;
 
 /// The user of a client that has only a password.
 pub(crate) const DEFAULT_USER: &[u8] = b"default";
 
 /// A client whose API key was valid when this was made.
 pub(crate) struct Login {
-    key: KeyHash,
+    key: SecretHash,
     pub(crate) caller: Caller,
     /// The longest value that the policy allows.
     pub(crate) value_max_bytes: usize,
@@ -56,7 +56,7 @@ impl Login {
         RequestLimits::for_values(self.value_max_bytes)
     }
 
-    fn new(node: &RedisNode, key: KeyHash, caller: Caller) -> Self {
+    fn new(node: &RedisNode, key: SecretHash, caller: Caller) -> Self {
         Self {
             key,
             caller,

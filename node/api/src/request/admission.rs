@@ -8,7 +8,7 @@ use super::body::has_body;
 use super::call::{Call, Caller, Effect, Who};
 use super::console_cookie;
 use super::context::ApiContext;
-use super::oauth_client::{self, ClientKey};
+use super::oauth_client::{self, ClientApiKey};
 use super::route::{ListenerName, PathRoutes, Route, RouteAccess};
 use super::scope::{ApiScope, ApiScopes};
 use super::user_session;
@@ -25,7 +25,7 @@ use bytes::Bytes;
 use curfew_base::clock::BootTime;
 use curfew_base::tokens;
 use curfew_consensus::raft::BarrierError;
-use curfew_core::domain::{ApiKey, ApiKeyStatus, KeyHash, Moment};
+use curfew_core::domain::{ApiKey, ApiKeyStatus, Moment, SecretHash};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -158,7 +158,7 @@ impl Call {
     async fn presented(
         &mut self,
         access: RouteAccess,
-    ) -> Result<Option<((ApiScope, KeyHash), Vec<String>)>, Problem> {
+    ) -> Result<Option<((ApiScope, SecretHash), Vec<String>)>, Problem> {
         let (scope, hash) = match access {
             RouteAccess::Open | RouteAccess::User => return Ok(None),
             RouteAccess::Metrics if self.shared.settings.metrics_public => return Ok(None),
@@ -166,9 +166,9 @@ impl Call {
             RouteAccess::Scope(scope) => (scope, self.known_key().await?),
             RouteAccess::Proxy(scope) => (scope, proxy_key(self.headers())?),
             RouteAccess::Client(scope) => {
-                let ClientKey { hash, client_ids } = {
+                let ClientApiKey { hash, client_ids } = {
                     let shared = self.shared.clone();
-                    let is_known = |hash: &KeyHash| KeyLookup::of(&shared, hash).has(hash);
+                    let is_known = |hash: &SecretHash| ApiKeyLookup::of(&shared, hash).has(hash);
                     oauth_client::key_of(self, is_known).await?
                 };
                 return Ok(Some(((scope, hash), client_ids)));
@@ -179,7 +179,7 @@ impl Call {
 
     /// The hash of the API key that was sent, or that a console stands for. Another node may have
     /// opened the console a moment ago, so an unknown one is refused only after a barrier (G10).
-    async fn known_key(&self) -> Result<KeyHash, Problem> {
+    async fn known_key(&self) -> Result<SecretHash, Problem> {
         let Some(token) = self.console() else {
             return self.key_shown();
         };
@@ -222,7 +222,7 @@ impl Call {
 
     /// The hash of the API key in `Authorization`, or of the one that the cookie of a console
     /// stands for.
-    fn key_shown(&self) -> Result<KeyHash, Problem> {
+    fn key_shown(&self) -> Result<SecretHash, Problem> {
         match &self.console {
             Some(token) => console_cookie::opened(&self.shared, self.headers(), token)
                 .map(|console| console.key),
@@ -271,8 +271,8 @@ async fn catch_up_for_unknown(shared: &ApiContext) -> Result<(), Problem> {
 ///
 /// # Errors
 /// When the key is not valid, or the barrier failed.
-pub(crate) async fn caller_of(shared: &ApiContext, hash: &KeyHash) -> Result<Caller, Problem> {
-    let known = KeyLookup::of(shared, hash);
+pub(crate) async fn caller_of(shared: &ApiContext, hash: &SecretHash) -> Result<Caller, Problem> {
+    let known = ApiKeyLookup::of(shared, hash);
     if known.has(hash) || shared.cluster.cluster_id().is_none() {
         return known.caller(shared, hash);
     }
@@ -284,12 +284,12 @@ pub(crate) async fn caller_of(shared: &ApiContext, hash: &KeyHash) -> Result<Cal
 ///
 /// # Errors
 /// When the key is not valid.
-pub(crate) fn current_caller(shared: &ApiContext, hash: &KeyHash) -> Result<Caller, Problem> {
-    KeyLookup::of(shared, hash).caller(shared, hash)
+pub(crate) fn current_caller(shared: &ApiContext, hash: &SecretHash) -> Result<Caller, Problem> {
+    ApiKeyLookup::of(shared, hash).caller(shared, hash)
 }
 
 /// Finds the caller by this node's current state, and checks the scope.
-fn identify(shared: &ApiContext, (scope, hash): (ApiScope, KeyHash)) -> Result<Caller, Problem> {
+fn identify(shared: &ApiContext, (scope, hash): (ApiScope, SecretHash)) -> Result<Caller, Problem> {
     let caller = current_caller(shared, &hash)?;
     caller.need(scope).map(|()| caller)
 }
@@ -355,7 +355,7 @@ fn bearer(headers: &HeaderMap) -> Result<&str, Problem> {
 ///
 /// # Errors
 /// [`Kind::ApiKeyMissing`] without one, [`Kind::ApiKeyInvalid`] for several.
-fn proxy_key(headers: &HeaderMap) -> Result<KeyHash, Problem> {
+fn proxy_key(headers: &HeaderMap) -> Result<SecretHash, Problem> {
     let sent = one_header(headers, &PROXY_KEY)
         .map_err(|problem| Problem::new(Kind::ApiKeyInvalid, problem.detail()))?;
     let missing = || {
@@ -369,19 +369,19 @@ fn proxy_key(headers: &HeaderMap) -> Result<KeyHash, Problem> {
 }
 
 /// What this node knows about an API key that was sent.
-struct KeyLookup {
+struct ApiKeyLookup {
     /// The hash of the cluster's root key; `None` until the cluster has formed.
-    cluster_root: Option<KeyHash>,
+    cluster_root: Option<SecretHash>,
     /// The hash of the root key in this node's settings. It is valid until the cluster has formed.
     /// Afterwards it only selects a better error text.
-    own_root: Option<KeyHash>,
+    own_root: Option<SecretHash>,
     /// The API key whose current or previous secret has the hash that was sent.
     api_key: Option<Arc<ApiKey>>,
 }
 
-impl KeyLookup {
+impl ApiKeyLookup {
     /// Looks up a hash in the replicated state and in this node's settings.
-    fn of(shared: &ApiContext, hash: &KeyHash) -> Self {
+    fn of(shared: &ApiContext, hash: &SecretHash) -> Self {
         let state = shared.cluster.view().read();
         Self {
             cluster_root: state.root_key().copied(),
@@ -391,18 +391,18 @@ impl KeyLookup {
     }
 
     /// Whether the hash belongs to a known key, which may have expired or been replaced.
-    fn has(&self, hash: &KeyHash) -> bool {
+    fn has(&self, hash: &SecretHash) -> bool {
         self.api_key.is_some() || self.is_root(hash)
     }
 
-    fn is_root(&self, hash: &KeyHash) -> bool {
+    fn is_root(&self, hash: &SecretHash) -> bool {
         self.cluster_root
             .or(self.own_root)
             .is_some_and(|root| tokens::keys_equal(&root, hash))
     }
 
     /// Finds the caller that has this key, and notes that the key was used.
-    fn caller(self, shared: &ApiContext, hash: &KeyHash) -> Result<Caller, Problem> {
+    fn caller(self, shared: &ApiContext, hash: &SecretHash) -> Result<Caller, Problem> {
         let now = if self.is_timed() {
             shared.cluster.now()
         } else {
@@ -427,7 +427,7 @@ impl KeyLookup {
     /// # Errors
     /// [`Kind::ApiKeyInvalid`], or [`Kind::NotFormed`] on a node without a cluster, which knows
     /// only the root key of its settings.
-    fn identify(self, hash: &KeyHash, now: Moment) -> Result<Caller, Problem> {
+    fn identify(self, hash: &SecretHash, now: Moment) -> Result<Caller, Problem> {
         let invalid = |detail: &str| Err(Problem::new(Kind::ApiKeyInvalid, detail));
         if self.is_root(hash) {
             return Ok(Caller {
@@ -457,7 +457,7 @@ impl KeyLookup {
     }
 }
 
-fn good(key: Arc<ApiKey>, hash: &KeyHash, now: Moment) -> Result<Caller, Problem> {
+fn good(key: Arc<ApiKey>, hash: &SecretHash, now: Moment) -> Result<Caller, Problem> {
     let detail = match key.status(hash, now) {
         ApiKeyStatus::Good => {
             return Ok(Caller {

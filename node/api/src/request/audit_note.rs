@@ -10,7 +10,7 @@ use crate::format::json::holds_credential;
 use crate::format::query;
 use actix_http::Request;
 use actix_web::HttpMessage as _;
-use curfew_core::domain::{ApiKeyId, AuditRecord, InvitationId, KeyHash, NodeId, SessionId};
+use curfew_core::domain::{ApiKeyId, AuditRecord, InvitationId, NodeId, SecretHash, SessionId};
 use curfew_core::state::State;
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -28,7 +28,7 @@ pub(crate) struct AuditNote<'a> {
     /// The request and its kind, if its route is audited.
     audited: Option<(Audited, Rc<Request>)>,
     /// Whether the API key or its scopes were the cause of a refusal, and the hash of that key.
-    refused: Option<Option<KeyHash>>,
+    refused: Option<Option<SecretHash>>,
     status: u16,
     code: Option<&'static str>,
 }

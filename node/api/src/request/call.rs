@@ -12,7 +12,7 @@ use actix_web::{HttpMessage as _, HttpResponse};
 use bytes::Bytes;
 use curfew_base::clock::BootTime;
 use curfew_base::tokens::SessionToken;
-use curfew_core::domain::{ApiKey, Idempotency, KeyHash, ROOT_KEY_NAME, Session, TokenHash};
+use curfew_core::domain::{ApiKey, Idempotency, ROOT_KEY_NAME, SecretHash, Session, TokenHash};
 use futures::future::LocalBoxFuture;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -74,7 +74,7 @@ pub(crate) struct Call {
     pub(crate) is_on_admin: bool,
     /// The scope that the route needs, and the hash of the API key that was sent; `None` on a route
     /// that needs no key.
-    pub(super) key: Option<(ApiScope, KeyHash)>,
+    pub(super) key: Option<(ApiScope, SecretHash)>,
     /// The session token that was sent; only on a route that a user's own session calls.
     pub(super) user_token: Option<TokenHash>,
     /// The session token of the console that has sent the request; `None` for any other client.
@@ -193,7 +193,7 @@ pub(crate) struct Caller {
     /// What the caller may do.
     pub(crate) scopes: ApiScopes,
     /// The hash of the API key that was sent; `None` on a route that needs no key.
-    pub(crate) presented: Option<KeyHash>,
+    pub(crate) presented: Option<SecretHash>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -7,7 +7,7 @@ use crate::format::header::one_header;
 use crate::format::json::is_jwt;
 use actix_web::http::header::{AUTHORIZATION, COOKIE, HOST, HeaderMap, HeaderName, ORIGIN};
 use curfew_base::tokens::SessionToken;
-use curfew_core::domain::{ApiKey, KeyHash, ROOT_KEY_NAME, Session, SessionStatus};
+use curfew_core::domain::{ApiKey, ROOT_KEY_NAME, SecretHash, Session, SessionStatus};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ const USER_PREFIX: &str = "console:";
 pub(crate) struct ConsoleSession {
     pub(crate) session: Arc<Session>,
     /// The hash of the API key that has signed in.
-    pub(crate) key: KeyHash,
+    pub(crate) key: SecretHash,
 }
 
 /// The value of `Set-Cookie` that signs a browser in.

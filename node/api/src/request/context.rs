@@ -8,10 +8,10 @@ use arc_swap::ArcSwapOption;
 use curfew_base::clock::Clock;
 use curfew_base::secret::{LogKey, SecretRing};
 use curfew_base::telemetry::Telemetry;
-use curfew_base::tokens::Keys;
+use curfew_base::tokens::SigningKeys;
 use curfew_consensus::feed::Hub;
 use curfew_consensus::raft::Cluster;
-use curfew_core::domain::{KeyHash, NodeTiming};
+use curfew_core::domain::{NodeTiming, SecretHash};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Semaphore;
@@ -23,7 +23,7 @@ const SCANS_MAX: usize = 2;
 
 /// The keys that this node signs and verifies with. Empty until the cluster has formed; replaced
 /// whenever the keyring changes.
-pub type KeySource = Arc<ArcSwapOption<Keys>>;
+pub type SigningKeySource = Arc<ArcSwapOption<SigningKeys>>;
 
 /// The settings of the HTTP API.
 #[derive(Clone, Debug)]
@@ -61,7 +61,7 @@ pub struct ApiDeps {
     /// The feed of revocations.
     pub hub: Hub,
     /// The signing keys.
-    pub keys: KeySource,
+    pub keys: SigningKeySource,
     /// The boot clock.
     pub clock: Clock,
     /// The key that hashes ids before they are logged.
@@ -70,7 +70,7 @@ pub struct ApiDeps {
     /// retry can show it again.
     pub secrets: Arc<SecretRing>,
     /// The hash of the root key in this node's settings. It is valid until the cluster has formed.
-    pub own_root: Option<KeyHash>,
+    pub own_root: Option<SecretHash>,
     /// The source of the metrics.
     pub telemetry: Telemetry,
     /// The settings.
@@ -82,11 +82,11 @@ pub(crate) struct ApiContext {
     pub(crate) cluster: Cluster,
     pub(crate) actors: Actors,
     pub(crate) hub: Hub,
-    pub(crate) keys: KeySource,
+    pub(crate) keys: SigningKeySource,
     pub(crate) clock: Clock,
     pub(crate) log_key: LogKey,
     pub(crate) secrets: Arc<SecretRing>,
-    pub(crate) own_root: Option<KeyHash>,
+    pub(crate) own_root: Option<SecretHash>,
     pub(crate) telemetry: Telemetry,
     pub(crate) settings: HttpSettings,
     /// Limits the requests with an unknown API key that wait for a barrier.

@@ -20,7 +20,7 @@ use curfew_base::dice;
 use curfew_consensus::propose::Done;
 use curfew_core::command::{Command, Replayed};
 use curfew_core::domain::Idempotency;
-use curfew_core::state::KeyedEnding;
+use curfew_core::state::IdempotentEnding;
 
 /// The request header.
 pub(crate) static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
@@ -172,8 +172,8 @@ pub(crate) fn done_before(call: &Call) -> Result<Option<AppliedWrite>, Problem> 
         let state = shared.cluster.view().read();
         match state.done_before(&name, now) {
             None => return Ok(None),
-            Some(KeyedEnding::OtherBody) => return Err(problems::other_body()),
-            Some(KeyedEnding::Same(replayed)) => {
+            Some(IdempotentEnding::OtherBody) => return Err(problems::other_body()),
+            Some(IdempotentEnding::Same(replayed)) => {
                 let session = replayed
                     .session
                     .clone()

@@ -11,7 +11,7 @@ use base64::Engine as _;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use curfew_base::tokens;
-use curfew_core::domain::KeyHash;
+use curfew_core::domain::SecretHash;
 
 /// Padding is optional, because some clients leave it out.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -20,8 +20,8 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 );
 
 /// The API key that a client sent.
-pub(crate) struct ClientKey {
-    pub(crate) hash: KeyHash,
+pub(crate) struct ClientApiKey {
+    pub(crate) hash: SecretHash,
     /// The client ids that came with the key: one of them must be its name or its id. Empty if only
     /// the key was sent.
     pub(crate) client_ids: Vec<String>,
@@ -35,8 +35,8 @@ pub(crate) struct ClientKey {
 /// [`Kind::ApiKeyMissing`] without a key, [`Kind::InvalidRequest`] when it is sent in two ways.
 pub(super) async fn key_of(
     call: &mut Call,
-    is_known: impl Fn(&KeyHash) -> bool,
-) -> Result<ClientKey, Problem> {
+    is_known: impl Fn(&SecretHash) -> bool,
+) -> Result<ClientApiKey, Problem> {
     let form = call.form().await?;
     let header = one_header(call.headers(), &AUTHORIZATION)?;
     let shown = match (header, form.get("client_secret")) {
@@ -100,8 +100,8 @@ fn in_header(header: &str) -> Result<Vec<(Option<String>, String)>, Problem> {
 fn known_one(
     ways: Vec<(Option<String>, String)>,
     form: &Form,
-    is_known: impl Fn(&KeyHash) -> bool,
-) -> ClientKey {
+    is_known: impl Fn(&SecretHash) -> bool,
+) -> ClientApiKey {
     let in_form = form.get("client_id").map(str::to_owned);
     let ways: Vec<_> = ways
         .into_iter()
@@ -112,7 +112,7 @@ fn known_one(
         .map(|way| way.1)
         .find(|hash| is_known(hash))
         .unwrap_or_else(|| ways.last().expect("there is one way at least").1);
-    ClientKey {
+    ClientApiKey {
         hash,
         client_ids: ways
             .into_iter()

@@ -87,7 +87,7 @@ impl AppliedWrite {
     /// When the command changed nothing.
     pub(crate) fn of(done: Done) -> Result<Self, Unwritten> {
         let written = Self {
-            confirmable: Some(Confirmable::of(&done)),
+            confirmable: Some(Confirmable::from_done(&done)),
             ..Self::at(done.index)
         };
         match done.outcome {

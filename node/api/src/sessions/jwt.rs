@@ -3,19 +3,19 @@
 use crate::error::{Kind, Problem, problems};
 use crate::request::context::ApiContext;
 use curfew_base::telemetry::names;
-use curfew_base::tokens::{Expect, JwtError, Keys, VerifiedJwt, VerifyError};
+use curfew_base::tokens::{Expect, JwtError, SigningKeys, VerifiedJwt, VerifyError};
 use curfew_core::state::State;
 use std::sync::Arc;
 
 /// The keys that this node signs and verifies with.
 ///
 /// # Errors
-/// [`Kind::NotFormed`] until the cluster has formed; [`Kind::KeysClosed`] when this node cannot
+/// [`Kind::NotFormed`] until the cluster has formed; [`Kind::SigningKeysClosed`] when this node cannot
 /// decrypt the keys.
-pub(crate) fn keys(shared: &ApiContext) -> Result<Arc<Keys>, Problem> {
+pub(crate) fn keys(shared: &ApiContext) -> Result<Arc<SigningKeys>, Problem> {
     shared.keys.load_full().ok_or_else(|| {
         let kind = if shared.cluster.view().read().cluster().is_some() {
-            Kind::KeysClosed
+            Kind::SigningKeysClosed
         } else {
             Kind::NotFormed
         };

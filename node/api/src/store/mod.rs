@@ -22,9 +22,11 @@ use curfew_base::clock::wait;
 use curfew_base::dice;
 use curfew_base::telemetry::names as metric_names;
 use curfew_base::tokens::hash_of_key;
-use curfew_core::command::{Command, Outcome, RemoveCondition, RemoveKey, RenewKey};
+use curfew_core::command::{
+    Command, EndStoredSession, Outcome, RemoveCondition, RenewStoredSession,
+};
 use curfew_core::domain::{
-    CommandId, KeyLifetime, LogIndex, Moment, SESSION_KEY_MAX_BYTES, Session, TokenHash,
+    CommandId, LogIndex, Moment, SESSION_KEY_MAX_BYTES, Session, StoredLifetime, TokenHash,
 };
 use curfew_core::state::SessionData;
 use std::sync::Arc;
@@ -116,7 +118,7 @@ impl SessionStore {
         let token = token_of(key)?;
         self.catch_up().await?;
         if self.must_note_read(&token) {
-            let noted = Command::NoteKeyRead(token);
+            let noted = Command::NoteSessionRead(token);
             self.propose(dice::command_id(), noted).await?;
         }
         // Before the state is read: a login that starts in between has not been read.
@@ -189,7 +191,7 @@ impl SessionStore {
         {
             return Ok(());
         }
-        let renew = Command::RenewKey(RenewKey {
+        let renew = Command::RenewStoredSession(RenewStoredSession {
             rev: session.rev,
             ttl_ms: asked_ms,
         });
@@ -248,7 +250,7 @@ impl SessionStore {
             || caller.application().to_owned(),
             |present| present.session.client_id.clone(),
         );
-        let remove = Command::RemoveKey(RemoveKey {
+        let remove = Command::EndStoredSession(EndStoredSession {
             token,
             condition,
             client_id,
@@ -316,9 +318,9 @@ impl SessionStore {
         }
     }
 
-    fn lifetime(&self, session: &Session, asked_ms: Option<u64>) -> KeyLifetime {
+    fn lifetime(&self, session: &Session, asked_ms: Option<u64>) -> StoredLifetime {
         let state = self.context.cluster.view().read();
-        KeyLifetime::of(state.policy(), asked_ms, session.user_id.is_some())
+        StoredLifetime::new(state.policy(), asked_ms, session.user_id.is_some())
     }
 
     /// The milliseconds that a lifetime asks for: the inner `None` if the policy decides, the outer

@@ -6,8 +6,8 @@ use crate::request::call::Caller;
 use bytes::Bytes;
 use curfew_base::dice;
 use curfew_base::telemetry::names as metric_names;
-use curfew_core::command::{AskedLifetime, Command, Outcome, PutCondition, PutUnderKey};
-use curfew_core::domain::{Blob, CommandId, KeyWriter, LogIndex, TokenHash, check_user_id};
+use curfew_core::command::{AskedLifetime, Command, Outcome, PutCondition, StoreSession};
+use curfew_core::domain::{Blob, CommandId, LogIndex, SessionWriter, TokenHash, check_user_id};
 use curfew_values::{Writer, inspect};
 
 /// A value that is to be stored.
@@ -110,16 +110,16 @@ impl SessionStore {
             .is_some_and(|data| data.name.is_some());
         let name = (!is_named).then(|| seal_name(&self.context.secrets, &token, new.key));
         let writer = if caller.gets_new_key_at_login() {
-            KeyWriter::NewKeyAtLogin(())
+            SessionWriter::NewKeyAtLogin(())
         } else {
             match found.writer {
-                Writer::ReadsOnItsConnection => KeyWriter::ReadsOnItsConnection(()),
-                Writer::NewKeyIfEmpty => KeyWriter::NewKeyIfEmpty(()),
-                Writer::Unknown => KeyWriter::Unknown(()),
+                Writer::ReadsOnItsConnection => SessionWriter::ReadsOnItsConnection(()),
+                Writer::NewKeyIfEmpty => SessionWriter::NewKeyIfEmpty(()),
+                Writer::Unknown => SessionWriter::Unknown(()),
             }
         };
         let session_id = dice::session_id();
-        let put = PutUnderKey {
+        let put = StoreSession {
             session_id,
             token,
             user_id: found.user.filter(|user| check_user_id(user).is_ok()),
@@ -135,7 +135,7 @@ impl SessionStore {
             writer,
             read: new.read,
         };
-        let command = Command::PutUnderKey(put);
+        let command = Command::StoreSession(put);
         match self.propose(CommandId(session_id.0), command).await? {
             Outcome::Count(version) => {
                 if version == 1 {

@@ -7,7 +7,7 @@
 //! of the line before and of the text before this member. So a missing, moved or altered line is
 //! found.
 
-use curfew_core::domain::{AllScope, KeyScope};
+use curfew_core::domain::{AllScope, SigningKeyScope};
 use curfew_core::domain::{
     ApiKeyId, ClusterId, Fingerprint, LogIndex, Moment, Position, RevocationScope, SessionId,
     SessionScope, UserScope,
@@ -121,7 +121,7 @@ pub struct ExportedPolicy {
 impl ExportedRevocation {
     /// `None` if the scope ends no session. The export lists changed sessions by themselves.
     #[must_use]
-    pub fn of(scope: &RevocationScope) -> Option<Self> {
+    pub fn from_scope(scope: &RevocationScope) -> Option<Self> {
         let ended = match scope.clone() {
             RevocationScope::Session(SessionScope {
                 session_id,
@@ -140,7 +140,7 @@ impl ExportedRevocation {
                 except_session_id: except_session_id.map(AsText),
             },
             RevocationScope::All(AllScope { rev_below }) => Self::All { rev_below },
-            RevocationScope::Key(KeyScope { kid }) => Self::Key { kid },
+            RevocationScope::Key(SigningKeyScope { kid }) => Self::Key { kid },
             RevocationScope::Change(_) => return None,
         };
         Some(ended)
@@ -167,7 +167,7 @@ impl From<ExportedRevocation> for RevocationScope {
                 except_session_id: except_session_id.map(|id| id.0),
             }),
             ExportedRevocation::All { rev_below } => Self::All(AllScope { rev_below }),
-            ExportedRevocation::Key { kid } => Self::Key(KeyScope { kid }),
+            ExportedRevocation::Key { kid } => Self::Key(SigningKeyScope { kid }),
         }
     }
 }

@@ -257,7 +257,7 @@ impl<R: BufRead> ExportLines<R> {
 }
 
 fn linked(before: AuditHash, text: &str) -> AuditHash {
-    AuditHash::of(&format!("{before}{text}"))
+    AuditHash::from_text(&format!("{before}{text}"))
 }
 
 /// The line of an object, and its hash. `before` is the hash of the line before it.

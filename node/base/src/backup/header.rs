@@ -114,7 +114,7 @@ impl BackupHeader {
     ///
     /// # Errors
     /// When this is no backup, or its start cannot be read.
-    pub fn of(mut backup: impl Read) -> Result<Self, BackupError> {
+    pub fn read_from(mut backup: impl Read) -> Result<Self, BackupError> {
         Self::read(&mut backup).map(|(header, _)| header)
     }
 

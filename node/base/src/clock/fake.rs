@@ -89,7 +89,7 @@ pub(super) struct WallOffset {
 
 impl WallOffset {
     /// The offset in this file.
-    pub(super) fn of(file: PathBuf) -> Self {
+    pub(super) fn in_file(file: PathBuf) -> Self {
         Self {
             file,
             ms: AtomicI64::new(0),
@@ -146,7 +146,7 @@ mod tests {
     fn offset_follows_its_file_and_survives_its_loss() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("offset");
-        let offset = WallOffset::of(file.clone());
+        let offset = WallOffset::in_file(file.clone());
         std::fs::write(&file, "-90000\n").unwrap();
         assert_eq!(offset.ms(BootTime(50_000)), -90_000);
         std::fs::write(&file, "5").unwrap();

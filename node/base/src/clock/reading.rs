@@ -56,7 +56,9 @@ impl Clock {
     #[must_use]
     pub fn system() -> Self {
         let offset_file = faults::enabled().and_then(|faults| faults.wall_offset_file.clone());
-        Self::over(offset_file.map_or(Source::System, |file| Source::Wrong(WallOffset::of(file))))
+        Self::over(offset_file.map_or(Source::System, |file| {
+            Source::Wrong(WallOffset::in_file(file))
+        }))
     }
 
     /// A clock for tests, and the handle that moves it.

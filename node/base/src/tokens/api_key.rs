@@ -4,7 +4,7 @@ use super::session_token::sha256;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_core::domain::KeyHash;
+use curfew_core::domain::SecretHash;
 
 /// The prefix of the API keys that Curfew makes. Secret scanners look for it.
 pub const API_KEY_PREFIX: &str = "cfk_";
@@ -18,13 +18,13 @@ pub fn api_key_of(bytes: [u8; 32]) -> String {
 /// SHA-256 of an API key. A caller that takes the key from outside must check that it has at least
 /// 32 characters.
 #[must_use]
-pub fn hash_key(key: &str) -> KeyHash {
-    KeyHash(sha256(key.as_bytes()))
+pub fn hash_key(key: &str) -> SecretHash {
+    SecretHash(sha256(key.as_bytes()))
 }
 
 /// Whether two hashes belong to the same API key, in constant time.
 #[must_use]
-pub fn keys_equal(one: &KeyHash, other: &KeyHash) -> bool {
+pub fn keys_equal(one: &SecretHash, other: &SecretHash) -> bool {
     verify_slices_are_equal(&one.0, &other.0).is_ok()
 }
 

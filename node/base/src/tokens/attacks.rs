@@ -10,10 +10,10 @@ use super::fixtures::{
     keys_of, object,
 };
 use super::fixtures::{ring, sign, sign_text, with, without};
-use super::{JwtError, Keys, VerifyError};
+use super::{JwtError, SigningKeys, VerifyError};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_core::domain::{Alg, KeyState};
+use curfew_core::domain::{Alg, SigningKeyState};
 use curfew_verifier::jwt::{JsonError, JwsError};
 
 /// One attack: its name, the token, and the reason for which the token must be refused.
@@ -35,7 +35,7 @@ const fn bad_header(error: JsonError) -> VerifyError {
 }
 
 struct Corpus {
-    keys: Keys,
+    keys: SigningKeys,
     alg: Alg,
     kid: String,
     attacks: Vec<Attack>,
@@ -46,11 +46,11 @@ impl Corpus {
         Self::with(Alg::Es256(()), keys())
     }
 
-    fn of(alg: Alg) -> Self {
+    fn for_alg(alg: Alg) -> Self {
         Self::with(alg, keys_of(alg))
     }
 
-    fn with(alg: Alg, keys: Keys) -> Self {
+    fn with(alg: Alg, keys: SigningKeys) -> Self {
         let kid = keys.signing_kid().unwrap().to_owned();
         Self {
             keys,
@@ -178,19 +178,22 @@ fn group_3_kid() {
 #[test]
 fn group_3_kid_of_retired_or_withdrawn_key() {
     let mut ring_of_keys = keyring();
-    let keys = Keys::open(&ring_of_keys, &ring()).unwrap();
+    let keys = SigningKeys::open(&ring_of_keys, &ring()).unwrap();
     let token = sign(
         &keys,
         object(&header_of(Alg::Es256(()), keys.signing_kid().unwrap())).as_bytes(),
         object(&claims()).as_bytes(),
     );
     for (state, expected) in [
-        (KeyState::Verifying(()), None),
-        (KeyState::Retired(()), Some(VerifyError::RetiredKey)),
-        (KeyState::Withdrawn(()), Some(VerifyError::WithdrawnKey)),
+        (SigningKeyState::Verifying(()), None),
+        (SigningKeyState::Retired(()), Some(VerifyError::RetiredKey)),
+        (
+            SigningKeyState::Withdrawn(()),
+            Some(VerifyError::WithdrawnKey),
+        ),
     ] {
         ring_of_keys.keys[0].state = state;
-        let keys = Keys::open(&ring_of_keys, &ring()).unwrap();
+        let keys = SigningKeys::open(&ring_of_keys, &ring()).unwrap();
         assert_eq!(keys.verify(&token, expect()).err(), expected, "{state:?}");
         let for_exchange = super::Expect {
             allow_expired: true,

@@ -1,7 +1,7 @@
 //! Shared by the tests of this module: the keys of a cluster, a session, and functions that sign
 //! any text with the signing key.
 
-use super::{Expect, Keys, Mint, first_keyring};
+use super::{Expect, Mint, SigningKeys, first_keyring};
 use crate::dice;
 use crate::secret::{ClusterSecret, SecretRing};
 use base64::Engine as _;
@@ -28,8 +28,8 @@ pub(super) fn keyring() -> Keyring {
     )
 }
 
-pub(super) fn keys() -> Keys {
-    Keys::open(&keyring(), &ring()).unwrap()
+pub(super) fn keys() -> SigningKeys {
+    SigningKeys::open(&keyring(), &ring()).unwrap()
 }
 
 /// A keyring for one algorithm. It is made once, because RSA keys are slow to make.
@@ -44,8 +44,8 @@ pub(super) fn keyring_of(alg: Alg) -> &'static Keyring {
 }
 
 /// The opened keyring for one algorithm.
-pub(super) fn keys_of(alg: Alg) -> Keys {
-    Keys::open(keyring_of(alg), &ring()).unwrap()
+pub(super) fn keys_of(alg: Alg) -> SigningKeys {
+    SigningKeys::open(keyring_of(alg), &ring()).unwrap()
 }
 
 pub(super) fn session() -> Session {
@@ -154,12 +154,12 @@ pub(super) fn object(members: &Members) -> String {
 
 /// Signs any header and payload with the signing key. The signature is valid, so only the rules can
 /// refuse the token.
-pub(super) fn sign(keys: &Keys, header: &[u8], payload: &[u8]) -> String {
+pub(super) fn sign(keys: &SigningKeys, header: &[u8], payload: &[u8]) -> String {
     sign_text(keys, &format!("{}.{}", encode(header), encode(payload)))
 }
 
 /// Signs a text as it is.
-pub(super) fn sign_text(keys: &Keys, message: &str) -> String {
+pub(super) fn sign_text(keys: &SigningKeys, message: &str) -> String {
     format!(
         "{message}.{}",
         keys.signer().unwrap().sign(message).unwrap()

@@ -7,7 +7,7 @@ use super::verify::KnownJwt;
 use crate::secret::{SecretRing, UnwrapError};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_core::domain::{Alg, JwtTyp, KeyRecord, KeyState, Keyring};
+use curfew_core::domain::{Alg, JwtTyp, Keyring, SigningKeyRecord, SigningKeyState};
 use curfew_verifier::jwt::VerifyingKey;
 use curfew_verifier::seen::Seen;
 use jsonwebtoken::jwk::{Jwk, JwkSet};
@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 
 /// Why a keyring cannot be opened.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum KeyError {
+pub enum SigningKeyError {
     /// The public key is not one of the record's algorithm, or the kid is not its thumbprint.
     #[error("signing key {0}: the public key does not match the kid")]
     Public(String),
@@ -42,7 +42,7 @@ pub enum KeyError {
 
 /// An opened keyring. Cloning it copies a pointer.
 #[derive(Clone)]
-pub struct Keys(Arc<OpenKeyring>);
+pub struct SigningKeys(Arc<OpenKeyring>);
 
 /// The JWK Set of a cluster without published keys.
 const EMPTY_SET: &str = r#"{"keys":[]}"#;
@@ -82,34 +82,38 @@ pub(super) enum KidStatus {
     Withdrawn,
 }
 
-impl Keys {
+impl SigningKeys {
     /// Opens a keyring for access tokens. Also decrypts the private keys of the signing key and the
     /// next key, and signs with each. So an error appears now, and not after the next rotation.
     ///
     /// # Errors
-    /// See [`KeyError`].
-    pub fn open(keyring: &Keyring, ring: &SecretRing) -> Result<Self, KeyError> {
+    /// See [`SigningKeyError`].
+    pub fn open(keyring: &Keyring, ring: &SecretRing) -> Result<Self, SigningKeyError> {
         Self::open_for(keyring, ring, JwtTyp::AccessToken(()))
     }
 
     /// Opens a keyring for JWTs of the type `typ`.
     ///
     /// # Errors
-    /// See [`KeyError`].
-    pub fn open_for(keyring: &Keyring, ring: &SecretRing, typ: JwtTyp) -> Result<Self, KeyError> {
+    /// See [`SigningKeyError`].
+    pub fn open_for(
+        keyring: &Keyring,
+        ring: &SecretRing,
+        typ: JwtTyp,
+    ) -> Result<Self, SigningKeyError> {
         let mut known = BTreeMap::new();
         let mut signer = None;
         for record in &keyring.keys {
             let (entry, private) = open_record(record, ring)?;
             if known.insert(record.kid.clone(), entry).is_some() {
-                return Err(KeyError::Twice(record.kid.clone()));
+                return Err(SigningKeyError::Twice(record.kid.clone()));
             }
-            if let (KeyState::Signing(()), Some(key)) = (record.state, private)
+            if let (SigningKeyState::Signing(()), Some(key)) = (record.state, private)
                 && signer
                     .replace(ActiveSigner::new(record, key, typ))
                     .is_some()
             {
-                return Err(KeyError::Signers);
+                return Err(SigningKeyError::Signers);
             }
         }
         let jwks_of = |wanted: &dyn Fn(Alg) -> bool| {
@@ -201,9 +205,9 @@ impl Keys {
     }
 }
 
-impl fmt::Debug for Keys {
+impl fmt::Debug for SigningKeys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Keys")
+        f.debug_struct("SigningKeys")
             .field("signing", &self.signing_kid())
             .field("known", &self.0.known.keys())
             .finish()
@@ -211,7 +215,7 @@ impl fmt::Debug for Keys {
 }
 
 impl ActiveSigner {
-    fn new(record: &KeyRecord, key: PrivateKey, typ: JwtTyp) -> Self {
+    fn new(record: &SigningKeyRecord, key: PrivateKey, typ: JwtTyp) -> Self {
         let (kid, alg) = (&record.kid, record.alg);
         // A kid is base64url, so it needs no escaping.
         let header = URL_SAFE_NO_PAD.encode(format!(
@@ -248,37 +252,37 @@ pub(super) const fn signature_chars(alg: Alg) -> usize {
 }
 
 fn open_record(
-    record: &KeyRecord,
+    record: &SigningKeyRecord,
     ring: &SecretRing,
-) -> Result<(KidStatus, Option<PrivateKey>), KeyError> {
+) -> Result<(KidStatus, Option<PrivateKey>), SigningKeyError> {
     let verifying = VerifyingKey::from_jwk(&public_jwk(record)?)
-        .map_err(|_| KeyError::Public(record.kid.clone()))?;
+        .map_err(|_| SigningKeyError::Public(record.kid.clone()))?;
     match record.state {
-        KeyState::Signing(()) | KeyState::Next(()) => {
+        SigningKeyState::Signing(()) | SigningKeyState::Next(()) => {
             let key = open_private(record, ring, &verifying)?;
             Ok((KidStatus::Verifies(verifying), Some(key)))
         }
-        KeyState::Verifying(()) | KeyState::Unpublished(()) => {
+        SigningKeyState::Verifying(()) | SigningKeyState::Unpublished(()) => {
             Ok((KidStatus::Verifies(verifying), None))
         }
-        KeyState::Retired(()) => Ok((KidStatus::Retired, None)),
-        KeyState::Withdrawn(()) => Ok((KidStatus::Withdrawn, None)),
+        SigningKeyState::Retired(()) => Ok((KidStatus::Retired, None)),
+        SigningKeyState::Withdrawn(()) => Ok((KidStatus::Withdrawn, None)),
     }
 }
 
 fn open_private(
-    record: &KeyRecord,
+    record: &SigningKeyRecord,
     ring: &SecretRing,
     verifying: &VerifyingKey,
-) -> Result<PrivateKey, KeyError> {
+) -> Result<PrivateKey, SigningKeyError> {
     let kid = &record.kid;
     let pkcs8 = ring
         .unwrap(kid, &record.wrapped)
-        .map_err(|source| KeyError::Unwrap {
+        .map_err(|source| SigningKeyError::Unwrap {
             kid: kid.clone(),
             source,
         })?;
-    let mismatch = || KeyError::Pair(kid.clone());
+    let mismatch = || SigningKeyError::Pair(kid.clone());
     let key = PrivateKey::open(record.alg, &pkcs8).ok_or_else(mismatch)?;
     let signature = key.sign(kid).ok_or_else(mismatch)?;
     verifying
@@ -288,8 +292,8 @@ fn open_private(
 }
 
 /// The public key as a JWK. Fails if the kid is not its thumbprint.
-fn public_jwk(record: &KeyRecord) -> Result<Jwk, KeyError> {
-    public::jwk(record).ok_or_else(|| KeyError::Public(record.kid.clone()))
+fn public_jwk(record: &SigningKeyRecord) -> Result<Jwk, SigningKeyError> {
+    public::jwk(record).ok_or_else(|| SigningKeyError::Public(record.kid.clone()))
 }
 
 #[cfg(test)]
@@ -314,22 +318,22 @@ mod tests {
                     signing.signs_from,
                     signing.max_jwt_ttl_seconds
                 ),
-                (KeyState::Signing(()), Some(NOW), 300)
+                (SigningKeyState::Signing(()), Some(NOW), 300)
             );
             assert_eq!(
                 (next.state, next.signs_from, next.max_jwt_ttl_seconds),
-                (KeyState::Next(()), None, 0)
+                (SigningKeyState::Next(()), None, 0)
             );
             assert_eq!((signing.alg, next.alg), (alg, alg));
             assert_ne!(signing.kid, next.kid);
-            let keys = Keys::open(keyring, &ring()).unwrap();
+            let keys = SigningKeys::open(keyring, &ring()).unwrap();
             assert_eq!(keys.signing_kid(), Some(&*signing.kid));
         }
     }
 
     #[test]
     fn empty_keyring_opens_and_publishes_nothing() {
-        let keys = Keys::open(&Keyring::default(), &ring()).unwrap();
+        let keys = SigningKeys::open(&Keyring::default(), &ring()).unwrap();
         assert_eq!((keys.signing_kid(), keys.jwks()), (None, r#"{"keys":[]}"#));
     }
 
@@ -340,15 +344,15 @@ mod tests {
             make_key(
                 &ring(),
                 NOW,
-                KeyState::Verifying(()),
+                SigningKeyState::Verifying(()),
                 dice::bytes(),
                 Alg::Es256(()),
             )
         }));
-        keyring.keys[3].state = KeyState::Retired(());
-        keyring.keys[4].state = KeyState::Withdrawn(());
+        keyring.keys[3].state = SigningKeyState::Retired(());
+        keyring.keys[4].state = SigningKeyState::Withdrawn(());
         let jwks: Value =
-            serde_json::from_str(Keys::open(&keyring, &ring()).unwrap().jwks()).unwrap();
+            serde_json::from_str(SigningKeys::open(&keyring, &ring()).unwrap().jwks()).unwrap();
         let expected: Vec<Value> = keyring.keys[..3]
             .iter()
             .map(|key| {
@@ -367,8 +371,8 @@ mod tests {
             ClusterSecret::from_bytes(&[7; 32]).unwrap(),
         ]);
         let (one, other) = (
-            Keys::open(&keyring, &ring()).unwrap(),
-            Keys::open(&keyring, &other_order.unwrap()).unwrap(),
+            SigningKeys::open(&keyring, &ring()).unwrap(),
+            SigningKeys::open(&keyring, &other_order.unwrap()).unwrap(),
         );
         assert_eq!(one.jwks(), other.jwks());
     }
@@ -389,15 +393,15 @@ mod tests {
                 .collect()
         };
         let [signing, next] = [0, 1].map(|at: usize| keyring.keys[at].kid.clone());
-        let keys = Keys::open(&keyring, &ring()).unwrap();
+        let keys = SigningKeys::open(&keyring, &ring()).unwrap();
         assert_eq!(keys.jwks(), keys.jwks_of(Alg::Es256(())));
         assert_eq!(kids(keys.jwks()), [&*signing]);
         assert_eq!(kids(keys.jwks_of(Alg::EdDsa(()))), [&*next]);
         assert_eq!(keys.jwks_of(Alg::Rs256(())), EMPTY_SET);
         assert_eq!(kids(keys.jwks_of_all()), [signing, next]);
-        keyring.keys[0].state = KeyState::Verifying(());
-        keyring.keys[1].state = KeyState::Signing(());
-        let keys = Keys::open(&keyring, &ring()).unwrap();
+        keyring.keys[0].state = SigningKeyState::Verifying(());
+        keyring.keys[1].state = SigningKeyState::Signing(());
+        let keys = SigningKeys::open(&keyring, &ring()).unwrap();
         assert_eq!(keys.jwks(), keys.jwks_of(Alg::EdDsa(())));
     }
 
@@ -475,8 +479,8 @@ mod tests {
                 );
                 assert!(pem.lines().all(|line| line.len() <= 64), "{pem}");
             }
-            keyring.keys[0].state = KeyState::Withdrawn(());
-            let keys = Keys::open(&keyring, &ring()).unwrap();
+            keyring.keys[0].state = SigningKeyState::Withdrawn(());
+            let keys = SigningKeys::open(&keyring, &ring()).unwrap();
             assert_eq!((keys.pem(&kids[0]), keys.pem("")), (None, None));
             assert!(keys.pem(&kids[1]).is_some());
         }
@@ -486,47 +490,47 @@ mod tests {
     fn damaged_keyring_does_not_open() {
         type Damage = fn(&mut Keyring);
         /// The expected error, from the kids of the signing key and the next key.
-        type Expected = fn(&str, &str) -> KeyError;
+        type Expected = fn(&str, &str) -> SigningKeyError;
         let table: &[(&str, Damage, Expected)] = &[
             (
                 "another public key",
                 |ring| ring.keys[0].public[40] ^= 1,
-                |kid, _| KeyError::Public(kid.into()),
+                |kid, _| SigningKeyError::Public(kid.into()),
             ),
             (
                 "a short public key",
                 |ring| ring.keys[0].public.truncate(64),
-                |kid, _| KeyError::Public(kid.into()),
+                |kid, _| SigningKeyError::Public(kid.into()),
             ),
             (
                 "a long public key",
                 |ring| ring.keys[0].public.push(0),
-                |kid, _| KeyError::Public(kid.into()),
+                |kid, _| SigningKeyError::Public(kid.into()),
             ),
             (
                 "no public key",
                 |ring| ring.keys[0].public.clear(),
-                |kid, _| KeyError::Public(kid.into()),
+                |kid, _| SigningKeyError::Public(kid.into()),
             ),
             (
                 "a compressed public key",
                 |ring| ring.keys[0].public[0] = 2,
-                |kid, _| KeyError::Public(kid.into()),
+                |kid, _| SigningKeyError::Public(kid.into()),
             ),
             (
                 "a kid twice",
                 |ring| ring.keys[1] = ring.keys[0].clone(),
-                |kid, _| KeyError::Twice(kid.into()),
+                |kid, _| SigningKeyError::Twice(kid.into()),
             ),
             (
                 "two signers",
-                |ring| ring.keys[1].state = KeyState::Signing(()),
-                |_, _| KeyError::Signers,
+                |ring| ring.keys[1].state = SigningKeyState::Signing(()),
+                |_, _| SigningKeyError::Signers,
             ),
             (
                 "a flipped bit in the private part",
                 |ring| ring.keys[1].wrapped.ciphertext[20] ^= 1,
-                |_, next| KeyError::Unwrap {
+                |_, next| SigningKeyError::Unwrap {
                     kid: next.into(),
                     source: UnwrapError::Damaged,
                 },
@@ -534,7 +538,7 @@ mod tests {
             (
                 "the private part of the other key",
                 |ring| ring.keys[0].wrapped = ring.keys[1].wrapped.clone(),
-                |kid, _| KeyError::Unwrap {
+                |kid, _| SigningKeyError::Unwrap {
                     kid: kid.into(),
                     source: UnwrapError::Damaged,
                 },
@@ -544,7 +548,7 @@ mod tests {
             let whole = keyring();
             let mut damaged = whole.clone();
             damage(&mut damaged);
-            let error = Keys::open(&damaged, &ring()).err();
+            let error = SigningKeys::open(&damaged, &ring()).err();
             assert_eq!(
                 error,
                 Some(expected(&whole.keys[0].kid, &whole.keys[1].kid)),
@@ -568,8 +572,8 @@ mod tests {
             {
                 keyring.keys[0].wrapped = ring().wrap(&kid, &wrong, dice::bytes());
                 assert_eq!(
-                    Keys::open(&keyring, &ring()).err(),
-                    Some(KeyError::Pair(kid.clone()))
+                    SigningKeys::open(&keyring, &ring()).err(),
+                    Some(SigningKeyError::Pair(kid.clone()))
                 );
             }
         }
@@ -582,8 +586,8 @@ mod tests {
                 let mut keyring = keyring_of(own).clone();
                 keyring.keys[1].alg = said;
                 assert_eq!(
-                    Keys::open(&keyring, &ring()).err(),
-                    Some(KeyError::Public(keyring.keys[1].kid.clone())),
+                    SigningKeys::open(&keyring, &ring()).err(),
+                    Some(SigningKeyError::Public(keyring.keys[1].kid.clone())),
                     "{own:?} said {said:?}"
                 );
             }
@@ -593,11 +597,11 @@ mod tests {
     #[test]
     fn another_cluster_secret_opens_nothing() {
         let stranger = SecretRing::new(vec![ClusterSecret::from_bytes(&[9; 32]).unwrap()]).unwrap();
-        let error = Keys::open(&keyring(), &stranger).unwrap_err();
+        let error = SigningKeys::open(&keyring(), &stranger).unwrap_err();
         assert!(
             matches!(
                 error,
-                KeyError::Unwrap {
+                SigningKeyError::Unwrap {
                     source: UnwrapError::UnknownSecret(_),
                     ..
                 }
@@ -609,7 +613,7 @@ mod tests {
     #[test]
     fn nothing_private_is_printed() {
         let keyring = keyring();
-        let keys = Keys::open(&keyring, &ring()).unwrap();
+        let keys = SigningKeys::open(&keyring, &ring()).unwrap();
         let kids: Vec<&str> =
             std::collections::BTreeSet::from([&*keyring.keys[0].kid, &*keyring.keys[1].kid])
                 .into_iter()
@@ -617,7 +621,7 @@ mod tests {
         assert_eq!(
             format!("{keys:?}"),
             format!(
-                "Keys {{ signing: Some({:?}), known: {kids:?} }}",
+                "SigningKeys {{ signing: Some({:?}), known: {kids:?} }}",
                 keyring.keys[0].kid
             )
         );

@@ -7,7 +7,7 @@ use aws_lc_rs::rsa::{self, KeySize};
 use aws_lc_rs::signature::{
     ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _,
 };
-use curfew_core::domain::{Alg, KeyRecord, KeyState, Keyring, Moment, Policy};
+use curfew_core::domain::{Alg, Keyring, Moment, Policy, SigningKeyRecord, SigningKeyState};
 
 /// Makes a key pair. Its kid is the RFC 7638 thumbprint of the public key. The private key is
 /// encrypted under the first cluster secret. `nonce` must be new random bytes for each key.
@@ -24,10 +24,10 @@ use curfew_core::domain::{Alg, KeyRecord, KeyState, Keyring, Moment, Policy};
 pub fn make_key(
     ring: &SecretRing,
     now: Moment,
-    state: KeyState,
+    state: SigningKeyState,
     nonce: [u8; 12],
     alg: Alg,
-) -> KeyRecord {
+) -> SigningKeyRecord {
     let (kid, private, public) = loop {
         let (private, public) = match alg {
             Alg::Es256(()) => es256(),
@@ -43,8 +43,8 @@ pub fn make_key(
         }
     };
     let wrapped = ring.wrap(&kid, &private, nonce);
-    let signs_from = matches!(state, KeyState::Signing(())).then_some(now);
-    KeyRecord {
+    let signs_from = matches!(state, SigningKeyState::Signing(())).then_some(now);
+    SigningKeyRecord {
         kid,
         alg,
         state,
@@ -69,8 +69,8 @@ pub fn first_keyring(
     nonces: [[u8; 12]; 2],
 ) -> Keyring {
     let [one, two] = nonces;
-    let signing = make_key(ring, now, KeyState::Signing(()), one, policy.jwt_alg);
-    let signing = KeyRecord {
+    let signing = make_key(ring, now, SigningKeyState::Signing(()), one, policy.jwt_alg);
+    let signing = SigningKeyRecord {
         max_jwt_ttl_seconds: policy.jwt_ttl_seconds,
         ..signing
     };
@@ -78,7 +78,7 @@ pub fn first_keyring(
         generation: 1,
         keys: vec![
             signing,
-            make_key(ring, now, KeyState::Next(()), two, policy.jwt_alg),
+            make_key(ring, now, SigningKeyState::Next(()), two, policy.jwt_alg),
         ],
     }
 }

@@ -2,7 +2,7 @@
 //! 9068, with `sid` and `rev`).
 
 use super::keys::signature_chars;
-use super::{Keys, VerifiedJwt};
+use super::{SigningKeys, VerifiedJwt};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use curfew_core::domain::{Acr, Alg, Moment, Policy, Session};
@@ -49,7 +49,7 @@ pub const RESERVED_CLAIMS: &[&str] = &[
 pub enum MintError {
     /// The cluster has no signing key.
     #[error("there is no signing key")]
-    NoKey,
+    NoSigningKey,
     /// The session's absolute expiry has passed.
     #[error("the session has expired")]
     Expired,
@@ -145,14 +145,14 @@ impl fmt::Debug for Minted {
     }
 }
 
-impl Keys {
+impl SigningKeys {
     /// Makes a JWT. Its lifetime comes from the policy. It ends at the latest in the second in
     /// which the session expires.
     ///
     /// # Errors
     /// See [`MintError`].
     pub fn mint(&self, mint: Mint<'_>) -> Result<Minted, MintError> {
-        let signer = self.signer().ok_or(MintError::NoKey)?;
+        let signer = self.signer().ok_or(MintError::NoSigningKey)?;
         let (iat, exp) = life(&mint)?;
         let payload = payload(&mint, iat, exp)?;
         let others = signer.header.len() + 1 + signer.signature_chars();
@@ -209,7 +209,7 @@ impl Keys {
     /// # Errors
     /// The errors of [`mint`](Self::mint).
     pub fn fits(&self, mint: Mint<'_>) -> Result<(), MintError> {
-        let signer = self.signer().ok_or(MintError::NoKey)?;
+        let signer = self.signer().ok_or(MintError::NoSigningKey)?;
         let (iat, exp) = life(&mint)?;
         let fits = |payload_bytes| {
             let message_bytes = signer
@@ -254,7 +254,7 @@ fn payload_bytes_max(mint: &Mint<'_>) -> Option<usize> {
 /// session token. `exp` is the time at which the session ends if it is not used again.
 ///
 /// # Errors
-/// As [`Keys::mint`].
+/// As [`SigningKeys::mint`].
 pub fn said_of(mint: &Mint<'_>) -> Result<Map<String, Value>, MintError> {
     let (from, until) = (
         mint.session.started_at.unix_seconds(),
@@ -740,14 +740,14 @@ mod tests {
 
     #[test]
     fn a_cluster_without_keys_mints_nothing() {
-        let keys = Keys::open(&Keyring::default(), &ring()).unwrap();
+        let keys = SigningKeys::open(&Keyring::default(), &ring()).unwrap();
         assert_eq!(
             keys.mint(mint(&session(), &Policy::default())).unwrap_err(),
-            MintError::NoKey
+            MintError::NoSigningKey
         );
         assert_eq!(
             keys.fits(mint(&session(), &Policy::default())).unwrap_err(),
-            MintError::NoKey
+            MintError::NoSigningKey
         );
     }
 

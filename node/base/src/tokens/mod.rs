@@ -27,7 +27,7 @@ mod vectors;
 
 pub use api_key::{API_KEY_PREFIX, api_key_of, hash_key, keys_equal};
 pub use curfew_verifier::jwt::{Expect, JwtError};
-pub use keys::{KeyError, Keys};
+pub use keys::{SigningKeyError, SigningKeys};
 pub use make::{first_keyring, make_key};
 pub use mint::{HeldJwt, MINTED_MAX_BYTES, Mint, MintError, Minted, RESERVED_CLAIMS, said_of};
 pub use session_token::{SessionToken, hash_of_key, hash_of_presented, nobodys_id};

@@ -3,7 +3,7 @@
 use super::der::{self, Reader};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use curfew_core::domain::{Alg, KeyRecord};
+use curfew_core::domain::{Alg, SigningKeyRecord};
 use jsonwebtoken::Algorithm;
 use jsonwebtoken::jwk::{
     AlgorithmParameters, CommonParameters, EllipticCurve, EllipticCurveKeyParameters,
@@ -51,7 +51,7 @@ pub(super) fn thumbprint(alg: Alg, public: &[u8]) -> Option<String> {
 
 /// The public key as a JWK (RFC 7517). `None` if the key does not belong to the algorithm, or the
 /// kid is not its thumbprint.
-pub(super) fn jwk(record: &KeyRecord) -> Option<Jwk> {
+pub(super) fn jwk(record: &SigningKeyRecord) -> Option<Jwk> {
     if thumbprint(record.alg, &record.public)? != record.kid {
         return None;
     }

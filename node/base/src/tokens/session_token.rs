@@ -4,7 +4,7 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::{digest, hmac};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_core::domain::{InvalidId, KeyHash, SESSION_TOKEN_PREFIX, TokenHash, decode_exact};
+use curfew_core::domain::{InvalidId, SESSION_TOKEN_PREFIX, SecretHash, TokenHash, decode_exact};
 use std::fmt;
 
 /// 256 random bits. The token is shown once and stored only as a hash. Compare tokens by that hash.
@@ -21,7 +21,7 @@ impl SessionToken {
     /// under them. The token fits no other API key. After a rotation, it does not fit the new
     /// secret either. So the state need not store which secret opened a console.
     #[must_use]
-    pub fn standing_for(random: [u8; 16], key: &KeyHash) -> Self {
+    pub fn standing_for(random: [u8; 16], key: &SecretHash) -> Self {
         let mac = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &random), &key.0);
         let mut bytes = [0; 32];
         bytes[..16].copy_from_slice(&random);
@@ -31,7 +31,7 @@ impl SessionToken {
 
     /// Whether the token was made by [`Self::standing_for`] with this API key.
     #[must_use]
-    pub fn stands_for(&self, key: &KeyHash) -> bool {
+    pub fn stands_for(&self, key: &SecretHash) -> bool {
         let random = std::array::from_fn(|at| self.0[at]);
         verify_slices_are_equal(&Self::standing_for(random, key).0, &self.0).is_ok()
     }
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn token_stands_for_one_key_only() {
-        let (key, other) = (KeyHash([1; 32]), KeyHash([2; 32]));
+        let (key, other) = (SecretHash([1; 32]), SecretHash([2; 32]));
         let token = SessionToken::standing_for([3; 16], &key);
         assert!(token.stands_for(&key) && !token.stands_for(&other));
         assert!(

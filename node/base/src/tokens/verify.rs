@@ -5,7 +5,7 @@
 //! decides whether its session is active. Each refusal has one reason, which is for the operator.
 //! The caller learns only that the token is invalid.
 
-use super::Keys;
+use super::SigningKeys;
 use super::keys::KidStatus;
 use super::mint::Minted;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
@@ -98,7 +98,7 @@ impl VerifiedJwt {
     }
 }
 
-impl Keys {
+impl SigningKeys {
     /// Verifies a JWT.
     ///
     /// # Errors

@@ -307,7 +307,7 @@ impl<'a> Body<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_core::domain::{AllScope, KeyScope, SessionScope, UserScope};
+    use curfew_core::domain::{AllScope, SessionScope, SigningKeyScope, UserScope};
 
     const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);
 
@@ -423,7 +423,10 @@ mod tests {
             format!(r#"{{"index":9,"scope":"all","rev_below":3,{TIMES}}}"#)
         );
         assert_eq!(
-            listed(RevocationScope::Key(KeyScope { kid: "k".into() }), None),
+            listed(
+                RevocationScope::Key(SigningKeyScope { kid: "k".into() }),
+                None
+            ),
             format!(r#"{{"index":9,"scope":"key","kid":"k",{TIMES}}}"#)
         );
     }

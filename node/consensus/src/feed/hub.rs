@@ -13,7 +13,9 @@ use curfew_base::clock::{BootTime, Clock};
 use curfew_base::dice;
 use curfew_base::telemetry::names;
 use curfew_core::command::Event;
-use curfew_core::domain::{ClusterId, KeyHash, LogIndex, Moment, NodeId, PolicyInForce, Position};
+use curfew_core::domain::{
+    ClusterId, LogIndex, Moment, NodeId, PolicyInForce, Position, SecretHash,
+};
 use curfew_core::state::View;
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -226,7 +228,7 @@ impl Hub {
             {
                 continue;
             }
-            if matches!(item, Item::Keys(_)) {
+            if matches!(item, Item::SigningKeys(_)) {
                 inner.keys_changed = inner.keys_changed.max(applied);
             }
             self.0.counts.events.fetch_add(
@@ -279,7 +281,7 @@ impl Hub {
             .note(inherited.policy.max_staleness_ms, self.0.clock.boot());
         inner.inherited = inherited;
         inner.ring.push(Item::Installed(applied));
-        inner.ring.push(Item::Keys(frame::keys()));
+        inner.ring.push(Item::SigningKeys(frame::keys()));
         (inner.told, inner.keys_changed) = (applied, applied);
         drop(inner);
         self.0.wake.send(Urgency::AtOnce);
@@ -308,7 +310,7 @@ impl Hub {
     /// this too, because keys also expire by time, and a snapshot carries no events.
     fn end_useless(&self, now: Moment) {
         let keys = self.lock().stream_registry.keys();
-        let useless: HashSet<KeyHash> = {
+        let useless: HashSet<SecretHash> = {
             let state = self.0.view.read();
             keys.into_iter()
                 .filter(|key| !state.still_opens(key, now))
@@ -675,9 +677,9 @@ fn item(cluster: ClusterId, event: &Event) -> Option<Item> {
                 Item::Revocation(entry.index, frame)
             })
         }
-        Event::Keys => Some(Item::Keys(frame::keys())),
+        Event::SigningKeys => Some(Item::SigningKeys(frame::keys())),
         Event::ClockRecovered(_) => Some(Item::SetBack),
-        Event::KeysRewrapped | Event::Policy { .. } | Event::ApiKeyRevoked(_) => None,
+        Event::SigningKeysRewrapped | Event::Policy { .. } | Event::ApiKeyRevoked(_) => None,
         Event::Changed(_) | Event::Ended(_) => None,
     }
 }

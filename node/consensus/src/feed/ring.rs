@@ -17,7 +17,7 @@ pub(super) enum Item {
     /// A heartbeat, and the last index that was published before it.
     Heartbeat(LogIndex, Frame),
     /// The signing key or the published keys changed.
-    Keys(Frame),
+    SigningKeys(Frame),
     /// A caller waits for acknowledgements.
     Confirm(Frame),
     /// Cluster time was set back: every stream must send `resync`.

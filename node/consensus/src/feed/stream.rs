@@ -245,7 +245,9 @@ impl Stream {
                     self.ready.push_back(frame.without_id());
                     self.count_beat_ahead();
                 }
-                Item::Keys(frame) | Item::Confirm(frame) => self.ready.push_back(frame.with_id()),
+                Item::SigningKeys(frame) | Item::Confirm(frame) => {
+                    self.ready.push_back(frame.with_id())
+                }
                 Item::SetBack => self.course.lost = true,
                 Item::Installed(upto) => {
                     self.course.backlog = (upto > self.course.position).then_some(upto)

@@ -2,7 +2,7 @@
 //! subscription.
 
 use super::ring::Place;
-use curfew_core::domain::{KeyHash, Position};
+use curfew_core::domain::{Position, SecretHash};
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ pub(super) struct Subscriber {
     /// A random id that only the subscriber knows.
     pub(super) id: String,
     pub(super) key_name: String,
-    key: KeyHash,
+    key: SecretHash,
     pub(super) verifier: Option<StaleMode>,
     pub(super) knows_changes: bool,
     place: AtomicU64,
@@ -69,7 +69,7 @@ impl Subscriber {
 pub(super) struct StreamRegistry {
     subscribers: HashMap<String, Arc<Subscriber>>,
     of_name: HashMap<String, usize>,
-    of_key: HashMap<KeyHash, usize>,
+    of_key: HashMap<SecretHash, usize>,
     subscribers_max: usize,
     streams_per_key_max: usize,
 }
@@ -95,7 +95,7 @@ impl StreamRegistry {
             .get(key_name)
             .is_some_and(|streams| *streams >= self.streams_per_key_max)
         {
-            return Err(SubscribeError::TooManyOfKey(self.streams_per_key_max));
+            return Err(SubscribeError::TooManyOfApiKey(self.streams_per_key_max));
         }
         Ok(())
     }
@@ -114,12 +114,12 @@ impl StreamRegistry {
     }
 
     /// The API keys of the open streams, without duplicates.
-    pub(super) fn keys(&self) -> Vec<KeyHash> {
+    pub(super) fn keys(&self) -> Vec<SecretHash> {
         self.of_key.keys().copied().collect()
     }
 
     /// Marks the streams of these keys as ended; each stream removes itself when it notices.
-    pub(super) fn end(&self, keys: &HashSet<KeyHash>) {
+    pub(super) fn end(&self, keys: &HashSet<SecretHash>) {
         for subscriber in self
             .subscribers
             .values()
@@ -173,7 +173,7 @@ pub struct Subscription {
     /// The name of the subscriber's API key.
     pub key_name: String,
     /// The hash of that key. The stream ends when the key becomes invalid.
-    pub key: KeyHash,
+    pub key: SecretHash,
     /// The stale mode, if the subscriber is a verifier that acknowledges revocations.
     pub verifier: Option<StaleMode>,
     /// Whether the subscriber knows revocations that end only the older JWTs of a session.
@@ -196,7 +196,7 @@ pub enum SubscribeError {
     TooMany(usize),
     /// `streams_per_key_max` is reached.
     #[error("this API key has reached its limit of {0} streams on this node")]
-    TooManyOfKey(usize),
+    TooManyOfApiKey(usize),
 }
 
 /// Why an acknowledgement is refused. Operators read these messages.

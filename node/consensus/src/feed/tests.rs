@@ -11,7 +11,7 @@ use curfew_core::command::{
     RotateApiKey, Selector, Start,
 };
 use curfew_core::domain::{
-    ApiKeyId, ClusterId, CommandId, KeyHash, Keyring, LogIndex, Moment, Policy, Position,
+    ApiKeyId, ClusterId, CommandId, Keyring, LogIndex, Moment, Policy, Position, SecretHash,
     SessionId, TokenHash,
 };
 use curfew_core::state::{State, StateWriter, View};
@@ -21,7 +21,7 @@ use proptest::prelude::*;
 const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);
 const BEGINNING: Moment = Moment(1_767_261_600_000);
 /// The hash of the root key.
-const ROOT_KEY: KeyHash = KeyHash([0; 32]);
+const ROOT_KEY: SecretHash = SecretHash([0; 32]);
 const SETTINGS: FeedLimits = FeedLimits {
     node_id: 1,
     heartbeat_ms: 250,
@@ -680,7 +680,7 @@ fn stream_limits_hold_and_closing_makes_room() {
     };
     let first = of("a").unwrap();
     let _second = of("a").unwrap();
-    assert_eq!(of("a").err(), Some(SubscribeError::TooManyOfKey(2)));
+    assert_eq!(of("a").err(), Some(SubscribeError::TooManyOfApiKey(2)));
     let _third = of("b").unwrap();
     assert_eq!(of("b").err(), Some(SubscribeError::TooMany(3)));
     drop(first);
@@ -727,7 +727,7 @@ fn with_api_key(node: &mut FeedNode) -> FrameReader {
         name: "app".into(),
         application: "app".into(),
         scopes: 8,
-        hash: KeyHash([1; 32]),
+        hash: SecretHash([1; 32]),
         expires_at: Some(node.at.plus_ms(3_600_000)),
         by: "root".into(),
     };
@@ -735,7 +735,7 @@ fn with_api_key(node: &mut FeedNode) -> FrameReader {
     let mut reader = FrameReader::new(
         node.hub
             .subscribe(Subscription {
-                key: KeyHash([1; 32]),
+                key: SecretHash([1; 32]),
                 ..asked(None)
             })
             .unwrap(),
@@ -752,7 +752,7 @@ fn revoked_or_rotated_key_ends_its_streams() {
     let rotate = |overlap_ms| {
         Command::RotateApiKey(RotateApiKey {
             id: ApiKeyId([1; 12]),
-            hash: KeyHash([2; 32]),
+            hash: SecretHash([2; 32]),
             overlap_ms,
         })
     };
@@ -773,13 +773,13 @@ fn expired_key_and_overlap_end_their_streams() {
     let mut reader = with_api_key(&mut node);
     node.told(Command::RotateApiKey(RotateApiKey {
         id: ApiKeyId([1; 12]),
-        hash: KeyHash([2; 32]),
+        hash: SecretHash([2; 32]),
         overlap_ms: 60_000,
     }));
     let mut newer = FrameReader::new(
         node.hub
             .subscribe(Subscription {
-                key: KeyHash([2; 32]),
+                key: SecretHash([2; 32]),
                 ..asked(None)
             })
             .unwrap(),

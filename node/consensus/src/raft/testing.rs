@@ -12,7 +12,7 @@ use curfew_base::clock::{Clock, ClusterClock, wait};
 use curfew_base::secret::{ClusterSecret, SecretRing};
 use curfew_base::{dice, tokens};
 use curfew_core::command::{Command, Event, Init, Outcome, Revoke, Selector, Start, UserSelector};
-use curfew_core::domain::{Blob, KeyHash, LogIndex, NodeId, Policy, TokenHash};
+use curfew_core::domain::{Blob, LogIndex, NodeId, Policy, SecretHash, TokenHash};
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -422,8 +422,8 @@ fn first_command(ring: Arc<SecretRing>, id: NodeId, can_init: Arc<AtomicBool>) -
 }
 
 /// The hash of the root key that a node generates.
-pub(crate) fn root_key_of(id: NodeId) -> KeyHash {
-    KeyHash([u8::try_from(id).expect("a small id"); 32])
+pub(crate) fn root_key_of(id: NodeId) -> SecretHash {
+    SecretHash([u8::try_from(id).expect("a small id"); 32])
 }
 
 /// Waits until a condition is true.

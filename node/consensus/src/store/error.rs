@@ -91,7 +91,7 @@ pub struct DiskFull {
 
 impl DiskFull {
     /// Returns the error if the operation failed because the disk is full.
-    fn of(doing: &'static str, path: &Path, cause: &io::Error) -> Option<Self> {
+    fn from_cause(doing: &'static str, path: &Path, cause: &io::Error) -> Option<Self> {
         (cause.kind() == io::ErrorKind::StorageFull).then(|| Self {
             doing,
             path: path.to_owned(),
@@ -101,7 +101,7 @@ impl DiskFull {
 
 impl OpenError {
     pub(super) fn failed(doing: &'static str, path: &Path, cause: io::Error) -> Self {
-        DiskFull::of(doing, path, &cause).map_or_else(
+        DiskFull::from_cause(doing, path, &cause).map_or_else(
             || Self::Failed {
                 doing,
                 path: path.to_owned(),
@@ -185,7 +185,7 @@ pub enum StoreError {
 
 impl StoreError {
     pub(super) fn failed(doing: &'static str, path: &Path, cause: io::Error) -> Self {
-        let full = DiskFull::of(doing, path, &cause).map(Self::Full);
+        let full = DiskFull::from_cause(doing, path, &cause).map(Self::Full);
         full.unwrap_or_else(|| Self::Failed {
             doing,
             path: path.to_owned(),

@@ -1,7 +1,7 @@
 //! API keys: the credentials of callers.
 
 use super::ids::public_id;
-use super::{KeyHash, LogIndex, Moment};
+use super::{LogIndex, Moment, SecretHash};
 use serde::{Deserialize, Serialize};
 
 /// The prefix of every API key's id.
@@ -34,9 +34,9 @@ pub struct ApiKey {
     /// What the API key may do: one bit per scope, numbered as in the API's table of scopes.
     pub scopes: u32,
     /// The hash of the key.
-    pub hash: KeyHash,
+    pub hash: SecretHash,
     /// The hash of the previous secret, while that secret is still accepted.
-    pub previous: Option<PreviousKey>,
+    pub previous: Option<PreviousApiKey>,
     /// When it was created.
     pub created_at: Moment,
     /// When the secret was last replaced; `None`: never.
@@ -87,7 +87,7 @@ impl ApiKey {
     /// Whether the secret with this hash is accepted at `now`. The hash may be the current or the
     /// previous one of this API key.
     #[must_use]
-    pub fn status(&self, hash: &KeyHash, now: Moment) -> ApiKeyStatus {
+    pub fn status(&self, hash: &SecretHash, now: Moment) -> ApiKeyStatus {
         if let Some(at) = self.expires_at.filter(|at| now >= *at) {
             return ApiKeyStatus::Expired(at);
         }
@@ -111,9 +111,9 @@ impl ApiKey {
 
 /// A replaced key that is accepted for a while, so that callers can change to the new one.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct PreviousKey {
+pub struct PreviousApiKey {
     /// Its hash.
-    pub hash: KeyHash,
+    pub hash: SecretHash,
     /// Until when it is accepted.
     pub until: Moment,
 }

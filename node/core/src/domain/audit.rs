@@ -156,7 +156,7 @@ impl AuditEntry {
             hash: AuditHash::default(),
             record: record.bounded(),
         };
-        entry.hash = AuditHash::of(&entry.text());
+        entry.hash = AuditHash::from_text(&entry.text());
         entry
     }
 
@@ -198,7 +198,7 @@ impl AuditHash {
     /// # Panics
     /// Never: SHA-256 has 32 bytes.
     #[must_use]
-    pub fn of(text: &str) -> Self {
+    pub fn from_text(text: &str) -> Self {
         Self(
             digest(&SHA256, text.as_bytes())
                 .as_ref()

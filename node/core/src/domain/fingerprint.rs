@@ -18,16 +18,16 @@ impl Fingerprint {
     /// Changes when the session gets another token or other claims.
     #[must_use]
     pub fn of_session(session: &Session) -> Self {
-        Self::of(&[&session.token.0[..], session.claims.as_bytes()].concat())
+        Self::from_bytes(&[&session.token.0[..], session.claims.as_bytes()].concat())
     }
 
     /// Changes when the API key gets another secret.
     #[must_use]
     pub fn of_api_key(key: &ApiKey) -> Self {
-        Self::of(&key.hash.0)
+        Self::from_bytes(&key.hash.0)
     }
 
-    fn of(bytes: &[u8]) -> Self {
+    fn from_bytes(bytes: &[u8]) -> Self {
         let mut fingerprint = [0; 16];
         fingerprint.copy_from_slice(&digest(&SHA256, bytes).as_ref()[..16]);
         Self(fingerprint)

@@ -77,13 +77,13 @@ impl fmt::Debug for TokenHash {
     }
 }
 
-/// The SHA-256 of an API key.
+/// The SHA-256 of the secret of an API key or of an invitation.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct KeyHash(pub [u8; 32]);
+pub struct SecretHash(pub [u8; 32]);
 
-impl fmt::Debug for KeyHash {
+impl fmt::Debug for SecretHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("KeyHash(..)")
+        f.write_str("SecretHash(..)")
     }
 }
 

@@ -1,7 +1,7 @@
 //! Invitations: how a new node gets into the cluster.
 
 use super::ids::public_id;
-use super::{KeyHash, LogIndex, Moment, StoreUuid};
+use super::{LogIndex, Moment, SecretHash, StoreUuid};
 use serde::{Deserialize, Serialize};
 
 /// The prefix of every invitation's id.
@@ -26,7 +26,7 @@ pub struct Invitation {
     /// Its public name.
     pub id: InvitationId,
     /// The hash of the secret that a new node must show.
-    pub hash: KeyHash,
+    pub hash: SecretHash,
     /// How many nodes may join with it.
     pub uses: u64,
     /// The data directories of the nodes that have joined with it. Each of them may repeat its

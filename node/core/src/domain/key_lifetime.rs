@@ -11,17 +11,17 @@ const CLOCK_TOLERANCE_MS: u64 = 1_000;
 
 /// The lifetime of a session under a key of the application.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct KeyLifetime {
+pub struct StoredLifetime {
     /// What the application asked for, limited by the policy, milliseconds.
     pub asked_ms: u64,
     /// After how many milliseconds the session expires without a renewal.
     pub stored_ms: u64,
 }
 
-impl KeyLifetime {
+impl StoredLifetime {
     /// The lifetime of a session under a policy. `asked_ms` is `None` if the application names none.
     #[must_use]
-    pub fn of(policy: &Policy, asked_ms: Option<u64>, has_user: bool) -> Self {
+    pub fn new(policy: &Policy, asked_ms: Option<u64>, has_user: bool) -> Self {
         let (default_ms, max_ms) = if has_user {
             (policy.session_ttl_ms, policy.session_ttl_max_ms)
         } else {
@@ -72,7 +72,7 @@ mod tests {
         #[test]
         fn session_lives_as_long_as_asked(asked_ms in 1u64..20 * 86_400_000, has_user: bool, later_ms: u64) {
             let policy = Policy::default();
-            let lifetime = KeyLifetime::of(&policy, Some(asked_ms), has_user);
+            let lifetime = StoredLifetime::new(&policy, Some(asked_ms), has_user);
             prop_assert!(lifetime.stored_ms >= lifetime.asked_ms);
             let most = if has_user { policy.session_ttl_max_ms } else { policy.visitor_ttl_ms };
             prop_assert!(lifetime.stored_ms <= most);
@@ -94,11 +94,11 @@ mod tests {
         let policy = Policy::default();
         for has_user in [true, false] {
             for asked in [None, Some(u64::MAX), Some(0)] {
-                let lifetime = KeyLifetime::of(&policy, asked, has_user);
+                let lifetime = StoredLifetime::new(&policy, asked, has_user);
                 assert!(lifetime.stored_ms <= policy.session_ttl_max_ms);
             }
         }
-        let lifetime = KeyLifetime::of(&policy, Some(86_400_000), true);
+        let lifetime = StoredLifetime::new(&policy, Some(86_400_000), true);
         let expires_at = Moment(0).plus_ms(lifetime.stored_ms);
         assert_eq!(lifetime.left_ms(expires_at, Moment(0)), 86_400_000);
     }

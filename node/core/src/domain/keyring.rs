@@ -63,7 +63,7 @@ impl Alg {
 tagged! {
     /// The state of a key in its life cycle.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub enum KeyState {
+    pub enum SigningKeyState {
         /// Published, but does not sign yet.
         1 => Next(()),
         /// Signs.
@@ -80,7 +80,7 @@ tagged! {
     }
 }
 
-impl KeyState {
+impl SigningKeyState {
     /// The name in the API and the CLI. Callers see no difference between published and unpublished
     /// keys that only verify.
     #[must_use]
@@ -97,7 +97,7 @@ impl KeyState {
 
 /// A private key, encrypted under the cluster secret (AEAD).
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WrappedKey {
+pub struct WrappedSigningKey {
     /// The id of the cluster secret that encrypts it. The id is derived from the secret and
     /// contains no part of it.
     pub secret_id: [u8; 8],
@@ -107,7 +107,7 @@ pub struct WrappedKey {
     pub ciphertext: Vec<u8>,
 }
 
-impl WrappedKey {
+impl WrappedSigningKey {
     /// The value that replaces a private key when it is deleted.
     #[must_use]
     pub(crate) fn deleted(&self) -> Self {
@@ -119,21 +119,21 @@ impl WrappedKey {
     }
 }
 
-impl std::fmt::Debug for WrappedKey {
+impl std::fmt::Debug for WrappedSigningKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("WrappedKey(..)")
+        f.write_str("WrappedSigningKey(..)")
     }
 }
 
 /// One key of the keyring.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct KeyRecord {
+pub struct SigningKeyRecord {
     /// RFC 7638 thumbprint, base64url.
     pub kid: String,
     /// Its algorithm. A key has only one.
     pub alg: Alg,
     /// Its state.
-    pub state: KeyState,
+    pub state: SigningKeyState,
     /// When it was made.
     pub created_at: Moment,
     /// When it started to sign.
@@ -152,14 +152,17 @@ pub struct KeyRecord {
     /// the key. RS256: `RSAPublicKey` in DER.
     pub public: Vec<u8>,
     /// The encrypted private key.
-    pub wrapped: WrappedKey,
+    pub wrapped: WrappedSigningKey,
 }
 
-impl KeyRecord {
+impl SigningKeyRecord {
     /// Whether the key signs now, or will sign next. Only these keys need their private part.
     #[must_use]
     pub fn signs_or_will(&self) -> bool {
-        matches!(self.state, KeyState::Signing(()) | KeyState::Next(()))
+        matches!(
+            self.state,
+            SigningKeyState::Signing(()) | SigningKeyState::Next(())
+        )
     }
 }
 
@@ -170,29 +173,29 @@ pub struct Keyring {
     /// the keyring has changed since.
     pub generation: u64,
     /// The keys, the oldest first.
-    pub keys: Vec<KeyRecord>,
+    pub keys: Vec<SigningKeyRecord>,
 }
 
 impl Keyring {
     /// The key that signs.
     #[must_use]
-    pub fn signing(&self) -> Option<&KeyRecord> {
+    pub fn signing(&self) -> Option<&SigningKeyRecord> {
         self.keys
             .iter()
-            .find(|key| matches!(key.state, KeyState::Signing(())))
+            .find(|key| matches!(key.state, SigningKeyState::Signing(())))
     }
 
     /// The key that will sign next.
     #[must_use]
-    pub fn next(&self) -> Option<&KeyRecord> {
+    pub fn next(&self) -> Option<&SigningKeyRecord> {
         self.keys
             .iter()
-            .find(|key| matches!(key.state, KeyState::Next(())))
+            .find(|key| matches!(key.state, SigningKeyState::Next(())))
     }
 
     /// The key of this kid.
     #[must_use]
-    pub fn get(&self, kid: &str) -> Option<&KeyRecord> {
+    pub fn get(&self, kid: &str) -> Option<&SigningKeyRecord> {
         self.keys.iter().find(|key| key.kid == kid)
     }
 
@@ -201,7 +204,10 @@ impl Keyring {
     #[must_use]
     pub fn verifies(&self, kid: &str) -> bool {
         self.get(kid).is_some_and(|key| {
-            !matches!(key.state, KeyState::Retired(()) | KeyState::Withdrawn(()))
+            !matches!(
+                key.state,
+                SigningKeyState::Retired(()) | SigningKeyState::Withdrawn(())
+            )
         })
     }
 
@@ -221,7 +227,7 @@ impl Keyring {
         let exchanged = self
             .keys
             .iter()
-            .filter(|key| matches!(key.state, KeyState::Unpublished(())));
+            .filter(|key| matches!(key.state, SigningKeyState::Unpublished(())));
         self.published()
             .chain(exchanged)
             .map(|key| key.max_jwt_ttl_seconds)
@@ -230,11 +236,13 @@ impl Keyring {
     }
 
     /// The keys that are published: next, signing and verifying.
-    pub fn published(&self) -> impl Iterator<Item = &KeyRecord> {
+    pub fn published(&self) -> impl Iterator<Item = &SigningKeyRecord> {
         self.keys.iter().filter(|key| {
             matches!(
                 key.state,
-                KeyState::Next(()) | KeyState::Signing(()) | KeyState::Verifying(())
+                SigningKeyState::Next(())
+                    | SigningKeyState::Signing(())
+                    | SigningKeyState::Verifying(())
             )
         })
     }

@@ -29,7 +29,7 @@ mod text;
 
 pub use actor::{ACTING_MS_MAX, Actor};
 pub use api_key::{
-    ApiKey, ApiKeyId, ApiKeyStatus, NEW_KEY_AT_LOGIN, OWN_SESSIONS, PreviousKey, ROOT_KEY_NAME,
+    ApiKey, ApiKeyId, ApiKeyStatus, NEW_KEY_AT_LOGIN, OWN_SESSIONS, PreviousApiKey, ROOT_KEY_NAME,
 };
 pub(crate) use audit::{AUDIT_KINDS, AuditKind};
 pub use audit::{AuditEntry, AuditHash, AuditRecord};
@@ -38,21 +38,21 @@ pub use disk::{DiskFacts, DiskMemory, DiskVerdict, KnownDisk, Starts};
 pub use fingerprint::Fingerprint;
 pub use idempotency::{Idempotency, SealedSecret};
 pub use ids::{
-    ClusterId, CommandId, InvalidId, KeyHash, LogIndex, NodeId, NodeKeyHash, Position,
-    SESSION_ID_PREFIX, SESSION_TOKEN_PREFIX, SessionId, StoreUuid, TokenHash, decode_exact,
+    ClusterId, CommandId, InvalidId, LogIndex, NodeId, NodeKeyHash, Position, SESSION_ID_PREFIX,
+    SESSION_TOKEN_PREFIX, SecretHash, SessionId, StoreUuid, TokenHash, decode_exact,
 };
 pub use in_force::{Lingering, PolicyInForce};
 pub use invitation::{Invitation, InvitationId, InvitationRefusal};
-pub use key_lifetime::KeyLifetime;
-pub use keyring::{Alg, JwtTyp, KeyRecord, KeyState, Keyring, WrappedKey};
+pub use key_lifetime::StoredLifetime;
+pub use keyring::{Alg, JwtTyp, Keyring, SigningKeyRecord, SigningKeyState, WrappedSigningKey};
 pub use moment::{Moment, Stamp};
-pub use own_key::{KeyWriter, OwnKey, SESSION_KEY_MAX_BYTES};
+pub use own_key::{OwnSessionKey, SESSION_KEY_MAX_BYTES, SessionWriter};
 pub use policy::{Acr, AcrTable, LimitMode, Policy, Preset, RefreshByExpiredJwt, SessionLimit};
 pub use policy_rules::{ACR_SETS_MAX, BrokenRule, METHOD_MAX_CHARS, NodeTiming, is_method};
 pub use receipt::{Receipt, ReceiptDevice, ReceiptScope};
 pub use revocation::{
-    AllScope, ChangeScope, KeyScope, Revocation, RevocationEntry, RevocationScope, SessionScope,
-    UserScope,
+    AllScope, ChangeScope, Revocation, RevocationEntry, RevocationScope, SessionScope,
+    SigningKeyScope, UserScope,
 };
 pub use session::{
     CONSOLE_CLIENT_ID, Cause, Ending, Evicted, Expired, Factor, Revoked, Session, SessionDeadline,

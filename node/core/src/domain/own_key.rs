@@ -11,9 +11,9 @@ pub const SESSION_KEY_MAX_BYTES: usize = 1_024;
 /// What decides about late writes under the key of a session that has ended. A write is late if its
 /// request read the session before the end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct OwnKey {
+pub struct OwnSessionKey {
     /// How the application treats its keys.
-    pub writer: KeyWriter,
+    pub writer: SessionWriter,
     /// Whether a request has read the key since the session ended.
     pub was_read: bool,
     /// When a late write under the key was last refused, accurate to ten minutes.
@@ -23,7 +23,7 @@ pub struct OwnKey {
 tagged! {
     /// How an application treats its keys.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub enum KeyWriter {
+    pub enum SessionWriter {
         /// A connection serves one request at a time, and reads the key before it writes.
         1 => ReadsOnItsConnection(()),
         /// If the key has no session, a login gets a new key.

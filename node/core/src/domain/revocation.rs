@@ -15,7 +15,7 @@ tagged! {
         /// All sessions that started before a log index.
         3 => All(AllScope),
         /// All JWTs signed by one key.
-        4 => Key(KeyScope),
+        4 => Key(SigningKeyScope),
         /// The JWTs of one session from before a change. The session continues.
         5 => Change(ChangeScope) since 17,
     }
@@ -50,7 +50,7 @@ pub struct AllScope {
 
 /// The JWTs signed by one key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct KeyScope {
+pub struct SigningKeyScope {
     /// Its key id.
     pub kid: String,
 }

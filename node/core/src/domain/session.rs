@@ -1,7 +1,7 @@
 //! The session record, and questions about it that need no clock and no I/O.
 
 use super::text::NAME_MAX_BYTES;
-use super::{Actor, LogIndex, Moment, OwnKey, SessionId, TokenHash};
+use super::{Actor, LogIndex, Moment, OwnSessionKey, SessionId, TokenHash};
 use crate::codec::{Since, TextSince};
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -53,7 +53,7 @@ pub struct Session {
     /// For a session that an application keeps under a key of its own: what decides about late
     /// writes under that key.
     #[serde(with = "Since::<16>")]
-    pub own_key: Option<OwnKey>,
+    pub own_key: Option<OwnSessionKey>,
     /// The log index of the last change that was to apply at once; 0: there was none. JWTs from
     /// before it are refused.
     #[serde(with = "Since::<17>")]

@@ -5,7 +5,7 @@
 //! them. Sessions of the console never count.
 
 use super::State;
-use super::live::UserKey;
+use super::live::UserHash;
 use super::rows::{Cutoff, Reach};
 use crate::domain::{Cause, Ending, LogIndex, Moment, Session};
 use std::collections::VecDeque;
@@ -150,7 +150,7 @@ impl State {
                 self.indexes.active_consoles(None, *rev_below),
             ),
             Reach::User(reach) => {
-                let user = Some(UserKey::of(Some(&reach.user_id)));
+                let user = Some(UserHash::for_user(Some(&reach.user_id)));
                 (
                     LogoutScope::User,
                     self.indexes.active_consoles(user, cutoff.index),

@@ -2,7 +2,7 @@
 
 use super::index::RandomKeyMap;
 use super::load::LoadError;
-use crate::domain::{ApiKey, ApiKeyId, KeyHash, LogIndex, Moment};
+use crate::domain::{ApiKey, ApiKeyId, LogIndex, Moment, SecretHash};
 use std::collections::{BTreeSet, HashMap};
 
 /// The index over the table of API keys.
@@ -10,7 +10,7 @@ use std::collections::{BTreeSet, HashMap};
 pub(super) struct ApiKeyIndex {
     /// The hashes of current and previous secrets. A caller cannot choose the hash of a key that it
     /// does not know, so the time of a lookup reveals nothing.
-    by_hash: RandomKeyMap<KeyHash>,
+    by_hash: RandomKeyMap<SecretHash>,
     by_id: RandomKeyMap<ApiKeyId>,
     by_name: HashMap<String, LogIndex>,
     expiries: BTreeSet<(Moment, LogIndex)>,
@@ -57,7 +57,7 @@ impl ApiKeyIndex {
         }
     }
 
-    pub(super) fn by_hash(&self, hash: &KeyHash) -> Option<LogIndex> {
+    pub(super) fn by_hash(&self, hash: &SecretHash) -> Option<LogIndex> {
         self.by_hash.get(hash).copied()
     }
 
@@ -75,6 +75,6 @@ impl ApiKeyIndex {
     }
 }
 
-fn hashes(key: &ApiKey) -> impl Iterator<Item = KeyHash> {
+fn hashes(key: &ApiKey) -> impl Iterator<Item = SecretHash> {
     std::iter::once(key.hash).chain(key.previous.as_ref().map(|previous| previous.hash))
 }

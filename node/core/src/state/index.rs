@@ -3,12 +3,12 @@
 
 use super::api_key_index::ApiKeyIndex;
 use super::bounds::SessionBytes;
-use super::live::{LiveRevs, UserIndex, UserKey};
+use super::live::{LiveRevs, UserHash, UserIndex};
 use super::load::LoadError;
 use super::receipts::ReceiptShares;
-use super::revs_by_key::{KeyEntry, RevsByKey, first_bytes};
+use super::revs_by_key::{PrefixEntry, RevsByPrefix, first_bytes};
 use super::rows::{Cutoff, Reach, Remembered, StateTables};
-use crate::domain::{CommandId, Ending, LogIndex, Moment, OwnKey, Session};
+use crate::domain::{CommandId, Ending, LogIndex, Moment, OwnSessionKey, Session};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use std::sync::Arc;
 /// All indexes.
 #[derive(Clone, Default)]
 pub(super) struct Indexes {
-    pub(super) by_id: RevsByKey,
+    pub(super) by_id: RevsByPrefix,
     /// Includes tombstones, so that the end of a session can be explained to the holder of its
     /// token.
-    pub(super) by_token: RevsByKey,
+    pub(super) by_token: RevsByPrefix,
     pub(super) by_command: RandomKeyMap<CommandId>,
     /// Keyed writes by their scope.
     pub(super) by_scope: RandomKeyMap<[u8; 32]>,
@@ -45,14 +45,14 @@ pub(super) struct Indexes {
     /// indexes of the actor's own session and of the acting one.
     pub(super) acting: BTreeSet<(LogIndex, LogIndex)>,
     /// The sessions of the console without an ending in their record.
-    consoles: BTreeSet<(UserKey, LogIndex)>,
+    consoles: BTreeSet<(UserHash, LogIndex)>,
     pub(super) receipts: ReceiptShares,
     /// How many bytes the data beside the sessions has.
     pub(super) data_bytes: u64,
 }
 
 /// From when on a tombstone under a key of an application is kept.
-fn kept_from(ending: &Ending, key: &OwnKey) -> Moment {
+fn kept_from(ending: &Ending, key: &OwnSessionKey) -> Moment {
     key.refused_at.map_or(ending.at, |at| at.max(ending.at))
 }
 
@@ -69,9 +69,9 @@ fn acting_place(session: &Session) -> Option<(LogIndex, LogIndex)> {
 }
 
 /// The place of a session in [`Indexes::consoles`], if it is one of the console.
-fn console_place(session: &Session) -> Option<(UserKey, LogIndex)> {
+fn console_place(session: &Session) -> Option<(UserHash, LogIndex)> {
     (session.is_of_console() && session.ended.is_none())
-        .then(|| (UserKey::of(session.user_id.as_deref()), session.rev))
+        .then(|| (UserHash::for_user(session.user_id.as_deref()), session.rev))
 }
 
 impl Indexes {
@@ -137,8 +137,11 @@ impl Indexes {
             data_bytes,
         } = found;
         live.iter().for_each(|(_, rev)| self.live.insert(*rev));
-        (self.by_id, self.by_token, self.bytes) =
-            (RevsByKey::of(ids), RevsByKey::of(tokens), bytes);
+        (self.by_id, self.by_token, self.bytes) = (
+            RevsByPrefix::from_entries(ids),
+            RevsByPrefix::from_entries(tokens),
+            bytes,
+        );
         (self.deadlines, self.ends) = (deadlines.into_iter().collect(), ends.into_iter().collect());
         (self.key_ends, self.visitors) = (
             key_ends.into_iter().collect(),
@@ -148,7 +151,7 @@ impl Indexes {
         self.consoles = consoles.into_iter().collect();
         self.data_bytes = data_bytes;
         self.users.found(live, ended);
-        let twins = |rev: LogIndex, index: &RevsByKey, key: fn(&Session) -> &[u8]| {
+        let twins = |rev: LogIndex, index: &RevsByPrefix, key: fn(&Session) -> &[u8]| {
             let Some(session) = tables.sessions.get(rev) else {
                 return Vec::new();
             };
@@ -240,14 +243,14 @@ impl Indexes {
     /// Oldest first, starting at `from`.
     pub(super) fn active_revs(
         &self,
-        user: UserKey,
+        user: UserHash,
         from: LogIndex,
     ) -> impl DoubleEndedIterator<Item = LogIndex> {
         self.users.uncovered_revs(user, from.max(self.wide.floor()))
     }
 
     /// How many sessions of the user have no ending in their record and no cutoff that covers them.
-    pub(super) fn active_of(&self, user: UserKey) -> u64 {
+    pub(super) fn active_of(&self, user: UserHash) -> u64 {
         let floor = self.wide.floor();
         let uncovered = self.users.uncovered_of(user);
         // Count one by one only while a wide revocation waits for its endings to be written, and
@@ -272,13 +275,13 @@ impl Indexes {
 
     /// How many sessions of the console have no ending in their record and no cutoff that covers
     /// them: of one user id, or of all. Only those below the start index `rev` count.
-    pub(super) fn active_consoles(&self, user: Option<UserKey>, rev: LogIndex) -> u64 {
+    pub(super) fn active_consoles(&self, user: Option<UserHash>, rev: LogIndex) -> u64 {
         let consoles = match user {
             Some(user) => self.consoles.range((user, 0)..(user, rev)),
             None => self.consoles.range(..),
         };
         let uncovered = self.wide.floor()..rev;
-        let is_active = |(user, rev): &&(UserKey, LogIndex)| {
+        let is_active = |(user, rev): &&(UserHash, LogIndex)| {
             uncovered.contains(rev) && self.users.covering_key(*user, *rev).is_none()
         };
         consoles.filter(is_active).count() as u64
@@ -337,16 +340,16 @@ impl Indexes {
 /// insertions.
 #[derive(Default)]
 pub(super) struct FoundSessions {
-    ids: Vec<KeyEntry>,
-    tokens: Vec<KeyEntry>,
-    live: Vec<(UserKey, LogIndex)>,
-    ended: Vec<(UserKey, LogIndex)>,
+    ids: Vec<PrefixEntry>,
+    tokens: Vec<PrefixEntry>,
+    live: Vec<(UserHash, LogIndex)>,
+    ended: Vec<(UserHash, LogIndex)>,
     deadlines: Vec<(Moment, LogIndex)>,
     ends: Vec<(Moment, LogIndex)>,
     key_ends: Vec<(Moment, LogIndex)>,
     visitors: Vec<(bool, LogIndex)>,
     acting: Vec<(LogIndex, LogIndex)>,
-    consoles: Vec<(UserKey, LogIndex)>,
+    consoles: Vec<(UserHash, LogIndex)>,
     bytes: SessionBytes,
     data_bytes: u64,
 }
@@ -354,7 +357,7 @@ pub(super) struct FoundSessions {
 impl FoundSessions {
     /// Adds a session. `bytes` is the length of its row.
     pub(super) fn add(&mut self, session: &Session, bytes: usize) {
-        let (rev, user) = (session.rev, UserKey::of(session.user_id.as_deref()));
+        let (rev, user) = (session.rev, UserHash::for_user(session.user_id.as_deref()));
         self.ids.push((first_bytes(&session.id.0), rev));
         self.tokens.push((first_bytes(&session.token.0), rev));
         self.visitors.extend(visitor_place(session));

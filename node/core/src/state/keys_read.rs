@@ -2,7 +2,7 @@
 
 use super::State;
 use super::rows::SessionData;
-use crate::domain::{KeyWriter, LogIndex, Moment, Session, SessionStatus, TokenHash};
+use crate::domain::{LogIndex, Moment, Session, SessionStatus, SessionWriter, TokenHash};
 use std::sync::Arc;
 
 /// How many sessions one search visits at most, because writers wait meanwhile.
@@ -90,11 +90,11 @@ impl State {
 pub(super) fn needs_note(session: &Session, is_empty: bool) -> bool {
     let writer = session
         .own_key
-        .map_or(KeyWriter::Unknown(()), |key| key.writer);
+        .map_or(SessionWriter::Unknown(()), |key| key.writer);
     let counts = match writer {
-        KeyWriter::ReadsOnItsConnection(()) | KeyWriter::NewKeyAtLogin(()) => false,
-        KeyWriter::NewKeyIfEmpty(()) => !is_empty,
-        KeyWriter::Unknown(()) => true,
+        SessionWriter::ReadsOnItsConnection(()) | SessionWriter::NewKeyAtLogin(()) => false,
+        SessionWriter::NewKeyIfEmpty(()) => !is_empty,
+        SessionWriter::Unknown(()) => true,
     };
     counts && !session.own_key.is_some_and(|key| key.was_read)
 }

@@ -124,11 +124,11 @@ fn ones(bits: &[u64; 4]) -> u64 {
 /// Represents a user id in a fixed size: 192 bits of its SHA-256. An attacker cannot find two users
 /// with the same key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(super) struct UserKey([u64; 3]);
+pub(super) struct UserHash([u64; 3]);
 
-impl UserKey {
+impl UserHash {
     /// All sessions without a user have the same key.
-    pub(super) fn of(user_id: Option<&str>) -> Self {
+    pub(super) fn for_user(user_id: Option<&str>) -> Self {
         let hash = digest(&SHA256, user_id.unwrap_or_default().as_bytes());
         let mut words = hash
             .as_ref()
@@ -152,13 +152,13 @@ struct Waiting {
 #[derive(Clone, Default)]
 pub(super) struct UserIndex {
     /// Sessions without an ending in their record.
-    live: BTreeSet<(UserKey, LogIndex)>,
+    live: BTreeSet<(UserHash, LogIndex)>,
     /// Sessions with an ending in their record.
-    ended: BTreeSet<(UserKey, LogIndex)>,
+    ended: BTreeSet<(UserHash, LogIndex)>,
     /// How many live sessions of a user are not covered by a cutoff. Only users with more than one
     /// such session have an entry.
-    several: BTreeMap<UserKey, u64>,
-    cutoffs: BTreeMap<(UserKey, LogIndex), Waiting>,
+    several: BTreeMap<UserHash, u64>,
+    cutoffs: BTreeMap<(UserHash, LogIndex), Waiting>,
 }
 
 impl UserIndex {
@@ -169,7 +169,7 @@ impl UserIndex {
 
     /// How many sessions of the user have no ending in their record and no cutoff of the user that
     /// covers them.
-    pub(super) fn uncovered_of(&self, user: UserKey) -> u64 {
+    pub(super) fn uncovered_of(&self, user: UserHash) -> u64 {
         let one_or_none = || self.uncovered_revs(user, 0).take(1).count() as u64;
         self.several.get(&user).copied().unwrap_or_else(one_or_none)
     }
@@ -177,7 +177,7 @@ impl UserIndex {
     /// The same sessions, oldest first, starting at `from`.
     pub(super) fn uncovered_revs(
         &self,
-        user: UserKey,
+        user: UserHash,
         from: LogIndex,
     ) -> impl DoubleEndedIterator<Item = LogIndex> {
         let newest = self.newest_cutoff(user);
@@ -194,7 +194,7 @@ impl UserIndex {
     /// The user's sessions without an ending in their record, oldest first, starting at `from`.
     pub(super) fn live_revs(
         &self,
-        user: UserKey,
+        user: UserHash,
         from: LogIndex,
     ) -> impl DoubleEndedIterator<Item = LogIndex> {
         self.live
@@ -205,7 +205,7 @@ impl UserIndex {
     /// The user's sessions with an ending in their record, oldest first, starting at `from`.
     pub(super) fn ended_revs(
         &self,
-        user: UserKey,
+        user: UserHash,
         from: LogIndex,
     ) -> impl Iterator<Item = LogIndex> {
         self.ended
@@ -217,7 +217,7 @@ impl UserIndex {
     /// record, and those with one.
     pub(super) fn newest_revs(
         &self,
-        user: UserKey,
+        user: UserHash,
         below: LogIndex,
     ) -> [impl Iterator<Item = LogIndex>; 2] {
         [&self.live, &self.ended].map(|revs| {
@@ -233,11 +233,15 @@ impl UserIndex {
         if self.cutoffs.is_empty() {
             return None;
         }
-        self.covering_key(UserKey::of(session.user_id.as_deref()), session.rev)
+        self.covering_key(UserHash::for_user(session.user_id.as_deref()), session.rev)
             .map(|key| &self.cutoffs[&key].cutoff)
     }
 
-    pub(super) fn covering_key(&self, user: UserKey, rev: LogIndex) -> Option<(UserKey, LogIndex)> {
+    pub(super) fn covering_key(
+        &self,
+        user: UserHash,
+        rev: LogIndex,
+    ) -> Option<(UserHash, LogIndex)> {
         // A cutoff excepts only an active session. So if the newest cutoff does not cover a
         // session, no cutoff does.
         self.newest_cutoff(user)
@@ -249,7 +253,7 @@ impl UserIndex {
             .next()
     }
 
-    fn newest_cutoff(&self, user: UserKey) -> Option<&Arc<Cutoff>> {
+    fn newest_cutoff(&self, user: UserHash) -> Option<&Arc<Cutoff>> {
         self.cutoffs
             .range((user, 0)..=(user, LogIndex::MAX))
             .next_back()
@@ -258,7 +262,7 @@ impl UserIndex {
 
     /// Adds a session that started.
     pub(super) fn started(&mut self, session: &Session) {
-        let user = UserKey::of(session.user_id.as_deref());
+        let user = UserHash::for_user(session.user_id.as_deref());
         let before = self.uncovered_of(user);
         if before > 0 {
             self.several.insert(user, before + 1);
@@ -269,7 +273,7 @@ impl UserIndex {
     /// Records that the ending of a session was written into its record. If the session was the
     /// last one of a cutoff, returns the index of that cutoff, which is no longer needed.
     pub(super) fn ended(&mut self, session: &Session) -> Option<LogIndex> {
-        let user = UserKey::of(session.user_id.as_deref());
+        let user = UserHash::for_user(session.user_id.as_deref());
         self.live.remove(&(user, session.rev));
         self.ended.insert((user, session.rev));
         match self.covering_key(user, session.rev) {
@@ -281,7 +285,7 @@ impl UserIndex {
         }
     }
 
-    fn waits_no_more(&mut self, key: (UserKey, LogIndex)) -> Option<LogIndex> {
+    fn waits_no_more(&mut self, key: (UserHash, LogIndex)) -> Option<LogIndex> {
         let waiting = self
             .cutoffs
             .get_mut(&key)
@@ -294,7 +298,7 @@ impl UserIndex {
         Some(key.1)
     }
 
-    fn forget_uncovered(&mut self, user: UserKey) {
+    fn forget_uncovered(&mut self, user: UserHash) {
         let Some(several) = self.several.get_mut(&user) else {
             return;
         };
@@ -307,14 +311,14 @@ impl UserIndex {
     /// Removes a tombstone.
     pub(super) fn forgotten(&mut self, session: &Session) {
         self.ended
-            .remove(&(UserKey::of(session.user_id.as_deref()), session.rev));
+            .remove(&(UserHash::for_user(session.user_id.as_deref()), session.rev));
     }
 
     /// Adds a cutoff for a revocation of all active sessions of a user. An excepted session must be
     /// active.
     pub(super) fn cut_off(&mut self, cutoff: Arc<Cutoff>) {
         let Some(reach) = cutoff.user() else { return };
-        let user = UserKey::of(Some(&reach.user_id));
+        let user = UserHash::for_user(Some(&reach.user_id));
         let kept = u64::from(reach.except.is_some());
         let sessions = self.uncovered_of(user) - kept;
         self.several.remove(&user);
@@ -325,7 +329,7 @@ impl UserIndex {
     /// How many covered sessions without an ending in their record have a start index from `from`
     /// up to, but not including, `to`.
     pub(super) fn waiting_within(&self, from: LogIndex, to: LogIndex) -> u64 {
-        let within = |((user, index), waiting): (&(UserKey, LogIndex), &Waiting)| {
+        let within = |((user, index), waiting): (&(UserHash, LogIndex), &Waiting)| {
             if from == 0 && *index <= to {
                 return waiting.sessions;
             }
@@ -359,7 +363,7 @@ impl UserIndex {
         reach: &UserReach,
         max: usize,
     ) -> Vec<LogIndex> {
-        let user = UserKey::of(Some(&reach.user_id));
+        let user = UserHash::for_user(Some(&reach.user_id));
         let below = self
             .live
             .range((user, 0)..(user, index))
@@ -373,7 +377,10 @@ impl UserIndex {
     /// Used while the state is loaded: adds a cutoff. [`UserIndex::found`] then counts its
     /// sessions.
     pub(super) fn expect(&mut self, cutoff: Arc<Cutoff>) {
-        let Some(user) = cutoff.user().map(|reach| UserKey::of(Some(&reach.user_id))) else {
+        let Some(user) = cutoff
+            .user()
+            .map(|reach| UserHash::for_user(Some(&reach.user_id)))
+        else {
             return;
         };
         self.cutoffs.insert(
@@ -389,11 +396,11 @@ impl UserIndex {
     /// without an ending in their record.
     pub(super) fn found(
         &mut self,
-        live: Vec<(UserKey, LogIndex)>,
-        ended: Vec<(UserKey, LogIndex)>,
+        live: Vec<(UserHash, LogIndex)>,
+        ended: Vec<(UserHash, LogIndex)>,
     ) {
         (self.live, self.ended) = (live.into_iter().collect(), ended.into_iter().collect());
-        let (mut covering, mut uncovered) = (Vec::new(), Vec::<(UserKey, u64)>::new());
+        let (mut covering, mut uncovered) = (Vec::new(), Vec::<(UserHash, u64)>::new());
         for (user, rev) in &self.live {
             match (self.covering_key(*user, *rev), uncovered.last_mut()) {
                 (Some(key), _) => covering.push(key),

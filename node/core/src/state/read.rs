@@ -1,7 +1,7 @@
 //! The queries that readers use.
 
 use super::bounds::{KEY_TOMBSTONE_LIFE_MIN_MS, REMEMBERED_MAX_MS};
-use super::live::UserKey;
+use super::live::UserHash;
 use super::rows::{AuditChain, ClusterFacts, Stolen, StolenEnded};
 use super::table::SessionRow;
 use super::{
@@ -10,9 +10,9 @@ use super::{
 };
 use crate::command::Selector;
 use crate::domain::{
-    ApiKey, ApiKeyId, ApiKeyStatus, AuditEntry, Invitation, InvitationId, JwtTyp, KeyHash, Keyring,
-    LogIndex, Moment, NodeId, Policy, PolicyInForce, RevocationEntry, Session, SessionId,
-    SessionStatus, StoreUuid, TokenHash,
+    ApiKey, ApiKeyId, ApiKeyStatus, AuditEntry, Invitation, InvitationId, JwtTyp, Keyring,
+    LogIndex, Moment, NodeId, Policy, PolicyInForce, RevocationEntry, SecretHash, Session,
+    SessionId, SessionStatus, StoreUuid, TokenHash,
 };
 use std::collections::BTreeSet;
 use std::ops::{Bound, Range};
@@ -94,7 +94,7 @@ impl State {
 
     /// The hash of the root API key; `None` before the first command.
     #[must_use]
-    pub fn root_key(&self) -> Option<&KeyHash> {
+    pub fn root_key(&self) -> Option<&SecretHash> {
         self.tables.root_key.only().map(|it| &it.hash)
     }
 
@@ -165,7 +165,7 @@ impl State {
     /// The API key whose current or previous secret has this hash. [`ApiKey::status`] says whether
     /// that secret is valid.
     #[must_use]
-    pub fn api_key_by_hash(&self, hash: &KeyHash) -> Option<&Arc<ApiKey>> {
+    pub fn api_key_by_hash(&self, hash: &SecretHash) -> Option<&Arc<ApiKey>> {
         self.tables
             .api_keys
             .get(self.indexes.api_keys.by_hash(hash)?)
@@ -188,7 +188,7 @@ impl State {
     /// Whether the secret with this hash is still valid at `now`. It may belong to the root key or
     /// to another API key.
     #[must_use]
-    pub fn still_opens(&self, hash: &KeyHash, now: Moment) -> bool {
+    pub fn still_opens(&self, hash: &SecretHash, now: Moment) -> bool {
         let of_api_key = || {
             self.api_key_by_hash(hash)
                 .is_some_and(|key| key.status(hash, now) == ApiKeyStatus::Good)
@@ -334,7 +334,7 @@ impl State {
         after: Option<LogIndex>,
         limit: usize,
     ) -> Vec<Arc<Session>> {
-        let user = UserKey::of(Some(user));
+        let user = UserHash::for_user(Some(user));
         let Some(from) = after.map_or(Some(0), |rev| rev.checked_add(1)) else {
             return Vec::new();
         };
@@ -365,7 +365,7 @@ impl State {
         now: Moment,
         most: usize,
     ) -> Vec<Arc<Session>> {
-        let sessions = self.active_sessions_of(UserKey::of(Some(user)), 0, now);
+        let sessions = self.active_sessions_of(UserHash::for_user(Some(user)), 0, now);
         sessions.rev().take(most).collect()
     }
 
@@ -405,7 +405,7 @@ impl State {
     /// The active sessions of a user, oldest first.
     pub(super) fn active_sessions_of(
         &self,
-        user: UserKey,
+        user: UserHash,
         from: LogIndex,
         now: Moment,
     ) -> impl DoubleEndedIterator<Item = Arc<Session>> {
@@ -435,7 +435,7 @@ impl State {
                     .except_session_id
                     .and_then(|id| self.session(&id))
                     .filter(|it| it.user_id.as_ref() == Some(&user.user_id));
-                self.count_active_of(UserKey::of(Some(&user.user_id)), now, |_| true)
+                self.count_active_of(UserHash::for_user(Some(&user.user_id)), now, |_| true)
                     - self.count_active(excepted, now)
             }
         }
@@ -452,7 +452,7 @@ impl State {
     /// rejects, and expired sessions whose ending no entry has recorded yet.
     pub(super) fn count_active_of(
         &self,
-        user: UserKey,
+        user: UserHash,
         now: Moment,
         counts: fn(&Session) -> bool,
     ) -> u64 {

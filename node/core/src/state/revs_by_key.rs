@@ -15,27 +15,27 @@ const BUCKET_ENTRIES: usize = 16;
 const SPARE_ENTRIES: usize = 4;
 
 /// The first eight bytes of a key, and a start index.
-pub(super) type KeyEntry = (u64, LogIndex);
+pub(super) type PrefixEntry = (u64, LogIndex);
 
 /// The index.
 #[derive(Clone)]
-pub(super) struct RevsByKey {
+pub(super) struct RevsByPrefix {
     /// Never empty. Each bucket is sorted.
-    buckets: Vec<Vec<KeyEntry>>,
+    buckets: Vec<Vec<PrefixEntry>>,
     len: usize,
 }
 
-impl Default for RevsByKey {
+impl Default for RevsByPrefix {
     fn default() -> Self {
-        Self::of(Vec::new())
+        Self::from_entries(Vec::new())
     }
 }
 
-impl RevsByKey {
+impl RevsByPrefix {
     /// Makes the index from all its entries.
-    pub(super) fn of(mut entries: Vec<KeyEntry>) -> Self {
+    pub(super) fn from_entries(mut entries: Vec<PrefixEntry>) -> Self {
         let count = entries.len() / BUCKET_ENTRIES + 1;
-        let bucket = |(key, _): &KeyEntry| bucket_of(*key, count);
+        let bucket = |(key, _): &PrefixEntry| bucket_of(*key, count);
         entries.sort_unstable_by_key(|entry| (bucket(entry), *entry));
         let mut buckets = vec![Vec::new(); count];
         for own in entries.chunk_by(|one, next| bucket(one) == bucket(next)) {
@@ -96,7 +96,7 @@ impl RevsByKey {
             .map(|pair| pair[1].1)
     }
 
-    fn bucket_mut(&mut self, key: u64) -> &mut Vec<KeyEntry> {
+    fn bucket_mut(&mut self, key: u64) -> &mut Vec<PrefixEntry> {
         let at = bucket_of(key, self.buckets.len());
         &mut self.buckets[at]
     }
@@ -143,8 +143,8 @@ mod tests {
             loaded in prop::collection::btree_set((0u64..200, 0u64..4), 0..100),
             steps in prop::collection::vec((0u64..200, 0u64..4, prop::bool::weighted(0.7)), 1..800),
         ) {
-            let mut index = RevsByKey::of(loaded.iter().copied().collect());
-            let mut plain: BTreeSet<KeyEntry> = loaded;
+            let mut index = RevsByPrefix::from_entries(loaded.iter().copied().collect());
+            let mut plain: BTreeSet<PrefixEntry> = loaded;
             for (key, rev, inserts) in steps {
                 if inserts {
                     index.insert(&key.to_be_bytes(), rev);

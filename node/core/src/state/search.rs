@@ -2,7 +2,7 @@
 //! writers wait while a reader holds the lock.
 
 use super::State;
-use super::live::UserKey;
+use super::live::UserHash;
 use crate::codec::decode_head;
 use crate::domain::{LogIndex, Moment, Session, SessionStatus};
 
@@ -89,7 +89,7 @@ impl State {
         let [live, ended] = self
             .indexes
             .users
-            .newest_revs(UserKey::of(Some(user)), below);
+            .newest_revs(UserHash::for_user(Some(user)), below);
         let ended = ended.take(if with_ended { most } else { 0 });
         let mut revs: Vec<LogIndex> = live.take(most).chain(ended).collect();
         revs.sort_unstable_by(|one, other| other.cmp(one));
@@ -103,7 +103,7 @@ impl State {
     /// where an expired session is active until an entry records its ending.
     #[must_use]
     pub fn count_sessions_of_user(&self, user: &str, now: Moment) -> SessionCounts {
-        let user = UserKey::of(Some(user));
+        let user = UserHash::for_user(Some(user));
         let revs = || self.indexes.users.newest_revs(user, LogIndex::MAX);
         let newest = revs().into_iter().flat_map(|revs| revs.take(READ_MAX));
         let mut counts = SessionCounts::default();

@@ -32,7 +32,7 @@ struct Latch {
 }
 
 impl Latch {
-    fn of(all: usize) -> (Self, Receiver<()>) {
+    fn new(all: usize) -> (Self, Receiver<()>) {
         let (open, opened) = sync_channel(1);
         (
             Self {
@@ -62,7 +62,7 @@ pub(super) struct Gates {
 impl BenchRound {
     pub(super) fn new(jwt: String, verifiers: usize, clock: Clock) -> (Arc<Self>, Gates) {
         let ((armed, armed_opened), (heard, heard_opened)) =
-            (Latch::of(verifiers), Latch::of(verifiers));
+            (Latch::new(verifiers), Latch::new(verifiers));
         let said = (0..verifiers).map(|_| OnceLock::new()).collect();
         (
             Arc::new(Self {

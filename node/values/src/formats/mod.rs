@@ -28,7 +28,7 @@ pub(crate) enum Format {
 
 /// Finds the fields that matter. `None` if the value is damaged or in no known format.
 pub(crate) fn read<'a, 'n>(value: &'a [u8], names: Names<'n>) -> Option<(Format, Fields<'a, 'n>)> {
-    let format = Format::of(value);
+    let format = Format::detect(value);
     let fields = match format {
         Format::Gob => gob::read(value, names),
         Format::Json => json::read(value, names),
@@ -42,7 +42,7 @@ pub(crate) fn read<'a, 'n>(value: &'a [u8], names: Names<'n>) -> Option<(Format,
 
 impl Format {
     /// The first bytes tell the formats apart. No visitor can choose them.
-    fn of(value: &[u8]) -> Self {
+    fn detect(value: &[u8]) -> Self {
         match value {
             [b'{' | b'[', ..] => Self::Json,
             [0x80, 2..=5, ..] => Self::Pickle,

@@ -24,7 +24,7 @@ pub(crate) fn inspect(format: Format, mut fields: Fields, configured: &[String])
 }
 
 fn inspect_top(format: Format, fields: &Fields, configured: &[String]) -> Inspected {
-    let framework = Framework::of(format, fields);
+    let framework = Framework::detect(format, fields);
     let configured = configured
         .iter()
         .find_map(|name| user_id(configured_field(fields, name)?));
@@ -55,7 +55,7 @@ enum Framework {
 
 impl Framework {
     /// Several frameworks use JSON, msgpack or pickle. Their own fields tell them apart.
-    fn of(format: Format, fields: &Fields) -> Self {
+    fn detect(format: Format, fields: &Fields) -> Self {
         match format {
             Format::Php => return Self::Php,
             Format::Marshal => return Self::Rack,

@@ -43,7 +43,7 @@ fn changed(t: &mut Teller, index: u64, session: u8) {
 
 /// A JWT of bob's first session that names a change.
 fn newer(index: &str) -> Jwt {
-    Jwt::of("bob", 2, 20).claim("curfew_change", Some(index))
+    Jwt::valid("bob", 2, 20).claim("curfew_change", Some(index))
 }
 
 fn session(t: &mut Teller) {
@@ -82,7 +82,7 @@ fn listed(t: &mut Teller) {
 
 fn ended(t: &mut Teller) {
     t.jwts(&[
-        ("old", Jwt::of("bob", 2, 20).lives(-100, -10)),
+        ("old", Jwt::valid("bob", 2, 20).lives(-100, -10)),
         ("after 101", newer("101")),
     ]);
     t.begun(&A).at(200);

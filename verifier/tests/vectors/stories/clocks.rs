@@ -107,7 +107,7 @@ fn under_way(t: &mut Teller) {
 }
 
 fn suspended(t: &mut Teller) {
-    t.jwts(&[("late", Jwt::of("ada", 1, 10).lives(3_590, 3_890))]);
+    t.jwts(&[("late", Jwt::valid("ada", 1, 10).lives(3_590, 3_890))]);
     t.begun(&A);
     let waiting: String = (1..=8).map(|nth| A.beat(nth * 250)).collect();
     t.at(3_600_000)
@@ -127,8 +127,8 @@ fn suspended(t: &mut Teller) {
 fn slow(t: &mut Teller) {
     t.wall_off_ms = -600_000;
     t.jwts(&[
-        ("old", Jwt::of("ada", 1, 10).lives(-400, -100)),
-        ("future", Jwt::of("ada", 1, 10).lives(30, 330)),
+        ("old", Jwt::valid("ada", 1, 10).lives(-400, -100)),
+        ("future", Jwt::valid("ada", 1, 10).lives(30, 330)),
     ]);
     t.begun(&A)
         .verify("ada", Accepted)
@@ -149,7 +149,7 @@ fn slow(t: &mut Teller) {
 
 fn fast(t: &mut Teller) {
     t.wall_off_ms = 600_000;
-    t.jwts(&[("long", Jwt::of("ada", 1, 10).lives(-10, 3_590))]);
+    t.jwts(&[("long", Jwt::valid("ada", 1, 10).lives(-10, 3_590))]);
     t.begun(&A)
         .verify("ada", TokenExpired)
         .verify("long", Accepted);
@@ -162,7 +162,7 @@ fn fast(t: &mut Teller) {
 
 fn told(t: &mut Teller) {
     t.wall_off_ms = -600_000;
-    t.jwts(&[("short", Jwt::of("ada", 1, 10).lives(-10, 20))]);
+    t.jwts(&[("short", Jwt::valid("ada", 1, 10).lives(-10, 20))]);
     t.begun(&A);
     t.at(24_900)
         .stream(&A.beat(24_900))
@@ -189,7 +189,7 @@ fn told(t: &mut Teller) {
 
 fn told_drift(t: &mut Teller) {
     t.wall_off_ms = -600_000;
-    t.jwts(&[("short", Jwt::of("ada", 1, 10).lives(-10, 20))]);
+    t.jwts(&[("short", Jwt::valid("ada", 1, 10).lives(-10, 20))]);
     t.begun(&ScriptedNode {
         max_staleness_ms: 60_000,
         ..A
@@ -221,7 +221,7 @@ fn set_back(t: &mut Teller) {
         t0_ms: A.t0_ms - AHEAD_MS,
         ..A
     };
-    t.jwts(&[("short", Jwt::of("ada", 1, 10).lives(-10, 20))]);
+    t.jwts(&[("short", Jwt::valid("ada", 1, 10).lives(-10, 20))]);
     let keys = t.forge.jwks();
     t.jwks("all", keys);
     let nonce = t.ask();
@@ -277,17 +277,17 @@ fn edges(t: &mut Teller) {
             .to_string()
     };
     t.jwts(&[
-        ("ends", Jwt::of("ada", 1, 10).lives(-10, 10)),
-        ("begins", Jwt::of("ada", 1, 10).lives(10, 310)),
+        ("ends", Jwt::valid("ada", 1, 10).lives(-10, 10)),
+        ("begins", Jwt::valid("ada", 1, 10).lives(10, 310)),
         (
             "not-before",
-            Jwt::of("ada", 1, 10).claim("nbf", Some(&nbf(10))),
+            Jwt::valid("ada", 1, 10).claim("nbf", Some(&nbf(10))),
         ),
-        ("an-hour", Jwt::of("ada", 1, 10).lives(-10, 3_590)),
-        ("over-an-hour", Jwt::of("ada", 1, 10).lives(-10, 3_591)),
-        ("no-life", Jwt::of("ada", 1, 10).lives(0, 0)),
-        ("backwards", Jwt::of("ada", 1, 10).lives(1, 0)),
-        ("long-gone", Jwt::of("ada", 1, 10).lives(-1_000, -700)),
+        ("an-hour", Jwt::valid("ada", 1, 10).lives(-10, 3_590)),
+        ("over-an-hour", Jwt::valid("ada", 1, 10).lives(-10, 3_591)),
+        ("no-life", Jwt::valid("ada", 1, 10).lives(0, 0)),
+        ("backwards", Jwt::valid("ada", 1, 10).lives(1, 0)),
+        ("long-gone", Jwt::valid("ada", 1, 10).lives(-1_000, -700)),
     ]);
     t.begun(&A);
     t.verify("an-hour", Accepted)

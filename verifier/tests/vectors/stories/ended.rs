@@ -172,8 +172,8 @@ fn key(t: &mut Teller) {
 
 fn key_expired(t: &mut Teller) {
     t.jwts(&[
-        ("seen", Jwt::of("ada", 1, 10).lives(-10, 5)),
-        ("unseen", Jwt::of("ada", 1, 10).lives(-10, 6)),
+        ("seen", Jwt::valid("ada", 1, 10).lives(-10, 5)),
+        ("unseen", Jwt::valid("ada", 1, 10).lives(-10, 6)),
     ]);
     t.begun(&A).verify("seen", Accepted).at(200);
     told(t, 101, &[json!({"scope": "key", "kid": "k1"})]);
@@ -184,7 +184,7 @@ fn key_expired(t: &mut Teller) {
 }
 
 fn key_published(t: &mut Teller) {
-    t.jwts(&[("long", Jwt::of("ada", 1, 10).lives(-10, 3_000))]);
+    t.jwts(&[("long", Jwt::valid("ada", 1, 10).lives(-10, 3_000))]);
     t.begun(&A).verify("long", Accepted).at(200);
     let key = revocation(101, 200, 20_000, &json!({"scope": "key", "kid": "k1"}));
     t.stream(&A.to(101).revoked(&[key]))
@@ -247,7 +247,7 @@ fn several(t: &mut Teller) {
 }
 
 fn expired(t: &mut Teller) {
-    t.jwts(&[("old", Jwt::of("bob", 2, 20).lives(-310, -10))]);
+    t.jwts(&[("old", Jwt::valid("bob", 2, 20).lives(-310, -10))]);
     t.begun(&A).at(200);
     told(
         t,

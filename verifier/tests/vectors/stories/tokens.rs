@@ -35,7 +35,7 @@ pub(crate) const STORIES: &[(&str, &str, Tell)] = &[
 ];
 
 fn ada() -> Jwt {
-    Jwt::of("ada", 1, 10)
+    Jwt::valid("ada", 1, 10)
 }
 
 /// All JWTs of the story must be refused, except the usual ones and those whose name begins with

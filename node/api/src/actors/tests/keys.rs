@@ -3,8 +3,8 @@
 use super::*;
 use crate::actors::duties;
 use crate::actors::keys::successor;
-use curfew_core::command::{RotateKey, WithdrawKey};
-use curfew_core::domain::{KeyState, Keyring};
+use curfew_core::command::{RotateSigningKey, WithdrawSigningKey};
+use curfew_core::domain::{Keyring, SigningKeyState};
 
 impl House {
     fn keyring(&self) -> Arc<Keyring> {
@@ -54,7 +54,7 @@ async fn only_the_leader_rotates_when_due() {
         first.next().map(|key| &key.kid)
     );
     // The key that the keeper made can be opened, and will sign after the next rotation.
-    let opened = Keys::open(&second, &house.ring).unwrap();
+    let opened = SigningKeys::open(&second, &house.ring).unwrap();
     assert_eq!(opened.signing_kid(), second.signing().map(|key| &*key.kid));
 }
 
@@ -64,11 +64,13 @@ async fn leader_unpublishes_a_key_without_valid_jwts() {
     let rotate = successor(&Shortcut(house.proposer.clone()), house.ring.clone())
         .await
         .unwrap();
-    house.proposer.apply(Command::RotateKey(RotateKey {
-        generation: 1,
-        force: true,
-        next: rotate.next,
-    }));
+    house
+        .proposer
+        .apply(Command::RotateSigningKey(RotateSigningKey {
+            generation: 1,
+            force: true,
+            next: rotate.next,
+        }));
     let old = house.keyring().keys[0].clone();
     house.lead();
     let unpublished = old.unpublished_at.expect("it has ceased to sign");
@@ -76,7 +78,7 @@ async fn leader_unpublishes_a_key_without_valid_jwts() {
     house.keeper_duties().await;
     assert_eq!(
         house.keyring().get(&old.kid).map(|key| key.state),
-        Some(KeyState::Unpublished(()))
+        Some(SigningKeyState::Unpublished(()))
     );
 }
 
@@ -88,11 +90,13 @@ async fn private_key_is_deleted_after_its_last_use() {
         .await
         .unwrap();
     let (old, next) = (house.keyring().keys[0].kid.clone(), made.next.kid.clone());
-    house.proposer.apply(Command::RotateKey(RotateKey {
-        generation: 1,
-        force: true,
-        next: made.next,
-    }));
+    house
+        .proposer
+        .apply(Command::RotateSigningKey(RotateSigningKey {
+            generation: 1,
+            force: true,
+            next: made.next,
+        }));
     house.lead();
     let has_private = |kid: &str| {
         !house
@@ -116,7 +120,8 @@ async fn private_key_is_deleted_after_its_last_use() {
         generation,
         "there is nothing more to delete"
     );
-    let opened = Keys::open(&house.keyring(), &house.ring).expect("the keyring opens without it");
+    let opened =
+        SigningKeys::open(&house.keyring(), &house.ring).expect("the keyring opens without it");
     assert_eq!(
         opened.signing_kid(),
         house.keyring().signing().map(|key| &*key.kid)
@@ -135,7 +140,7 @@ async fn overtaken_leader_does_not_rotate_again() {
         .first
         .lock()
         .unwrap()
-        .push(Command::RotateKey(RotateKey {
+        .push(Command::RotateSigningKey(RotateSigningKey {
             generation: 1,
             force: false,
             next: others.next,
@@ -148,7 +153,7 @@ async fn overtaken_leader_does_not_rotate_again() {
             .commands
             .borrow()
             .iter()
-            .any(|command| matches!(command, Command::RotateKey(_))),
+            .any(|command| matches!(command, Command::RotateSigningKey(_))),
         "it has tried"
     );
     assert_eq!(
@@ -166,15 +171,15 @@ async fn new_jwt_uses_the_successor_of_withdrawn_key() {
     let made = successor(&Shortcut(house.proposer.clone()), house.ring.clone())
         .await
         .unwrap();
-    let withdraw = WithdrawKey {
+    let withdraw = WithdrawSigningKey {
         generation: made.keyring.generation,
         kid: before.kid.to_string(),
         next: made.next,
         reason: None,
     };
-    house.proposer.apply(Command::WithdrawKey(withdraw));
+    house.proposer.apply(Command::WithdrawSigningKey(withdraw));
     house.keys.store(Some(Arc::new(
-        Keys::open(&house.keyring(), &house.ring).unwrap(),
+        SigningKeys::open(&house.keyring(), &house.ring).unwrap(),
     )));
     let after = house.jwt(&session).await.unwrap();
     assert_eq!(
@@ -197,10 +202,10 @@ async fn jwt_left_by_old_key_is_not_reused() {
         &Policy::default(),
         [[3; 12], [4; 12]],
     );
-    house
-        .keys
-        .store(Some(Arc::new(Keys::open(&other, &house.ring).unwrap())));
-    house.actors.told(&[Event::Keys]);
+    house.keys.store(Some(Arc::new(
+        SigningKeys::open(&other, &house.ring).unwrap(),
+    )));
+    house.actors.told(&[Event::SigningKeys]);
     house
         .actors
         .shared

@@ -139,7 +139,7 @@ impl PolicyChange {
     /// Names the member that is unknown or invalid.
     pub(super) fn read(body: JsonObject) -> Result<Self, Problem> {
         if !body.has("policy") {
-            return Self::of(body.read()?);
+            return Self::from_request(body.read()?);
         }
         let PolicyDocument {
             policy,
@@ -150,11 +150,11 @@ impl PolicyChange {
         Ok(Self {
             version,
             dry_run: dry_run.unwrap_or(false),
-            ..Self::of(policy)?
+            ..Self::from_request(policy)?
         })
     }
 
-    fn of(request: PolicyRequest) -> Result<Self, Problem> {
+    fn from_request(request: PolicyRequest) -> Result<Self, Problem> {
         let PolicyRequest {
             dry_run,
             settings,

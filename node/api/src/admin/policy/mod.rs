@@ -19,7 +19,7 @@ pub(crate) use change::PolicyRequest;
 use curfew_core::command::{
     Command, Outcome, Refusal, SetAuditEntriesMax, SetIssuer, SetJwtTyp, SetPolicy, SetSettings,
 };
-use curfew_core::domain::{JwtTyp, KeyRecord, LogIndex, Moment, Policy, PolicyInForce};
+use curfew_core::domain::{JwtTyp, LogIndex, Moment, Policy, PolicyInForce, SigningKeyRecord};
 use curfew_core::state::State;
 pub use settings::NamedSettings;
 pub(crate) use settings::SettingList;
@@ -45,7 +45,7 @@ impl ReadRequest for ShowPolicy {
     }
 
     fn decide(&self, _: &Call, state: &State, _: Moment) -> Result<CurrentPolicy, Problem> {
-        CurrentPolicy::of(state)
+        CurrentPolicy::from_state(state)
     }
 
     fn answer(&self, call: &Call, seen: CurrentPolicy) -> HandlerResult {
@@ -160,10 +160,10 @@ pub(crate) struct CurrentPolicy {
 
 impl CurrentPolicy {
     fn now(shared: &ApiContext) -> Result<Self, Problem> {
-        Self::of(&shared.cluster.view().read())
+        Self::from_state(&shared.cluster.view().read())
     }
 
-    fn of(state: &State) -> Result<Self, Problem> {
+    fn from_state(state: &State) -> Result<Self, Problem> {
         let issuer = state.issuer().ok_or_else(problems::not_formed)?.to_owned();
         let (jwt_typ, audit_entries_max) = (state.jwt_typ(), state.audit_chain().entries_max);
         Ok(Self {
@@ -176,7 +176,7 @@ impl CurrentPolicy {
     }
 
     fn answer(&self, position: String) -> PolicyAnswer<'_> {
-        PolicyAnswer::of(
+        PolicyAnswer::new(
             &self.in_force,
             &self.issuer,
             self.jwt_typ,
@@ -240,7 +240,7 @@ impl CurrentPolicy {
 
     /// The command that makes the change. A change of a single record has a command of its own,
     /// because members with earlier releases cannot read `SetSettings`.
-    fn command(&self, wanted: &Self, next: Option<KeyRecord>) -> Command {
+    fn command(&self, wanted: &Self, next: Option<SigningKeyRecord>) -> Command {
         let expected_version = self.in_force.version;
         let policy = SetPolicy {
             expected_version,
@@ -292,7 +292,7 @@ async fn next_key(
     shared: &ApiContext,
     present: &Policy,
     wanted: &Policy,
-) -> Result<Option<KeyRecord>, Problem> {
+) -> Result<Option<SigningKeyRecord>, Problem> {
     if present.jwt_alg == wanted.jwt_alg {
         return Ok(None);
     }

@@ -29,14 +29,14 @@ pub(crate) struct PolicyAnswer<'a> {
 }
 
 impl<'a> PolicyAnswer<'a> {
-    pub(super) fn of(
+    pub(super) fn new(
         in_force: &'a PolicyInForce,
         issuer: &'a str,
         jwt_typ: JwtTyp,
         audit_entries_max: u64,
         position: String,
     ) -> Self {
-        let lingering = in_force.lingering.iter().map(LingeringShape::of).collect();
+        let lingering = in_force.lingering.iter().map(LingeringShape::new).collect();
         let policy = PolicyShape {
             policy: &in_force.policy,
             issuer,
@@ -108,7 +108,7 @@ struct LingeringShape {
 }
 
 impl LingeringShape {
-    fn of(lingering: &Lingering) -> Self {
+    fn new(lingering: &Lingering) -> Self {
         let Lingering {
             until,
             leeway_seconds,
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn policy_is_shown_with_configuration_names() {
-        let shown = json!(PolicyAnswer::of(
+        let shown = json!(PolicyAnswer::new(
             &PolicyInForce::first(Policy::default(), Moment(1_000)),
             "https://id.example",
             JwtTyp::AccessToken(()),

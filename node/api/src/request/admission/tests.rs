@@ -2,7 +2,7 @@
 
 use super::*;
 use actix_web::http::header::HeaderValue;
-use curfew_core::domain::{ApiKeyId, PreviousKey};
+use curfew_core::domain::{ApiKeyId, PreviousApiKey};
 
 const KEY: &str = "a-root-key-of-at-least-32-characters";
 
@@ -53,7 +53,7 @@ fn cluster_root_key_replaces_the_nodes_own() {
         tokens::hash_key("another-root-key-of-32-characters!!"),
     );
     let identify = |cluster_root, own_root| {
-        let known = KeyLookup {
+        let known = ApiKeyLookup {
             cluster_root,
             own_root,
             api_key: None,
@@ -105,7 +105,7 @@ fn expired_and_replaced_keys_are_refused() {
         application: "billing".to_owned(),
         scopes: ApiScopes::NONE.with(ApiScope::SessionsRead).bits(),
         hash: hash("present"),
-        previous: Some(PreviousKey {
+        previous: Some(PreviousApiKey {
             hash: hash("previous"),
             until: Moment(2_000),
         }),
@@ -116,7 +116,7 @@ fn expired_and_replaced_keys_are_refused() {
         created_by: "root".to_owned(),
     });
     let identify = |text: &str, now| {
-        let known = KeyLookup {
+        let known = ApiKeyLookup {
             cluster_root: Some(hash(KEY)),
             own_root: None,
             api_key: Some(key.clone()),

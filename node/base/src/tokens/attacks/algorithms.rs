@@ -5,13 +5,13 @@ use super::{ALG, Corpus, NOT_COMPACT, SIGNATURE, der, jws};
 use crate::tokens::fixtures::{
     NOW, claims, encode, expect, header_of, keyring_of, keys_of, object, ring, sign, with, without,
 };
-use crate::tokens::{Keys, MintError};
+use crate::tokens::{MintError, SigningKeys};
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{RSA_PKCS1_SHA512, RSA_PSS_SHA256, RsaEncoding, RsaKeyPair};
 use aws_lc_rs::{hmac, rsa};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use curfew_core::domain::{Alg, KeyState, Keyring};
+use curfew_core::domain::{Alg, Keyring, SigningKeyState};
 use curfew_verifier::jwt::JwsError;
 use serde_json::Value;
 
@@ -43,7 +43,7 @@ fn group_1_alg() {
         "EdDSA",
     ];
     for own in Alg::ALL {
-        let mut corpus = Corpus::of(own);
+        let mut corpus = Corpus::for_alg(own);
         for alg in names.into_iter().filter(|name| *name != own.name()) {
             corpus.header("alg", &format!("\"{alg}\""), ALG);
             let unsigned = format!(
@@ -69,7 +69,7 @@ fn group_1_alg() {
 #[test]
 fn group_2_public_key_used_as_shared_secret() {
     for own in Alg::ALL {
-        let mut corpus = Corpus::of(own);
+        let mut corpus = Corpus::for_alg(own);
         let pem = corpus.keys.pem(&corpus.kid).unwrap().to_owned();
         let spki = spki(&pem);
         let jwks = corpus.keys.jwks().to_owned();
@@ -133,10 +133,10 @@ fn token_passes_only_under_its_own_key() {
     };
     for alg in Alg::ALL {
         let mut key = keyring_of(alg).keys[0].clone();
-        key.state = KeyState::Verifying(());
+        key.state = SigningKeyState::Verifying(());
         keyring.keys.push(key);
     }
-    let together = Keys::open(&keyring, &ring()).unwrap();
+    let together = SigningKeys::open(&keyring, &ring()).unwrap();
     let mut passed = 0;
     for signer in Alg::ALL {
         let keys = keys_of(signer);
@@ -169,7 +169,11 @@ fn token_passes_only_under_its_own_key() {
         &crate::tokens::fixtures::session(),
         &curfew_core::domain::Policy::default(),
     ));
-    assert_eq!(nobody.unwrap_err(), MintError::NoKey, "none of them signs");
+    assert_eq!(
+        nobody.unwrap_err(),
+        MintError::NoSigningKey,
+        "none of them signs"
+    );
 }
 
 /// Replaces the signature of a valid token by each forged one. Every result must be refused.
@@ -219,7 +223,7 @@ pub(super) const P256_ORDER: [u8; 32] = [
 fn group_11_signatures_of_p256() {
     let zero = [0; 32];
     let one = [&[0; 31][..], &[1]].concat();
-    all_forged(Corpus::of(Alg::Es256(())), |good| {
+    all_forged(Corpus::for_alg(Alg::Es256(())), |good| {
         let (r, s) = good.split_at(32);
         vec![
             ("r is 0", [&zero[..], s].concat()),
@@ -246,7 +250,7 @@ fn group_11_signatures_of_ed25519() {
     // The neutral element has a small order. Some verifiers accept one signature with it for every
     // message.
     let neutral = [&[1][..], &[0; 31]].concat();
-    all_forged(Corpus::of(Alg::EdDsa(())), |good| {
+    all_forged(Corpus::for_alg(Alg::EdDsa(())), |good| {
         let (r, s) = good.split_at(32);
         vec![
             ("s + L, the other s", [r, &plus(s, &ED25519_ORDER)].concat()),
@@ -275,7 +279,7 @@ fn group_11_signatures_of_rsa() {
     let record = &keyring_of(Alg::Rs256(())).keys[0];
     let private =
         RsaKeyPair::from_pkcs8(&ring().unwrap(&record.kid, &record.wrapped).unwrap()).unwrap();
-    let corpus = Corpus::of(Alg::Rs256(()));
+    let corpus = Corpus::for_alg(Alg::Rs256(()));
     let good = corpus.good();
     let message = good.rsplit_once('.').unwrap().0.to_owned();
     let signed = |padding: &'static dyn RsaEncoding| {
@@ -302,7 +306,7 @@ fn group_11_signatures_of_rsa() {
     });
 }
 
-fn modulus(keys: &Keys) -> Vec<u8> {
+fn modulus(keys: &SigningKeys) -> Vec<u8> {
     let set: Value = serde_json::from_str(keys.jwks()).unwrap();
     URL_SAFE_NO_PAD
         .decode(set["keys"][0]["n"].as_str().unwrap())
@@ -317,10 +321,10 @@ fn rsa_key_of_another_size_does_not_open() {
     let larger = rsa::KeyPair::generate(rsa::KeySize::Rsa3072).unwrap();
     use aws_lc_rs::signature::KeyPair as _;
     keyring.keys[0].public = larger.public_key().as_ref().to_vec();
-    let error = Keys::open(&keyring, &ring()).unwrap_err();
+    let error = SigningKeys::open(&keyring, &ring()).unwrap_err();
     assert_eq!(
         error,
-        crate::tokens::KeyError::Public(keyring.keys[0].kid.clone())
+        crate::tokens::SigningKeyError::Public(keyring.keys[0].kid.clone())
     );
     assert_eq!(keyring.keys[0].created_at, NOW);
 }

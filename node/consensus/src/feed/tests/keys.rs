@@ -7,7 +7,7 @@ impl FeedNode {
     fn keys_changed(&mut self) -> LogIndex {
         let session = session_of(self.view.read().last_applied() + 1);
         let (index, _, _) = self.applied(start(session));
-        self.hub.publish(index, &[Event::Keys]);
+        self.hub.publish(index, &[Event::SigningKeys]);
         index
     }
 }

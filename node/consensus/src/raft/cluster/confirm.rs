@@ -79,7 +79,7 @@ pub struct Confirmable {
 impl Confirmable {
     /// Describes a write that this node has proposed.
     #[must_use]
-    pub fn of(done: &Done) -> Self {
+    pub fn from_done(done: &Done) -> Self {
         Self {
             index: done.index,
             known: done.known,
@@ -283,7 +283,7 @@ impl Confirmations {
         } else {
             self.followers
                 .last_counts()
-                .of(node_id, what.known, what.lease_bound_ms)
+                .estimate(node_id, what.known, what.lease_bound_ms)
         };
         counts.map(|Followers { bounded, accepting }| Report {
             waiting: bounded,
@@ -298,7 +298,7 @@ impl Confirmations {
     fn unbounded_verifiers(&self, nodes: &[NodeConfirmed], index: LogIndex) -> UnboundedVerifiers {
         let state = self.local.view.read();
         let behind = (state.last_applied() < index).then(|| self.local.node_id());
-        UnboundedVerifiers::of(nodes, state.accepting(), behind)
+        UnboundedVerifiers::collect(nodes, state.accepting(), behind)
     }
 
     /// Collects reports until this node has applied the index, or until the timer expires.

@@ -208,7 +208,7 @@ impl UnboundedVerifiers {
     /// Combines the reports of the nodes with the API keys that this node knows. `behind` is the id
     /// of this node if it has not applied the revocation: then there may be further keys.
     #[must_use]
-    pub(crate) fn of<'a>(
+    pub(crate) fn collect<'a>(
         nodes: &[NodeConfirmed],
         keys: impl Iterator<Item = &'a Arc<Accepting>> + Clone,
         behind: Option<NodeId>,
@@ -329,7 +329,7 @@ mod tests {
         nodes: &[NodeConfirmed],
         keys: &[Arc<Accepting>],
     ) -> Vec<(NodeId, String, WhyUnvouched)> {
-        let all = UnboundedVerifiers::of(nodes, keys.iter(), None);
+        let all = UnboundedVerifiers::collect(nodes, keys.iter(), None);
         assert_eq!(all.more, 0);
         all.groups
             .into_iter()
@@ -390,7 +390,7 @@ mod tests {
 
     #[test]
     fn node_that_is_behind_reports_unknown_keys() {
-        let all = UnboundedVerifiers::of(
+        let all = UnboundedVerifiers::collect(
             &[applied(1, u64::MAX), applied(3, 1)],
             keys()[..1].iter(),
             Some(3),
@@ -421,7 +421,7 @@ mod tests {
         };
         let keys: Vec<_> = (0..100).map(key).collect();
         let silent = |node_id| NodeConfirmed::unconfirmed(node_id, NodeReply::Silent, None);
-        let all = UnboundedVerifiers::of(&[silent(1), silent(2)], keys.iter(), None);
+        let all = UnboundedVerifiers::collect(&[silent(1), silent(2)], keys.iter(), None);
         assert_eq!(
             (all.groups.len(), all.more),
             (UNVOUCHED_MAX, 200 - UNVOUCHED_MAX as u64)

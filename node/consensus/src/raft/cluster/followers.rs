@@ -86,7 +86,7 @@ impl LastCounts {
     /// A node sends a read-index request, with its numbers, before it gives a lease. So a member
     /// that was silent for longer than a lease has no verifiers with a valid lease. Verifiers that
     /// accept while stale still count.
-    pub(crate) fn of(
+    pub(crate) fn estimate(
         &self,
         id: NodeId,
         moment: BootTime,
@@ -235,7 +235,10 @@ mod tests {
         let mut last = LastCounts::new(at(0));
         last.note(2, SEVEN, at(10_000));
         assert_eq!(
-            (last.of(2, at(10_000), 2_000), last.of(2, at(13_001), 2_000)),
+            (
+                last.estimate(2, at(10_000), 2_000),
+                last.estimate(2, at(13_001), 2_000)
+            ),
             (Some(SEVEN), Some(SEVEN))
         );
         let accepting = Followers {
@@ -243,7 +246,7 @@ mod tests {
             accepting: 1,
         };
         assert_eq!(
-            last.of(2, at(13_002), 2_000),
+            last.estimate(2, at(13_002), 2_000),
             Some(accepting),
             "nothing bounds those that accept while stale"
         );
@@ -253,7 +256,10 @@ mod tests {
     fn unheard_member_is_unknown_for_one_lease() {
         let last = LastCounts::new(at(10_000));
         assert_eq!(
-            (last.of(2, at(13_001), 2_000), last.of(2, at(13_002), 2_000)),
+            (
+                last.estimate(2, at(13_001), 2_000),
+                last.estimate(2, at(13_002), 2_000)
+            ),
             (None, Some(Followers::default()))
         );
     }

@@ -8,7 +8,7 @@ use crate::raft::peers::local::Local;
 use crate::raft::peers::wire::MemberFacts;
 use curfew_base::dice;
 use curfew_base::secret::{UnwrapError, hex};
-use curfew_core::command::RewrapKeys;
+use curfew_core::command::RewrapSigningKeys;
 use curfew_core::domain::NodeId;
 
 /// The ids of the cluster secrets that each member has announced; `None` for a member that was not
@@ -23,7 +23,7 @@ pub struct Rewrap {
     /// The ids of these keys.
     pub kids: Vec<String>,
     /// The command to propose. It wraps no key if all of them are already wrapped with that secret.
-    pub command: RewrapKeys,
+    pub command: RewrapSigningKeys,
     /// The secrets that each member has announced.
     pub holders: Holders,
 }
@@ -183,7 +183,7 @@ pub(crate) async fn rewrap(
     Ok(Rewrap {
         secret_id,
         kids,
-        command: RewrapKeys {
+        command: RewrapSigningKeys {
             generation: keyring.generation,
             wrapped,
         },

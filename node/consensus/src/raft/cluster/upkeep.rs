@@ -291,7 +291,7 @@ mod tests {
     use super::*;
     use crate::raft::testing::{PATIENCE, Plan, TestNode, root_key_of, wait_for};
     use curfew_base::clock::Clock;
-    use curfew_core::domain::KeyHash;
+    use curfew_core::domain::SecretHash;
     use std::sync::atomic::{AtomicBool, Ordering};
 
     /// Forms a cluster of three, and moves the leadership to node 2. A node can make the root key
@@ -314,7 +314,7 @@ mod tests {
     }
 
     /// Lets the nodes with these flags make the root key. Returns its hash, as `node` knows it.
-    async fn root_key(node: &TestNode, can_init: &[Arc<AtomicBool>]) -> Option<KeyHash> {
+    async fn root_key(node: &TestNode, can_init: &[Arc<AtomicBool>]) -> Option<SecretHash> {
         for flag in can_init {
             flag.store(true, Ordering::Relaxed);
         }

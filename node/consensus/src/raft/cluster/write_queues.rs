@@ -352,7 +352,7 @@ fn grows(command: &Command) -> bool {
         Command::Start(_)
             | Command::Patch(_)
             | Command::Extend(_)
-            | Command::PutUnderKey(_)
+            | Command::StoreSession(_)
             | Command::PutData(_)
     )
 }

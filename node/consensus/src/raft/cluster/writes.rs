@@ -100,7 +100,7 @@ impl Writes {
                 ProposalResult::Done((index, Outcome::Refused(Refusal::CommandTooOld(()))))
                     if !redrawn
                         && !perhaps_done
-                        && !matches!(request.command, Command::PutUnderKey(_)) =>
+                        && !matches!(request.command, Command::StoreSession(_)) =>
                 {
                     redrawn = true;
                     let _ = timeout(
@@ -281,7 +281,7 @@ impl Writes {
 }
 
 fn revokes(command: &Command) -> bool {
-    matches!(command, Command::Revoke(_) | Command::WithdrawKey(_))
+    matches!(command, Command::Revoke(_) | Command::WithdrawSigningKey(_))
 }
 
 /// Whether the outcome holds for all attempts under the same id, not only for the last one.

@@ -168,19 +168,19 @@ struct MembershipForm<M> {
 
 /// A member, as the first releases encoded it.
 #[derive(Serialize, Deserialize)]
-struct KeylessMember {
+struct MemberWithoutNodeKey {
     peer: String,
     api: String,
     store_uuid: StoreUuid,
 }
 
-impl From<KeylessMember> for Member {
+impl From<MemberWithoutNodeKey> for Member {
     fn from(
-        KeylessMember {
+        MemberWithoutNodeKey {
             peer,
             api,
             store_uuid,
-        }: KeylessMember,
+        }: MemberWithoutNodeKey,
     ) -> Self {
         Self {
             peer,
@@ -194,21 +194,21 @@ impl From<KeylessMember> for Member {
 
 /// A member without its promotion. Used as long as every promotion has the default value.
 #[derive(Serialize, Deserialize)]
-struct KeyedMember {
+struct MemberWithNodeKey {
     peer: String,
     api: String,
     store_uuid: StoreUuid,
     key: Option<NodeKeyHash>,
 }
 
-impl From<KeyedMember> for Member {
+impl From<MemberWithNodeKey> for Member {
     fn from(
-        KeyedMember {
+        MemberWithNodeKey {
             peer,
             api,
             store_uuid,
             key,
-        }: KeyedMember,
+        }: MemberWithNodeKey,
     ) -> Self {
         Self {
             peer,
@@ -220,7 +220,7 @@ impl From<KeyedMember> for Member {
     }
 }
 
-impl From<Member> for KeyedMember {
+impl From<Member> for MemberWithNodeKey {
     fn from(
         Member {
             peer,
@@ -267,7 +267,7 @@ pub(crate) fn encode_membership(membership: &Membership<NodeId, Member>) -> Byte
         .nodes()
         .all(|(_, member)| member.promotion == Promotion::default())
     {
-        encode::<KeyedMember>(WITH_KEYS, membership)
+        encode::<MemberWithNodeKey>(WITH_KEYS, membership)
     } else {
         encode::<Member>(WITH_PROMOTIONS, membership)
     }
@@ -300,8 +300,8 @@ pub(crate) fn decode_membership(bytes: &[u8]) -> Result<Membership<NodeId, Membe
     }
     let decoded = match bytes.split_first() {
         Some((&WITH_PROMOTIONS, rest)) => decode::<Member>(rest),
-        Some((&WITH_KEYS, rest)) => decode::<KeyedMember>(rest),
-        _ => decode::<KeylessMember>(bytes),
+        Some((&WITH_KEYS, rest)) => decode::<MemberWithNodeKey>(rest),
+        _ => decode::<MemberWithoutNodeKey>(bytes),
     };
     let form = decoded.map_err(|error| error.to_string())?;
     if form.configs.is_empty() {
@@ -418,7 +418,7 @@ mod tests {
 
     #[test]
     fn membership_without_keys_is_read() {
-        let member = |n: u8| KeylessMember {
+        let member = |n: u8| MemberWithoutNodeKey {
             peer: format!("127.0.0.1:{n}"),
             api: format!("127.0.0.1:1{n}"),
             store_uuid: StoreUuid([n; 16]),

@@ -150,7 +150,7 @@ async fn initiate(
     let theirs: Hello = receive(&mut frames).await?;
     let key = common_key(&local.secret, &mine, &theirs)?;
     check_key(&theirs, shown)?;
-    let mut transcript = Transcript::of(&binding, &mine, &theirs);
+    let mut transcript = Transcript::new(&binding, &mine, &theirs);
     let proof: Proof = receive(&mut frames).await?;
     if !key.verify(&transcript.and(ANSWERS, &proof.needs), &proof.tag) {
         return Err(unproven(&theirs));
@@ -197,7 +197,7 @@ async fn respond(local: &Local, secured: Secured) -> Result<ProvenPeer, WireErro
     send(&mut frames, &mine).await?;
     let key = common_key(&local.secret, &mine, &theirs)?;
     check_key(&theirs, shown)?;
-    let mut transcript = Transcript::of(&binding, &theirs, &mine);
+    let mut transcript = Transcript::new(&binding, &theirs, &mine);
     let needs = needs(local);
     let tag = key.prove(&transcript.and(ANSWERS, &needs));
     send(
@@ -365,7 +365,7 @@ struct Transcript(Vec<u8>);
 impl Transcript {
     /// Starts with the binding of the TLS connection, so that a relay cannot use a proof on another
     /// connection.
-    fn of(binding: &[u8; 32], dialler: &Hello, answerer: &Hello) -> Self {
+    fn new(binding: &[u8; 32], dialler: &Hello, answerer: &Hello) -> Self {
         let mut transcript = Self(Vec::new());
         transcript.add(binding);
         transcript.add(&codec::encode(dialler));
@@ -844,18 +844,18 @@ mod tests {
         let key = common_key(&both, &dialler, &answerer).expect("the same ring");
         let needs = needing(7, &strong.ids());
         let answered =
-            key.prove(&Transcript::of(&BINDING, &dialler, &answerer).and(ANSWERS, &needs));
+            key.prove(&Transcript::new(&BINDING, &dialler, &answerer).and(ANSWERS, &needs));
         assert!(key.verify(
-            &Transcript::of(&BINDING, &dialler, &answerer).and(ANSWERS, &needs),
+            &Transcript::new(&BINDING, &dialler, &answerer).and(ANSWERS, &needs),
             &answered
         ));
         // Reflected: a relay returns a proof to its sender, as the other side's proof.
         assert!(!key.verify(
-            &Transcript::of(&BINDING, &dialler, &answerer).and(DIALS, &needs),
+            &Transcript::new(&BINDING, &dialler, &answerer).and(DIALS, &needs),
             &answered
         ));
         assert!(!key.verify(
-            &Transcript::of(&BINDING, &answerer, &dialler).and(ANSWERS, &needs),
+            &Transcript::new(&BINDING, &answerer, &dialler).and(ANSWERS, &needs),
             &answered
         ));
         // Downgraded: a relay removes an id from a hello, so that only the other, leaked secret is
@@ -866,14 +866,14 @@ mod tests {
         };
         let leaked = common_key(&strong, &answerer, &weaker).expect("one in common");
         let forged =
-            leaked.prove(&Transcript::of(&BINDING, &weaker, &answerer).and(ANSWERS, &needs));
+            leaked.prove(&Transcript::new(&BINDING, &weaker, &answerer).and(ANSWERS, &needs));
         assert!(!key.verify(
-            &Transcript::of(&BINDING, &dialler, &answerer).and(ANSWERS, &needs),
+            &Transcript::new(&BINDING, &dialler, &answerer).and(ANSWERS, &needs),
             &forged
         ));
         // Relayed: the same messages on another TLS connection.
         assert!(!key.verify(
-            &Transcript::of(&[8; 32], &dialler, &answerer).and(ANSWERS, &needs),
+            &Transcript::new(&[8; 32], &dialler, &answerer).and(ANSWERS, &needs),
             &answered
         ));
         // Replayed: the nonce is another one. Then: the needs are not those that were sent.
@@ -882,18 +882,18 @@ mod tests {
             ..dialler.clone()
         };
         assert!(!key.verify(
-            &Transcript::of(&BINDING, &again, &answerer).and(ANSWERS, &needs),
+            &Transcript::new(&BINDING, &again, &answerer).and(ANSWERS, &needs),
             &answered
         ));
         assert!(!key.verify(
-            &Transcript::of(&BINDING, &dialler, &answerer).and(ANSWERS, &needing(7, &[])),
+            &Transcript::new(&BINDING, &dialler, &answerer).and(ANSWERS, &needing(7, &[])),
             &answered
         ));
         // Both proofs of one handshake: the second also covers the needs of the first.
-        let mut transcript = Transcript::of(&BINDING, &dialler, &answerer);
+        let mut transcript = Transcript::new(&BINDING, &dialler, &answerer);
         let _ = transcript.and(ANSWERS, &needs);
         let dialled = key.prove(&transcript.and(DIALS, &needs));
-        let mut other = Transcript::of(&BINDING, &dialler, &answerer);
+        let mut other = Transcript::new(&BINDING, &dialler, &answerer);
         let _ = other.and(ANSWERS, &needing(8, &[]));
         assert!(!key.verify(&other.and(DIALS, &needs), &dialled));
     }

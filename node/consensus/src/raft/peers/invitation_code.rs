@@ -4,7 +4,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use curfew_core::codec;
-use curfew_core::domain::{ClusterId, InvitationId, KeyHash};
+use curfew_core::domain::{ClusterId, InvitationId, SecretHash};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -33,14 +33,14 @@ pub struct InvitationCode {
 impl InvitationCode {
     /// The hash of the secret, which the cluster stores.
     #[must_use]
-    pub fn hash(&self) -> KeyHash {
+    pub fn hash(&self) -> SecretHash {
         hash_of(&self.secret)
     }
 }
 
 /// The hash of an invitation's secret.
-pub(crate) fn hash_of(secret: &[u8; 32]) -> KeyHash {
-    KeyHash(
+pub(crate) fn hash_of(secret: &[u8; 32]) -> SecretHash {
+    SecretHash(
         digest(&SHA256, secret)
             .as_ref()
             .try_into()

@@ -13,7 +13,7 @@ use super::wire::{
 };
 use aws_lc_rs::hmac;
 use curfew_base::clock::wait::{Deadline, sleep};
-use curfew_core::domain::{ClusterId, InvitationId, KeyHash, NodeId, NodeKeyHash, StoreUuid};
+use curfew_core::domain::{ClusterId, InvitationId, NodeId, NodeKeyHash, SecretHash, StoreUuid};
 use curfew_core::tagged;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -86,7 +86,7 @@ pub struct Admitted {
     pub members: Vec<String>,
 }
 
-fn prove(hash: &KeyHash, binding: &[u8; 32]) -> hmac::Tag {
+fn prove(hash: &SecretHash, binding: &[u8; 32]) -> hmac::Tag {
     let key = hmac::Key::new(hmac::HMAC_SHA256, &hash.0);
     hmac::sign(&key, &[LABEL, binding].concat())
 }

@@ -40,7 +40,7 @@ pub(crate) async fn serve<H: Handler>(server: Arc<Server<H>>, listener: std::net
         Ok(listener) => listener,
         Err(error) => return tracing::error!(%error, "the peer listener cannot be used"),
     };
-    let share = Shares::of(open_files::limit(), Workers::default()).peer;
+    let share = Shares::divide(open_files::limit(), Workers::default()).peer;
     let mut handshakes = Handshakes {
         max: (share / 4).clamp(*HANDSHAKES.start(), *HANDSHAKES.end()),
         running: VecDeque::new(),

@@ -22,7 +22,7 @@ pub(super) struct Placement {
 }
 
 impl Placement {
-    pub(super) fn of(db: &Database) -> Result<Self, StoreError> {
+    pub(super) fn read(db: &Database) -> Result<Self, StoreError> {
         Ok(Self {
             wide: layout::wide(db)?,
             highest: HashMap::new(),

@@ -33,7 +33,7 @@ impl Rows {
         health: Health,
         directory: Directory,
     ) -> Result<Self, StoreError> {
-        let (placement, written) = (Placement::of(&db)?, layout::meta(&db)?.last_applied);
+        let (placement, written) = (Placement::read(&db)?, layout::meta(&db)?.last_applied);
         Ok(Self {
             db: Arc::new(db),
             placement,

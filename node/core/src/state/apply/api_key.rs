@@ -5,7 +5,7 @@ use super::remember::CommandResult;
 use crate::command::{
     CreateApiKey, Event, NoteApiKeys, Outcome, Refusal, RevokeApiKey, RotateApiKey,
 };
-use crate::domain::{ApiKey, ApiKeyId, KeyHash, Moment, ROOT_KEY_NAME};
+use crate::domain::{ApiKey, ApiKeyId, Moment, ROOT_KEY_NAME, SecretHash};
 use crate::state::rows::StoredOutcome;
 use crate::state::{
     API_KEY_NOTE_INTERVAL_MS, API_KEY_OVERLAP_MAX_MS, API_KEYS_MAX, API_KEYS_NOTED_MAX, State,
@@ -104,7 +104,7 @@ impl State {
     }
 
     /// Whether a key with this hash exists, including the root key.
-    fn is_taken(&self, hash: &KeyHash) -> bool {
+    fn is_taken(&self, hash: &SecretHash) -> bool {
         self.root_key() == Some(hash) || self.api_key_by_hash(hash).is_some()
     }
 

@@ -36,7 +36,7 @@ impl State {
         self.tables
             .root_key
             .put(RootKey { hash: root_key }, &mut self.ledger);
-        self.ledger.tell(Event::Keys);
+        self.ledger.tell(Event::SigningKeys);
         Outcome::Done(())
     }
 

@@ -6,8 +6,9 @@ use super::Entry;
 use super::keys::{begun, withdrawn};
 use crate::command::{Event, Refusal};
 use crate::domain::{
-    AllScope, Cause, Ending, Expired, KeyRecord, KeyScope, Keyring, Moment, Revocation,
-    RevocationEntry, RevocationScope, Session, SessionDeadline, SessionId, SessionStatus,
+    AllScope, Cause, Ending, Expired, Keyring, Moment, Revocation, RevocationEntry,
+    RevocationScope, Session, SessionDeadline, SessionId, SessionStatus, SigningKeyRecord,
+    SigningKeyScope,
 };
 use crate::state::rows::{Cutoff, Reach};
 use crate::state::{REVOCATIONS_MAX, State};
@@ -172,7 +173,7 @@ impl State {
         besides: Option<RevocationScope>,
     ) {
         let keys = self.keyring().published().map(|key| {
-            RevocationScope::Key(KeyScope {
+            RevocationScope::Key(SigningKeyScope {
                 kid: key.kid.clone(),
             })
         });
@@ -200,7 +201,7 @@ impl State {
         &mut self,
         entry: Entry,
         keyring: Keyring,
-        corrected: impl Fn(KeyRecord) -> KeyRecord,
+        corrected: impl Fn(SigningKeyRecord) -> SigningKeyRecord,
     ) {
         let old = self.keyring();
         let before = old.keys.iter().map(|key| corrected(withdrawn(entry, key)));

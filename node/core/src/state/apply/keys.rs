@@ -3,9 +3,12 @@
 
 use super::Entry;
 use super::remember::CommandResult;
-use crate::command::{Event, Refusal, RetireKeys, RewrapKeys, RotateKey, WithdrawKey};
+use crate::command::{
+    Event, Refusal, RetireSigningKeys, RewrapSigningKeys, RotateSigningKey, WithdrawSigningKey,
+};
 use crate::domain::{
-    KeyRecord, KeyScope, KeyState, Keyring, Moment, Policy, Revocation, RevocationScope, WrappedKey,
+    Keyring, Moment, Policy, Revocation, RevocationScope, SigningKeyRecord, SigningKeyScope,
+    SigningKeyState, WrappedSigningKey,
 };
 use crate::state::rows::StoredOutcome;
 use crate::state::{KEYS_ENDED_MAX, KEYS_IN_USE_MAX, State};
@@ -15,21 +18,23 @@ impl State {
     pub(super) fn rotate_key(
         &mut self,
         entry: Entry,
-        command: RotateKey,
+        command: RotateSigningKey,
     ) -> Result<CommandResult, Refusal> {
-        let RotateKey {
+        let RotateSigningKey {
             generation,
             force,
             next,
         } = command;
         let mut keyring = self.keyring_of(generation)?;
         must_be_new(&keyring, &next)?;
-        let from = self.next_key_signs_from().ok_or(Refusal::UnknownKey(()))?;
+        let from = self
+            .next_key_signs_from()
+            .ok_or(Refusal::UnknownSigningKey(()))?;
         if entry.at < from && !force {
             return Err(Refusal::NextKeyTooYoung(from));
         }
         make_room_for_a_key(entry, &mut keyring)?;
-        if let Some(signer) = in_state(&mut keyring, KeyState::Signing(())) {
+        if let Some(signer) = in_state(&mut keyring, SigningKeyState::Signing(())) {
             self.cease_to_sign(entry, signer);
         }
         promote(entry, self.policy(), &mut keyring);
@@ -43,20 +48,23 @@ impl State {
     pub(super) fn withdraw_key(
         &mut self,
         entry: Entry,
-        command: WithdrawKey,
+        command: WithdrawSigningKey,
     ) -> Result<CommandResult, Refusal> {
-        let WithdrawKey {
+        let WithdrawSigningKey {
             generation,
             kid,
             next,
             reason,
         } = command;
-        let before = self.keyring().get(&kid).ok_or(Refusal::UnknownKey(()))?;
+        let before = self
+            .keyring()
+            .get(&kid)
+            .ok_or(Refusal::UnknownSigningKey(()))?;
         if has_ended(before) {
             return Ok(CommandResult::once(StoredOutcome::Done(())));
         }
-        let signed = matches!(before.state, KeyState::Signing(()));
-        let replaced = signed || matches!(before.state, KeyState::Next(()));
+        let signed = matches!(before.state, SigningKeyState::Signing(()));
+        let replaced = signed || matches!(before.state, SigningKeyState::Next(()));
         let mut keyring = self.keyring_of(generation)?;
         if replaced {
             must_be_new(&keyring, &next)?;
@@ -65,13 +73,13 @@ impl State {
         // Report the keys before the revocation. The revocation moves the position of a feed
         // client. If the client is disconnected between the two events, it must not miss the change
         // of the keys.
-        self.ledger.tell_once(Event::Keys);
+        self.ledger.tell_once(Event::SigningKeys);
         // Report the revocation before the key ends. Its retention depends on the JWTs that the key
         // has signed.
         self.tell_revoked(
             entry,
             vec![Revocation {
-                scope: RevocationScope::Key(KeyScope { kid: kid.clone() }),
+                scope: RevocationScope::Key(SigningKeyScope { kid: kid.clone() }),
                 reason,
             }],
         );
@@ -92,7 +100,7 @@ impl State {
     pub(super) fn retire_keys(
         &mut self,
         entry: Entry,
-        command: RetireKeys,
+        command: RetireSigningKeys,
     ) -> Result<CommandResult, Refusal> {
         let mut keyring = self.keyring_of(command.generation)?;
         if !self.retirement_due(entry.at) {
@@ -108,8 +116,11 @@ impl State {
 
     /// Replaces only the encryption of the private keys; every key keeps its state. This concerns
     /// neither JWTs nor verifiers.
-    pub(super) fn rewrap_keys(&mut self, command: RewrapKeys) -> Result<CommandResult, Refusal> {
-        let RewrapKeys {
+    pub(super) fn rewrap_keys(
+        &mut self,
+        command: RewrapSigningKeys,
+    ) -> Result<CommandResult, Refusal> {
+        let RewrapSigningKeys {
             generation,
             wrapped,
         } = command;
@@ -119,11 +130,11 @@ impl State {
                 .keys
                 .iter_mut()
                 .find(|key| key.kid == kid)
-                .ok_or(Refusal::UnknownKey(()))?;
+                .ok_or(Refusal::UnknownSigningKey(()))?;
             key.wrapped = wrapped;
         }
         self.write_keyring(keyring);
-        self.ledger.tell(Event::KeysRewrapped);
+        self.ledger.tell(Event::SigningKeysRewrapped);
         Ok(CommandResult::once(StoredOutcome::Done(())))
     }
 
@@ -142,7 +153,7 @@ impl State {
     /// decrypted keys.
     pub(super) fn put_keyring(&mut self, keyring: Keyring) {
         self.write_keyring(keyring);
-        self.ledger.tell_once(Event::Keys);
+        self.ledger.tell_once(Event::SigningKeys);
     }
 
     fn write_keyring(&mut self, mut keyring: Keyring) {
@@ -158,12 +169,12 @@ impl State {
     /// A node that has not yet applied this entry goes on signing, for at most `max_staleness`. The
     /// times assume that all nodes do so. A later policy with another exchange window does not
     /// change them.
-    fn cease_to_sign(&self, entry: Entry, key: &mut KeyRecord) {
+    fn cease_to_sign(&self, entry: Entry, key: &mut SigningKeyRecord) {
         let unpublished_at = entry.at.plus_ms(
             self.policy_in_force()
                 .retention_ms(entry.at, key.max_jwt_ttl_seconds),
         );
-        key.state = KeyState::Verifying(());
+        key.state = SigningKeyState::Verifying(());
         key.signed_until = Some(entry.at);
         key.unpublished_at = Some(unpublished_at);
         key.retires_at = Some(unpublished_at.plus_ms(self.policy().exchange_window_max_ms()));
@@ -173,9 +184,9 @@ impl State {
 /// The keyring with which a cluster begins, or begins again after a clock recovery. Its times are
 /// those of the entry.
 pub(super) fn begun(entry: Entry, policy: &Policy, keyring: Keyring) -> Keyring {
-    let begin = |key: KeyRecord| match key.state {
-        KeyState::Signing(()) => signing(entry, policy, made(entry, key)),
-        KeyState::Next(()) => made(entry, key),
+    let begin = |key: SigningKeyRecord| match key.state {
+        SigningKeyState::Signing(()) => signing(entry, policy, made(entry, key)),
+        SigningKeyState::Next(()) => made(entry, key),
         _ => key,
     };
     Keyring {
@@ -185,27 +196,27 @@ pub(super) fn begun(entry: Entry, policy: &Policy, keyring: Keyring) -> Keyring 
 }
 
 /// The withdrawn form of a key. A key that has already ended stays as it is.
-pub(super) fn withdrawn(entry: Entry, key: &KeyRecord) -> KeyRecord {
+pub(super) fn withdrawn(entry: Entry, key: &SigningKeyRecord) -> SigningKeyRecord {
     if has_ended(key) {
         return key.clone();
     }
-    let signed_until = if key.state == KeyState::Signing(()) {
+    let signed_until = if key.state == SigningKeyState::Signing(()) {
         Some(entry.at)
     } else {
         key.signed_until
     };
-    KeyRecord {
-        state: KeyState::Withdrawn(()),
+    SigningKeyRecord {
+        state: SigningKeyState::Withdrawn(()),
         signed_until,
         ..key.clone()
     }
 }
 
 /// A key that was created with this entry and does not sign yet.
-pub(super) fn made(entry: Entry, key: KeyRecord) -> KeyRecord {
+pub(super) fn made(entry: Entry, key: SigningKeyRecord) -> SigningKeyRecord {
     let at: Moment = entry.at;
-    KeyRecord {
-        state: KeyState::Next(()),
+    SigningKeyRecord {
+        state: SigningKeyState::Next(()),
         created_at: at,
         signs_from: None,
         signed_until: None,
@@ -217,9 +228,9 @@ pub(super) fn made(entry: Entry, key: KeyRecord) -> KeyRecord {
 }
 
 /// The key, changed so that it signs from this entry on.
-fn signing(entry: Entry, policy: &Policy, key: KeyRecord) -> KeyRecord {
-    KeyRecord {
-        state: KeyState::Signing(()),
+fn signing(entry: Entry, policy: &Policy, key: SigningKeyRecord) -> SigningKeyRecord {
+    SigningKeyRecord {
+        state: SigningKeyState::Signing(()),
         signs_from: Some(entry.at),
         max_jwt_ttl_seconds: policy.jwt_ttl_seconds,
         ..key
@@ -232,9 +243,9 @@ fn make_room_for_a_key(entry: Entry, keyring: &mut Keyring) -> Result<(), Refusa
     if keyring.keys.iter().filter(|key| !has_ended(key)).count() < KEYS_IN_USE_MAX {
         return Ok(());
     }
-    let has_expired = |key: &&mut KeyRecord| match key.state {
-        KeyState::Unpublished(()) => true,
-        KeyState::Verifying(()) => key.unpublished_at.is_some_and(|at| entry.at >= at),
+    let has_expired = |key: &&mut SigningKeyRecord| match key.state {
+        SigningKeyState::Unpublished(()) => true,
+        SigningKeyState::Verifying(()) => key.unpublished_at.is_some_and(|at| entry.at >= at),
         _ => false,
     };
     let oldest = keyring
@@ -242,22 +253,22 @@ fn make_room_for_a_key(entry: Entry, keyring: &mut Keyring) -> Result<(), Refusa
         .iter_mut()
         .find(has_expired)
         .ok_or_else(|| Refusal::Overloaded("keys_in_use_max".to_owned()))?;
-    oldest.state = KeyState::Retired(());
+    oldest.state = SigningKeyState::Retired(());
     Ok(())
 }
 
 fn promote(entry: Entry, policy: &Policy, keyring: &mut Keyring) {
-    if let Some(next) = in_state(keyring, KeyState::Next(())) {
+    if let Some(next) = in_state(keyring, SigningKeyState::Next(())) {
         *next = signing(entry, policy, next.clone());
     }
 }
 
-fn in_state(keyring: &mut Keyring, state: KeyState) -> Option<&mut KeyRecord> {
+fn in_state(keyring: &mut Keyring, state: SigningKeyState) -> Option<&mut SigningKeyRecord> {
     keyring.keys.iter_mut().find(|key| key.state == state)
 }
 
 /// A kid that occurs twice would leave every node without usable keys.
-fn must_be_new(keyring: &Keyring, next: &KeyRecord) -> Result<(), Refusal> {
+fn must_be_new(keyring: &Keyring, next: &SigningKeyRecord) -> Result<(), Refusal> {
     if keyring.get(&next.kid).is_some() {
         Err(Refusal::Taken(()))
     } else {
@@ -265,12 +276,15 @@ fn must_be_new(keyring: &Keyring, next: &KeyRecord) -> Result<(), Refusal> {
     }
 }
 
-fn has_ended(key: &KeyRecord) -> bool {
-    matches!(key.state, KeyState::Retired(()) | KeyState::Withdrawn(()))
+fn has_ended(key: &SigningKeyRecord) -> bool {
+    matches!(
+        key.state,
+        SigningKeyState::Retired(()) | SigningKeyState::Withdrawn(())
+    )
 }
 
 /// Deletes the oldest ended keys above the limit.
-fn forget_ended(keys: &mut Vec<KeyRecord>) {
+fn forget_ended(keys: &mut Vec<SigningKeyRecord>) {
     let mut excess = keys
         .iter()
         .filter(|key| has_ended(key))
@@ -335,8 +349,8 @@ impl State {
     /// replaces it. An attacker who gets the state and the cluster secret after that cannot sign
     /// with these keys.
     #[must_use]
-    pub fn unused_private_keys(&self, now: Moment) -> Vec<(String, WrappedKey)> {
-        let is_unused = |key: &&KeyRecord| {
+    pub fn unused_private_keys(&self, now: Moment) -> Vec<(String, WrappedSigningKey)> {
+        let is_unused = |key: &&SigningKeyRecord| {
             let ended = key.signed_until.unwrap_or(key.created_at);
             !key.signs_or_will()
                 && !key.wrapped.ciphertext.is_empty()
@@ -352,13 +366,17 @@ impl State {
 }
 
 /// The state of a key at `now`, if nothing but time changes it.
-pub(super) fn retired_by(key: &KeyRecord, now: Moment) -> KeyState {
+pub(super) fn retired_by(key: &SigningKeyRecord, now: Moment) -> SigningKeyState {
     let passed = |moment: Option<Moment>| moment.is_some_and(|moment| now >= moment);
     match key.state {
-        KeyState::Verifying(()) | KeyState::Unpublished(()) if passed(key.retires_at) => {
-            KeyState::Retired(())
+        SigningKeyState::Verifying(()) | SigningKeyState::Unpublished(())
+            if passed(key.retires_at) =>
+        {
+            SigningKeyState::Retired(())
         }
-        KeyState::Verifying(()) if passed(key.unpublished_at) => KeyState::Unpublished(()),
+        SigningKeyState::Verifying(()) if passed(key.unpublished_at) => {
+            SigningKeyState::Unpublished(())
+        }
         state => state,
     }
 }

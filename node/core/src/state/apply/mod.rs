@@ -20,7 +20,7 @@ mod stolen;
 mod sweep;
 
 pub(super) use policy::Replaced;
-pub use remember::KeyedEnding;
+pub use remember::IdempotentEnding;
 pub use restore::{NewCluster, OldSessions};
 
 use super::bounds::{FORGOTTEN_PER_ENTRY, KEYED_FORGOTTEN_PER_ENTRY};
@@ -157,16 +157,16 @@ impl State {
             Command::ResetRoot(reset) => {
                 self.once(entry, drawn, |state| Ok(state.reset_root(&reset)))
             }
-            Command::RotateKey(rotate) => {
+            Command::RotateSigningKey(rotate) => {
                 self.once(entry, drawn, |state| state.rotate_key(entry, rotate))
             }
-            Command::WithdrawKey(withdraw) => {
+            Command::WithdrawSigningKey(withdraw) => {
                 self.once(entry, drawn, |state| state.withdraw_key(entry, withdraw))
             }
-            Command::RetireKeys(retire) => {
+            Command::RetireSigningKeys(retire) => {
                 self.once(entry, drawn, |state| state.retire_keys(entry, retire))
             }
-            Command::RewrapKeys(rewrap) => {
+            Command::RewrapSigningKeys(rewrap) => {
                 self.once(entry, drawn, |state| state.rewrap_keys(rewrap))
             }
             Command::SetPolicy(set) => {
@@ -206,15 +206,15 @@ impl State {
             Command::BoundSessionBytes(average) => here(self.bound_session_bytes(average)),
             Command::ShareAuditLog(()) => here(self.share_audit_log()),
             Command::RaiseLevel(level) => here(self.raise_level(level)),
-            Command::PutUnderKey(put) => here(
+            Command::StoreSession(put) => here(
                 self.put_under_key(entry, drawn, put)
                     .map_or_else(Outcome::Refused, Outcome::Count),
             ),
-            Command::RemoveKey(remove) => {
+            Command::EndStoredSession(remove) => {
                 self.once(entry, drawn, |state| state.remove_key(entry, remove))
             }
-            Command::RenewKey(renew) => here(self.renew_key(entry, renew)),
-            Command::NoteKeyRead(token) => here(self.note_key_read(entry, &token)),
+            Command::RenewStoredSession(renew) => here(self.renew_key(entry, renew)),
+            Command::NoteSessionRead(token) => here(self.note_key_read(entry, &token)),
             Command::DropVisitors(revs) => here(self.drop_visitors(entry, &revs)),
             Command::PutData(put) => self.once(entry, drawn, |state| state.put_data(entry, put)),
             Command::KeepReceipt(receipt) => here(self.keep_receipt(*receipt)),

@@ -6,12 +6,12 @@
 use super::Entry;
 use super::remember::{CommandResult, Drawn};
 use crate::command::{
-    AskedLifetime, Outcome, PutCondition, PutData, PutUnderKey, Refusal, RemoveCondition,
-    RemoveKey, RenewKey, Start,
+    AskedLifetime, EndStoredSession, Outcome, PutCondition, PutData, Refusal, RemoveCondition,
+    RenewStoredSession, Start, StoreSession,
 };
 use crate::domain::{
-    Cause, Ending, Expired, KeyLifetime, KeyWriter, Moment, OwnKey, Revoked, Session, SessionId,
-    TokenHash,
+    Cause, Ending, Expired, Moment, OwnSessionKey, Revoked, Session, SessionId, SessionWriter,
+    StoredLifetime, TokenHash,
 };
 use crate::state::bounds::DATA_WRITES_REMEMBERED;
 use crate::state::keys_read::needs_note;
@@ -19,7 +19,7 @@ use crate::state::rows::{SessionData, StoredOutcome};
 use crate::state::{PUT_AGE_MAX_MS, State};
 use std::sync::Arc;
 
-/// How accurately [`OwnKey::refused_at`] is kept, milliseconds.
+/// How accurately [`OwnSessionKey::refused_at`] is kept, milliseconds.
 const REFUSED_ACCURACY_MS: u64 = 600_000;
 
 impl State {
@@ -28,7 +28,7 @@ impl State {
         &mut self,
         entry: Entry,
         drawn: Drawn,
-        put: PutUnderKey,
+        put: StoreSession,
     ) -> Result<u64, Refusal> {
         if entry.at.ms_since(drawn.at) > PUT_AGE_MAX_MS {
             return Err(Refusal::CommandTooOld(()));
@@ -59,7 +59,7 @@ impl State {
     }
 
     /// The version of the data after this write, if another entry has done it.
-    fn done_already(&self, put: &PutUnderKey) -> Option<u64> {
+    fn done_already(&self, put: &StoreSession) -> Option<u64> {
         if let Some(started) = self.session(&put.session_id) {
             return Some(self.data(started.rev).map_or(1, |data| data.version));
         }
@@ -69,7 +69,7 @@ impl State {
             .then_some(data.version)
     }
 
-    fn is_allowed(&self, present: Option<&Session>, put: &PutUnderKey) -> bool {
+    fn is_allowed(&self, present: Option<&Session>, put: &StoreSession) -> bool {
         match put.condition {
             PutCondition::Always(()) => true,
             PutCondition::IfAbsent(()) => present.is_none(),
@@ -84,7 +84,7 @@ impl State {
 
     /// Whether a login of the same user has ended under the key, and the writer has not read the key
     /// since. `present` is the active session under the key.
-    fn is_late(&self, present: Option<&Session>, put: &PutUnderKey) -> bool {
+    fn is_late(&self, present: Option<&Session>, put: &StoreSession) -> bool {
         if matches!(put.condition, PutCondition::Import(())) {
             // Nothing that ended here comes back from the old store, whoever the user is.
             return present.is_none() && self.session_by_token(&put.token).is_some();
@@ -94,11 +94,11 @@ impl State {
             .sessions_by_token(&put.token)
             .filter(|session| session.ended.is_some() && session.user_id == put.user_id);
         ended.any(|login| match put.writer {
-            KeyWriter::ReadsOnItsConnection(()) => put.read <= login.rev,
+            SessionWriter::ReadsOnItsConnection(()) => put.read <= login.rev,
             _ if is_update => false,
-            KeyWriter::NewKeyAtLogin(()) => true,
-            KeyWriter::NewKeyIfEmpty(()) if present.is_none() => true,
-            KeyWriter::NewKeyIfEmpty(()) | KeyWriter::Unknown(()) => {
+            SessionWriter::NewKeyAtLogin(()) => true,
+            SessionWriter::NewKeyIfEmpty(()) if present.is_none() => true,
+            SessionWriter::NewKeyIfEmpty(()) | SessionWriter::Unknown(()) => {
                 !login.own_key.is_some_and(|key| key.was_read)
             }
         })
@@ -117,7 +117,7 @@ impl State {
         if noted.is_none_or(|noted| entry.at.ms_since(noted) >= REFUSED_ACCURACY_MS) {
             self.put_own_key(
                 &session,
-                OwnKey {
+                OwnSessionKey {
                     refused_at: Some(entry.at),
                     ..key
                 },
@@ -125,7 +125,7 @@ impl State {
         }
     }
 
-    fn put_own_key(&mut self, session: &Session, key: OwnKey) {
+    fn put_own_key(&mut self, session: &Session, key: OwnSessionKey) {
         self.put_session(
             session,
             Session {
@@ -139,13 +139,13 @@ impl State {
         &mut self,
         entry: Entry,
         replaced: Option<&Arc<Session>>,
-        put: PutUnderKey,
+        put: StoreSession,
     ) -> Result<u64, Refusal> {
         let asked_ms = match put.lifetime {
             AskedLifetime::Ms(ms) => Some(ms),
             AskedLifetime::Any(()) | AskedLifetime::Keep(()) => None,
         };
-        let lifetime = KeyLifetime::of(self.policy(), asked_ms, put.user_id.is_some());
+        let lifetime = StoredLifetime::new(self.policy(), asked_ms, put.user_id.is_some());
         self.make_room_for_data(entry, put.data.0.len(), replaced.map(|session| session.rev))?;
         let carried = replaced.and_then(|session| self.data(session.rev));
         let audience = self.cluster().map(|facts| facts.default_audience.clone());
@@ -165,7 +165,7 @@ impl State {
             data: None,
             actor: None,
         };
-        let key = OwnKey {
+        let key = OwnSessionKey {
             writer: put.writer,
             was_read: false,
             refused_at: None,
@@ -191,7 +191,7 @@ impl State {
         &mut self,
         entry: Entry,
         present: &Session,
-        put: PutUnderKey,
+        put: StoreSession,
     ) -> Result<u64, Refusal> {
         let old = self.data(present.rev);
         let old_bytes = old.as_ref().map_or(0, |old| old.data.0.len());
@@ -209,7 +209,7 @@ impl State {
             AskedLifetime::Ms(ms) => self.renewed(entry, present, Some(ms)),
             AskedLifetime::Any(()) => self.renewed(entry, present, None),
         };
-        let key = OwnKey {
+        let key = OwnSessionKey {
             writer: put.writer,
             ..own_key(present)
         };
@@ -246,7 +246,7 @@ impl State {
         session: &Session,
         asked_ms: Option<u64>,
     ) -> (Moment, Option<u64>) {
-        let lifetime = KeyLifetime::of(self.policy(), asked_ms, session.user_id.is_some());
+        let lifetime = StoredLifetime::new(self.policy(), asked_ms, session.user_id.is_some());
         let expires_at = if lifetime.is_kept_by(session.expires_at, entry.at) {
             session.expires_at
         } else {
@@ -256,7 +256,7 @@ impl State {
         (expires_at, asked_ms.map(|_| lifetime.asked_ms))
     }
 
-    pub(super) fn renew_key(&mut self, entry: Entry, renew: RenewKey) -> Outcome {
+    pub(super) fn renew_key(&mut self, entry: Entry, renew: RenewStoredSession) -> Outcome {
         let Some(session) = self
             .session_by_rev(renew.rev)
             .filter(|session| self.ending_of(entry, session).is_none())
@@ -290,7 +290,7 @@ impl State {
             let key = own_key(session);
             self.put_own_key(
                 session,
-                OwnKey {
+                OwnSessionKey {
                     was_read: true,
                     ..key
                 },
@@ -302,7 +302,7 @@ impl State {
     pub(super) fn remove_key(
         &mut self,
         entry: Entry,
-        remove: RemoveKey,
+        remove: EndStoredSession,
     ) -> Result<CommandResult, Refusal> {
         let version = |session: &Session| self.data(session.rev).map_or(0, |data| data.version);
         let is_meant = |session: &Arc<Session>| match remove.condition {
@@ -387,9 +387,9 @@ impl State {
 
 /// What decides about late writes under the key of a session. Nothing is known of a session that was
 /// started without such a key.
-fn own_key(session: &Session) -> OwnKey {
-    session.own_key.unwrap_or(OwnKey {
-        writer: KeyWriter::Unknown(()),
+fn own_key(session: &Session) -> OwnSessionKey {
+    session.own_key.unwrap_or(OwnSessionKey {
+        writer: SessionWriter::Unknown(()),
         was_read: false,
         refused_at: None,
     })

@@ -9,7 +9,7 @@ use super::remember::CommandResult;
 use crate::command::{
     Event, Refusal, SetAuditEntriesMax, SetIssuer, SetJwtTyp, SetPolicy, SetSettings,
 };
-use crate::domain::{KeyRecord, KeyState, Keyring, LogIndex, Policy, PolicyInForce};
+use crate::domain::{Keyring, LogIndex, Policy, PolicyInForce, SigningKeyRecord, SigningKeyState};
 use crate::state::rows::{Issuers, StoredOutcome};
 use crate::state::{AUDIT_ENTRIES_MAX, EARLIER_ISSUERS_MAX, State};
 use std::collections::VecDeque;
@@ -155,7 +155,7 @@ impl State {
                 &mut self.ledger,
             );
             // Every node must sign with the new header from now on.
-            self.ledger.tell_once(Event::Keys);
+            self.ledger.tell_once(Event::SigningKeys);
         }
         Ok(CommandResult::once(StoredOutcome::Done(())))
     }
@@ -225,7 +225,7 @@ impl State {
         entry: Entry,
         old: &Policy,
         new: &Policy,
-        next: Option<KeyRecord>,
+        next: Option<SigningKeyRecord>,
     ) -> Result<(), Refusal> {
         let mut keyring = Keyring::clone(self.keyring());
         let other_alg = old.jwt_alg != new.jwt_alg;
@@ -233,7 +233,7 @@ impl State {
             // The new next key must be encrypted under the same cluster secret as the signing key.
             // If it is not, it was made before the keys were encrypted again.
             let secret_id = keyring.signing().map(|signer| signer.wrapped.secret_id);
-            let fits = |key: &KeyRecord| {
+            let fits = |key: &SigningKeyRecord| {
                 key.alg == new.jwt_alg && secret_id.is_none_or(|id| id == key.wrapped.secret_id)
             };
             let next = next.filter(|key| fits(key) && keyring.get(&key.kid).is_none());
@@ -242,13 +242,13 @@ impl State {
             // again with the new key.
             keyring
                 .keys
-                .retain(|key| !matches!(key.state, KeyState::Next(())));
+                .retain(|key| !matches!(key.state, SigningKeyState::Next(())));
             keyring.keys.push(made(entry, next));
         }
         if let Some(signer) = keyring
             .keys
             .iter_mut()
-            .find(|key| matches!(key.state, KeyState::Signing(())))
+            .find(|key| matches!(key.state, SigningKeyState::Signing(())))
         {
             signer.max_jwt_ttl_seconds = signer.max_jwt_ttl_seconds.max(new.jwt_ttl_seconds);
         }

@@ -10,7 +10,8 @@ use super::Entry;
 use super::remember::Drawn;
 use crate::command::{Event, Outcome, RecoverClock, Refusal};
 use crate::domain::{
-    ApiKey, KeyRecord, KeyState, Lingering, LogIndex, Moment, PolicyInForce, PreviousKey,
+    ApiKey, Lingering, LogIndex, Moment, PolicyInForce, PreviousApiKey, SigningKeyRecord,
+    SigningKeyState,
 };
 use crate::state::State;
 use crate::state::activity::Activity;
@@ -143,8 +144,8 @@ impl State {
     fn move_api_keys(&mut self, back: Back) {
         let keys: Vec<Arc<ApiKey>> = self.tables.api_keys.values().cloned().collect();
         for key in keys {
-            let previous = |it: &PreviousKey| {
-                Some(PreviousKey {
+            let previous = |it: &PreviousApiKey| {
+                Some(PreviousApiKey {
                     hash: it.hash,
                     until: back.future(it.until)?,
                 })
@@ -171,13 +172,13 @@ impl State {
 }
 
 /// Corrects the times of a key that is withdrawn or retired.
-fn moved(back: Back, key: KeyRecord) -> KeyRecord {
+fn moved(back: Back, key: SigningKeyRecord) -> SigningKeyRecord {
     let past = |moment: Option<Moment>| moment.map(|moment| back.past(moment));
     debug_assert!(matches!(
         key.state,
-        KeyState::Withdrawn(()) | KeyState::Retired(())
+        SigningKeyState::Withdrawn(()) | SigningKeyState::Retired(())
     ));
-    KeyRecord {
+    SigningKeyRecord {
         created_at: back.past(key.created_at),
         signs_from: past(key.signs_from),
         signed_until: past(key.signed_until),

@@ -8,7 +8,7 @@ use crate::command::{
 use crate::domain::{CommandId, Idempotency, LogIndex, Moment};
 use crate::state::State;
 use crate::state::bounds::{DRAWN_AHEAD_MAX_MS, KEYED_LIFE_MIN_MS, KEYED_MAX};
-use crate::state::rows::{KeyedWrite, Remembered, StoredOutcome};
+use crate::state::rows::{IdempotentWrite, Remembered, StoredOutcome};
 use std::sync::Arc;
 
 /// The id of a command, and when the proposing node drew it by its own clock.
@@ -158,12 +158,12 @@ impl State {
     fn repeated(
         &self,
         entry: Entry,
-        first: &KeyedWrite,
+        first: &IdempotentWrite,
         name: &Idempotency,
     ) -> (LogIndex, Outcome) {
         match self.ending_of_keyed(first, name) {
-            KeyedEnding::Same(replayed) => (first.index, Outcome::Replayed(replayed)),
-            KeyedEnding::OtherBody => (entry.index, Outcome::Refused(Refusal::OtherBody(()))),
+            IdempotentEnding::Same(replayed) => (first.index, Outcome::Replayed(replayed)),
+            IdempotentEnding::OtherBody => (entry.index, Outcome::Refused(Refusal::OtherBody(()))),
         }
     }
 
@@ -180,7 +180,7 @@ impl State {
             sealed,
         } = name;
         self.indexes.by_scope.insert(scope, entry.index);
-        let row = KeyedWrite {
+        let row = IdempotentWrite {
             index: entry.index,
             at: entry.at,
             command: drawn.id,
@@ -215,7 +215,7 @@ impl State {
         if self.tables.keyed.len() < KEYED_MAX {
             Ok(())
         } else {
-            Err(Refusal::TooManyKeyed(()))
+            Err(Refusal::TooManyIdempotentWrites(()))
         }
     }
 
@@ -252,7 +252,7 @@ fn answer_of(outcome: &Outcome) -> Option<StoredOutcome> {
 
 /// The result of an earlier write with the same scope.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum KeyedEnding {
+pub enum IdempotentEnding {
     /// The write was done, with the same body.
     Same(Replayed),
     /// A write with another body was done.
@@ -263,7 +263,7 @@ impl State {
     /// The result of an earlier write with the same scope. `None` if there was none, or if its
     /// retention has ended.
     #[must_use]
-    pub fn done_before(&self, name: &Idempotency, now: Moment) -> Option<KeyedEnding> {
+    pub fn done_before(&self, name: &Idempotency, now: Moment) -> Option<IdempotentEnding> {
         self.keyed_write(&name.scope, now)
             .map(|row| self.ending_of_keyed(row, name))
     }
@@ -274,14 +274,22 @@ impl State {
         self.tables.keyed.len() as u64
     }
 
-    pub(super) fn keyed_write(&self, scope: &[u8; 32], now: Moment) -> Option<&Arc<KeyedWrite>> {
+    pub(super) fn keyed_write(
+        &self,
+        scope: &[u8; 32],
+        now: Moment,
+    ) -> Option<&Arc<IdempotentWrite>> {
         let row = self.tables.keyed.get(*self.indexes.by_scope.get(scope)?)?;
         (!row.is_older_than(self.keyed_retention_ms(), now)).then_some(row)
     }
 
-    pub(super) fn ending_of_keyed(&self, row: &KeyedWrite, name: &Idempotency) -> KeyedEnding {
+    pub(super) fn ending_of_keyed(
+        &self,
+        row: &IdempotentWrite,
+        name: &Idempotency,
+    ) -> IdempotentEnding {
         if row.body != name.body {
-            return KeyedEnding::OtherBody;
+            return IdempotentEnding::OtherBody;
         }
         let (session, count) = match row.answer {
             StoredOutcome::Done(()) => (None, None),
@@ -293,7 +301,7 @@ impl State {
             .stolen_ended()
             .is_some_and(|ended| row.index < ended.index);
         let sealed = row.sealed.clone().filter(|_| !is_stolen);
-        KeyedEnding::Same(Replayed {
+        IdempotentEnding::Same(Replayed {
             index: row.index,
             session,
             count,

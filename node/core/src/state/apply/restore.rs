@@ -8,10 +8,10 @@ use super::Entry;
 use super::ending::OPERATOR;
 use super::session::capped;
 use crate::domain::{
-    ApiKey, AuditRecord, Cause, ClusterId, Ending, Fingerprint, KeyHash, Keyring, LogIndex, Moment,
-    RevocationScope, Revoked, Session, SessionId, SessionStatus,
+    ApiKey, AuditRecord, Cause, ClusterId, Ending, Fingerprint, Keyring, LogIndex, Moment,
+    RevocationScope, Revoked, SecretHash, Session, SessionId, SessionStatus,
 };
-use crate::state::live::UserKey;
+use crate::state::live::UserHash;
 use crate::state::rows::{ClusterFacts, Floor, RootKey};
 use crate::state::{LoadError, State};
 use std::sync::Arc;
@@ -45,7 +45,7 @@ pub enum OldSessions {
     /// Active sessions stay. [`State::end_revoked`] and similar functions have ended the others.
     /// The signing keys and the root API key are replaced, because only the old cluster knows
     /// whether the old ones are still good.
-    Keep(Keyring, KeyHash),
+    Keep(Keyring, SecretHash),
     /// Active sessions and the signing keys stay.
     Resurrect,
 }
@@ -127,7 +127,7 @@ impl State {
                 .collect(),
             RevocationScope::User(it) => {
                 let sessions =
-                    self.active_sessions_of(UserKey::of(Some(&it.user_id)), 0, Moment(0));
+                    self.active_sessions_of(UserHash::for_user(Some(&it.user_id)), 0, Moment(0));
                 sessions
                     .filter(|session| {
                         session.rev < it.rev_below && Some(session.id) != it.except_session_id

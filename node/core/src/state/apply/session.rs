@@ -7,11 +7,11 @@ use crate::command::{
     APPLICATION_BYTES_MAX, Event, Extend, Outcome, Patch, Refusal, SESSION_BYTES_MAX, Start, Touch,
 };
 use crate::domain::{
-    CONSOLE_CLIENT_ID, Cause, ChangeScope, Ending, Evicted, LimitMode, LogIndex, Moment, OwnKey,
-    Revocation, RevocationScope, Revoked, Session, SessionScope,
+    CONSOLE_CLIENT_ID, Cause, ChangeScope, Ending, Evicted, LimitMode, LogIndex, Moment,
+    OwnSessionKey, Revocation, RevocationScope, Revoked, Session, SessionScope,
 };
 use crate::state::bounds::TOMBSTONES_DROPPED_PER_START;
-use crate::state::live::UserKey;
+use crate::state::live::UserHash;
 use crate::state::rows::StoredOutcome;
 use crate::state::{EVICTIONS_MAX, FACTORS_MAX, State, TOMBSTONE_LIFE_MIN_MS, TOUCHES_MAX};
 use std::sync::Arc;
@@ -43,7 +43,7 @@ impl State {
         entry: Entry,
         start: Start,
         replaced: Option<&Arc<Session>>,
-        own_key: Option<OwnKey>,
+        own_key: Option<OwnSessionKey>,
     ) -> Result<Arc<Session>, Refusal> {
         let actor = self.actor(entry, &start)?;
         let evicted = self.over_the_limit(entry, &start)?;
@@ -100,7 +100,7 @@ impl State {
         }
     }
 
-    fn record(&self, entry: Entry, start: Start, own_key: Option<OwnKey>) -> Session {
+    fn record(&self, entry: Entry, start: Start, own_key: Option<OwnSessionKey>) -> Session {
         let policy = self.policy();
         let ttl_ms = if start.user_id.is_some() {
             start.ttl_ms.unwrap_or(policy.session_ttl_ms)
@@ -145,7 +145,10 @@ impl State {
         else {
             return Ok(Vec::new());
         };
-        let (user, max) = (UserKey::of(start.user_id.as_deref()), limit.max.max(1));
+        let (user, max) = (
+            UserHash::for_user(start.user_id.as_deref()),
+            limit.max.max(1),
+        );
         // This quick count is never too low.
         if self.indexes.users.uncovered_of(user) < max {
             return Ok(Vec::new());

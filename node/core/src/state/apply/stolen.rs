@@ -9,9 +9,9 @@
 use super::Entry;
 use super::remember::CommandResult;
 use crate::command::{EndStolen, Event, Refusal, RotateApiKey};
-use crate::domain::{ApiKey, KeyHash, KeyRecord, LogIndex};
+use crate::domain::{ApiKey, LogIndex, SecretHash, SigningKeyRecord};
 use crate::state::State;
-use crate::state::rows::{KeyedWrite, RootKey, StolenEnded, StoredOutcome};
+use crate::state::rows::{IdempotentWrite, RootKey, StolenEnded, StoredOutcome};
 use std::sync::Arc;
 
 /// The reason in the records of the sessions and in the feed.
@@ -46,13 +46,13 @@ impl State {
         let stolen = self.stolen(entry.at, keep_sessions, api_key_filler.is_none());
         let until = entry.at.plus_ms(self.revocation_retention_ms(entry.at));
         // Feed clients must learn of the new keys first, as in a withdrawal of a key.
-        self.ledger.tell_once(Event::Keys);
+        self.ledger.tell_once(Event::SigningKeys);
         if keep_sessions {
             self.revoke_signed(entry, REASON, until, None);
         } else {
             self.end_everything(entry, REASON, until);
         }
-        self.begin_keys_again(entry, keyring, |key| KeyRecord {
+        self.begin_keys_again(entry, keyring, |key| SigningKeyRecord {
             wrapped: key.wrapped.deleted(),
             ..key
         });
@@ -77,7 +77,7 @@ impl State {
 
     /// Ends the secrets of all API keys. The keys stay, so that an operator can give each a new
     /// secret.
-    fn end_api_key_secrets(&mut self, entry: Entry, filler: KeyHash) {
+    fn end_api_key_secrets(&mut self, entry: Entry, filler: SecretHash) {
         let keys: Vec<Arc<ApiKey>> = self.tables.api_keys.values().cloned().collect();
         for key in &keys {
             let mut hash = filler;
@@ -104,7 +104,7 @@ impl State {
         else {
             return 0;
         };
-        let rows: Vec<Arc<KeyedWrite>> = self
+        let rows: Vec<Arc<IdempotentWrite>> = self
             .tables
             .keyed
             .range(ended.answers_from..ended.index)
@@ -113,9 +113,9 @@ impl State {
             .collect();
         for row in rows.iter().filter(|row| row.sealed.is_some()) {
             self.tables.keyed.put(
-                KeyedWrite {
+                IdempotentWrite {
                     sealed: None,
-                    ..KeyedWrite::clone(row)
+                    ..IdempotentWrite::clone(row)
                 },
                 &mut self.ledger,
             );

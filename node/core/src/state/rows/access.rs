@@ -2,7 +2,7 @@
 //! audit log.
 
 use crate::domain::{
-    AUDIT_KINDS, ApiKey, AuditEntry, AuditHash, AuditKind, Invitation, KeyHash, LogIndex, Moment,
+    AUDIT_KINDS, ApiKey, AuditEntry, AuditHash, AuditKind, Invitation, LogIndex, Moment, SecretHash,
 };
 use crate::state::AUDIT_ENTRIES_DEFAULT;
 use crate::state::table::Record;
@@ -26,7 +26,7 @@ impl Record for ApiKey {
 /// The root API key, of which the state holds only the hash.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(in crate::state) struct RootKey {
-    pub(in crate::state) hash: KeyHash,
+    pub(in crate::state) hash: SecretHash,
 }
 
 impl Record for RootKey {

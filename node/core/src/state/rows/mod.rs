@@ -18,7 +18,7 @@ pub use access::{AuditChain, Stolen, StolenEnded};
 pub(super) use access::{AuditShares, RootKey};
 pub use cluster::ClusterFacts;
 pub(super) use cluster::{BytesBound, ClusterTime, Issuers, RetiredNode};
-pub(super) use outcomes::{KeyedWrite, Remembered, StoredOutcome};
+pub(super) use outcomes::{IdempotentWrite, Remembered, StoredOutcome};
 pub use sessions::SessionData;
 pub(super) use sessions::{Cutoff, Floor, Reach, UserReach};
 
@@ -47,7 +47,7 @@ pub(super) struct StateTables {
     pub(super) time: Table<ClusterTime>,
     pub(super) floor: Table<Floor>,
     pub(super) api_keys: Table<ApiKey>,
-    pub(super) keyed: Table<KeyedWrite>,
+    pub(super) keyed: Table<IdempotentWrite>,
     pub(super) accepting: Table<Accepting>,
     pub(super) invitations: Table<Invitation>,
     pub(super) issuers: Table<Issuers>,
@@ -124,7 +124,7 @@ impl StateTables {
             ClusterTime::TAG => self.time.load(key, value, digest),
             Floor::TAG => self.floor.load(key, value, digest),
             ApiKey::TAG => self.api_keys.load(key, value, digest),
-            KeyedWrite::TAG => self.keyed.load(key, value, digest),
+            IdempotentWrite::TAG => self.keyed.load(key, value, digest),
             Accepting::TAG => self.accepting.load(key, value, digest),
             Invitation::TAG => self.invitations.load(key, value, digest),
             Issuers::TAG => self.issuers.load(key, value, digest),

@@ -51,7 +51,7 @@ impl Record for Remembered {
 
 /// The result of a keyed write when it was first done.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(in crate::state) struct KeyedWrite {
+pub(in crate::state) struct IdempotentWrite {
     /// The index of the first entry.
     pub(in crate::state) index: LogIndex,
     /// When the write was done.
@@ -69,7 +69,7 @@ pub(in crate::state) struct KeyedWrite {
     pub(in crate::state) sealed: Option<SealedSecret>,
 }
 
-impl KeyedWrite {
+impl IdempotentWrite {
     /// Whether the write was done more than `ms` before `now`. A write with a time in the future
     /// counts as old too: cluster time was set back since then (`recover clock`), and the row would
     /// otherwise stay for years.
@@ -78,7 +78,7 @@ impl KeyedWrite {
     }
 }
 
-impl Record for KeyedWrite {
+impl Record for IdempotentWrite {
     const TAG: u8 = 13;
     type Key = LogIndex;
 
@@ -101,7 +101,7 @@ mod tests {
 
         #[test]
         fn keyed_writes_sort_by_their_entry(one: u64, other: u64) {
-            assert_order::<KeyedWrite>(one, other);
+            assert_order::<IdempotentWrite>(one, other);
         }
     }
 }

@@ -8,8 +8,8 @@ use crate::state::{
     LoadError, Loader,
 };
 
-fn key(n: u8) -> KeyHash {
-    KeyHash([100 + n; 32])
+fn key(n: u8) -> SecretHash {
+    SecretHash([100 + n; 32])
 }
 
 fn create(n: u8) -> CreateApiKey {
@@ -82,7 +82,7 @@ fn api_key_is_valid_until_it_is_revoked() {
         (world.index, world.now, 3, "root")
     );
     assert!(
-        world.opens(1) && world.state.still_opens(&KeyHash([7; 32]), world.now),
+        world.opens(1) && world.state.still_opens(&SecretHash([7; 32]), world.now),
         "the root key opens beside it"
     );
     let revoked = world.apply(revoke_n(1));
@@ -109,7 +109,7 @@ fn ids_hashes_and_names_are_unique() {
         Refusal::Taken(())
     );
     assert_eq!(
-        refuse(&mut world, |it| it.hash = KeyHash([7; 32])),
+        refuse(&mut world, |it| it.hash = SecretHash([7; 32])),
         Refusal::Taken(()),
         "the root key's"
     );

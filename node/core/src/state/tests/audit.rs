@@ -52,7 +52,7 @@ fn assert_provable(state: &State) {
     let mut before = (chain.deleted, chain.deleted_hash);
     for entry in state.audit_after(0) {
         assert_eq!((entry.index, entry.previous), (before.0 + 1, before.1));
-        assert_eq!(entry.hash, AuditHash::of(&entry.text()));
+        assert_eq!(entry.hash, AuditHash::from_text(&entry.text()));
         before = (entry.index, entry.hash);
     }
     assert_eq!(before, (chain.last, chain.last_hash));

@@ -2,7 +2,7 @@
 
 use super::{Command, DAY, MINUTE, Outcome, Refusal, World};
 use crate::command::{CreateInvitation, UseInvitation};
-use crate::domain::{InvitationId, KeyHash, StoreUuid};
+use crate::domain::{InvitationId, SecretHash, StoreUuid};
 use crate::state::{INVITATION_LIFE_MAX_MS, INVITATIONS_MAX};
 
 fn id(n: u16) -> InvitationId {
@@ -14,7 +14,7 @@ fn id(n: u16) -> InvitationId {
 fn create(n: u16, uses: u64) -> CreateInvitation {
     CreateInvitation {
         id: id(n),
-        hash: KeyHash([7; 32]),
+        hash: SecretHash([7; 32]),
         uses,
         life_ms: 30 * MINUTE,
         by: "root".to_owned(),

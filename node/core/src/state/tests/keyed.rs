@@ -4,7 +4,7 @@ use super::*;
 use crate::command::{COMMAND_ID_LIFE_MS, Extend, Replayed};
 use crate::domain::{Idempotency, SealedSecret};
 use crate::state::bounds::KEYED_MAX;
-use crate::state::{KEYED_LIFE_MIN_MS, KeyedEnding, Loader};
+use crate::state::{IdempotentEnding, KEYED_LIFE_MIN_MS, Loader};
 
 fn sealed(n: u8) -> SealedSecret {
     SealedSecret {
@@ -227,7 +227,10 @@ fn full_table_drops_the_oldest_writes_early() {
     let mut world = World::new();
     let max = KEYED_MAX as u64;
     (0..max).for_each(|n| drop(world.note(n)));
-    assert_eq!(refused(world.note(max)), Refusal::TooManyKeyed(()));
+    assert_eq!(
+        refused(world.note(max)),
+        Refusal::TooManyIdempotentWrites(())
+    );
     world.start("ann", 1);
     assert_eq!(
         replayed(world.note(0)).count,
@@ -237,7 +240,7 @@ fn full_table_drops_the_oldest_writes_early() {
     world.wait(KEYED_LIFE_MIN_MS);
     assert_eq!(
         refused(world.note(max)),
-        Refusal::TooManyKeyed(()),
+        Refusal::TooManyIdempotentWrites(()),
         "the last of the ten minutes"
     );
     world.wait(1);
@@ -258,7 +261,7 @@ fn write_from_the_future_counts_as_old() {
     let before = world.now;
     assert!(matches!(
         world.state.done_before(&named(1), before),
-        Some(KeyedEnding::Same(_))
+        Some(IdempotentEnding::Same(_))
     ));
     assert_eq!(
         world.state.done_before(&named(1), Moment(before.0 - 1)),
@@ -304,7 +307,7 @@ fn writes_are_reloaded_and_duplicates_refused() {
     );
 
     let row = world.state.tables.keyed.first().expect("one").clone();
-    let twin = crate::state::rows::KeyedWrite {
+    let twin = crate::state::rows::IdempotentWrite {
         index: 1,
         ..(*row).clone()
     };

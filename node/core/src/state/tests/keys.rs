@@ -1,16 +1,16 @@
 //! Signing keys: rotation, withdrawal and retirement.
 
 use super::*;
-use crate::command::{RetireKeys, RotateKey, WithdrawKey};
+use crate::command::{RetireSigningKeys, RotateSigningKey, WithdrawSigningKey};
 use crate::domain::{
-    Alg, KeyRecord, KeyScope, KeyState, LimitMode, RefreshByExpiredJwt, RevocationScope,
-    SessionLimit, WrappedKey,
+    Alg, LimitMode, RefreshByExpiredJwt, RevocationScope, SessionLimit, SigningKeyRecord,
+    SigningKeyScope, SigningKeyState, WrappedSigningKey,
 };
 use crate::state::{KEYS_ENDED_MAX, KEYS_IN_USE_MAX};
 
 /// A key as a proposer sends it. Its times are wrong on purpose, because `apply` must replace them.
-fn key(kid: &str, state: KeyState) -> KeyRecord {
-    KeyRecord {
+fn key(kid: &str, state: SigningKeyState) -> SigningKeyRecord {
+    SigningKeyRecord {
         kid: kid.to_owned(),
         alg: Alg::Es256(()),
         state,
@@ -21,7 +21,7 @@ fn key(kid: &str, state: KeyState) -> KeyRecord {
         retires_at: Some(Moment(5)),
         max_jwt_ttl_seconds: 9,
         public: vec![4; 65],
-        wrapped: WrappedKey {
+        wrapped: WrappedSigningKey {
             secret_id: [1; 8],
             nonce: [2; 12],
             ciphertext: vec![3],
@@ -39,8 +39,8 @@ fn formed(change: impl FnOnce(&mut Policy)) -> World {
     let keyring = Keyring {
         generation: 1,
         keys: vec![
-            key("a", KeyState::Signing(())),
-            key("b", KeyState::Next(())),
+            key("a", SigningKeyState::Signing(())),
+            key("b", SigningKeyState::Next(())),
         ],
     };
     let mut world = World::unformed();
@@ -56,7 +56,7 @@ impl World {
         self.state.keyring()
     }
 
-    fn key(&self, kid: &str) -> &KeyRecord {
+    fn key(&self, kid: &str) -> &SigningKeyRecord {
         self.keyring().get(kid).expect("the key is on the keyring")
     }
 
@@ -70,10 +70,10 @@ impl World {
 
     fn rotate(&mut self, force: bool, next: &str) -> Applied {
         let generation = self.keyring().generation;
-        self.apply(Command::RotateKey(RotateKey {
+        self.apply(Command::RotateSigningKey(RotateSigningKey {
             generation,
             force,
-            next: key(next, KeyState::Retired(())),
+            next: key(next, SigningKeyState::Retired(())),
         }))
     }
 
@@ -82,8 +82,11 @@ impl World {
     }
 
     fn withdrawal(&self, kid: &str, next: &str) -> Command {
-        let (generation, next) = (self.keyring().generation, key(next, KeyState::Signing(())));
-        Command::WithdrawKey(WithdrawKey {
+        let (generation, next) = (
+            self.keyring().generation,
+            key(next, SigningKeyState::Signing(())),
+        );
+        Command::WithdrawSigningKey(WithdrawSigningKey {
             generation,
             kid: kid.to_owned(),
             next,
@@ -93,7 +96,7 @@ impl World {
 
     fn retire(&mut self) -> Applied {
         let generation = self.keyring().generation;
-        self.apply(Command::RetireKeys(RetireKeys { generation }))
+        self.apply(Command::RetireSigningKeys(RetireSigningKeys { generation }))
     }
 }
 
@@ -103,7 +106,7 @@ fn first_keys_get_the_times_of_their_entry() {
     let (a, b) = (world.key("a"), world.key("b"));
     assert_eq!(
         (a.state, a.created_at, a.signs_from),
-        (KeyState::Signing(()), world.now, Some(world.now))
+        (SigningKeyState::Signing(()), world.now, Some(world.now))
     );
     assert_eq!(
         (
@@ -116,7 +119,7 @@ fn first_keys_get_the_times_of_their_entry() {
     );
     assert_eq!(
         (b.state, b.created_at, b.signs_from, b.max_jwt_ttl_seconds),
-        (KeyState::Next(()), world.now, None, 0)
+        (SigningKeyState::Next(()), world.now, None, 0)
     );
 }
 
@@ -134,7 +137,7 @@ fn next_key_signs_after_its_lead_time() {
     let rotated = world.rotate(false, "c");
     assert_eq!(
         (rotated.outcome, rotated.events),
-        (Outcome::Done(()), vec![Event::Keys])
+        (Outcome::Done(()), vec![Event::SigningKeys])
     );
     assert_eq!(
         world.states(),
@@ -182,18 +185,18 @@ fn two_leaders_cannot_rotate_twice() {
     world.wait(DAY);
     let seen = world.keyring().generation;
     let propose = |next| {
-        Command::RotateKey(RotateKey {
+        Command::RotateSigningKey(RotateSigningKey {
             generation: seen,
             force: false,
-            next: key(next, KeyState::Next(())),
+            next: key(next, SigningKeyState::Next(())),
         })
     };
     assert_eq!(world.run(propose("c")), Outcome::Done(()));
     assert_eq!(refused(world.run(propose("d"))), Refusal::KeyringChanged(2));
-    let forced = Command::RotateKey(RotateKey {
+    let forced = Command::RotateSigningKey(RotateSigningKey {
         generation: seen,
         force: true,
-        next: key("d", KeyState::Next(())),
+        next: key("d", SigningKeyState::Next(())),
     });
     assert_eq!(
         refused(world.run(forced)),
@@ -231,7 +234,7 @@ fn next_key_replaces_a_withdrawn_signing_key() {
     assert_eq!(
         told(&withdrawn),
         [Revocation {
-            scope: RevocationScope::Key(KeyScope {
+            scope: RevocationScope::Key(SigningKeyScope {
                 kid: "a".to_owned()
             }),
             reason: Some("leaked".to_owned())
@@ -239,7 +242,7 @@ fn next_key_replaces_a_withdrawn_signing_key() {
     );
     assert_eq!(
         (withdrawn.events.len(), &withdrawn.events[0]),
-        (2, &Event::Keys),
+        (2, &Event::SigningKeys),
         "told first: the revocation moves a client of the feed"
     );
     assert_eq!(
@@ -304,10 +307,10 @@ fn withdrawing_an_ended_key_changes_nothing() {
         world.state.revocations_after(0, u64::MAX, 10).len(),
     );
     // The caller's generation does not matter, because the key has already ended.
-    let again = Command::WithdrawKey(WithdrawKey {
+    let again = Command::WithdrawSigningKey(WithdrawSigningKey {
         generation: 1,
         kid: "a".to_owned(),
-        next: key("d", KeyState::Next(())),
+        next: key("d", SigningKeyState::Next(())),
         reason: None,
     });
     let again = world.apply(again);
@@ -321,12 +324,12 @@ fn withdrawing_an_ended_key_changes_nothing() {
     );
     assert_eq!(
         refused(world.withdraw("z", "d").outcome),
-        Refusal::UnknownKey(())
+        Refusal::UnknownSigningKey(())
     );
-    let stale = Command::WithdrawKey(WithdrawKey {
+    let stale = Command::WithdrawSigningKey(WithdrawSigningKey {
         generation: 1,
         kid: "b".to_owned(),
-        next: key("d", KeyState::Next(())),
+        next: key("d", SigningKeyState::Next(())),
         reason: None,
     });
     assert_eq!(refused(world.run(stale)), Refusal::KeyringChanged(2));
@@ -363,7 +366,7 @@ fn key_is_first_unpublished_and_then_retired() {
     let retired = world.retire();
     assert_eq!(
         (retired.outcome, retired.events, world.keyring().generation),
-        (Outcome::Done(()), vec![Event::Keys], 3)
+        (Outcome::Done(()), vec![Event::SigningKeys], 3)
     );
     assert_eq!(published(&world), ["b", "c"]);
     assert!(
@@ -379,7 +382,7 @@ fn key_is_first_unpublished_and_then_retired() {
         [("a", "retired"), ("b", "signing"), ("c", "next")]
     );
     assert!(!world.keyring().verifies("a") && !world.state.retirement_due(Moment(u64::MAX)));
-    let stale = Command::RetireKeys(RetireKeys { generation: 1 });
+    let stale = Command::RetireSigningKeys(RetireSigningKeys { generation: 1 });
     assert_eq!(refused(world.run(stale)), Refusal::KeyringChanged(4));
 }
 
@@ -510,10 +513,10 @@ fn rotation_is_due_when_both_keys_are_ready() {
 #[test]
 fn repeated_rotation_returns_the_first_outcome() {
     let mut world = formed(|_| ());
-    let request = world.request(Command::RotateKey(RotateKey {
+    let request = world.request(Command::RotateSigningKey(RotateSigningKey {
         generation: 1,
         force: true,
-        next: key("c", KeyState::Next(())),
+        next: key("c", SigningKeyState::Next(())),
     }));
     let first = world.apply_request(request.clone());
     let again = world.apply_request(request);

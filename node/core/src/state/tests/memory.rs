@@ -157,12 +157,12 @@ fn retired_node_id_keeps_its_first_store() {
 fn repeated_reset_does_not_undo_a_later_one() {
     let mut world = World::new();
     let first = world.request(Command::ResetRoot(ResetRoot {
-        root_key: KeyHash([1; 32]),
+        root_key: SecretHash([1; 32]),
     }));
     world.apply_request(first.clone());
     world.run(Command::ResetRoot(ResetRoot {
-        root_key: KeyHash([2; 32]),
+        root_key: SecretHash([2; 32]),
     }));
     assert_eq!(world.apply_request(first).outcome, Outcome::Done(()));
-    assert_eq!(world.state.root_key(), Some(&KeyHash([2; 32])));
+    assert_eq!(world.state.root_key(), Some(&SecretHash([2; 32])));
 }

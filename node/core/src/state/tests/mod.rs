@@ -33,8 +33,8 @@ use crate::command::{
     Revoke, SWEEP_ENTRY_MAX, Selector, Start, Touch, UserSelector,
 };
 use crate::domain::{
-    ClusterId, CommandId, Ending, KeyHash, Keyring, LogIndex, Moment, Policy, Revocation, Session,
-    SessionId, SessionStatus, TokenHash,
+    ClusterId, CommandId, Ending, Keyring, LogIndex, Moment, Policy, Revocation, SecretHash,
+    Session, SessionId, SessionStatus, TokenHash,
 };
 use std::sync::Arc;
 
@@ -177,7 +177,7 @@ fn init(policy: Policy) -> Command {
         format_level: 1,
         policy,
         keyring: Keyring::default(),
-        root_key: KeyHash([7; 32]),
+        root_key: SecretHash([7; 32]),
     })
 }
 

@@ -3,13 +3,14 @@
 
 use super::*;
 use crate::command::{
-    AskedLifetime, PutCondition, PutData, PutUnderKey, RemoveCondition, RemoveKey, RenewKey,
+    AskedLifetime, EndStoredSession, PutCondition, PutData, RemoveCondition, RenewStoredSession,
+    StoreSession,
 };
-use crate::domain::{Blob, KeyWriter, LimitMode, SessionLimit};
+use crate::domain::{Blob, LimitMode, SessionLimit, SessionWriter};
 
-const PHP: KeyWriter = KeyWriter::ReadsOnItsConnection(());
-const EXPRESS: KeyWriter = KeyWriter::NewKeyIfEmpty(());
-const GORILLA: KeyWriter = KeyWriter::Unknown(());
+const PHP: SessionWriter = SessionWriter::ReadsOnItsConnection(());
+const EXPRESS: SessionWriter = SessionWriter::NewKeyIfEmpty(());
+const GORILLA: SessionWriter = SessionWriter::Unknown(());
 
 /// What a request has read, as the node remembers it for its connection.
 #[derive(Clone, Copy, Default, Debug)]
@@ -19,27 +20,27 @@ impl World {
     /// Reads a key as a node does.
     fn read_key(&mut self, key: u8) -> Read {
         if self.state.must_note_read(&token(key), self.now) {
-            self.run(Command::NoteKeyRead(token(key)));
+            self.run(Command::NoteSessionRead(token(key)));
         }
         let session = self.state.active_by_token(&token(key), self.now);
         Read(session.map_or(self.index + 1, |session| session.rev))
     }
 
-    fn put(&mut self, writer: KeyWriter, read: Read, key: u8, user: &str, data: &str) -> u64 {
+    fn put(&mut self, writer: SessionWriter, read: Read, key: u8, user: &str, data: &str) -> u64 {
         let put = self.put_of(writer, read, key, user, data);
         self.stored(put)
     }
 
     fn put_of(
         &self,
-        writer: KeyWriter,
+        writer: SessionWriter,
         Read(read): Read,
         key: u8,
         user: &str,
         data: &str,
-    ) -> PutUnderKey {
+    ) -> StoreSession {
         let id = u128::from(self.index + 1) << 64 | u128::from(key);
-        PutUnderKey {
+        StoreSession {
             session_id: SessionId(id.to_be_bytes()),
             token: token(key),
             user_id: (!user.is_empty()).then(|| user.to_owned()),
@@ -53,8 +54,8 @@ impl World {
         }
     }
 
-    fn stored(&mut self, put: PutUnderKey) -> u64 {
-        match self.run(Command::PutUnderKey(put)) {
+    fn stored(&mut self, put: StoreSession) -> u64 {
+        match self.run(Command::StoreSession(put)) {
             Outcome::Count(version) => version,
             other => panic!("the write came to {other:?}"),
         }
@@ -176,7 +177,7 @@ fn unknown_writer_may_return_after_a_read() {
 
 #[test]
 fn strict_application_never_returns_to_a_key() {
-    let strict = KeyWriter::NewKeyAtLogin(());
+    let strict = SessionWriter::NewKeyAtLogin(());
     let mut world = World::new();
     world.put(strict, Read(0), 1, "ann", "old");
     world.revoke_key(1);
@@ -245,7 +246,7 @@ fn evicted_browser_does_not_push_out_the_new_login() {
 fn old_write_never_overtakes_a_newer_one() {
     let mut world = World::new();
     let first = world.put_of(EXPRESS, Read(0), 1, "ann", "v1");
-    let request = world.request(Command::PutUnderKey(first));
+    let request = world.request(Command::StoreSession(first));
     world.wait(2 * SECOND);
     world.put(EXPRESS, Read(0), 1, "ann", "v2");
     assert_eq!(
@@ -277,11 +278,11 @@ fn user_who_leaves_the_data_is_logged_out() {
     let mut world = World::new();
     world.put(GORILLA, Read(0), 1, "ann", "in");
     let put = world.put_of(GORILLA, Read(0), 1, "", "out");
-    let applied = world.apply(Command::PutUnderKey(put));
+    let applied = world.apply(Command::StoreSession(put));
     assert_eq!(told(&applied).len(), 1, "verifiers must refuse the JWTs");
     assert_eq!(world.under(1), found("", "out"));
     let put = world.put_of(GORILLA, Read(0), 1, "bob", "in");
-    let applied = world.apply(Command::PutUnderKey(put));
+    let applied = world.apply(Command::StoreSession(put));
     assert_eq!(told(&applied).len(), 0, "a visitor has no JWT");
     assert_eq!(world.under(1), found("bob", "in"));
 }
@@ -323,7 +324,7 @@ fn data_has_a_bound_that_visitors_feel_first() {
     assert_eq!(world.under(1), None);
     let put = world.put_of(EXPRESS, Read(0), 5, "ann", &large);
     assert_eq!(
-        refused(world.run(Command::PutUnderKey(put))),
+        refused(world.run(Command::StoreSession(put))),
         Refusal::Overloaded("data_total_max_bytes".to_owned())
     );
     world.revoke_user("ann", None);
@@ -340,7 +341,7 @@ fn renewal_within_the_margin_changes_nothing() {
         .session_by_token(&token(1))
         .expect("a session")
         .rev;
-    let renew = Command::RenewKey(RenewKey {
+    let renew = Command::RenewStoredSession(RenewStoredSession {
         rev,
         ttl_ms: Some(DAY),
     });
@@ -366,7 +367,7 @@ fn renewal_within_the_margin_changes_nothing() {
 fn removed_visitor_leaves_no_record() {
     let mut world = World::new();
     let remove = |key, condition| {
-        Command::RemoveKey(RemoveKey {
+        Command::EndStoredSession(EndStoredSession {
             token: token(key),
             condition,
             client_id: "shop".to_owned(),
@@ -391,7 +392,7 @@ fn removed_visitor_leaves_no_record() {
 #[test]
 fn import_never_revives_or_overwrites() {
     let mut world = World::new();
-    let import = |world: &World, key, user: &str, data: &str| PutUnderKey {
+    let import = |world: &World, key, user: &str, data: &str| StoreSession {
         condition: PutCondition::Import(()),
         ..world.put_of(PHP, Read(0), key, user, data)
     };

@@ -4,12 +4,14 @@
 use super::*;
 use crate::command::{Extend, SetIssuer, SetJwtTyp, SetPolicy, SetSettings};
 use crate::domain::JwtTyp;
-use crate::domain::{Alg, KeyRecord, KeyState, LimitMode, SessionLimit, WrappedKey};
+use crate::domain::{
+    Alg, LimitMode, SessionLimit, SigningKeyRecord, SigningKeyState, WrappedSigningKey,
+};
 use crate::state::AUDIT_ENTRIES_MAX;
 
-fn key(kid: &str, alg: Alg, state: KeyState) -> KeyRecord {
-    let signs = matches!(state, KeyState::Signing(()));
-    KeyRecord {
+fn key(kid: &str, alg: Alg, state: SigningKeyState) -> SigningKeyRecord {
+    let signs = matches!(state, SigningKeyState::Signing(()));
+    SigningKeyRecord {
         kid: kid.to_owned(),
         alg,
         state,
@@ -20,7 +22,7 @@ fn key(kid: &str, alg: Alg, state: KeyState) -> KeyRecord {
         retires_at: None,
         max_jwt_ttl_seconds: if signs { 300 } else { 0 },
         public: vec![4; 65],
-        wrapped: WrappedKey {
+        wrapped: WrappedSigningKey {
             secret_id: [0; 8],
             nonce: [0; 12],
             ciphertext: vec![1],
@@ -32,8 +34,8 @@ fn key(kid: &str, alg: Alg, state: KeyState) -> KeyRecord {
 fn world() -> World {
     let mut world = World::unformed();
     let keys = vec![
-        key("one", Alg::Es256(()), KeyState::Signing(())),
-        key("two", Alg::Es256(()), KeyState::Next(())),
+        key("one", Alg::Es256(()), SigningKeyState::Signing(())),
+        key("two", Alg::Es256(()), SigningKeyState::Next(())),
     ];
     let Command::Init(init) = init(Policy::default()) else {
         unreachable!("it is an init")
@@ -167,8 +169,8 @@ fn new_algorithm_replaces_only_the_next_key() {
     let digest = world.state.digest();
     for wrong in [
         None,
-        Some(key("three", Alg::Es256(()), KeyState::Next(()))),
-        Some(key("one", Alg::Rs256(()), KeyState::Next(()))),
+        Some(key("three", Alg::Es256(()), SigningKeyState::Next(()))),
+        Some(key("one", Alg::Rs256(()), SigningKeyState::Next(()))),
     ] {
         assert_eq!(refused(world.run(set(wrong))), Refusal::KeyringChanged(1));
     }
@@ -176,14 +178,14 @@ fn new_algorithm_replaces_only_the_next_key() {
     let applied = world.apply(set(Some(key(
         "three",
         Alg::Rs256(()),
-        KeyState::Signing(()),
+        SigningKeyState::Signing(()),
     ))));
     assert_eq!(
         (applied.outcome, applied.events),
         (
             Outcome::Done(()),
             vec![
-                Event::Keys,
+                Event::SigningKeys,
                 Event::Policy {
                     max_staleness_ms: Policy::default().max_staleness_ms
                 }
@@ -199,8 +201,8 @@ fn new_algorithm_replaces_only_the_next_key() {
     assert_eq!(
         kids,
         [
-            ("one", KeyState::Signing(())),
-            ("three", KeyState::Next(()))
+            ("one", SigningKeyState::Signing(())),
+            ("three", SigningKeyState::Next(()))
         ]
     );
     assert_eq!(
@@ -462,7 +464,7 @@ fn jwt_type_can_be_changed() {
     let applied = world.apply(set(1, JwtTyp::Plain(())));
     assert_eq!(
         (applied.outcome, applied.events),
-        (Outcome::Done(()), vec![Event::Keys])
+        (Outcome::Done(()), vec![Event::SigningKeys])
     );
     assert_eq!(
         (world.state.jwt_typ(), world.state.policy_in_force().version),

@@ -4,16 +4,16 @@
 use super::*;
 use crate::command::{CreateApiKey, NoteAccepting, NoteApiKeys, RecoverClock, RotateApiKey};
 use crate::domain::{
-    Alg, ApiKeyId, ApiKeyStatus, Cause, KeyRecord, KeyScope, KeyState, RevocationScope, Stamp,
-    WrappedKey,
+    Alg, ApiKeyId, ApiKeyStatus, Cause, RevocationScope, SigningKeyRecord, SigningKeyScope,
+    SigningKeyState, Stamp, WrappedSigningKey,
 };
 use crate::state::Loader;
 use proptest::prelude::*;
 
 const DECADE: u64 = 10 * 365 * DAY;
 
-pub(super) fn key(kid: &str, state: KeyState) -> KeyRecord {
-    KeyRecord {
+pub(super) fn key(kid: &str, state: SigningKeyState) -> SigningKeyRecord {
+    SigningKeyRecord {
         kid: kid.to_owned(),
         alg: Alg::Es256(()),
         state,
@@ -24,7 +24,7 @@ pub(super) fn key(kid: &str, state: KeyState) -> KeyRecord {
         retires_at: None,
         max_jwt_ttl_seconds: 300,
         public: vec![4; 65],
-        wrapped: WrappedKey {
+        wrapped: WrappedSigningKey {
             secret_id: [1; 8],
             nonce: [2; 12],
             ciphertext: vec![3],
@@ -34,8 +34,8 @@ pub(super) fn key(kid: &str, state: KeyState) -> KeyRecord {
 
 fn recover(to: Moment, kids: [&str; 2]) -> Command {
     let keys = vec![
-        key(kids[0], KeyState::Signing(())),
-        key(kids[1], KeyState::Next(())),
+        key(kids[0], SigningKeyState::Signing(())),
+        key(kids[1], SigningKeyState::Next(())),
     ];
     Command::RecoverClock(RecoverClock {
         to,
@@ -57,8 +57,8 @@ fn poisoned() -> (World, Moment) {
     let keyring = Keyring {
         generation: 1,
         keys: vec![
-            key("a", KeyState::Signing(())),
-            key("b", KeyState::Next(())),
+            key("a", SigningKeyState::Signing(())),
+            key("b", SigningKeyState::Next(())),
         ],
     };
     assert_eq!(
@@ -110,7 +110,7 @@ fn recovery_ends_all_keys_and_feed_positions() {
     let index = world.index;
     let scopes: Vec<RevocationScope> = told(&applied).into_iter().map(|it| it.scope).collect();
     let kid = |kid: &str| {
-        RevocationScope::Key(KeyScope {
+        RevocationScope::Key(SigningKeyScope {
             kid: kid.to_owned(),
         })
     };
@@ -126,7 +126,7 @@ fn recovery_ends_all_keys_and_feed_positions() {
         applied
             .events
             .iter()
-            .filter(|it| **it == Event::Keys)
+            .filter(|it| **it == Event::SigningKeys)
             .count(),
         1
     );
@@ -143,9 +143,9 @@ fn recovery_ends_all_keys_and_feed_positions() {
         .map(|key| (key.kid.as_str(), key.state, key.created_at))
         .collect();
     let (withdrawn, signing, next) = (
-        KeyState::Withdrawn(()),
-        KeyState::Signing(()),
-        KeyState::Next(()),
+        SigningKeyState::Withdrawn(()),
+        SigningKeyState::Signing(()),
+        SigningKeyState::Next(()),
     );
     assert_eq!(
         states,
@@ -338,14 +338,14 @@ fn recovery_revives_no_replaced_api_key() {
             name: format!("key {hash}"),
             application: "shop".to_owned(),
             scopes: 1,
-            hash: KeyHash([hash; 32]),
+            hash: SecretHash([hash; 32]),
             expires_at: None,
             by: "root".to_owned(),
         };
         assert_eq!(world.run(Command::CreateApiKey(create)), Outcome::Done(()));
         world.run(Command::RotateApiKey(RotateApiKey {
             id,
-            hash: KeyHash([hash + 10; 32]),
+            hash: SecretHash([hash + 10; 32]),
             overlap_ms: u64::from(hash) * HOUR,
         }));
     }
@@ -374,10 +374,13 @@ fn recovery_revives_no_replaced_api_key() {
         (first.created_at, first.rotated_at, first.last_used_at),
         (right, Some(right), Some(right))
     );
-    assert_eq!(first.status(&KeyHash([11; 32]), right), ApiKeyStatus::Good);
+    assert_eq!(
+        first.status(&SecretHash([11; 32]), right),
+        ApiKeyStatus::Good
+    );
     assert!(
         matches!(
-            first.status(&KeyHash([1; 32]), right),
+            first.status(&SecretHash([1; 32]), right),
             ApiKeyStatus::Replaced(_)
         ),
         "it was over before"

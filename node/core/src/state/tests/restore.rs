@@ -5,8 +5,8 @@ use super::*;
 use crate::command::RotateApiKey;
 use crate::command::{CreateApiKey, CreateInvitation, RetireNode};
 use crate::domain::{
-    AllScope, ApiKeyId, AuditRecord, Cause, Fingerprint, InvitationId, KeyScope, KeyState,
-    RevocationScope, SessionScope, StoreUuid, UserScope,
+    AllScope, ApiKeyId, AuditRecord, Cause, Fingerprint, InvitationId, RevocationScope,
+    SessionScope, SigningKeyScope, SigningKeyState, StoreUuid, UserScope,
 };
 use crate::state::{Loader, NewCluster, OldSessions};
 
@@ -16,8 +16,8 @@ fn keyring(kids: [&str; 2]) -> Keyring {
     Keyring {
         generation: 1,
         keys: vec![
-            key(kids[0], KeyState::Signing(())),
-            key(kids[1], KeyState::Next(())),
+            key(kids[0], SigningKeyState::Signing(())),
+            key(kids[1], SigningKeyState::Next(())),
         ],
     }
 }
@@ -46,7 +46,7 @@ fn backed_up() -> World {
         node_id: 2,
         store_uuid: StoreUuid([9; 16]),
     }));
-    let hash = KeyHash([8; 32]);
+    let hash = SecretHash([8; 32]);
     world.run(Command::CreateInvitation(CreateInvitation {
         id: InvitationId([1; 12]),
         hash,
@@ -60,7 +60,7 @@ fn backed_up() -> World {
         name,
         application,
         scopes: 5,
-        hash: KeyHash([6; 32]),
+        hash: SecretHash([6; 32]),
         expires_at: None,
         by: "root".to_owned(),
     };
@@ -149,9 +149,9 @@ fn restore_ends_every_session_and_key() {
         .map(|key| (key.kid.as_str(), key.state))
         .collect();
     let (withdrawn, signing, next) = (
-        KeyState::Withdrawn(()),
-        KeyState::Signing(()),
-        KeyState::Next(()),
+        SigningKeyState::Withdrawn(()),
+        SigningKeyState::Signing(()),
+        SigningKeyState::Next(()),
     );
     assert_eq!(
         states,
@@ -171,7 +171,7 @@ fn restore_ends_every_session_and_key() {
         .map(|it| it.scope.clone())
         .collect();
     let kid = |kid: &str| {
-        RevocationScope::Key(KeyScope {
+        RevocationScope::Key(SigningKeyScope {
             kid: kid.to_owned(),
         })
     };
@@ -259,9 +259,9 @@ fn state_without_a_cluster_is_not_restored() {
 #[test]
 fn kept_sessions_get_new_keys() {
     let mut world = backed_up();
-    let index = world.restore(OldSessions::Keep(keyring(["c", "d"]), KeyHash([9; 32])));
+    let index = world.restore(OldSessions::Keep(keyring(["c", "d"]), SecretHash([9; 32])));
     assert!(world.is_active(2) && !world.is_active(1));
-    assert_eq!(world.state.root_key(), Some(&KeyHash([9; 32])));
+    assert_eq!(world.state.root_key(), Some(&SecretHash([9; 32])));
     assert_eq!(
         world.state.keyring().signing().map(|key| key.kid.as_str()),
         Some("c")
@@ -355,7 +355,7 @@ fn replaced_api_key_is_revoked() {
     );
     world.run(Command::RotateApiKey(RotateApiKey {
         id: key,
-        hash: KeyHash([42; 32]),
+        hash: SecretHash([42; 32]),
         overlap_ms: 0,
     }));
     assert_eq!(
@@ -366,6 +366,6 @@ fn replaced_api_key_is_revoked() {
     );
     assert!(
         world.state.api_key(key).is_none()
-            && world.state.api_key_by_hash(&KeyHash([42; 32])).is_none()
+            && world.state.api_key_by_hash(&SecretHash([42; 32])).is_none()
     );
 }

@@ -1,19 +1,19 @@
 //! Encrypting the private keys under another cluster secret.
 
 use super::*;
-use crate::command::RewrapKeys;
-use crate::domain::{Alg, KeyRecord, KeyState, WrappedKey};
+use crate::command::RewrapSigningKeys;
+use crate::domain::{Alg, SigningKeyRecord, SigningKeyState, WrappedSigningKey};
 
-fn under(secret: u8) -> WrappedKey {
-    WrappedKey {
+fn under(secret: u8) -> WrappedSigningKey {
+    WrappedSigningKey {
         secret_id: [secret; 8],
         nonce: [secret; 12],
         ciphertext: vec![secret],
     }
 }
 
-fn key(kid: &str, state: KeyState) -> KeyRecord {
-    KeyRecord {
+fn key(kid: &str, state: SigningKeyState) -> SigningKeyRecord {
+    SigningKeyRecord {
         kid: kid.to_owned(),
         alg: Alg::Es256(()),
         state,
@@ -34,9 +34,9 @@ fn world() -> World {
         panic!("the first command")
     };
     let keys = vec![
-        key("old", KeyState::Verifying(())),
-        key("now", KeyState::Signing(())),
-        key("next", KeyState::Next(())),
+        key("old", SigningKeyState::Verifying(())),
+        key("now", SigningKeyState::Signing(())),
+        key("next", SigningKeyState::Next(())),
     ];
     assert_eq!(
         world.run(Command::Init(Init {
@@ -52,7 +52,7 @@ fn world() -> World {
 }
 
 fn rewrap(generation: u64, kids: &[&str]) -> Command {
-    Command::RewrapKeys(RewrapKeys {
+    Command::RewrapSigningKeys(RewrapSigningKeys {
         generation,
         wrapped: kids
             .iter()
@@ -68,12 +68,12 @@ fn rewrap_changes_only_the_encryption() {
     let applied = world.apply(rewrap(7, &["now", "next"]));
     assert_eq!(
         (applied.outcome, applied.events),
-        (Outcome::Done(()), vec![Event::KeysRewrapped])
+        (Outcome::Done(()), vec![Event::SigningKeysRewrapped])
     );
     let after = world.state.keyring().clone();
     let expected = before.keys.iter().map(|key| {
-        let moved = !matches!(key.state, KeyState::Verifying(()));
-        KeyRecord {
+        let moved = !matches!(key.state, SigningKeyState::Verifying(()));
+        SigningKeyRecord {
             wrapped: under(if moved { 2 } else { 1 }),
             ..key.clone()
         }
@@ -89,7 +89,7 @@ fn rewrap_of_another_keyring_is_refused() {
     for (command, refusal) in [
         (rewrap(6, &["now"]), Refusal::KeyringChanged(7)),
         (rewrap(8, &["now"]), Refusal::KeyringChanged(7)),
-        (rewrap(7, &["now", "gone"]), Refusal::UnknownKey(())),
+        (rewrap(7, &["now", "gone"]), Refusal::UnknownSigningKey(())),
     ] {
         let applied = world.apply(command);
         assert_eq!(

@@ -20,13 +20,13 @@ fn init_comes_first_and_only_once() {
     let applied = world.apply(init(Policy::default()));
     assert_eq!(
         (applied.outcome, applied.events),
-        (Outcome::Done(()), vec![Event::Keys])
+        (Outcome::Done(()), vec![Event::SigningKeys])
     );
     assert_eq!(
         refused(world.run(init(Policy::default()))),
         Refusal::WrongPhase(())
     );
-    assert_eq!(world.state.root_key(), Some(&KeyHash([7; 32])));
+    assert_eq!(world.state.root_key(), Some(&SecretHash([7; 32])));
 }
 
 #[test]

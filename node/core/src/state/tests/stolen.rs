@@ -3,17 +3,17 @@
 use super::recover::key;
 use super::*;
 use crate::command::{CreateApiKey, CreateInvitation, EndStolen};
-use crate::domain::{ApiKeyId, Idempotency, InvitationId, KeyState, SealedSecret};
-use crate::state::{KeyedEnding, Loader, Stolen};
+use crate::domain::{ApiKeyId, Idempotency, InvitationId, SealedSecret, SigningKeyState};
+use crate::state::{IdempotentEnding, Loader, Stolen};
 
-const OLD_ROOT: KeyHash = KeyHash([7; 32]);
-const NEW_ROOT: KeyHash = KeyHash([8; 32]);
+const OLD_ROOT: SecretHash = SecretHash([7; 32]);
+const NEW_ROOT: SecretHash = SecretHash([8; 32]);
 const SECRET: [u8; 8] = [2; 8];
 
 fn end_stolen(kids: [&str; 2], secret_id: [u8; 8]) -> EndStolen {
     let keys = vec![
-        key(kids[0], KeyState::Signing(())),
-        key(kids[1], KeyState::Next(())),
+        key(kids[0], SigningKeyState::Signing(())),
+        key(kids[1], SigningKeyState::Next(())),
     ];
     let keyring = Keyring {
         generation: 1,
@@ -24,7 +24,7 @@ fn end_stolen(kids: [&str; 2], secret_id: [u8; 8]) -> EndStolen {
         keyring,
         root_key: NEW_ROOT,
         keep_sessions: false,
-        api_key_filler: Some(KeyHash([9; 32])),
+        api_key_filler: Some(SecretHash([9; 32])),
     }
 }
 
@@ -55,8 +55,8 @@ fn robbed() -> World {
     let keyring = Keyring {
         generation: 1,
         keys: vec![
-            key("a", KeyState::Signing(())),
-            key("b", KeyState::Next(())),
+            key("a", SigningKeyState::Signing(())),
+            key("b", SigningKeyState::Next(())),
         ],
     };
     assert_eq!(
@@ -68,13 +68,13 @@ fn robbed() -> World {
         name: "billing".to_owned(),
         application: "billing".to_owned(),
         scopes: 1,
-        hash: KeyHash([3; 32]),
+        hash: SecretHash([3; 32]),
         expires_at: None,
         by: "root".to_owned(),
     };
     let invite = CreateInvitation {
         id: InvitationId([1; 12]),
-        hash: KeyHash([4; 32]),
+        hash: SecretHash([4; 32]),
         uses: 1,
         life_ms: HOUR,
         by: "root".to_owned(),
@@ -102,7 +102,7 @@ fn sealed(world: &World, n: u8) -> Option<SealedSecret> {
         sealed: None,
     };
     match world.state.done_before(&name, world.now) {
-        Some(KeyedEnding::Same(replayed)) => replayed.sealed,
+        Some(IdempotentEnding::Same(replayed)) => replayed.sealed,
         other => panic!("the write is forgotten: {other:?}"),
     }
 }
@@ -120,7 +120,7 @@ fn everything_that_a_thief_can_use_ends() {
     assert_eq!(state.root_key(), Some(&NEW_ROOT));
     assert!(
         !state.still_opens(&OLD_ROOT, world.now)
-            && !state.still_opens(&KeyHash([3; 32]), world.now)
+            && !state.still_opens(&SecretHash([3; 32]), world.now)
     );
     assert_eq!(state.invitations().count(), 0);
     assert!((1..=4).all(|n| sealed(&world, n).is_none()));
@@ -184,7 +184,7 @@ fn sessions_and_api_keys_can_be_kept() {
     assert!(
         world.is_active(1)
             && world.is_active(2)
-            && world.state.still_opens(&KeyHash([3; 32]), world.now)
+            && world.state.still_opens(&SecretHash([3; 32]), world.now)
     );
     assert!(!world.state.still_opens(&OLD_ROOT, world.now) && !world.state.keyring().verifies("a"));
     assert_eq!(world.state.api_keys_without_secret().count(), 0);
@@ -196,7 +196,7 @@ fn second_run_for_the_same_secret_changes_nothing() {
     world.run(Command::EndStolen(end_stolen(["c", "d"], SECRET)));
     world.start("ann", 3);
     let again = EndStolen {
-        root_key: KeyHash([5; 32]),
+        root_key: SecretHash([5; 32]),
         ..end_stolen(["e", "f"], SECRET)
     };
     assert_eq!(
@@ -217,7 +217,7 @@ fn second_run_for_the_same_secret_changes_nothing() {
     );
     assert!(!world.is_active(3) && !world.state.keyring().verifies("c"));
     assert!(
-        !world.state.still_opens(&KeyHash([3; 32]), world.now),
+        !world.state.still_opens(&SecretHash([3; 32]), world.now),
         "the hash of a stolen API key never comes back"
     );
 }
