@@ -509,7 +509,8 @@ fn every_command_has_its_golden_bytes() {
             .collect::<Vec<_>>(),
     );
     // Later commands are in the test of their level.
-    assert_complete::<Command>("command", commands.iter().map(Command::tag).chain([42]));
+    let all = commands.into_iter().chain(commands_of_level_21());
+    assert_complete::<Command>("command", all.map(|command| command.tag()).chain([42]));
     assert_complete::<Selector>("selector", selectors().iter().map(Selector::tag));
     assert_complete::<SigningKeyState>(
         "key state",
@@ -762,12 +763,41 @@ fn level_20_has_its_golden_bytes() {
     assert_complete::<ReceiptScope>("scope", scopes.iter().map(ReceiptScope::tag));
 }
 
+fn commands_of_level_21() -> Vec<Command> {
+    Vec::new()
+}
+
+/// The same for level 21. Its commands are applied to a cluster that has reached the level.
+#[test]
+fn level_21_has_its_golden_bytes() {
+    let commands = commands_of_level_21();
+    let mut lines: Vec<_> = commands
+        .iter()
+        .map(|command| line(&format!("command {}", command.tag()), command))
+        .collect();
+    let mut state = eventful();
+    for (id, command) in (0xe0..).zip([Command::RaiseLevel(21)].into_iter().chain(commands)) {
+        let (index, at) = (state.last_applied() + 1, state.last_at());
+        let request = Request {
+            id: CommandId([id; 16]),
+            drawn_at: at,
+            command,
+            idempotency: None,
+        };
+        state.apply(index, at, request);
+    }
+    let rows = state.rows().filter(|(_, value)| value[0] == 21);
+    lines.extend(rows.map(|(key, value)| (format!("row {}", hex(&key)), value)));
+    assert_golden("level-21.txt", &lines);
+    assert!(lines.iter().all(|(_, bytes)| bytes[0] == 21));
+}
+
 /// Level 19 changes no record, only the data directory: `released/format-4` is its sample.
 #[test]
 fn newest_level_has_a_sample() {
     assert_eq!(
         codec::NEWEST_LEVEL,
-        20,
+        21,
         "a new level needs a test with samples of its own"
     );
 }
