@@ -277,6 +277,7 @@ fn end_stolen() -> EndStolen {
         root_key: SecretHash([3; 32]),
         keep_sessions: false,
         api_key_filler: Some(SecretHash([2; 32])),
+        given_away: None,
     }
 }
 
@@ -764,7 +765,34 @@ fn level_20_has_its_golden_bytes() {
 }
 
 fn commands_of_level_21() -> Vec<Command> {
-    Vec::new()
+    let reseal = |kind: &EncryptedKind| {
+        let value = Resealed {
+            place: 7,
+            old_nonce: [1; 12],
+            sealed: sealed(),
+        };
+        Command::Reseal(Reseal {
+            kind: *kind,
+            values: vec![value],
+        })
+    };
+    let theft = Command::EndStolen(EndStolen {
+        keep_sessions: true,
+        given_away: Some(GivenAway {
+            rev_below: 2,
+            listed: vec![5, 3],
+            counts: GivenAwayCounts {
+                session_keys: 4,
+                shown_tokens: 3,
+            },
+        }),
+        ..end_stolen()
+    });
+    EncryptedKind::ALL
+        .iter()
+        .map(reseal)
+        .chain([theft])
+        .collect()
 }
 
 /// The same for level 21. Its commands are applied to a cluster that has reached the level.

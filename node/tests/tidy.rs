@@ -197,6 +197,46 @@ fn planted_mistakes_are_found() {
     ]));
 }
 
+/// Every member with an encrypted type in the records of the state, by file.
+const ENCRYPTED_MEMBERS: &[&str] = &[
+    // `State::encrypted` finds these three.
+    "keyring.rs: wrapped",
+    "outcomes.rs: sealed",
+    "sessions.rs: name",
+    // This one is only in log entries, on its way into `outcomes.rs`.
+    "idempotency.rs: sealed",
+];
+
+/// The compiler keeps a new kind of encrypted value on the list. This test finds the way around it: a
+/// new member with a value of a known kind, in a place where no walk looks.
+#[test]
+fn every_encrypted_member_is_walked() {
+    let mut found = Vec::new();
+    for folder in ["core/src/domain", "core/src/state/rows"] {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
+        for entry in std::fs::read_dir(folder).expect("the folder") {
+            let entry = entry.expect("an entry");
+            let text = std::fs::read_to_string(entry.path()).expect("a source file");
+            let members = text.lines().filter_map(encrypted_member);
+            found.extend(members.map(|name| format!("{}: {name}", entry.file_name().display())));
+        }
+    }
+    let mut known = ENCRYPTED_MEMBERS.to_vec();
+    found.sort();
+    known.sort_unstable();
+    assert_eq!(found, known, "add its kind to core/src/domain/encrypted.rs");
+}
+
+/// The name of the member or variant that a line declares, if its type is an encrypted one.
+fn encrypted_member(line: &str) -> Option<&str> {
+    let line = line.trim().strip_suffix(',')?;
+    let (name, type_name) = line.split_once(": ").or(line.split_once(" => "))?;
+    let is_encrypted = ["SealedSecret", "WrappedSigningKey"]
+        .iter()
+        .any(|it| type_name.contains(it));
+    name.rsplit(' ').next().filter(|_| is_encrypted)
+}
+
 /// A source file.
 struct File {
     /// Its module, as the path from the root of the crate.

@@ -57,6 +57,7 @@ mod t68_rolling_upgrade;
 mod t69_five_machines;
 mod t70_clock_steps;
 mod t71_recover_clock;
+mod t72_rewrap_of_stored_sessions;
 mod t80_no_faults_in_a_release;
 mod t81_the_sync_is_real;
 mod t82_bench;

@@ -10,6 +10,7 @@ pub mod clock;
 pub mod dice;
 pub mod faults;
 pub mod open_files;
+pub mod rewrap;
 pub mod secret;
 pub mod telemetry;
 pub mod tokens;

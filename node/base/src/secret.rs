@@ -2,15 +2,15 @@
 //! secret, and no other machine does.
 //!
 //! Each use has its own key (HKDF-SHA256, RFC 5869, one label each), so that a key for one use
-//! cannot serve another. This module does not know what it encrypts, which peer it proves itself
-//! to, or where the secret was read from.
+//! cannot serve another. Everything that the state holds encrypted has an [`Owner`], which puts it
+//! on the list of encrypted values.
 
 use crate::dice;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::{hkdf, hmac};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_core::domain::{SealedSecret, WrappedSigningKey};
+use curfew_core::domain::{Owner, SealedSecret, TokenHash, WrappedSigningKey};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -68,7 +68,8 @@ pub struct ClusterSecret {
     /// The secret as it was given. A node that joins receives it in this form.
     bytes: Vec<u8>,
     id: [u8; 8],
-    wrap: LessSafeKey,
+    /// The key that encrypts the signing keys.
+    wrap: [u8; 32],
     /// The keys of sealed secrets are derived from this, one per scope.
     seal: hkdf::Prk,
     /// The keys of backups are derived from this, one per backup.
@@ -98,8 +99,6 @@ impl ClusterSecret {
             return Err(SecretError::TooShort(bytes.len()));
         }
         let root = hkdf::Salt::none(hkdf::HKDF_SHA256).extract(bytes);
-        let wrap = UnboundKey::new(&AES_256_GCM, &derive::<32>(&root, LABEL_WRAP))
-            .expect("a key of AES-256 has 32 bytes");
         let seal = hkdf::Prk::new_less_safe(hkdf::HKDF_SHA256, &derive::<32>(&root, LABEL_SEAL));
         let backup =
             hkdf::Prk::new_less_safe(hkdf::HKDF_SHA256, &derive::<32>(&root, LABEL_BACKUP));
@@ -112,7 +111,7 @@ impl ClusterSecret {
         Ok(Self {
             bytes: bytes.to_vec(),
             id,
-            wrap: LessSafeKey::new(wrap),
+            wrap: derive(&root, LABEL_WRAP),
             seal,
             backup,
             admit,
@@ -126,23 +125,27 @@ impl ClusterSecret {
 const SESSION_KEY: &[u8] = b"session key";
 
 impl ClusterSecret {
-    /// The key that encrypts the sealed secrets of one scope.
-    fn sealing_key(&self, scope: &[u8; 32]) -> LessSafeKey {
-        let key = UnboundKey::new(&AES_256_GCM, &derive::<32>(&self.seal, scope))
-            .expect("a key of AES-256 has 32 bytes");
-        LessSafeKey::new(key)
+    /// The key for the values of an owner, and the bytes to which they are bound.
+    fn cipher<'a>(&self, owner: &'a Owner) -> (LessSafeKey, Aad<&'a [u8]>) {
+        let (key, bound_to): ([u8; 32], &[u8]) = match owner {
+            Owner::SigningKey(kid) => (self.wrap, kid.as_bytes()),
+            Owner::SessionKey(token) => (derive(&self.seal, &token.0), SESSION_KEY),
+            Owner::ShownSecret((scope, body)) => (derive(&self.seal, scope), body),
+        };
+        let key = UnboundKey::new(&AES_256_GCM, &key).expect("a key of AES-256 has 32 bytes");
+        (LessSafeKey::new(key), Aad::from(bound_to))
     }
 
-    fn wrap(&self, kid: &str, pkcs8: &[u8], nonce: [u8; 12]) -> WrappedSigningKey {
-        let mut ciphertext = pkcs8.to_vec();
-        self.wrap
-            .seal_in_place_append_tag(
-                Nonce::assume_unique_for_key(nonce),
-                Aad::from(kid),
-                &mut ciphertext,
-            )
-            .expect("a private key is shorter than the limit of AES-GCM");
-        WrappedSigningKey {
+    fn encrypt(&self, owner: &Owner, bytes: &[u8], nonce: [u8; 12]) -> SealedSecret {
+        let (key, bound_to) = self.cipher(owner);
+        let mut ciphertext = bytes.to_vec();
+        key.seal_in_place_append_tag(
+            Nonce::assume_unique_for_key(nonce),
+            bound_to,
+            &mut ciphertext,
+        )
+        .expect("a value of the state is shorter than the limit of AES-GCM");
+        SealedSecret {
             secret_id: self.id,
             nonce,
             ciphertext,
@@ -268,23 +271,41 @@ impl SecretRing {
         LogKey(hmac::Key::new(hmac::HMAC_SHA256, &first.log))
     }
 
-    /// Encrypts a private key under the first secret, bound to its `kid`. `nonce` must be new
-    /// random bytes each time.
+    /// Encrypts a value under the first secret. `nonce` must be new random bytes each time.
     ///
     /// # Panics
-    /// When `pkcs8` exceeds 64 GiB, the limit of AES-GCM.
+    /// When the value exceeds 64 GiB, the limit of AES-GCM.
     #[must_use]
-    pub fn wrap(&self, kid: &str, pkcs8: &[u8], nonce: [u8; 12]) -> WrappedSigningKey {
+    pub fn encrypt(&self, owner: &Owner, bytes: &[u8], nonce: [u8; 12]) -> SealedSecret {
         self.secrets
             .first()
             .expect("a ring has at least one secret")
-            .wrap(kid, pkcs8, nonce)
+            .encrypt(owner, bytes, nonce)
+    }
+
+    /// Decrypts what [`encrypt`](Self::encrypt) encrypted for the same owner. Any node with the same
+    /// secret can do this.
+    ///
+    /// # Errors
+    /// See [`UnwrapError`].
+    pub fn decrypt(&self, owner: &Owner, sealed: &SealedSecret) -> Result<Vec<u8>, UnwrapError> {
+        let (key, bound_to) = self.by_secret_id(&sealed.secret_id)?.cipher(owner);
+        let mut bytes = sealed.ciphertext.clone();
+        let nonce = Nonce::assume_unique_for_key(sealed.nonce);
+        let opened = key.open_in_place(nonce, bound_to, &mut bytes);
+        let length = opened.map_err(|_| UnwrapError::Damaged)?.len();
+        bytes.truncate(length);
+        Ok(bytes)
+    }
+
+    /// Encrypts a private key, as [`encrypt`](Self::encrypt) does.
+    #[must_use]
+    pub fn wrap(&self, kid: &str, pkcs8: &[u8], nonce: [u8; 12]) -> WrappedSigningKey {
+        self.encrypt(&Owner::SigningKey(kid.to_owned()), pkcs8, nonce)
+            .into()
     }
 
     /// Encrypts a private key under the secret with this id; `None` if this node does not have it.
-    ///
-    /// # Panics
-    /// As [`wrap`](Self::wrap).
     #[must_use]
     pub fn wrap_under(
         &self,
@@ -293,10 +314,12 @@ impl SecretRing {
         pkcs8: &[u8],
         nonce: [u8; 12],
     ) -> Option<WrappedSigningKey> {
-        self.secrets
-            .iter()
-            .find(|secret| secret.id == *secret_id)
-            .map(|secret| secret.wrap(kid, pkcs8, nonce))
+        let secret = self.by_secret_id(secret_id).ok()?;
+        Some(
+            secret
+                .encrypt(&Owner::SigningKey(kid.to_owned()), pkcs8, nonce)
+                .into(),
+        )
     }
 
     /// Decrypts what [`wrap`](Self::wrap) encrypted for the same `kid`. Any node with the same
@@ -305,16 +328,7 @@ impl SecretRing {
     /// # Errors
     /// See [`UnwrapError`].
     pub fn unwrap(&self, kid: &str, wrapped: &WrappedSigningKey) -> Result<Vec<u8>, UnwrapError> {
-        let secret = self.by_secret_id(&wrapped.secret_id)?;
-        let mut bytes = wrapped.ciphertext.clone();
-        let opened = secret.wrap.open_in_place(
-            Nonce::assume_unique_for_key(wrapped.nonce),
-            Aad::from(kid),
-            &mut bytes,
-        );
-        let length = opened.map_err(|_| UnwrapError::Damaged)?.len();
-        bytes.truncate(length);
-        Ok(bytes)
+        self.decrypt(&Owner::SigningKey(kid.to_owned()), &wrapped.clone().into())
     }
 
     /// Encrypts a private key again, under the first secret. `None` if it is already encrypted
@@ -338,10 +352,6 @@ impl SecretRing {
     /// derived from the first cluster secret and the scope of the write, and the result is bound to
     /// the hash of the write's body. `nonce` must be new random bytes each time.
     #[must_use]
-    #[allow(
-        clippy::missing_panics_doc,
-        reason = "32 bytes are below every limit of AES-GCM"
-    )]
     pub fn seal(
         &self,
         scope: &[u8; 32],
@@ -349,66 +359,22 @@ impl SecretRing {
         shown: &[u8; 32],
         nonce: [u8; 12],
     ) -> SealedSecret {
-        self.seal_bytes(scope, body, shown, nonce)
+        self.encrypt(&Owner::ShownSecret((*scope, *body)), shown, nonce)
     }
 
     /// Encrypts the key under which an application keeps a session. `token` is the hash of the key.
     /// `nonce` must be new random bytes each time.
     #[must_use]
     pub fn seal_key(&self, token: &[u8; 32], key: &[u8], nonce: [u8; 12]) -> SealedSecret {
-        self.seal_bytes(token, SESSION_KEY, key, nonce)
+        self.encrypt(&Owner::SessionKey(TokenHash(*token)), key, nonce)
     }
 
     /// Decrypts what [`seal_key`](Self::seal_key) encrypted. `None` if this ring has not the cluster
     /// secret, or the bytes are damaged.
     #[must_use]
     pub fn unseal_key(&self, token: &[u8; 32], sealed: &SealedSecret) -> Option<Vec<u8>> {
-        self.unseal_bytes(token, SESSION_KEY, sealed).ok()
-    }
-
-    fn seal_bytes(
-        &self,
-        scope: &[u8; 32],
-        bound_to: &[u8],
-        bytes: &[u8],
-        nonce: [u8; 12],
-    ) -> SealedSecret {
-        let secret = self
-            .secrets
-            .first()
-            .expect("a ring has at least one secret");
-        let mut ciphertext = bytes.to_vec();
-        secret
-            .sealing_key(scope)
-            .seal_in_place_append_tag(
-                Nonce::assume_unique_for_key(nonce),
-                Aad::from(bound_to),
-                &mut ciphertext,
-            )
-            .expect("a secret text is shorter than the limit of AES-GCM");
-        SealedSecret {
-            secret_id: secret.id,
-            nonce,
-            ciphertext,
-        }
-    }
-
-    fn unseal_bytes(
-        &self,
-        scope: &[u8; 32],
-        bound_to: &[u8],
-        sealed: &SealedSecret,
-    ) -> Result<Vec<u8>, UnwrapError> {
-        let secret = self.by_secret_id(&sealed.secret_id)?;
-        let mut bytes = sealed.ciphertext.clone();
-        let opened = secret.sealing_key(scope).open_in_place(
-            Nonce::assume_unique_for_key(sealed.nonce),
-            Aad::from(bound_to),
-            &mut bytes,
-        );
-        opened
-            .map(|shown| shown.to_vec())
-            .map_err(|_| UnwrapError::Damaged)
+        self.decrypt(&Owner::SessionKey(TokenHash(*token)), sealed)
+            .ok()
     }
 
     /// Decrypts what [`seal`](Self::seal) encrypted for the same write. Any node with the same
@@ -422,7 +388,7 @@ impl SecretRing {
         body: &[u8; 32],
         sealed: &SealedSecret,
     ) -> Result<[u8; 32], UnwrapError> {
-        let shown = self.unseal_bytes(scope, body, sealed)?;
+        let shown = self.decrypt(&Owner::ShownSecret((*scope, *body)), sealed)?;
         <[u8; 32]>::try_from(shown).map_err(|_| UnwrapError::Damaged)
     }
 

@@ -6,10 +6,10 @@
 
 use crate::codec::{Since, TextSince};
 use crate::domain::{
-    ApiKey, ApiKeyId, AuditRecord, Blob, ClusterId, CommandId, Factor, Idempotency, InvitationId,
-    JwtTyp, Keyring, LogIndex, Moment, NodeId, Policy, PreviousApiKey, Receipt, RevocationEntry,
-    SealedSecret, SecretHash, Session, SessionId, SessionWriter, SigningKeyRecord, StoreUuid,
-    TokenHash, WrappedSigningKey,
+    ApiKey, ApiKeyId, AuditRecord, Blob, ClusterId, CommandId, EncryptedKind, Factor, Idempotency,
+    InvitationId, JwtTyp, Keyring, LogIndex, Moment, NodeId, Policy, PreviousApiKey, Receipt,
+    RevocationEntry, SealedSecret, SecretHash, Session, SessionId, SessionWriter, SigningKeyRecord,
+    StoreUuid, TokenHash, WrappedSigningKey,
 };
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -131,6 +131,8 @@ tagged! {
         41 => PutData(PutData) since 16,
         /// Keeps the receipt of a confirmed revocation. The first receipt of a revocation stays.
         42 => KeepReceipt(Box<Receipt>) since 20,
+        /// Replaces encrypted values by the same under another cluster secret.
+        50 => Reseal(Reseal) since 21,
     }
 }
 
@@ -484,6 +486,26 @@ pub struct RewrapSigningKeys {
     pub wrapped: Vec<(String, WrappedSigningKey)>,
 }
 
+/// Replaces encrypted values by the same under another cluster secret. The outcome is how many.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Reseal {
+    /// The kind of the values.
+    pub kind: EncryptedKind,
+    /// The values, at most [`SWEEP_ENTRY_MAX`].
+    pub values: Vec<Resealed>,
+}
+
+/// One value of a [`Reseal`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Resealed {
+    /// The place of the value among those of its kind.
+    pub place: u64,
+    /// The nonce of the value that the proposer has read. `apply` leaves any other value alone.
+    pub old_nonce: [u8; 12],
+    /// The new value.
+    pub sealed: SealedSecret,
+}
+
 /// Replaces the policy.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SetPolicy {
@@ -691,12 +713,45 @@ pub struct EndStolen {
     pub keyring: Keyring,
     /// The hash of the new root API key.
     pub root_key: SecretHash,
-    /// Whether the sessions stay active.
+    /// Whether the sessions stay active, except those in `given_away`.
     pub keep_sessions: bool,
     /// Random bytes, from which `apply` makes new hashes for the API keys. No secret has such a
     /// hash, so each API key is refused until it gets a new secret. `None` keeps the secrets of the
     /// API keys.
     pub api_key_filler: Option<SecretHash>,
+    /// The sessions that end although `keep_sessions` is set, if there are any.
+    #[serde(with = "Since::<21>")]
+    pub given_away: Option<GivenAway>,
+}
+
+/// The sessions whose credentials a thief can decrypt: every stored session, and those that the
+/// members name, whose tokens a response has shown for an `Idempotency-Key`.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct GivenAway {
+    /// All sessions with a lower start index.
+    pub rev_below: LogIndex,
+    /// The sessions with these start indexes, at most [`LISTED_MAX`].
+    pub listed: Vec<LogIndex>,
+    /// How many the proposer has counted. `apply` cannot count them, because it would have to visit
+    /// all sessions.
+    pub counts: GivenAwayCounts,
+}
+
+/// How many sessions are given away, for each cause.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct GivenAwayCounts {
+    /// The stored sessions.
+    pub session_keys: u64,
+    /// The other sessions.
+    pub shown_tokens: u64,
+}
+
+impl GivenAwayCounts {
+    /// How many sessions are given away.
+    #[must_use]
+    pub fn total(self) -> u64 {
+        self.session_keys.saturating_add(self.shown_tokens)
+    }
 }
 
 tagged! {

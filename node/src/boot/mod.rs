@@ -34,7 +34,9 @@ pub use join::address_for_members;
 pub use recover_clock::{ClockRequest, RECOVER_CLOCK_FILE, RecoverClockRequest};
 pub use recover_quorum::{Remains, examine, recover_quorum};
 pub use reset_root::ResetRootRequest;
-pub use restore::{Exported, KeptState, Restored, can_restore, end_exported, read_backup, restore};
+pub use restore::{
+    Exported, KeptState, Restored, can_restore, count_encrypted, end_exported, read_backup, restore,
+};
 pub use serve::{serve, serve_verifier};
 
 use crate::config::Config;

@@ -9,6 +9,7 @@ use curfew_base::backup::{
 };
 use curfew_base::clock::{Clock, WALL_FLOOR_MS};
 use curfew_base::dice;
+use curfew_base::rewrap::{self, EncryptedCount};
 use curfew_base::tokens::{SigningKeys, first_keyring};
 use curfew_consensus::raft::{self, Advertised};
 use curfew_consensus::store::{
@@ -37,6 +38,8 @@ pub struct Restored {
     pub sessions: u64,
     /// Where the root API key is, if the settings have the right one.
     pub root_key: Option<String>,
+    /// The encrypted values. The first cluster secret encrypts all that could be decrypted.
+    pub encrypted: Vec<EncryptedCount>,
 }
 
 /// What stays of the old cluster, besides its policy and its API keys.
@@ -128,6 +131,7 @@ pub(super) fn begin_cluster(
             record,
         })
         .map_err(unusable)?;
+    let encrypted = rewrap::rewrap_restored(&ring, &mut state);
     let exported_until = if let KeptState::Sessions(until) = kept {
         Some(until.to_string())
     } else {
@@ -168,6 +172,7 @@ pub(super) fn begin_cluster(
         cluster,
         sessions,
         root_key: has_root_key.then(|| root_key.place()),
+        encrypted,
     })
 }
 
@@ -237,6 +242,18 @@ pub fn read_backup(
     loader
         .finish(meta.last.map_or(0, |last| last.index))
         .map_err(unusable)
+}
+
+/// Counts the encrypted values of a backup, and those that these secrets do not open.
+///
+/// # Errors
+/// The secrets cannot be used.
+pub fn count_encrypted(
+    found: &NodeSecrets,
+    state: &State,
+) -> Result<Vec<EncryptedCount>, BootError> {
+    let read = |kind, from| state.encrypted(kind, from, state.last_at());
+    Ok(rewrap::count(secrets::given(found)?.as_ref(), read))
 }
 
 /// Where the first state of a new cluster comes from.
@@ -387,6 +404,9 @@ fn end(state: &mut State, part: ExportPart) {
     for revocation in part.revocations {
         state.end_revoked(&revocation.into(), part.until.0);
     }
+    if let Some(rev_below) = part.stored_sessions_below {
+        state.end_stored(rev_below, part.until.0);
+    }
     for session in part.sessions {
         state.end_changed(&session.session_id.0, session.fingerprint.0, part.until.0);
     }
@@ -474,6 +494,7 @@ mod tests {
             until: AsText(Moment(1_767_261_700_000)),
             revocations: Vec::new(),
             sessions: Vec::new(),
+            stored_sessions_below: None,
             api_keys: Some(Vec::new()),
             policy: ExportedPolicy {
                 version: 1,

@@ -727,8 +727,8 @@ pub(super) struct SecretArgs {
 pub(super) enum SecretVerb {
     /// Generate a new cluster secret; contacts no node
     New(super::secret::NewSecretArgs),
-    /// Encrypt the signing keys under the first cluster secret of the node that --admin-url names;
-    /// refused until every node has that secret
+    /// Encrypt everything that the cluster secret protects under the first secret of the node that
+    /// --admin-url names; refused until every node has that secret
     Rewrap,
     /// Answer a theft of the cluster's data and secret: end everything that the thief can use
     Replace(super::replace_secret::ReplaceArgs),

@@ -8,10 +8,11 @@ use super::http::NodeClient;
 use super::meter::Meter;
 use super::show;
 use super::target::read_text;
-use crate::boot::{BackupFiles, BootError, read_backup};
+use crate::boot::{BackupFiles, BootError, count_encrypted, read_backup};
 use crate::bucket::is_s3;
 use crate::config::Config;
 use curfew_base::backup::{self, Backup, BackupError, BackupHeader, Protection};
+use curfew_base::rewrap::EncryptedCount;
 use curfew_base::secret::hex;
 use curfew_core::state::State;
 use serde_json::{Map, Value, json};
@@ -167,8 +168,17 @@ fn check(
     let state = content(console, path, backup, serve, passphrase);
     // The header is useful even if the rest cannot be decrypted.
     show(console, &files, path, &header, state.as_ref().ok(), is_json)?;
-    state?;
-    if !is_json {
+    let encrypted = count_encrypted(&Config::load(&serve.flags())?.secrets()?, &state?)?;
+    let unreadable: Vec<_> = encrypted
+        .iter()
+        .filter_map(EncryptedCount::unreadable_text)
+        .collect();
+    if !unreadable.is_empty() {
+        console.note(&format!(
+            "the backup is whole, but a restore that keeps the sessions needs more cluster secrets:\n{}",
+            unreadable.join("\n")
+        ));
+    } else if !is_json {
         console.note("the backup is whole, and all of it can be read");
     }
     Ok(())

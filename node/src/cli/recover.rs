@@ -3,7 +3,7 @@
 
 use super::args::{RecoverArgs, RecoverClockArgs, RecoverQuorumArgs, RecoverVerb};
 use super::error::CliError;
-use super::restore::{next_start, root_key_is};
+use super::restore::{next_start, root_key_is, warn_of_unreadable};
 use super::{Console, ask};
 use crate::boot::{self, BootError, ClockRequest, RecoverClockRequest, Remains, examine};
 use crate::config::Config;
@@ -108,6 +108,7 @@ fn recover_quorum(console: &mut Console<'_>, args: &RecoverQuorumArgs) -> Result
         "node {node} is the only member of the new cluster {}",
         restored.cluster
     ))?;
+    warn_of_unreadable(console, &restored.encrypted);
     let flags = args.serve.typed();
     console.note(&root_key_is(restored.root_key, &flags));
     console.note(&format!(

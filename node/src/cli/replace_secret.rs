@@ -8,7 +8,7 @@ use super::args::TargetArgs;
 use super::ask;
 use super::error::CliError;
 use super::http::NodeClient;
-use super::secret::nodes_with_others;
+use super::secret::{ALL_SESSIONS_TIMEOUT, nodes_with_others};
 use super::show::word;
 use crate::config::{Secret, keep_secret};
 use base64::Engine as _;
@@ -27,8 +27,9 @@ pub(super) struct ReplaceArgs {
     /// leak, use `secret rewrap`
     #[arg(long)]
     leaked: bool,
-    /// Keep the sessions. Safe only if no application sends an Idempotency-Key when it starts a
-    /// session
+    /// Keep the sessions, except those whose credentials the old secret gives away: all that were
+    /// stored by the Redis protocol, and those that were started with an Idempotency-Key. Of
+    /// Idempotency-Keys that a release before this one has forgotten, the cluster knows nothing
     #[arg(long)]
     keep_sessions: bool,
     /// Keep the secrets of the API keys. Safe only if no API key was created or rotated with an
@@ -61,7 +62,7 @@ pub(super) fn run(
             "--json needs --out FILE, for the new root API key".to_owned(),
         ));
     }
-    let client = NodeClient::new(target.admin()?, target.api_key()?);
+    let client = NodeClient::within(ALL_SESSIONS_TIMEOUT, target.admin()?, target.api_key()?);
     let mut body = json!({"keep_sessions": args.keep_sessions, "keep_api_keys": args.keep_api_keys, "rewrapped": args.rewrapped, "dry_run": true});
     let seen = client.post(PATH, &body)?;
     if !seen.json["replaced_at"].is_null() {
@@ -73,6 +74,11 @@ pub(super) fn run(
             "this was done at {at} for cluster secret {secret}; nothing was changed now. After another theft, begin with a new secret"
         ));
         return show(console, target, &seen.text, &seen.json);
+    }
+    if args.keep_sessions && seen.json["given_away"].is_null() {
+        return Err(CliError::Failed(
+            "nothing was done: this node runs an earlier release, which would keep sessions that the thief can use; upgrade all nodes, or leave out --keep-sessions".to_owned(),
+        ));
     }
     let what = what_ends(&seen.json);
     if args.yes {
@@ -135,9 +141,10 @@ fn show(
         return console.print(text);
     }
     console.note(&format!(
-        "ended at position {}: {}\n{}",
+        "ended at position {}: {}\n{}{}",
         word(&answer["position"]),
         list(&answer["ended"]),
+        why_not_kept(answer),
         what_is_left(answer)
     ));
     Ok(())
@@ -151,12 +158,34 @@ fn what_ends(plan: &Value) -> String {
     };
     format!(
         "This replaces the leaked cluster secret by {}. It cannot be undone.\n\
-         It ends {}{names}.\n\
+         It ends {}{names}.\n{}\
          If sessions end, users must log in again. If secrets of API keys end, applications and verifiers need new ones.\n\
          `curfew secret replace --help` says when --keep-sessions and --keep-api-keys are safe.",
         word(&plan["secret_id"]),
-        list(&plan["ended"])
+        list(&plan["ended"]),
+        why_not_kept(plan)
     )
+}
+
+/// One line for each cause for which sessions end in spite of `--keep-sessions`.
+fn why_not_kept(answer: &Value) -> String {
+    let causes = [
+        (
+            "session_keys",
+            "the old secret decrypts the keys of stored sessions",
+        ),
+        (
+            "shown_tokens",
+            "the old secret decrypts the tokens that were shown for an Idempotency-Key",
+        ),
+    ];
+    let lines = causes.into_iter().filter_map(|(member, why)| {
+        let count = answer["given_away"][member].as_u64().filter(|it| *it > 0)?;
+        Some(format!(
+            "Sessions that cannot be kept, because {why}: {count}\n"
+        ))
+    });
+    lines.collect()
 }
 
 fn list(ended: &Value) -> String {

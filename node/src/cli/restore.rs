@@ -8,6 +8,7 @@ use crate::boot::{Exported, KeptState, Restored, can_restore, end_exported, read
 use crate::config::{CLUSTER_SECRET_VARIABLE, Config};
 use curfew_base::backup::BackupHeader;
 use curfew_base::clock::Clock;
+use curfew_base::rewrap::EncryptedCount;
 use curfew_core::domain::Moment;
 use curfew_core::state::State;
 use std::path::Path;
@@ -30,6 +31,7 @@ pub(super) fn run(console: &mut Console<'_>, args: &RestoreArgs) -> Result<(), C
         cluster,
         sessions,
         root_key,
+        encrypted,
     } = restore(&config, found, &header, state, kept)?;
     let data_dir = config.node.data_dir.display();
     console.print(&format!(
@@ -47,6 +49,7 @@ pub(super) fn run(console: &mut Console<'_>, args: &RestoreArgs) -> Result<(), C
              again: revoke them again"
         ),
     });
+    warn_of_unreadable(console, &encrypted);
     let flags = args.serve.typed();
     console.note(&root_key_is(root_key, &flags));
     console.note(&format!(
@@ -54,6 +57,16 @@ pub(super) fn run(console: &mut Console<'_>, args: &RestoreArgs) -> Result<(), C
         next_start(&flags)
     ));
     Ok(())
+}
+
+/// Says what the new cluster keeps, but cannot decrypt.
+pub(super) fn warn_of_unreadable(console: &mut Console<'_>, encrypted: &[EncryptedCount]) {
+    for what in encrypted.iter().filter_map(EncryptedCount::unreadable_text) {
+        console.note(&format!(
+            "warning: {what}. The sessions work, but commands that need these values fail, such as SCAN and KEYS: \
+             add that secret behind the first one, start the node, and run `curfew secret rewrap`"
+        ));
+    }
 }
 
 /// Says where the root API key is.

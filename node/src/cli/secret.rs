@@ -8,10 +8,16 @@ use super::replace_secret;
 use super::show::{self, word};
 use crate::config::{Secret, keep_secret};
 use clap::Args as ClapArgs;
+use curfew_base::rewrap::EncryptedCount;
 use curfew_base::secret::new_text;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// How long a command waits for a node that visits all sessions.
+pub(super) const ALL_SESSIONS_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// The arguments of `curfew secret new`.
 #[derive(Debug, ClapArgs)]
@@ -56,14 +62,51 @@ fn make(console: &mut Console<'_>, out: Option<&Path>, as_json: bool) -> Result<
 }
 
 fn rewrap(console: &mut Console<'_>, args: &SecretArgs) -> Result<(), CliError> {
-    let answer = NodeClient::new(args.target.admin()?, args.target.api_key()?)
-        .post("/admin/v1/secrets/rewrap", &json!({}))?;
+    let client = NodeClient::within(
+        ALL_SESSIONS_TIMEOUT,
+        args.target.admin()?,
+        args.target.api_key()?,
+    );
+    let answer = client.post("/admin/v1/secrets/rewrap", &json!({}))?;
     if args.target.json {
-        return console.print(&answer.text);
+        console.print(&answer.text)?;
+    } else {
+        console.print(&keys(&answer.json))?;
     }
-    console.print(&keys(&answer.json))?;
-    console.note(&what_next(&answer.json));
+    let rest = Rest::deserialize(&answer.json).map_err(|_| {
+        CliError::Failed(
+            "this node runs an earlier release, which rewraps only the signing keys; keep the old cluster secret, upgrade all nodes, and run this again".to_owned(),
+        )
+    })?;
+    if !args.target.json {
+        console.print(&counts(&rest.encrypted))?;
+    }
+    if !rest.obstacles.is_empty() {
+        return Err(CliError::Failed(format!(
+            "the rewrap is not complete, so keep all cluster secrets:\n{}",
+            rest.obstacles.join("\n")
+        )));
+    }
+    if !args.target.json {
+        console.note(&what_next(&answer.json));
+    }
     Ok(())
+}
+
+/// What the response says about all encrypted values.
+#[derive(Deserialize)]
+struct Rest {
+    obstacles: Vec<String>,
+    encrypted: Vec<EncryptedCount>,
+}
+
+fn counts(counts: &[EncryptedCount]) -> String {
+    let mut table = show::table(&["encrypted", "with this secret", "left", "unreadable"]);
+    for count in counts {
+        let numbers = [count.current, count.left, count.unreadable].map(|it| it.to_string());
+        table.add_row([count.what()].into_iter().chain(numbers));
+    }
+    show::text(&table)
 }
 
 fn texts(list: &Value) -> impl Iterator<Item = &str> {
@@ -110,7 +153,7 @@ fn what_next(answer: &Value) -> String {
     }
     if texts(&answer["rewrapped"]).next().is_none() {
         return format!(
-            "nothing was changed: {wrapping}, the first cluster secret of this node, already encrypts the signing keys.\n\
+            "no signing key was changed: {wrapping}, the first cluster secret of all nodes, encrypts everything.\n\
              If {wrapping} is the old secret, put the new one first in the settings of all nodes, restart them one by one, and run this again.\n\
              If it is the new secret, remove the others from the settings of all nodes, and restart them one by one.\n\
              Nodes that still have other cluster secrets: {}",
@@ -118,8 +161,7 @@ fn what_next(answer: &Value) -> String {
         );
     }
     format!(
-        "wait for idempotency_retention_seconds (an hour by default), because the old secret encrypts responses that are kept so long.\n\
-         Then remove every other cluster secret from the settings of all nodes, and restart them one by one.\n\
+        "remove every other cluster secret from the settings of all nodes, and restart them one by one.\n\
          Older backups are encrypted with the old secret: make a new backup, and keep the old secret as long as you keep them.\n\
          Nodes that still have other cluster secrets: {}",
         still.join("; ")
@@ -160,7 +202,7 @@ mod tests {
             &json!({"secret_id": "02", "kids": ["abc"], "rewrapped": [], "members": answer()["members"]}),
         );
         assert!(
-            again.contains("nothing was changed") && again.contains("node 1 01"),
+            again.contains("no signing key was changed") && again.contains("node 1 01"),
             "{again}"
         );
         let mut done = answer();

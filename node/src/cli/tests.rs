@@ -1758,8 +1758,30 @@ fn replaced(at: &Value, by_this_request: bool) -> String {
     answer(
         200,
         &json!({"secret_id": "02", "replaced_at": at, "by_this_request": by_this_request, "api_keys": ["billing"], "members": [],
-            "ended": {"signing_keys": 2, "sessions": 4, "api_keys": 1, "invitations": 0}, "index": 42, "position": "7f3ac210.42"}),
+            "ended": {"signing_keys": 2, "sessions": 4, "api_keys": 1, "invitations": 0}, "index": 42, "position": "7f3ac210.42",
+            "given_away": {"session_keys": 0, "shown_tokens": 0}}),
     )
+}
+
+#[test]
+fn earlier_release_is_not_trusted_with_stored_sessions() {
+    let keyed = KeyFileDir::new();
+    let earlier = || {
+        let body = json!({"secret_id": "02", "replaced_at": null, "by_this_request": false, "api_keys": [], "members": [],
+            "ended": {"signing_keys": 2, "sessions": 0, "api_keys": 0, "invitations": 0}, "kids": ["abc"], "rewrapped": ["abc"],
+            "index": 42, "position": "7f3ac210.42"});
+        answer(200, &body)
+    };
+    let keep = [REPLACE, &["--yes", "--keep-sessions"]].concat();
+    for command in [&keep[..], &["secret", "rewrap"]] {
+        let (url, played) = server(vec![earlier()]);
+        let ran = keyed.run(&url, command, "");
+        assert!(
+            ran.code == 1 && ran.err.contains("runs an earlier release"),
+            "{ran:?}"
+        );
+        assert_eq!(played.join().unwrap().len(), 1);
+    }
 }
 
 const REPLACE: &[&str] = &["secret", "replace", "--leaked"];

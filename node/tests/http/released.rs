@@ -7,6 +7,7 @@
 
 use crate::client::HttpReply;
 use crate::node::{HttpNode, Stopper, fresh_dir, run, wait_until};
+use crate::redis::{RedisClient, with_redis};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use curfew_base::clock::Clock;
@@ -71,6 +72,7 @@ fn started(data_dir: PathBuf) -> (HttpNode, String, Stopper) {
         *listen = Listen::loopback(0);
     }
     config.peer.listen = Some(Listen::loopback(0));
+    with_redis(&mut config);
     let (node, _, stopper) = run(config);
     (node, root.trim().to_owned(), stopper)
 }
@@ -198,6 +200,81 @@ fn data_of_sessions_opens_whole() {
     let (dora, stored) = data_of("sess:GzQoI0jwT5yQ2bLkXv7nPd0000000016");
     assert_eq!(dora, "dora");
     assert!(stored.contains(r#""basket":[1,2]"#), "{stored}");
+    stopper.stop().expect("a clean stop");
+}
+
+/// Each application of `level-20` lists and reads its own stored session, and no other.
+#[track_caller]
+fn assert_stored_sessions(node: &HttpNode) {
+    let keys = [1, 2, 3].map(|number| format!("sess:GzQoI0jwT5yQ2bLkXv7nPd{number:010}"));
+    for (api_key, own) in [
+        (
+            "cfk_CTVXgfRIP7HEpMhT-ofAL7xh00eD0UAhRfnJkwCjV78",
+            &keys[..2],
+        ),
+        (
+            "cfk_qaxzCbaGZsq8OaoLYHXt0UL0Qu-V3Ufz_24BzGw3c-U",
+            &keys[2..],
+        ),
+    ] {
+        let mut client = RedisClient::of_key(node, api_key);
+        let listed = client.say("KEYS *");
+        for key in &keys {
+            let has_value = client.ask(&["GET", key]).contains(r#""basket":[1,2]"#);
+            let is_own = own.contains(key);
+            assert_eq!(
+                (listed.contains(key), has_value),
+                (is_own, is_own),
+                "{key}: {listed}"
+            );
+        }
+    }
+}
+
+#[test]
+fn directory_of_level_20_opens_whole() {
+    let (node, root, stopper) = opened("level-20");
+    assert_stored_sessions(&node);
+    let authenticate = |api_key: &str, token: &str| {
+        let body = json!({"session_token": token, "consistency": "strict"});
+        node.ask_as(api_key, "POST", "/v1/sessions/authenticate", Some(&body))
+    };
+    let anna = "cft_Argfo_o3NA4Hefi7Jq949yiwFtHqaj9liebEED0IS3M";
+    let session = authenticate(&root, anna).expect(200, "").body["session"].clone();
+    assert_eq!(session["attributes"]["device"], "phone", "{session}");
+    let forum = "cfk_qaxzCbaGZsq8OaoLYHXt0UL0Qu-V3Ufz_24BzGw3c-U";
+    authenticate(forum, anna).expect(401, "session_not_found");
+    let ben = "cft_uwZG7rf5WQqjWEZI9b9uxZzB_xOj2zNukUJ0GeEfaNc";
+    assert_revoked("level-20", ben, &authenticate(&root, ben));
+    let receipt = node.ask_as(&root, "GET", "/admin/v1/receipts/58874e30.14", None);
+    let receipt = receipt.expect(200, "").body;
+    assert_eq!(
+        (&receipt["user_id"], &receipt["reason"]),
+        (&json!("ben"), &json!("lost phone"))
+    );
+    stopper.stop().expect("a clean stop");
+}
+
+#[test]
+fn stored_keys_of_level_20_survive_a_rewrap() {
+    const NEW: &str = "a-new-secret-for-the-released-directory";
+    let data_dir = copied("level-20", "rewrapped");
+    let secret_file = data_dir.join("cluster.secret");
+    let old = fs::read_to_string(&secret_file).expect("the secret");
+    fs::write(&secret_file, format!("{NEW}\n{old}")).expect("both secrets");
+    let (node, root, stopper) = started(data_dir.clone());
+    // The node first raises the level of the cluster.
+    wait_until("the rewrap is complete", || {
+        let reply = node.ask_as(&root, "POST", "/admin/v1/secrets/rewrap", None);
+        reply.expect(200, "").body["complete"] == true
+    });
+    stopper.stop().expect("a clean stop");
+
+    let again = data_dir.with_file_name("again");
+    copy(&data_dir, &again);
+    fs::write(again.join("cluster.secret"), NEW).expect("the new secret");
+    let (node, _, stopper) = started(again);
+    assert_stored_sessions(&node);
     stopper.stop().expect("a clean stop");
 }
 

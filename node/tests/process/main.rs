@@ -10,5 +10,6 @@ mod json_logs;
 mod kept_sessions;
 mod node;
 mod s3;
+mod secrets;
 mod start;
 mod tls;

@@ -15,7 +15,7 @@ use curfew_base::backup::{
     AsText, ChangedSession, ExistingApiKey, ExportPart, ExportedPolicy, ExportedRevocation,
 };
 use curfew_core::domain::{
-    ClusterId, Fingerprint, Moment, Policy, Position, RevocationEntry, Session,
+    ClusterId, Fingerprint, LogIndex, Moment, Policy, Position, RevocationEntry, Session,
 };
 use curfew_core::state::{Frozen, State};
 use std::sync::Arc;
@@ -80,6 +80,7 @@ pub(crate) async fn export(call: Call) -> HandlerResult {
         until: AsText(until),
         revocations,
         sessions,
+        stored_sessions_below: read.theft,
         api_keys: Some(read.api_keys),
         policy: read.policy,
     };
@@ -94,6 +95,8 @@ struct EndedSince {
     position: Position,
     revocations: Vec<Arc<RevocationEntry>>,
     changed: ChangedSessions,
+    /// The index of the answer to a theft, if it is in this part.
+    theft: Option<LogIndex>,
     api_keys: Vec<ExistingApiKey>,
     policy: ExportedPolicy,
 }
@@ -147,6 +150,10 @@ impl EndedSince {
                     ChangedSessions::Known(known.iter().map(|session| changed(session)).collect())
                 },
             ),
+            theft: state
+                .stolen_ended()
+                .map(|ended| ended.index)
+                .filter(|index| *index > after.index),
             api_keys: state
                 .api_keys_after(None, usize::MAX)
                 .iter()

@@ -1,20 +1,27 @@
-//! Moves the signing keys to another cluster secret. Secrets are shown by their ids only.
+//! Moves all that the cluster secret encrypts to another one. Secrets are shown by their ids only.
 
-use crate::error::{Problem, problems};
+use crate::error::{Kind, Problem, problems};
 use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::WriteRequest;
 use crate::request::position;
 use crate::request::written::{AppliedWrite, Unwritten, still_there};
 use actix_web::HttpResponse;
-use curfew_base::secret::hex;
-use curfew_consensus::raft::Rewrap;
+use curfew_base::dice;
+use curfew_base::rewrap::{self, EncryptedCount};
+use curfew_base::secret::{SecretRing, hex};
+use curfew_consensus::propose::{NotDone, ProposeError};
+use curfew_consensus::raft::{Rewrap, RewrapError};
 use curfew_core::command::{Command, Outcome, Refusal};
-use curfew_core::domain::{LogIndex, NodeId};
+use curfew_core::domain::{EncryptedKind, LogIndex, NodeId};
+use curfew_core::state::EncryptedSlice;
 use schemars::JsonSchema;
 use serde::Serialize;
+use std::time::Duration;
 
 /// How often a rewrap is tried while other requests change the keyring.
 const TRIES_MAX: usize = 3;
+/// How long a rewrap waits until this node has applied one of its entries.
+const APPLIED_WAIT_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct Rewrapped {
@@ -24,6 +31,12 @@ pub(crate) struct Rewrapped {
     kids: Vec<String>,
     /// The ids of the keys that this request moved from another secret.
     rewrapped: Vec<String>,
+    /// Whether the other cluster secrets may be removed from the nodes.
+    complete: bool,
+    /// Why they may not, and what to do.
+    obstacles: Vec<String>,
+    /// For each kind of encrypted value, how many are under which secret now.
+    encrypted: Vec<EncryptedCount>,
     /// The cluster secrets that each member has.
     members: Vec<SecretHolder>,
     index: LogIndex,
@@ -47,20 +60,19 @@ impl From<(NodeId, Option<Vec<[u8; 8]>>)> for SecretHolder {
     }
 }
 
-/// `POST /admin/v1/secrets/rewrap`: encrypts the current and the next signing key with the first
-/// cluster secret of this node.
+/// `POST /admin/v1/secrets/rewrap`: encrypts the values of every kind with the first cluster secret
+/// of this node.
 #[derive(Default)]
 pub(crate) struct KeyRewrap {
     /// The keys that this request moved; empty when its response is replayed.
     rewrapped: Vec<String>,
+    /// Whether a member of an earlier release has stopped this request.
+    has_older_member: bool,
 }
 
-impl WriteRequest for KeyRewrap {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        call.no_members().await.map(|()| Self::default())
-    }
-
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+impl KeyRewrap {
+    /// The signing keys have a command of their own, which every release reads.
+    async fn move_signing_keys(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
         for _ in 0..TRIES_MAX {
             let Rewrap {
                 secret_id, command, ..
@@ -88,8 +100,82 @@ impl WriteRequest for KeyRewrap {
         )))
     }
 
-    /// Shows which secret encrypts the keys now.
+    /// Proposes one entry after the other, until this node finds no more values of this kind.
+    async fn move_values(&mut self, call: &Call, kind: EncryptedKind) -> Result<(), Problem> {
+        let (cluster, mut from) = (&call.shared.cluster, 0);
+        while let Some((command, next)) = walk(call, move |ring, read| {
+            rewrap::next_command(ring, kind, from, |from| read(kind, from))
+        })
+        .await?
+        {
+            let proposed = cluster.propose(dice::command_id(), Command::Reseal(command));
+            let done = match proposed.await {
+                Err(ProposeError::NotDone(NotDone::MixedReleases)) => {
+                    self.has_older_member = true;
+                    break;
+                }
+                done => done?,
+            };
+            if let Outcome::Refused(refusal) = done.outcome {
+                return Err(problems::refused(refusal));
+            }
+            // The next slice must show a value that a write has moved before this entry.
+            cluster.caught_up(done.index, APPLIED_WAIT_MAX).await?;
+            from = next;
+        }
+        Ok(())
+    }
+
+    /// Why the other secrets must stay. `not_first` names the members that encrypt with one of them.
+    fn obstacles(&self, not_first: Option<String>, counts: &[EncryptedCount]) -> Vec<String> {
+        let advice = if self.has_older_member {
+            "a member runs an earlier release, or the leader has never heard it; upgrade and start all nodes, then run this again"
+        } else {
+            "run this again"
+        };
+        let left = counts.iter().filter(|count| count.left > 0).map(|count| {
+            let (what, left) = (count.what(), count.left);
+            format!("{what}: {left} not rewrapped yet; {advice}")
+        });
+        let unreadable = counts.iter().filter_map(EncryptedCount::unreadable_text);
+        let unreadable = unreadable.map(|what| {
+            format!("{what}; add it behind the first one on this node, and run this again. If it is lost, end these sessions, or wait until they expire")
+        });
+        not_first
+            .into_iter()
+            .chain(left)
+            .chain(unreadable)
+            .collect()
+    }
+}
+
+impl WriteRequest for KeyRewrap {
+    async fn read(call: &mut Call) -> Result<Self, Problem> {
+        call.no_members().await.map(|()| Self::default())
+    }
+
+    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+        let written = self.move_signing_keys(call).await?;
+        let rest = async {
+            // A member that encrypts with another secret would add values all the while. And its
+            // secret may be the new one.
+            if not_first(call).await?.is_none() {
+                for kind in EncryptedKind::ALL {
+                    self.move_values(call, *kind).await?;
+                }
+            }
+            Ok(())
+        };
+        rest.await
+            .map_err(|problem| Unwritten::RefusedByAll(stopped(&problem)))?;
+        Ok(written)
+    }
+
+    /// Counts the values again, so that a replay is as true as the first response.
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        let not_first = not_first(call).await.map_err(|problem| stopped(&problem))?;
+        let encrypted = walk(call, |ring, read| rewrap::count(Some(ring), read)).await?;
+        let obstacles = self.obstacles(not_first, &encrypted);
         let keyring = call.shared.cluster.view().read().keyring().clone();
         let secret_id = still_there("the signing key", keyring.signing())?
             .wrapped
@@ -111,6 +197,9 @@ impl WriteRequest for KeyRewrap {
             secret_id,
             kids,
             rewrapped,
+            complete: obstacles.is_empty(),
+            obstacles,
+            encrypted,
             members,
             index,
             position: at.to_string(),
@@ -118,4 +207,37 @@ impl WriteRequest for KeyRewrap {
         position::put(&mut response, at);
         Ok(response)
     }
+}
+
+/// Catches up with a majority, and names the members that encrypt with another secret than this node.
+async fn not_first(call: &Call) -> Result<Option<String>, Problem> {
+    match call.shared.cluster.holders_that_encrypt().await {
+        Ok(_) => Ok(None),
+        Err(error @ (RewrapError::NotFirst { .. } | RewrapError::Lacking { .. })) => {
+            Ok(Some(error.to_string()))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Runs a walk over encrypted values on a blocking thread. It holds the lock of the state for one
+/// slice at a time.
+async fn walk<T: Send + 'static>(
+    call: &Call,
+    work: impl FnOnce(&SecretRing, &dyn Fn(EncryptedKind, u64) -> EncryptedSlice) -> T + Send + 'static,
+) -> Result<T, Problem> {
+    let (ring, cluster) = (call.shared.secrets.clone(), &call.shared.cluster);
+    let (view, now) = (cluster.view().clone(), cluster.now());
+    let walk = move || work(&ring, &|kind, from| view.read().encrypted(kind, from, now));
+    let result = tokio::task::spawn_blocking(walk).await;
+    result.map_err(|_| NotDone::Draining.into())
+}
+
+/// The error of a rewrap that has done a part of its work.
+fn stopped(problem: &Problem) -> Problem {
+    let cause = problems::cause_in(problem).trim_start_matches("nothing was done: ");
+    Problem::new(
+        Kind::OutcomeUnknown,
+        format!("the rewrap has stopped: {cause}. Keep all cluster secrets, and run it again"),
+    )
 }

@@ -3,6 +3,7 @@
 //! The caller draws the new root API key and sends only its hash, so that no node and no log ever
 //! has the key.
 
+use super::scan;
 use super::secrets::SecretHolder;
 use crate::error::{Kind, Problem};
 use crate::format::display::display_if_there;
@@ -12,17 +13,21 @@ use crate::request::position;
 use crate::request::scope::{ApiScope, ApiScopes};
 use crate::request::written::{AppliedWrite, Unwritten, still_there};
 use actix_web::HttpResponse;
-use curfew_base::dice;
 use curfew_base::secret::hex;
 use curfew_base::telemetry::names;
 use curfew_base::tokens::first_keyring;
-use curfew_consensus::propose::NotDone;
+use curfew_base::{dice, rewrap};
+use curfew_consensus::propose::{NotDone, ProposeError};
 use curfew_consensus::raft::Holders;
-use curfew_core::command::{Command, EndStolen};
-use curfew_core::domain::{Keyring, LogIndex, Moment, SecretHash, decode_exact};
+use curfew_core::command::{Command, EndStolen, GivenAway, GivenAwayCounts, LISTED_MAX};
+use curfew_core::domain::{
+    EncryptedKind, Keyring, LogIndex, Moment, SecretHash, SessionStatus, decode_exact,
+};
 use curfew_core::state::{State, Stolen};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 /// How long the response waits until this node has applied the write.
@@ -52,6 +57,8 @@ pub(crate) struct SecretReplaced {
     by_this_request: bool,
     /// What has ended; in a dry run, what would end.
     ended: EndedCounts,
+    /// How many of these sessions have ended although `keep_sessions` was set, for each cause.
+    given_away: GivenAwayShape,
     /// The names of the API keys that need a new secret; in a dry run, of those that would.
     api_keys: Vec<String>,
     /// The cluster secrets that each member has.
@@ -68,6 +75,16 @@ struct EndedCounts {
     sessions: u64,
     api_keys: u64,
     invitations: u64,
+}
+
+/// The sessions whose credentials the thief can decrypt.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "GivenAway")]
+struct GivenAwayShape {
+    /// Stored sessions: the data has their keys.
+    session_keys: u64,
+    /// Other sessions: the data has, or may have, their tokens, for an `Idempotency-Key`.
+    shown_tokens: u64,
 }
 
 impl From<Stolen> for EndedCounts {
@@ -96,6 +113,7 @@ pub(crate) struct ReplaceSecret {
     keep_api_keys: bool,
     is_rewrapped: bool,
     holders: Holders,
+    given_away: GivenAwayCounts,
 }
 
 impl WriteRequest for ReplaceSecret {
@@ -144,6 +162,7 @@ impl WriteRequest for ReplaceSecret {
             keep_api_keys: request.keep_api_keys.unwrap_or(false),
             is_rewrapped: request.rewrapped.unwrap_or(false),
             holders: Vec::new(),
+            given_away: GivenAwayCounts::default(),
         })
     }
 
@@ -162,6 +181,12 @@ impl WriteRequest for ReplaceSecret {
         if !is_done && !self.is_rewrapped {
             must_be_new(&cluster.view().read(), &secret_id)?;
         }
+        let given_away = if self.keep_sessions && !is_done {
+            given_away(call).await?
+        } else {
+            None
+        };
+        self.given_away = given_away.as_ref().map(|it| it.counts).unwrap_or_default();
         let Some(root_key) = self.root_key.filter(|_| !is_done) else {
             return Err(self.show(call, is_done, None)?.into());
         };
@@ -173,8 +198,14 @@ impl WriteRequest for ReplaceSecret {
             root_key,
             keep_sessions: self.keep_sessions,
             api_key_filler,
+            given_away,
         };
-        let written = AppliedWrite::of(call.propose(Command::EndStolen(command)).await?)?;
+        let proposed = cluster.propose_keyed(
+            dice::command_id(),
+            Command::EndStolen(command),
+            call.keyed(),
+        );
+        let written = AppliedWrite::of(proposed.await.map_err(not_replaced)?)?;
         tracing::warn!(secret = hex(&secret_id), index = written.index, by = %call.caller.name(), "audit: replaced the leaked cluster secret, the signing keys and the root API key");
         Ok(written)
     }
@@ -197,8 +228,9 @@ impl ReplaceSecret {
         let (done, stolen, api_keys) = {
             let state = cluster.view().read();
             let done = state.stolen_ended().copied().filter(|_| is_done);
+            let kept_except = self.keep_sessions.then_some(self.given_away.total());
             let stolen = done.map_or_else(
-                || state.stolen(cluster.now(), self.keep_sessions, self.keep_api_keys),
+                || state.stolen(cluster.now(), kept_except, self.keep_api_keys),
                 |done| done.ended,
             );
             (done, stolen, api_keys(&state, is_done, self.keep_api_keys))
@@ -210,12 +242,17 @@ impl ReplaceSecret {
         if let Some(done) = done.filter(|done| written == Some(done.index)) {
             metrics::counter!(names::KEYS_WITHDRAWN_TOTAL).increment(done.ended.signing_keys);
         }
+        let given_away = done.map_or(self.given_away, |done| done.given_away);
         let at = position::of(&call.shared, index)?;
         let mut response = HttpResponse::Ok().json(SecretReplaced {
             secret_id: hex(&call.shared.secrets.first_id()),
             replaced_at: done.map(|done| done.at),
             by_this_request: written == Some(index),
             ended: stolen.into(),
+            given_away: GivenAwayShape {
+                session_keys: given_away.session_keys,
+                shown_tokens: given_away.shown_tokens,
+            },
             api_keys,
             members: self
                 .holders
@@ -229,6 +266,63 @@ impl ReplaceSecret {
         position::put(&mut response, at);
         Ok(response)
     }
+}
+
+/// Finds the active sessions whose credentials the thief can decrypt; `None` if there are none. All
+/// members encrypt with the new secret by now, so later writes give none away.
+///
+/// The secret that encrypts a value today says nothing: the thief may have a copy from before a rewrap.
+async fn given_away(call: &Call) -> Result<Option<GivenAway>, Problem> {
+    let now = call.shared.cluster.now();
+    scan::run(call, move |scan| {
+        let read = |from| {
+            scan.view
+                .read()
+                .encrypted(EncryptedKind::ShownSecret(()), from, now)
+        };
+        let shown: BTreeSet<_> = rewrap::values(read).filter_map(|it| it.session).collect();
+        let mut newest = shown.into_iter().rev();
+        let listed: Vec<_> = newest.by_ref().take(LISTED_MAX).collect();
+        // Read this after the walk, which misses the writes that are forgotten meanwhile.
+        let forgotten = scan.view.read().shown_tokens_below();
+        let rev_below = newest.next().map_or(0, |rev| rev + 1).max(forgotten);
+        let mut counts = GivenAwayCounts::default();
+        scan.all(|state, stored| {
+            let session = state.session_by_rev(stored.rev);
+            match session.filter(|it| state.session_status(it, now) == SessionStatus::Active) {
+                Some(it) if it.own_key.is_some() => counts.session_keys += 1,
+                Some(it) if it.rev < rev_below || listed.contains(&it.rev) => {
+                    counts.shown_tokens += 1
+                }
+                _ => {}
+            }
+            ControlFlow::Continue(())
+        });
+        // A login moves a stored session to a start index that the scan has passed. This walk follows it.
+        let read = |from| {
+            scan.view
+                .read()
+                .encrypted(EncryptedKind::SessionKey(()), from, now)
+        };
+        let is_any = counts.total() > 0 || rewrap::values(read).next().is_some();
+        is_any.then_some(GivenAway {
+            rev_below,
+            listed,
+            counts,
+        })
+    })
+    .await
+}
+
+fn not_replaced(error: ProposeError) -> Problem {
+    if error != ProposeError::NotDone(NotDone::MixedReleases) {
+        return error.into();
+    }
+    Problem::new(
+        Kind::Conflict,
+        "the old secret gives sessions away, and a member of an earlier release cannot end only these; nothing was done. \
+         Upgrade and start all nodes first, or do not keep the sessions",
+    )
 }
 
 fn api_keys(state: &State, is_done: bool, are_kept: bool) -> Vec<String> {

@@ -8,6 +8,7 @@ mod api_key;
 mod audit;
 mod blob;
 mod disk;
+mod encrypted;
 mod fingerprint;
 mod idempotency;
 mod ids;
@@ -35,8 +36,9 @@ pub(crate) use audit::{AUDIT_KINDS, AuditKind};
 pub use audit::{AuditEntry, AuditHash, AuditRecord};
 pub use blob::Blob;
 pub use disk::{DiskFacts, DiskMemory, DiskVerdict, KnownDisk, Starts};
+pub use encrypted::{EncryptedKind, Owner, SealedSecret};
 pub use fingerprint::Fingerprint;
-pub use idempotency::{Idempotency, SealedSecret};
+pub use idempotency::Idempotency;
 pub use ids::{
     ClusterId, CommandId, InvalidId, LogIndex, NodeId, NodeKeyHash, Position, SESSION_ID_PREFIX,
     SESSION_TOKEN_PREFIX, SecretHash, SessionId, StoreUuid, TokenHash, decode_exact,

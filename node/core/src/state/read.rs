@@ -2,7 +2,7 @@
 
 use super::bounds::{KEY_TOMBSTONE_LIFE_MIN_MS, REMEMBERED_MAX_MS};
 use super::live::UserHash;
-use super::rows::{AuditChain, ClusterFacts, Stolen, StolenEnded};
+use super::rows::{AuditChain, ClusterFacts, Floor, Stolen, StolenEnded};
 use super::table::SessionRow;
 use super::{
     COUNTED_EXACTLY_MAX, EXPIRED_API_KEY_LIFE_MS, EXPIRED_INVITATION_LIFE_MS, State,
@@ -10,7 +10,7 @@ use super::{
 };
 use crate::command::Selector;
 use crate::domain::{
-    ApiKey, ApiKeyId, ApiKeyStatus, AuditEntry, Invitation, InvitationId, JwtTyp, Keyring,
+    ApiKey, ApiKeyId, ApiKeyStatus, AuditEntry, Ending, Invitation, InvitationId, JwtTyp, Keyring,
     LogIndex, Moment, NodeId, Policy, PolicyInForce, RevocationEntry, SecretHash, Session,
     SessionId, SessionStatus, StoreUuid, TokenHash,
 };
@@ -26,6 +26,12 @@ impl State {
     #[must_use]
     pub fn cluster(&self) -> Option<&ClusterFacts> {
         self.tables.cluster.only().map(|it| &**it)
+    }
+
+    /// Whether the cluster has reached a format level, so that no member is of an earlier release.
+    pub(super) fn has_level(&self, level: u32) -> bool {
+        self.cluster()
+            .is_some_and(|facts| facts.format_level >= level)
     }
 
     /// `iss` of every new JWT; `None` before the first command.
@@ -114,9 +120,10 @@ impl State {
         self.tables.stolen_ended.only().map(|it| &**it)
     }
 
-    /// What the command `EndStolen` would end at `now`.
+    /// What the command `EndStolen` would end at `now`. If it keeps the sessions, `kept_except` says
+    /// how many end anyway.
     #[must_use]
-    pub fn stolen(&self, now: Moment, keep_sessions: bool, keep_api_keys: bool) -> Stolen {
+    pub fn stolen(&self, now: Moment, kept_except: Option<u64>, keep_api_keys: bool) -> Stolen {
         let keyring = self.keyring();
         Stolen {
             signing_keys: keyring
@@ -124,11 +131,7 @@ impl State {
                 .iter()
                 .filter(|key| keyring.verifies(&key.kid))
                 .count() as u64,
-            sessions: if keep_sessions {
-                0
-            } else {
-                self.count_active_below(LogIndex::MAX, now)
-            },
+            sessions: kept_except.unwrap_or_else(|| self.count_active_below(LogIndex::MAX, now)),
             api_keys: if keep_api_keys {
                 0
             } else {
@@ -301,9 +304,18 @@ impl State {
     pub fn is_unchanged(&self, row: &SessionRow) -> bool {
         let is_revoked = || {
             self.session_by_rev(row.rev())
-                .is_none_or(|session| self.indexes.covering(&session).is_some())
+                .is_none_or(|session| self.pending_ending(&session).is_some())
         };
-        self.tables.sessions.has(row) && (self.tables.cutoffs.len() == 0 || !is_revoked())
+        let has_pending = self.tables.cutoffs.len() > 0 || self.pending_theft().is_some();
+        self.tables.sessions.has(row) && !(has_pending && is_revoked())
+    }
+
+    /// The earliest ending that covers a session together with many others, whatever its record says:
+    /// that of a cutoff, or that of a theft.
+    pub(super) fn pending_ending(&self, session: &Session) -> Option<Ending> {
+        let cutoff = self.indexes.covering(session).map(|cutoff| cutoff.ending());
+        let endings = cutoff.into_iter().chain(self.theft_ending(session));
+        endings.min_by_key(|ending| ending.index)
     }
 
     /// The status of a session at `now`. It follows from the session's record, the wide revocations
@@ -314,10 +326,10 @@ impl State {
     #[must_use]
     pub fn session_status(&self, session: &Session, now: Moment) -> SessionStatus {
         if session.ended.is_none()
-            && let Some(cutoff) = self.indexes.covering(session)
+            && let Some(ending) = self.pending_ending(session)
         {
-            return match session.status_by_record(cutoff.at) {
-                SessionStatus::Active => SessionStatus::Ended(cutoff.ending()),
+            return match session.status_by_record(ending.at) {
+                SessionStatus::Active => SessionStatus::Ended(ending),
                 expired => expired,
             };
         }
@@ -413,7 +425,10 @@ impl State {
             .indexes
             .active_revs(user, from)
             .filter_map(|rev| self.session_by_rev(rev));
-        uncovered.filter(move |session| session.status_by_record(now) == SessionStatus::Active)
+        uncovered.filter(move |session| {
+            session.status_by_record(now) == SessionStatus::Active
+                && self.theft_ending(session).is_none()
+        })
     }
 
     /// How many sessions a revocation would end at `now`.
@@ -648,9 +663,10 @@ impl State {
     /// position is below it has missed a revocation.
     #[must_use]
     pub fn revocations_floor(&self) -> LogIndex {
-        self.tables
-            .floor
-            .only()
-            .map_or(0, |floor| floor.revocations)
+        self.floor().revocations
+    }
+
+    pub(super) fn floor(&self) -> Floor {
+        self.tables.floor.only().map(|it| **it).unwrap_or_default()
     }
 }

@@ -78,7 +78,7 @@ impl State {
     pub(super) fn end_acting_of_covered(&mut self, entry: Entry) {
         let is_covered = |actor: LogIndex| {
             self.session_by_rev(actor)
-                .is_some_and(|own| self.indexes.covering(&own).is_some())
+                .is_some_and(|own| self.pending_ending(&own).is_some())
         };
         let acting = self.indexes.acting.iter();
         let revs = acting

@@ -6,7 +6,7 @@ use super::Entry;
 use super::keys::{begun, withdrawn};
 use crate::command::{Event, Refusal};
 use crate::domain::{
-    AllScope, Cause, Ending, Expired, Keyring, Moment, Revocation, RevocationEntry,
+    AllScope, Cause, Ending, Expired, Keyring, LogIndex, Moment, Revocation, RevocationEntry,
     RevocationScope, Session, SessionDeadline, SessionId, SessionStatus, SigningKeyRecord,
     SigningKeyScope,
 };
@@ -107,6 +107,7 @@ impl State {
         }
         let until = entry.at.plus_ms(self.revocation_retention_ms(entry.at));
         let earlier = self.tables.revocations.get(entry.index);
+        let until = earlier.map_or(until, |told| told.until.max(until));
         let earlier = earlier.map_or_else(Vec::new, |told| told.revocations.clone());
         let told = Arc::new(RevocationEntry {
             index: entry.index,
@@ -136,29 +137,39 @@ fn expiry(entry: Entry, deadline: SessionDeadline) -> Ending {
 pub(super) const OPERATOR: &str = "operator";
 
 impl State {
-    /// Ends every session with one cutoff, and revokes everything that was signed. Call this before
-    /// the keys change, because the revocation names them. It is one row, retained until `until`,
-    /// and is written even if the table is full.
+    /// Ends every session, as [`Self::end_below`] does.
     pub(super) fn end_everything(&mut self, entry: Entry, reason: &str, until: Moment) {
+        self.end_below(entry, entry.index, reason, until);
+    }
+
+    /// Ends the sessions below a start index with one cutoff, and revokes everything that was signed.
+    /// Call this before the keys change, because the revocation names them. It is one row, retained
+    /// until `until`, and is written even if the table is full.
+    pub(super) fn end_below(
+        &mut self,
+        entry: Entry,
+        rev_below: LogIndex,
+        reason: &str,
+        until: Moment,
+    ) {
         self.revoke_signed(
             entry,
             reason,
             until,
-            Some(RevocationScope::All(AllScope {
-                rev_below: entry.index,
-            })),
+            Some(RevocationScope::All(AllScope { rev_below })),
         );
-        if self.active_sessions() > 0 {
+        let count = self.indexes.active_below(rev_below);
+        if count > 0 {
             let (by, reason) = (OPERATOR.to_owned(), Some(reason.to_owned()));
             let cutoff = Arc::new(Cutoff {
                 index: entry.index,
                 at: entry.at,
-                reach: Reach::All(entry.index),
+                reach: Reach::All(rev_below),
                 by,
                 reason,
             });
-            self.count_cutoff(&cutoff, self.active_sessions());
-            self.indexes.wide.insert(entry.index, cutoff.clone());
+            self.count_cutoff(&cutoff, count);
+            self.indexes.wide.insert(rev_below, cutoff.clone());
             self.tables.cutoffs.put(cutoff, &mut self.ledger);
         }
     }

@@ -156,7 +156,7 @@ impl State {
         self.ledger.tell_once(Event::SigningKeys);
     }
 
-    fn write_keyring(&mut self, mut keyring: Keyring) {
+    pub(super) fn write_keyring(&mut self, mut keyring: Keyring) {
         keyring.generation = keyring.generation.saturating_add(1);
         forget_ended(&mut keyring.keys);
         self.tables.keyring.put(keyring, &mut self.ledger);

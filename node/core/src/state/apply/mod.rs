@@ -13,6 +13,7 @@ mod own_key_room;
 mod policy;
 mod recover;
 mod remember;
+mod reseal;
 mod restore;
 mod revoke;
 mod session;
@@ -169,6 +170,7 @@ impl State {
             Command::RewrapSigningKeys(rewrap) => {
                 self.once(entry, drawn, |state| state.rewrap_keys(rewrap))
             }
+            Command::Reseal(reseal) => here(Outcome::Count(self.reseal(reseal))),
             Command::SetPolicy(set) => {
                 self.once(entry, drawn, |state| state.set_policy(entry, set))
             }

@@ -15,7 +15,7 @@ use crate::domain::{
 };
 use crate::state::State;
 use crate::state::activity::Activity;
-use crate::state::rows::{ClusterTime, Floor, StoredOutcome};
+use crate::state::rows::{ClusterTime, StoredOutcome};
 use std::sync::Arc;
 
 /// Cluster time counts as wrong only if it is ahead by more than this, milliseconds. The clocks of
@@ -105,12 +105,7 @@ impl State {
         self.revoke_every_invitation();
         // Time went back for the readers of the feed too, so no subscriber may continue from an
         // earlier position.
-        self.tables.floor.put(
-            Floor {
-                revocations: entry.index,
-            },
-            &mut self.ledger,
-        );
+        self.put_revocations_floor(entry.index);
         self.remember(entry, drawn, StoredOutcome::Done(()));
         self.ledger.tell(Event::ClockRecovered(to));
         Ok(())

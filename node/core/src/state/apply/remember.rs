@@ -236,6 +236,9 @@ impl State {
     fn forget_keyed_write(&mut self, index: LogIndex) {
         if let Some(row) = self.tables.keyed.remove(index, &mut self.ledger) {
             self.indexes.by_scope.remove(&row.scope);
+            if let (Some(_), StoredOutcome::Session(rev)) = (&row.sealed, row.answer) {
+                self.note_forgotten_token(rev);
+            }
         }
     }
 }

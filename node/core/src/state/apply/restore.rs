@@ -12,7 +12,7 @@ use crate::domain::{
     RevocationScope, Revoked, SecretHash, Session, SessionId, SessionStatus,
 };
 use crate::state::live::UserHash;
-use crate::state::rows::{ClusterFacts, Floor, RootKey};
+use crate::state::rows::{ClusterFacts, RootKey};
 use crate::state::{LoadError, State};
 use std::sync::Arc;
 
@@ -102,9 +102,7 @@ impl State {
         }
         self.append_audit(vec![new.record]);
         // No subscriber may continue from a position of the old cluster.
-        self.tables
-            .floor
-            .put(Floor { revocations: index }, &mut self.ledger);
+        self.put_revocations_floor(index);
         // The caller stores the whole state, and no other part of the node uses the events.
         self.ledger.take();
         Ok(index)
@@ -139,6 +137,14 @@ impl State {
             // The new cluster has new signing keys, so no older JWT is valid.
             RevocationScope::Key(_) | RevocationScope::Change(_) => Vec::new(),
         };
+        revs.into_iter().for_each(|rev| self.end_later(rev, at));
+    }
+
+    /// Ends the stored sessions below a start index, as the answer to a theft has done.
+    pub fn end_stored(&mut self, rev_below: LogIndex, at: Moment) {
+        let sessions = self.tables.sessions.range(..rev_below);
+        let stored = sessions.filter(|session| session.own_key.is_some());
+        let revs: Vec<LogIndex> = stored.map(|session| session.rev).collect();
         revs.into_iter().for_each(|rev| self.end_later(rev, at));
     }
 

@@ -48,7 +48,7 @@ impl State {
         Outcome::Count(reaped)
     }
 
-    fn finalize_one(&mut self, entry: Entry, rev: LogIndex) -> bool {
+    pub(super) fn finalize_one(&mut self, entry: Entry, rev: LogIndex) -> bool {
         let Some(session) = self.session_by_rev(rev) else {
             return false;
         };
@@ -65,7 +65,7 @@ impl State {
         let keyed = self.forget_keyed(entry.at, max);
         let keys_and_invitations =
             self.forget_api_keys(entry.at, max) + self.forget_invitations(entry.at, max);
-        let audit = self.forget_audit(max) + self.forget_stolen_answers(entry, max);
+        let audit = self.forget_audit(max) + self.forget_stolen(entry, max);
         Outcome::Count(
             audit
                 + outcomes
@@ -108,11 +108,17 @@ impl State {
             forgotten += 1;
         }
         if forgotten > 0 {
-            self.tables
-                .floor
-                .put(Floor { revocations: floor }, &mut self.ledger);
+            self.put_revocations_floor(floor);
         }
         forgotten
+    }
+
+    pub(super) fn put_revocations_floor(&mut self, revocations: LogIndex) {
+        let floor = Floor {
+            revocations,
+            ..self.floor()
+        };
+        self.tables.floor.put(floor, &mut self.ledger);
     }
 }
 

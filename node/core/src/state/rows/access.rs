@@ -1,6 +1,8 @@
 //! The rows about access to the cluster: API keys, invitations, what ended after a theft, and the
 //! audit log.
 
+use crate::codec::Since;
+use crate::command::GivenAwayCounts;
 use crate::domain::{
     AUDIT_KINDS, ApiKey, AuditEntry, AuditHash, AuditKind, Invitation, LogIndex, Moment, SecretHash,
 };
@@ -80,6 +82,13 @@ pub struct StolenEnded {
     /// The index of the entry that deleted the last such secret. The state is free of all stolen
     /// secrets from there on.
     pub clean_from: Option<LogIndex>,
+    /// How many sessions have ended although the sessions were kept.
+    #[serde(with = "Since::<21>")]
+    pub given_away: GivenAwayCounts,
+    /// The stored sessions from this start index up to `index` have ended, but their records do not
+    /// say so yet.
+    #[serde(with = "Since::<21>")]
+    pub(crate) stored_from: Option<LogIndex>,
 }
 
 impl Record for StolenEnded {

@@ -1,5 +1,6 @@
 //! The rows about sessions: their records, and what revocations have ended.
 
+use crate::codec::Since;
 use crate::domain::{
     Blob, Cause, Ending, LogIndex, Moment, RevocationEntry, Revoked, SealedSecret, Session,
 };
@@ -33,13 +34,17 @@ impl Record for RevocationEntry {
     }
 }
 
-// Key space 11: up to which index revocations were deleted. It has one row, without a key. The
-// number cannot be computed from the remaining revocations.
+// Key space 11: up to which index rows were deleted. It has one row, without a key. The numbers
+// cannot be computed from the remaining rows.
 
-/// The highest index of a revocation that was deleted.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+/// What the state still knows of deleted rows.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(in crate::state) struct Floor {
+    /// The highest index of a revocation that was deleted.
     pub(in crate::state) revocations: LogIndex,
+    /// Above the start index of every session whose token was in a remembered write that was deleted.
+    #[serde(with = "Since::<21>")]
+    pub(in crate::state) shown_tokens_below: LogIndex,
 }
 
 impl Record for Floor {

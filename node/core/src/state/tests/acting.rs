@@ -6,7 +6,7 @@ use crate::domain::{ACTING_MS_MAX, Cause, LimitMode, RevocationScope, SessionLim
 use crate::state::bounds::ACTING_SESSIONS_MAX;
 
 /// The user of session `own` starts session `n` as ann.
-fn acting(n: u8, own: u8) -> Command {
+pub(super) fn acting(n: u8, own: u8) -> Command {
     Command::Start(Start {
         ttl_ms: Some(DAY),
         actor: Some(StartActor {

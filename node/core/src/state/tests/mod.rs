@@ -7,6 +7,7 @@ mod activity;
 mod api_keys;
 mod audit;
 mod change;
+mod encrypted;
 mod invitations;
 mod keyed;
 mod keys;

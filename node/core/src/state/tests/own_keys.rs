@@ -14,7 +14,7 @@ const GORILLA: SessionWriter = SessionWriter::Unknown(());
 
 /// What a request has read, as the node remembers it for its connection.
 #[derive(Clone, Copy, Default, Debug)]
-struct Read(LogIndex);
+pub(super) struct Read(LogIndex);
 
 impl World {
     /// Reads a key as a node does.
@@ -31,7 +31,7 @@ impl World {
         self.stored(put)
     }
 
-    fn put_of(
+    pub(super) fn put_of(
         &self,
         writer: SessionWriter,
         Read(read): Read,

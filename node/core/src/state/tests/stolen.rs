@@ -10,7 +10,7 @@ const OLD_ROOT: SecretHash = SecretHash([7; 32]);
 const NEW_ROOT: SecretHash = SecretHash([8; 32]);
 const SECRET: [u8; 8] = [2; 8];
 
-fn end_stolen(kids: [&str; 2], secret_id: [u8; 8]) -> EndStolen {
+pub(super) fn end_stolen(kids: [&str; 2], secret_id: [u8; 8]) -> EndStolen {
     let keys = vec![
         key(kids[0], SigningKeyState::Signing(())),
         key(kids[1], SigningKeyState::Next(())),
@@ -25,11 +25,12 @@ fn end_stolen(kids: [&str; 2], secret_id: [u8; 8]) -> EndStolen {
         root_key: NEW_ROOT,
         keep_sessions: false,
         api_key_filler: Some(SecretHash([9; 32])),
+        given_away: None,
     }
 }
 
 /// A write whose response showed a secret.
-fn showing(world: &World, command: Command, n: u8) -> Request {
+pub(super) fn showing(world: &World, command: Command, n: u8) -> Request {
     let sealed = SealedSecret {
         secret_id: [1; 8],
         nonce: [n; 12],

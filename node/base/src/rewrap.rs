@@ -1,0 +1,135 @@
+//! Walks all that the cluster secret encrypts: counts the values, and encrypts them under the first
+//! secret. A running node and a restore both do it here.
+//!
+//! `read` returns the slice from a place on. The state may change between two slices. A value moves
+//! only to a place after all others, so a walk that reaches the end has missed none.
+
+use crate::dice;
+use crate::secret::{SecretRing, hex};
+use curfew_core::command::{Reseal, Resealed};
+use curfew_core::domain::EncryptedKind;
+use curfew_core::state::{Encrypted, EncryptedSlice, State};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// How many values of one kind are under which cluster secret.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct EncryptedCount {
+    /// `signing_keys`, `session_keys` or `shown_secrets`.
+    pub kind: String,
+    /// How many the first cluster secret encrypts.
+    pub current: u64,
+    /// How many a rewrap still has to replace.
+    pub left: u64,
+    /// How many none of the cluster secrets opens.
+    pub unreadable: u64,
+    /// The ids of the cluster secrets that encrypt the unreadable ones.
+    pub missing_secret_ids: BTreeSet<String>,
+}
+
+impl EncryptedCount {
+    /// The kind, in words.
+    #[must_use]
+    pub fn what(&self) -> String {
+        self.kind.replace('_', " ")
+    }
+
+    /// Says what cannot be decrypted; `None` if everything can.
+    #[must_use]
+    pub fn unreadable_text(&self) -> Option<String> {
+        let ids: Vec<&str> = self.missing_secret_ids.iter().map(String::as_str).collect();
+        (self.unreadable > 0).then(|| {
+            format!(
+                "{}: {} cannot be decrypted without cluster secret {}",
+                self.what(),
+                self.unreadable,
+                ids.join(", ")
+            )
+        })
+    }
+}
+
+/// Counts the values of every kind. Without a ring, all are unreadable.
+pub fn count(
+    ring: Option<&SecretRing>,
+    read: impl Fn(EncryptedKind, u64) -> EncryptedSlice,
+) -> Vec<EncryptedCount> {
+    let count_kind = |kind: &EncryptedKind| {
+        let mut count = EncryptedCount {
+            kind: kind.name().to_owned(),
+            ..EncryptedCount::default()
+        };
+        for value in values(|from| read(*kind, from)) {
+            match ring.filter(|ring| ring.decrypt(&value.owner, &value.sealed).is_ok()) {
+                Some(ring) if value.sealed.secret_id == ring.first_id() => count.current += 1,
+                Some(_) => count.left += 1,
+                None => {
+                    count.unreadable += 1;
+                    count
+                        .missing_secret_ids
+                        .insert(hex(&value.sealed.secret_id));
+                }
+            }
+        }
+        count
+    };
+    EncryptedKind::ALL.iter().map(count_kind).collect()
+}
+
+/// All values of one kind.
+pub fn values(read: impl Fn(u64) -> EncryptedSlice) -> impl Iterator<Item = Encrypted> {
+    let mut next = Some(0);
+    let slices = std::iter::from_fn(move || {
+        let slice = read(next?);
+        next = (!slice.is_last).then_some(slice.next);
+        Some(slice.values)
+    });
+    slices.flatten()
+}
+
+/// The next command of a rewrap, and the place at which to continue when it is applied. `None` if
+/// nothing from the place `from` on needs one.
+pub fn next_command(
+    ring: &SecretRing,
+    kind: EncryptedKind,
+    mut from: u64,
+    read: impl Fn(u64) -> EncryptedSlice,
+) -> Option<(Reseal, u64)> {
+    let resealed = |value: &Encrypted| {
+        let old = Some(&value.sealed).filter(|old| old.secret_id != ring.first_id())?;
+        // `count` reports a value that cannot be decrypted.
+        let bytes = ring.decrypt(&value.owner, old).ok()?;
+        Some(Resealed {
+            place: value.place,
+            old_nonce: old.nonce,
+            sealed: ring.encrypt(&value.owner, &bytes, dice::bytes()),
+        })
+    };
+    loop {
+        let slice = read(from);
+        let values: Vec<_> = slice.values.iter().filter_map(resealed).collect();
+        if !values.is_empty() {
+            return Some((Reseal { kind, values }, slice.next));
+        }
+        if slice.is_last {
+            return None;
+        }
+        from = slice.next;
+    }
+}
+
+/// Rewraps a restored state, which no node uses yet. Returns what it has afterwards.
+pub fn rewrap_restored(ring: &SecretRing, state: &mut State) -> Vec<EncryptedCount> {
+    let now = state.last_at();
+    for &kind in EncryptedKind::ALL {
+        let mut from = 0;
+        while let Some((command, next)) =
+            next_command(ring, kind, from, |from| state.encrypted(kind, from, now))
+        {
+            state.reseal_restored(command);
+            from = next;
+        }
+    }
+    count(Some(ring), |kind, from| state.encrypted(kind, from, now))
+}

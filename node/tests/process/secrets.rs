@@ -1,0 +1,278 @@
+//! What the cluster secret encrypts, through a change of the secret, a theft and a restore.
+
+use crate::backup::{TestFolders, text};
+use crate::node::{PATIENCE, ServeProcess, free_address};
+use serde_json::{Value, json};
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::process::Command;
+
+const OLD: &str = "the-old-cluster-secret-of-these-tests";
+const NEW: &str = "the-new-cluster-secret-of-these-tests";
+const ROOT: &str = "the-root-api-key-of-these-tests-0123";
+const STORED: &str = "sess:GzQoI0jwT5yQ2bLkXv7nPd0000000001";
+const VALUE: &str = r#"{"cookie":{"path":"/"},"passport":{"user":"dora"}}"#;
+
+fn program(secrets: &[&str]) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_curfew"));
+    command.env("CURFEW_CLUSTER_SECRET", secrets.join(" "));
+    command.env("CURFEW_ROOT_KEY", ROOT);
+    command
+}
+
+/// Runs a command, and returns what it printed on both streams.
+#[track_caller]
+fn said(command: &mut Command, succeeds: bool) -> String {
+    let output = command.output().expect("the program runs");
+    let said = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");
+    assert_eq!(output.status.success(), succeeds, "{said}");
+    said
+}
+
+struct Node {
+    process: ServeProcess,
+    redis: SocketAddr,
+    root: String,
+}
+
+impl Node {
+    fn start(home: &TestFolders, name: &str, secrets: &[&str]) -> Self {
+        let (mut command, redis) = (program(secrets), free_address());
+        command.env("CURFEW__REDIS__LISTEN", redis.to_string());
+        command.env("CURFEW__LOG__LEVEL", "error");
+        let mut process = ServeProcess::start_by(command, &home.path(name));
+        process.wait_for("is ready");
+        let root = ROOT.to_owned();
+        Self {
+            process,
+            redis,
+            root,
+        }
+    }
+
+    /// A node under the old secret, with a stored session. Also returns the token of a session that
+    /// was started with an `Idempotency-Key`.
+    fn filled(home: &TestFolders) -> (Self, Value) {
+        let node = Self::start(home, "data", &[OLD]);
+        assert_eq!(node.redis(&["SET", STORED, VALUE]), "+OK\r\n");
+        let token = node.login("eve", Some("login-1"));
+        (node, token)
+    }
+
+    fn restart(self, home: &TestFolders, secrets: &[&str]) -> Self {
+        assert!(self.process.terminate().success());
+        Self::start(home, "data", secrets)
+    }
+
+    #[track_caller]
+    fn run(&self, args: &[&str], succeeds: bool) -> String {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_curfew"));
+        command.args(args).env("CURFEW_API_KEY", &self.root);
+        command.args(["--url", &format!("http://{}", self.process.api)]);
+        command.args(["--admin-url", &format!("http://{}", self.process.admin)]);
+        said(&mut command, succeeds)
+    }
+
+    /// The answer to one command of the Redis protocol.
+    fn redis(&self, words: &[&str]) -> String {
+        let mut stream = TcpStream::connect(self.redis).expect("a connection");
+        stream.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+        for command in [&["AUTH", &self.root], words, &["QUIT"]] {
+            let words = command
+                .iter()
+                .map(|it| format!("${}\r\n{it}\r\n", it.len()));
+            let words = words.collect::<Vec<_>>().concat();
+            write!(stream, "*{}\r\n{words}", command.len()).expect("it is open");
+        }
+        let mut answers = String::new();
+        stream.read_to_string(&mut answers).expect("the answers");
+        let answer = answers
+            .strip_prefix("+OK\r\n")
+            .and_then(|it| it.strip_suffix("+OK\r\n"));
+        answer.unwrap_or_else(|| panic!("{answers}")).to_owned()
+    }
+
+    fn lists_the_stored_session(&self) -> bool {
+        self.redis(&["KEYS", "*"]) == format!("*1\r\n${}\r\n{STORED}\r\n", STORED.len())
+    }
+
+    fn has_the_stored_session(&self) -> bool {
+        self.redis(&["GET", STORED]).contains(VALUE)
+    }
+
+    fn post(&self, path: &str, idempotency_key: Option<&str>, body: &Value) -> Value {
+        let config = ureq::Agent::config_builder().http_status_as_error(false);
+        let agent = config.proxy(None).build().new_agent();
+        let mut request = agent.post(format!("http://{}{path}", self.process.api));
+        if let Some(key) = idempotency_key {
+            request = request.header("Idempotency-Key", key);
+        }
+        let request = request.header("Authorization", format!("Bearer {}", self.root));
+        let mut response = request.send_json(body).expect("a response");
+        response.body_mut().read_json().expect("JSON")
+    }
+
+    fn login(&self, user: &str, idempotency_key: Option<&str>) -> Value {
+        let started = self.post("/v1/sessions", idempotency_key, &json!({"user_id": user}));
+        assert!(started["session_token"].is_string(), "{started}");
+        started["session_token"].clone()
+    }
+
+    fn accepts(&self, token: &Value) -> bool {
+        let body = json!({"session_token": token});
+        self.post("/v1/sessions/authenticate", None, &body)["session_jwt"].is_string()
+    }
+
+    /// Makes a backup with a passphrase, so that it opens without a cluster secret.
+    fn back_up(&self, home: &TestFolders) {
+        let (backup, passphrase) = (home.path("backup"), home.path("passphrase"));
+        fs::write(&passphrase, "a passphrase of some length").expect("a file");
+        let (out, passphrase) = (text(&backup), text(&passphrase));
+        self.run(
+            &["backup", "--out", out, "--passphrase-file", passphrase],
+            true,
+        );
+    }
+
+    /// Writes what has ended since the backup.
+    fn export(&self, home: &TestFolders) {
+        let (export, backup) = (home.path("export"), home.path("backup"));
+        let files = ["--out", text(&export), "--backup", text(&backup)];
+        self.run(
+            &[&["revocations", "export", "--once"][..], &files].concat(),
+            true,
+        );
+    }
+}
+
+/// Runs a command on the backup, with the data directory `name`.
+fn with_backup(home: &TestFolders, command: &[&str], name: &str, secrets: &[&str]) -> String {
+    let mut run = program(secrets);
+    run.args(command).arg(home.path("backup"));
+    run.arg("--passphrase-file").arg(home.path("passphrase"));
+    said(run.arg("--data-dir").arg(home.path(name)), true)
+}
+
+/// Restores the backup with the export.
+fn restore(home: &TestFolders, name: &str, secrets: &[&str]) -> String {
+    let export = home.path("export");
+    let command = ["restore", "--yes", "--revocations", text(&export)];
+    with_backup(home, &command, name, secrets)
+}
+
+#[test]
+fn old_secret_is_not_needed_after_a_rewrap() {
+    let home = TestFolders::new();
+    let (node, token) = Node::filled(&home);
+    let node = node.restart(&home, &[NEW, OLD]);
+    let first = node.run(&["secret", "rewrap"], true);
+    assert!(
+        first.contains("remove every other cluster secret"),
+        "{first}"
+    );
+    let again: Value =
+        serde_json::from_str(&node.run(&["secret", "rewrap", "--json"], true)).expect("JSON");
+    let count = |kind: &str, current: u64| json!({"kind": kind, "current": current, "left": 0, "unreadable": 0, "missing_secret_ids": []});
+    let counts = [
+        count("signing_keys", 2),
+        count("session_keys", 1),
+        count("shown_secrets", 1),
+    ];
+    assert_eq!(
+        (&again["complete"], &again["encrypted"]),
+        (&json!(true), &json!(counts))
+    );
+
+    let node = node.restart(&home, &[NEW]);
+    assert!(node.lists_the_stored_session() && node.has_the_stored_session());
+    assert_eq!(node.login("eve", Some("login-1")), token);
+}
+
+#[test]
+fn kept_sessions_are_those_not_given_away() {
+    let home = TestFolders::new();
+    let node = Node::start(&home, "data", &[OLD]);
+    let earlier = node.login("ann", None);
+    drop(node);
+    let (node, shown) = Node::filled(&home);
+    let later = node.login("bob", None);
+    node.back_up(&home);
+    // A rewrap does not change what the thief has.
+    let mut node = node.restart(&home, &[NEW, OLD]);
+    node.run(&["secret", "rewrap"], true);
+    assert!(node.has_the_stored_session() && node.accepts(&shown));
+
+    let out = home.path("root.key");
+    let replace = [
+        "secret",
+        "replace",
+        "--leaked",
+        "--rewrapped",
+        "--keep-sessions",
+        "--yes",
+    ];
+    let done = node.run(&[&replace[..], &["--out", text(&out)]].concat(), true);
+    let (_, result) = done.split_once("ended at position").expect("the result");
+    for line in [
+        " 2 sessions",
+        "keys of stored sessions: 1\n",
+        "for an Idempotency-Key: 1\n",
+    ] {
+        assert!(result.contains(line), "{done}");
+    }
+    node.root = fs::read_to_string(&out)
+        .expect("the new key")
+        .trim()
+        .to_owned();
+    let assert_kept = |node: &Node| {
+        assert!(!node.has_the_stored_session() && !node.accepts(&json!(STORED)));
+        assert!(!node.accepts(&shown) && node.accepts(&earlier) && node.accepts(&later));
+    };
+    assert_kept(&node);
+    // A request that was under way does not bring the login back.
+    node.redis(&["SET", STORED, VALUE]);
+    assert_kept(&node);
+
+    node.export(&home);
+    restore(&home, "restored", &[NEW, OLD]);
+    assert_kept(&Node::start(&home, "restored", &[NEW]));
+}
+
+#[test]
+fn restore_rewraps_or_names_the_missing_secret() {
+    let home = TestFolders::new();
+    let (node, token) = Node::filled(&home);
+    node.back_up(&home);
+    node.export(&home);
+    drop(node);
+    let missing = "session keys: 1 cannot be decrypted without cluster secret ";
+    let check = |secrets| with_backup(&home, &["backup", "check"], "none", secrets);
+    assert!(check(&[NEW]).contains(missing));
+    assert!(check(&[NEW, OLD]).contains("all of it can be read"));
+
+    assert!(!restore(&home, "exported", &[NEW, OLD]).contains("warning"));
+    with_backup(
+        &home,
+        &["restore", "--accept-resurrection"],
+        "whole",
+        &[NEW, OLD],
+    );
+    for name in ["exported", "whole"] {
+        let node = Node::start(&home, name, &[NEW]);
+        assert!(
+            node.lists_the_stored_session() && node.accepts(&token),
+            "{name}"
+        );
+        assert_eq!(node.login("eve", Some("login-1")), token, "{name}");
+    }
+
+    fs::remove_dir_all(home.path("data")).expect("the old data");
+    assert!(restore(&home, "data", &[NEW]).contains(missing));
+    let node = Node::start(&home, "data", &[NEW]);
+    assert!(node.has_the_stored_session());
+    assert!(node.run(&["secret", "rewrap"], false).contains(missing));
+    let node = node.restart(&home, &[NEW, OLD]);
+    node.run(&["secret", "rewrap"], true);
+    assert!(node.restart(&home, &[NEW]).lists_the_stored_session());
+}
