@@ -3,7 +3,7 @@
 
 use curfew_core::codec;
 use curfew_core::command::*;
-use curfew_core::domain::*;
+use curfew_core::domain::{StateLimit, *};
 use curfew_core::state::{Loader, State};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -838,7 +838,7 @@ fn every_outcome_has_its_golden_bytes() {
         Refusal::SessionEnded(ended),
         Refusal::VersionConflict(7),
         Refusal::SessionLimit(5),
-        Refusal::Overloaded("sessions_max".to_owned()),
+        Refusal::Overloaded(StateLimit::Sessions),
         Refusal::CommandTooOld(()),
         Refusal::WrongPhase(()),
         Refusal::AboveCap(86_400_000),

@@ -9,7 +9,7 @@ use crate::domain::{
     ApiKey, ApiKeyId, AuditRecord, Blob, ClusterId, CommandId, EncryptedKind, Factor, Idempotency,
     InvitationId, JwtTyp, Keyring, LogIndex, Moment, NodeId, Policy, PreviousApiKey, Receipt,
     RevocationEntry, SealedSecret, SecretHash, Session, SessionId, SessionWriter, SigningKeyRecord,
-    StoreUuid, TokenHash, WrappedSigningKey,
+    StateLimit, StoreUuid, TokenHash, WrappedSigningKey,
 };
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -34,11 +34,6 @@ pub const COMMAND_ID_LIFE_MS: u64 = 30_000;
 /// How many outcomes are remembered at most. At this number, commands whose outcome must be
 /// remembered are refused with [`Refusal::Overloaded`].
 pub(crate) const REMEMBERED_OUTCOMES_MAX: usize = 500_000;
-
-/// The name of the bound on the bytes of all sessions, in [`Refusal::Overloaded`].
-pub const SESSION_BYTES_MAX: &str = "session_bytes_max";
-/// The name of the bound on the bytes of one application's sessions, in [`Refusal::Overloaded`].
-pub const APPLICATION_BYTES_MAX: &str = "application_bytes_max";
 
 tagged! {
     /// A change of the replicated state.
@@ -799,8 +794,8 @@ tagged! {
         3 => VersionConflict(u64),
         /// The user has as many active sessions as the policy allows. The number is that limit.
         4 => SessionLimit(u64),
-        /// A limit of the state is reached. The text names the limit.
-        5 => Overloaded(String),
+        /// A limit of the state is reached.
+        5 => Overloaded(StateLimit),
         /// The command id is too old for a repetition.
         6 => CommandTooOld(()),
         /// The state has already had its first command, or has not had it yet.

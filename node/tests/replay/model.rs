@@ -10,7 +10,7 @@ use curfew_core::command::{
 };
 use curfew_core::domain::{
     Actor, Cause, CommandId, Ending, Evicted, Expired, Idempotency, LimitMode, LogIndex, Moment,
-    Policy, PolicyInForce, Revoked, Session, SessionId, SessionStatus,
+    Policy, PolicyInForce, Revoked, Session, SessionId, SessionStatus, StateLimit,
 };
 use curfew_core::state::{
     ACCEPT_SECONDS_MAX, EVICTIONS_MAX, FACTORS_MAX, KEYED_LIFE_MIN_MS, TOMBSTONE_LIFE_MIN_MS,
@@ -550,7 +550,7 @@ impl Model {
         if (self.sessions.len() as u64) < policy.sessions_max {
             Ok(())
         } else {
-            Err(Refusal::Overloaded("sessions_max".to_owned()))
+            Err(Refusal::Overloaded(StateLimit::Sessions))
         }
     }
 

@@ -10,9 +10,8 @@ use curfew_base::tokens::{MINTED_MAX_BYTES, MintError};
 use curfew_consensus::feed::{AckError, SubscribeError};
 use curfew_consensus::propose::{NotDone, ProposeError};
 use curfew_consensus::raft::{BarrierError, CatchUpError, InitError, MembershipError, RewrapError};
-use curfew_core::command::{APPLICATION_BYTES_MAX, Refusal, SESSION_BYTES_MAX};
-use curfew_core::domain::{Cause, Moment, SessionId, SessionStatus};
-use curfew_core::state::DATA_TOTAL_MAX_BYTES;
+use curfew_core::command::Refusal;
+use curfew_core::domain::{Cause, Moment, SessionId, SessionStatus, StateLimit};
 
 impl From<ProposeError> for Problem {
     fn from(error: ProposeError) -> Self {
@@ -322,20 +321,20 @@ pub(crate) fn refused(refusal: Refusal) -> Problem {
             Kind::SessionLimit,
             format!("the user has {max} active sessions, the policy's limit; end one first"),
         ),
-        Refusal::Overloaded(bound) if bound == SESSION_BYTES_MAX => Problem::new(
+        Refusal::Overloaded(StateLimit::SessionBytes) => Problem::new(
             Kind::Overloaded,
             "the sessions have reached session_bytes_max, which grows with sessions_max; nothing was done. End sessions, or raise sessions_max",
         ),
-        Refusal::Overloaded(bound) if bound == APPLICATION_BYTES_MAX => Problem::new(
+        Refusal::Overloaded(StateLimit::ApplicationBytes) => Problem::new(
             Kind::Overloaded,
             "the application's sessions have reached application_bytes_max, three quarters of the bytes for all; nothing was done. End some of them, or \
              raise sessions_max",
         ),
-        Refusal::Overloaded(bound) if bound == DATA_TOTAL_MAX_BYTES => Problem::new(
+        Refusal::Overloaded(StateLimit::DataBytes) => Problem::new(
             Kind::Overloaded,
             "the data beside all sessions has reached data_total_max_bytes; nothing was done. End sessions, or raise that setting of the policy",
         ),
-        Refusal::Overloaded(bound) if bound == "visitors_max" => Problem::new(
+        Refusal::Overloaded(StateLimit::Visitors) => Problem::new(
             Kind::Overloaded,
             "the policy allows no session without a user; nothing was done. Send user_id, or raise visitors_max",
         ),
@@ -516,7 +515,7 @@ mod tests {
             (Refusal::VersionConflict(3), (412, "version_mismatch")),
             (Refusal::SessionLimit(5), (409, "session_limit_reached")),
             (
-                Refusal::Overloaded("sessions_max".to_owned()),
+                Refusal::Overloaded(StateLimit::Sessions),
                 (503, "overloaded"),
             ),
             (Refusal::CommandTooOld(()), (503, "overloaded")),

@@ -20,7 +20,7 @@ use curfew_base::dice;
 use curfew_consensus::feed::{ListedRevocation, Pulse, StaleMode, Stream, Subscription};
 use curfew_consensus::raft::{CatchUpError, Cluster};
 use curfew_core::command::{Command, NoteAccepting, Outcome, Refusal};
-use curfew_core::domain::{LogIndex, Position};
+use curfew_core::domain::{LogIndex, Position, StateLimit};
 use curfew_core::state::{ACCEPT_SECONDS_MAX, ACCEPTING_KEYS_MAX};
 use futures::future::LocalBoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
@@ -160,7 +160,7 @@ fn room_for_accepting(call: &Call) -> Result<(), Problem> {
         && state.accepting().count() >= ACCEPTING_KEYS_MAX
     {
         return Err(problems::refused(Refusal::Overloaded(
-            "accepting_keys_max".to_owned(),
+            StateLimit::AcceptingApiKeys,
         )));
     }
     Ok(())

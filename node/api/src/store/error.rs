@@ -4,8 +4,7 @@
 use curfew_consensus::propose::{NotDone, ProposeError};
 use curfew_consensus::raft::BarrierError;
 use curfew_core::command::{Outcome, Refusal};
-use curfew_core::domain::SESSION_KEY_MAX_BYTES;
-use curfew_core::state::DATA_TOTAL_MAX_BYTES;
+use curfew_core::domain::{SESSION_KEY_MAX_BYTES, StateLimit};
 use std::borrow::Cow;
 
 /// Why a command failed.
@@ -91,7 +90,7 @@ impl From<Refusal> for StoreError {
             Refusal::SessionLimit(max) => Self(
                 format!("ERR the user has {max} active sessions, the most that sessions_per_user_max allows").into(),
             ),
-            Refusal::Overloaded(limit) if limit == DATA_TOTAL_MAX_BYTES => Self(
+            Refusal::Overloaded(StateLimit::DataBytes) => Self(
                 "OOM the data of all sessions has reached data_total_max_bytes; raise that setting of the policy".into(),
             ),
             Refusal::Overloaded(limit) => {
@@ -115,7 +114,7 @@ mod tests {
         ] {
             assert!(error.to_string().starts_with("LOADING "), "{error}");
         }
-        let full = StoreError::from(Refusal::Overloaded(DATA_TOTAL_MAX_BYTES.to_owned()));
+        let full = StoreError::from(Refusal::Overloaded(StateLimit::DataBytes));
         assert!(full.to_string().starts_with("OOM "), "{full}");
     }
 }

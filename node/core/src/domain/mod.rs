@@ -25,6 +25,7 @@ mod revocation;
 mod rfc3339;
 mod session;
 mod settings;
+mod state_limit;
 mod tagged;
 mod text;
 
@@ -61,4 +62,5 @@ pub use session::{
     SessionStatus,
 };
 pub use settings::{NumberSetting, SETTINGS, SETTINGS_BESIDE, Setting, SettingUnit, setting};
+pub use state_limit::StateLimit;
 pub use text::{InvalidText, check_issuer, check_name, check_reason, check_user_id};

@@ -7,7 +7,7 @@ use super::apply::Entry;
 use super::table::Record;
 use super::{ACCEPT_SECONDS_MAX, ACCEPTING_KEYS_MAX, State};
 use crate::command::{NoteAccepting, Outcome, Refusal};
-use crate::domain::LogIndex;
+use crate::domain::{LogIndex, StateLimit};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -61,7 +61,7 @@ impl State {
             Some(known) if known.accept_seconds >= accept_seconds => return Outcome::Done(()),
             Some(known) => known.index,
             None if self.tables.accepting.len() >= ACCEPTING_KEYS_MAX => {
-                return Outcome::Refused(Refusal::Overloaded("accepting_keys_max".to_owned()));
+                return Outcome::Refused(Refusal::Overloaded(StateLimit::AcceptingApiKeys));
             }
             None => entry.index,
         };

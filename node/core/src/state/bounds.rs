@@ -47,10 +47,6 @@ pub const PUT_AGE_MAX_MS: u64 = 1_500;
 pub(crate) const DATA_WRITES_REMEMBERED: usize = 4;
 /// How many sessions of visitors one entry may delete to make room for data.
 pub(crate) const VISITORS_DROPPED_PER_ENTRY: usize = 64;
-/// The name of the bound on the data beside all sessions, in [`Refusal::Overloaded`].
-///
-/// [`Refusal::Overloaded`]: crate::command::Refusal::Overloaded
-pub const DATA_TOTAL_MAX_BYTES: &str = "data_total_max_bytes";
 /// The most keys that sign, will sign or still verify. At this number, a rotation is refused with
 /// `Refusal::Overloaded` until a key has retired. A withdrawal needs no room, because it ends a
 /// key.

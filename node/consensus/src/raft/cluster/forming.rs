@@ -226,7 +226,9 @@ async fn members_response(local: &Local) -> Option<String> {
                 );
             }
             Ok(_) => return None,
-            Err(WireError::Refused(why)) => return Some(format!("{why}; {}", advice(local))),
+            Err(WireError::Refused(why) | WireError::Removed(why)) => {
+                return Some(format!("{why}; {}", advice(local)));
+            }
             // Another member may respond.
             Err(_) => {}
         }

@@ -11,7 +11,6 @@ use super::rewrap::{Holders, Rewrap, RewrapError, holders_that_encrypt, rewrap};
 use super::status::{ClusterStatus, NodeStatus};
 use crate::feed::{AckError, Pulse};
 use crate::propose::{Done, ProposeError};
-use crate::raft::peers::handshake::WAS_REMOVED;
 use crate::raft::peers::invitation_code::InvitationCode;
 use crate::raft::peers::join::Admitted;
 use crate::raft::peers::wire::{Ack, NewLearner, PeerRequest, Replacement};
@@ -240,9 +239,9 @@ impl Cluster {
     pub fn has_other_members(&self) -> Option<bool> {
         let (local, members) = (&self.0.local, self.0.local.members());
         let was_removed = || {
-            local
-                .refusals()
-                .is_some_and(|why| why.contains(WAS_REMOVED))
+            members
+                .iter()
+                .any(|(id, _)| local.known_peers.says_removed(*id))
         };
         let has_others = || {
             members.len() > 1

@@ -4,12 +4,11 @@
 use super::gather::{BatchUnderWay, Pickup, ResultsPending};
 use crate::raft::engine::types::{BATCH_BYTES_MAX, Engine, Proposal};
 use crate::raft::peers::calls::{CallError, Calls};
-use crate::raft::peers::handshake::WAS_REMOVED;
 use crate::raft::peers::local::Local;
 use crate::raft::peers::wire::{
     Answered, NOT_DONE_DISK_FULL, NOT_DONE_NO_LEADER, NOT_DONE_OVERLOADED, NOT_DONE_REMOVED,
     NOT_DONE_UNHEARD, NOT_DONE_UNREADABLE, PROTOCOL, PeerRequest, ProposalResult, Proposed,
-    REFUSED_NOT_MEMBER,
+    REFUSED_NOT_MEMBER, WireError,
 };
 use bytes::Bytes;
 use curfew_core::codec;
@@ -297,10 +296,11 @@ async fn forward_waiting(local: Arc<Local>, calls: Arc<Calls>, mut queue: Waitin
 
 async fn forward(local: Arc<Local>, calls: Arc<Calls>, bodies: Vec<Bytes>, batch: BatchReplies) {
     let replies = batch.replies;
-    let nothing = |endings| Proposed {
-        endings,
+    let all = |ending| Proposed {
+        endings: vec![ending; replies.len()],
         lease_bound_ms: 0,
     };
+    let not_done = |code| all(ProposalResult::NotDone(code));
     let Proposed {
         endings,
         lease_bound_ms,
@@ -310,26 +310,14 @@ async fn forward(local: Arc<Local>, calls: Arc<Calls>, bodies: Vec<Bytes>, batch
             .await
         {
             Ok(Answered::Propose(proposed)) => proposed,
-            Ok(Answered::Refused(refusal)) if refusal.code == REFUSED_NOT_MEMBER => nothing(vec![
-                    ProposalResult::NotDone(NOT_DONE_REMOVED);
-                    replies.len()
-                ]),
-            Err(CallError::NotSent(_, why)) if why.contains(WAS_REMOVED) => nothing(vec![
-                    ProposalResult::NotDone(NOT_DONE_REMOVED);
-                    replies.len()
-                ]),
-            Ok(_) | Err(CallError::NotSent(..)) => {
-                nothing(vec![
-                    ProposalResult::NotDone(NOT_DONE_NO_LEADER);
-                    replies.len()
-                ])
+            Ok(Answered::Refused(refusal)) if refusal.code == REFUSED_NOT_MEMBER => {
+                not_done(NOT_DONE_REMOVED)
             }
-            Err(CallError::NoAnswer(_)) => nothing(vec![]),
+            Err(CallError::NotSent(_, WireError::Removed(_))) => not_done(NOT_DONE_REMOVED),
+            Ok(_) | Err(CallError::NotSent(..)) => not_done(NOT_DONE_NO_LEADER),
+            Err(CallError::NoAnswer(_)) => all(ProposalResult::Unknown(())),
         },
-        _ => nothing(vec![
-            ProposalResult::NotDone(NOT_DONE_NO_LEADER);
-            replies.len()
-        ]),
+        _ => not_done(NOT_DONE_NO_LEADER),
     };
     let mut endings = endings.into_iter();
     for reply in replies {

@@ -25,7 +25,7 @@ const OUTBOX_MAX: usize = 1024;
 pub(crate) enum CallError {
     /// The request was not sent, so the peer has certainly not handled it.
     #[error("node {0} cannot be reached: {1}")]
-    NotSent(NodeId, String),
+    NotSent(NodeId, WireError),
     /// The request was sent, but no response came. The peer may have handled it.
     #[error("node {0} did not answer; it may have handled the request")]
     NoAnswer(NodeId),
@@ -98,9 +98,9 @@ impl Calls {
         call: PeerRequest,
         ms: u64,
     ) -> Result<Answered, CallError> {
+        let not_sent = |why: &str| CallError::NotSent(to, WireError::Refused(why.to_owned()));
         let address = self.local.member(to).map(|member| member.peer);
-        let address =
-            address.ok_or_else(|| CallError::NotSent(to, "it is not a member".to_owned()))?;
+        let address = address.ok_or_else(|| not_sent("it is not a member"))?;
         let line = self.line(to, call.is_large());
         let deadline = Deadline::after(Duration::from_millis(ms));
         let sent = timeout(
@@ -108,9 +108,8 @@ impl Calls {
             self.send(&line, to, &address, call),
         )
         .await;
-        let sent =
-            sent.map_err(|_| CallError::NotSent(to, "connecting took too long".to_owned()))?;
-        let mut sent = sent.map_err(|error| CallError::NotSent(to, error.to_string()))?;
+        let sent = sent.map_err(|_| not_sent("connecting took too long"))?;
+        let mut sent = sent.map_err(|error| CallError::NotSent(to, error))?;
         match timeout_at(deadline, &mut sent.answer).await {
             Ok(Ok(answered)) => Ok(answered),
             Ok(Err(_)) => Err(CallError::NoAnswer(to)),

@@ -24,9 +24,9 @@ use tokio::net::{TcpStream, lookup_host};
 pub(crate) const CONNECT_TIMEOUT_MS: u64 = 500;
 /// How long a handshake may take, milliseconds.
 pub(crate) const HANDSHAKE_TIMEOUT_MS: u64 = 1_000;
-/// Part of the text that refuses a removed node. Nodes search refusals for this text, so all
-/// releases since peer protocol 6 use it.
-pub(crate) const WAS_REMOVED: &str = "was removed from the cluster";
+/// Part of the text that refuses a removed node. A verdict has no code, so this text is part of the
+/// protocol. Only [`refused_by_peer`] reads it.
+const WAS_REMOVED: &str = "was removed from the cluster";
 /// How many addresses of one host name are tried.
 const ADDRESSES_MAX: usize = 8;
 
@@ -59,15 +59,11 @@ pub(crate) async fn dial(
         .iter()
         .map(|address| dial_at(local, expected, address, connection_kind).boxed());
     let dialled = select_ok(attempts).await.map(|(proven, _)| proven);
-    let refusal = if let Err(WireError::Refused(why)) = &dialled {
-        Some(why.as_str())
-    } else {
-        None
-    };
+    let error = dialled.as_ref().err();
     if let Some(id) = expected {
-        local.known_peers.note_refusal(id, refusal);
+        local.known_peers.note_dialled(id, error);
     }
-    if let Some(why) = refusal {
+    if let Some(why) = error.and_then(WireError::refusal) {
         local.warn_of_peer(address, why, "this node cannot connect to a peer");
     }
     dialled
@@ -168,9 +164,7 @@ async fn initiate(
     .await?;
     compare_disks(local, &mut frames, &mine, &theirs).await?;
     if let PeerVerdict::Refused(why) = receive(&mut frames).await? {
-        return Err(WireError::Refused(format!(
-            "the peer refused this node: {why}"
-        )));
+        return Err(refused_by_peer(&why));
     }
     if expected.is_some_and(|id| id != theirs.node_id) {
         return Err(WireError::Refused(format!(
@@ -180,6 +174,15 @@ async fn initiate(
     }
     let facts = facts(local, needs);
     conclude(local, &facts, frames, theirs, &proof.needs).await
+}
+
+fn refused_by_peer(verdict: &str) -> WireError {
+    let why = format!("the peer refused this node: {verdict}");
+    if verdict.contains(WAS_REMOVED) {
+        WireError::Removed(why)
+    } else {
+        WireError::Refused(why)
+    }
 }
 
 async fn respond(local: &Local, secured: Secured) -> Result<ProvenPeer, WireError> {
@@ -896,5 +899,13 @@ mod tests {
         let mut other = Transcript::new(&BINDING, &dialler, &answerer);
         let _ = other.and(ANSWERS, &needing(8, &[]));
         assert!(!key.verify(&other.and(DIALS, &needs), &dialled));
+    }
+
+    #[test]
+    fn verdict_of_released_peers_names_a_removal() {
+        let removed = "node 3 was removed from the cluster; an id is never used again, add the node under a new one";
+        assert!(matches!(refused_by_peer(removed), WireError::Removed(_)));
+        let other = refused_by_peer("both nodes have the id 3");
+        assert!(matches!(other, WireError::Refused(_)));
     }
 }

@@ -1,6 +1,7 @@
 //! What this node knows of other nodes: what each has announced in its last handshake, why one side
 //! refused the other, and which members receive a snapshot from this node.
 
+use super::wire::WireError;
 use curfew_base::clock::{BootTime, Clock};
 use curfew_core::domain::{NodeId, StoreUuid};
 use std::collections::BTreeMap;
@@ -20,7 +21,13 @@ pub(crate) struct Announced {
 #[derive(Default)]
 pub(crate) struct KnownPeers {
     announced: Mutex<BTreeMap<NodeId, Announced>>,
-    refusals: Mutex<BTreeMap<NodeId, String>>,
+    refusals: Mutex<BTreeMap<NodeId, PeerRefusal>>,
+}
+
+/// Why the last handshake with a peer failed.
+struct PeerRefusal {
+    why: String,
+    is_this_node_removed: bool,
 }
 
 impl KnownPeers {
@@ -44,14 +51,23 @@ impl KnownPeers {
             .is_some_and(|newest| newest < protocol)
     }
 
-    /// Records the result of a connection attempt: why one side refused the other, or `None` if
-    /// neither did.
-    pub(crate) fn note_refusal(&self, id: NodeId, why: Option<&str>) {
+    /// Records whether one side refused the other in a connection attempt.
+    pub(crate) fn note_dialled(&self, id: NodeId, error: Option<&WireError>) {
+        let refusal = error.and_then(WireError::refusal).map(|why| PeerRefusal {
+            why: why.to_owned(),
+            is_this_node_removed: matches!(error, Some(WireError::Removed(_))),
+        });
         let mut refusals = lock(&self.refusals);
-        match why {
-            Some(why) => refusals.insert(id, why.to_owned()),
+        match refusal {
+            Some(refusal) => refusals.insert(id, refusal),
             None => refusals.remove(&id),
         };
+    }
+
+    /// Whether this peer has last refused this node as removed.
+    pub(crate) fn says_removed(&self, id: NodeId) -> bool {
+        let refusals = lock(&self.refusals);
+        refusals.get(&id).is_some_and(|it| it.is_this_node_removed)
     }
 
     /// The refusals between this node and `members`.
@@ -61,7 +77,7 @@ impl KnownPeers {
             .iter()
             .filter(|(id, _)| members.iter().any(|(member, _)| member == *id));
         let reasons: Vec<_> = of_members
-            .map(|(id, why)| format!("node {id}: {why}"))
+            .map(|(id, refusal)| format!("node {id}: {}", refusal.why))
             .collect();
         (!reasons.is_empty()).then(|| reasons.join("; "))
     }

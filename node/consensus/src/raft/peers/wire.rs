@@ -65,6 +65,19 @@ pub(crate) enum WireError {
     TimedOut(u64),
     #[error("{0}")]
     Refused(String),
+    /// The peer refuses this node, because the cluster has removed it.
+    #[error("{0}")]
+    Removed(String),
+}
+
+impl WireError {
+    /// Why one side refused the other; `None` for any other failure.
+    pub(crate) fn refusal(&self) -> Option<&str> {
+        match self {
+            Self::Refused(why) | Self::Removed(why) => Some(why),
+            _ => None,
+        }
+    }
 }
 
 /// Sets the TCP options of a new connection.

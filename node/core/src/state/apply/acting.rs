@@ -6,6 +6,7 @@ use super::session::{capped, of_session};
 use crate::command::{Refusal, Start};
 use crate::domain::{
     ACTING_MS_MAX, Actor, Cause, Ending, LogIndex, Moment, Revoked, Session, SessionStatus,
+    StateLimit,
 };
 use crate::state::State;
 use crate::state::bounds::ACTING_SESSIONS_MAX;
@@ -27,7 +28,7 @@ impl State {
             .filter(|_| own.actor.is_none() && start.user_id.is_some())
             .ok_or(Refusal::SessionNotFound(()))?;
         if self.indexes.acting.len() >= ACTING_SESSIONS_MAX {
-            return Err(Refusal::Overloaded("acting_sessions_max".to_owned()));
+            return Err(Refusal::Overloaded(StateLimit::ActingSessions));
         }
         Ok(Some(Actor {
             rev: own.rev,

@@ -5,7 +5,7 @@ use super::remember::CommandResult;
 use crate::command::{
     CreateApiKey, Event, NoteApiKeys, Outcome, Refusal, RevokeApiKey, RotateApiKey,
 };
-use crate::domain::{ApiKey, ApiKeyId, Moment, ROOT_KEY_NAME, SecretHash};
+use crate::domain::{ApiKey, ApiKeyId, Moment, ROOT_KEY_NAME, SecretHash, StateLimit};
 use crate::state::rows::StoredOutcome;
 use crate::state::{
     API_KEY_NOTE_INTERVAL_MS, API_KEY_OVERLAP_MAX_MS, API_KEYS_MAX, API_KEYS_NOTED_MAX, State,
@@ -25,7 +25,7 @@ impl State {
             return Err(Refusal::NameTaken(()));
         }
         if self.tables.api_keys.len() >= API_KEYS_MAX {
-            return Err(Refusal::Overloaded("api_keys_max".to_owned()));
+            return Err(Refusal::Overloaded(StateLimit::ApiKeys));
         }
         self.put_api_key(command.made(entry.index, entry.at));
         Ok(CommandResult::once(StoredOutcome::Done(())))

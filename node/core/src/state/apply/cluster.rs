@@ -4,7 +4,7 @@ use super::Entry;
 use super::keys::begun;
 use super::remember::CommandResult;
 use crate::command::{Event, Init, Outcome, Refusal, ResetRoot, RetireNode};
-use crate::domain::PolicyInForce;
+use crate::domain::{PolicyInForce, StateLimit};
 use crate::state::rows::{BytesBound, ClusterFacts, RetiredNode, RootKey, StoredOutcome};
 use crate::state::{RETIRED_NODES_MAX, State};
 
@@ -48,7 +48,7 @@ impl State {
         } = *retire;
         if self.retired(node_id).is_none() {
             if self.tables.retired.len() >= RETIRED_NODES_MAX {
-                return Err(Refusal::Overloaded("retired_nodes_max".to_owned()));
+                return Err(Refusal::Overloaded(StateLimit::RetiredNodes));
             }
             self.tables.retired.put(
                 RetiredNode {

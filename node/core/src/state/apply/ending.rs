@@ -8,7 +8,7 @@ use crate::command::{Event, Refusal};
 use crate::domain::{
     AllScope, Cause, Ending, Expired, Keyring, LogIndex, Moment, Revocation, RevocationEntry,
     RevocationScope, Session, SessionDeadline, SessionId, SessionStatus, SigningKeyRecord,
-    SigningKeyScope,
+    SigningKeyScope, StateLimit,
 };
 use crate::state::rows::{Cutoff, Reach};
 use crate::state::{REVOCATIONS_MAX, State};
@@ -95,7 +95,7 @@ impl State {
         if self.tables.revocations.len() < REVOCATIONS_MAX {
             Ok(())
         } else {
-            Err(Refusal::Overloaded("revocations_max".to_owned()))
+            Err(Refusal::Overloaded(StateLimit::Revocations))
         }
     }
 

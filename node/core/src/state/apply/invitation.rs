@@ -3,7 +3,7 @@
 use super::Entry;
 use super::remember::CommandResult;
 use crate::command::{CreateInvitation, Refusal, UseInvitation};
-use crate::domain::{Invitation, InvitationId, Moment};
+use crate::domain::{Invitation, InvitationId, Moment, StateLimit};
 use crate::state::rows::StoredOutcome;
 use crate::state::{INVITATION_LIFE_MAX_MS, INVITATION_USES_MAX, INVITATIONS_MAX, State};
 use std::sync::Arc;
@@ -31,7 +31,7 @@ impl State {
             return Err(Refusal::AboveCap(INVITATION_USES_MAX));
         }
         if self.tables.invitations.len() >= INVITATIONS_MAX {
-            return Err(Refusal::Overloaded("invitations_max".to_owned()));
+            return Err(Refusal::Overloaded(StateLimit::Invitations));
         }
         let (index, created_at, expires_at) = (entry.index, entry.at, entry.at.plus_ms(life_ms));
         self.tables.invitations.put(

@@ -8,7 +8,7 @@ use crate::command::{
 };
 use crate::domain::{
     Keyring, Moment, Policy, Revocation, RevocationScope, SigningKeyRecord, SigningKeyScope,
-    SigningKeyState, WrappedSigningKey,
+    SigningKeyState, StateLimit, WrappedSigningKey,
 };
 use crate::state::rows::StoredOutcome;
 use crate::state::{KEYS_ENDED_MAX, KEYS_IN_USE_MAX, State};
@@ -252,7 +252,7 @@ fn make_room_for_a_key(entry: Entry, keyring: &mut Keyring) -> Result<(), Refusa
         .keys
         .iter_mut()
         .find(has_expired)
-        .ok_or_else(|| Refusal::Overloaded("keys_in_use_max".to_owned()))?;
+        .ok_or_else(|| Refusal::Overloaded(StateLimit::SigningKeys))?;
     oldest.state = SigningKeyState::Retired(());
     Ok(())
 }

@@ -4,10 +4,10 @@
 use super::Entry;
 use super::own_key::given_way;
 use crate::command::{Outcome, Refusal, SWEEP_ENTRY_MAX};
-use crate::domain::{Blob, LogIndex, Session, TokenHash};
+use crate::domain::{Blob, LogIndex, Session, StateLimit, TokenHash};
+use crate::state::State;
 use crate::state::bounds::{ENDED_PER_KEY_MAX, VISITORS_DROPPED_PER_ENTRY};
 use crate::state::rows::SessionData;
-use crate::state::{DATA_TOTAL_MAX_BYTES, State};
 use std::sync::Arc;
 
 /// How many sessions of visitors one new visitor may replace. More than one, so that a lowered limit
@@ -48,7 +48,7 @@ impl State {
     pub(super) fn make_room_for_a_visitor(&mut self, entry: Entry) -> Result<(), Refusal> {
         let max = self.policy().visitors_max;
         if max == 0 {
-            return Err(Refusal::Overloaded("visitors_max".to_owned()));
+            return Err(Refusal::Overloaded(StateLimit::Visitors));
         }
         for _ in 0..VISITORS_DROPPED_PER_VISITOR {
             if self.visitors() >= max {
@@ -85,7 +85,7 @@ impl State {
         if fits(self) {
             Ok(())
         } else {
-            Err(Refusal::Overloaded(DATA_TOTAL_MAX_BYTES.to_owned()))
+            Err(Refusal::Overloaded(StateLimit::DataBytes))
         }
     }
 

@@ -11,7 +11,7 @@ use super::remember::Drawn;
 use crate::command::{Event, Outcome, RecoverClock, Refusal};
 use crate::domain::{
     ApiKey, Lingering, LogIndex, Moment, PolicyInForce, PreviousApiKey, SigningKeyRecord,
-    SigningKeyState,
+    SigningKeyState, StateLimit,
 };
 use crate::state::State;
 use crate::state::activity::Activity;
@@ -83,7 +83,7 @@ impl State {
         let recoveries = self
             .recoveries()
             .checked_add(1)
-            .ok_or_else(|| Refusal::Overloaded("clock_recoveries_max".to_owned()))?;
+            .ok_or_else(|| Refusal::Overloaded(StateLimit::ClockRecoveries))?;
         let entry = Entry { at: to, ..entry };
         // Retain the revocation for as long as a JWT from the wrong time would be valid by its own
         // `exp`.

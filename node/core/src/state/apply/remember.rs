@@ -5,7 +5,7 @@ use super::Entry;
 use crate::command::{
     COMMAND_ID_LIFE_MS, Command, Outcome, REMEMBERED_OUTCOMES_MAX, Refusal, Replayed,
 };
-use crate::domain::{CommandId, Idempotency, LogIndex, Moment};
+use crate::domain::{CommandId, Idempotency, LogIndex, Moment, StateLimit};
 use crate::state::State;
 use crate::state::bounds::{DRAWN_AHEAD_MAX_MS, KEYED_LIFE_MIN_MS, KEYED_MAX};
 use crate::state::rows::{IdempotentWrite, Remembered, StoredOutcome};
@@ -64,7 +64,7 @@ impl State {
             return (index, self.recall(first.answer));
         }
         let outcome = if self.tables.outcomes.len() >= REMEMBERED_OUTCOMES_MAX {
-            Outcome::Refused(Refusal::Overloaded("remembered_outcomes_max".to_owned()))
+            Outcome::Refused(Refusal::Overloaded(StateLimit::RememberedOutcomes))
         } else {
             command(self).map_or_else(Outcome::Refused, |done| {
                 if done.harmful_again {

@@ -3,12 +3,10 @@
 
 use super::Entry;
 use super::remember::CommandResult;
-use crate::command::{
-    APPLICATION_BYTES_MAX, Event, Extend, Outcome, Patch, Refusal, SESSION_BYTES_MAX, Start, Touch,
-};
+use crate::command::{Event, Extend, Outcome, Patch, Refusal, Start, Touch};
 use crate::domain::{
     CONSOLE_CLIENT_ID, Cause, ChangeScope, Ending, Evicted, LimitMode, LogIndex, Moment,
-    OwnSessionKey, Revocation, RevocationScope, Revoked, Session, SessionScope,
+    OwnSessionKey, Revocation, RevocationScope, Revoked, Session, SessionScope, StateLimit,
 };
 use crate::state::bounds::TOMBSTONES_DROPPED_PER_START;
 use crate::state::live::UserHash;
@@ -189,7 +187,7 @@ impl State {
             }
         }
         if has_too_many(self) {
-            Err(Refusal::Overloaded("sessions_max".to_owned()))
+            Err(Refusal::Overloaded(StateLimit::Sessions))
         } else {
             self.has_bytes_left(&start.client_id)
         }
@@ -198,11 +196,11 @@ impl State {
     /// Refuses if the sessions must not take more bytes.
     pub(super) fn has_bytes_left(&self, application: &str) -> Result<(), Refusal> {
         let bound = match () {
-            () if self.sessions_fill_their_room() => SESSION_BYTES_MAX,
-            () if self.application_fills_its_room(application) => APPLICATION_BYTES_MAX,
+            () if self.sessions_fill_their_room() => StateLimit::SessionBytes,
+            () if self.application_fills_its_room(application) => StateLimit::ApplicationBytes,
             () => return Ok(()),
         };
-        Err(Refusal::Overloaded(bound.to_owned()))
+        Err(Refusal::Overloaded(bound))
     }
 
     /// Ends the evicted sessions and the replaced one, and reports them to the feed, in the same entry

@@ -53,7 +53,7 @@ fn new_name_is_refused_at_the_limit() {
     }
     assert_eq!(
         world.run(note("edge", 60)),
-        Outcome::Refused(Refusal::Overloaded("accepting_keys_max".to_owned()))
+        Outcome::Refused(Refusal::Overloaded(StateLimit::AcceptingApiKeys))
     );
     assert_eq!(
         (

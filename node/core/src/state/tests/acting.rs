@@ -153,7 +153,7 @@ fn number_of_acting_sessions_is_bounded() {
     for n in 2..2 + most {
         assert!(matches!(world.run(acting(n, 1)), Outcome::Session(_)));
     }
-    let full = Refusal::Overloaded("acting_sessions_max".to_owned());
+    let full = Refusal::Overloaded(StateLimit::ActingSessions);
     assert_eq!(refused(world.run(acting(100, 1))), full);
     world.run(revoke(Selector::SessionId(id(2))));
     assert!(matches!(world.run(acting(100, 1)), Outcome::Session(_)));

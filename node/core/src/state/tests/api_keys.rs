@@ -286,7 +286,7 @@ fn keys_are_bounded_and_listed_in_order() {
     let before = world.state.digest();
     assert_eq!(
         refused(world.run(create_n(99))),
-        Refusal::Overloaded("api_keys_max".to_owned())
+        Refusal::Overloaded(StateLimit::ApiKeys)
     );
     assert_ne!(world.state.digest(), before, "time passes all the same");
     let first = world.state.api_keys_after(None, 2);

@@ -101,6 +101,6 @@ fn invitations_have_bounds() {
     }
     assert_eq!(
         world.invite(9_999, 1),
-        Outcome::Refused(Refusal::Overloaded("invitations_max".to_owned()))
+        Outcome::Refused(Refusal::Overloaded(StateLimit::Invitations))
     );
 }

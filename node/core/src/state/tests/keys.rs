@@ -444,7 +444,7 @@ fn number_of_keys_is_limited() {
     }
     assert_eq!(
         refused(world.rotate(true, "more").outcome),
-        Refusal::Overloaded("keys_in_use_max".to_owned()),
+        Refusal::Overloaded(StateLimit::SigningKeys),
         "their JWTs are alive"
     );
     // A withdrawal in an emergency needs no room.

@@ -35,7 +35,7 @@ use crate::command::{
 };
 use crate::domain::{
     ClusterId, CommandId, Ending, Keyring, LogIndex, Moment, Policy, Revocation, SecretHash,
-    Session, SessionId, SessionStatus, TokenHash,
+    Session, SessionId, SessionStatus, StateLimit, TokenHash,
 };
 use std::sync::Arc;
 

@@ -325,7 +325,7 @@ fn data_has_a_bound_that_visitors_feel_first() {
     let put = world.put_of(EXPRESS, Read(0), 5, "ann", &large);
     assert_eq!(
         refused(world.run(Command::StoreSession(put))),
-        Refusal::Overloaded("data_total_max_bytes".to_owned())
+        Refusal::Overloaded(StateLimit::DataBytes)
     );
     world.revoke_user("ann", None);
     world.reap(SWEEP_ENTRY_MAX);

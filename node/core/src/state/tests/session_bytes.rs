@@ -1,7 +1,6 @@
 //! The bound on the bytes of all sessions. In tests, 40,000 bytes are always allowed.
 
 use super::*;
-use crate::command::{APPLICATION_BYTES_MAX, SESSION_BYTES_MAX};
 use crate::state::Loader;
 
 /// A start with 5,000 bytes of attributes.
@@ -14,8 +13,8 @@ fn large(application: &str, n: u8) -> Command {
     })
 }
 
-fn full(bound: &str) -> Refusal {
-    Refusal::Overloaded(bound.to_owned())
+fn full(bound: StateLimit) -> Refusal {
+    Refusal::Overloaded(bound)
 }
 
 /// A cluster in which one application has as many sessions as it may.
@@ -46,7 +45,7 @@ fn one_application_cannot_take_all_bytes() {
     let mut world = with_full_share();
     assert_eq!(
         refused(world.run(large("shop", 7))),
-        full(APPLICATION_BYTES_MAX)
+        full(StateLimit::ApplicationBytes)
     );
     assert!(matches!(world.run(large("wiki", 7)), Outcome::Session(_)));
     world.run(revoke(Selector::SessionId(id(1))));
@@ -64,7 +63,7 @@ fn full_cluster_refuses_more_bytes() {
     }
     assert_eq!(
         refused(world.run(Command::Start(start("bob", 9)))),
-        full(SESSION_BYTES_MAX)
+        full(StateLimit::SessionBytes)
     );
     let (longer, shorter) = (
         format!(r#"{{"a":"{}"}}"#, "x".repeat(5_000)),
@@ -75,7 +74,7 @@ fn full_cluster_refuses_more_bytes() {
             attributes: Some(longer),
             ..patch(&world.session(1))
         }))),
-        full(SESSION_BYTES_MAX)
+        full(StateLimit::SessionBytes)
     );
     assert!(matches!(
         world.run(Command::Patch(Patch {
@@ -99,7 +98,7 @@ fn ended_sessions_make_room_for_bytes() {
     world.wait(MINUTE);
     assert_eq!(
         refused(world.run(large("wiki", 9))),
-        full(SESSION_BYTES_MAX),
+        full(StateLimit::SessionBytes),
         "an ended session is kept for a minute"
     );
     world.wait(1);
@@ -119,7 +118,7 @@ fn byte_limit_waits_for_all_members() {
     assert!(!world.state.should_bound_session_bytes());
     assert_eq!(
         refused(world.run(large("shop", 11))),
-        full(SESSION_BYTES_MAX)
+        full(StateLimit::SessionBytes)
     );
 }
 
@@ -141,6 +140,6 @@ fn loaded_state_counts_the_same_bytes() {
     assert!(matches!(loaded.run(large("shop", 7)), Outcome::Session(_)));
     assert_eq!(
         refused(loaded.run(large("shop", 8))),
-        full(APPLICATION_BYTES_MAX)
+        full(StateLimit::ApplicationBytes)
     );
 }

@@ -228,7 +228,7 @@ fn full_state_drops_only_old_tombstones() {
     world.wait(MINUTE);
     assert_eq!(
         refused(world.run(Command::Start(start("ann", 3)))),
-        Refusal::Overloaded("sessions_max".to_owned())
+        Refusal::Overloaded(StateLimit::Sessions)
     );
     assert!(world.state.session(&id(1)).is_some());
     world.wait(1);
