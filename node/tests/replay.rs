@@ -168,6 +168,7 @@ proptest! {
                 prop_assert_eq!(&outcome, &expected, "entry {:?}", entry);
             }
             compare(&state, &model);
+            state.assert_consistent();
         }
     }
 }

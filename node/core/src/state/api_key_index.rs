@@ -6,7 +6,7 @@ use crate::domain::{ApiKey, ApiKeyId, LogIndex, Moment, SecretHash};
 use std::collections::{BTreeSet, HashMap};
 
 /// The index over the table of API keys.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq)]
 pub(super) struct ApiKeyIndex {
     /// The hashes of current and previous secrets. A caller cannot choose the hash of a key that it
     /// does not know, so the time of a lookup reveals nothing.

@@ -130,7 +130,7 @@ pub(super) const DRAWN_AHEAD_MAX_MS: u64 = 60_000;
 pub(super) const REMEMBERED_MAX_MS: u64 = DRAWN_AHEAD_MAX_MS + COMMAND_ID_LIFE_MS;
 
 /// The bytes of the stored sessions. They follow from the rows, so they are the same on every node.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq)]
 pub(super) struct SessionBytes {
     all: u64,
     /// The bytes of the sessions without an ending in their record, by the application that started
@@ -151,7 +151,7 @@ impl SessionBytes {
     }
 
     pub(super) fn remove(&mut self, session: &Session, bytes: usize) {
-        self.all -= bytes as u64;
+        self.all = self.all.strict_sub(bytes as u64);
         if session.ended.is_some() {
             return;
         }
@@ -159,7 +159,7 @@ impl SessionBytes {
             .live
             .get_mut(&session.client_id)
             .expect("a live session is counted");
-        *live -= bytes as u64;
+        *live = live.strict_sub(bytes as u64);
         if *live == 0 {
             self.live.remove(&session.client_id);
         }

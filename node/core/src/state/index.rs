@@ -14,7 +14,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::Arc;
 
 /// All indexes.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq)]
 pub(super) struct Indexes {
     pub(super) by_id: RevsByPrefix,
     /// Includes tombstones, so that the end of a session can be explained to the holder of its
@@ -269,8 +269,8 @@ impl Indexes {
         if rev <= floor {
             return 0;
         }
-        let live = self.live.below(rev) - self.live.below(floor);
-        live - self.users.waiting_within(floor, rev)
+        let live = self.live.below(rev).strict_sub(self.live.below(floor));
+        live.strict_sub(self.users.waiting_within(floor, rev))
     }
 
     /// How many sessions of the console have no ending in their record and no cutoff that covers
@@ -318,11 +318,12 @@ impl Indexes {
 
     fn unset_times(&mut self, session: &Session) {
         let rev = session.rev;
-        match (&session.ended, &session.own_key) {
+        let was_there = match (&session.ended, &session.own_key) {
             (Some(ending), Some(key)) => self.key_ends.remove(&(kept_from(ending, key), rev)),
             (Some(ending), None) => self.ends.remove(&(ending.at, rev)),
             (None, _) => self.deadlines.remove(&(session.deadline().at, rev)),
         };
+        assert!(was_there, "the indexes have another time of session {rev}");
         if let Some(place) = visitor_place(session) {
             self.visitors.remove(&place);
         }
@@ -407,7 +408,7 @@ impl Hasher for FirstBytes {
 /// The cutoffs that cover the sessions of all users below a start index, as long as they still
 /// cover a session without an ending in its record. Each one covers more sessions than the one
 /// before it.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq)]
 pub(super) struct WideCutoffs {
     cutoffs: BTreeMap<LogIndex, (LogIndex, Arc<Cutoff>)>,
 }

@@ -16,7 +16,7 @@ const COUNT_BITS: u32 = 16;
 
 /// A set of start indexes that can count how many of them are below a given index. It is rebuilt
 /// when the state is loaded, and never stored.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq)]
 pub(super) struct LiveRevs {
     counts: BTreeMap<u64, u64>,
     /// One bit per start index. A leaf without any bit set is removed.
@@ -27,7 +27,9 @@ impl LiveRevs {
     /// Adds an index, which must not be in the set.
     pub(super) fn insert(&mut self, rev: LogIndex) {
         let (word, bit) = place(rev);
-        self.leaves.entry(rev >> LEAF_BITS).or_default()[word] |= bit;
+        let leaf = self.leaves.entry(rev >> LEAF_BITS).or_default();
+        assert!(leaf[word] & bit == 0, "session {rev} starts twice");
+        leaf[word] |= bit;
         *self.counts.entry(rev >> COUNT_BITS).or_insert(0) += 1;
     }
 
@@ -38,6 +40,7 @@ impl LiveRevs {
             .leaves
             .get_mut(&(rev >> LEAF_BITS))
             .expect("a live session is in the set");
+        assert!(leaf[word] & bit != 0, "session {rev} ends twice");
         leaf[word] &= !bit;
         if *leaf == [0; 4] {
             self.leaves.remove(&(rev >> LEAF_BITS));
@@ -50,6 +53,12 @@ impl LiveRevs {
         if *count == 0 {
             self.counts.remove(&(rev >> COUNT_BITS));
         }
+    }
+
+    pub(super) fn contains(&self, rev: LogIndex) -> bool {
+        let (word, bit) = place(rev);
+        let leaf = self.leaves.get(&(rev >> LEAF_BITS));
+        leaf.is_some_and(|leaf| leaf[word] & bit != 0)
     }
 
     /// How many indexes of the set are below `rev`. Reads one count per 65,536 start indexes, and
@@ -142,14 +151,14 @@ impl UserHash {
 
 /// A cutoff, and the number of sessions that it covers and whose ending still has to be written. At
 /// zero, the cutoff is removed.
-#[derive(Clone)]
+#[derive(Clone, PartialEq)]
 struct Waiting {
     cutoff: Arc<Cutoff>,
     sessions: u64,
 }
 
 /// The index over all users.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq)]
 pub(super) struct UserIndex {
     /// Sessions without an ending in their record.
     live: BTreeSet<(UserHash, LogIndex)>,
@@ -274,7 +283,8 @@ impl UserIndex {
     /// last one of a cutoff, returns the index of that cutoff, which is no longer needed.
     pub(super) fn ended(&mut self, session: &Session) -> Option<LogIndex> {
         let user = UserHash::for_user(session.user_id.as_deref());
-        self.live.remove(&(user, session.rev));
+        let was_live = self.live.remove(&(user, session.rev));
+        assert!(was_live, "session {} was not live", session.rev);
         self.ended.insert((user, session.rev));
         match self.covering_key(user, session.rev) {
             Some(key) => self.waits_no_more(key),
@@ -290,7 +300,7 @@ impl UserIndex {
             .cutoffs
             .get_mut(&key)
             .expect("the cut-off was found under this key");
-        waiting.sessions -= 1;
+        waiting.sessions = waiting.sessions.strict_sub(1);
         if waiting.sessions > 0 {
             return None;
         }
@@ -310,8 +320,13 @@ impl UserIndex {
 
     /// Removes a tombstone.
     pub(super) fn forgotten(&mut self, session: &Session) {
-        self.ended
-            .remove(&(UserHash::for_user(session.user_id.as_deref()), session.rev));
+        let user = UserHash::for_user(session.user_id.as_deref());
+        let had_ended = self.ended.remove(&(user, session.rev));
+        assert!(
+            had_ended,
+            "session {} is deleted before its end",
+            session.rev
+        );
     }
 
     /// Adds a cutoff for a revocation of all active sessions of a user. An excepted session must be
@@ -320,7 +335,8 @@ impl UserIndex {
         let Some(reach) = cutoff.user() else { return };
         let user = UserHash::for_user(Some(&reach.user_id));
         let kept = u64::from(reach.except.is_some());
-        let sessions = self.uncovered_of(user) - kept;
+        let sessions = self.uncovered_of(user).strict_sub(kept);
+        assert!(sessions > 0, "cutoff {} covers no session", cutoff.index);
         self.several.remove(&user);
         self.cutoffs
             .insert((user, cutoff.index), Waiting { cutoff, sessions });

@@ -13,6 +13,7 @@ mod chunks;
 mod encrypted;
 mod export;
 mod index;
+mod invariants;
 mod keys_read;
 mod ledger;
 mod live;

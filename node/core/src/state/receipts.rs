@@ -27,7 +27,7 @@ impl Record for Receipt {
 }
 
 /// The keys of the receipts, by listener.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq)]
 pub(super) struct ReceiptShares {
     admin: BTreeSet<LogIndex>,
     api: BTreeSet<LogIndex>,

@@ -31,6 +31,16 @@ impl Default for RevsByPrefix {
     }
 }
 
+/// The number of buckets depends on the history of the index, so only the entries count.
+impl PartialEq for RevsByPrefix {
+    fn eq(&self, other: &Self) -> bool {
+        let has = |entry: &PrefixEntry| {
+            other.buckets[bucket_of(entry.0, other.buckets.len())].contains(entry)
+        };
+        self.len == other.len && self.buckets.iter().flatten().all(has)
+    }
+}
+
 impl RevsByPrefix {
     /// Makes the index from all its entries.
     pub(super) fn from_entries(mut entries: Vec<PrefixEntry>) -> Self {
@@ -50,9 +60,9 @@ impl RevsByPrefix {
     pub(super) fn insert(&mut self, key: &[u8], rev: LogIndex) {
         let entry = (first_bytes(key), rev);
         let bucket = self.bucket_mut(entry.0);
-        let Err(at) = bucket.binary_search(&entry) else {
-            return;
-        };
+        let at = bucket
+            .binary_search(&entry)
+            .expect_err("a session is added once");
         if bucket.len() == bucket.capacity() {
             bucket.reserve_exact(bucket.len() / 8 + SPARE_ENTRIES);
         }
@@ -66,14 +76,18 @@ impl RevsByPrefix {
     pub(super) fn remove(&mut self, key: &[u8], rev: LogIndex) {
         let entry = (first_bytes(key), rev);
         let bucket = self.bucket_mut(entry.0);
-        let Ok(at) = bucket.binary_search(&entry) else {
-            return;
-        };
+        let at = bucket
+            .binary_search(&entry)
+            .expect("a stored session is in the index");
         bucket.remove(at);
         if bucket.len() <= bucket.capacity() / 4 {
             bucket.shrink_to(bucket.len() * 2);
         }
         self.len -= 1;
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.len
     }
 
     /// All sessions that may have this key, oldest first.
@@ -146,12 +160,10 @@ mod tests {
             let mut index = RevsByPrefix::from_entries(loaded.iter().copied().collect());
             let mut plain: BTreeSet<PrefixEntry> = loaded;
             for (key, rev, inserts) in steps {
-                if inserts {
+                if inserts && plain.insert((key, rev)) {
                     index.insert(&key.to_be_bytes(), rev);
-                    plain.insert((key, rev));
-                } else {
+                } else if !inserts && plain.remove(&(key, rev)) {
                     index.remove(&key.to_be_bytes(), rev);
-                    plain.remove(&(key, rev));
                 }
             }
             for key in 0..200u64 {

@@ -140,6 +140,18 @@ impl LogMemory {
         true
     }
 
+    /// Asserts that the bounds and the entries in memory agree.
+    pub(super) fn assert_bounds(&self) {
+        let index = |pos: Option<LogPos>| pos.map(|pos| pos.index);
+        let (purged, last) = (index(self.bounds.last_purged), index(self.bounds.last));
+        assert!(purged <= last, "the log ends before it begins");
+        if let Some(first) = self.tail.first_index() {
+            assert!(purged < Some(first), "a purged entry is in memory");
+            let newest = first + (self.tail.entries.len() as u64 - 1);
+            assert_eq!(Some(newest), last, "the entries in memory have a gap");
+        }
+    }
+
     /// Drops the oldest durable entries until `keep` entries are left.
     pub(super) fn prune(&mut self, synced: LogPos, keep: usize) {
         self.tail.prune(synced.index, keep);
@@ -185,13 +197,13 @@ impl Tail {
 
     fn truncate(&mut self, from: u64) {
         while let Some(entry) = self.entries.pop_back_if(|entry| entry.at.index >= from) {
-            self.bytes -= entry.weight();
+            self.bytes = self.bytes.strict_sub(entry.weight());
         }
     }
 
     fn purge(&mut self, below: u64) {
         while let Some(entry) = self.entries.pop_front_if(|entry| entry.at.index < below) {
-            self.bytes -= entry.weight();
+            self.bytes = self.bytes.strict_sub(entry.weight());
         }
     }
 
@@ -200,7 +212,7 @@ impl Tail {
             let Some(entry) = self.entries.pop_front_if(|entry| entry.at.index <= synced) else {
                 break;
             };
-            self.bytes -= entry.weight();
+            self.bytes = self.bytes.strict_sub(entry.weight());
         }
     }
 

@@ -149,6 +149,8 @@ impl LogState {
                 let mut entries = self.health.watched(read)?;
                 let tail = plan.tail.into_iter();
                 entries.extend(tail.take_while(|entry| allowance.takes(entry)));
+                let follows = |one: &LogEntry, next: &LogEntry| one.at.index + 1 == next.at.index;
+                assert!(entries.is_sorted_by(follows), "a read of the log has a gap");
                 return Ok(entries);
             }
         }
@@ -420,6 +422,7 @@ impl Log {
             answer(Ok(()));
             return Ok(());
         };
+        memory.assert_bounds();
         inner
             .jobs
             .send(LogJob::Write {

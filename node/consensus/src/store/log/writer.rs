@@ -224,12 +224,19 @@ impl LogWriter {
             match work {
                 LogWork::Append(entries) => {
                     for entry in &entries {
+                        let next = self.last.map_or(entry.at.index, |last| after(Some(last)));
+                        assert_eq!(entry.at.index, next, "the log gets a gap");
                         changes.append(entry)?;
                         self.last = Some(entry.at);
                     }
                 }
                 LogWork::Vote(vote) => changes.put_vote(vote),
                 LogWork::TruncateAfter(last) => {
+                    assert!(index(last) < index(self.last), "a truncation adds entries");
+                    assert!(
+                        index(last) >= index(self.purge.granted),
+                        "a truncation reaches purged entries"
+                    );
                     changes.truncate(after(last))?;
                     self.last = last;
                 }
@@ -301,6 +308,7 @@ impl LogWriter {
         let Some(upto) = self.purge.granted else {
             return Ok(());
         };
+        assert!(covers(self.last, upto), "a purge passes the end of the log");
         let removed = if self.purge.is_removing_keys() {
             self.remove_keys(upto.index)?
         } else {

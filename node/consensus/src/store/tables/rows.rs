@@ -77,6 +77,15 @@ impl Rows {
         let Some(last) = writes.last() else {
             return Ok(());
         };
+        let applied = self
+            .written
+            .iter()
+            .chain(writes.iter().map(|write| &write.applied));
+        assert!(
+            applied.is_sorted_by(|one, next| one.index < next.index),
+            "the tables go back to an earlier entry"
+        );
+        assert!(self.is_durable(), "the batch before this one is not synced");
         let rows = writes.iter().flat_map(|write| &write.rows).rev();
         let mut newest: Vec<_> = rows
             .map(|row| (&row.key[..], row.value.as_deref()))

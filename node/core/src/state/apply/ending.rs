@@ -39,7 +39,25 @@ impl State {
     }
 
     /// Replaces the record of a session by a later one.
-    pub(super) fn put_session(&mut self, old: &Session, new: Session) {
+    pub(in crate::state) fn put_session(&mut self, old: &Session, new: Session) {
+        let rev = old.rev;
+        // This one encodes the record once more, which is too slow for a release.
+        debug_assert!(
+            self.tables.sessions.has_record(old),
+            "session {rev} was read before a change"
+        );
+        assert!(
+            (new.rev, new.id, &new.user_id) == (rev, old.id, &old.user_id),
+            "session {rev} becomes another one"
+        );
+        assert!(
+            old.ended.is_none() || new.ended == old.ended,
+            "ended session {rev} loses its ending (G5)"
+        );
+        assert!(
+            new.version >= old.version && new.changed_at >= old.changed_at,
+            "session {rev} goes back to an earlier version"
+        );
         let useless = self.indexes.changed(old, &new);
         self.indexes
             .bytes
@@ -49,12 +67,18 @@ impl State {
             self.remove_data(new.rev);
         }
         for cutoff in useless {
-            self.tables.cutoffs.remove(cutoff, &mut self.ledger);
+            let removed = self.tables.cutoffs.remove(cutoff, &mut self.ledger);
+            assert!(removed.is_some(), "cutoff {cutoff} has no row");
         }
     }
 
     /// Writes the record of a session that is new, or that [`State::put_session`] changes.
     pub(super) fn store_session(&mut self, session: &Session) {
+        assert!(
+            session.rev <= self.last_applied,
+            "session {} is newer than the log",
+            session.rev
+        );
         let bytes = self.tables.sessions.put(session, &mut self.ledger);
         self.indexes.bytes.add(session, bytes);
     }
@@ -62,11 +86,16 @@ impl State {
     /// Writes an ending into the record of a session. If a visitor's session expires, its record is
     /// deleted: nobody asks how it ended. Sessions in which its user acts as another end with it.
     pub(super) fn end(&mut self, session: &Session, ending: Ending) {
-        let has_ended = |it: Arc<Session>| it.ended.is_some();
-        if session.actor.is_some() && self.session_by_rev(session.rev).is_none_or(has_ended) {
-            // This entry has ended it with the actor's own session.
+        if !self.indexes.live.contains(session.rev) {
+            // This entry has ended it already: with the actor's own session, or to make room.
             return;
         }
+        assert!(
+            (session.rev..=self.last_applied).contains(&ending.index),
+            "entry {} cannot have ended session {}",
+            ending.index,
+            session.rev
+        );
         let entry = Entry {
             index: ending.index,
             at: ending.at,
@@ -105,6 +134,10 @@ impl State {
         if revocations.is_empty() {
             return;
         }
+        assert_eq!(
+            entry.index, self.last_applied,
+            "the feed has passed this entry (G8)"
+        );
         let until = entry.at.plus_ms(self.revocation_retention_ms(entry.at));
         let earlier = self.tables.revocations.get(entry.index);
         let until = earlier.map_or(until, |told| told.until.max(until));

@@ -45,14 +45,22 @@ impl State {
     ///
     /// # Panics
     /// If `index` is not above the last one. Applying an entry twice would give this node another
-    /// state than the others.
+    /// state than the others. Also if the command breaks an invariant of the state, which is a bug.
     pub fn apply(&mut self, index: LogIndex, at: Moment, request: Request) -> Applied {
         self.advance(index);
+        let before = (self.recoveries(), self.last_at());
         let entry = Entry {
             index,
             at: self.time_of(at, &request.command),
         };
         let (index, outcome) = self.decide(entry, request);
+        assert!(
+            before <= (self.recoveries(), self.last_at()),
+            "entry {} sets cluster time back without a recovery (G5)",
+            entry.index
+        );
+        assert!(index <= entry.index, "an outcome is newer than the log");
+        self.assert_counts();
         let (rows, events) = self.ledger.take();
         Applied {
             index,

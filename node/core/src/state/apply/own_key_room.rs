@@ -18,7 +18,7 @@ impl State {
     /// Ends a visitor's session and deletes its record. The feed does not report it, because it had
     /// no JWT.
     pub(super) fn drop_visitor(&mut self, entry: Entry, session: &Session) {
-        debug_assert!(session.user_id.is_none());
+        assert!(session.user_id.is_none(), "a user's session is dropped");
         self.end(session, given_way(entry));
     }
 
@@ -33,16 +33,15 @@ impl State {
     }
 
     pub(super) fn drop_visitors(&mut self, entry: Entry, revs: &[LogIndex]) -> Outcome {
-        let visitors: Vec<Arc<Session>> = revs
-            .iter()
-            .take(SWEEP_ENTRY_MAX as usize)
-            .filter_map(|rev| self.session_by_rev(*rev))
-            .filter(|session| session.user_id.is_none() && session.ended.is_none())
-            .collect();
-        for session in &visitors {
-            self.drop_visitor(entry, session);
+        let is_visitor = |it: &Arc<Session>| it.user_id.is_none() && it.ended.is_none();
+        let mut dropped = 0;
+        for rev in revs.iter().take(SWEEP_ENTRY_MAX as usize) {
+            if let Some(session) = self.session_by_rev(*rev).filter(is_visitor) {
+                self.drop_visitor(entry, &session);
+                dropped += 1;
+            }
         }
-        Outcome::Count(visitors.len() as u64)
+        Outcome::Count(dropped)
     }
 
     pub(super) fn make_room_for_a_visitor(&mut self, entry: Entry) -> Result<(), Refusal> {
@@ -103,17 +102,22 @@ impl State {
     }
 
     pub(super) fn write_data(&mut self, data: SessionData) {
+        assert!(
+            self.indexes.live.contains(data.rev),
+            "ended session {} gets data",
+            data.rev
+        );
         let old = self.tables.data.bytes_of(data.rev) as u64;
         self.tables.data.put(&data, &mut self.ledger);
         let new = self.tables.data.bytes_of(data.rev) as u64;
-        self.indexes.data_bytes = self.indexes.data_bytes - old + new;
+        self.indexes.data_bytes = self.indexes.data_bytes.strict_sub(old) + new;
     }
 
     pub(super) fn remove_data(&mut self, rev: LogIndex) {
         let old = self.tables.data.bytes_of(rev) as u64;
         if old > 0 {
             self.tables.data.remove(rev, &mut self.ledger);
-            self.indexes.data_bytes -= old;
+            self.indexes.data_bytes = self.indexes.data_bytes.strict_sub(old);
         }
     }
 

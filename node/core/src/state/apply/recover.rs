@@ -169,7 +169,7 @@ impl State {
 /// Corrects the times of a key that is withdrawn or retired.
 fn moved(back: Back, key: SigningKeyRecord) -> SigningKeyRecord {
     let past = |moment: Option<Moment>| moment.map(|moment| back.past(moment));
-    debug_assert!(matches!(
+    assert!(matches!(
         key.state,
         SigningKeyState::Withdrawn(()) | SigningKeyState::Retired(())
     ));

@@ -81,7 +81,8 @@ impl State {
         // limits how much longer.
         let drawn_at = drawn.at.min(entry.at.plus_ms(DRAWN_AHEAD_MAX_MS));
         let until = entry.at.max(drawn_at).plus_ms(COMMAND_ID_LIFE_MS);
-        self.indexes.by_command.insert(drawn.id, entry.index);
+        let earlier = self.indexes.by_command.insert(drawn.id, entry.index);
+        assert_eq!(earlier, None, "a command is done twice");
         self.tables.outcomes.put(
             Remembered {
                 index: entry.index,
@@ -112,7 +113,8 @@ impl State {
                 break;
             };
             if let Some(outcome) = self.tables.outcomes.remove(index, &mut self.ledger) {
-                self.indexes.by_command.remove(&outcome.id);
+                let indexed = self.indexes.by_command.remove(&outcome.id);
+                assert_eq!(indexed, Some(index), "the index of commands lacks a row");
                 forgotten += 1;
             }
         }
@@ -179,7 +181,8 @@ impl State {
             body,
             sealed,
         } = name;
-        self.indexes.by_scope.insert(scope, entry.index);
+        let earlier = self.indexes.by_scope.insert(scope, entry.index);
+        assert_eq!(earlier, None, "a keyed write is recorded twice (G7)");
         let row = IdempotentWrite {
             index: entry.index,
             at: entry.at,
@@ -235,7 +238,12 @@ impl State {
 
     fn forget_keyed_write(&mut self, index: LogIndex) {
         if let Some(row) = self.tables.keyed.remove(index, &mut self.ledger) {
-            self.indexes.by_scope.remove(&row.scope);
+            let indexed = self.indexes.by_scope.remove(&row.scope);
+            assert_eq!(
+                indexed,
+                Some(row.index),
+                "the index of keyed writes lacks a row"
+            );
             if let (Some(_), StoredOutcome::Session(rev)) = (&row.sealed, row.answer) {
                 self.note_forgotten_token(rev);
             }

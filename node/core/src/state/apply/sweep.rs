@@ -39,11 +39,15 @@ impl State {
             && let Some(cutoff) = self.tables.cutoffs.first().cloned()
         {
             let revs = self.indexes.waiting_under(&cutoff, left);
-            debug_assert!(!revs.is_empty(), "a cut-off without sessions is gone");
+            assert!(
+                !revs.is_empty(),
+                "cutoff {} covers no session",
+                cutoff.index
+            );
             for rev in &revs {
                 reaped += u64::from(self.finalize_one(entry, *rev));
             }
-            left -= revs.len().clamp(1, left);
+            left -= revs.len();
         }
         Outcome::Count(reaped)
     }

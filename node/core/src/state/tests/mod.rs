@@ -8,6 +8,7 @@ mod api_keys;
 mod audit;
 mod change;
 mod encrypted;
+mod invariants;
 mod invitations;
 mod keyed;
 mod keys;

@@ -119,6 +119,11 @@ impl SegmentWriter {
         let path = path_of(&self.segments.dir, segment);
         let run_bytes = u32::try_from(self.frame.len() - HEADER_BYTES)
             .map_err(|error| StoreError::failed("write to", &path, io::Error::other(error)))?;
+        assert_eq!(
+            run_bytes == 0,
+            self.entries.is_empty(),
+            "a frame has other entries than it names"
+        );
         let header = FrameHeader {
             run_bytes,
             first: self.entries.start,
@@ -173,6 +178,10 @@ impl SegmentWriter {
         let Some(entries) = self.segments.index().forget(self.numbers.start, upto) else {
             return Ok(None);
         };
+        assert!(
+            self.numbers.start + 1 < self.numbers.end,
+            "the last segment is deleted"
+        );
         let path = path_of(&self.segments.dir, self.numbers.start);
         // The sync keeps the order of the deletions, so that a crash leaves no gap.
         fs::remove_file(&path)
