@@ -788,11 +788,65 @@ fn commands_of_level_21() -> Vec<Command> {
         }),
         ..end_stolen()
     });
-    EncryptedKind::ALL
-        .iter()
-        .map(reseal)
+    let reseals = EncryptedKind::ALL.iter().map(reseal);
+    reseals
         .chain([theft])
+        .chain(commands_of_applications())
         .collect()
+}
+
+fn commands_of_applications() -> Vec<Command> {
+    let (token, client_id) = (TokenHash([0x21; 32]), || "forum".to_owned());
+    let add = AddApplication {
+        api_key: CreateApiKey {
+            id: ApiKeyId([0x21; 12]),
+            name: client_id(),
+            application: client_id(),
+            scopes: 15,
+            hash: SecretHash([0x21; 32]),
+            expires_at: None,
+            by: "root".to_owned(),
+        },
+        audience: "https://forum.example".to_owned(),
+        shares_users_with: None,
+    };
+    let login = |id, user: &str| {
+        StoredWrite::Store(StoreSession {
+            session_id: SessionId([id; 16]),
+            token,
+            user_id: Some(user.to_owned()),
+            client_id: client_id(),
+            lifetime: AskedLifetime::Ms(60_000),
+            data: Blob([1, 2].into()),
+            name: None,
+            condition: PutCondition::Always(()),
+            writer: SessionWriter::Unknown(()),
+            read: 0,
+        })
+    };
+    let end = StoredWrite::End(EndStoredSession {
+        token,
+        condition: RemoveCondition::Always(()),
+        client_id: client_id(),
+        by: client_id(),
+    });
+    let renew = StoredWrite::Renew(RenewStoredSession {
+        rev: 1,
+        ttl_ms: None,
+    });
+    let transaction = |read, writes| Command::Transaction(Transaction { read, writes });
+    let version = StoredVersion::new(&session(None), 3);
+    vec![
+        Command::AddApplication(add),
+        transaction(vec![(token, None)], vec![login(0x21, "7")]),
+        transaction(Vec::new(), vec![renew, end, login(0x22, "8")]),
+        transaction(vec![(token, Some(version))], Vec::new()),
+        Command::NoteApplicationRead(ApplicationRead {
+            token,
+            client_id: client_id(),
+        }),
+        Command::RemoveApplication("blog".to_owned()),
+    ]
 }
 
 /// The same for level 21. Its commands are applied to a cluster that has reached the level.
@@ -814,10 +868,15 @@ fn level_21_has_its_golden_bytes() {
         };
         state.apply(index, at, request);
     }
-    let rows = state.rows().filter(|(_, value)| value[0] == 21);
+    let rows = state
+        .rows()
+        .filter(|(key, value)| value[0] == 21 || key[0] == 25);
     lines.extend(rows.map(|(key, value)| (format!("row {}", hex(&key)), value)));
     assert_golden("level-21.txt", &lines);
-    assert!(lines.iter().all(|(_, bytes)| bytes[0] == 21));
+    // An application is a new kind of row, so its bytes need no level.
+    let has_level =
+        |(what, bytes): &(String, Vec<u8>)| bytes[0] == 21 || what.starts_with("row 19");
+    assert!(lines.iter().all(has_level));
 }
 
 /// Level 19 changes no record, only the data directory: `released/format-4` is its sample.
@@ -855,6 +914,10 @@ fn every_outcome_has_its_golden_bytes() {
         Refusal::ClockIsSound(Moment(1_767_261_600_000)),
         Refusal::UnknownInvitation(()),
         Refusal::InvitationClosed(()),
+        Refusal::UnknownApplication(()),
+        Refusal::ApplicationExists(()),
+        Refusal::AudienceTaken(()),
+        Refusal::ApplicationHasApiKeys(()),
     ];
     let replayed = Replayed {
         index: 7,

@@ -2,8 +2,8 @@
 
 use crate::request::call::{Call, HandlerResult};
 use crate::request::context::ApiContext;
-use crate::request::scope::ApiScope;
-use crate::sessions::jwt;
+use crate::service::jwt;
+use crate::service::scope::ApiScope;
 use actix_web::HttpResponse;
 use actix_web::http::header::{AUTHORIZATION, RETRY_AFTER};
 use curfew_base::clock::{ACCEPT_COMMAND, ClockRejection, LongOutage, SET_BACK_COMMAND, STEP_MS};

@@ -1,12 +1,12 @@
 //! The HTTP API of a node: two listeners, and one table of routes. A third listener speaks the
 //! Redis protocol.
 //!
-//! This crate reads requests strictly, calls the [`actors`] and the cluster, and turns their results
-//! into HTTP responses. It decides nothing about sessions. Between two requests, it keeps only
-//! responses that are still the same (`request/kept_responses.rs`).
+//! The listeners read requests strictly, call one session service (`service/`), and turn its results
+//! into responses. Between two requests, they keep only responses that are still the same
+//! (`request/kept_responses.rs`).
 //!
 //! The folders, each of which uses only those before it: `error`, `format`, `connection`,
-//! `request`, `sessions`, `oauth`, `admin`, `console`, `store`, `redis`.
+//! `service`, `request`, `sessions`, `oauth`, `admin`, `console`, `redis`.
 
 #![forbid(unsafe_code)]
 
@@ -23,22 +23,25 @@ mod openapi;
 mod redis;
 mod request;
 mod routes;
+mod service;
 mod sessions;
 mod starting;
-mod store;
 
+pub use admin::applications::{ApplicationList, ApplicationRequest, ApplicationShape};
 pub use admin::policy::{AlgName, Exchange, LimitName, NamedSettings};
 pub use connection::certificate::{Certificate, CertificateError, crypto_provider};
 pub use connection::tls::ListenerTls;
-pub use error::{CURFEW_ERROR, Kind, Problem};
+pub use error::response::CURFEW_ERROR;
+pub use error::{Kind, Problem};
 pub use listeners::{ListenerDeps, Listeners, TlsOfListeners};
 pub use redis::listener::RedisListener;
 pub use request::call::Effect;
 pub use request::client_address::IpNetwork;
-pub use request::context::{ApiDeps, HttpSettings, SigningKeySource};
+pub use request::context::{ApiDeps, HttpSettings};
 pub use request::route::{ListenerName, Route, RouteAccess, status_unavailable};
-pub use request::scope::ApiScope;
 pub use routes::ROUTES;
+pub use service::node::SigningKeySource;
+pub use service::scope::ApiScope;
 pub use starting::StartProgress;
 
 // The CLI uses the same cryptography for its connections, and reads JSON files as strictly as the

@@ -142,7 +142,7 @@ impl Listeners {
         begin_metrics();
         let node = Arc::new(ApiContext::new(deps));
         if let Some(redis) = &self.redis {
-            redis.open(&node);
+            redis.open(&node.service);
         }
         let opened = self.entrance.node.set(node);
         debug_assert!(opened.is_ok(), "a node starts once");
@@ -197,7 +197,7 @@ fn listen(
     connections_max: usize,
     entrance: &Arc<Entrance>,
 ) -> io::Result<RunningServer> {
-    let paths = Arc::new(ListenerRoutes::of(ROUTES, listener, is_local));
+    let paths = Arc::new(ListenerRoutes::new(ROUTES, listener, is_local));
     let entrance = entrance.clone();
     RunningServer::start_http(
         listener.name(),

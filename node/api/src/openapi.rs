@@ -1,10 +1,11 @@
 //! The OpenAPI document. It is made from the table of routes, the types of requests and responses,
 //! and the texts of docs/http-api.md.
 
-use crate::error::{Kind, OAuthError, ProblemDocument};
+use crate::error::Kind;
+use crate::error::response::{OAuthError, ProblemDocument};
 use crate::request::call::Effect;
 use crate::request::route::{ListenerName, Route, RouteAccess, SchemaOf};
-use crate::request::scope::ApiScope;
+use crate::service::scope::ApiScope;
 use crate::sessions::RevocationProgress;
 use actix_web::HttpResponse;
 use actix_web::http::Method;

@@ -7,6 +7,7 @@
 use crate::actors::ActorsSeen;
 use crate::admin::activity::ActivityShape;
 use crate::admin::api_keys::{ApiKeyShown, KeyPage, NewKeyRequest, RotateKeyRequest};
+use crate::admin::applications::{ApplicationList, ApplicationRequest, ApplicationShown};
 use crate::admin::audit::AuditPage;
 use crate::admin::backup::{BackupCounted, BackupRequest, StoredRequest};
 use crate::admin::cluster::{
@@ -31,7 +32,7 @@ use crate::request::call::{BodyLimit, Call, Effect, HandlerResult};
 use crate::request::handler::{read, write};
 use crate::request::position::WritePosition;
 use crate::request::route::{ListenerName, Route, RouteAccess};
-use crate::request::scope::ApiScope;
+use crate::service::scope::ApiScope;
 use crate::sessions::revocations::{AckRequest, AckResponse, RevocationList};
 use crate::sessions::{
     self, AuthenticateRequest, ChangeRequest, DeviceList, EndDevicesRequest, EndRequest,
@@ -189,6 +190,14 @@ routes! {
         may take RotateRequest, gives 200 KeyringChanged, or [NextKeyTooYoung];
     POST   "/admin/v1/keys/{kid}/withdraw"           ADMIN Needs(AdminKeys),       CertainWrite, [] => write::<admin::keyring::SigningKeyWithdrawal>,
         may take WithdrawRequest, gives 200 KeyringChanged, or [UnknownSigningKey];
+    GET    "/admin/v1/applications"                  ADMIN Needs(AdminRead),       Read,  ["consistency"] => admin::applications::list,
+        gives 200 ApplicationList;
+    POST   "/admin/v1/applications"                  ADMIN Needs(AdminWrite),      CertainWrite, [] => write::<admin::applications::ApplicationCreation>,
+        takes ApplicationRequest, gives 201 ApplicationShown<'static>, or [UnknownApplication];
+    GET    "/admin/v1/applications/{application}"    ADMIN Needs(AdminRead),       Read,  ["consistency"] => read::<admin::applications::ShowApplication>,
+        gives 200 ApplicationShown<'static>, or [UnknownApplication];
+    DELETE "/admin/v1/applications/{application}"    ADMIN Needs(AdminWrite),      CertainWrite, [] => write::<admin::applications::ApplicationRemoval>,
+        gives 200 WritePosition, or [UnknownApplication];
     GET    "/admin/v1/api-keys"                      ADMIN Needs(AdminRead),       Read,  ["limit" "cursor" "consistency"] => read::<admin::api_keys::ListApiKeys>,
         gives 200 KeyPage<'static>;
     POST   "/admin/v1/api-keys"                      ADMIN Needs(AdminWrite),      CertainWrite, [] => write::<admin::api_keys::ApiKeyCreation>,
@@ -233,9 +242,9 @@ async fn show_table(_: Call) -> HandlerResult {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::request::call::Caller;
     use crate::request::route::PathRoutes;
-    use crate::request::scope::ApiScopes;
+    use crate::service::caller::Caller;
+    use crate::service::scope::ApiScopes;
 
     #[test]
     fn every_private_route_needs_its_scope() {

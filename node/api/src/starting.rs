@@ -48,7 +48,7 @@ impl Starting {
     /// Answers a request.
     pub(crate) fn answer(&self, path: &PathRoutes, request: &Request) -> HttpResponse {
         let started = self.clock.boot();
-        let trace = RequestIds::of(request.headers());
+        let trace = RequestIds::read(request.headers());
         let mut response = self.route(path, request).unwrap_or_else(|problem| {
             problem.response_for(
                 path.reader(request.method(), request.headers()),

@@ -7,6 +7,30 @@ use curfew_base::clock::BootTime;
 use curfew_core::command::Outcome;
 use curfew_core::domain::LogIndex;
 
+/// How long a write may take. Both limits count from `since`, so the time in which a node was stalled
+/// counts too.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct WriteDeadline {
+    /// The caller has not sent the write before this time.
+    pub since: BootTime,
+    /// After this many milliseconds, a write that has not reached a leader is not done.
+    pub begin_ms: u64,
+    /// After this many milliseconds, the outcome is unknown.
+    pub end_ms: u64,
+}
+
+impl WriteDeadline {
+    /// The limits for a write that outlasts an election.
+    #[must_use]
+    pub fn usual(since: BootTime) -> Self {
+        Self {
+            since,
+            begin_ms: 8_000,
+            end_ms: 10_000,
+        }
+    }
+}
+
 /// The command is committed, and applied on this node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Done {
@@ -55,6 +79,9 @@ pub enum NotDone {
         "a member runs an earlier release, which cannot read this command; upgrade all nodes first"
     )]
     MixedReleases,
+    /// The write has waited for so long that its caller may have sent a newer one.
+    #[error("the write waited too long on this node")]
+    TooOld,
     /// This node is about to stop.
     #[error("this node is shutting down")]
     Draining,

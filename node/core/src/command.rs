@@ -7,9 +7,9 @@
 use crate::codec::{Since, TextSince};
 use crate::domain::{
     ApiKey, ApiKeyId, AuditRecord, Blob, ClusterId, CommandId, EncryptedKind, Factor, Idempotency,
-    InvitationId, JwtTyp, Keyring, LogIndex, Moment, NodeId, Policy, PreviousApiKey, Receipt,
-    RevocationEntry, SealedSecret, SecretHash, Session, SessionId, SessionWriter, SigningKeyRecord,
-    StateLimit, StoreUuid, TokenHash, WrappedSigningKey,
+    InvitationId, JwtTyp, Keyring, LogIndex, Moment, NodeId, OF_APPLICATION, OWN_SESSIONS, Policy,
+    PreviousApiKey, Receipt, RevocationEntry, SealedSecret, SecretHash, Session, SessionId,
+    SessionWriter, SigningKeyRecord, StateLimit, StoreUuid, TokenHash, WrappedSigningKey,
 };
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -126,8 +126,92 @@ tagged! {
         41 => PutData(PutData) since 16,
         /// Keeps the receipt of a confirmed revocation. The first receipt of a revocation stays.
         42 => KeepReceipt(Box<Receipt>) since 20,
+        /// Adds an application with its first API key.
+        43 => AddApplication(AddApplication) since 21,
+        /// Removes the application with this name.
+        44 => RemoveApplication(String) since 21,
+        /// As [`Command::NoteSessionRead`], for the logins of one application.
+        45 => NoteApplicationRead(ApplicationRead) since 21,
+        /// Writes under keys of an application, if what the writer has read is unchanged.
+        46 => Transaction(Transaction) since 21,
         /// Replaces encrypted values by the same under another cluster secret.
         50 => Reseal(Reseal) since 21,
+    }
+}
+
+/// Adds an application.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct AddApplication {
+    /// Its first API key, which also has the name of the application.
+    pub api_key: CreateApiKey,
+    /// `aud` of its JWTs.
+    pub audience: String,
+    /// The application whose users it has too; `None`: it has its own.
+    pub shares_users_with: Option<String>,
+}
+
+/// An application has read a key.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ApplicationRead {
+    /// The hash of the key.
+    pub token: TokenHash,
+    /// The application name of the API key.
+    pub client_id: String,
+}
+
+/// Writes that depend on what the writer has read. `apply` refuses them all with
+/// [`Refusal::VersionConflict`] if one of the keys has another version.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Transaction {
+    /// The hashes of the keys that were read, with their versions. `None`: the key was empty.
+    pub read: Vec<(TokenHash, Option<StoredVersion>)>,
+    /// The writes, in order. Only the last one can start a session.
+    pub writes: Vec<StoredWrite>,
+}
+
+/// Differs after each write under a key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct StoredVersion {
+    /// The start index of the session.
+    pub rev: LogIndex,
+    /// The version of its data; 0 if it has none.
+    pub data: u64,
+    /// Its absolute expiry.
+    pub expires_at: Moment,
+}
+
+impl StoredVersion {
+    /// The version of a session whose data has the version `data`.
+    #[must_use]
+    pub fn new(session: &Session, data: u64) -> Self {
+        Self {
+            rev: session.rev,
+            data,
+            expires_at: session.expires_at,
+        }
+    }
+}
+
+tagged! {
+    /// One write of a [`Transaction`].
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub enum StoredWrite {
+        /// Stores a value.
+        1 => Store(StoreSession),
+        /// Ends a session.
+        2 => End(EndStoredSession),
+        /// Gives a session a new lifetime.
+        3 => Renew(RenewStoredSession),
+    }
+}
+
+impl From<StoredWrite> for Command {
+    fn from(write: StoredWrite) -> Self {
+        match write {
+            StoredWrite::Store(put) => Self::StoreSession(put),
+            StoredWrite::End(end) => Self::EndStoredSession(end),
+            StoredWrite::Renew(renew) => Self::RenewStoredSession(renew),
+        }
     }
 }
 
@@ -241,6 +325,17 @@ tagged! {
         2 => Ms(u64),
         /// The expiry stays as it is.
         3 => Keep(()),
+    }
+}
+
+impl AskedLifetime {
+    /// The milliseconds, if the application names some.
+    #[must_use]
+    pub fn ms(self) -> Option<u64> {
+        match self {
+            Self::Ms(ms) => Some(ms),
+            Self::Any(()) | Self::Keep(()) => None,
+        }
     }
 }
 
@@ -577,6 +672,15 @@ pub struct CreateApiKey {
 }
 
 impl CreateApiKey {
+    /// Limits the key to an added application.
+    #[must_use]
+    pub fn for_application(self) -> Self {
+        Self {
+            scopes: self.scopes | OF_APPLICATION | OWN_SESSIONS,
+            ..self
+        }
+    }
+
     /// Returns the key that an entry with this index and time creates.
     #[must_use]
     pub fn made(self, index: LogIndex, at: Moment) -> ApiKey {
@@ -829,6 +933,14 @@ tagged! {
         20 => UnknownInvitation(()),
         /// The invitation has expired, or the allowed number of nodes has used it.
         21 => InvitationClosed(()),
+        /// No application has this name.
+        30 => UnknownApplication(()),
+        /// An application has this name already.
+        31 => ApplicationExists(()),
+        /// The audience is that of another application, or the default of the cluster.
+        32 => AudienceTaken(()),
+        /// The application still has API keys.
+        33 => ApplicationHasApiKeys(()),
     }
 }
 

@@ -69,7 +69,6 @@ pub(super) fn redis_listener(
         socket,
         tls,
         workers: count(config.redis.workers),
-        user_fields: config.redis.user_fields.clone(),
     })
 }
 

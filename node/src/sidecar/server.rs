@@ -124,7 +124,7 @@ fn listen(socket: TcpListener, shared: &Arc<SidecarState>) -> std::io::Result<Ru
 /// Handles a request and completes the response with the common headers.
 async fn enter(shared: Arc<SidecarState>, mut request: Request) -> HttpResponse {
     let payload = request.take_payload();
-    let trace = RequestIds::of(request.headers());
+    let trace = RequestIds::read(request.headers());
     let answer = route(&shared, &request, payload, &trace.request_id).await;
     let mut response = answer.unwrap_or_else(|problem| problem.response(&trace.request_id));
     seal(&mut response, &trace.request_id);

@@ -19,7 +19,7 @@ pub(crate) fn with_redis(config: &mut Config) {
 }
 
 /// The node of all tests that do not stop it.
-fn node() -> HttpNode {
+pub(crate) fn node() -> HttpNode {
     static NODE: OnceLock<HttpNode> = OnceLock::new();
     *NODE.get_or_init(|| start_with("redis", with_redis).0)
 }
@@ -29,7 +29,7 @@ fn address(node: &HttpNode) -> SocketAddr {
 }
 
 /// A key as connect-redis makes it. No two tests share one.
-fn new_key() -> String {
+pub(crate) fn new_key() -> String {
     static LAST: AtomicU64 = AtomicU64::new(0);
     let number = LAST.fetch_add(1, Ordering::Relaxed);
     format!("sess:GzQoI0jwT5yQ2bLkXv7nPd{number:010}")
@@ -58,7 +58,14 @@ impl RedisClient {
         client
     }
 
-    fn send(&mut self, bytes: &[u8]) {
+    pub(crate) fn close_sending_side(&mut self) {
+        self.0
+            .get_ref()
+            .shutdown(std::net::Shutdown::Write)
+            .unwrap();
+    }
+
+    pub(crate) fn send(&mut self, bytes: &[u8]) {
         self.0.get_mut().write_all(bytes).unwrap();
     }
 
@@ -73,7 +80,7 @@ impl RedisClient {
         self.ask(&command.split(' ').collect::<Vec<_>>())
     }
 
-    fn answer(&mut self) -> String {
+    pub(crate) fn answer(&mut self) -> String {
         let mut text = String::new();
         self.0.read_line(&mut text).unwrap();
         let length = text[text.len().min(1)..].trim_end().parse();
@@ -98,7 +105,7 @@ impl RedisClient {
     }
 }
 
-fn encode(words: &[&str]) -> Vec<u8> {
+pub(crate) fn encode(words: &[&str]) -> Vec<u8> {
     let mut sent = format!("*{}\r\n", words.len());
     for word in words {
         sent.push_str(&format!("${}\r\n{word}\r\n", word.len()));
@@ -106,7 +113,7 @@ fn encode(words: &[&str]) -> Vec<u8> {
     sent.into_bytes()
 }
 
-fn bulk(text: &str) -> String {
+pub(crate) fn bulk(text: &str) -> String {
     format!("${}\r\n{text}\r\n", text.len())
 }
 

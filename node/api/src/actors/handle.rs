@@ -1,6 +1,4 @@
-//! The operations on sessions that other modules call. Each write takes the caller's idempotency
-//! key, if there is one. A write that is repeated under the same key returns
-//! [`Outcome::Replayed`](curfew_core::command::Outcome::Replayed).
+//! What the session service asks of the actors: JWTs, changes in turn, and last-seen times.
 
 use super::audit::{AuditQueue, Audited};
 use super::error::ActError;
@@ -19,13 +17,12 @@ use super::uses::{self, Uses};
 use actix::dev::channel;
 use actix::{Actor, Addr, Arbiter, Context};
 use arc_swap::ArcSwapOption;
-use curfew_base::dice;
 use curfew_base::secret::SecretRing;
 use curfew_base::tokens::{HeldJwt, Minted, SigningKeys};
 use curfew_consensus::propose::{Done, NotDone, ProposeError};
-use curfew_core::command::{Command, Event, Extend, Patch, Revoke, Start};
+use curfew_core::command::{Event, Patch};
 use curfew_core::domain::{
-    Alg, ApiKey, AuditRecord, CommandId, Idempotency, LogIndex, Moment, RevocationScope, Session,
+    Alg, ApiKey, AuditRecord, Idempotency, LogIndex, Moment, RevocationScope, Session,
     SessionStatus,
 };
 use std::sync::Arc;
@@ -99,23 +96,6 @@ impl Actors {
         }
     }
 
-    /// Starts a session. The session id is also the id of the command, so a repeated command
-    /// returns the first outcome.
-    ///
-    /// # Errors
-    /// See [`ProposeError`].
-    pub(crate) async fn start(
-        &self,
-        start: Start,
-        idempotency: Option<Idempotency>,
-    ) -> Result<Done, ProposeError> {
-        let id = CommandId(start.session_id.0);
-        self.shared
-            .proposer
-            .propose_keyed(id, Command::Start(start), idempotency)
-            .await
-    }
-
     /// Changes a session. On this node, changes of one session run one after the other. `wish`
     /// computes the change from the current record. If another node's change came first, `wish`
     /// runs again, at most 64 times and for 10 s. After that the outcome is the refusal.
@@ -168,37 +148,6 @@ impl Actors {
             self.shared.ring.clone(),
         )
         .await
-    }
-
-    /// Moves a session's absolute expiry. This need not wait for other changes, because `apply`
-    /// computes the result.
-    ///
-    /// # Errors
-    /// See [`ProposeError`].
-    pub(crate) async fn extend(
-        &self,
-        extend: Extend,
-        idempotency: Option<Idempotency>,
-    ) -> Result<Done, ProposeError> {
-        self.shared
-            .proposer
-            .propose_keyed(dice::command_id(), Command::Extend(extend), idempotency)
-            .await
-    }
-
-    /// Ends sessions. A revocation never waits for other changes of a session.
-    ///
-    /// # Errors
-    /// See [`ProposeError`].
-    pub(crate) async fn end(
-        &self,
-        revoke: Revoke,
-        idempotency: Option<Idempotency>,
-    ) -> Result<Done, ProposeError> {
-        self.shared
-            .proposer
-            .propose_keyed(dice::command_id(), Command::Revoke(revoke), idempotency)
-            .await
     }
 
     /// Returns a JWT of a session that the caller found active at `now`. This is the JWT that the

@@ -430,12 +430,14 @@ async fn a_changed_record_gets_another_jwt() {
     house.pass(1_000);
     house
         .actors
-        .extend(
-            Extend {
+        .shared
+        .proposer
+        .propose(
+            curfew_base::dice::command_id(),
+            Command::Extend(Extend {
                 session_id: session.id,
                 ttl_ms: 100_000_000,
-            },
-            None,
+            }),
         )
         .await
         .unwrap();
@@ -500,7 +502,12 @@ async fn an_actor_ends_with_its_session() {
     };
     house
         .actors
-        .end(revoke(Selector::SessionId(one.id)), None)
+        .shared
+        .proposer
+        .propose(
+            curfew_base::dice::command_id(),
+            Command::Revoke(revoke(Selector::SessionId(one.id))),
+        )
         .await
         .unwrap();
     assert_eq!(house.actors.observe().live, 1);
@@ -510,7 +517,12 @@ async fn an_actor_ends_with_its_session() {
     };
     house
         .actors
-        .end(revoke(Selector::User(user)), None)
+        .shared
+        .proposer
+        .propose(
+            curfew_base::dice::command_id(),
+            Command::Revoke(revoke(Selector::User(user))),
+        )
         .await
         .unwrap();
     house.actors.registry_round(house.now()).await;

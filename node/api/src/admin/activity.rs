@@ -4,7 +4,7 @@ use crate::error::Problem;
 use crate::format::display::{display, display_if_there};
 use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::ReadRequest;
-use crate::request::scope::ApiScope;
+use crate::service::scope::ApiScope;
 use crate::sessions::device::{FoundDevice, SessionDevice};
 use crate::sessions::shape::{RevokedShape, revoked_by};
 use actix_web::HttpResponse;
@@ -51,7 +51,7 @@ impl ReadRequest for ShowActivity {
                 .newest_logins()
                 .filter_map(|rev| state.session_by_rev(rev));
             found.logins = logins
-                .map(|session| FoundDevice::of(state, session, now))
+                .map(|session| FoundDevice::new(state, session, now))
                 .collect();
             found.logouts = state
                 .newest_logouts()
@@ -82,7 +82,7 @@ impl ReadRequest for ShowActivity {
             logouts: found.points.iter().map(|point| point.logouts).sum(),
             step_seconds: ACTIVITY_STEP_MS / 1000,
             points: found.points.iter().map(point).collect(),
-            newest_logins: found.logins.iter().map(SessionDevice::of).collect(),
+            newest_logins: found.logins.iter().map(SessionDevice::new).collect(),
             newest_logouts: found.logouts.iter().filter_map(LogoutShape::new).collect(),
         }))
     }
@@ -94,7 +94,7 @@ impl FoundLogout {
             LogoutScope::Session(rev) => state.session_by_rev(rev),
             LogoutScope::User | LogoutScope::All => None,
         };
-        let device = session.map(|session| FoundDevice::of(state, session, now));
+        let device = session.map(|session| FoundDevice::new(state, session, now));
         let receipt = match &device {
             Some(device) => device.receipt,
             None => state
@@ -178,7 +178,7 @@ impl<'a> LogoutShape<'a> {
             sessions: logout.sessions,
             user_id: logout.user_id.as_deref(),
             receipt: *receipt,
-            device: device.as_ref().map(SessionDevice::of),
+            device: device.as_ref().map(SessionDevice::new),
         })
     }
 }

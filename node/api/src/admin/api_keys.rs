@@ -9,11 +9,12 @@ use crate::format::cursor::List;
 use crate::format::display::{display, display_if_there};
 use crate::format::json::{DateTime, JsonObject, check_count, holds_credential, printable};
 use crate::format::page::{cut, page};
-use crate::request::call::{Call, Caller, HandlerResult, about};
-use crate::request::handler::{ReadRequest, WriteRequest};
+use crate::request::call::{Call, HandlerResult, about};
+use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
 use crate::request::position::WritePosition;
-use crate::request::scope::{ApiScope, ApiScopes};
-use crate::request::written::{AppliedWrite, Unwritten, still_there};
+use crate::service::caller::Caller;
+use crate::service::scope::{ApiScope, ApiScopes};
+use crate::service::write::{AppliedWrite, still_there};
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use curfew_base::{dice, tokens};
@@ -108,6 +109,15 @@ impl WriteRequest for ApiKeyCreation {
 
     async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
         let new = CheckedApiKey::check(self.request.clone(), call.shared.cluster.now())?;
+        let is_of_application = call
+            .service()
+            .state()
+            .application(&new.application)
+            .is_some();
+        if is_of_application && new.scopes.has_admin() {
+            let detail = "an API key of an added application cannot have scopes that begin with admin; give the key another application";
+            return Err(Problem::field(detail).into());
+        }
         let drawn = dice::token_bytes();
         let scopes = new.bits();
         let command = CreateApiKey {
@@ -119,8 +129,9 @@ impl WriteRequest for ApiKeyCreation {
             expires_at: new.expires_at,
             by: call.caller.name().to_owned(),
         };
-        let written = AppliedWrite::of(
-            call.propose_showing(Command::CreateApiKey(command.clone()), &drawn)
+        let written = AppliedWrite::from_done(
+            call.service()
+                .propose(Command::CreateApiKey(command.clone()), Some(&drawn))
                 .await?,
         )?;
         self.made = Some(command.made(written.index, call.shared.cluster.now()));
@@ -183,8 +194,9 @@ impl WriteRequest for ApiKeyRotation {
             hash: tokens::hash_key(&tokens::api_key_of(drawn)),
             overlap_ms: self.overlap_ms,
         };
-        let written = AppliedWrite::of(
-            call.propose_showing(Command::RotateApiKey(command.clone()), &drawn)
+        let written = AppliedWrite::from_done(
+            call.service()
+                .propose(Command::RotateApiKey(command.clone()), Some(&drawn))
                 .await?,
         )?;
         self.rotated = Some(command.rotated(&old, now));
@@ -219,10 +231,10 @@ impl WriteRequest for ApiKeyRevocation {
         if let Some(row) = row(call, self.0) {
             call.selects(Some(row.name.clone()), None);
         }
-        AppliedWrite::of(
-            call.propose(Command::RevokeApiKey(RevokeApiKey { id: self.0 }))
-                .await?,
-        )
+        Ok(call
+            .service()
+            .write(Command::RevokeApiKey(RevokeApiKey { id: self.0 }), None)
+            .await?)
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
@@ -249,7 +261,7 @@ fn unknown() -> Problem {
     problems::refused(Refusal::UnknownApiKey(()))
 }
 
-fn may_grant(caller: &Caller, wanted: ApiScopes) -> Result<(), Problem> {
+pub(super) fn may_grant(caller: &Caller, wanted: ApiScopes) -> Result<(), Problem> {
     caller
         .scopes
         .first_lacking(wanted)
@@ -293,7 +305,7 @@ pub(crate) struct ApiKeyShown<'a> {
 
 /// An API key, without its secret.
 #[derive(Serialize, JsonSchema)]
-struct ApiKeyShape<'a> {
+pub(super) struct ApiKeyShape<'a> {
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
     id: ApiKeyId,
@@ -322,7 +334,7 @@ struct ApiKeyShape<'a> {
 }
 
 impl<'a> ApiKeyShape<'a> {
-    fn new(key: &'a ApiKey, now: Moment) -> Self {
+    pub(super) fn new(key: &'a ApiKey, now: Moment) -> Self {
         Self {
             id: key.id,
             name: &key.name,
@@ -370,16 +382,7 @@ impl CheckedApiKey {
                 .transpose()?,
         );
         let (scopes, own_sessions) = (scopes_of(body.scopes)?, body.own_sessions.unwrap_or(false));
-        if own_sessions
-            && [
-                ApiScope::AdminRead,
-                ApiScope::AdminWrite,
-                ApiScope::AdminMembers,
-                ApiScope::AdminKeys,
-            ]
-            .into_iter()
-            .any(|scope| scopes.has(scope))
-        {
+        if own_sessions && scopes.has_admin() {
             return Err(Problem::field(
                 "own_sessions cannot be combined with scopes that begin with admin; leave out one of them",
             ));
@@ -416,7 +419,7 @@ pub(crate) struct RotateKeyRequest {
     overlap_seconds: Option<u64>,
 }
 
-fn name(member: &str, text: String) -> Result<String, Problem> {
+pub(super) fn name(member: &str, text: String) -> Result<String, Problem> {
     if holds_credential(&text) {
         return Err(Problem::field(format!(
             "{member} contains a credential, and names appear in logs; choose another one"

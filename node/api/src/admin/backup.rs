@@ -75,7 +75,7 @@ pub(crate) async fn make(mut call: Call) -> HandlerResult {
     let (snapshot, header, is_current) = begin_backup(&cluster, protection)
         .await
         .map_err(|reason| problems::no_snapshot(&reason))?;
-    call.check_key()?;
+    call.service().check_caller()?;
     let (position, by) = (header.position(), call.caller.name().to_owned());
     let (parts, sent) = channel(PARTS_WAITING_MAX);
     let writer = spawn_blocking(move || {

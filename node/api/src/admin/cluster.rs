@@ -6,9 +6,9 @@ use crate::format::display::{display, display_if_there};
 use crate::format::json::JsonObject;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::freshness::strict_if_asked;
-use crate::request::handler::WriteRequest;
+use crate::request::handler::{Unwritten, WriteRequest};
 use crate::request::position;
-use crate::request::written::{AppliedWrite, Unwritten};
+use crate::service::write::AppliedWrite;
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use curfew_base::secret::hex;
 use curfew_consensus::raft::{
@@ -48,7 +48,7 @@ impl WriteRequest for FormCluster {
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        let at = position::of(&call.shared, written.noted())?;
+        let at = position::at(&call.shared, written.noted())?;
         let mut response = HttpResponse::Ok().json(ClusterShape::from_status(
             &call.shared.cluster.status().await,
         ));
@@ -261,7 +261,7 @@ impl WriteRequest for BuildSnapshot {
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
         let snapshot_index = written.noted();
         let mut response = HttpResponse::Ok().json(SnapshotBuilt { snapshot_index });
-        position::put(&mut response, position::of(&call.shared, snapshot_index)?);
+        position::put(&mut response, position::at(&call.shared, snapshot_index)?);
         Ok(response)
     }
 }
@@ -269,7 +269,7 @@ impl WriteRequest for BuildSnapshot {
 /// Records a change outside the replicated state, so that a retry with the same `Idempotency-Key`
 /// finds it.
 async fn noted(call: &Call, index: LogIndex) -> AppliedWrite {
-    call.note(index).await;
+    call.service().note(index).await;
     AppliedWrite::at(index)
 }
 
@@ -314,7 +314,7 @@ async fn changed(
     member: Option<NodeId>,
 ) -> HandlerResult {
     let index = written.noted();
-    let at = position::of(&call.shared, index)?;
+    let at = position::at(&call.shared, index)?;
     let status = call.shared.cluster.status().await;
     let member = status
         .members

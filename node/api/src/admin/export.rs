@@ -7,7 +7,7 @@
 
 use crate::error::{Kind, Problem, problems};
 use crate::request::call::{Call, HandlerResult};
-use crate::request::freshness::ReadConsistency;
+use crate::service::consistency::ReadConsistency;
 use crate::sessions::revocations::position;
 use actix_web::HttpResponse;
 use actix_web::http::header::CACHE_CONTROL;
@@ -29,6 +29,10 @@ const CHANGED_MAX: usize = 500_000;
 /// Answers with what ended after `after`. `until` is the time of that position; without it, the
 /// node visits all sessions.
 pub(crate) async fn export(call: Call) -> HandlerResult {
+    if call.caller.added_application().is_some() {
+        let detail = "an export shows the users of all applications; use an API key that belongs to no application";
+        return Err(Problem::new(Kind::InsufficientScope, detail).of_key(call.caller.presented));
+    }
     let after = position(call.query.get("after"), "after")?;
     let since = call
         .query
@@ -39,7 +43,7 @@ pub(crate) async fn export(call: Call) -> HandlerResult {
     // The node then has everything that was acknowledged before this moment. What is acknowledged
     // while it catches up may be missing.
     let until = call.shared.cluster.now();
-    ReadConsistency::Strict.ready(&call).await?;
+    ReadConsistency::Strict.ready(call.service()).await?;
     let cluster = call
         .shared
         .cluster

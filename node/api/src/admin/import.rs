@@ -3,26 +3,20 @@
 
 use crate::error::{Kind, Problem};
 use crate::request::call::{Call, HandlerResult};
-use crate::request::handler::WriteRequest;
+use crate::request::handler::{Unwritten, WriteRequest};
 use crate::request::position;
-use crate::request::written::{AppliedWrite, Unwritten};
-use crate::store::{Imported, ImportedValue, RevokedUsers, SessionStore, StoreError};
+use crate::service::stored::{Imported, ImportedValue};
+use crate::service::write::AppliedWrite;
 use actix_web::HttpResponse;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
-use curfew_base::tokens::hash_of_key;
-use curfew_consensus::propose::NotDone;
 use curfew_core::domain::{LogIndex, Position, TokenHash};
-use futures::{StreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The most sessions in a request.
 const SESSIONS_MAX: usize = 1_000;
-/// How many sessions of a request are written at once.
-const AT_ONCE: usize = 256;
 
 /// How many applications an error names.
 const SHOWN_MAX: usize = 10;
@@ -77,7 +71,7 @@ pub(crate) struct ImportSessions {
     removed: Vec<TokenHash>,
     results: Vec<ImportResult>,
     ended: u64,
-    error: Option<StoreError>,
+    error: Option<Problem>,
 }
 
 impl WriteRequest for ImportSessions {
@@ -91,7 +85,7 @@ impl WriteRequest for ImportSessions {
         let sessions = request.sessions.into_iter().map(|one| {
             Ok::<_, Problem>(ImportedValue {
                 key: decoded("key", &one.key)?,
-                value: Bytes::from(decoded("value", &one.value)?),
+                value: decoded("value", &one.value)?,
                 ttl_ms: one.ttl_ms,
             })
         });
@@ -112,11 +106,20 @@ impl WriteRequest for ImportSessions {
     }
 
     async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        let store = SessionStore::new(
-            call.shared.clone(),
-            call.shared.settings.user_fields.clone(),
+        let import = call.service().import(
+            &self.application,
+            self.read_after,
+            &self.sessions,
+            &self.removed,
         );
-        self.import(call, &store).await?;
+        let (imported, ended) = import.await.map_err(|problem| match problem.kind() {
+            // The API key has its scope; the request names a session of another application.
+            Kind::InsufficientScope => Problem::field(problem.detail()),
+            _ => problem,
+        })?;
+        self.ended = ended;
+        self.error = imported.iter().find_map(|result| result.clone().err());
+        self.results = imported.into_iter().map(ImportResult::from).collect();
         Ok(AppliedWrite::at(call.shared.cluster.applied()))
     }
 
@@ -124,73 +127,23 @@ impl WriteRequest for ImportSessions {
         Ok(HttpResponse::Ok().json(ImportAnswer {
             sessions: self.results.clone(),
             removed: self.ended,
-            error: self.error.as_ref().map(|error| error.said().to_owned()),
-            position: position::of(&call.shared, written.index)?.to_string(),
+            error: self.error.as_ref().map(|error| error.detail().to_owned()),
+            position: position::at(&call.shared, written.index)?.to_string(),
         }))
     }
 }
 
-impl ImportSessions {
-    async fn import(&mut self, call: &Call, store: &SessionStore) -> Result<(), Unwritten> {
-        let (caller, application) = (&call.caller, self.application.as_str());
-        let revoked = revoked_after(store, self.read_after).await?;
-        let imports = self.sessions.iter().map(|new| {
-            let revoked = &revoked;
-            async move { store.import(caller, application, revoked, new).await }
-        });
-        let mut imported: Vec<_> = stream::iter(imports).buffered(AT_ONCE).collect().await;
-        // A revocation may have come between the first look and the write.
-        let revoked = revoked_after(store, self.read_after).await?;
-        for (new, result) in self.sessions.iter().zip(&mut imported) {
-            if *result == Ok(Imported::Stored) && store.is_covered(&revoked, &new.value) {
-                let ended = store.remove_imported(caller, application, hash_of_key(&new.key));
-                *result = ended.await.map(|_| Imported::Revoked);
-            }
-        }
-        for token in &self.removed {
-            let ended = store.remove_imported(caller, application, *token).await;
-            self.ended += u64::from(ended.map_err(unwritten)?);
-        }
-        self.error = imported.iter().find_map(|result| result.clone().err());
-        self.results = imported.into_iter().map(ImportResult::from).collect();
-        Ok(())
-    }
-}
-
-impl From<Result<Imported, StoreError>> for ImportResult {
-    fn from(result: Result<Imported, StoreError>) -> Self {
+impl From<Result<Imported, Problem>> for ImportResult {
+    fn from(result: Result<Imported, Problem>) -> Self {
         match result {
             Ok(Imported::Stored) => Self::Stored,
             Ok(Imported::Unchanged) => Self::Unchanged,
             Ok(Imported::Ended) => Self::EndedHere,
             Ok(Imported::Changed) => Self::ChangedHere,
             Ok(Imported::Revoked) => Self::Revoked,
-            Err(error) if error.is_temporary() => Self::Retry,
+            Err(error) if error.kind().status() >= 503 && !error.is_full() => Self::Retry,
             Err(_) => Self::Refused,
         }
-    }
-}
-
-async fn revoked_after(
-    store: &SessionStore,
-    index: Option<LogIndex>,
-) -> Result<RevokedUsers, Unwritten> {
-    let Some(index) = index else {
-        return Ok(RevokedUsers::default());
-    };
-    let revoked = store.revoked_after(index).await.map_err(unwritten)?;
-    let too_old = || {
-        let what = "the cluster has forgotten some revocations after read_after; read the sessions again, with a new position";
-        Unwritten::RefusedByAll(Problem::new(Kind::Conflict, what))
-    };
-    revoked.ok_or_else(too_old)
-}
-
-fn unwritten(error: StoreError) -> Unwritten {
-    if error.is_temporary() {
-        Unwritten::RefusedByAll(NotDone::NoLeader.into())
-    } else {
-        Unwritten::RefusedByAll(Problem::field(error.said()))
     }
 }
 

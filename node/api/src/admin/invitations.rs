@@ -7,10 +7,10 @@
 use crate::error::{Kind, Problem, problems};
 use crate::format::display::display;
 use crate::request::call::{Call, HandlerResult, about};
-use crate::request::handler::{ReadRequest, WriteRequest};
+use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
 use crate::request::position::WritePosition;
-use crate::request::scope::{ApiScope, ApiScopes};
-use crate::request::written::{AppliedWrite, Unwritten, still_there};
+use crate::service::scope::{ApiScope, ApiScopes};
+use crate::service::write::{AppliedWrite, still_there};
 use actix_web::HttpResponse;
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
 use curfew_base::dice;
@@ -85,8 +85,9 @@ impl WriteRequest for NewInvitation {
             life_ms: self.life_ms,
             by,
         };
-        let written = AppliedWrite::of(
-            call.propose_showing(Command::CreateInvitation(command.clone()), &secret)
+        let written = AppliedWrite::from_done(
+            call.service()
+                .propose(Command::CreateInvitation(command.clone()), Some(&secret))
                 .await?,
         )?;
         self.made = Some(made(command, written.index, call.shared.cluster.now()));
@@ -171,7 +172,10 @@ impl WriteRequest for RevokeInvitation {
     }
 
     async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        AppliedWrite::of(call.propose(Command::RevokeInvitation(self.0)).await?)
+        Ok(call
+            .service()
+            .write(Command::RevokeInvitation(self.0), None)
+            .await?)
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {

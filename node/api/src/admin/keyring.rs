@@ -5,9 +5,9 @@ use crate::error::{Problem, problems};
 use crate::format::display::{display, display_if_there};
 use crate::request::call::{Call, HandlerResult};
 use crate::request::confirm::{self, ConfirmLevel};
-use crate::request::handler::{ReadRequest, WriteRequest};
+use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
 use crate::request::position;
-use crate::request::written::{AppliedWrite, Unwritten};
+use crate::service::write::AppliedWrite;
 use actix_web::HttpResponse;
 use curfew_base::telemetry::names;
 use curfew_core::command::{Command, Outcome, Refusal, RotateSigningKey, WithdrawSigningKey};
@@ -126,11 +126,10 @@ impl WriteRequest for SigningKeyWithdrawal {
     }
 
     async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        let place = self.confirm.admit(&call.shared).await?;
-        if place.is_some() {
-            // The API key may have been revoked during the wait for a place.
-            call.check_key()?;
-        }
+        let place = call
+            .service()
+            .confirm_place(self.confirm.confirms())
+            .await?;
         let mut was_good = false;
         // If another request changes the keyring first, the next try withdraws this key. A key is
         // withdrawn only once.
@@ -175,14 +174,14 @@ async fn change(
             .successor()
             .await
             .map_err(Problem::from)?;
-        let done = call.propose(command(made)?).await?;
+        let done = call.service().propose(command(made)?, None).await?;
         if tries == TRIES_MAX
             || !matches!(done.outcome, Outcome::Refused(Refusal::KeyringChanged(_)))
         {
-            return AppliedWrite::of(done);
+            return Ok(AppliedWrite::from_done(done)?);
         }
         tries += 1;
-        call.catch_up().await?;
+        call.service().catch_up().await?;
     }
 }
 
@@ -229,7 +228,7 @@ fn changed(
     index: LogIndex,
     confirmed: Option<confirm::Confirmation>,
 ) -> HandlerResult {
-    let at = position::of(&call.shared, index)?;
+    let at = position::at(&call.shared, index)?;
     let keyring = KeyringShape::from_state(&call.shared.cluster.view().read());
     let elapsed_ms = call.shared.clock.boot().ms_since(call.started);
     let mut response = HttpResponse::Ok().json(KeyringChanged {

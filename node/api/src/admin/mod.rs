@@ -6,6 +6,7 @@
 
 pub(crate) mod activity;
 pub(crate) mod api_keys;
+pub(crate) mod applications;
 pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod cluster;

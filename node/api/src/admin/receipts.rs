@@ -4,8 +4,8 @@ use crate::error::{Kind, Problem};
 use crate::format::display::display;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::confirm::{Confirmation, NodeProgress};
-use crate::request::freshness::ReadConsistency;
-use crate::request::scope::ApiScope;
+use crate::service::consistency::ReadConsistency;
+use crate::service::scope::ApiScope;
 use actix_web::HttpResponse;
 use curfew_base::clock::wait::{self, Deadline};
 use curfew_core::domain::{
@@ -34,7 +34,7 @@ pub(crate) async fn show(call: Call) -> HandlerResult {
     })?;
     let level = ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::Local)?;
     let find = || {
-        level.decide(&call, |state, _| {
+        level.decide(call.service(), |state, _| {
             state
                 .receipt(position)
                 .cloned()

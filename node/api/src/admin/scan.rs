@@ -115,7 +115,7 @@ fn has_address(attributes: &str, wanted: IpAddr) -> bool {
         value.split('"').next()
     });
     values.any(is_wanted)
-        && Attributes::of(attributes)
+        && Attributes::parse(attributes)
             .ip_address()
             .is_some_and(is_wanted)
 }

@@ -5,8 +5,8 @@ use super::scan::{self, Scan};
 use crate::error::Problem;
 use crate::format::display::display;
 use crate::request::call::{Call, HandlerResult};
-use crate::request::freshness::ReadConsistency;
-use crate::request::scope::ApiScope;
+use crate::service::consistency::ReadConsistency;
+use crate::service::scope::ApiScope;
 use actix_web::HttpResponse;
 use curfew_core::domain::{CONSOLE_CLIENT_ID, Moment};
 use curfew_core::state::SessionCounts;
@@ -69,7 +69,7 @@ pub(crate) async fn search(mut call: Call) -> HandlerResult {
     }
     let level =
         ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::PreferStrict)?;
-    let now = level.ready(&call).await?;
+    let now = level.ready(call.service()).await?;
     let result = scan::run(&call, move |scan| {
         let ids = first_user_ids(scan, &text, limit + 1);
         let address = scan::address(&text).and_then(|address| count_address(scan, address, now));

@@ -2,9 +2,9 @@
 
 use crate::error::{Kind, Problem, problems};
 use crate::request::call::{Call, HandlerResult};
-use crate::request::handler::WriteRequest;
+use crate::request::handler::{Unwritten, WriteRequest};
 use crate::request::position;
-use crate::request::written::{AppliedWrite, Unwritten, still_there};
+use crate::service::write::{AppliedWrite, still_there};
 use actix_web::HttpResponse;
 use curfew_base::dice;
 use curfew_base::rewrap::{self, EncryptedCount};
@@ -80,12 +80,15 @@ impl KeyRewrap {
             self.rewrapped = command.wrapped.iter().map(|(kid, _)| kid.clone()).collect();
             if self.rewrapped.is_empty() {
                 let index = call.shared.cluster.applied();
-                call.note(index).await;
+                call.service().note(index).await;
                 return Ok(AppliedWrite::at(index));
             }
-            let done = call.propose(Command::RewrapSigningKeys(command)).await?;
+            let done = call
+                .service()
+                .propose(Command::RewrapSigningKeys(command), None)
+                .await?;
             if !matches!(done.outcome, Outcome::Refused(Refusal::KeyringChanged(_))) {
-                let written = AppliedWrite::of(done)?;
+                let written = AppliedWrite::from_done(done)?;
                 tracing::info!(
                     secret = hex(&secret_id),
                     keys = self.rewrapped.len(),
@@ -95,9 +98,9 @@ impl KeyRewrap {
                 return Ok(written);
             }
         }
-        Err(Unwritten::RefusedByAll(problems::refused(
-            Refusal::KeyringChanged(0),
-        )))
+        Err(problems::refused(Refusal::KeyringChanged(0))
+            .for_good()
+            .into())
     }
 
     /// Proposes one entry after the other, until this node finds no more values of this kind.
@@ -166,8 +169,7 @@ impl WriteRequest for KeyRewrap {
             }
             Ok(())
         };
-        rest.await
-            .map_err(|problem| Unwritten::RefusedByAll(stopped(&problem)))?;
+        rest.await.map_err(|problem| stopped(&problem).for_good())?;
         Ok(written)
     }
 
@@ -192,7 +194,7 @@ impl WriteRequest for KeyRewrap {
             .collect();
         let (index, secret_id, rewrapped) =
             (written.noted(), hex(&secret_id), self.rewrapped.clone());
-        let at = position::of(&call.shared, index)?;
+        let at = position::at(&call.shared, index)?;
         let mut response = HttpResponse::Ok().json(Rewrapped {
             secret_id,
             kids,

@@ -6,11 +6,12 @@ use crate::error::Problem;
 use crate::format::cursor::List;
 use crate::format::page::{cut, page};
 use crate::request::call::{Call, HandlerResult};
-use crate::request::freshness::ReadConsistency;
 use crate::request::handler::ReadRequest;
-use crate::request::scope::ApiScope;
+use crate::service::consistency::ReadConsistency;
+use crate::service::find;
+use crate::service::scope::ApiScope;
 use crate::sessions::device::{FoundDevice, SessionDevice};
-use crate::sessions::{find, input};
+use crate::sessions::input;
 use actix_web::HttpResponse;
 use curfew_core::domain::{LogIndex, Moment, Session, SessionId, SessionStatus};
 use curfew_core::state::{SessionCounts, State};
@@ -41,12 +42,12 @@ impl ReadRequest for ShowDevice {
     }
 
     fn decide(&self, call: &Call, state: &State, now: Moment) -> Result<FoundDevice, Problem> {
-        let found = find::by_id(state, &call.caller, self.0, now)?;
-        Ok(FoundDevice::of(state, found.session, now))
+        let found = call.service().session(state, self.0, now)?;
+        Ok(FoundDevice::new(state, found.session, now))
     }
 
     fn answer(&self, _: &Call, found: FoundDevice) -> HandlerResult {
-        let session = SessionDevice::of(&found);
+        let session = SessionDevice::new(&found);
         Ok(HttpResponse::Ok().json(DeviceAnswer { session }))
     }
 }
@@ -93,7 +94,7 @@ pub(crate) async fn list(call: Call) -> HandlerResult {
         wants_active,
         limit,
         below: cursor.unwrap_or(LogIndex::MAX),
-        now: level.ready(&call).await?,
+        now: level.ready(call.service()).await?,
         found: Vec::new(),
         counts: SessionCounts::default(),
     };
@@ -107,7 +108,7 @@ pub(crate) async fn list(call: Call) -> HandlerResult {
     };
     let next_cursor = cut(&mut found, limit, List::NewestSessions, |it| it.session.rev);
     Ok(HttpResponse::Ok().json(DevicePage {
-        sessions: found.iter().map(SessionDevice::of).collect(),
+        sessions: found.iter().map(SessionDevice::new).collect(),
         next_cursor,
         active_sessions: counts.active,
         ended_sessions: counts.ended,
@@ -173,7 +174,7 @@ impl Listing {
     fn offer(&mut self, state: &State, session: Arc<Session>) {
         let is_active = || state.session_status(&session, self.now) == SessionStatus::Active;
         if !self.is_full() && session.rev < self.below && is_active() == self.wants_active {
-            self.found.push(FoundDevice::of(state, session, self.now));
+            self.found.push(FoundDevice::new(state, session, self.now));
         }
     }
 }

@@ -8,16 +8,16 @@ use super::secrets::SecretHolder;
 use crate::error::{Kind, Problem};
 use crate::format::display::display_if_there;
 use crate::request::call::{Call, HandlerResult};
-use crate::request::handler::WriteRequest;
+use crate::request::handler::{Unwritten, WriteRequest};
 use crate::request::position;
-use crate::request::scope::{ApiScope, ApiScopes};
-use crate::request::written::{AppliedWrite, Unwritten, still_there};
+use crate::service::scope::{ApiScope, ApiScopes};
+use crate::service::write::{AppliedWrite, still_there};
 use actix_web::HttpResponse;
 use curfew_base::secret::hex;
 use curfew_base::telemetry::names;
 use curfew_base::tokens::first_keyring;
 use curfew_base::{dice, rewrap};
-use curfew_consensus::propose::{NotDone, ProposeError};
+use curfew_consensus::propose::NotDone;
 use curfew_consensus::raft::Holders;
 use curfew_core::command::{Command, EndStolen, GivenAway, GivenAwayCounts, LISTED_MAX};
 use curfew_core::domain::{
@@ -200,12 +200,8 @@ impl WriteRequest for ReplaceSecret {
             api_key_filler,
             given_away,
         };
-        let proposed = cluster.propose_keyed(
-            dice::command_id(),
-            Command::EndStolen(command),
-            call.keyed(),
-        );
-        let written = AppliedWrite::of(proposed.await.map_err(not_replaced)?)?;
+        let proposed = call.service().propose(Command::EndStolen(command), None);
+        let written = AppliedWrite::from_done(proposed.await.map_err(not_replaced)?)?;
         tracing::warn!(secret = hex(&secret_id), index = written.index, by = %call.caller.name(), "audit: replaced the leaked cluster secret, the signing keys and the root API key");
         Ok(written)
     }
@@ -243,7 +239,7 @@ impl ReplaceSecret {
             metrics::counter!(names::KEYS_WITHDRAWN_TOTAL).increment(done.ended.signing_keys);
         }
         let given_away = done.map_or(self.given_away, |done| done.given_away);
-        let at = position::of(&call.shared, index)?;
+        let at = position::at(&call.shared, index)?;
         let mut response = HttpResponse::Ok().json(SecretReplaced {
             secret_id: hex(&call.shared.secrets.first_id()),
             replaced_at: done.map(|done| done.at),
@@ -314,9 +310,10 @@ async fn given_away(call: &Call) -> Result<Option<GivenAway>, Problem> {
     .await
 }
 
-fn not_replaced(error: ProposeError) -> Problem {
-    if error != ProposeError::NotDone(NotDone::MixedReleases) {
-        return error.into();
+fn not_replaced(problem: Problem) -> Problem {
+    // Before `apply`, only a member of an earlier release causes a conflict.
+    if problem.kind() != Kind::Conflict {
+        return problem;
     }
     Problem::new(
         Kind::Conflict,

@@ -1,5 +1,6 @@
 //! A server on one socket. It limits its connections and closes idle ones.
 
+use super::awake::watch_this_thread;
 use super::connections::{Connections, IdleRule, InRequest, ROUND};
 use super::tls::{ListenerTls, PlainClients, TlsServer};
 use actix_http::{HttpService, KeepAlive, Protocol, Request};
@@ -158,6 +159,10 @@ impl ServerSocket {
             Box::pin(async move { signal.notified().await })
         }));
         let new_service = serving(connections.clone(), stopping);
+        let new_service = move || {
+            watch_this_thread();
+            new_service()
+        };
         let server = server.listen(self.name, self.socket, new_service)?.run();
         let handle = server.handle();
         actix_web::rt::spawn(server);

@@ -8,22 +8,14 @@ use crate::error::{Kind, Problem};
 use crate::format::display::display_if_there;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::console_cookie;
-use crate::request::handler::WriteRequest;
-use crate::request::written::{AppliedWrite, Unwritten};
+use crate::request::handler::{Unwritten, WriteRequest};
+use crate::service::write::AppliedWrite;
 use actix_web::HttpResponse;
 use actix_web::http::header::SET_COOKIE;
-use curfew_base::dice;
-use curfew_base::telemetry::names;
 use curfew_base::tokens::SessionToken;
-use curfew_core::command::{Revoke, Selector, Start};
-use curfew_core::domain::{ApiKeyId, CONSOLE_CLIENT_ID};
+use curfew_core::domain::ApiKeyId;
 use schemars::JsonSchema;
 use serde::Serialize;
-
-/// How long a session of the console lives, milliseconds.
-const TTL_MS: u64 = 8 * 60 * 60 * 1_000;
-/// After how long without a request it ends, milliseconds.
-const IDLE_TIMEOUT_MS: u64 = 30 * 60 * 1_000;
 
 /// The API key of the caller, for the console.
 #[derive(Serialize, JsonSchema)]
@@ -69,43 +61,7 @@ impl WriteRequest for SignIn {
     }
 
     async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        let key = call
-            .caller
-            .presented
-            .ok_or_else(console_cookie::signed_out)?;
-        let policy = call.shared.cluster.view().read().policy().clone();
-        let token = SessionToken::standing_for(dice::bytes(), &key);
-        let start = Start {
-            session_id: dice::session_id(),
-            token: token.hash(),
-            user_id: Some(console_cookie::user_id(call.caller.api_key())),
-            client_id: CONSOLE_CLIENT_ID.to_owned(),
-            ttl_ms: Some(TTL_MS.min(policy.session_ttl_max_ms)),
-            idle_timeout_ms: Some(
-                policy
-                    .idle_timeout_max_ms
-                    .map_or(IDLE_TIMEOUT_MS, |max| max.min(IDLE_TIMEOUT_MS)),
-            ),
-            attributes: "{}".to_owned(),
-            claims: "{}".to_owned(),
-            factors: Vec::new(),
-            audience: vec!["curfew-console".to_owned()],
-            own_token: false,
-            visitor: None,
-            data: None,
-            actor: None,
-        };
-        call.selects(Some(format!("session_id {}", start.session_id)), None);
-        let shown = token.into_bytes();
-        let done = call
-            .shared
-            .actors
-            .start(start, call.keyed_showing(&shown))
-            .await
-            .map_err(Problem::from)?;
-        let written = AppliedWrite::of(done)?.showing(Some(shown));
-        metrics::counter!(names::SESSIONS_STARTED_TOTAL).increment(1);
-        Ok(written)
+        Ok(call.service().open_console().await?)
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
@@ -125,24 +81,7 @@ impl WriteRequest for SignOut {
     }
 
     async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        let token = call.console().ok_or_else(|| {
-            Problem::new(
-                Kind::InvalidRequest,
-                "this request has no cookie of a console, so there is nothing to end",
-            )
-        })?;
-        let revoke = Revoke {
-            selector: Selector::Token(token.hash()),
-            reason: Some("signed out".to_owned()),
-            by: call.caller.name().to_owned(),
-        };
-        AppliedWrite::of(
-            call.shared
-                .actors
-                .end(revoke, call.keyed())
-                .await
-                .map_err(Problem::from)?,
-        )
+        Ok(call.service().close_console().await?)
     }
 
     async fn answer(&self, call: &Call, _: AppliedWrite) -> HandlerResult {

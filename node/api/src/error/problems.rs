@@ -4,7 +4,7 @@
 //! This module chooses the [`Kind`]. Only `error` knows the HTTP status of a kind.
 
 use crate::actors::ActError;
-use crate::error::{Kind, Problem};
+use crate::error::{Kind, Problem, RefusedBy};
 use curfew_base::clock::ACCEPT_COMMAND;
 use curfew_base::tokens::{MINTED_MAX_BYTES, MintError};
 use curfew_consensus::feed::{AckError, SubscribeError};
@@ -54,6 +54,7 @@ impl From<NotDone> for Problem {
                     ),
                 )
             }
+            NotDone::TooOld => too_old(),
             NotDone::Draining => Self::new(
                 Kind::Draining,
                 "this node is shutting down; nothing was done. Ask another node",
@@ -307,6 +308,25 @@ pub(crate) fn not_formed() -> Problem {
 /// The error for a command that was refused when it was applied. An unknown session is 404, an
 /// ended one 409.
 pub(crate) fn refused(refusal: Refusal) -> Problem {
+    let refused = match refusal {
+        Refusal::Overloaded(_) => Some(RefusedBy::Capacity),
+        Refusal::Taken(()) => Some(RefusedBy::Token),
+        _ => None,
+    };
+    Problem {
+        refused,
+        ..described(refusal)
+    }
+}
+
+fn too_old() -> Problem {
+    Problem::new(
+        Kind::Overloaded,
+        "the write took too long to reach the log; nothing was done. Retry",
+    )
+}
+
+fn described(refusal: Refusal) -> Problem {
     match refusal {
         Refusal::SessionNotFound(()) => Problem::new(
             Kind::UnknownSession,
@@ -319,7 +339,9 @@ pub(crate) fn refused(refusal: Refusal) -> Problem {
         ),
         Refusal::SessionLimit(max) => Problem::new(
             Kind::SessionLimit,
-            format!("the user has {max} active sessions, the policy's limit; end one first"),
+            format!(
+                "the user has {max} active sessions, the most that sessions_per_user_max allows; end one first"
+            ),
         ),
         Refusal::Overloaded(StateLimit::SessionBytes) => Problem::new(
             Kind::Overloaded,
@@ -342,9 +364,19 @@ pub(crate) fn refused(refusal: Refusal) -> Problem {
             Kind::Overloaded,
             format!("the limit {bound} is reached; nothing was done. Retry later"),
         ),
-        Refusal::CommandTooOld(()) => Problem::new(
-            Kind::Overloaded,
-            "the write took too long to reach the log; nothing was done. Retry",
+        Refusal::CommandTooOld(()) => too_old(),
+        Refusal::UnknownApplication(()) => Problem::new(
+            Kind::UnknownApplication,
+            "there is no such application; `curfew applications list` shows those that were added",
+        ),
+        Refusal::ApplicationExists(()) => Problem::new(
+            Kind::Conflict,
+            "an application has this name already; for another API key of it, run `curfew api-keys create` with --application",
+        ),
+        Refusal::AudienceTaken(()) => audience_taken(),
+        Refusal::ApplicationHasApiKeys(()) => Problem::new(
+            Kind::Conflict,
+            "the application still has API keys; revoke them first",
         ),
         Refusal::WrongPhase(()) => not_formed(),
         Refusal::AboveCap(cap) => Problem::new(
@@ -398,6 +430,14 @@ pub(crate) fn refused(refusal: Refusal) -> Problem {
             "the generated id or token is already in use; nothing was done. Retry",
         ),
     }
+}
+
+/// The error for an audience that cannot be that of a new application.
+pub(crate) fn audience_taken() -> Problem {
+    Problem::new(
+        Kind::Conflict,
+        "other sessions have this audience, so their services would accept the application's JWTs; choose another audience",
+    )
 }
 
 /// The error for an `Idempotency-Key` that was used with another body or query.

@@ -1,6 +1,7 @@
 //! Entity tags: what `If-Match` and `If-None-Match` ask for (RFC 9110, sections 8.8.3 and 13.1).
 
-use crate::error::{Kind, Problem};
+pub(crate) use super::versions::Expected;
+use crate::error::Problem;
 use actix_web::http::header::{HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH};
 
 /// The tag of a version.
@@ -8,16 +9,7 @@ pub(crate) fn of_version(version: u64) -> String {
     format!("\"{version}\"")
 }
 
-/// The versions that `If-Match` allows; `None` allows every version.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Expected(Option<Vec<u64>>);
-
 impl Expected {
-    /// Only this version.
-    pub(crate) fn only(version: u64) -> Self {
-        Self(Some(vec![version]))
-    }
-
     /// Reads `If-Match`. Weak tags, and tags that this release never sends, match no version.
     ///
     /// # Errors
@@ -54,35 +46,6 @@ impl Expected {
                 "If-None-Match must be *, without If-Match; to replace a version, send it in If-Match",
             ))
         }
-    }
-
-    /// Whether the caller named versions.
-    pub(crate) fn is_given(&self) -> bool {
-        self.0.is_some()
-    }
-
-    /// Whether this version may be changed.
-    pub(crate) fn allows(&self, version: u64) -> bool {
-        self.0
-            .as_ref()
-            .is_none_or(|versions| versions.contains(&version))
-    }
-
-    /// The refusal when `what`, such as a session, has another version than the caller allows.
-    pub(crate) fn mismatch(&self, what: &str, version: u64) -> Problem {
-        let detail = if self.0.as_ref().is_some_and(Vec::is_empty) {
-            format!(
-                "If-Match has no tag that can match, because weak tags never do; send the version of the {what} in quotes, such as \"{version}\""
-            )
-        } else {
-            format!("the {what} has version {version}; read it again, then retry")
-        };
-        Problem::new(Kind::VersionMismatch, detail)
-    }
-
-    /// Whether the caller has seen a later version.
-    pub(crate) fn is_ahead_of(&self, version: u64) -> bool {
-        self.0.iter().flatten().any(|seen| *seen > version)
     }
 }
 

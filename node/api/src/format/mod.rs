@@ -9,3 +9,4 @@ pub(crate) mod header;
 pub(crate) mod json;
 pub(crate) mod page;
 pub(crate) mod query;
+pub(crate) mod versions;

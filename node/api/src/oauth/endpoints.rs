@@ -5,21 +5,17 @@
 //! application in their audience. These routes neither issue a token nor extend its life.
 
 use crate::error::{Kind, Problem, problems};
-use crate::request::call::{Call, Caller, HandlerResult, about};
+use crate::request::call::{Call, HandlerResult, about};
 use crate::request::context::ApiContext;
-use crate::request::freshness::ReadConsistency;
-use crate::request::handler::WriteRequest;
-use crate::request::written::{AppliedWrite, FoundSession, Unwritten};
-use crate::sessions::credential::{
-    AcceptedSession, SessionCredential, VerifiedCredential, accept_unexpired, must_speak_of,
-};
+use crate::request::handler::{Unwritten, WriteRequest};
+use crate::service::caller::Access;
+use crate::service::consistency::ReadConsistency;
+use crate::service::credential::{AcceptedSession, VerifiedCredential};
+use crate::service::write::AppliedWrite;
 use actix_web::HttpResponse;
 use actix_web::http::header::CACHE_CONTROL;
-use curfew_base::telemetry::names;
 use curfew_base::tokens::{Mint, said_of};
-use curfew_core::command::{Revoke, Selector};
-use curfew_core::domain::{Alg, Moment, Session, SessionStatus};
-use curfew_core::state::State;
+use curfew_core::domain::Alg;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -77,11 +73,12 @@ pub(crate) async fn metadata(call: Call) -> HandlerResult {
 pub(crate) async fn introspect(mut call: Call) -> HandlerResult {
     let level = ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::Local)?;
     let token = token(&mut call).await?;
-    let (accepted, presented) = match accept_unexpired(&call, level, &token).await {
-        // A visitor has not logged in, so the credential proves nothing.
-        Ok((accepted, _)) if accepted.session.user_id.is_none() => return Ok(inactive()),
-        Ok(found) if is_for(&call.caller, &found.0.session) => found,
-        Ok(_) => return Ok(inactive()),
+    let (accepted, presented) = match call
+        .service()
+        .check_login(Access::OAuth, level, &token)
+        .await
+    {
+        Ok(found) => found,
         Err(problem) if problem.kind().status() == 401 => return Ok(inactive()),
         Err(problem) => return Err(problem),
     };
@@ -146,34 +143,8 @@ impl WriteRequest for RevokeToken {
     }
 
     async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        let Some(FoundSession { session, status }) = session_of(call, &self.0).await? else {
-            return Err(inactive().into());
-        };
-        call.selects(Some(format!("session_id {}", session.id)), None);
-        if !is_for(&call.caller, &session) {
-            return Err(Problem::new(
-                Kind::ForeignToken,
-                "the session belongs to another application; use an API key of that application",
-            )
-            .into());
-        }
-        if status != SessionStatus::Active {
-            return Err(inactive().into());
-        }
-        let revoke = Revoke {
-            selector: Selector::SessionId(session.id),
-            reason: None,
-            by: call.caller.name().to_owned(),
-        };
-        let written = AppliedWrite::of(
-            call.shared
-                .actors
-                .end(revoke, call.keyed())
-                .await
-                .map_err(Problem::from)?,
-        )?;
-        metrics::counter!(names::SESSIONS_REVOKED_TOTAL).increment(written.count.unwrap_or(0));
-        Ok(written.with_session(FoundSession { session, status }, Moment::default()))
+        let written = call.service().end_credential(&self.0).await?;
+        written.ok_or_else(|| inactive().into())
     }
 
     async fn answer(&self, _: &Call, written: AppliedWrite) -> HandlerResult {
@@ -192,49 +163,10 @@ async fn token(call: &mut Call) -> Result<String, Problem> {
         .ok_or_else(|| Problem::new(Kind::InvalidRequest, "the form must have the field token"))
 }
 
-/// Whether the caller's application started the session, or is in its audience. The root key may
-/// see every session.
-fn is_for(caller: &Caller, session: &Session) -> bool {
-    let application = caller.application();
-    caller.is_root()
-        || session.client_id == application
-        || session
-            .audience
-            .iter()
-            .any(|audience| audience == application)
-}
-
 fn inactive() -> HttpResponse {
     HttpResponse::Ok().json(Introspected {
         active: false,
         token_type: None,
         said: Map::new(),
     })
-}
-
-/// The session of a credential, active or not, as of all writes acknowledged before; `None` if no
-/// stored session has it.
-///
-/// # Errors
-/// When no majority answers.
-async fn session_of(call: &Call, text: &str) -> Result<Option<FoundSession>, Problem> {
-    let presented = match SessionCredential::read(text) {
-        Ok(credential) => credential.open(&call.shared).await,
-        Err(problem) => Err(problem),
-    };
-    let presented = match presented {
-        Ok(presented) => presented,
-        Err(problem) if problem.kind() == Kind::TokenInvalid => return Ok(None),
-        Err(problem) => return Err(problem),
-    };
-    let find = |state: &State, now| {
-        let session = match &presented {
-            VerifiedCredential::Token(token) => state.session_by_token(token),
-            VerifiedCredential::Jwt(verified) => state
-                .session(&verified.sid())
-                .filter(|session| must_speak_of(verified, session).is_ok()),
-        };
-        Ok(session.map(|session| FoundSession::of(state, session, now)))
-    };
-    ReadConsistency::Strict.decide(call, find).await
 }

@@ -3,7 +3,7 @@
 use crate::error::{Kind, Problem};
 use crate::format::etag;
 use crate::request::call::{Call, HandlerResult};
-use crate::sessions::jwt;
+use crate::service::jwt;
 use actix_web::HttpResponse;
 use actix_web::http::header::{
     ACCEPT, ACCESS_CONTROL_ALLOW_ORIGIN, CACHE_CONTROL, ETAG, HeaderMap, VARY,

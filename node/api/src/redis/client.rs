@@ -1,22 +1,26 @@
 //! The state of one connection: its API key, its version of the protocol, and its transaction.
 
-use super::commands::call::{CommandCall, CommandReply};
+use super::commands::call::{CommandCall, CommandReply, TOGETHER_MAX};
 use super::commands::table::{Command, is_for_others};
-use super::commands::values;
 use super::error::{CommandError, CommandResult};
 use super::limits::RequestLimits;
 use super::login::Login;
-use super::node::RedisNode;
 use super::reply::{ProtocolVersion, Reply};
 use super::request::Words;
 use super::together::WaitingCommand;
-use super::transaction::{Transaction, WatchedKeys, lifetime_of_both};
-use crate::request::call::Caller;
-use crate::store::{KeysRead, Lifetime};
+use super::transaction::Transaction;
+use crate::service::arrival::Arrival;
+use crate::service::audit::AuditNote;
+use crate::service::call::ServiceCall;
+use crate::service::caller::Caller;
+use crate::service::node::Service;
+use crate::service::stored::{KeysRead, StoredSessions, WatchedKeys};
 use bytes::Bytes;
-use curfew_base::clock::Clock;
+use curfew_base::clock::{BootTime, Clock};
 use futures::future::join_all;
+use std::cell::RefCell;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 /// The longest name of a command, bytes.
 const NAME_MAX_BYTES: usize = 24;
@@ -27,32 +31,42 @@ pub(crate) struct Client {
     pub(super) name: Bytes,
     pub(crate) version: ProtocolVersion,
     pub(super) login: Option<Login>,
-    read: KeysRead,
-    pub(super) transaction: Option<Transaction>,
-    pub(super) watched: WatchedKeys,
+    read: RefCell<KeysRead>,
+    pub(crate) arrival: Arrival,
+    transaction: Option<Transaction>,
+    watched: WatchedKeys,
     /// Whether the client has sent `QUIT`.
     pub(crate) has_quit: bool,
 }
 
-/// A command that was answered, for the metrics.
+/// A command that was answered.
 pub(crate) struct Answered {
     /// The name in capital letters, or `other`.
     pub(crate) command: &'static str,
     pub(crate) reply: CommandReply,
     pub(crate) elapsed_us: u64,
+    pub(crate) audit: AuditNote,
+}
+
+impl Answered {
+    /// Whether the command may or may not have been done.
+    pub(crate) fn is_unknown(&self) -> bool {
+        self.reply.as_ref().is_err_and(CommandError::is_unknown)
+    }
 }
 
 impl Client {
-    pub(crate) fn new(id: i64, address: Option<IpAddr>) -> Self {
+    pub(crate) fn new(id: i64, address: Option<IpAddr>, since: BootTime) -> Self {
         Self {
             id,
             address,
             name: Bytes::new(),
             version: ProtocolVersion::default(),
             login: None,
-            read: KeysRead::default(),
+            read: RefCell::default(),
+            arrival: Arrival::new(since),
             transaction: None,
-            watched: WatchedKeys::new(),
+            watched: WatchedKeys::default(),
             has_quit: false,
         }
     }
@@ -75,8 +89,8 @@ impl Client {
     }
 
     /// Finds the caller again, so that a revoked or expired API key ends at once. To be called for
-    /// each packet, and after each wait for other nodes.
-    pub(crate) fn check_key(&mut self, node: &RedisNode) {
+    /// each packet.
+    pub(crate) fn check_key(&mut self, node: &Service) {
         self.login = self.login.take().and_then(|login| login.again(node));
     }
 
@@ -90,78 +104,73 @@ impl Client {
 
     /// Runs commands for different sessions at the same time.
     pub(crate) async fn answer_together(
-        &mut self,
-        node: &RedisNode,
+        &self,
+        node: &Arc<Service>,
         waiting: &[WaitingCommand],
     ) -> Vec<Answered> {
-        let clock = &node.shared.clock;
-        let started = clock.boot();
-        let answered = |waiting: &WaitingCommand, reply| Answered {
-            command: waiting.command.name,
-            reply,
-            elapsed_us: clock.boot().us_since(started),
-        };
-        if let [one] = waiting {
-            let reply = self.run_now(node, one.command, one.words.words()).await;
-            return vec![answered(one, reply)];
-        }
-        let this = &*self;
+        let started = node.clock.boot();
         let running = waiting.iter().map(async |one| {
-            // The order of reads and writes says nothing about a connection that many users share.
-            let mut read = KeysRead::default();
-            let call = this.call(node, one.words.words(), &mut read);
-            let reply = match call {
-                Ok(call) => one.command.run(call).await,
-                Err(error) => Err(error),
+            let audit = AuditNote::default();
+            let run = async {
+                let mut store = self.store(node, &audit)?;
+                // The order of reads and writes says nothing about a connection that many users share.
+                store.read.take_if(|_| waiting.len() > 1);
+                let words = one.words.words();
+                one.command.run(CommandCall { store, words }).await
             };
-            answered(one, reply)
+            Answered {
+                command: one.command.name,
+                reply: run.await,
+                elapsed_us: node.clock.boot().us_since(started),
+                audit,
+            }
         });
-        let mut all = join_all(running).await;
-        self.check_key(node);
-        if !self.is_known() {
-            all.iter_mut()
-                .for_each(|one| one.reply = Err(CommandError::NO_AUTH));
-        }
-        all
+        let answered = join_all(running).await;
+        self.arrival.note_progress(started, node.clock.boot());
+        answered
     }
 
     /// Runs a command.
     pub(crate) async fn answer(
         &mut self,
-        node: Option<&RedisNode>,
+        node: Option<&Arc<Service>>,
         clock: &Clock,
         words: Words<'_>,
     ) -> Answered {
-        let started = clock.boot();
+        let (started, audit) = (clock.boot(), AuditNote::default());
         let mut capitals = [0; NAME_MAX_BYTES];
         let name = in_capitals(words.name(), &mut capitals);
         let (command, reply) = match name {
             "QUIT" => ("QUIT", self.quit()),
-            "AUTH" => ("AUTH", self.auth(node, words).await),
-            "HELLO" => ("HELLO", self.hello(node, words).await),
+            "AUTH" => ("AUTH", self.auth(node.map(Arc::as_ref), words).await),
+            "HELLO" => ("HELLO", self.hello(node.map(Arc::as_ref), words).await),
             "RESET" => ("RESET", self.reset()),
             "MULTI" => ("MULTI", self.begin()),
             "DISCARD" => ("DISCARD", self.discard()),
-            "EXEC" => ("EXEC", self.exec(node).await),
-            "WATCH" => ("WATCH", self.watch(node, words).await),
+            "EXEC" => ("EXEC", self.exec(node, &audit).await),
+            "WATCH" => ("WATCH", self.watch(node, &audit, words).await),
             "UNWATCH" => ("UNWATCH", self.unwatch()),
             "CLIENT" => ("CLIENT", self.client(words)),
             _ => {
                 let command = Command::find(name);
-                let reply = self.run(node, command, name, words).await;
+                let reply = self.run(node, &audit, command, name, words).await;
                 (command.map_or("other", |command| command.name), reply)
             }
         };
+        let now = clock.boot();
+        self.arrival.note_progress(started, now);
         Answered {
             command,
             reply,
-            elapsed_us: clock.boot().us_since(started),
+            elapsed_us: now.us_since(started),
+            audit,
         }
     }
 
     async fn run(
         &mut self,
-        node: Option<&RedisNode>,
+        node: Option<&Arc<Service>>,
+        audit: &AuditNote,
         command: Option<&'static Command>,
         name: &str,
         words: Words<'_>,
@@ -178,49 +187,28 @@ impl Client {
             (Some(command), None) => Ok(command),
         };
         let Some(transaction) = &mut self.transaction else {
-            return self.run_now(node, checked?, words).await;
+            let store = self.store(node, audit)?;
+            return checked?.run(CommandCall { store, words }).await;
         };
         let queued = checked.and_then(|command| transaction.add(command, words, value_max_bytes));
         transaction.is_broken |= queued.is_err();
         queued.map(|()| Reply::Status("QUEUED"))
     }
 
-    async fn run_now(
-        &mut self,
-        node: &RedisNode,
-        command: &Command,
-        words: Words<'_>,
-    ) -> CommandReply {
-        let mut read = std::mem::take(&mut self.read);
-        let reply = match self.call(node, words, &mut read) {
-            Ok(call) => command.run(call).await,
-            Err(error) => Err(error),
-        };
-        self.read = read;
-        if command.scope.is_some() {
-            // The command has waited for other nodes, which may have revoked the key.
-            self.check_key(node);
-            if !self.is_known() {
-                return Err(CommandError::NO_AUTH);
-            }
-        }
-        reply
-    }
-
-    pub(super) fn call<'a>(
+    /// The sessions, as this connection sees them.
+    fn store<'a>(
         &'a self,
-        node: &'a RedisNode,
-        words: Words<'a>,
-        read: &'a mut KeysRead,
-    ) -> CommandResult<CommandCall<'a>> {
-        let login = self.login.as_ref().ok_or(CommandError::NO_AUTH)?;
-        Ok(CommandCall {
-            shared: &node.shared,
-            store: &node.store,
-            caller: &login.caller,
-            read,
-            words,
-        })
+        node: &'a Arc<Service>,
+        audit: &'a AuditNote,
+    ) -> CommandResult<StoredSessions<'a>> {
+        let call = ServiceCall {
+            service: node,
+            caller: self.caller().ok_or(CommandError::NO_AUTH)?,
+            arrival: &self.arrival,
+            idempotency: None,
+            audit,
+        };
+        Ok(call.stored(Some(&self.read)))
     }
 
     fn quit(&mut self) -> CommandReply {
@@ -230,7 +218,7 @@ impl Client {
 
     /// `RESET`: the connection is as if it were new.
     fn reset(&mut self) -> CommandReply {
-        *self = Self::new(self.id, self.address);
+        *self = Self::new(self.id, self.address, self.arrival.since());
         Ok(Reply::Status("RESET"))
     }
 
@@ -247,12 +235,12 @@ impl Client {
 
     fn discard(&mut self) -> CommandReply {
         let discarded = self.transaction.take();
-        self.watched.clear();
+        self.watched = WatchedKeys::default();
         let without = CommandError::new("ERR DISCARD without MULTI");
         discarded.map(|_| Reply::OK).ok_or(without)
     }
 
-    async fn exec(&mut self, node: Option<&RedisNode>) -> CommandReply {
+    async fn exec(&mut self, node: Option<&Arc<Service>>, audit: &AuditNote) -> CommandReply {
         let node = node.ok_or(CommandError::STARTING)?;
         let transaction = self
             .transaction
@@ -264,48 +252,38 @@ impl Client {
                 "EXECABORT Transaction discarded because of previous errors.",
             ));
         }
-        if self.has_changed(node, &watched).await? {
-            return Ok(Reply::NilArray);
-        }
-        let (mut replies, mut rest) = (Vec::new(), transaction.commands.as_slice());
-        while let [first, others @ ..] = rest {
-            rest = others;
-            let (words, now) = (first.words.words(), node.shared.cluster.now());
-            let next = others.first();
-            let lifetime = next.and_then(|second| lifetime_of_both(first, second, now));
-            let reply = match lifetime {
-                None => self.run_now(node, first.command, words).await,
-                Some(lifetime) => {
-                    rest = &others[1..];
-                    let stored = self.store_for(node, words, lifetime).await;
-                    replies.push(reply_of(stored));
-                    // The answer to the second command. If the first one failed, there is no key.
-                    Ok(matches!(replies.last(), Some(&Reply::OK)).into())
-                }
-            };
-            replies.push(reply_of(reply));
-        }
-        Ok(Reply::Array(replies))
+        transaction.run(self.store(node, audit)?, &watched).await
     }
 
-    async fn store_for(
+    /// `WATCH key ..`: the next transaction runs only if these sessions have not changed.
+    async fn watch(
         &mut self,
-        node: &RedisNode,
+        node: Option<&Arc<Service>>,
+        audit: &AuditNote,
         words: Words<'_>,
-        lifetime: Lifetime,
     ) -> CommandReply {
-        let mut read = std::mem::take(&mut self.read);
-        let stored = match self.call(node, words, &mut read) {
-            Ok(call) => values::store_with(call, lifetime).await,
-            Err(error) => Err(error),
-        };
-        self.read = read;
-        stored
+        let store = self.store(node.ok_or(CommandError::STARTING)?, audit)?;
+        if self.transaction.is_some() {
+            return Err(CommandError::new("ERR WATCH inside MULTI is not allowed"));
+        }
+        if words.len() < 2 {
+            return Err(CommandError::wrong_number("watch"));
+        }
+        if words.refused().is_some() || self.watched.len() + words.len() > TOGETHER_MAX {
+            return Err(CommandError::new(format!(
+                "ERR WATCH takes fewer than {TOGETHER_MAX} keys of sessions"
+            )));
+        }
+        let keys: Vec<_> = words.from(1).collect();
+        self.watched = store.watch(&keys, self.watched.clone()).await?;
+        Ok(Reply::OK)
     }
-}
 
-fn reply_of(reply: CommandReply) -> Reply {
-    reply.unwrap_or_else(Reply::Error)
+    fn unwatch(&mut self) -> CommandReply {
+        self.caller().ok_or(CommandError::NO_AUTH)?;
+        self.watched = WatchedKeys::default();
+        Ok(Reply::OK)
+    }
 }
 
 /// The name in capital letters; empty if no command has such a name.

@@ -1,32 +1,45 @@
 //! Serves one connection: reads its commands, runs them in order, and writes the answers.
 
-use super::audit;
 use super::client::{Answered, Client};
 use super::error::CommandError;
 use super::metrics;
-use super::node::RedisNode;
 use super::reply::Reply;
 use super::request::{ProtocolError, RequestReader};
 use super::together::Together;
+use crate::connection::awake::earliest_arrival;
 use crate::connection::connections::InRequest;
 use crate::connection::refusal::{http_refusal, refuse};
+use crate::service::audit::EndedCall;
+use crate::service::node::Service;
 use bytes::BytesMut;
-use curfew_base::clock::Clock;
+use curfew_base::clock::{BootTime, Clock};
 use futures::FutureExt as _;
+use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::task::coop::{consume_budget, unconstrained};
 
 /// How much memory an idle connection keeps for its answers, bytes.
 const KEPT_BYTES: usize = 16 * 1024;
 /// Answers are sent when they have this many bytes, even if more commands have arrived.
 const SENT_TOGETHER_BYTES: usize = 64 * 1024;
 
+/// How much is read at once to get to the end of what has waited, bytes.
+const DRAINED_MAX_BYTES: usize = 1024 * 1024;
+
+/// Why a connection cannot go on.
+enum ConnectionEnd {
+    Protocol(ProtocolError),
+    /// A write may or may not have been done. Every error would tell the client that it was not.
+    OutcomeUnknown,
+}
+
 /// What all connections of the listener share.
 pub(crate) struct RedisService {
     /// Empty until the node is complete.
-    pub(crate) node: OnceLock<RedisNode>,
+    pub(crate) node: OnceLock<Arc<Service>>,
     pub(crate) clock: Clock,
 }
 
@@ -46,23 +59,47 @@ impl RedisService {
         let mut requests = RequestReader::default();
         let mut answers = BytesMut::new();
         loop {
-            let read = tokio::select! {
-                biased;
-                read = stream.read_buf(requests.space()) => read?,
-                () = &mut stopped => 0,
+            let mut has_waited = false;
+            let read = {
+                let mut reading = pin!(stream.read_buf(requests.space()));
+                let reading = poll_fn(|task| {
+                    let read = reading.as_mut().poll(task);
+                    has_waited |= read.is_pending();
+                    read
+                });
+                tokio::select! {
+                    biased;
+                    // Tokio would also report a wait when the task has used up its turn.
+                    read = unconstrained(reading) => read?,
+                    () = &mut stopped => 0,
+                }
             };
             if read == 0 {
                 break;
             }
             requests.note_read(read);
+            if has_waited {
+                client.arrival.not_before(earliest_arrival(&self.clock));
+            }
+            let drained = match client.arrival.is_late(self.clock.boot()) {
+                true => self.drain(&mut stream, &mut requests)?,
+                false => None,
+            };
             if let Some(node) = self.node.get() {
                 client.check_key(node);
             }
             let answered = self
                 .answer(&mut stream, &mut client, &mut requests, &mut answers)
                 .await?;
-            if let Err(error) = answered {
-                return refuse(stream, &answers, &refusal(error)).await;
+            match answered {
+                Ok(()) => {}
+                Err(ConnectionEnd::Protocol(error)) => {
+                    return refuse(stream, &answers, &refusal(error)).await;
+                }
+                Err(ConnectionEnd::OutcomeUnknown) => return refuse(stream, &answers, "").await,
+            }
+            if let Some(time) = drained {
+                client.arrival.not_before(time);
             }
             stream.write_all(&answers).await?;
             stream.flush().await?;
@@ -73,8 +110,29 @@ impl RedisService {
             if answers.capacity() > KEPT_BYTES {
                 answers = BytesMut::new();
             }
+            consume_budget().await;
         }
         stream.shutdown().await
+    }
+
+    /// Reads all that has waited during a delay. Returns the time from which on later bytes are new;
+    /// `None` if more waits. Without this, a connection that is always busy would stay late.
+    fn drain<IO: AsyncRead + Unpin>(
+        &self,
+        stream: &mut IO,
+        requests: &mut RequestReader,
+    ) -> io::Result<Option<BootTime>> {
+        let mut bytes = 0;
+        while bytes < DRAINED_MAX_BYTES {
+            match unconstrained(stream.read_buf(requests.space()))
+                .now_or_never()
+                .transpose()?
+            {
+                None | Some(0) => return Ok(Some(earliest_arrival(&self.clock))),
+                Some(read) => bytes += read,
+            }
+        }
+        Ok(None)
     }
 
     /// Answers all complete requests, in order. The inner error ends the connection.
@@ -84,7 +142,7 @@ impl RedisService {
         client: &mut Client,
         requests: &mut RequestReader,
         answers: &mut BytesMut,
-    ) -> io::Result<Result<(), ProtocolError>> {
+    ) -> io::Result<Result<(), ConnectionEnd>> {
         // While this exists, the connection is not idle. One without a valid API key always is.
         let (mut in_request, mut together) = (None, Together::default());
         loop {
@@ -104,19 +162,31 @@ impl RedisService {
             {
                 let waiting = together.take();
                 let answered = client.answer_together(node, &waiting).await;
-                for one in answered {
-                    write(one, Some(node), client, answers);
+                let known = answered.iter().take_while(|one| !one.is_unknown()).count();
+                for one in &answered {
+                    report(one, Some(node), client);
+                }
+                let all = answered.len();
+                for one in answered.into_iter().take(known) {
+                    write(one, client, answers);
+                }
+                if known < all {
+                    return Ok(Err(ConnectionEnd::OutcomeUnknown));
                 }
             }
             match (next, command) {
                 (Ok(None), _) => return Ok(Ok(())),
-                (Err(error), _) => return Ok(Err(error)),
+                (Err(error), _) => return Ok(Err(ConnectionEnd::Protocol(error))),
                 (Ok(Some(words)), Some(command)) if !together.is_empty() || !words.is_last() => {
                     together.add(command, words);
                 }
                 (Ok(Some(words)), _) => {
                     let answered = client.answer(node, &self.clock, words).await;
-                    write(answered, node, client, answers);
+                    report(&answered, node, client);
+                    if answered.is_unknown() {
+                        return Ok(Err(ConnectionEnd::OutcomeUnknown));
+                    }
+                    write(answered, client, answers);
                 }
             }
             if client.has_quit {
@@ -130,22 +200,47 @@ impl RedisService {
     }
 }
 
-/// Writes and counts an answer.
-fn write(answered: Answered, node: Option<&RedisNode>, client: &Client, answers: &mut BytesMut) {
-    if let Some(node) = node {
-        audit::note(node, client, &answered);
-    }
+/// Counts a command, and hands it to the logs.
+fn report(answered: &Answered, node: Option<&Arc<Service>>, client: &Client) {
     let Answered {
         command,
         reply,
         elapsed_us,
+        audit,
     } = answered;
-    metrics::count(command, &reply, elapsed_us);
-    let error = reply.as_ref().err().map(CommandError::code);
-    tracing::debug!(command, error, elapsed_us, "Redis command");
-    reply
-        .unwrap_or_else(Reply::Error)
-        .write(client.version, answers);
+    let error = reply.as_ref().err();
+    if let Some(node) = node {
+        let problem = error.map(CommandError::problem);
+        let call = EndedCall {
+            method: "REDIS",
+            path: command,
+            full_path: None,
+            client: client.address,
+            request_id: "-",
+            caller: client.caller(),
+            status: problem
+                .as_ref()
+                .map_or(200, |problem| problem.kind().status()),
+            problem: problem.as_ref(),
+        };
+        node.audit(audit, &call);
+    }
+    metrics::count(command, reply, *elapsed_us);
+    if answered.is_unknown() {
+        tracing::info!(
+            command,
+            elapsed_us,
+            "the outcome of a Redis command is unknown; its connection is closed"
+        );
+    } else {
+        let error = error.map(CommandError::code);
+        tracing::debug!(command, error, elapsed_us, "Redis command");
+    }
+}
+
+fn write(answered: Answered, client: &Client, answers: &mut BytesMut) {
+    let reply = answered.reply.unwrap_or_else(Reply::Error);
+    reply.write(client.version, answers);
 }
 
 /// The last answer to a client that does not speak the protocol.

@@ -6,9 +6,9 @@ use super::commands::call::{CommandReply, is_option};
 use super::commands::server::REDIS_VERSION;
 use super::error::{CommandError, CommandResult};
 use super::login::{DEFAULT_USER, Login};
-use super::node::RedisNode;
 use super::reply::{ProtocolVersion, Reply};
 use super::request::Words;
+use crate::service::node::Service;
 use bytes::Bytes;
 
 /// The longest name of a connection, bytes.
@@ -16,11 +16,7 @@ const CLIENT_NAME_MAX_BYTES: usize = 256;
 
 impl Client {
     /// `AUTH password` or `AUTH user password`
-    pub(super) async fn auth(
-        &mut self,
-        node: Option<&RedisNode>,
-        words: Words<'_>,
-    ) -> CommandReply {
+    pub(super) async fn auth(&mut self, node: Option<&Service>, words: Words<'_>) -> CommandReply {
         let (user, password) = match (words.get(1), words.get(2), words.len()) {
             (Some(password), None, 2) => (DEFAULT_USER, password),
             (Some(user), Some(password), 3) => (user, password),
@@ -31,11 +27,7 @@ impl Client {
     }
 
     /// `HELLO [version [AUTH user password] [SETNAME name]]`
-    pub(super) async fn hello(
-        &mut self,
-        node: Option<&RedisNode>,
-        words: Words<'_>,
-    ) -> CommandReply {
+    pub(super) async fn hello(&mut self, node: Option<&Service>, words: Words<'_>) -> CommandReply {
         let version = match words.get(1) {
             None => self.version,
             Some(b"2") => ProtocolVersion::Resp2,
@@ -54,7 +46,7 @@ impl Client {
             }
         }
         if !self.is_known() {
-            return Err(CommandError::new(
+            return Err(CommandError::without_key(
                 "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time",
             ));
         }
@@ -75,7 +67,7 @@ impl Client {
 
     async fn log_in(
         &mut self,
-        node: Option<&RedisNode>,
+        node: Option<&Service>,
         user: &[u8],
         password: &[u8],
     ) -> CommandResult<()> {

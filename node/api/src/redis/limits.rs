@@ -1,6 +1,6 @@
 //! How large a request may be.
 
-use crate::request::context::ApiContext;
+use crate::service::node::Service;
 
 /// The limits on one request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,7 +37,7 @@ impl RequestLimits {
 }
 
 /// The longest value that the policy allows, bytes.
-pub(crate) fn value_max_bytes(shared: &ApiContext) -> usize {
-    let max = shared.cluster.view().read().policy().session_data_max_bytes;
+pub(crate) fn value_max_bytes(node: &Service) -> usize {
+    let max = node.cluster.view().read().policy().session_data_max_bytes;
     usize::try_from(max).unwrap_or(usize::MAX / 2)
 }

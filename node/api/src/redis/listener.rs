@@ -2,12 +2,11 @@
 
 use super::client::Client;
 use super::connection::RedisService;
-use super::node::RedisNode;
+use crate::connection::awake::earliest_arrival;
 use crate::connection::connections::IdleRule;
 use crate::connection::server::{RunningServer, ServerSocket};
 use crate::connection::tls::{ListenerTls, PlainClients, TlsServer};
-use crate::request::context::ApiContext;
-use crate::store::SessionStore;
+use crate::service::node::Service;
 use actix_web::dev::{fn_factory, fn_service};
 use curfew_base::clock::Clock;
 use std::future::ready;
@@ -33,9 +32,6 @@ pub struct RedisListener {
     pub tls: Option<ListenerTls>,
     /// The number of threads.
     pub workers: usize,
-    /// Names under which the application keeps the user in a session, besides those that frameworks
-    /// use.
-    pub user_fields: Vec<String>,
 }
 
 /// A listener that runs.
@@ -43,7 +39,6 @@ pub struct RedisListener {
 pub(crate) struct RunningRedis {
     pub(crate) server: RunningServer,
     service: Arc<RedisService>,
-    user_fields: Vec<String>,
 }
 
 impl RedisListener {
@@ -90,20 +85,14 @@ impl RedisListener {
                 })
             }
         })?;
-        Ok(RunningRedis {
-            server,
-            service,
-            user_fields: self.user_fields,
-        })
+        Ok(RunningRedis { server, service })
     }
 }
 
 impl RunningRedis {
     /// Serves the complete node from the next command on, also on connections that are open already.
-    pub(crate) fn open(&self, shared: &Arc<ApiContext>) {
-        let store = SessionStore::new(shared.clone(), self.user_fields.clone().into());
-        let shared = shared.clone();
-        let opened = self.service.node.set(RedisNode { shared, store });
+    pub(crate) fn open(&self, node: &Arc<Service>) {
+        let opened = self.service.node.set(node.clone());
         debug_assert!(opened.is_ok(), "a node starts once");
     }
 }
@@ -124,7 +113,11 @@ async fn serve<Stopped: Future<Output = ()>>(
         client = address.map(display),
         "a Redis client has connected"
     );
-    let client = Client::new(id, address.map(|address| address.to_canonical()));
+    let client = Client::new(
+        id,
+        address.map(|address| address.to_canonical()),
+        earliest_arrival(&service.clock),
+    );
     let served = match tls {
         None => service.serve(stream, client, stopped()).await,
         Some(tls) => match tls.accept_until(stream, stopped()).await {

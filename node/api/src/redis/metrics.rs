@@ -7,13 +7,14 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 /// The codes of errors that have a label of their own. The others count as `ERR`.
-const CODES: [&str; 7] = [
+const CODES: [&str; 8] = [
     "EXECABORT",
     "LOADING",
     "NOAUTH",
     "NOPERM",
     "NOSCRIPT",
     "OOM",
+    "UNKNOWN",
     "WRONGPASS",
 ];
 

@@ -1,10 +1,9 @@
 //! The `redis` listener: the part of the Redis protocol that web frameworks use for their sessions.
 //!
 //! An application that keeps its sessions in Redis gets another address, and goes on. The commands
-//! are translated to calls of [`store`](crate::store), which knows what a session is. The answers are
+//! are translated to calls of the [`service`](crate::service), which knows what a session is. The answers are
 //! exactly those of Redis, because clients compare them.
 
-mod audit;
 mod client;
 mod commands;
 mod connection;
@@ -14,9 +13,7 @@ mod limits;
 pub(crate) mod listener;
 mod login;
 mod metrics;
-mod node;
 mod reply;
 mod request;
 mod together;
 mod transaction;
-mod watch;

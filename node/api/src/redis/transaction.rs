@@ -1,36 +1,36 @@
-//! The commands between `MULTI` and `EXEC`, and the sessions that they depend on.
+//! The commands between `MULTI` and `EXEC`.
 //!
-//! They run one after the other. Commands of other clients may run between them.
+//! They run one after the other, and commands of other clients may run between them. After `WATCH`,
+//! they take effect together, or not at all.
 
+use super::commands::call::{CommandCall, CommandReply};
 use super::commands::lifetime::TimeUnit;
 use super::commands::table::Command;
+use super::commands::values;
 use super::error::{CommandError, CommandResult};
+use super::reply::Reply;
 use super::request::{KeptWords, Words};
-use crate::store::{KeyVersion, Lifetime};
+use crate::service::stored::{Lifetime, StoredSessions, WatchedKeys};
 use curfew_core::domain::Moment;
-use std::collections::BTreeMap;
 
 /// How much memory the commands of a transaction may take beside one value, bytes.
 const QUEUE_MAX_BYTES: usize = 1024 * 1024;
 /// The most commands of a transaction.
 const QUEUE_MAX: usize = 10_000;
 
-/// The sessions that a connection watches, as they were at `WATCH`. `None`: the key was empty.
-pub(super) type WatchedKeys = BTreeMap<Vec<u8>, Option<KeyVersion>>;
-
 /// The commands of a transaction that has not run yet.
 #[derive(Default)]
 pub(crate) struct Transaction {
-    pub(crate) commands: Vec<QueuedCommand>,
+    commands: Vec<QueuedCommand>,
     bytes: usize,
     /// Whether a command was refused. Then none will run.
     pub(crate) is_broken: bool,
 }
 
 /// A command that waits for `EXEC`.
-pub(crate) struct QueuedCommand {
-    pub(crate) command: &'static Command,
-    pub(crate) words: KeptWords,
+struct QueuedCommand {
+    command: &'static Command,
+    words: KeptWords,
 }
 
 impl Transaction {
@@ -51,11 +51,54 @@ impl Transaction {
         self.commands.push(QueuedCommand { command, words });
         Ok(())
     }
+
+    /// `EXEC`
+    pub(crate) async fn run(
+        &self,
+        store: StoredSessions<'_>,
+        watched: &WatchedKeys,
+    ) -> CommandReply {
+        if watched.is_empty() {
+            return self.run_each(store, false).await;
+        }
+        let replies = store.if_unchanged(watched, async |store| self.run_each(store, true).await);
+        Ok(replies.await?.unwrap_or(Reply::NilArray))
+    }
+
+    async fn run_each(&self, store: StoredSessions<'_>, is_atomic: bool) -> CommandReply {
+        let clock = &store.call.service.clock;
+        let (mut replies, mut rest) = (Vec::new(), self.commands.as_slice());
+        while let [first, others @ ..] = rest {
+            let (started, words) = (clock.boot(), first.words.words());
+            let call = CommandCall { store, words };
+            let lifetime = others
+                .first()
+                .and_then(|second| lifetime_of_both(first, second, call.now()));
+            let reply = match lifetime {
+                None => first.command.run(call).await,
+                Some(lifetime) => values::store_with(call, lifetime).await,
+            };
+            let is_done = reply.is_ok();
+            replies.push(match reply {
+                Err(error) if error.is_unknown() || is_atomic && error.is_temporary() => {
+                    return Err(error);
+                }
+                reply => reply.unwrap_or_else(Reply::Error),
+            });
+            // The answer to the second command. If the first one failed, there is no key.
+            replies.extend(lifetime.map(|_| Reply::from(is_done)));
+            rest = &others[usize::from(lifetime.is_some())..];
+            if !is_atomic {
+                store.call.arrival.note_progress(started, clock.boot());
+            }
+        }
+        Ok(Reply::Array(replies))
+    }
 }
 
 /// The lifetime of a value that is stored by `first` and gets its expiry by `second`. Both are then
 /// one write. A session store of Go sends them with each page.
-pub(crate) fn lifetime_of_both(
+fn lifetime_of_both(
     first: &QueuedCommand,
     second: &QueuedCommand,
     now: Moment,

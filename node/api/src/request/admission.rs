@@ -1,36 +1,36 @@
 //! Admits a request: checks its method, its query string, its API key with the scope, and its
 //! headers. Then it waits for the position that the client has seen.
 //!
-//! API keys are stored and compared by their hash. Credentials of sessions are checked in
-//! `sessions/credential`.
+//! `service/identify.rs` finds the caller.
 
 use super::body::has_body;
-use super::call::{Call, Caller, Effect, Who};
+use super::call::{Call, Effect};
 use super::console_cookie;
 use super::context::ApiContext;
 use super::oauth_client::{self, ClientApiKey};
 use super::route::{ListenerName, PathRoutes, Route, RouteAccess};
-use super::scope::{ApiScope, ApiScopes};
-use super::user_session;
 use crate::actors::Audited;
-use crate::error::{Kind, Problem, problems};
+use crate::connection::awake::earliest_arrival;
+use crate::error::{Kind, Problem};
 use crate::format::header::one_header;
 use crate::format::json::is_jwt;
 use crate::format::query::Query;
+use crate::service::arrival::Arrival;
+use crate::service::audit::AuditNote;
+use crate::service::caller::Caller;
+use crate::service::identify::{API_KEY_MAX_BYTES, is_api_key};
+use crate::service::own_token::{MALFORMED_TOKEN, hash_of_own};
+use crate::service::scope::ApiScope;
 use actix_http::{Payload, Request};
 use actix_web::HttpMessage as _;
 use actix_web::http::Method;
 use actix_web::http::header::{AUTHORIZATION, HeaderMap, HeaderName};
 use bytes::Bytes;
 use curfew_base::clock::BootTime;
-use curfew_base::tokens;
-use curfew_consensus::raft::BarrierError;
-use curfew_core::domain::{ApiKey, ApiKeyStatus, Moment, SecretHash};
+use curfew_base::tokens::{self, API_KEY_PREFIX, SessionToken};
+use curfew_core::domain::{SecretHash, TokenHash};
 use std::rc::Rc;
 use std::sync::Arc;
-
-/// The longest accepted API key, bytes.
-const API_KEY_MAX_BYTES: usize = 512;
 
 /// The API key of the proxy.
 static PROXY_KEY: HeaderName = HeaderName::from_static("curfew-api-key");
@@ -47,6 +47,7 @@ impl Call {
         request: Rc<Request>,
         payload: Payload,
         started: BootTime,
+        audit: Rc<AuditNote>,
     ) -> Result<Self, Problem> {
         let route = path.find(request.method())?;
         let is_of_proxy = matches!(route.access, RouteAccess::Proxy(_));
@@ -64,6 +65,10 @@ impl Call {
         // Read the freshness before the state, never after it. Read later, it would prove nothing
         // about that state.
         let stale_write = route.effect.changes() && !shared.cluster.freshness().fresh;
+        let arrival = Arrival::new(match route.effect.changes() {
+            true => earliest_arrival(&shared.clock),
+            false => started,
+        });
         let mut call = Self {
             shared,
             caller: Caller::NOBODY,
@@ -71,8 +76,8 @@ impl Call {
             started,
             is_local: path.is_local,
             is_on_admin: path.listener == ListenerName::Admin,
-            key: None,
-            user_token: None,
+            arrival,
+            audit,
             console,
             pattern: route.pattern,
             effect: route.effect,
@@ -83,9 +88,10 @@ impl Call {
             body: Bytes::new(),
             name: None,
         };
-        call.identify(route.access).await?;
-        if route.audited().is_some_and(|kind| kind != Audited::Start) {
-            call.request.extensions_mut().insert(call.caller.clone());
+        call.caller = call.identify(route.access).await?;
+        // The service notes the few starts that belong in the audit log.
+        if let Some(kind) = route.audited().filter(|kind| *kind != Audited::Start) {
+            call.audit.begin(kind, &call.caller);
         }
         if route.audited() == Some(Audited::Read) {
             call.only_reads();
@@ -94,7 +100,7 @@ impl Call {
             check_headers(route, call.headers())?;
         }
         if stale_write {
-            call.catch_up().await?;
+            call.service().catch_up().await?;
         }
         match route.effect {
             Effect::Read => call.wait_for_position().await?,
@@ -105,129 +111,54 @@ impl Call {
     }
 
     /// Finds the caller, and checks the scope.
-    async fn identify(&mut self, access: RouteAccess) -> Result<(), Problem> {
-        if access == RouteAccess::User {
-            return self.identify_user().await;
-        }
-        let Some((key, client_ids)) = self.presented(access).await? else {
-            return Ok(());
-        };
-        self.caller = caller_of(&self.shared, &key.1).await?;
-        self.caller.need(key.0)?;
-        self.key = Some(key);
-        if !client_ids.is_empty()
-            && !client_ids
-                .iter()
-                .any(|client_id| self.caller.is_called(client_id))
-        {
-            let problem = Problem::new(
-                Kind::ApiKeyInvalid,
-                "client_id must be the name or the id of this API key",
-            );
-            return Err(problem.of_key(Some(key.1)));
-        }
-        Ok(())
-    }
-
-    /// Finds the user whose session token was sent. Another node may have started or extended the
-    /// session a moment ago, so it is refused only after a barrier (G10).
-    async fn identify_user(&mut self) -> Result<(), Problem> {
-        let (shared, token) = (&self.shared, user_session::token(self.headers())?);
-        if shared.cluster.cluster_id().is_none() {
-            return Err(problems::not_formed());
-        }
-        let find = || {
-            let (now, state) = (shared.cluster.now(), shared.cluster.view().read());
-            user_session::find(&state, &token, now)
-        };
-        let session = match find() {
-            Err(problem) if problem.may_be_outdated() => {
-                catch_up_for_unknown(shared).await?;
-                find()?
+    async fn identify(&mut self, access: RouteAccess) -> Result<Caller, Problem> {
+        let shared = self.shared.clone();
+        let (scope, caller) = match access {
+            RouteAccess::Open => return Ok(Caller::NOBODY),
+            RouteAccess::User => return shared.identify_user(user_token(self.headers())?).await,
+            RouteAccess::Metrics if shared.settings.metrics_public => return Ok(Caller::NOBODY),
+            RouteAccess::Metrics => (ApiScope::AdminRead, self.bearer_or_console().await?),
+            RouteAccess::Scope(scope) => (scope, self.bearer_or_console().await?),
+            RouteAccess::Proxy(scope) => {
+                (scope, shared.identify(&proxy_key(self.headers())?).await?)
             }
-            found => found?,
-        };
-        let id = session.id.to_string();
-        self.caller.who = Who::User(session, id);
-        self.user_token = Some(token);
-        Ok(())
-    }
-
-    /// The scope that the route needs, the hash of the API key that was sent, and the client ids
-    /// that came with it; `None` on a route that needs no key.
-    async fn presented(
-        &mut self,
-        access: RouteAccess,
-    ) -> Result<Option<((ApiScope, SecretHash), Vec<String>)>, Problem> {
-        let (scope, hash) = match access {
-            RouteAccess::Open | RouteAccess::User => return Ok(None),
-            RouteAccess::Metrics if self.shared.settings.metrics_public => return Ok(None),
-            RouteAccess::Metrics => (ApiScope::AdminRead, self.known_key().await?),
-            RouteAccess::Scope(scope) => (scope, self.known_key().await?),
-            RouteAccess::Proxy(scope) => (scope, proxy_key(self.headers())?),
             RouteAccess::Client(scope) => {
-                let ClientApiKey { hash, client_ids } = {
-                    let shared = self.shared.clone();
-                    let is_known = |hash: &SecretHash| ApiKeyLookup::of(&shared, hash).has(hash);
-                    oauth_client::key_of(self, is_known).await?
-                };
-                return Ok(Some(((scope, hash), client_ids)));
+                let is_known = |hash: &SecretHash| shared.knows_api_key(hash);
+                let ClientApiKey { hash, client_ids } =
+                    oauth_client::key_of(self, is_known).await?;
+                let caller = shared.identify(&hash).await?;
+                caller.need(scope)?;
+                if client_ids.is_empty() || client_ids.iter().any(|id| caller.is_called(id)) {
+                    return Ok(caller);
+                }
+                let detail = "client_id must be the name or the id of this API key";
+                return Err(Problem::new(Kind::ApiKeyInvalid, detail).of_key(Some(hash)));
             }
         };
-        Ok(Some(((scope, hash), Vec::new())))
+        caller.need(scope).map(|()| caller)
     }
 
-    /// The hash of the API key that was sent, or that a console stands for. Another node may have
-    /// opened the console a moment ago, so an unknown one is refused only after a barrier (G10).
-    async fn known_key(&self) -> Result<SecretHash, Problem> {
-        let Some(token) = self.console() else {
-            return self.key_shown();
-        };
-        if console_cookie::is_unknown(&self.shared, token) {
-            catch_up_for_unknown(&self.shared).await?;
+    async fn bearer_or_console(&self) -> Result<Caller, Problem> {
+        match self.checked_console()? {
+            Some(token) => self.shared.identify_console(token).await,
+            None => {
+                self.shared
+                    .identify(&tokens::hash_key(bearer(self.headers())?))
+                    .await
+            }
         }
-        let console = console_cookie::opened(&self.shared, self.headers(), token)?;
-        // If this cannot be noted, the console ends earlier.
-        let _ = self
-            .shared
-            .actors
-            .seen(&console.session, self.shared.cluster.now())
-            .await;
-        Ok(console.key)
     }
 
-    /// Checks the caller's API key again, or the user's own session. To be called after a wait for
-    /// other nodes: it may have been revoked in the meantime.
-    ///
-    /// # Errors
-    /// When it is not valid any more.
-    pub(crate) fn check_key(&self) -> Result<(), Problem> {
-        if self.user_token.is_some() {
-            let now = self.shared.cluster.now();
-            return self
-                .own_session(&self.shared.cluster.view().read(), now)
-                .map(|_| ());
+    /// The token in the cookie of a console. Browsers add the cookie by themselves, so another site may
+    /// have sent the request.
+    fn checked_console(&self) -> Result<Option<&SessionToken>, Problem> {
+        if self.console.is_some() {
+            console_cookie::must_be_from_console(
+                self.headers(),
+                self.shared.settings.admin_has_tls,
+            )?;
         }
-        let Some((scope, hash)) = self.key else {
-            return Ok(());
-        };
-        // The session of a console may have ended in the meantime too.
-        let hash = if self.console.is_some() {
-            self.key_shown()?
-        } else {
-            hash
-        };
-        identify(&self.shared, (scope, hash)).map(|_| ())
-    }
-
-    /// The hash of the API key in `Authorization`, or of the one that the cookie of a console
-    /// stands for.
-    fn key_shown(&self) -> Result<SecretHash, Problem> {
-        match &self.console {
-            Some(token) => console_cookie::opened(&self.shared, self.headers(), token)
-                .map(|console| console.key),
-            None => bearer(self.headers()).map(tokens::hash_key),
-        }
+        Ok(self.console.as_ref())
     }
 
     /// Finds the caller on an open route that shows more to callers with this scope.
@@ -235,8 +166,37 @@ impl Call {
     /// # Errors
     /// When the request has no API key, or the key lacks the scope.
     pub(crate) fn identify_for(&self, scope: ApiScope) -> Result<Caller, Problem> {
-        identify(&self.shared, (scope, self.key_shown()?))
+        let caller = match self.checked_console()? {
+            Some(token) => self.shared.console_caller(token)?,
+            None => self
+                .shared
+                .current_caller(&tokens::hash_key(bearer(self.headers())?))?,
+        };
+        caller.need(scope).map(|()| caller)
     }
+}
+
+/// The session token of a request to a route that a user's own session calls.
+fn user_token(headers: &HeaderMap) -> Result<TokenHash, Problem> {
+    let bearer = one_header(headers, &AUTHORIZATION)?
+        .and_then(|text| text.split_once(' '))
+        .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
+    let Some(text) = bearer.map(|(_, text)| text.trim()) else {
+        let detail = "send the session token of the user as Authorization: Bearer <token>";
+        return Err(Problem::new(Kind::TokenMissing, detail));
+    };
+    let invalid = |detail| Err(Problem::new(Kind::TokenInvalid, detail));
+    if is_jwt(text) {
+        return invalid(
+            "this route takes the session token, not a JWT, because every service gets the JWT",
+        );
+    }
+    if text.starts_with(API_KEY_PREFIX) {
+        return invalid("this route takes the session token of the user, not an API key");
+    }
+    let made = SessionToken::parse(text).map(|token| token.hash());
+    made.or_else(|_| hash_of_own(text))
+        .or_else(|_| invalid(MALFORMED_TOKEN))
 }
 
 fn check_headers(route: &Route, headers: &HeaderMap) -> Result<(), Problem> {
@@ -253,52 +213,6 @@ fn check_headers(route: &Route, headers: &HeaderMap) -> Result<(), Problem> {
         ));
     }
     Ok(())
-}
-
-/// Waits for a barrier before an unknown key, console or session token is refused. A separate limit applies to
-/// these requests, so that a flood of wrong keys does not block callers with known keys.
-async fn catch_up_for_unknown(shared: &ApiContext) -> Result<(), Problem> {
-    let _place = shared
-        .unknown_keys
-        .try_acquire()
-        .map_err(|_| Problem::from(BarrierError::Overloaded))?;
-    shared.cluster.barrier().await.map_err(Problem::from)?;
-    Ok(())
-}
-
-/// Finds the holder of an API key. This node refuses an unknown key only after a barrier (G10),
-/// because another node may have created the key a moment ago.
-///
-/// # Errors
-/// When the key is not valid, or the barrier failed.
-pub(crate) async fn caller_of(shared: &ApiContext, hash: &SecretHash) -> Result<Caller, Problem> {
-    let known = ApiKeyLookup::of(shared, hash);
-    if known.has(hash) || shared.cluster.cluster_id().is_none() {
-        return known.caller(shared, hash);
-    }
-    catch_up_for_unknown(shared).await?;
-    current_caller(shared, hash)
-}
-
-/// Finds the holder of an API key by this node's current state.
-///
-/// # Errors
-/// When the key is not valid.
-pub(crate) fn current_caller(shared: &ApiContext, hash: &SecretHash) -> Result<Caller, Problem> {
-    ApiKeyLookup::of(shared, hash).caller(shared, hash)
-}
-
-/// Finds the caller by this node's current state, and checks the scope.
-fn identify(shared: &ApiContext, (scope, hash): (ApiScope, SecretHash)) -> Result<Caller, Problem> {
-    let caller = current_caller(shared, &hash)?;
-    caller.need(scope).map(|()| caller)
-}
-
-/// Whether a text can be an API key.
-pub(crate) fn is_api_key(text: &str) -> bool {
-    !text.is_empty()
-        && text.len() <= API_KEY_MAX_BYTES
-        && text.bytes().all(|b| b.is_ascii_graphic() && b != b',')
 }
 
 /// The API key of a request, as it was sent.
@@ -368,111 +282,48 @@ fn proxy_key(headers: &HeaderMap) -> Result<SecretHash, Problem> {
         .ok_or_else(missing)
 }
 
-/// What this node knows about an API key that was sent.
-struct ApiKeyLookup {
-    /// The hash of the cluster's root key; `None` until the cluster has formed.
-    cluster_root: Option<SecretHash>,
-    /// The hash of the root key in this node's settings. It is valid until the cluster has formed.
-    /// Afterwards it only selects a better error text.
-    own_root: Option<SecretHash>,
-    /// The API key whose current or previous secret has the hash that was sent.
-    api_key: Option<Arc<ApiKey>>,
-}
-
-impl ApiKeyLookup {
-    /// Looks up a hash in the replicated state and in this node's settings.
-    fn of(shared: &ApiContext, hash: &SecretHash) -> Self {
-        let state = shared.cluster.view().read();
-        Self {
-            cluster_root: state.root_key().copied(),
-            own_root: shared.own_root,
-            api_key: state.api_key_by_hash(hash).cloned(),
-        }
-    }
-
-    /// Whether the hash belongs to a known key, which may have expired or been replaced.
-    fn has(&self, hash: &SecretHash) -> bool {
-        self.api_key.is_some() || self.is_root(hash)
-    }
-
-    fn is_root(&self, hash: &SecretHash) -> bool {
-        self.cluster_root
-            .or(self.own_root)
-            .is_some_and(|root| tokens::keys_equal(&root, hash))
-    }
-
-    /// Finds the caller that has this key, and notes that the key was used.
-    fn caller(self, shared: &ApiContext, hash: &SecretHash) -> Result<Caller, Problem> {
-        let now = if self.is_timed() {
-            shared.cluster.now()
-        } else {
-            Moment::default()
-        };
-        let caller = self
-            .identify(hash, now)
-            .map_err(|problem| problem.of_key(Some(*hash)))?;
-        if let Some(key) = caller.api_key() {
-            shared.actors.key_used(key, now);
-        }
-        Ok(caller)
-    }
-
-    /// Whether the key can expire or be replaced.
-    fn is_timed(&self) -> bool {
-        self.api_key.is_some()
-    }
-
-    /// Finds the caller that has this key at `now`. The time matters only if [`Self::is_timed`].
-    ///
-    /// # Errors
-    /// [`Kind::ApiKeyInvalid`], or [`Kind::NotFormed`] on a node without a cluster, which knows
-    /// only the root key of its settings.
-    fn identify(self, hash: &SecretHash, now: Moment) -> Result<Caller, Problem> {
-        let invalid = |detail: &str| Err(Problem::new(Kind::ApiKeyInvalid, detail));
-        if self.is_root(hash) {
-            return Ok(Caller {
-                presented: Some(*hash),
-                ..Caller::ROOT
-            });
-        }
-        match self.api_key {
-            Some(key) => good(key, hash, now),
-            None if self.cluster_root.is_none() => Err(Problem::new(
-                Kind::NotFormed,
-                "this node belongs to no cluster yet; until then it accepts only the root API key of its settings",
-            )),
-            None if self
-                .own_root
-                .is_some_and(|root| tokens::keys_equal(&root, hash)) =>
-            {
-                invalid(
-                    "this is the root API key of this node's settings, but the cluster has another one; \
-                 use that one, or set a new one with `curfew api-keys reset-root`",
-                )
-            }
-            None => invalid(
-                "this cluster does not know the API key; if the root API key is lost, replace it with `curfew api-keys reset-root`",
-            ),
-        }
-    }
-}
-
-fn good(key: Arc<ApiKey>, hash: &SecretHash, now: Moment) -> Result<Caller, Problem> {
-    let detail = match key.status(hash, now) {
-        ApiKeyStatus::Good => {
-            return Ok(Caller {
-                scopes: ApiScopes::of_bits(key.scopes),
-                who: Who::Key(key),
-                presented: Some(*hash),
-            });
-        }
-        ApiKeyStatus::Expired(at) => format!("the API key expired at {at}"),
-        ApiKeyStatus::Replaced(until) => {
-            format!("the API key was replaced, and was valid until {until}; use the new one")
-        }
-    };
-    Err(Problem::new(Kind::ApiKeyInvalid, detail))
-}
-
 #[cfg(test)]
-mod tests;
+mod tests {
+    use super::*;
+    use actix_web::http::header::HeaderValue;
+
+    fn headers(values: &[&str]) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        for value in values {
+            headers.append(
+                AUTHORIZATION,
+                HeaderValue::from_str(value).expect("a header value"),
+            );
+        }
+        headers
+    }
+
+    #[test]
+    fn key_is_read_from_one_bearer_header() {
+        for accepted in ["Bearer k", "bearer k", "BEARER k", "Bearer  k"] {
+            assert_eq!(
+                bearer(&headers(&[accepted])).expect("a key"),
+                "k",
+                "{accepted}"
+            );
+        }
+        let kind = |values: &[&str]| bearer(&headers(values)).expect_err("no key").kind();
+        assert_eq!(kind(&[]), Kind::ApiKeyMissing);
+        assert_eq!(kind(&["Basic dXNlcjpwYXNz"]), Kind::ApiKeyMissing);
+        assert_eq!(kind(&["Bearer k", "Bearer k"]), Kind::InvalidRequest);
+        for malformed in [
+            "Bearer",
+            "Bearer ",
+            "Bearer  ",
+            "Bearer k k",
+            "Bearer k, Bearer l",
+            "Bearer k\t",
+        ] {
+            assert_eq!(kind(&[malformed]), Kind::InvalidRequest, "{malformed:?}");
+        }
+        assert_eq!(
+            kind(&[&format!("Bearer {}", "k".repeat(API_KEY_MAX_BYTES + 1))]),
+            Kind::InvalidRequest
+        );
+    }
+}

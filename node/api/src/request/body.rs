@@ -1,6 +1,7 @@
 //! Reads the body of a request strictly.
 
 use super::call::{BodyLimit, Call};
+use crate::connection::awake::earliest_arrival;
 use crate::connection::connections::wake_soon;
 use crate::error::{Kind, Problem};
 use crate::format::form::{FORM, Form};
@@ -113,8 +114,11 @@ impl Call {
             let collected = collected(self.headers(), payload, self.body_max_bytes()).await;
             self.body = collected.map_err(|problem| self.naming_the_setting(problem))?;
             if self.shared.clock.boot().ms_since(self.started) > IDENTITY_GOOD_MS {
+                // The write has arrived with the end of its body.
+                self.arrival
+                    .not_before(earliest_arrival(&self.shared.clock));
                 // A slow body must not allow a write with a key that was revoked in the meantime.
-                self.check_key()?;
+                self.service().check_caller()?;
             }
         }
         Ok(self.body.clone())

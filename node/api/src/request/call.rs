@@ -1,10 +1,13 @@
 //! An admitted request: its caller and its parameters.
 
 use super::context::ApiContext;
-use super::scope::{ApiScope, ApiScopes};
 use crate::error::Problem;
 use crate::format::header::one_header;
 use crate::format::query::{self, Query};
+use crate::service::arrival::Arrival;
+use crate::service::audit::AuditNote;
+use crate::service::call::ServiceCall;
+use crate::service::caller::Caller;
 use actix_http::{Payload, Request};
 use actix_web::http::header::{HeaderMap, HeaderName};
 use actix_web::http::{ConnectionType, Method, Version};
@@ -12,7 +15,7 @@ use actix_web::{HttpMessage as _, HttpResponse};
 use bytes::Bytes;
 use curfew_base::clock::BootTime;
 use curfew_base::tokens::SessionToken;
-use curfew_core::domain::{ApiKey, Idempotency, ROOT_KEY_NAME, SecretHash, Session, TokenHash};
+use curfew_core::domain::Idempotency;
 use futures::future::LocalBoxFuture;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -72,11 +75,8 @@ pub(crate) struct Call {
     pub(crate) is_local: bool,
     /// Whether the request came on the `admin` listener.
     pub(crate) is_on_admin: bool,
-    /// The scope that the route needs, and the hash of the API key that was sent; `None` on a route
-    /// that needs no key.
-    pub(super) key: Option<(ApiScope, SecretHash)>,
-    /// The session token that was sent; only on a route that a user's own session calls.
-    pub(super) user_token: Option<TokenHash>,
+    pub(super) arrival: Arrival,
+    pub(super) audit: Rc<AuditNote>,
     /// The session token of the console that has sent the request; `None` for any other client.
     pub(super) console: Option<SessionToken>,
     /// The path pattern of the route.
@@ -94,6 +94,17 @@ pub(crate) struct Call {
 }
 
 impl Call {
+    /// The request as a call of the session service.
+    pub(crate) fn service(&self) -> ServiceCall<'_> {
+        ServiceCall {
+            service: &self.shared.service,
+            caller: &self.caller,
+            arrival: &self.arrival,
+            idempotency: self.name.as_ref(),
+            audit: &self.audit,
+        }
+    }
+
     /// Whether the node must catch up with a majority before it decides this request.
     pub(crate) fn must_be_certain(&self) -> bool {
         self.effect == Effect::CertainWrite
@@ -160,18 +171,14 @@ impl Call {
     /// Notes for the audit log what the request selects, besides its path, and the reason that the
     /// caller gave. Has an effect only on audited routes.
     pub(crate) fn selects(&self, target: Option<String>, reason: Option<&String>) {
-        let mut extensions = self.request.extensions_mut();
-        extensions.insert(self.caller.clone());
-        extensions.insert(Selected {
-            target,
-            reason: reason.cloned(),
-        });
+        self.audit.selects(target, reason.map(String::as_str));
     }
 
     /// Notes for the audit log that this request changes nothing.
     pub(crate) fn only_reads(&self) {
         if self.console.is_some() {
-            self.request.extensions_mut().insert(ConsoleRead);
+            // An open console reads every few seconds. Its sign-in shows who looks.
+            self.audit.forget();
         }
     }
 
@@ -185,141 +192,6 @@ impl Call {
         (self.handler)(self)
     }
 }
-
-/// The sender of a request.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Caller {
-    pub(crate) who: Who,
-    /// What the caller may do.
-    pub(crate) scopes: ApiScopes,
-    /// The hash of the API key that was sent; `None` on a route that needs no key.
-    pub(crate) presented: Option<SecretHash>,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Who {
-    Nobody,
-    Root,
-    Key(Arc<ApiKey>),
-    /// A user's own session, with its id as text.
-    User(Arc<Session>, String),
-}
-
-impl Caller {
-    /// The caller of a route that needs no key.
-    pub(crate) const NOBODY: Self = Self {
-        who: Who::Nobody,
-        scopes: ApiScopes::NONE,
-        presented: None,
-    };
-
-    /// The holder of the root key, without the hash of that key.
-    pub(crate) const ROOT: Self = Self {
-        who: Who::Root,
-        scopes: ApiScopes::ALL,
-        presented: None,
-    };
-
-    /// The name of the API key, or the id of the user's session, for logs and for the records of ended sessions.
-    pub(crate) fn name(&self) -> &str {
-        match &self.who {
-            Who::Nobody => "-",
-            Who::Root => ROOT_KEY_NAME,
-            Who::Key(key) => &key.name,
-            Who::User(_, id) => id,
-        }
-    }
-
-    /// The application that the key was made for. Sessions that the key starts get this name as
-    /// `client_id`.
-    pub(crate) fn application(&self) -> &str {
-        match &self.who {
-            Who::Key(key) => &key.application,
-            Who::User(session, _) => &session.client_id,
-            Who::Nobody | Who::Root => self.name(),
-        }
-    }
-
-    /// Identifies the API key. A rotation does not change this value, and no two keys share it.
-    pub(crate) fn identity(&self) -> &[u8] {
-        match &self.who {
-            Who::Key(key) => &key.id.0,
-            Who::User(session, _) => &session.id.0,
-            Who::Nobody | Who::Root => self.name().as_bytes(),
-        }
-    }
-
-    /// Whether it is the root key.
-    pub(crate) fn is_root(&self) -> bool {
-        matches!(self.who, Who::Root)
-    }
-
-    /// Whether an OAuth client with this key may send this `client_id`: the name or the id of the
-    /// key.
-    pub(crate) fn is_called(&self, client_id: &str) -> bool {
-        client_id == self.name()
-            || self
-                .api_key()
-                .is_some_and(|key| key.id.to_string() == client_id)
-    }
-
-    /// The application to whose sessions the caller is restricted; `None` if it may act on all
-    /// sessions.
-    pub(crate) fn own_sessions_only(&self) -> Option<&str> {
-        match &self.who {
-            Who::Nobody | Who::Root => None,
-            Who::Key(key) => key.has_own_sessions_only().then_some(&*key.application),
-            Who::User(session, _) => Some(&session.client_id),
-        }
-    }
-
-    /// Whether each login of the caller's application gets a new key for its session.
-    pub(crate) fn gets_new_key_at_login(&self) -> bool {
-        self.api_key().is_some_and(ApiKey::gets_new_key_at_login)
-    }
-
-    /// Whether the caller may act on a session. If not, the routes treat the session as unknown.
-    pub(crate) fn may_act_on(&self, session: &Session) -> bool {
-        let is_of_user = !matches!(&self.who, Who::User(own, _) if own.user_id != session.user_id);
-        is_of_user && self.may_act_for(&session.client_id)
-    }
-
-    /// Whether the caller may act on the sessions that this application has started.
-    pub(crate) fn may_act_for(&self, client_id: &str) -> bool {
-        self.own_sessions_only()
-            .is_none_or(|application| client_id == application)
-    }
-
-    /// The API key; `None` for the root key, and on a route that takes none.
-    pub(crate) fn api_key(&self) -> Option<&ApiKey> {
-        match &self.who {
-            Who::Key(key) => Some(key),
-            Who::Nobody | Who::Root | Who::User(..) => None,
-        }
-    }
-
-    /// Checks that the caller has a scope.
-    ///
-    /// # Errors
-    /// `Kind::InsufficientScope`, which names the scope.
-    pub(crate) fn need(&self, scope: ApiScope) -> Result<(), Problem> {
-        if self.scopes.has(scope) {
-            Ok(())
-        } else {
-            Err(Problem::scope(scope.name()).of_key(self.presented))
-        }
-    }
-}
-
-/// What an audited request has selected, besides its path, and the reason that the caller gave.
-#[derive(Default)]
-pub(crate) struct Selected {
-    pub(crate) target: Option<String>,
-    pub(crate) reason: Option<String>,
-}
-
-/// Marks a request with the cookie of the console that changes nothing.
-pub(super) struct ConsoleRead;
 
 /// The id of the session, user or key that a request was about. The log shows only a keyed hash of
 /// it.

@@ -3,13 +3,13 @@
 
 use super::call::Call;
 use super::context::ApiContext;
-use super::written::AppliedWrite;
 use crate::error::{Kind, Problem};
+use crate::service::write::AppliedWrite;
 use curfew_base::clock::BootTime;
 use curfew_consensus::feed::{LeaseCountUnknown, Report, WaitingVerifiers, Why};
 use curfew_consensus::raft::{
-    CONFIRMS_MAX, ConfirmPlace, Confirmable, Confirmed, NodeConfirmed, NodeReply, Reports,
-    UnvouchedGroup, WhyUnvouched,
+    ConfirmPlace, Confirmable, Confirmed, NodeConfirmed, NodeReply, Reports, UnvouchedGroup,
+    WhyUnvouched,
 };
 use curfew_core::domain::NodeId;
 use schemars::JsonSchema;
@@ -48,29 +48,9 @@ impl ConfirmLevel {
         }
     }
 
-    /// Reserves one of the places for concurrent confirmations; `None` for `quorum`. To be called
-    /// before the revocation is proposed.
-    ///
-    /// # Errors
-    /// [`Kind::Overloaded`] when all places are taken. Nothing was revoked then.
-    pub(crate) async fn admit(self, shared: &ApiContext) -> Result<Option<ConfirmPlace>, Problem> {
-        if self == Self::Quorum {
-            return Ok(None);
-        }
-        let full = || {
-            Problem::new(
-                Kind::Overloaded,
-                format!(
-                    "this node already waits for {CONFIRMS_MAX} confirmations, its limit; nothing was done. Retry later"
-                ),
-            )
-        };
-        shared
-            .cluster
-            .admit_confirm()
-            .await
-            .map(Some)
-            .ok_or_else(full)
+    /// Whether the response waits for every node and verifier.
+    pub(crate) fn confirms(self) -> bool {
+        self == Self::Everywhere
     }
 
     /// Waits until the revocation is confirmed; `None` for `quorum`.
@@ -108,7 +88,7 @@ impl ConfirmLevel {
         let place = match place {
             Some(place) => Some(place),
             // A retry of a revocation has no place yet. The revocation itself is already applied.
-            None => self.admit(&shared).await.map_err(|_| {
+            None => call.service().confirm_place(true).await.map_err(|_| {
                 let detail = "the revocation was applied, but this node cannot confirm it now. Retry later with the same Idempotency-Key";
                 Problem::new(Kind::OutcomeUnknown, detail)
             })?,
@@ -151,10 +131,10 @@ impl Confirming {
         match shared.cluster.confirm(what, place, received).await {
             Some(confirmed) => {
                 let nodes = confirmed.nodes.iter();
-                let nodes = nodes.map(|node| NodeProgress::of(node, started)).collect();
+                let nodes = nodes.map(|node| NodeProgress::new(node, started)).collect();
                 let confirmed = Confirmation {
                     elapsed_us: shared.clock.boot().us_since(started),
-                    ..Confirmation::of(shared.cluster.node_id(), confirmed)
+                    ..Confirmation::new(shared.cluster.node_id(), confirmed)
                 };
                 Ok(ConfirmResult { confirmed, nodes })
             }
@@ -246,7 +226,7 @@ pub(crate) struct VerifierProgress {
 
 impl NodeProgress {
     /// `started` is when the request arrived.
-    pub(crate) fn of(node: &NodeConfirmed, started: BootTime) -> Self {
+    pub(crate) fn new(node: &NodeConfirmed, started: BootTime) -> Self {
         let applied = match node.reply {
             NodeReply::Applied => Some(true),
             NodeReply::Behind => Some(false),
@@ -335,7 +315,7 @@ impl Confirmation {
         self
     }
 
-    fn of(own: NodeId, confirmed: Confirmed) -> Self {
+    fn new(own: NodeId, confirmed: Confirmed) -> Self {
         let Confirmed {
             early,
             nodes,
@@ -595,7 +575,7 @@ mod tests {
             unknown,
         ];
         let unbounded_verifiers = UnboundedVerifiers { groups, more: 5 };
-        let shape = serde_json::to_value(Confirmation::of(
+        let shape = serde_json::to_value(Confirmation::new(
             1,
             Confirmed {
                 early: false,
@@ -647,7 +627,7 @@ mod tests {
         let nodes = (1..=32)
             .map(|id| node(id, NodeReply::Applied, Some(report(1))))
             .collect();
-        let shape = Confirmation::of(
+        let shape = Confirmation::new(
             1,
             Confirmed {
                 early: false,

@@ -1,29 +1,17 @@
 //! The cookie of the console. It holds a session token that stands for the API key that has signed
 //! in.
 
-use super::context::ApiContext;
 use crate::error::{Kind, Problem};
 use crate::format::header::one_header;
 use crate::format::json::is_jwt;
 use actix_web::http::header::{AUTHORIZATION, COOKIE, HOST, HeaderMap, HeaderName, ORIGIN};
 use curfew_base::tokens::SessionToken;
-use curfew_core::domain::{ApiKey, ROOT_KEY_NAME, SecretHash, Session, SessionStatus};
 use std::net::IpAddr;
-use std::sync::Arc;
 
 /// With this prefix, a browser accepts the cookie only from this host itself, for all paths, and
 /// over HTTPS or from this machine.
 const NAME: &str = "__Host-curfew-console";
 const ATTRIBUTES: &str = "Path=/; Secure; HttpOnly; SameSite=Strict";
-/// The user id of a console's session is this and the id of the API key, or `root`.
-const USER_PREFIX: &str = "console:";
-
-/// A valid session of the console.
-pub(crate) struct ConsoleSession {
-    pub(crate) session: Arc<Session>,
-    /// The hash of the API key that has signed in.
-    pub(crate) key: SecretHash,
-}
 
 /// The value of `Set-Cookie` that signs a browser in.
 pub(crate) fn set(token: &SessionToken) -> String {
@@ -33,14 +21,6 @@ pub(crate) fn set(token: &SessionToken) -> String {
 /// The value of `Set-Cookie` that deletes the cookie.
 pub(crate) fn unset() -> String {
     format!("{NAME}=; Max-Age=0; {ATTRIBUTES}")
-}
-
-/// The user id of the sessions of a console; `None` stands for the root key.
-pub(crate) fn user_id(key: Option<&ApiKey>) -> String {
-    format!(
-        "{USER_PREFIX}{}",
-        key.map_or_else(|| ROOT_KEY_NAME.to_owned(), |key| key.id.to_string())
-    )
 }
 
 /// The session token in the cookie; `None` without one, or if the request has an API key of its
@@ -66,64 +46,6 @@ pub(crate) fn read(headers: &HeaderMap) -> Option<SessionToken> {
 fn may_be_api_key(value: &str) -> bool {
     let (scheme, sent) = value.split_once(' ').unwrap_or((value, ""));
     scheme.eq_ignore_ascii_case("bearer") && !is_jwt(sent.trim_start())
-}
-
-/// Finds what the token of a request stands for, by this node's state.
-///
-/// # Errors
-/// When the session is unknown or has ended, or the API key has been replaced or revoked. Also when
-/// another site may have sent the request: browsers add the cookie by themselves. And while this
-/// node is not fresh: it would not know that the session was revoked.
-pub(crate) fn opened(
-    shared: &ApiContext,
-    headers: &HeaderMap,
-    token: &SessionToken,
-) -> Result<ConsoleSession, Problem> {
-    must_be_from_console(headers, shared.settings.admin_has_tls)?;
-    shared.must_be_fresh()?;
-    let now = shared.cluster.now();
-    let state = shared.cluster.view().read();
-    let session = state
-        .session_by_token(&token.hash())
-        .filter(|session| session.is_of_console())
-        .ok_or_else(signed_out)?;
-    if state.session_status(&session, now) != SessionStatus::Active {
-        return Err(signed_out());
-    }
-    let signed_in = session.user().strip_prefix(USER_PREFIX).unwrap_or_default();
-    let api_key = signed_in.parse().ok().and_then(|id| state.api_key(id));
-    let hashes = match api_key {
-        Some(key) => [
-            Some(key.hash),
-            key.previous.as_ref().map(|previous| previous.hash),
-        ],
-        None if signed_in == ROOT_KEY_NAME => [state.root_key().copied(), None],
-        None => [None, None],
-    };
-    let key = hashes
-        .into_iter()
-        .flatten()
-        .find(|hash| token.stands_for(hash))
-        .ok_or_else(signed_out)?;
-    Ok(ConsoleSession { session, key })
-}
-
-/// Whether this node knows no session with this token.
-pub(crate) fn is_unknown(shared: &ApiContext, token: &SessionToken) -> bool {
-    shared
-        .cluster
-        .view()
-        .read()
-        .session_by_token(&token.hash())
-        .is_none()
-}
-
-/// The error when a console has no valid session.
-pub(crate) fn signed_out() -> Problem {
-    Problem::new(
-        Kind::ApiKeyInvalid,
-        "the session of the console has ended, or its API key was replaced or revoked; sign in again",
-    )
 }
 
 /// Checks that a page of this listener has sent the request.

@@ -4,14 +4,14 @@ use super::client_address::IpNetwork;
 use super::kept_responses::KeptResponses;
 use super::receipt_quota::ReceiptQuota;
 use crate::actors::Actors;
-use arc_swap::ArcSwapOption;
+use crate::service::node::{Service, SigningKeySource};
 use curfew_base::clock::Clock;
 use curfew_base::secret::{LogKey, SecretRing};
 use curfew_base::telemetry::Telemetry;
-use curfew_base::tokens::SigningKeys;
 use curfew_consensus::feed::Hub;
 use curfew_consensus::raft::Cluster;
 use curfew_core::domain::{NodeTiming, SecretHash};
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Semaphore;
@@ -20,10 +20,6 @@ use tokio::sync::Semaphore;
 const UNKNOWN_KEYS_MAX: usize = 1_024;
 /// How many searches may visit all sessions at the same time. Further ones wait.
 const SCANS_MAX: usize = 2;
-
-/// The keys that this node signs and verifies with. Empty until the cluster has formed; replaced
-/// whenever the keyring changes.
-pub type SigningKeySource = Arc<ArcSwapOption<SigningKeys>>;
 
 /// The settings of the HTTP API.
 #[derive(Clone, Debug)]
@@ -48,7 +44,7 @@ pub struct HttpSettings {
     pub admin_has_tls: bool,
     /// The time settings of this node, against which a new policy is checked.
     pub timing: NodeTiming,
-    /// The names of the fields in which applications keep the id of the user, for imported sessions.
+    /// The names of the fields in which applications keep the id of the user.
     pub user_fields: Arc<[String]>,
 }
 
@@ -79,18 +75,11 @@ pub struct ApiDeps {
 
 /// What all requests share.
 pub(crate) struct ApiContext {
-    pub(crate) cluster: Cluster,
-    pub(crate) actors: Actors,
+    pub(crate) service: Arc<Service>,
     pub(crate) hub: Hub,
-    pub(crate) keys: SigningKeySource,
-    pub(crate) clock: Clock,
     pub(crate) log_key: LogKey,
-    pub(crate) secrets: Arc<SecretRing>,
-    pub(crate) own_root: Option<SecretHash>,
     pub(crate) telemetry: Telemetry,
     pub(crate) settings: HttpSettings,
-    /// Limits the requests with an unknown API key that wait for a barrier.
-    pub(crate) unknown_keys: Semaphore,
     /// Responses of `authenticate` that can be sent again.
     pub(crate) kept_responses: KeptResponses,
     /// Limits the searches that visit all sessions.
@@ -100,20 +89,31 @@ pub(crate) struct ApiContext {
     draining: AtomicBool,
 }
 
+impl Deref for ApiContext {
+    type Target = Service;
+
+    fn deref(&self) -> &Service {
+        &self.service
+    }
+}
+
 impl ApiContext {
     pub(crate) fn new(deps: ApiDeps) -> Self {
         Self {
-            cluster: deps.cluster,
-            actors: deps.actors,
+            service: Arc::new(Service {
+                cluster: deps.cluster,
+                actors: deps.actors,
+                keys: deps.keys,
+                clock: deps.clock,
+                secrets: deps.secrets,
+                own_root: deps.own_root,
+                user_fields: deps.settings.user_fields.clone(),
+                unknown_keys: Semaphore::new(UNKNOWN_KEYS_MAX),
+            }),
             hub: deps.hub,
-            keys: deps.keys,
-            clock: deps.clock,
             log_key: deps.log_key,
-            secrets: deps.secrets,
-            own_root: deps.own_root,
             telemetry: deps.telemetry,
             settings: deps.settings,
-            unknown_keys: Semaphore::new(UNKNOWN_KEYS_MAX),
             kept_responses: KeptResponses::default(),
             scans: Arc::new(Semaphore::new(SCANS_MAX)),
             receipt_quota: ReceiptQuota::default(),

@@ -1,7 +1,7 @@
 //! Handles every request: finds its ids, admits it, calls the handler of its route, and completes
 //! the response with its log line and metrics.
 
-use super::audit_note::AuditNote;
+use super::audit_note::AuditGuard;
 use super::call::{About, Call};
 use super::client_address::client_address;
 use super::context::ApiContext;
@@ -44,13 +44,21 @@ pub(crate) async fn enter(
 ) -> HttpResponse {
     let payload = request.take_payload();
     let request = Rc::new(request);
-    let arrival = RequestArrival::of(&shared, path, &request);
+    let arrival = RequestArrival::note(&shared, path, &request);
     let mut audited = arrival.watch(&shared, &request);
     let is_keyed = arrival.changes && request.headers().contains_key(&IDEMPOTENCY_KEY);
     let asks_for_upgrade = asks_for_upgrade(&request);
     let reader = path.reader(&arrival.method, request.headers());
     let work = async {
-        let admitted = Call::admit(shared.clone(), path, request, payload, arrival.started).await;
+        let admitted = Call::admit(
+            shared.clone(),
+            path,
+            request,
+            payload,
+            arrival.started,
+            audited.note.clone(),
+        )
+        .await;
         let answer = match admitted {
             Ok(call) => call.handle().await,
             Err(problem) => Err(problem),
@@ -62,8 +70,10 @@ pub(crate) async fn enter(
                 problem
             };
             arrival.log_failure(&problem);
-            audited.failed(&problem);
-            problem.response_for(reader, &arrival.ids.request_id)
+            audited
+                .problem
+                .insert(problem)
+                .response_for(reader, &arrival.ids.request_id)
         });
         seal(&mut response, &arrival.ids.request_id);
         // Close the connection of a draining node, so that the client sends its next request to
@@ -74,7 +84,8 @@ pub(crate) async fn enter(
                 .set_connection_type(ConnectionType::Close);
         }
         arrival.log_and_count(&shared, &response);
-        audited.answered(response.status().as_u16());
+        audited.status = response.status().as_u16();
+        drop(audited);
         response
     };
     work.instrument(arrival.span()).await
@@ -114,7 +125,7 @@ struct RequestArrival<'a> {
 }
 
 impl<'a> RequestArrival<'a> {
-    fn of(shared: &ApiContext, path: &'a PathRoutes, request: &Request) -> Self {
+    fn note(shared: &ApiContext, path: &'a PathRoutes, request: &Request) -> Self {
         let route = path.route(request.method());
         // The headers of a question about a user's request describe that request, not the proxy
         // that asks.
@@ -128,7 +139,7 @@ impl<'a> RequestArrival<'a> {
             started: shared.clock.boot(),
             path,
             method: request.method().clone(),
-            ids: RequestIds::of(request.headers()),
+            ids: RequestIds::read(request.headers()),
             client: request
                 .peer_addr()
                 .map(|peer| client_address(peer, request.headers(), trusted)),
@@ -137,9 +148,9 @@ impl<'a> RequestArrival<'a> {
     }
 
     /// Notes the request for the audit log, if it belongs there.
-    fn watch<'b>(&'b self, shared: &'b ApiContext, request: &Rc<Request>) -> AuditNote<'b> {
+    fn watch<'b>(&'b self, shared: &'b ApiContext, request: &Rc<Request>) -> AuditGuard<'b> {
         let route = self.path.route(&self.method);
-        AuditNote::new(shared, route, request, &self.ids.request_id, self.client)
+        AuditGuard::new(shared, route, request, &self.ids.request_id, self.client)
     }
 
     /// The span of the log lines. At the default log level a read writes no line, and an unused
@@ -212,7 +223,7 @@ impl RequestIds {
     }
 
     /// Reads the ids from the headers.
-    pub fn of(headers: &HeaderMap) -> Self {
+    pub fn read(headers: &HeaderMap) -> Self {
         let sent = |name: &HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
         let request_id = sent(&REQUEST_ID_NAME)
             .filter(|id| is_request_id(id))
@@ -326,7 +337,7 @@ mod tests {
             HeaderName::from_static(name),
             HeaderValue::from_bytes(value).expect("a header value"),
         );
-        RequestIds::of(&headers)
+        RequestIds::read(&headers)
     }
 
     #[test]

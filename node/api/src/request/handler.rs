@@ -4,10 +4,11 @@
 //! this node may have been behind, and replays the responses of recorded writes.
 
 use super::call::{Call, HandlerResult};
-use super::freshness::ReadConsistency;
-use super::written::{AppliedWrite, Unwritten};
 use super::{idempotency, position};
-use crate::error::{Kind, Problem, problems};
+use crate::error::{Kind, Problem};
+use crate::service::consistency::ReadConsistency;
+use crate::service::write::AppliedWrite;
+use actix_web::HttpResponse;
 use curfew_base::telemetry::names;
 use curfew_core::domain::Moment;
 use curfew_core::state::State;
@@ -45,6 +46,26 @@ pub(crate) trait WriteRequest: Sized {
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult;
 }
 
+/// Why nothing was written.
+pub(crate) enum Unwritten {
+    /// The request needed no write. This is its response.
+    Answer(Box<HttpResponse>),
+    /// The write was refused, or its outcome is unknown.
+    Refused(Problem),
+}
+
+impl From<HttpResponse> for Unwritten {
+    fn from(response: HttpResponse) -> Self {
+        Self::Answer(Box::new(response))
+    }
+}
+
+impl From<Problem> for Unwritten {
+    fn from(problem: Problem) -> Self {
+        Self::Refused(problem)
+    }
+}
+
 /// Answers a request from the state.
 ///
 /// # Errors
@@ -53,7 +74,9 @@ pub(crate) async fn read<R: ReadRequest>(mut call: Call) -> HandlerResult {
     let request = R::read(&mut call).await?;
     let level = ReadConsistency::parse(call.query.get("consistency"), R::LEVEL)?;
     let found = level
-        .decide(&call, |state, now| request.decide(&call, state, now))
+        .decide(call.service(), |state, now| {
+            request.decide(&call, state, now)
+        })
         .await?;
     request.answer(&call, found)
 }
@@ -72,7 +95,7 @@ pub(crate) async fn write<W: WriteRequest>(mut call: Call) -> HandlerResult {
     }
     let mut is_certain = call.must_be_certain();
     if is_certain {
-        call.catch_up().await?;
+        call.service().catch_up().await?;
     }
     loop {
         let (problem, may_be_behind) = match request.act(&call).await {
@@ -83,8 +106,6 @@ pub(crate) async fn write<W: WriteRequest>(mut call: Call) -> HandlerResult {
                 answer => return answer,
             },
             Err(Unwritten::Answer(response)) => return Ok(*response),
-            Err(Unwritten::Before) => (problems::done_before(), false),
-            Err(Unwritten::RefusedByAll(problem)) => (problem, false),
             Err(Unwritten::Refused(problem)) => {
                 let may_be_behind = !is_certain && problem.may_be_outdated();
                 (problem, may_be_behind)
@@ -93,13 +114,13 @@ pub(crate) async fn write<W: WriteRequest>(mut call: Call) -> HandlerResult {
         if !may_be_behind && !idempotency::may_be_repeated(&call, &problem) {
             return Err(problem);
         }
-        match call.catch_up().await {
+        match call.service().catch_up().await {
             Ok(()) => is_certain = true,
             // The outcome stays unknown. The first error says more than the second.
             Err(_) if problem.kind() == Kind::OutcomeUnknown => return Err(problem),
             Err(cannot_tell) => return Err(cannot_tell),
         }
-        if let Some(written) = idempotency::done_before(&call)? {
+        if let Some(written) = call.service().done_before()? {
             return answer_again(&call, &request, written).await;
         }
         if !may_be_behind {
@@ -113,7 +134,7 @@ async fn answer<W: WriteRequest>(call: &Call, request: &W, written: AppliedWrite
     let index = written.index;
     let mut response = request.answer(call, written).await?;
     if !response.headers().contains_key(&position::POSITION) {
-        position::put(&mut response, position::of(&call.shared, index)?);
+        position::put(&mut response, position::at(&call.shared, index)?);
     }
     Ok(response)
 }

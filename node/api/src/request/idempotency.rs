@@ -10,17 +10,13 @@
 //! after a barrier: the first request may have caused the refusal.
 
 use super::call::Call;
-use super::written::{AppliedWrite, FoundSession, gone};
-use crate::error::{Kind, Problem, problems};
+use crate::error::{Kind, Problem};
 use crate::format::header::one_header;
+use crate::service::write::AppliedWrite;
 use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue};
 use actix_web::{HttpMessage as _, HttpResponse};
 use aws_lc_rs::digest::{Context, SHA256};
-use curfew_base::dice;
-use curfew_consensus::propose::Done;
-use curfew_core::command::{Command, Replayed};
 use curfew_core::domain::Idempotency;
-use curfew_core::state::IdempotentEnding;
 
 /// The request header.
 pub(crate) static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
@@ -58,76 +54,6 @@ impl Call {
         self.name = Some(named.hashed());
         Ok(())
     }
-
-    /// Identifies this write for retries; to be proposed with the command. `None` without an
-    /// `Idempotency-Key`.
-    pub(crate) fn keyed(&self) -> Option<Idempotency> {
-        self.name.clone()
-    }
-
-    /// Like [`Self::keyed`], for a command whose response shows a secret. The secret is stored
-    /// encrypted in the log entry.
-    pub(crate) fn keyed_showing(&self, shown: &[u8; 32]) -> Option<Idempotency> {
-        let Idempotency { scope, body, .. } = self.name.clone()?;
-        let sealed = self
-            .shared
-            .secrets
-            .seal(&scope, &body, shown, dice::bytes());
-        Some(Idempotency {
-            scope,
-            body,
-            sealed: Some(sealed),
-        })
-    }
-
-    /// Proposes a command under the caller's `Idempotency-Key`, if there is one.
-    ///
-    /// # Errors
-    /// When the command was not applied, or its outcome is unknown.
-    pub(crate) async fn propose(&self, command: Command) -> Result<Done, Problem> {
-        self.propose_as(command, self.keyed()).await
-    }
-
-    /// Like [`Self::propose`], for a command whose response shows a secret made from these 32
-    /// bytes. They are stored encrypted, so that the response to a retry can show the secret again.
-    ///
-    /// # Errors
-    /// As [`Self::propose`].
-    pub(crate) async fn propose_showing(
-        &self,
-        command: Command,
-        shown: &[u8; 32],
-    ) -> Result<Done, Problem> {
-        self.propose_as(command, self.keyed_showing(shown)).await
-    }
-
-    async fn propose_as(
-        &self,
-        command: Command,
-        name: Option<Idempotency>,
-    ) -> Result<Done, Problem> {
-        self.shared
-            .cluster
-            .propose_keyed(dice::command_id(), command, name)
-            .await
-            .map_err(Problem::from)
-    }
-
-    /// Records under the caller's `Idempotency-Key`, if there is one, that something was done
-    /// outside the replicated state. The response shows `number`. An error is only logged, because
-    /// the change itself is done: a retry that finds no record makes the change again, or finds it
-    /// done.
-    pub(crate) async fn note(&self, number: u64) {
-        if let Some(name) = self.keyed()
-            && let Err(error) = self
-                .shared
-                .cluster
-                .propose_keyed(dice::command_id(), Command::Note(number), Some(name))
-                .await
-        {
-            tracing::debug!(%error, "a write with an Idempotency-Key was not recorded");
-        }
-    }
 }
 
 /// The recorded write of this request's `Idempotency-Key`, as far as it can be found before the
@@ -135,9 +61,9 @@ impl Call {
 /// `apply` cannot recognize a retry of it.
 ///
 /// # Errors
-/// The errors of [`done_before`], or that no majority answers.
+/// The errors of a replay, or that no majority answers.
 pub(crate) async fn known_before(call: &Call) -> Result<Option<AppliedWrite>, Problem> {
-    let Some(name) = call.keyed() else {
+    let Some(name) = &call.name else {
         return Ok(None);
     };
     let known_here = || {
@@ -145,7 +71,7 @@ pub(crate) async fn known_before(call: &Call) -> Result<Option<AppliedWrite>, Pr
             .cluster
             .view()
             .read()
-            .done_before(&name, call.shared.cluster.now())
+            .done_before(name, call.shared.cluster.now())
             .is_some()
     };
     if !call.changes_cluster() && !known_here() {
@@ -153,54 +79,8 @@ pub(crate) async fn known_before(call: &Call) -> Result<Option<AppliedWrite>, Pr
     }
     // The response may show a secret, and it shows the current session. So catch up, which also
     // checks the API key again.
-    call.catch_up().await?;
-    done_before(call)
-}
-
-/// The recorded write of this request's `Idempotency-Key`, by this node's state.
-///
-/// # Errors
-/// [`Kind::IdempotencyKeyReused`], or [`Kind::FirstAnswerGone`] when this node cannot decrypt the
-/// secret to show.
-pub(crate) fn done_before(call: &Call) -> Result<Option<AppliedWrite>, Problem> {
-    let Some(name) = call.keyed() else {
-        return Ok(None);
-    };
-    let shared = &call.shared;
-    let now = shared.cluster.now();
-    let (replayed, session) = {
-        let state = shared.cluster.view().read();
-        match state.done_before(&name, now) {
-            None => return Ok(None),
-            Some(IdempotentEnding::OtherBody) => return Err(problems::other_body()),
-            Some(IdempotentEnding::Same(replayed)) => {
-                let session = replayed
-                    .session
-                    .clone()
-                    .map(|session| FoundSession::of(&state, session, now));
-                (replayed, session)
-            }
-        }
-    };
-    let Replayed {
-        index,
-        count,
-        sealed,
-        ..
-    } = replayed;
-    let open = |sealed| shared.secrets.unseal(&name.scope, &name.body, sealed);
-    let shown = sealed.as_ref().map(open).transpose().map_err(|error| {
-        tracing::error!(%error, "a stored secret could not be decrypted");
-        gone("this node cannot decrypt the secret in that response")
-    })?;
-    Ok(Some(AppliedWrite {
-        count,
-        now,
-        is_repeated: true,
-        session,
-        shown,
-        ..AppliedWrite::at(index)
-    }))
+    call.service().catch_up().await?;
+    call.service().done_before()
 }
 
 /// Marks a response as a replay.
@@ -214,7 +94,7 @@ pub(crate) fn mark(response: &mut HttpResponse) {
 /// Whether the request has an `Idempotency-Key`, and an earlier request with that key may have
 /// caused this refusal.
 pub(crate) fn may_be_repeated(call: &Call, problem: &Problem) -> bool {
-    call.keyed().is_some() && may_be_of_a_repetition(problem.kind())
+    call.name.is_some() && may_be_of_a_repetition(problem.kind())
 }
 
 /// Whether an earlier run of the same write may have caused this refusal. Errors of the request

@@ -63,7 +63,7 @@ pub(crate) struct NewResponse<'a> {
 impl ResponseTerms {
     /// The current records. Take them before the credential is checked: a change during the check
     /// then replaces one of them.
-    pub(crate) fn of(state: &State) -> Self {
+    pub(crate) fn current(state: &State) -> Self {
         Self {
             policy: state.policy_in_force().clone(),
             keyring: state.keyring().clone(),

@@ -18,7 +18,7 @@ pub(crate) static POSITION: HeaderName = HeaderName::from_static("curfew-positio
 ///
 /// # Errors
 /// `Kind::NotFormed` on a node that belongs to no cluster.
-pub(crate) fn of(shared: &ApiContext, index: LogIndex) -> Result<Position, Problem> {
+pub(crate) fn at(shared: &ApiContext, index: LogIndex) -> Result<Position, Problem> {
     let cluster = shared
         .cluster
         .cluster_id()
@@ -47,12 +47,12 @@ impl WritePosition {
     /// # Errors
     /// On a node that belongs to no cluster.
     pub(crate) fn at(call: &Call, index: LogIndex) -> HandlerResult {
-        let at = of(&call.shared, index)?;
+        let position = at(&call.shared, index)?;
         let mut response = HttpResponse::Ok().json(Self {
             index,
-            position: at.to_string(),
+            position: position.to_string(),
         });
-        put(&mut response, at);
+        put(&mut response, position);
         Ok(response)
     }
 }

@@ -2,9 +2,10 @@
 //! listener.
 
 use super::call::{BodyLimit, Effect, RouteHandler};
-use super::scope::ApiScope;
 use crate::actors::Audited;
-use crate::error::{ErrorRecipient, Kind, Problem};
+use crate::error::response::ErrorRecipient;
+use crate::error::{Kind, Problem};
+use crate::service::scope::ApiScope;
 use actix_web::dev::{ResourceDef, Url};
 use actix_web::http::header::{AUTHORIZATION, HeaderMap, HeaderName};
 use actix_web::http::{Method, Uri};
@@ -256,7 +257,7 @@ pub(crate) struct ListenerRoutes {
 }
 
 impl ListenerRoutes {
-    pub(crate) fn of(routes: &'static [Route], listener: ListenerName, is_local: bool) -> Self {
+    pub(crate) fn new(routes: &'static [Route], listener: ListenerName, is_local: bool) -> Self {
         let known = PathRoutes::all(routes, listener, is_local)
             .into_iter()
             .map(|path| {
@@ -294,7 +295,7 @@ mod tests {
 
     #[test]
     fn path_is_found_by_its_pattern() {
-        let paths = ListenerRoutes::of(ROUTES, ListenerName::Api, true);
+        let paths = ListenerRoutes::new(ROUTES, ListenerName::Api, true);
         let found = |path: &'static str| paths.find(&Uri::from_static(path)).pattern;
         for (path, pattern) in [
             ("/v1/sessions/authenticate", "/v1/sessions/authenticate"),

@@ -1,68 +1,50 @@
 //! Authenticates a credential: whether its session is active, and a JWT if so.
 
-use super::credential::{
-    AcceptedSession, SessionCredential, StepUp, TOKEN_AS_JWT, VerifiedCredential, accept,
-    must_be_active, unknown,
-};
 use super::input::{self, AcrName};
 use super::shape::authenticated;
-use crate::actors::ActError;
-use crate::error::{Kind, Problem, problems};
+use crate::error::{Kind, Problem};
 use crate::request::call::{Call, HandlerResult, read_about};
-use crate::request::context::ApiContext;
-use crate::request::freshness::{Consistency, ReadConsistency};
+use crate::request::freshness::Consistency;
 use crate::request::kept_responses::{NewResponse, ResponseTerms};
-use crate::request::scope::ApiScope;
 use crate::request::{idempotency, position};
+use crate::service::authenticate::{Authenticated, CheckedAuthenticate};
+use crate::service::caller::Access;
+use crate::service::consistency::ReadConsistency;
+use crate::service::credential::{SessionCredential, StepUp, TOKEN_AS_JWT};
+use crate::service::scope::ApiScope;
 use actix_web::HttpResponse;
 use actix_web::http::header::ContentType;
 use bytes::Bytes;
-use curfew_base::tokens::{HeldJwt, Minted};
-use curfew_core::command::{Extend, Outcome, Refusal, Replayed};
-use curfew_core::domain::{
-    Acr, LogIndex, Moment, SESSION_TOKEN_PREFIX, Session, SessionId, SessionStatus,
-};
-use curfew_core::state::SessionData;
+use curfew_core::domain::{Acr, SESSION_TOKEN_PREFIX};
 use schemars::JsonSchema;
 use serde::Deserialize;
-use std::sync::Arc;
 
 /// `POST /v1/sessions/authenticate`
 pub(crate) async fn authenticate(mut call: Call) -> HandlerResult {
-    let request = CheckedAuthenticate::of(call.request().await?)?;
+    let request = CheckedAuthenticate::check(call.request().await?)?;
     if request.extend_ms.is_some() {
-        prepare_extension(&mut call).await?;
+        call.caller.need(ApiScope::SessionsWrite)?;
+        call.take_key().await?;
     }
     let name = request.is_plain().then(|| request.credential.name());
     if let Some(response) = name.as_ref().and_then(|name| kept_response(&call, name)) {
         return Ok(response);
     }
-    let terms = ResponseTerms::of(&call.shared.cluster.view().read());
-    let presented = request.credential.open(&call.shared).await?;
-    let mut accepted = accept(&call, request.level, &presented, &request.step_up).await?;
-    if !call.caller.may_act_on(&accepted.session) {
-        return Err(unknown());
-    }
-    let (at, mut extended) = (accepted.at, None);
-    if let Some(ttl_ms) = request.extend_ms {
-        (accepted.session, extended) = extend(&call, accepted.session.id, ttl_ms).await?;
-    }
-    let served = serve(&call.shared, accepted, &request.credential, &presented).await;
-    let served = served.and_then(|(session, minted)| {
-        let data = request.with_data.then(|| data_of(&call.shared, &session));
-        Ok((session, minted, data.transpose()?.flatten()))
-    });
-    let (session, minted, data) = match served {
-        Ok(served) => served,
-        Err(ActError::Ended) => return Err(why_ended(&call, &request, &presented).await),
-        Err(error) => return Err(error.into()),
-    };
+    let terms = ResponseTerms::current(&call.shared.cluster.view().read());
+    let Authenticated {
+        session,
+        minted,
+        data,
+        at,
+        until,
+        extended,
+    } = call.service().authenticate(&request).await?;
     let body = authenticated(&session, minted.as_ref(), data.as_ref())?;
     if let Some(name) = &name {
         let response = NewResponse {
             credential: name,
             at,
-            until: presented.good_until(),
+            until,
             session: &session,
             minted: minted.as_ref(),
             body: &body,
@@ -72,30 +54,13 @@ pub(crate) async fn authenticate(mut call: Call) -> HandlerResult {
     }
     let mut response = ok(body);
     if let Some(extended) = extended {
-        extended.show(&call, &mut response)?;
+        position::put(&mut response, position::at(&call.shared, extended.index)?);
+        if extended.is_repeated {
+            idempotency::mark(&mut response);
+        }
     }
     read_about(&mut response, &session.id.0);
     Ok(response)
-}
-
-/// A request that extends a session is a write: it needs the scope, a fresh node, and its
-/// `Idempotency-Key`.
-async fn prepare_extension(call: &mut Call) -> Result<(), Problem> {
-    call.caller.need(ApiScope::SessionsWrite)?;
-    if !call.shared.cluster.freshness().fresh {
-        call.catch_up().await?;
-    }
-    call.take_key().await
-}
-
-/// The error when the session ended after it was checked. A second check reports how.
-async fn why_ended(
-    call: &Call,
-    request: &CheckedAuthenticate,
-    presented: &VerifiedCredential,
-) -> Problem {
-    let again = accept(call, request.level, presented, &request.step_up).await;
-    again.err().unwrap_or_else(|| ActError::Ended.into())
 }
 
 /// The last response to a credential, if it would be the same now. `name` is the credential's
@@ -107,11 +72,13 @@ fn kept_response(call: &Call, name: &str) -> Option<HttpResponse> {
         .shared
         .kept_responses
         .find(&call.shared.cluster.view().read(), name, now)?;
-    call.caller.may_act_for(&sent.client_id).then(|| {
-        let mut response = ok(sent.body.clone());
-        read_about(&mut response, &sent.session_id.0);
-        response
-    })
+    call.caller
+        .reaches(Access::Sessions, &sent.client_id, &[])
+        .then(|| {
+            let mut response = ok(sent.body.clone());
+            read_about(&mut response, &sent.session_id.0);
+            response
+        })
 }
 
 /// The response to a valid credential.
@@ -119,136 +86,6 @@ fn ok(body: Bytes) -> HttpResponse {
     HttpResponse::Ok()
         .content_type(ContentType::json())
         .body(body)
-}
-
-/// The data beside a session that is still active.
-fn data_of(shared: &ApiContext, session: &Session) -> Result<Option<SessionData>, ActError> {
-    let (state, now) = (shared.cluster.view().read(), shared.cluster.now());
-    let is_active = state
-        .session_by_rev(session.rev)
-        .is_some_and(|session| state.session_status(&session, now) == SessionStatus::Active);
-    if is_active {
-        Ok(state.data(session.rev))
-    } else {
-        // Its data was deleted, and must not look as if there had never been any.
-        Err(ActError::Ended)
-    }
-}
-
-/// Records that the session was seen, and gets its JWT, if it has a user. The lifetime of the JWT
-/// counts from the moment at which the session was found active. The session and the JWT show only
-/// the factors that the credential stands for.
-async fn serve(
-    shared: &ApiContext,
-    accepted: AcceptedSession,
-    credential: &SessionCredential,
-    presented: &VerifiedCredential,
-) -> Result<(Arc<Session>, Option<Minted>), ActError> {
-    let session = shared.actors.seen(&accepted.session, accepted.at).await?;
-    if session.user_id.is_none() {
-        return Ok((session, None));
-    }
-    let held = held(credential, presented);
-    let rotates = || {
-        shared
-            .cluster
-            .view()
-            .read()
-            .policy()
-            .rotate_on_reauthentication
-    };
-    match presented.lesser_factors(&session, rotates) {
-        None => {
-            let minted = shared.actors.jwt(&session, held, accepted.at).await?;
-            Ok((session, Some(minted)))
-        }
-        Some(factors) => {
-            let lesser = Arc::new(Session {
-                factors,
-                ..(*session).clone()
-            });
-            let minted = shared.actors.jwt_apart(&lesser, held, accepted.at)?;
-            Ok((lesser, Some(minted)))
-        }
-    }
-}
-
-/// The JWT that the caller sent. It is returned unchanged if enough of its lifetime is left.
-fn held<'a>(
-    credential: &'a SessionCredential,
-    presented: &'a VerifiedCredential,
-) -> Option<HeldJwt<'a>> {
-    match (credential, presented) {
-        (SessionCredential::Jwt(jwt), VerifiedCredential::Jwt(says)) => Some(HeldJwt { jwt, says }),
-        _ => None,
-    }
-}
-
-/// The index at which a session was extended, and whether an earlier request with the same
-/// `Idempotency-Key` did it.
-struct Extended {
-    index: LogIndex,
-    before: bool,
-}
-
-impl Extended {
-    /// Adds the position of the extension to the response.
-    fn show(&self, call: &Call, response: &mut HttpResponse) -> Result<(), Problem> {
-        position::put(response, position::of(&call.shared, self.index)?);
-        if self.before {
-            idempotency::mark(response);
-        }
-        Ok(())
-    }
-}
-
-/// Extends a session, once for each `Idempotency-Key`. A retry presents its credential and is
-/// checked like any other request: only the extension is not repeated.
-async fn extend(
-    call: &Call,
-    session_id: SessionId,
-    ttl_ms: u64,
-) -> Result<(Arc<Session>, Option<Extended>), Problem> {
-    let done = call
-        .shared
-        .actors
-        .extend(Extend { session_id, ttl_ms }, call.keyed())
-        .await
-        .map_err(Problem::from)?;
-    let at = |before| {
-        Some(Extended {
-            index: done.index,
-            before,
-        })
-    };
-    match done.outcome {
-        Outcome::Session(session) => Ok((session, at(false))),
-        Outcome::Replayed(Replayed {
-            session: Some(session),
-            ..
-        }) => Ok((session, at(true))),
-        Outcome::Refused(refusal) => Err(refused_credential(refusal, call.shared.cluster.now())),
-        Outcome::Done(()) | Outcome::Count(_) | Outcome::Replayed(_) => {
-            Err(problems::surprise("extend"))
-        }
-    }
-}
-
-/// The error when the extension was refused. The request presents a credential, so an unknown or
-/// ended session is 401.
-fn refused_credential(refusal: Refusal, now: Moment) -> Problem {
-    match refusal {
-        Refusal::SessionNotFound(()) => Problem::new(
-            Kind::SessionNotFound,
-            "no session has this credential, or its record has been deleted; the user must log in",
-        ),
-        Refusal::SessionEnded(session) => match must_be_active(&session.status_by_record(now)) {
-            Err(problem) => problem,
-            Ok(()) => Problem::new(Kind::SessionRevoked, "the session was revoked"),
-        },
-        Refusal::AboveCap(cap_ms) => input::above_cap("extend_seconds", cap_ms),
-        other => problems::refused(other),
-    }
 }
 
 /// The credential to check, and further requirements.
@@ -265,15 +102,6 @@ pub(crate) struct AuthenticateRequest {
     with_data: Option<bool>,
 }
 
-/// A checked [`AuthenticateRequest`].
-struct CheckedAuthenticate {
-    credential: SessionCredential,
-    level: ReadConsistency,
-    extend_ms: Option<u64>,
-    step_up: StepUp,
-    with_data: bool,
-}
-
 impl CheckedAuthenticate {
     /// Whether the request only asks if the credential is good.
     fn is_plain(&self) -> bool {
@@ -283,7 +111,7 @@ impl CheckedAuthenticate {
             && !self.with_data
     }
 
-    fn of(body: AuthenticateRequest) -> Result<Self, Problem> {
+    fn check(body: AuthenticateRequest) -> Result<Self, Problem> {
         let extend_ms = input::lifetime("extend_seconds", body.extend_seconds, None)?;
         let step_up = StepUp {
             max_factor_age_seconds: body.max_factor_age_seconds,
@@ -321,15 +149,13 @@ impl CheckedAuthenticate {
 
 #[cfg(test)]
 mod tests {
-    use super::super::shape::tests::session;
     use super::*;
     use crate::format::json;
     use curfew_base::tokens::SessionToken;
-    use curfew_core::domain::{Cause, Ending, Expired};
     use serde_json::{Value, json};
 
     fn read(body: &Value) -> Result<CheckedAuthenticate, Problem> {
-        CheckedAuthenticate::of(json::read(body.to_string().as_bytes())?)
+        CheckedAuthenticate::check(json::read(body.to_string().as_bytes())?)
     }
 
     #[test]
@@ -415,40 +241,5 @@ mod tests {
                 "a credential was repeated"
             );
         }
-    }
-
-    #[test]
-    fn extension_of_an_ended_session_is_401() {
-        let ending = Ending {
-            at: Moment(0),
-            index: 9,
-            cause: Cause::Expired(Expired { idle: false }),
-        };
-        let ended = Arc::new(Session {
-            ended: Some(ending),
-            ..session()
-        });
-        let refused = |refusal| {
-            let kind = refused_credential(refusal, Moment(0)).kind();
-            (kind.status(), kind.code())
-        };
-        assert_eq!(
-            refused(Refusal::SessionNotFound(())),
-            (401, "session_not_found")
-        );
-        assert_eq!(
-            refused(Refusal::SessionEnded(ended)),
-            (401, "session_expired")
-        );
-        assert_eq!(
-            refused(Refusal::SessionEnded(Arc::new(session()))),
-            (401, "session_revoked"),
-            "by a cut-off that is not in the record yet"
-        );
-        let cap = refused_credential(Refusal::AboveCap(60_000), Moment(0));
-        assert!(
-            cap.kind() == Kind::AbovePolicyCap
-                && cap.detail().contains("extend_seconds may be at most 60")
-        );
     }
 }

@@ -1,32 +1,24 @@
 //! Changes a session: merge patches for its attributes and claims (RFC 7396), and a new factor. A
 //! change that applies at once also ends the JWTs from before it.
 
-use super::find;
 use super::input::{self, FactorRequest};
 use super::receipt::ChangeReceipt;
 use super::shape::SessionAnswer;
-use super::start::{REV_MAX, StartRules, must_fit, must_hold_data};
-use crate::actors::PatchError;
-use crate::error::{Kind, Problem, problems};
+use crate::error::Problem;
 use crate::format::etag::{self, Expected};
 use crate::request::call::{Call, HandlerResult, about};
 use crate::request::confirm::ConfirmLevel;
-use crate::request::context::ApiContext;
-use crate::request::handler::WriteRequest;
-use crate::request::written::{AppliedWrite, FoundSession, Unwritten};
+use crate::request::handler::{Unwritten, WriteRequest};
+use crate::service::change::{CheckedChange, Merge};
+use crate::service::find::{self, FoundSession};
+use crate::service::write::AppliedWrite;
 use actix_web::HttpResponse;
 use actix_web::http::header::ETAG;
-use curfew_base::dice;
 use curfew_base::tokens::SessionToken;
-use curfew_core::command::{Outcome, Patch, Refusal};
-use curfew_core::domain::{
-    Factor, Idempotency, Moment, Policy, Session, SessionId, SessionStatus, TokenHash,
-};
-use curfew_core::state::FACTORS_MAX;
+use curfew_core::domain::{Moment, SessionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
-use std::sync::Arc;
 
 /// The content types that the body may have.
 pub(crate) const PATCH_TYPES: &[&str] = &["application/json", "application/merge-patch+json"];
@@ -52,37 +44,10 @@ impl WriteRequest for ChangeSession {
     }
 
     async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        let place = self.request.confirm.admit(&call.shared).await?;
-        if place.is_some() {
-            // The API key may have been revoked during the wait for a place.
-            call.check_key()?;
-        }
-        let rules = StartRules::of(&call.shared)?;
-        let wish = CheckedChange::of(self.request.clone(), self.expected.clone(), rules.now)?;
-        let present = find::by_id(
-            &call.shared.cluster.view().read(),
-            &call.caller,
-            self.id,
-            rules.now,
-        )?;
-        must_be_changeable(&present.status, self.id)?;
-        let shown = wish
-            .rotates_token(&rules.policy, &present.session)
-            .then(dice::token_bytes);
-        let name = shown
-            .as_ref()
-            .map_or_else(|| call.keyed(), |shown| call.keyed_showing(shown));
-        let token = shown.map(|shown| SessionToken::from_bytes(shown).hash());
-        Ok(SessionChange {
-            wish,
-            token,
-            rules,
-            name,
-        }
-        .of(&call.shared, &present.session)
-        .await?
-        .showing(shown)
-        .confirmed_in(place))
+        let now = call.shared.cluster.now();
+        let change = CheckedChange::check(self.request.clone(), self.expected.clone(), now)?;
+        let confirms = self.request.confirm.confirms();
+        Ok(call.service().change(self.id, change, confirms).await?)
     }
 
     /// Shows the current session, and the token that the change gave it. If the change was to apply
@@ -90,14 +55,16 @@ impl WriteRequest for ChangeSession {
     async fn answer(&self, call: &Call, mut written: AppliedWrite) -> HandlerResult {
         let receipt = match self.request.apply {
             Apply::NextJwt => None,
-            Apply::Now => Some(ChangeReceipt::of(call, &mut written, self.request.confirm).await?),
+            Apply::Now => {
+                Some(ChangeReceipt::wait(call, &mut written, self.request.confirm).await?)
+            }
         };
         let FoundSession { session, status } = written.session()?;
         let token = written
             .shown()
             .map(SessionToken::from_bytes)
             .filter(|token| token.hash() == session.token);
-        let mut answer = SessionAnswer::of(session, status)?;
+        let mut answer = SessionAnswer::new(session, status)?;
         if let Some(token) = &token {
             answer = answer.with_token(token.reveal());
         }
@@ -111,88 +78,10 @@ impl WriteRequest for ChangeSession {
     }
 }
 
-/// A change, with all that is needed to compute it from the session's record.
-struct SessionChange {
-    wish: CheckedChange,
-    token: Option<TokenHash>,
-    rules: StartRules,
-    name: Option<Idempotency>,
-}
-
-impl SessionChange {
-    /// Makes the change. It is computed from the session's current record when its turn comes.
-    async fn of(
-        self,
-        shared: &Arc<ApiContext>,
-        present: &Arc<Session>,
-    ) -> Result<AppliedWrite, Unwritten> {
-        let Self {
-            wish,
-            token,
-            rules,
-            name,
-        } = self;
-        let unconditional = !wish.expected.is_given();
-        let keys = shared.clone();
-        let compute = move |present: &Session| -> Result<Patch, Problem> {
-            let patch = wish.computed_from(present, token)?;
-            let draft = wish.draft(present, &patch);
-            // A smaller limit applies to new data only.
-            if draft.data_bytes() > present.data_bytes() {
-                must_hold_data(&draft, &rules.policy)?;
-            }
-            must_fit(&keys, &draft, &rules)?;
-            Ok(patch)
-        };
-        let done =
-            shared
-                .actors
-                .patch(present, name, compute)
-                .await
-                .map_err(|error| match error {
-                    PatchError::Unwanted(problem) => problem,
-                    PatchError::Propose(error) => error.into(),
-                })?;
-        if unconditional && matches!(done.outcome, Outcome::Refused(Refusal::VersionConflict(_))) {
-            let problem = Problem::new(
-                Kind::Overloaded,
-                "other requests changed the session at the same time; nothing was done. Retry",
-            );
-            return Err(Unwritten::RefusedByAll(problem));
-        }
-        AppliedWrite::of(done)
-    }
-}
-
-/// A change of the attributes, or of the claims.
-#[derive(Clone, Debug, PartialEq, Default)]
-enum Merge {
-    /// The members stay as they are.
-    #[default]
-    Keep,
-    /// All members are removed.
-    Clear,
-    /// A merge patch is applied.
-    Patch(Map<String, Value>),
-}
-
 impl Merge {
     /// `null` removes all members. A value that is left out changes nothing.
     fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Option::deserialize(deserializer).map(|patch| patch.map_or(Self::Clear, Self::Patch))
-    }
-
-    /// The object afterwards, `None` if it stays as it is.
-    fn applied_to(&self, present: &str) -> Option<Map<String, Value>> {
-        match self {
-            Self::Keep => None,
-            Self::Clear => Some(Map::new()),
-            Self::Patch(patch) => {
-                let mut members = serde_json::from_str(present).unwrap_or_default();
-                input::merge(&mut members, patch.clone());
-                Some(members)
-            }
-        }
     }
 }
 
@@ -225,18 +114,8 @@ pub(crate) struct ChangeRequest {
     confirm: ConfirmLevel,
 }
 
-/// A checked [`ChangeRequest`].
-#[derive(Debug)]
-struct CheckedChange {
-    expected: Expected,
-    attributes: Merge,
-    claims: Merge,
-    add_factor: Option<Factor>,
-    apply: Apply,
-}
-
 impl CheckedChange {
-    fn of(request: ChangeRequest, expected: Expected, now: Moment) -> Result<Self, Problem> {
+    fn check(request: ChangeRequest, expected: Expected, now: Moment) -> Result<Self, Problem> {
         let ChangeRequest {
             attributes,
             claims,
@@ -257,93 +136,8 @@ impl CheckedChange {
             attributes,
             claims,
             add_factor,
-            apply,
+            at_once: apply == Apply::Now,
         })
-    }
-
-    /// Whether the change gives the session a new token. A new factor is a reauthentication, and a
-    /// holder of the old token must not benefit from it. But a web framework would lose its session
-    /// if Curfew replaced the key.
-    fn rotates_token(&self, policy: &Policy, present: &Session) -> bool {
-        self.add_factor.is_some() && policy.rotate_on_reauthentication && present.own_key.is_none()
-    }
-
-    fn computed_from(&self, present: &Session, token: Option<TokenHash>) -> Result<Patch, Problem> {
-        if !self.expected.allows(present.version) {
-            let mismatch = self.expected.mismatch("session", present.version);
-            return Err(if self.expected.is_ahead_of(present.version) {
-                mismatch
-            } else {
-                mismatch.for_good()
-            });
-        }
-        if self.add_factor.is_some() && present.user_id.is_none() {
-            return Err(Problem::field(
-                "add_factor: the session has no user yet; start one with user_id and visitor_token",
-            ));
-        }
-        if self.add_factor.is_some() && present.actor.is_some() {
-            return Err(Problem::field(
-                "add_factor: in this session, a staff member acts as the user, and cannot prove the user's factors",
-            ));
-        }
-        if self
-            .add_factor
-            .clone()
-            .is_some_and(|factor| present.factors_with(factor, FACTORS_MAX).is_none())
-        {
-            let detail = format!(
-                "add_factor: the session has {FACTORS_MAX} factors, the maximum; send a method that it already has"
-            );
-            return Err(Problem::field(detail));
-        }
-        Ok(Patch {
-            session_id: present.id,
-            expected_version: present.version,
-            attributes: self
-                .attributes
-                .applied_to(&present.attributes)
-                .map(|members| input::attributes(&members))
-                .transpose()?,
-            claims: self
-                .claims
-                .applied_to(&present.claims)
-                .map(|members| input::claims(&members))
-                .transpose()?,
-            add_factor: self.add_factor.clone(),
-            token,
-            at_once: self.apply == Apply::Now,
-        })
-    }
-
-    /// The session after the change, to check whether its data and its JWTs fit.
-    fn draft(&self, present: &Session, patch: &Patch) -> Session {
-        let mut draft = present.clone();
-        if let Some(factors) = self
-            .add_factor
-            .clone()
-            .and_then(|factor| present.factors_with(factor, FACTORS_MAX))
-        {
-            draft.factors = factors;
-        }
-        draft.attributes = patch.attributes.clone().unwrap_or(draft.attributes);
-        draft.claims = patch.claims.clone().unwrap_or(draft.claims);
-        if patch.at_once {
-            draft.changed_at = REV_MAX;
-        }
-        draft
-    }
-}
-
-/// Checks that a session has not ended, so that it may be changed.
-///
-/// # Errors
-/// [`Kind::SessionEnded`].
-pub(super) fn must_be_changeable(status: &SessionStatus, id: SessionId) -> Result<(), Problem> {
-    match status {
-        SessionStatus::Active => Ok(()),
-        SessionStatus::Expired(_) => Err(problems::ended(id)),
-        SessionStatus::Ended(_) => Err(problems::ended(id).for_good()),
     }
 }
 
@@ -351,14 +145,17 @@ pub(super) fn must_be_changeable(status: &SessionStatus, id: SessionId) -> Resul
 mod tests {
     use super::super::shape::tests::session;
     use super::*;
+    use crate::error::Kind;
     use crate::format::json;
+    use curfew_core::command::Patch;
+    use curfew_core::domain::{Policy, Session};
     use serde_json::json;
 
     const NOW: Moment = Moment(1_767_261_600_000);
 
     fn read(body: &Value, version: Option<u64>) -> Result<CheckedChange, Problem> {
         let expected = version.map_or_else(Expected::default, Expected::only);
-        CheckedChange::of(
+        CheckedChange::check(
             json::parse_object(body.to_string().as_bytes())?.read()?,
             expected,
             NOW,

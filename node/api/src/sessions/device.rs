@@ -14,7 +14,7 @@ use std::sync::Arc;
 pub(crate) struct Attributes(Map<String, Value>);
 
 impl Attributes {
-    pub(crate) fn of(json: &str) -> Self {
+    pub(crate) fn parse(json: &str) -> Self {
         Self(serde_json::from_str(json).unwrap_or_default())
     }
 
@@ -43,8 +43,8 @@ pub(super) struct DeviceFacts {
 }
 
 impl DeviceFacts {
-    pub(super) fn of(session: &Session) -> Self {
-        let attributes = Attributes::of(&session.attributes);
+    pub(super) fn from_session(session: &Session) -> Self {
+        let attributes = Attributes::parse(&session.attributes);
         let user_agent = attributes.text("user_agent");
         let name = attributes
             .text("device_name")
@@ -68,7 +68,7 @@ pub(super) struct DeviceActor {
 }
 
 impl DeviceActor {
-    pub(super) fn of(session: &Session) -> Option<Self> {
+    pub(super) fn from_session(session: &Session) -> Option<Self> {
         session.actor.as_ref().map(|actor| Self {
             user_id: actor.user_id.clone(),
             reason: actor.reason.clone(),
@@ -84,7 +84,7 @@ pub(crate) struct FoundDevice {
 }
 
 impl FoundDevice {
-    pub(crate) fn of(state: &State, session: Arc<Session>, now: Moment) -> Self {
+    pub(crate) fn new(state: &State, session: Arc<Session>, now: Moment) -> Self {
         let status = state.session_status(&session, now);
         let receipt = match &status {
             SessionStatus::Ended(ending) => state.receipt_of(&session, ending),
@@ -128,7 +128,7 @@ pub(crate) struct SessionDevice<'a> {
 }
 
 impl<'a> SessionDevice<'a> {
-    pub(crate) fn of(
+    pub(crate) fn new(
         FoundDevice {
             session,
             status,
@@ -139,13 +139,13 @@ impl<'a> SessionDevice<'a> {
             session_id: session.id,
             user_id: session.user_id.as_deref(),
             status: status_name(status),
-            device: DeviceFacts::of(session),
+            device: DeviceFacts::from_session(session),
             application: &session.client_id,
             started_at: session.started_at,
             last_seen_at: session.last_seen_at,
             ended_at: ended_at(status),
             revoked: revoked(status),
-            actor: DeviceActor::of(session),
+            actor: DeviceActor::from_session(session),
             receipt: *receipt,
         }
     }

@@ -6,30 +6,26 @@
 
 use super::device::{Attributes, DeviceActor};
 use super::device_name::device_name;
-use super::end::{end, must_be_own};
-use super::ended::ended;
-use super::find;
-use super::search::Search;
+use super::ended::{EndedSessions, ended};
 use crate::error::Problem;
 use crate::format::cursor::List;
 use crate::format::display::display;
 use crate::format::page::page;
-use crate::request::audit_note::open;
 use crate::request::call::{Call, HandlerResult, about};
 use crate::request::confirm::ConfirmLevel;
-use crate::request::handler::{ReadRequest, WriteRequest};
-use crate::request::written::{AppliedWrite, Unwritten};
+use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
+use crate::service::audit::open;
+use crate::service::end::RevokeTarget;
+use crate::service::find;
+use crate::service::write::AppliedWrite;
 use actix_web::HttpResponse;
-use curfew_core::command::{Selector, UserSelector};
+use curfew_core::command::UserSelector;
 use curfew_core::domain::{Moment, Session, SessionId};
 use curfew_core::state::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::cmp::Reverse;
 use std::sync::Arc;
 
-/// How many sessions of a user are looked at, the newest ones.
-const VISITED_MAX: usize = 1_000;
 /// The reason that ended sessions and the revocation feed show.
 const REASON: &str = "ended by the user";
 
@@ -70,8 +66,8 @@ struct DeviceShape {
 }
 
 impl DeviceShape {
-    fn of(session: &Session, current: bool) -> Self {
-        let attributes = Attributes::of(&session.attributes);
+    fn new(session: &Session, current: bool) -> Self {
+        let attributes = Attributes::parse(&session.attributes);
         Self {
             session_id: session.id,
             current,
@@ -80,7 +76,7 @@ impl DeviceShape {
             ip_address: attributes.text("ip_address").map(str::to_owned),
             started_at: session.started_at,
             last_seen_at: session.last_seen_at,
-            actor: DeviceActor::of(session),
+            actor: DeviceActor::from_session(session),
         }
     }
 }
@@ -94,11 +90,7 @@ impl ReadRequest for ListDevices {
     }
 
     fn decide(&self, call: &Call, state: &State, now: Moment) -> Result<Self::Found, Problem> {
-        let own = call.own_session(state, now)?;
-        let mut found = state.newest_sessions_of_user(own.user(), now, VISITED_MAX);
-        found.retain(|session| session.id != own.id && call.caller.may_act_on(session));
-        found.sort_by_key(|session| Reverse((session.last_seen_at, session.rev)));
-        found.insert(0, own);
+        let mut found = call.service().devices(state, now)?;
         found.truncate(self.limit);
         Ok(found)
     }
@@ -107,7 +99,7 @@ impl ReadRequest for ListDevices {
         let devices = found
             .iter()
             .enumerate()
-            .map(|(at, session)| DeviceShape::of(session, at == 0))
+            .map(|(at, session)| DeviceShape::new(session, at == 0))
             .collect();
         let mut response = HttpResponse::Ok().json(DeviceList { devices });
         if let Some(own) = found.first() {
@@ -118,10 +110,7 @@ impl ReadRequest for ListDevices {
 }
 
 /// `POST /v1/devices/end`
-pub(crate) enum EndDevices {
-    One(SessionId),
-    Others(UserSelector),
-}
+pub(crate) struct EndDevices(RevokeTarget);
 
 /// The devices to log out: `session_id`, or all others with `others`.
 #[derive(Deserialize, JsonSchema)]
@@ -134,15 +123,20 @@ pub(crate) struct EndDevicesRequest {
 impl WriteRequest for EndDevices {
     async fn read(call: &mut Call) -> Result<Self, Problem> {
         let EndDevicesRequest { session_id, others } = call.body().await?.read()?;
-        let request = match (session_id, others) {
-            (Some(id), None | Some(false)) if !id.is_empty() => Self::One(find::id_or_nobodys(&id)),
+        let (target, shown) = match (session_id, others) {
+            (Some(id), None | Some(false)) if !id.is_empty() => {
+                let id = find::id_or_nobodys(&id);
+                (RevokeTarget::Id(id), format!("session_id {id}"))
+            }
             (None, Some(true)) => {
-                let (state, now) = (call.shared.cluster.view().read(), call.shared.cluster.now());
-                let own = call.own_session(&state, now)?;
-                Self::Others(UserSelector {
+                let (service, now) = (call.service(), call.shared.cluster.now());
+                let own = service.calling_session(&service.state(), now)?;
+                let others = UserSelector {
                     user_id: own.user().to_owned(),
                     except_session_id: Some(own.id),
-                })
+                };
+                let shown = format!("the other sessions of user_id {}", open(own.user()));
+                (RevokeTarget::User(others, None), shown)
             }
             _ => {
                 return Err(Problem::field(
@@ -150,35 +144,27 @@ impl WriteRequest for EndDevices {
                 ));
             }
         };
-        let target = match &request {
-            Self::One(id) => format!("session_id {id}"),
-            Self::Others(user) => format!("the other sessions of user_id {}", open(&user.user_id)),
-        };
-        call.selects(Some(target), None);
-        Ok(request)
+        call.selects(Some(shown), None);
+        Ok(Self(target))
     }
 
     async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        let (reason, confirm) = (Some(REASON.to_owned()), ConfirmLevel::Quorum);
-        match self {
-            Self::One(id) => {
-                let selector = Selector::SessionId(*id);
-                must_be_own(call, &selector, false).await?;
-                end(call, selector, &reason, confirm).await
-            }
-            Self::Others(user) => {
-                Search::User(user, None)
-                    .end(call, &reason, confirm, false)
-                    .await
-            }
-        }
+        Ok(call.service().end(&self.0, Some(REASON), false).await?)
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        let tag = match self {
-            Self::One(id) => id.0.as_slice(),
-            Self::Others(user) => user.user_id.as_bytes(),
+        let counted = EndedSessions {
+            revoked: written.count.unwrap_or(0),
+            applications: None,
         };
-        ended(call, written, ConfirmLevel::Quorum, tag, None).await
+        ended(
+            call,
+            written,
+            counted,
+            ConfirmLevel::Quorum,
+            &self.0.tag(),
+            None,
+        )
+        .await
     }
 }

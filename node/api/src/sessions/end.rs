@@ -1,25 +1,22 @@
 //! Revokes sessions, selected by id, credential, user, application or start time.
 
-use super::credential::{JWT_AS_TOKEN, TOKEN_AS_JWT};
-use super::ended::{answer, ended};
+use super::ended::{EndedSessions, answer, ended};
+use super::input;
 use super::keep_receipt::{Subject, Target};
-use super::search::Search;
-use super::{find, input, jwt};
-use crate::error::{Kind, Problem, problems};
+use crate::error::Problem;
 use crate::format::etag::Expected;
 use crate::format::json::{DateTime, JsonObject, is_jwt};
-use crate::request::audit_note::open;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::confirm::ConfirmLevel;
-use crate::request::freshness::ReadConsistency;
-use crate::request::handler::WriteRequest;
-use crate::request::scope::ApiScope;
-use crate::request::written::{AppliedWrite, Unwritten};
-use curfew_base::telemetry::names;
+use crate::request::handler::{Unwritten, WriteRequest};
+use crate::service::consistency::ReadConsistency;
+use crate::service::credential::{JWT_AS_TOKEN, TOKEN_AS_JWT};
+use crate::service::end::RevokeTarget;
+use crate::service::find;
+use crate::service::write::AppliedWrite;
 use curfew_base::tokens::{claimed_session, hash_of_presented};
-use curfew_core::command::{Refusal, Revoke, Selector, SessionVersion, UserSelector};
-use curfew_core::domain::{Moment, SESSION_TOKEN_PREFIX, SessionId, TokenHash, check_reason};
-use curfew_core::state::State;
+use curfew_core::command::UserSelector;
+use curfew_core::domain::{SESSION_TOKEN_PREFIX, check_reason};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -29,26 +26,13 @@ pub(crate) struct RevokeSessions(CheckedRevoke);
 impl WriteRequest for RevokeSessions {
     async fn read(call: &mut Call) -> Result<Self, Problem> {
         let request = CheckedRevoke::read(call.body().await?)?;
-        let target = request.target.shown(&call.shared.cluster.view().read());
-        call.selects(
-            Some(if request.dry_run {
-                format!("{target} (dry run)")
-            } else {
-                target
-            }),
-            request.reason.as_ref(),
-        );
+        let target = request.target.shown(&call.service().state());
+        let dry_run = if request.dry_run { " (dry run)" } else { "" };
+        call.selects(Some(target + dry_run), request.reason.as_ref());
         if request.dry_run {
             call.only_reads();
         }
-        match &request.target {
-            // This ends the sessions of all users, so the scope `sessions:revoke` is not enough.
-            RevokeTarget::IssuedBefore(_) => call.caller.need(ApiScope::AdminWrite)?,
-            RevokeTarget::Application(application) if application != call.caller.application() => {
-                call.caller.need(ApiScope::AdminWrite)?
-            }
-            _ => {}
-        }
+        call.service().may_end(&request.target)?;
         if !request.dry_run && call.query.get("consistency").is_some() {
             return Err(Problem::field(
                 "consistency is allowed only with dry_run; a revocation is always strict",
@@ -58,107 +42,24 @@ impl WriteRequest for RevokeSessions {
     }
 
     async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        let CheckedRevoke {
-            target,
-            reason,
-            confirm,
-            dry_run,
-        } = &self.0;
-        let selector = match target {
-            RevokeTarget::Application(application) => {
-                return Search::Application(application)
-                    .end(call, reason, *confirm, *dry_run)
-                    .await;
-            }
-            RevokeTarget::User(user) if call.caller.own_sessions_only().is_some() => {
-                return Search::User(user, None)
-                    .end(call, reason, *confirm, *dry_run)
-                    .await;
-            }
-            RevokeTarget::UserBefore(user, moment) => {
-                return Search::User(user, Some(*moment))
-                    .end(call, reason, *confirm, *dry_run)
-                    .await;
-            }
-            RevokeTarget::Jwt(jwt) => {
-                let of_whom = jwt::verify(&call.shared, jwt).await;
-                Selector::SessionId(
-                    of_whom
-                        .map_err(|problem| in_body(&problem, "session_jwt"))?
-                        .sid(),
-                )
-            }
-            RevokeTarget::Id(id) => Selector::SessionId(*id),
-            RevokeTarget::Token(token) => Selector::Token(*token),
-            RevokeTarget::User(user) => Selector::User(user.clone()),
-            RevokeTarget::IssuedBefore(moment) => Selector::IssuedBefore(*moment),
-        };
-        must_be_own(call, &selector, *dry_run).await?;
-        if *dry_run {
-            Err(rehearse(call, &selector).await?.into())
-        } else {
-            end(call, selector, reason, *confirm).await
-        }
+        self.0.act(call).await
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        let CheckedRevoke {
-            target,
-            reason,
-            confirm,
-            ..
-        } = &self.0;
-        let subject = target.of_receipt().map(|target| Subject {
-            target,
-            reason: reason.clone(),
-        });
-        ended(call, written, *confirm, &target.tag(), subject).await
-    }
-}
-
-/// Checks that the caller may act on the selected session. If not, the response is that for an
-/// unknown session: no session was ended.
-pub(super) async fn must_be_own(
-    call: &Call,
-    selector: &Selector,
-    dry_run: bool,
-) -> Result<(), Unwritten> {
-    if call.caller.own_sessions_only().is_none() {
-        return Ok(());
-    }
-    // Another node may have started the session a moment ago.
-    call.catch_up().await?;
-    let is_of_others = {
-        let state = call.shared.cluster.view().read();
-        let session = match selector {
-            Selector::SessionId(id) => state.session(id),
-            Selector::Version(session) => state.session(&session.session_id),
-            Selector::Token(token) => state.session_by_token(token),
-            Selector::User(_) | Selector::IssuedBefore(_) | Selector::Listed(_) => None,
-        };
-        session.is_some_and(|session| !call.caller.may_act_on(&session))
-    };
-    if is_of_others {
-        Err(answer(call, 0, call.shared.cluster.applied(), dry_run)?.into())
-    } else {
-        Ok(())
+        self.0.answer(call, written).await
     }
 }
 
 /// `DELETE /v1/sessions/{session_id}`
-pub(crate) struct EndSession {
-    id: SessionId,
-    expected: Expected,
-    reason: Option<String>,
-    confirm: ConfirmLevel,
-}
+pub(crate) struct EndSession(CheckedRevoke);
 
 impl WriteRequest for EndSession {
     async fn read(call: &mut Call) -> Result<Self, Problem> {
-        let (id, expected) = (
-            find::id_or_nobodys(&call.part("session_id")?),
-            Expected::read(call.headers())?,
-        );
+        let id = find::id_or_nobodys(&call.part("session_id")?);
+        let target = match Expected::read(call.headers())? {
+            expected if expected.is_given() => RevokeTarget::Version(id, expected),
+            _ => RevokeTarget::Id(id),
+        };
         let EndRequest {
             reason,
             confirm: in_body,
@@ -178,197 +79,102 @@ impl WriteRequest for EndSession {
         }
         let reason = checked(reason)?;
         call.selects(None, reason.as_ref());
-        Ok(Self {
-            id,
-            expected,
+        Ok(Self(CheckedRevoke {
+            target,
             reason,
             confirm: in_body.or(in_query).unwrap_or_default(),
-        })
+            dry_run: false,
+        }))
     }
 
     async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        if self.expected.is_given() {
-            // Compare with the current version in the cluster, not with an older one on this node.
-            call.catch_up().await?;
-        }
-        let selector = self.selector(call)?;
-        must_be_own(call, &selector, false).await?;
-        let ended = end(call, selector, &self.reason, self.confirm).await;
-        match ended {
-            // A member with an earlier release cannot read a revocation that names a version.
-            // `selector` has compared the version.
-            Err(Unwritten::Refused(problem))
-                if self.expected.is_given() && problem.kind() == Kind::Conflict =>
-            {
-                end(
-                    call,
-                    Selector::SessionId(self.id),
-                    &self.reason,
-                    self.confirm,
-                )
-                .await
-            }
-            ended => ended,
-        }
+        self.0.act(call).await
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        let subject = Subject {
-            target: Target::Id(self.id),
+        self.0.answer(call, written).await
+    }
+}
+
+impl CheckedRevoke {
+    async fn act(&self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+        let (service, reason) = (call.service(), self.reason.as_deref());
+        if !self.dry_run {
+            return Ok(service
+                .end(&self.target, reason, self.confirm.confirms())
+                .await?);
+        }
+        call.wait_for_position().await?;
+        let level = ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::Strict)?;
+        let (revoked, index) = service.count_revocable(&self.target, level).await?;
+        Err(answer(call, self.counted(call, revoked, None).await, index, true)?.into())
+    }
+
+    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        let subject = self.target.for_receipt().map(|target| Subject {
+            target,
             reason: self.reason.clone(),
-        };
-        ended(call, written, self.confirm, &self.id.0, Some(subject)).await
-    }
-}
-
-impl EndSession {
-    /// Selects the session; if the caller named versions, only in its current version.
-    fn selector(&self, call: &Call) -> Result<Selector, Problem> {
-        if !self.expected.is_given() {
-            return Ok(Selector::SessionId(self.id));
-        }
-        let state = call.shared.cluster.view().read();
-        let session = state
-            .session(&self.id)
-            .filter(|session| call.caller.may_act_on(session));
-        let unknown =
-            || Problem::new(Kind::VersionMismatch, find::unknown(self.id).detail()).for_good();
-        let version = session.ok_or_else(unknown)?.version;
-        if !self.expected.allows(version) {
-            return Err(self.expected.mismatch("session", version).for_good());
-        }
-        Ok(Selector::Version(SessionVersion {
-            session_id: self.id,
-            version,
-        }))
-    }
-}
-
-/// Proposes a revocation.
-pub(super) async fn end(
-    call: &Call,
-    selector: Selector,
-    reason: &Option<String>,
-    confirm: ConfirmLevel,
-) -> Result<AppliedWrite, Unwritten> {
-    let place = confirm.admit(&call.shared).await?;
-    if place.is_some() {
-        // The API key may have been revoked during the wait for a place.
-        call.check_key()?;
-    }
-    let revoke = Revoke {
-        selector,
-        reason: reason.clone(),
-        by: call.caller.name().to_owned(),
-    };
-    let done = call
-        .shared
-        .actors
-        .end(revoke, call.keyed())
+        });
+        let counted = self
+            .counted(call, written.count.unwrap_or(0), Some(&written))
+            .await;
+        ended(
+            call,
+            written,
+            counted,
+            self.confirm,
+            &self.target.tag(),
+            subject,
+        )
         .await
-        .map_err(Problem::from)?;
-    let written = AppliedWrite::of(done)?;
-    metrics::counter!(names::SESSIONS_REVOKED_TOTAL).increment(written.count.unwrap_or(0));
-    // If this revocation ended no session, the session was revoked before. That is confirmed too.
-    Ok(written.confirmed_in(place))
-}
+    }
 
-/// Counts what a revocation would end, and ends nothing.
-async fn rehearse(call: &Call, selector: &Selector) -> HandlerResult {
-    call.wait_for_position().await?;
-    let level = ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::Strict)?;
-    let counted = level.decide(call, |state, now| match selector {
-        Selector::IssuedBefore(moment) if *moment > now => {
-            Err(problems::refused(Refusal::InFuture(now)))
+    async fn counted(
+        &self,
+        call: &Call,
+        revoked: u64,
+        written: Option<&AppliedWrite>,
+    ) -> EndedSessions {
+        let applications = match &self.target {
+            RevokeTarget::User(user, before) => Some(
+                call.service()
+                    .count_by_application((user, *before), revoked, written)
+                    .await,
+            ),
+            _ => None,
+        };
+        EndedSessions {
+            revoked,
+            applications,
         }
-        _ => Ok((state.count_revocable(selector, now), state.last_applied())),
-    });
-    let (revoked, index) = counted.await?;
-    answer(call, revoked, index, true)
-}
-
-/// The sessions to revoke.
-#[derive(Debug)]
-enum RevokeTarget {
-    Id(SessionId),
-    Token(TokenHash),
-    Jwt(String),
-    User(UserSelector),
-    /// The sessions of a user that started before a moment.
-    UserBefore(UserSelector, Moment),
-    IssuedBefore(Moment),
-    Application(String),
+    }
 }
 
 impl RevokeTarget {
     /// What the log line shows as a keyed hash.
-    fn tag(&self) -> Vec<u8> {
+    pub(super) fn tag(&self) -> Vec<u8> {
         match self {
-            Self::Id(id) => id.0.to_vec(),
+            Self::Id(id) | Self::Version(id, _) => id.0.to_vec(),
             Self::Token(hash) => hash.0.to_vec(),
             Self::Jwt(jwt) => claimed_session(jwt)
                 .map(|id| id.0.to_vec())
                 .unwrap_or_default(),
-            Self::User(user) | Self::UserBefore(user, _) => user.user_id.as_bytes().to_vec(),
+            Self::User(user, _) => user.user_id.as_bytes().to_vec(),
             Self::IssuedBefore(moment) => moment.0.to_be_bytes().to_vec(),
             Self::Application(application) => application.as_bytes().to_vec(),
         }
     }
 
     /// What a receipt shows.
-    fn of_receipt(&self) -> Option<Target> {
+    fn for_receipt(&self) -> Option<Target> {
         Some(match self {
-            Self::Id(id) => Target::Id(*id),
+            Self::Id(id) | Self::Version(id, _) => Target::Id(*id),
             Self::Token(hash) => Target::Token(*hash),
             Self::Jwt(jwt) => Target::Id(claimed_session(jwt)?),
-            Self::User(user) | Self::UserBefore(user, _) => Target::User(user.user_id.clone()),
+            Self::User(user, _) => Target::User(user.user_id.clone()),
             Self::IssuedBefore(_) => Target::All,
             Self::Application(application) => Target::Application(application.clone()),
         })
-    }
-
-    /// What the audit log shows. A credential is replaced by the id of its session.
-    fn shown(&self, state: &State) -> String {
-        let by_credential = |id: Option<SessionId>| {
-            id.map_or_else(
-                || "unknown credential".to_owned(),
-                |id| format!("session_id {id}"),
-            )
-        };
-        match self {
-            Self::Id(id) => format!("session_id {id}"),
-            Self::Token(hash) => {
-                by_credential(state.session_by_token(hash).map(|session| session.id))
-            }
-            Self::Jwt(jwt) => by_credential(claimed_session(jwt)),
-            Self::User(user) => user_shown(user),
-            Self::UserBefore(user, moment) => {
-                format!("{} issued_before {moment}", user_shown(user))
-            }
-            Self::IssuedBefore(moment) => format!("issued_before {moment}"),
-            Self::Application(application) => format!("application {}", open(application)),
-        }
-    }
-}
-
-fn user_shown(
-    UserSelector {
-        user_id,
-        except_session_id,
-    }: &UserSelector,
-) -> String {
-    let except = except_session_id
-        .map(|except| format!(" except {except}"))
-        .unwrap_or_default();
-    format!("user_id {}{except}", open(user_id))
-}
-
-/// Here a credential only selects a session. So an invalid one is a wrong value, not a failed
-/// authentication.
-fn in_body(problem: &Problem, member: &str) -> Problem {
-    match problem.kind() {
-        Kind::TokenInvalid => Problem::field(format!("{member}: {}", problem.detail())),
-        kind => Problem::new(kind, problem.detail()),
     }
 }
 
@@ -475,10 +281,10 @@ fn target(body: RevokeRequest) -> Result<RevokeTarget, Problem> {
         (None, None, Some(jwt), None, None, None) => Ok(RevokeTarget::Jwt(jwt)),
         (None, None, None, Some(user_id), None, before) => {
             let user = user_selector(user_id, except_session_id.as_deref())?;
-            Ok(match before {
-                None => RevokeTarget::User(user),
-                Some(DateTime(moment)) => RevokeTarget::UserBefore(user, moment),
-            })
+            Ok(RevokeTarget::User(
+                user,
+                before.map(|DateTime(moment)| moment),
+            ))
         }
         (None, None, None, None, Some(application), None) => {
             there("application", application).map(RevokeTarget::Application)
@@ -518,8 +324,10 @@ fn user_selector(user_id: String, except: Option<&str>) -> Result<UserSelector, 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::error::Kind;
     use crate::format::json;
     use curfew_base::tokens::SessionToken;
+    use curfew_core::domain::SessionId;
     use serde_json::{Value, json};
 
     fn read(body: &Value) -> Result<CheckedRevoke, Problem> {
@@ -598,7 +406,7 @@ mod tests {
             read(&json!({"user_id": "u", "except_session_id": id, "reason": "logout", "confirm": "quorum", "dry_run": true})).expect("all of it");
         assert!(request.dry_run && request.reason.as_deref() == Some("logout"));
         assert!(
-            matches!(request.target, RevokeTarget::User(user) if user.except_session_id == Some(SessionId([1; 16])))
+            matches!(request.target, RevokeTarget::User(user, _) if user.except_session_id == Some(SessionId([1; 16])))
         );
         assert!(
             refused(&json!({"session_id": id, "except_session_id": id}))

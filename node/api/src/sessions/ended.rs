@@ -9,7 +9,7 @@ use crate::request::confirm::{
 };
 use crate::request::context::ApiContext;
 use crate::request::position;
-use crate::request::written::AppliedWrite;
+use crate::service::write::AppliedWrite;
 use actix_web::HttpResponse;
 use actix_web::http::header::{ACCEPT, HeaderMap};
 use bytes::Bytes;
@@ -21,6 +21,7 @@ use futures::future::LocalBoxFuture;
 use futures::{FutureExt as _, stream};
 use schemars::JsonSchema;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -29,6 +30,9 @@ use tokio::sync::watch;
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct SessionsEnded {
     revoked: u64,
+    /// How many of them each application had; only for the sessions of a user.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    applications: Option<BTreeMap<String, u64>>,
     index: LogIndex,
     position: String,
     /// Which nodes and verifiers have acknowledged the revocation; only with `confirm=everywhere`.
@@ -64,13 +68,21 @@ struct UnconfirmedEvent<'a> {
     detail: &'a str,
 }
 
+/// How many sessions a revocation has ended.
+#[derive(Clone)]
+pub(super) struct EndedSessions {
+    pub(super) revoked: u64,
+    pub(super) applications: Option<BTreeMap<String, u64>>,
+}
+
 /// A confirmation that has ended, and the position of its receipt if the cluster will keep one.
 type Finished = Result<(ConfirmResult, Option<Position>), Problem>;
 
 impl SessionsEnded {
-    fn new(revoked: u64, at: Position, elapsed_ms: u64) -> Self {
+    fn new(counted: EndedSessions, at: Position, elapsed_ms: u64) -> Self {
         Self {
-            revoked,
+            revoked: counted.revoked,
+            applications: counted.applications,
             index: at.index,
             position: at.to_string(),
             confirmed: None,
@@ -102,14 +114,15 @@ impl SessionsEnded {
 pub(super) async fn ended(
     call: &Call,
     mut written: AppliedWrite,
+    revoked: EndedSessions,
     confirm: ConfirmLevel,
     tag: &[u8],
     subject: Option<Subject>,
 ) -> HandlerResult {
-    let (revoked, index) = (written.count.unwrap_or(0), written.index);
+    let index = written.index;
     let mut response = match confirm.begin(call, &mut written).await? {
         Some(confirming) => {
-            let at = position::of(&call.shared, index)?;
+            let at = position::at(&call.shared, index)?;
             let draft = subject.and_then(|subject| ReceiptDraft::new(call, &written, subject));
             if asks_for_events(call.headers()) {
                 let (sender, received) = watch::channel(Reports::default());
@@ -160,8 +173,13 @@ fn finish(
 }
 
 /// The response to a revocation that is not confirmed.
-pub(super) fn answer(call: &Call, revoked: u64, index: LogIndex, dry_run: bool) -> HandlerResult {
-    let at = position::of(&call.shared, index)?;
+pub(super) fn answer(
+    call: &Call,
+    revoked: EndedSessions,
+    index: LogIndex,
+    dry_run: bool,
+) -> HandlerResult {
+    let at = position::at(&call.shared, index)?;
     let elapsed_ms = call.shared.clock.boot().ms_since(call.started);
     Ok(SessionsEnded {
         dry_run,
@@ -195,7 +213,7 @@ fn asks_for_events(headers: &HeaderMap) -> bool {
 struct WatchedConfirmation {
     shared: Arc<ApiContext>,
     started: BootTime,
-    revoked: u64,
+    revoked: EndedSessions,
     at: Position,
     received: watch::Receiver<Reports>,
     confirmation: LocalBoxFuture<'static, Finished>,
@@ -205,7 +223,7 @@ struct WatchedConfirmation {
 /// or `problem`.
 fn watched(
     call: &Call,
-    revoked: u64,
+    revoked: EndedSessions,
     at: Position,
     received: watch::Receiver<Reports>,
     confirmation: LocalBoxFuture<'static, Finished>,
@@ -251,9 +269,9 @@ impl WatchedConfirmation {
             .received
             .borrow_and_update()
             .values()
-            .map(|node| NodeProgress::of(node, self.started))
+            .map(|node| NodeProgress::new(node, self.started))
             .collect();
-        let (revoked, index, position) = (self.revoked, self.at.index, self.at.to_string());
+        let (revoked, index, position) = (self.revoked.revoked, self.at.index, self.at.to_string());
         event(
             "progress",
             &RevocationProgress {
@@ -269,7 +287,7 @@ impl WatchedConfirmation {
     fn last_event(&self, confirmed: Finished) -> Bytes {
         match confirmed {
             Ok(finished) => {
-                let ended = SessionsEnded::new(self.revoked, self.at, self.elapsed_ms());
+                let ended = SessionsEnded::new(self.revoked.clone(), self.at, self.elapsed_ms());
                 event("ended", &ended.confirmed(finished))
             }
             Err(problem) => {

@@ -4,18 +4,18 @@
 //! This module decides nothing itself. It describes the status of the session in the state, and the
 //! result of verifying a JWT.
 
-use super::credential::{
-    JWT_AS_TOKEN, MALFORMED_TOKEN, SessionCredential, TOKEN_AS_JWT, must_be_exchangeable,
-};
 use super::shape::{RevokedShape, revoked, status_name};
-use super::{find, jwt};
-use crate::error::{Kind, Problem};
+use crate::error::Problem;
 use crate::format::display::{display, display_if_there};
 use crate::format::json::{JsonObject, is_jwt};
 use crate::request::call::{Call, HandlerResult, about};
 use crate::request::context::ApiContext;
 use crate::request::handler::ReadRequest;
-use crate::request::written::FoundSession;
+use crate::service::credential::{
+    JWT_AS_TOKEN, MALFORMED_TOKEN, SessionCredential, TOKEN_AS_JWT, must_be_exchangeable,
+};
+use crate::service::find::FoundSession;
+use crate::service::{find, jwt};
 use actix_web::HttpResponse;
 use curfew_base::tokens::{JwtError, VerifiedJwt, VerifyError, claimed_session};
 use curfew_core::domain::{
@@ -44,29 +44,17 @@ impl ReadRequest for Explain {
                 audience: None,
             });
         }
-        Self::of(call.body().await?)
+        Self::from_body(call.body().await?)
     }
 
     fn decide(&self, call: &Call, state: &State, now: Moment) -> Result<Self::Found, Problem> {
-        let session = match &self.presented {
-            ExplainSubject::Token(token) => state.session_by_token(token),
-            ExplainSubject::Id(id) | ExplainSubject::Jwt(_, id) => state.session(id),
+        let found = match &self.presented {
+            ExplainSubject::Token(token) => call.service().session_of_token(state, token, now)?,
+            ExplainSubject::Id(id) | ExplainSubject::Jwt(_, id) => {
+                call.service().session(state, *id, now)?
+            }
         };
-        let unknown = || {
-            Problem::new(
-                Kind::UnknownSession,
-                "there is no such session, or its record has been deleted",
-            )
-        };
-        let session = session.ok_or_else(unknown)?;
-        if !call.caller.may_act_on(&session) {
-            return Err(unknown().for_good());
-        }
-        Ok((
-            FoundSession::of(state, session, now),
-            state.policy().clone(),
-            now,
-        ))
+        Ok((found, state.policy().clone(), now))
     }
 
     fn answer(&self, call: &Call, (found, policy, now): Self::Found) -> HandlerResult {
@@ -78,10 +66,11 @@ impl ReadRequest for Explain {
             }
             ExplainSubject::Id(_) | ExplainSubject::Token(_) => None,
         };
-        let of_session = Rule::of(&found.session, &found.status);
+        let of_session = Rule::from_status(&found.session, &found.status);
         let refused = verdict.and_then(|verdict| Rule::against(&verdict, &found, &policy, now));
         let rule = refused.unwrap_or(of_session);
-        let mut response = HttpResponse::Ok().json(Explained::of(&call.shared, &found, &rule, now));
+        let mut response =
+            HttpResponse::Ok().json(Explained::new(&call.shared, &found, &rule, now));
         about(&mut response, &found.session.id.0);
         Ok(response)
     }
@@ -107,7 +96,7 @@ pub(crate) struct ExplainRequest {
 }
 
 impl Explain {
-    fn of(body: JsonObject) -> Result<Self, Problem> {
+    fn from_body(body: JsonObject) -> Result<Self, Problem> {
         let ExplainRequest {
             session_id: id,
             session_token: token,
@@ -158,7 +147,7 @@ struct Rule {
 
 impl Rule {
     /// The rule that ended the session, or that will end it if it is not used again.
-    fn of(session: &Session, status: &SessionStatus) -> Self {
+    fn from_status(session: &Session, status: &SessionStatus) -> Self {
         match status {
             SessionStatus::Active => Self::by_time(
                 session.deadline(),
@@ -295,7 +284,7 @@ struct ClockShape {
 }
 
 impl<'a> Explained<'a> {
-    fn of(shared: &ApiContext, found: &'a FoundSession, rule: &'a Rule, now: Moment) -> Self {
+    fn new(shared: &ApiContext, found: &'a FoundSession, rule: &'a Rule, now: Moment) -> Self {
         let clock = ClockShape {
             now,
             wall_offset_ms: shared.cluster.clock_offset_ms(),
@@ -318,13 +307,14 @@ impl<'a> Explained<'a> {
 mod tests {
     use super::super::shape::tests::session;
     use super::*;
+    use crate::error::Kind;
     use crate::format::json;
     use curfew_core::domain::{Ending, Evicted, Expired, Revoked};
     use curfew_verifier::jwt::{AllClaims, Claims};
     use serde_json::json;
 
     fn named(status: &SessionStatus) -> (&'static str, String) {
-        let rule = Rule::of(&session(), status);
+        let rule = Rule::from_status(&session(), status);
         (rule.name, rule.detail)
     }
 
@@ -346,7 +336,10 @@ mod tests {
             idle_timeout_ms: None,
             ..session()
         };
-        assert_eq!(Rule::of(&hour, &SessionStatus::Active).name, "absolute");
+        assert_eq!(
+            Rule::from_status(&hour, &SessionStatus::Active).name,
+            "absolute"
+        );
         let (rule, detail) = named(&ended(Cause::Revoked(Revoked {
             by: "shop".to_owned(),
             reason: Some("logout".to_owned()),
@@ -442,7 +435,7 @@ mod tests {
     #[test]
     fn one_thing_is_explained_at_a_time() {
         let read = |body: serde_json::Value| {
-            Explain::of(json::parse_object(body.to_string().as_bytes()).expect("an object"))
+            Explain::from_body(json::parse_object(body.to_string().as_bytes()).expect("an object"))
         };
         let id = SessionId([1; 16]).to_string();
         assert!(

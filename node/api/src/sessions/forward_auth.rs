@@ -3,13 +3,14 @@
 //! `Authorization` and `Cookie` belong to the user's request, so the proxy sends its own API key in
 //! `Curfew-Api-Key`. Nothing else in the user's request is trusted.
 
-use super::credential::{SessionCredential, accept_unexpired, unknown};
 use super::own_cookies::own_tokens;
 use crate::error::{Kind, Problem};
 use crate::format::header::one_header;
 use crate::request::call::{Call, HandlerResult, read_about};
 use crate::request::context::ApiContext;
-use crate::request::freshness::ReadConsistency;
+use crate::service::caller::Access;
+use crate::service::consistency::ReadConsistency;
+use crate::service::credential::SessionCredential;
 use actix_web::HttpResponse;
 use actix_web::http::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderName, HeaderValue};
 use curfew_base::tokens::claimed_session;
@@ -102,11 +103,10 @@ async fn judge(call: &Call, tokens: Vec<String>) -> Result<Option<Arc<Session>>,
 
 /// Finds the active session of a token, if the proxy may let it pass.
 async fn find(call: &Call, token: &str, audience: Option<&str>) -> Result<Arc<Session>, Problem> {
-    let (accepted, _) = accept_unexpired(call, ReadConsistency::Local, token).await?;
-    // A visitor without a login must not pass.
-    if !call.caller.may_act_on(&accepted.session) || accepted.session.user_id.is_none() {
-        return Err(unknown());
-    }
+    let login = call
+        .service()
+        .check_login(Access::Sessions, ReadConsistency::Local, token);
+    let (accepted, _) = login.await?;
     if audience.is_some_and(|audience| {
         !accepted
             .session

@@ -1,26 +1,21 @@
 //! Checks what callers put into a session, and its size. An error names the field and the limit.
 
 use super::actor::ActorRequest;
-use super::credential::SessionCredential;
 use super::data_text;
-use crate::error::{Kind, Problem};
+use crate::error::Problem;
 use crate::format::json::{self, DateTime, JsonObject};
-use crate::request::own_token::{OWN_TOKEN_CHARS_MAX, OWN_TOKEN_CHARS_MIN, hash_of_own};
-use curfew_base::tokens;
+use crate::service::credential::SessionCredential;
+use crate::service::fields::{above_cap, attributes, claims};
+use crate::service::own_token::{OWN_TOKEN_CHARS_MAX, OWN_TOKEN_CHARS_MIN, hash_of_own};
+use crate::service::start::NewSession;
 use curfew_core::domain::{
-    Acr, Blob, Factor, METHOD_MAX_CHARS, Moment, Policy, TokenHash, check_user_id, is_method,
+    Acr, Factor, METHOD_MAX_CHARS, Moment, Policy, TokenHash, check_user_id, is_method,
 };
 use curfew_core::state::FACTORS_MAX;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-/// The longest canonical text of a session's attributes, bytes.
-pub(crate) const ATTRIBUTES_MAX_BYTES: usize = 4096;
-/// The longest canonical text of a session's claims, bytes.
-pub(crate) const CLAIMS_MAX_BYTES: usize = 4096;
-/// The deepest nesting of attributes and claims.
-pub(crate) const OBJECT_DEPTH_MAX: usize = 16;
 /// How far the time of a factor may be in the future, milliseconds: the clock of the application
 /// that verified it may be ahead.
 const FACTOR_AHEAD_MAX_MS: u64 = 60_000;
@@ -29,34 +24,16 @@ const AUDIENCE_MAX: usize = 16;
 /// The longest audience, bytes.
 const AUDIENCE_ENTRY_MAX_BYTES: usize = 255;
 
-/// A checked [`StartRequest`].
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct NewSession {
-    /// `None`: the visitor has not logged in.
-    pub(crate) user_id: Option<String>,
-    /// The token that the application has chosen; `None`: Curfew makes one.
-    pub(crate) own_token: Option<TokenHash>,
-    /// The token of the visitor who logs in.
-    pub(crate) visitor: Option<TokenHash>,
-    /// The data beside the session.
-    pub(crate) data: Option<Blob>,
-    /// `None`: the policy's default when the session starts.
-    pub(crate) ttl_ms: Option<u64>,
-    /// `None`: the policy's default when the session starts.
-    pub(crate) idle_timeout_ms: Option<u64>,
-    pub(crate) attributes: String,
-    pub(crate) claims: String,
-    pub(crate) factors: Vec<Factor>,
-    /// `None`: the cluster's default.
-    pub(crate) audience: Option<Vec<String>>,
-}
-
 impl NewSession {
     /// Checks the values of a new session.
     ///
     /// # Errors
     /// Names the first invalid field.
-    pub(crate) fn of(request: StartRequest, policy: &Policy, now: Moment) -> Result<Self, Problem> {
+    pub(crate) fn check(
+        request: StartRequest,
+        policy: &Policy,
+        now: Moment,
+    ) -> Result<Self, Problem> {
         let factors = request.factors.unwrap_or_default();
         json::check_count("factors", factors.len(), FACTORS_MAX)?;
         let factors = factors
@@ -240,70 +217,6 @@ pub(crate) fn lifetime(
     }
 }
 
-/// The error for a value above the policy's cap.
-pub(crate) fn above_cap(member: &str, cap_ms: u64) -> Problem {
-    Problem::new(
-        Kind::AbovePolicyCap,
-        format!(
-            "{member} may be at most {}, the cap of the policy",
-            cap_ms / 1000
-        ),
-    )
-}
-
-/// Checks attributes and returns their canonical JSON text.
-///
-/// # Errors
-/// When they are too large or too deep.
-pub(crate) fn attributes(members: &Map<String, Value>) -> Result<String, Problem> {
-    object("attributes", members, ATTRIBUTES_MAX_BYTES)
-}
-
-/// Checks claims and returns their canonical JSON text.
-///
-/// # Errors
-/// When they are too large or too deep, or shadow a registered claim.
-pub(crate) fn claims(members: &Map<String, Value>) -> Result<String, Problem> {
-    if let Some(reserved) = members
-        .keys()
-        .find(|name| tokens::RESERVED_CLAIMS.contains(&name.as_str()))
-    {
-        return Err(reserved_claim(reserved));
-    }
-    object("claims", members, CLAIMS_MAX_BYTES)
-}
-
-/// Claims that Curfew neither sets nor supports.
-const OF_STANDARDS: [&str; 7] = ["azp", "cnf", "events", "may_act", "nbf", "status", "sub_id"];
-
-/// Why a session cannot have a claim of this name.
-fn reserved_claim(name: &str) -> Problem {
-    let why = match name {
-        "act" => "it names who acts as the user; start the session with actor instead",
-        name if OF_STANDARDS.contains(&name) => {
-            "services would read it as the standard for JWTs defines it; use another name"
-        }
-        _ => "Curfew sets this claim; use another name",
-    };
-    Problem::field(format!("claims.{name} is reserved: {why}"))
-}
-
-fn object(name: &str, members: &Map<String, Value>, max_bytes: usize) -> Result<String, Problem> {
-    if json::depth_of(members) > OBJECT_DEPTH_MAX {
-        return Err(Problem::field(format!(
-            "{name} may be nested at most {OBJECT_DEPTH_MAX} levels deep"
-        )));
-    }
-    let text = json::canonical(members);
-    if text.len() > max_bytes {
-        return Err(Problem::field(format!(
-            "{name} may have at most {max_bytes} bytes as JSON, not {}",
-            text.len()
-        )));
-    }
-    Ok(text)
-}
-
 /// Checks one factor. It counts as verified now if it has no time, or a time slightly in the
 /// future.
 ///
@@ -347,33 +260,13 @@ fn audience(entries: Vec<String>) -> Result<Vec<String>, Problem> {
     Ok(entries)
 }
 
-/// Applies a merge patch to an object (RFC 7396): `null` removes a member, an object is merged, any
-/// other value replaces the old one.
-pub(crate) fn merge(target: &mut Map<String, Value>, patch: Map<String, Value>) {
-    for (name, change) in patch {
-        match change {
-            Value::Null => {
-                target.remove(&name);
-            }
-            Value::Object(inner) => {
-                let place = target.entry(name).or_insert(Value::Null);
-                if !place.is_object() {
-                    *place = Value::Object(Map::new());
-                }
-                if let Value::Object(members) = place {
-                    merge(members, inner);
-                }
-            }
-            plain => {
-                target.insert(name, plain);
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::error::Kind;
+    use crate::service::fields::*;
+    use curfew_base::tokens;
+    use curfew_core::domain::Blob;
     use curfew_core::domain::Preset;
     use proptest::prelude::*;
     use serde_json::json;
@@ -381,7 +274,7 @@ mod tests {
     const NOW: Moment = Moment(1_767_261_600_000);
 
     fn read_under(policy: &Policy, body: &Value) -> Result<NewSession, Problem> {
-        NewSession::of(
+        NewSession::check(
             StartRequest::read(json::parse_object(body.to_string().as_bytes())?)?,
             policy,
             NOW,
@@ -682,7 +575,7 @@ mod tests {
     /// The stored claims of a session that is started with `number` deep inside its claims.
     fn claims_with(number: &str) -> Result<String, Problem> {
         let body = format!(r#"{{"user_id":"u","claims":{{"a":[{{"n":{number}}}]}}}}"#);
-        NewSession::of(
+        NewSession::check(
             StartRequest::read(json::parse_object(body.as_bytes())?)?,
             &Policy::default(),
             NOW,
@@ -695,7 +588,7 @@ mod tests {
         let kind = |body: &str| {
             json::parse_object(body.as_bytes())
                 .and_then(StartRequest::read)
-                .and_then(|body| NewSession::of(body, &Policy::default(), NOW))
+                .and_then(|body| NewSession::check(body, &Policy::default(), NOW))
                 .unwrap_err()
                 .kind()
         };

@@ -5,7 +5,7 @@ use super::device::DeviceFacts;
 use crate::request::call::Call;
 use crate::request::confirm::ConfirmResult;
 use crate::request::context::ApiContext;
-use crate::request::written::AppliedWrite;
+use crate::service::write::AppliedWrite;
 use curfew_base::clock::{BootTime, wait};
 use curfew_base::dice;
 use curfew_consensus::raft::Cluster;
@@ -143,7 +143,7 @@ impl ReceiptDraft {
 }
 
 fn device(session: &Session) -> ReceiptDevice {
-    let facts = DeviceFacts::of(session);
+    let facts = DeviceFacts::from_session(session);
     let cut = |text: Option<String>| text.map(|text| text.chars().take(TEXT_CHARS_MAX).collect());
     ReceiptDevice {
         session_id: session.id,

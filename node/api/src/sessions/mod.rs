@@ -1,12 +1,10 @@
 //! Sessions over HTTP: start, authenticate, show, list, change, end.
 //!
-//! These modules read the state, or send commands to the session actors. How a session lives and
-//! ends is decided in `domain` and `state`.
+//! These modules read requests, call the [`service`](crate::service), and build responses.
 
 mod actor;
 mod authenticate;
 pub(crate) mod change;
-pub(crate) mod credential;
 mod data;
 mod data_text;
 pub(crate) mod device;
@@ -16,16 +14,13 @@ mod end;
 mod ended;
 mod explain;
 mod fan_out;
-pub(crate) mod find;
 pub(crate) mod forward_auth;
 pub(crate) mod input;
-pub(crate) mod jwt;
 mod keep_receipt;
 mod own_cookies;
 mod read;
 mod receipt;
 pub(crate) mod revocations;
-mod search;
 pub(crate) mod shape;
 mod start;
 

@@ -5,7 +5,7 @@
 
 use crate::format::json::is_jwt;
 use crate::format::query::decode;
-use crate::request::own_token::hash_of_own;
+use crate::service::own_token::hash_of_own;
 use curfew_core::domain::SESSION_TOKEN_PREFIX;
 
 /// The most tokens of one request. Further ones are ignored.

@@ -1,14 +1,14 @@
 //! Shows one session, or the sessions of a user.
 
+use super::input;
 use super::shape::{SessionAnswer, SessionShape};
-use super::{find, input};
 use crate::error::Problem;
-use crate::format::cursor::List;
+use crate::format::cursor::{self, List};
 use crate::format::etag;
-use crate::format::page::{cut, page};
+use crate::format::page::page;
 use crate::request::call::{Call, HandlerResult, about};
 use crate::request::handler::ReadRequest;
-use crate::request::written::FoundSession;
+use crate::service::find::{self, FoundPage, FoundSession};
 use actix_web::HttpResponse;
 use actix_web::http::header::ETAG;
 use curfew_core::domain::{LogIndex, Moment, SessionId};
@@ -27,11 +27,11 @@ impl ReadRequest for ShowSession {
     }
 
     fn decide(&self, call: &Call, state: &State, now: Moment) -> Result<FoundSession, Problem> {
-        find::by_id(state, &call.caller, self.0, now)
+        call.service().session(state, self.0, now)
     }
 
     fn answer(&self, _: &Call, found: FoundSession) -> HandlerResult {
-        let answer = SessionAnswer::of(&found.session, &found.status)?;
+        let answer = SessionAnswer::new(&found.session, &found.status)?;
         let mut response = answer.respond(
             HttpResponse::Ok().insert_header((ETAG, etag::of_version(found.session.version))),
         )?;
@@ -55,7 +55,7 @@ pub(crate) struct SessionPage<'a> {
 }
 
 impl ReadRequest for ListSessions {
-    type Found = Vec<FoundSession>;
+    type Found = FoundPage;
 
     async fn read(call: &mut Call) -> Result<Self, Problem> {
         let user_id = input::user_id(call.part("user_id")?)?;
@@ -73,29 +73,19 @@ impl ReadRequest for ListSessions {
         })
     }
 
-    fn decide(&self, _: &Call, state: &State, now: Moment) -> Result<Vec<FoundSession>, Problem> {
-        let sessions = state.sessions_of_user(
-            &self.user_id,
-            self.active_only,
-            now,
-            self.after,
-            self.limit + 1,
-        );
-        Ok(sessions
-            .into_iter()
-            .map(|session| FoundSession::of(state, session, now))
-            .collect())
+    fn decide(&self, call: &Call, state: &State, now: Moment) -> Result<FoundPage, Problem> {
+        let (whose, page) = ((&*self.user_id, self.active_only), (self.limit, self.after));
+        call.service().sessions_of_user(state, whose, page, now)
     }
 
-    fn answer(&self, call: &Call, mut found: Vec<FoundSession>) -> HandlerResult {
-        let next_cursor = cut(&mut found, self.limit, List::Sessions, |found| {
-            found.session.rev
-        });
-        let own = found
+    fn answer(&self, _: &Call, found: FoundPage) -> HandlerResult {
+        let next_cursor = found
+            .next_after
+            .map(|after| cursor::write(List::Sessions, after));
+        let sessions = found
+            .sessions
             .iter()
-            .filter(|found| call.caller.may_act_on(&found.session));
-        let sessions = own
-            .map(|found| SessionShape::of(&found.session, &found.status))
+            .map(|found| SessionShape::new(&found.session, &found.status))
             .collect::<Result<_, _>>()?;
         let mut response = HttpResponse::Ok().json(SessionPage {
             sessions,

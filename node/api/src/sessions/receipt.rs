@@ -4,7 +4,7 @@ use crate::error::Problem;
 use crate::request::call::Call;
 use crate::request::confirm::{ConfirmLevel, Confirmation};
 use crate::request::position;
-use crate::request::written::AppliedWrite;
+use crate::service::write::AppliedWrite;
 use curfew_core::domain::LogIndex;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -28,7 +28,7 @@ impl ChangeReceipt {
     ///
     /// # Errors
     /// As [`ConfirmLevel::wait`].
-    pub(super) async fn of(
+    pub(super) async fn wait(
         call: &Call,
         written: &mut AppliedWrite,
         confirm: ConfirmLevel,
@@ -40,7 +40,7 @@ impl ChangeReceipt {
         );
         Ok(Self {
             index,
-            position: position::of(&call.shared, index)?.to_string(),
+            position: position::at(&call.shared, index)?.to_string(),
             confirmed: confirmed?.map(|confirmed| confirmed.without(older_verifiers.unwrap_or(0))),
             older_verifiers,
             elapsed_ms: call.shared.clock.boot().ms_since(call.started),

@@ -70,7 +70,12 @@ pub(crate) async fn list(call: Call) -> HandlerResult {
     let page = call
         .shared
         .hub
-        .list(after, limit, knows_changes(call.headers())?)
+        .list(
+            after,
+            limit,
+            knows_changes(call.headers())?,
+            call.service().known_users()?,
+        )
         .ok_or_else(problems::not_formed)?;
     Ok(HttpResponse::Ok()
         .insert_header((CACHE_CONTROL, "no-store"))
@@ -102,6 +107,7 @@ pub(crate) async fn stream(call: Call) -> HandlerResult {
             .ok_or_else(|| Problem::new(Kind::ApiKeyMissing, "send an API key to open a stream"))?,
         verifier: verifier(&call.query)?,
         knows_changes: knows_changes(call.headers())?,
+        users: call.service().known_users()?,
         nonce: nonce(call.query.get("nonce"))?,
     };
     let mut head = HttpResponse::Ok();

@@ -51,9 +51,9 @@ pub(crate) struct SessionAnswer<'a> {
 
 impl<'a> SessionAnswer<'a> {
     /// A response without credentials.
-    pub(crate) fn of(session: &'a Session, status: &'a SessionStatus) -> Result<Self, Problem> {
+    pub(crate) fn new(session: &'a Session, status: &'a SessionStatus) -> Result<Self, Problem> {
         Ok(Self {
-            session: SessionShape::of(session, status)?,
+            session: SessionShape::new(session, status)?,
             session_token: None,
             session_jwt: None,
             jwt_expires_at: None,
@@ -145,7 +145,7 @@ pub(super) fn authenticated(
     minted: Option<&Minted>,
     data: Option<&SessionData>,
 ) -> Result<Bytes, Problem> {
-    let mut answer = SessionAnswer::of(session, &SessionStatus::Active)?;
+    let mut answer = SessionAnswer::new(session, &SessionStatus::Active)?;
     if let Some(minted) = minted {
         answer = answer.with_jwt(minted);
     }
@@ -208,7 +208,7 @@ impl<'a> SessionShape<'a> {
     ///
     /// # Errors
     /// [`Kind::Internal`] if the record contains invalid JSON.
-    pub(crate) fn of(session: &'a Session, status: &'a SessionStatus) -> Result<Self, Problem> {
+    pub(crate) fn new(session: &'a Session, status: &'a SessionStatus) -> Result<Self, Problem> {
         Ok(Self {
             session_id: session.id,
             user_id: session.user_id.as_deref(),
@@ -218,10 +218,10 @@ impl<'a> SessionShape<'a> {
             expires_at: session.expires_at,
             idle_expires_at: session.idle_expires_at(),
             attributes: raw(&session.attributes)?,
-            factors: session.factors.iter().map(FactorShape::of).collect(),
+            factors: session.factors.iter().map(FactorShape::new).collect(),
             claims: raw(&session.claims)?,
             audience: &session.audience,
-            actor: session.actor.as_ref().map(ActorShape::of),
+            actor: session.actor.as_ref().map(ActorShape::new),
             version: session.version,
             ended_at: ended_at(status),
             revoked: revoked(status),
@@ -238,7 +238,7 @@ struct FactorShape<'a> {
 }
 
 impl<'a> FactorShape<'a> {
-    fn of(factor: &'a Factor) -> Self {
+    fn new(factor: &'a Factor) -> Self {
         Self {
             method: &factor.method,
             at: factor.at,
@@ -340,7 +340,7 @@ pub(crate) mod tests {
     }
 
     fn shown(session: &Session, status: &SessionStatus) -> Value {
-        serde_json::to_value(SessionAnswer::of(session, status).expect("a readable record"))
+        serde_json::to_value(SessionAnswer::new(session, status).expect("a readable record"))
             .expect("a shape is JSON")
     }
 
@@ -390,7 +390,7 @@ pub(crate) mod tests {
             serde_json::from_slice::<Value>(&body).expect("JSON")
         };
         let answer =
-            || SessionAnswer::of(&session, &SessionStatus::Active).expect("a readable record");
+            || SessionAnswer::new(&session, &SessionStatus::Active).expect("a readable record");
         let mut expected = shown(&session, &SessionStatus::Active);
         assert_eq!(said(answer()), expected);
         expected["session_jwt"] = json!("e30.e30.AA");

@@ -5,13 +5,14 @@ use super::pulse::{Pulse, as_text};
 use bytes::Bytes;
 use curfew_core::domain::{
     ClusterId, LogIndex, Moment, Position, Revocation, RevocationEntry, RevocationScope, SessionId,
+    UserGroup,
 };
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::ser::SerializeSeq;
 use serde::{Serialize, Serializer};
 use std::borrow::Cow;
 use std::fmt::Write as _;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 /// The reconnect delay for clients, milliseconds (`retry:`).
 const RETRY_MS: u64 = 1_000;
@@ -108,6 +109,46 @@ pub(super) fn revocation(cluster: ClusterId, entry: &RevocationEntry) -> Frame {
             revocations: EntryRevocations(entry),
         },
     )
+}
+
+/// The message of one log entry, for all subscribers. The forms for applications are encoded once,
+/// when the first subscriber needs them.
+#[derive(Debug)]
+pub(super) struct RevocationFrames {
+    cluster: ClusterId,
+    entry: Arc<RevocationEntry>,
+    whole: Frame,
+    /// `None` stands for all applications that the entry does not concern.
+    of_applications: Mutex<Vec<(Option<UserGroup>, Frame)>>,
+}
+
+impl RevocationFrames {
+    pub(super) fn new(cluster: ClusterId, entry: &Arc<RevocationEntry>) -> Self {
+        Self {
+            cluster,
+            entry: entry.clone(),
+            whole: revocation(cluster, entry),
+            of_applications: Mutex::default(),
+        }
+    }
+
+    /// The message for a subscriber that may know only these users; `None`: all users.
+    pub(super) fn seen_by(&self, users: Option<UserGroup>) -> Bytes {
+        let Some(users) = users else {
+            return self.whole.with_id();
+        };
+        let form = self.entry.concerns(users).then_some(users);
+        let mut frames = self
+            .of_applications
+            .lock()
+            .expect("encoding does not panic");
+        if let Some((_, frame)) = frames.iter().find(|(known, _)| *known == form) {
+            return frame.with_id();
+        }
+        let frame = revocation(self.cluster, &self.entry.seen_by(users));
+        frames.push((form, frame.clone()));
+        frame.with_id()
+    }
 }
 
 /// A heartbeat.
@@ -376,10 +417,7 @@ mod tests {
     }
 
     fn listed(scope: RevocationScope, reason: Option<&str>) -> String {
-        let revocations = vec![Revocation {
-            scope,
-            reason: reason.map(str::to_owned),
-        }];
+        let revocations = vec![Revocation::new(scope, reason.map(str::to_owned))];
         let entry = Arc::new(RevocationEntry {
             index: 9,
             at: Moment(1_767_261_600_000),

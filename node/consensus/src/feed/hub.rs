@@ -670,7 +670,7 @@ impl Hub {
 fn item(cluster: ClusterId, event: &Event) -> Option<Item> {
     match event {
         Event::Revoked(entry) => {
-            let frame = frame::revocation(cluster, entry);
+            let frame = Arc::new(frame::RevocationFrames::new(cluster, entry));
             Some(if entry.is_change() {
                 Item::Change(entry.index, frame)
             } else {

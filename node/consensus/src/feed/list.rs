@@ -4,7 +4,7 @@ use super::frame::ListedRevocation;
 use super::hub::Hub;
 use super::pulse::Pulse;
 use super::stream::PAGE_ENTRIES;
-use curfew_core::domain::{LogIndex, Moment, Position, RevocationEntry};
+use curfew_core::domain::{LogIndex, Moment, Position, RevocationEntry, UserGroup};
 use std::sync::Arc;
 
 /// A page of the list.
@@ -25,13 +25,14 @@ impl Hub {
     /// Returns the revocations after an index that a verifier must still know at the current
     /// cluster time: about `limit` of them, but at least one complete log entry. `None` if the
     /// cluster has not formed. `changes`: whether the caller knows revocations that end only the
-    /// older JWTs of a session.
+    /// older JWTs of a session. `users`: the users that the caller may know; `None`: all.
     #[must_use]
     pub fn list(
         &self,
         after: Option<LogIndex>,
         limit: usize,
         changes: bool,
+        users: Option<UserGroup>,
     ) -> Option<RevocationPage> {
         let pulse = self.pulse();
         let position = self.position(pulse.index)?;
@@ -42,6 +43,7 @@ impl Hub {
             now: pulse.now,
             kept_ms,
             changes,
+            users,
         };
         let next_after = self.fill(&mut page, after.unwrap_or(0), pulse.index);
         Some(RevocationPage {
@@ -81,6 +83,7 @@ struct Page {
     kept_ms: u64,
     /// Whether to list changes too.
     changes: bool,
+    users: Option<UserGroup>,
 }
 
 impl Page {
@@ -92,6 +95,8 @@ impl Page {
         if until < self.now || entry.is_change() && !self.changes {
             return true;
         }
+        let seen = self.users.map(|users| Arc::new(entry.seen_by(users)));
+        let entry = seen.as_ref().unwrap_or(entry);
         if !self.revocations.is_empty()
             && self.revocations.len() + entry.revocations.len() > self.limit
         {

@@ -1,6 +1,6 @@
 //! The most recent frames, shared by all streams. Each stream only stores its place in the ring.
 
-use super::frame::Frame;
+use super::frame::{Frame, RevocationFrames};
 use curfew_core::domain::LogIndex;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[derive(Clone, Debug)]
 pub(super) enum Item {
     /// A log entry with revocations.
-    Revocation(LogIndex, Frame),
+    Revocation(LogIndex, Arc<RevocationFrames>),
     /// A log entry that ends only the older JWTs of a session that continues. Subscribers that do
     /// not know such revocations do not get it.
-    Change(LogIndex, Frame),
+    Change(LogIndex, Arc<RevocationFrames>),
     /// A heartbeat, and the last index that was published before it.
     Heartbeat(LogIndex, Frame),
     /// The signing key or the published keys changed.

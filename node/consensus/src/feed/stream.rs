@@ -210,8 +210,9 @@ impl Stream {
 
     fn push_entry(&mut self, entry: &RevocationEntry) {
         self.course.position = entry.index;
-        self.ready
-            .push_back(frame::revocation(self.course.cluster, entry).with_id());
+        let seen = self.me.users.map(|users| entry.seen_by(users));
+        let frame = frame::revocation(self.course.cluster, seen.as_ref().unwrap_or(entry));
+        self.ready.push_back(frame.with_id());
     }
 
     fn read_ring(&mut self) -> Refill {
@@ -234,7 +235,7 @@ impl Stream {
                     if index > self.course.position =>
                 {
                     self.course.position = index;
-                    self.ready.push_back(frame.with_id());
+                    self.ready.push_back(frame.seen_by(self.me.users));
                 }
                 Item::Revocation(..) | Item::Change(..) => {}
                 Item::Heartbeat(index, frame) if index >= self.course.position => {

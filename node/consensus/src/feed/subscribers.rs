@@ -2,7 +2,7 @@
 //! subscription.
 
 use super::ring::Place;
-use curfew_core::domain::{Position, SecretHash};
+use curfew_core::domain::{Position, SecretHash, UserGroup};
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 use std::sync::Arc;
@@ -17,6 +17,7 @@ pub(super) struct Subscriber {
     key: SecretHash,
     pub(super) verifier: Option<StaleMode>,
     pub(super) knows_changes: bool,
+    pub(super) users: Option<UserGroup>,
     place: AtomicU64,
     ended: AtomicBool,
 }
@@ -37,6 +38,7 @@ impl Subscriber {
             key: *key,
             verifier: *verifier,
             knows_changes: *knows_changes,
+            users: subscription.users,
             place,
             ended,
         }
@@ -178,6 +180,8 @@ pub struct Subscription {
     pub verifier: Option<StaleMode>,
     /// Whether the subscriber knows revocations that end only the older JWTs of a session.
     pub knows_changes: bool,
+    /// The users that the subscriber may know; `None`: all.
+    pub users: Option<UserGroup>,
     /// A nonce that `hello` echoes. The caller must limit its length.
     pub nonce: Option<String>,
 }

@@ -144,6 +144,7 @@ fn asked(after: Option<Position>) -> Subscription {
         key: ROOT_KEY,
         verifier: None,
         knows_changes: true,
+        users: None,
         nonce: None,
     }
 }
@@ -638,7 +639,7 @@ fn clock_set_back_causes_a_resync() {
     );
     // This heartbeat still contains the wrong, later time.
     node.beat();
-    let list = node.hub.list(None, 10, true).unwrap();
+    let list = node.hub.list(None, 10, true, None).unwrap();
     assert!(list.pulse.now < BEGINNING, "{:?}", list.pulse);
     assert!(
         list.revocations.len() > 1,
@@ -833,7 +834,7 @@ fn unformed_cluster_has_no_feed() {
         hub.subscribe(asked(None)).err(),
         Some(SubscribeError::NotFormed)
     );
-    assert_eq!(hub.list(None, 10, true), None);
+    assert_eq!(hub.list(None, 10, true, None), None);
 }
 
 #[test]
@@ -846,7 +847,7 @@ fn list_pages_contain_all_needed_revocations() {
     node.beat();
     let (mut listed, mut after, mut pages) = (Vec::new(), None, 0);
     loop {
-        let page = node.hub.list(after, 3, true).unwrap();
+        let page = node.hub.list(after, 3, true, None).unwrap();
         assert_eq!(
             page.position,
             Position {
@@ -866,7 +867,11 @@ fn list_pages_contain_all_needed_revocations() {
         "in order, without the one that is past its until"
     );
     assert_eq!(
-        node.hub.list(None, 0, true).unwrap().revocations.len(),
+        node.hub
+            .list(None, 0, true, None)
+            .unwrap()
+            .revocations
+            .len(),
         1,
         "every page brings the reader on"
     );

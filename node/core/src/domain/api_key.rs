@@ -56,6 +56,10 @@ pub const OWN_SESSIONS: u32 = 1 << 30;
 /// session.
 pub const NEW_KEY_AT_LOGIN: u32 = 1 << 29;
 
+/// The bit in [`ApiKey::scopes`] of an API key that was created for an added application. Such a key
+/// also has [`OWN_SESSIONS`].
+pub const OF_APPLICATION: u32 = 1 << 28;
+
 /// The name of the root key in audit records. No API key may have this name.
 pub const ROOT_KEY_NAME: &str = "root";
 
@@ -75,6 +79,13 @@ impl ApiKey {
     #[must_use]
     pub fn has_own_sessions_only(&self) -> bool {
         self.scopes & OWN_SESSIONS != 0
+    }
+
+    /// Whether the API key was created for an added application. Keys from before the application
+    /// keep their rights.
+    #[must_use]
+    pub fn is_of_application(&self) -> bool {
+        self.scopes & OF_APPLICATION != 0
     }
 
     /// Whether each login of the application gets a new key for its session. Then no user returns to

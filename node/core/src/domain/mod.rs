@@ -5,6 +5,7 @@
 
 mod actor;
 mod api_key;
+mod application;
 mod audit;
 mod blob;
 mod disk;
@@ -31,8 +32,10 @@ mod text;
 
 pub use actor::{ACTING_MS_MAX, Actor};
 pub use api_key::{
-    ApiKey, ApiKeyId, ApiKeyStatus, NEW_KEY_AT_LOGIN, OWN_SESSIONS, PreviousApiKey, ROOT_KEY_NAME,
+    ApiKey, ApiKeyId, ApiKeyStatus, NEW_KEY_AT_LOGIN, OF_APPLICATION, OWN_SESSIONS, PreviousApiKey,
+    ROOT_KEY_NAME,
 };
+pub use application::{Application, UserGroup};
 pub(crate) use audit::{AUDIT_KINDS, AuditKind};
 pub use audit::{AuditEntry, AuditHash, AuditRecord};
 pub use blob::Blob;
@@ -54,8 +57,8 @@ pub use policy::{Acr, AcrTable, LimitMode, Policy, Preset, RefreshByExpiredJwt, 
 pub use policy_rules::{ACR_SETS_MAX, BrokenRule, METHOD_MAX_CHARS, NodeTiming, is_method};
 pub use receipt::{Receipt, ReceiptDevice, ReceiptScope};
 pub use revocation::{
-    AllScope, ChangeScope, Revocation, RevocationEntry, RevocationScope, SessionScope,
-    SigningKeyScope, UserScope,
+    AllScope, ChangeScope, OTHER_USER, Revocation, RevocationEntry, RevocationScope,
+    RevokedSession, SessionScope, SigningKeyScope, UserScope,
 };
 pub use session::{
     CONSOLE_CLIENT_ID, Cause, Ending, Evicted, Expired, Factor, Revoked, Session, SessionDeadline,

@@ -51,6 +51,8 @@ limits! {
     Revocations = "revocations_max",
     /// The number of remembered outcomes.
     RememberedOutcomes = "remembered_outcomes_max",
+    /// The number of applications.
+    Applications = "applications_max",
     /// The number of API keys.
     ApiKeys = "api_keys_max",
     /// The number of API keys whose verifiers accept while stale.

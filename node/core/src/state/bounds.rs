@@ -38,6 +38,8 @@ pub const TOMBSTONE_LIFE_MIN_MS: u64 = 60_000;
 /// How long the record of an ended session under a key of an application is kept at least. It tells
 /// late writes: with a shorter time, a request of two minutes could bring the login back.
 pub(crate) const KEY_TOMBSTONE_LIFE_MIN_MS: u64 = 3_600_000;
+/// The most applications.
+pub(crate) const APPLICATIONS_MAX: usize = 1_000;
 /// The most ended sessions that are kept under one key of an application.
 pub(crate) const ENDED_PER_KEY_MAX: usize = 8;
 /// The oldest write under a key that is still done, milliseconds. The caller gives up after two

@@ -29,6 +29,8 @@ pub(super) struct Indexes {
     pub(super) live: LiveRevs,
     pub(super) wide: WideCutoffs,
     pub(super) api_keys: ApiKeyIndex,
+    /// Applications by name.
+    pub(super) applications: HashMap<String, LogIndex>,
     /// API keys whose verifiers accept while stale, by name.
     pub(super) accepting: HashMap<String, LogIndex>,
     /// The deadlines of the sessions without an ending in their record.
@@ -96,6 +98,14 @@ impl Indexes {
         }
         for key in tables.api_keys.values() {
             indexes.api_keys.found(key)?;
+        }
+        for application in tables.applications.values() {
+            let (name, index) = (application.name.clone(), application.index);
+            if indexes.applications.insert(name, index).is_some() {
+                return Err(LoadError::Contradiction(
+                    "two applications have the same name",
+                ));
+            }
         }
         for receipt in tables.receipts.values() {
             indexes.receipts.add(receipt);

@@ -2,6 +2,7 @@
 
 use super::State;
 use super::rows::SessionData;
+use crate::command::StoredVersion;
 use crate::domain::{LogIndex, Moment, Session, SessionStatus, SessionWriter, TokenHash};
 use std::sync::Arc;
 
@@ -22,12 +23,45 @@ impl State {
             .filter(|session| self.session_status(session, now) == SessionStatus::Active)
     }
 
+    /// The version of the session under a key; `None` if none is active at `now`.
+    #[must_use]
+    fn stored_version(&self, token: &TokenHash, now: Moment) -> Option<StoredVersion> {
+        let session = self.active_by_token(token, now)?;
+        let data = self.data(session.rev).map_or(0, |data| data.version);
+        Some(StoredVersion::new(&session, data))
+    }
+
+    /// Whether these keys have these versions at `now`.
+    #[must_use]
+    pub fn has_versions(&self, read: &[(TokenHash, Option<StoredVersion>)], now: Moment) -> bool {
+        read.iter()
+            .all(|(token, version)| self.stored_version(token, now) == *version)
+    }
+
+    /// The sessions under a key that have the users of this application, newest first. A login that
+    /// has ended in another application says nothing about these users.
+    pub(super) fn sessions_under(
+        &self,
+        token: &TokenHash,
+        client_id: &str,
+    ) -> impl Iterator<Item = Arc<Session>> {
+        self.sessions_by_token(token)
+            .filter(move |session| self.share_users(&session.client_id, client_id))
+    }
+
+    /// Whether the state knows a session under a key, active or ended, that has the users of this
+    /// application.
+    #[must_use]
+    pub fn has_had_session(&self, token: &TokenHash, client_id: &str) -> bool {
+        self.sessions_under(token, client_id).next().is_some()
+    }
+
     /// Whether a read of this key must be recorded before it is answered. It then decides whether a
     /// later write under the key is late.
     #[must_use]
-    pub fn must_note_read(&self, token: &TokenHash, now: Moment) -> bool {
+    pub fn must_note_read(&self, token: &TokenHash, client_id: &str, now: Moment) -> bool {
         let mut is_empty = true;
-        self.sessions_by_token(token).any(|session| {
+        self.sessions_under(token, client_id).any(|session| {
             if self.session_status(&session, now) == SessionStatus::Active {
                 is_empty = false;
                 return false;
@@ -39,20 +73,26 @@ impl State {
     /// Whether a login of this user has ended under a key that is empty at `now`. A change of it is
     /// late.
     #[must_use]
-    pub fn login_has_ended(&self, token: &TokenHash, user_id: Option<&str>, now: Moment) -> bool {
+    pub fn login_has_ended(
+        &self,
+        token: &TokenHash,
+        client_id: &str,
+        user_id: Option<&str>,
+        now: Moment,
+    ) -> bool {
         self.active_by_token(token, now).is_none()
             && self
-                .sessions_by_token(token)
+                .sessions_under(token, client_id)
                 .filter(|session| session.user_id.is_some() || session.ended.is_some())
                 .any(|session| session.user_id.as_deref() == user_id)
     }
 
-    /// The sessions of an application that have a key of its own, oldest first: those with a start
-    /// index from `from` on, at most `most`. Also returns the index at which to continue.
+    /// The sessions under keys of an application that `is_wanted` accepts, oldest first: those with a
+    /// start index from `from` on, at most `most`. Also returns the index at which to continue.
     #[must_use]
-    pub fn keys_of_application(
+    pub fn stored_page(
         &self,
-        application: Option<&str>,
+        is_wanted: impl Fn(&Session) -> bool,
         now: Moment,
         from: LogIndex,
         most: usize,
@@ -63,8 +103,7 @@ impl State {
                 return (found, Some(data.rev));
             }
             let session = self.session_by_rev(data.rev).filter(|session| {
-                application.is_none_or(|application| session.client_id == application)
-                    && self.session_status(session, now) == SessionStatus::Active
+                is_wanted(session) && self.session_status(session, now) == SessionStatus::Active
             });
             if let Some(session) = session.filter(|_| data.name.is_some()) {
                 found.push((session, data));

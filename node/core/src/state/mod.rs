@@ -7,6 +7,7 @@
 mod accepting;
 mod activity;
 mod api_key_index;
+mod applications;
 mod apply;
 mod bounds;
 mod chunks;

@@ -28,8 +28,9 @@ impl State {
         self.tables.cluster.only().map(|it| &**it)
     }
 
-    /// Whether the cluster has reached a format level, so that no member is of an earlier release.
-    pub(super) fn has_level(&self, level: u32) -> bool {
+    /// Whether every member can read records of this format level.
+    #[must_use]
+    pub fn has_level(&self, level: u32) -> bool {
         self.cluster()
             .is_some_and(|facts| facts.format_level >= level)
     }
@@ -172,6 +173,12 @@ impl State {
         self.tables
             .api_keys
             .get(self.indexes.api_keys.by_hash(hash)?)
+    }
+
+    /// Whether an API key has this name.
+    #[must_use]
+    pub fn has_api_key_named(&self, name: &str) -> bool {
+        self.indexes.api_keys.has_name(name)
     }
 
     /// A page of the API keys, oldest first: those with an index above `after`, at most `limit`.

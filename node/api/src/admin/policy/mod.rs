@@ -9,9 +9,9 @@ use crate::error::{Kind, Problem, problems};
 use crate::format::etag::Expected;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::context::ApiContext;
-use crate::request::handler::{ReadRequest, WriteRequest};
+use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
 use crate::request::position;
-use crate::request::written::{AppliedWrite, Unwritten};
+use crate::service::write::AppliedWrite;
 use crate::sessions::change::PATCH_TYPES;
 use actix_web::HttpResponse;
 use actix_web::http::header::ETAG;
@@ -49,7 +49,7 @@ impl ReadRequest for ShowPolicy {
     }
 
     fn answer(&self, call: &Call, seen: CurrentPolicy) -> HandlerResult {
-        let position = position::of(&call.shared, seen.applied)?.to_string();
+        let position = position::at(&call.shared, seen.applied)?.to_string();
         Ok(answer(&seen.answer(position), seen.in_force.version))
     }
 }
@@ -114,7 +114,10 @@ impl WriteRequest for ChangePolicy {
             }
             let next =
                 next_key(&call.shared, &seen.in_force.policy, &wanted.in_force.policy).await?;
-            let done = call.propose(seen.command(&wanted, next)).await?;
+            let done = call
+                .service()
+                .propose(seen.command(&wanted, next), None)
+                .await?;
             match &done.outcome {
                 // The keyring has changed since the next key was made. Make another one.
                 Outcome::Refused(Refusal::KeyringChanged(_)) => {}
@@ -122,7 +125,7 @@ impl WriteRequest for ChangePolicy {
                 // change on top of it.
                 Outcome::Refused(Refusal::PolicyChanged(_)) if !self.expected.is_given() => {}
                 _ => {
-                    let written = AppliedWrite::of(done)?;
+                    let written = AppliedWrite::from_done(done)?;
                     tracing::info!(
                         by = call.caller.name(),
                         index = written.index,
@@ -135,15 +138,12 @@ impl WriteRequest for ChangePolicy {
             }
         }
         let detail = "other requests changed the policy at the same time; nothing was done. Retry";
-        Err(Unwritten::RefusedByAll(Problem::new(
-            Kind::Overloaded,
-            detail,
-        )))
+        Err(Problem::new(Kind::Overloaded, detail).for_good().into())
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
         let seen = CurrentPolicy::now(&call.shared)?;
-        let shown = seen.answer(position::of(&call.shared, written.index)?.to_string());
+        let shown = seen.answer(position::at(&call.shared, written.index)?.to_string());
         let shown = shown.with_changes(self.changed.clone(), false);
         Ok(answer(&shown, seen.in_force.version))
     }
@@ -279,7 +279,7 @@ impl CurrentPolicy {
 
     /// The response to a dry run.
     fn rehearsed(&self, call: &Call, changes: Vec<SettingChanged>) -> HandlerResult {
-        let position = position::of(&call.shared, self.applied)?.to_string();
+        let position = position::at(&call.shared, self.applied)?.to_string();
         Ok(answer(
             &self.answer(position).with_changes(Some(changes), true),
             self.in_force.version,

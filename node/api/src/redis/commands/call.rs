@@ -1,25 +1,20 @@
 //! One command, with everything that it may use.
 
+use crate::error::Problem;
 use crate::redis::error::{CommandError, CommandResult};
 use crate::redis::reply::Reply;
 use crate::redis::request::Words;
-use crate::request::call::Caller;
-use crate::request::context::ApiContext;
-use crate::request::scope::ApiScope;
-use crate::store::{KeysRead, SessionStore, StoreError, StoredValue};
+use crate::service::stored::{StoredSessions, StoredValue};
+use curfew_core::domain::Moment;
 use futures::{Stream, StreamExt as _, stream};
 
-/// How many sessions of one command are read or ended at the same time. They share barriers and log
-/// entries.
+/// How many sessions of one command are read at the same time. They share barriers.
 pub(crate) const TOGETHER_MAX: usize = 256;
 
 /// A command of a client whose API key is valid.
+#[derive(Clone, Copy)]
 pub(crate) struct CommandCall<'a> {
-    pub(crate) shared: &'a ApiContext,
-    pub(crate) store: &'a SessionStore,
-    pub(crate) caller: &'a Caller,
-    /// What the connection has read.
-    pub(crate) read: &'a mut KeysRead,
+    pub(crate) store: StoredSessions<'a>,
     pub(crate) words: Words<'a>,
 }
 
@@ -27,25 +22,18 @@ pub(crate) struct CommandCall<'a> {
 pub(crate) type CommandReply = CommandResult<Reply>;
 
 impl<'a> CommandCall<'a> {
-    /// Checks that the API key has a scope.
-    pub(crate) fn need(&self, scope: ApiScope) -> CommandResult<()> {
-        if self.caller.scopes.has(scope) {
-            Ok(())
-        } else {
-            Err(CommandError::new(format!(
-                "NOPERM this API key lacks the scope {scope}; create one that has it with `curfew api-keys create`"
-            )))
-        }
+    /// Cluster time.
+    pub(crate) fn now(&self) -> Moment {
+        self.store.call.now()
     }
 
     /// Reads the sessions of all words after the name at the same time. Single reads are remembered
     /// for the connection, and these are not.
-    pub(crate) fn find_all(&self) -> impl Stream<Item = Result<Option<StoredValue>, StoreError>> {
+    pub(crate) fn find_all(&self) -> impl Stream<Item = Result<Option<StoredValue>, Problem>> {
+        let mut store = self.store;
+        store.read = None;
         stream::iter(self.words.from(1))
-            .map(async |key| {
-                let mut read = KeysRead::default();
-                self.store.get(self.caller, &mut read, key).await
-            })
+            .map(move |key| store.get(key))
             .buffered(TOGETHER_MAX)
     }
 

@@ -1,11 +1,10 @@
 //! Commands that read and change when a session expires.
 
 use super::call::{CommandCall, CommandReply, is_option};
-use super::lifetime::{ExpiryTime, TimeUnit};
+use super::lifetime::TimeUnit;
 use crate::redis::error::{CommandError, CommandResult};
 use crate::redis::reply::Reply;
-use crate::request::scope::ApiScope;
-use crate::store::Lifetime;
+use crate::service::stored::{Lifetime, StoredSessions};
 
 /// The answer of `TTL` without the key.
 const NO_KEY: i64 = -2;
@@ -34,13 +33,11 @@ pub(crate) async fn expire_at_ms(call: CommandCall<'_>) -> CommandReply {
 
 /// `PERSIST key`
 pub(crate) async fn persist(call: CommandCall<'_>) -> CommandReply {
-    let found = call.store.get(call.caller, call.read, call.key()).await?;
-    if found.is_none_or(|found| found.ttl_ms.is_none()) {
-        return Ok(false.into());
-    }
-    let lifetime = Lifetime::Policy;
-    let is_changed = call.store.expire(call.caller, call.key(), lifetime).await?;
-    Ok(is_changed.into())
+    let is_changed = call.store.atomically(async |store| {
+        let has_expiry = store.ttl_to_change(call.key()).await?.flatten().is_some();
+        CommandResult::Ok(has_expiry && store.expire(call.key(), Lifetime::Policy).await?)
+    });
+    Ok(is_changed.await?.into())
 }
 
 /// `TTL key`
@@ -58,7 +55,7 @@ pub(crate) async fn ms_left(call: CommandCall<'_>) -> CommandReply {
 }
 
 async fn left(call: CommandCall<'_>) -> CommandResult<i64> {
-    let found = call.store.get(call.caller, call.read, call.key()).await?;
+    let found = call.store.get(call.key()).await?;
     Ok(match found {
         None => NO_KEY,
         Some(found) => found
@@ -68,7 +65,7 @@ async fn left(call: CommandCall<'_>) -> CommandResult<i64> {
 }
 
 async fn change(call: CommandCall<'_>, unit: TimeUnit) -> CommandReply {
-    let now = call.shared.cluster.now();
+    let now = call.now();
     let time = unit.read(call.words.get(2).unwrap_or_default(), now)?;
     let rules = call
         .words
@@ -80,24 +77,28 @@ async fn change(call: CommandCall<'_>, unit: TimeUnit) -> CommandReply {
             "ERR NX and XX, GT or LT options at the same time are not compatible",
         ));
     }
-    if !rules.is_empty() {
-        let Some(found) = call.store.get(call.caller, call.read, call.key()).await? else {
-            return Ok(false.into());
-        };
-        let (current, new) = (found.ttl_ms, time.ms_from(now));
-        if !rules.iter().all(|rule| rule.allows(current, new)) {
-            return Ok(false.into());
-        }
-    }
-    let is_changed = match time.lifetime() {
-        Some(lifetime) => call.store.expire(call.caller, call.key(), lifetime).await?,
-        None => {
-            debug_assert_eq!(time, ExpiryTime::Past);
-            call.need(ApiScope::SessionsRevoke)?;
-            call.store.remove(call.caller, call.key()).await?
-        }
+    let change = async |store: StoredSessions<'_>| match time.lifetime() {
+        Some(lifetime) => store.expire(call.key(), lifetime).await,
+        None => Ok(store.remove(&[call.key()]).await? > 0),
     };
-    Ok(is_changed.into())
+    if rules.is_empty() {
+        return Ok(change(call.store).await?.into());
+    }
+    let is_changed = call.store.atomically(async |store| {
+        let is_allowed = |current| {
+            rules
+                .iter()
+                .all(|rule| rule.allows(current, time.ms_from(now)))
+        };
+        CommandResult::Ok(
+            store
+                .ttl_to_change(call.key())
+                .await?
+                .is_some_and(is_allowed)
+                && change(store).await?,
+        )
+    });
+    Ok(is_changed.await?.into())
 }
 
 /// When `EXPIRE` may change the expiry.

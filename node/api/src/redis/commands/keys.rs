@@ -1,11 +1,11 @@
 //! Commands that find, list and end sessions.
 
-use super::call::{CommandCall, CommandReply, TOGETHER_MAX, integer, is_option};
+use super::call::{CommandCall, CommandReply, integer, is_option};
 use super::pattern::matches;
 use crate::redis::error::{CommandError, CommandResult};
 use crate::redis::reply::Reply;
 use bytes::Bytes;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::TryStreamExt as _;
 
 /// How many keys the store is asked for at once.
 const PAGE_KEYS: usize = 1_000;
@@ -14,18 +14,17 @@ const ANSWER_MAX_KEYS: usize = 100_000;
 
 /// `DEL key ..` and `UNLINK key ..`
 pub(crate) async fn delete(call: CommandCall<'_>) -> CommandReply {
-    let ended = stream::iter(call.words.from(1))
-        .map(|key| call.store.remove(call.caller, key))
-        .buffered(TOGETHER_MAX)
-        .try_fold(0, async |ended, is_ended| Ok(ended + usize::from(is_ended)))
+    let ended = call
+        .store
+        .remove(&call.words.from(1).collect::<Vec<_>>())
         .await?;
-    Ok(Reply::count(ended))
+    Ok(Reply::Integer(i64::try_from(ended).unwrap_or(i64::MAX)))
 }
 
 /// `EXISTS key ..` and `TOUCH key ..`. A key counts as often as it is named.
 pub(crate) async fn exists(call: CommandCall<'_>) -> CommandReply {
     if call.words.len() == 2 {
-        let found = call.store.get(call.caller, call.read, call.key()).await?;
+        let found = call.store.get(call.key()).await?;
         return Ok(found.is_some().into());
     }
     let found = call
@@ -39,7 +38,7 @@ pub(crate) async fn exists(call: CommandCall<'_>) -> CommandReply {
 
 /// `TYPE key`
 pub(crate) async fn kind(call: CommandCall<'_>) -> CommandReply {
-    let found = call.store.get(call.caller, call.read, call.key()).await?;
+    let found = call.store.get(call.key()).await?;
     Ok(Reply::Status(if found.is_some() {
         "string"
     } else {
@@ -54,7 +53,7 @@ pub(crate) async fn scan(call: CommandCall<'_>) -> CommandReply {
         .and_then(|cursor| cursor.parse().ok())
         .ok_or(CommandError::new("ERR invalid cursor"))?;
     let options = ScanOptions::read(&call)?;
-    let (keys, next) = call.store.keys(call.caller, cursor, options.count).await?;
+    let (keys, next) = call.store.keys(cursor, options.count).await?;
     let keys = keys.into_iter().filter(|key| options.accepts(key));
     Ok(Reply::Array(vec![
         Reply::text(next.to_string()),
@@ -66,7 +65,7 @@ pub(crate) async fn scan(call: CommandCall<'_>) -> CommandReply {
 pub(crate) async fn keys(call: CommandCall<'_>) -> CommandReply {
     let (mut found, mut cursor) = (Vec::new(), 0);
     loop {
-        let (keys, next) = call.store.keys(call.caller, cursor, PAGE_KEYS).await?;
+        let (keys, next) = call.store.keys(cursor, PAGE_KEYS).await?;
         let keys = keys.into_iter().filter(|key| matches(call.key(), key));
         found.extend(keys.map(key_reply));
         if found.len() > ANSWER_MAX_KEYS {
@@ -83,7 +82,7 @@ pub(crate) async fn keys(call: CommandCall<'_>) -> CommandReply {
 
 /// `DBSIZE`
 pub(crate) async fn count(call: CommandCall<'_>) -> CommandReply {
-    let count = call.store.count(call.caller).await?;
+    let count = call.store.count().await?;
     Ok(Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX)))
 }
 
@@ -93,7 +92,7 @@ pub(crate) async fn clear(call: CommandCall<'_>) -> CommandReply {
     if !call.words.from(1).all(is_known) {
         return Err(CommandError::SYNTAX);
     }
-    call.store.clear(call.caller).await?;
+    call.store.clear().await?;
     Ok(Reply::OK)
 }
 
@@ -105,7 +104,7 @@ pub(crate) async fn memory(call: CommandCall<'_>) -> CommandReply {
             "ERR unknown subcommand; this listener knows MEMORY USAGE key",
         ));
     };
-    let found = call.store.get(call.caller, call.read, key).await?;
+    let found = call.store.get(key).await?;
     Ok(found.map_or(Reply::Nil, |found| {
         Reply::count(key.len() + found.value.len())
     }))

@@ -2,7 +2,7 @@
 
 use super::call::{integer, is_option};
 use crate::redis::error::{CommandError, CommandResult};
-use crate::store::Lifetime;
+use crate::service::stored::Lifetime;
 use curfew_core::domain::Moment;
 
 /// How a command gives a time.

@@ -45,7 +45,7 @@ async fn release(call: CommandCall<'_>) -> CommandReply {
     if integer(keys)? != 1 {
         return Err(CommandError::SYNTAX);
     }
-    let is_ended = call.store.remove_if_equal(call.caller, key, value).await?;
+    let is_ended = call.store.remove_if_equal(key, value).await?;
     Ok(is_ended.into())
 }
 

@@ -4,6 +4,7 @@ use super::call::{CommandCall, CommandReply, integer, is_option};
 use super::pattern::matches;
 use crate::redis::error::CommandError;
 use crate::redis::reply::Reply;
+use crate::service::scope::ApiScope;
 use bytes::Bytes;
 
 /// The release of Redis whose commands and answers this listener follows. Clients choose commands by
@@ -51,7 +52,7 @@ pub(crate) async fn accept(_: CommandCall<'_>) -> CommandReply {
 
 /// `TIME`: seconds and microseconds of cluster time.
 pub(crate) async fn time(call: CommandCall<'_>) -> CommandReply {
-    let ms = call.shared.cluster.now().0;
+    let ms = call.now().0;
     Ok(Reply::Array(vec![
         Reply::text((ms / 1000).to_string()),
         Reply::text((ms % 1000 * 1000).to_string()),
@@ -70,8 +71,9 @@ pub(crate) async fn info(call: CommandCall<'_>) -> CommandReply {
         usize::BITS,
         env!("CARGO_PKG_VERSION")
     );
-    if names("keyspace") || names("all") || names("everything") {
-        let keys = call.store.count(call.caller).await?;
+    let may_count = call.store.call.caller.scopes.has(ApiScope::SessionsRead);
+    if names("keyspace") || may_count && (names("all") || names("everything")) {
+        let keys = call.store.count().await?;
         text.push_str("\r\n# Keyspace\r\n");
         if keys > 0 {
             text.push_str(&format!("db0:keys={keys},expires={keys},avg_ttl=0\r\n"));
@@ -104,7 +106,7 @@ pub(crate) async fn none(_: CommandCall<'_>) -> CommandReply {
 /// `ACL WHOAMI`
 pub(crate) async fn acl(call: CommandCall<'_>) -> CommandReply {
     if is_option(call.key(), "WHOAMI") {
-        Ok(Reply::text(call.caller.name()))
+        Ok(Reply::text(call.store.call.caller.name()))
     } else {
         Err(CommandError::new(
             "ERR users are API keys; manage them with `curfew api-keys`",

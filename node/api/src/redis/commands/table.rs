@@ -1,9 +1,8 @@
-//! The commands of this listener, and what each needs.
+//! The commands of this listener.
 
 use super::call::{CommandCall, CommandReply};
 use super::{expiry, keys, script, server, values};
 use crate::redis::reply::Reply;
-use crate::request::scope::ApiScope::{self, SessionsRead, SessionsRevoke, SessionsWrite};
 use futures::future::LocalBoxFuture;
 
 /// A command.
@@ -12,21 +11,21 @@ pub(crate) struct Command {
     pub(crate) name: &'static str,
     /// The number of words, with the name.
     words: (usize, usize),
-    /// The scope that the API key needs. Some commands need another one for some options.
-    pub(crate) scope: Option<ApiScope>,
+    /// Whether it reads or changes sessions.
+    is_for_sessions: bool,
     answer: for<'a> fn(CommandCall<'a>) -> LocalBoxFuture<'a, CommandReply>,
 }
 
 const ANY: usize = usize::MAX;
 
 macro_rules! commands {
-    ($( $name:literal $words:expr, $scope:expr => $run:path; )+) => {
+    ($( $name:literal $words:expr, $is_for_sessions:expr => $run:path; )+) => {
         /// All commands, by name.
         pub(crate) static COMMANDS: &[Command] = &[
             $( Command {
                 name: $name,
                 words: $words,
-                scope: $scope,
+                is_for_sessions: $is_for_sessions,
                 answer: |call| Box::pin($run(call)),
             } ),+
         ];
@@ -34,47 +33,47 @@ macro_rules! commands {
 }
 
 commands! {
-    "ACL" (2, ANY), None => server::acl;
-    "COMMAND" (1, ANY), None => list;
-    "CONFIG" (2, ANY), None => server::config;
-    "DBSIZE" (1, 1), Some(SessionsRead) => keys::count;
-    "DEL" (2, ANY), Some(SessionsRevoke) => keys::delete;
-    "ECHO" (2, 2), None => server::echo;
-    "EVAL" (3, ANY), Some(SessionsRevoke) => script::eval;
-    "EVALSHA" (3, ANY), Some(SessionsRevoke) => script::eval_by_hash;
-    "EXISTS" (2, ANY), Some(SessionsRead) => keys::exists;
-    "EXPIRE" (3, ANY), Some(SessionsWrite) => expiry::expire;
-    "EXPIREAT" (3, ANY), Some(SessionsWrite) => expiry::expire_at;
-    "FLUSHALL" (1, 2), Some(SessionsRevoke) => keys::clear;
-    "FLUSHDB" (1, 2), Some(SessionsRevoke) => keys::clear;
-    "GET" (2, 2), Some(SessionsRead) => values::get;
-    "GETDEL" (2, 2), Some(SessionsRead) => values::get_and_delete;
-    "GETEX" (2, ANY), Some(SessionsRead) => values::get_and_expire;
-    "INFO" (1, ANY), None => server::info;
-    "KEYS" (2, 2), Some(SessionsRead) => keys::keys;
-    "MEMORY" (2, ANY), Some(SessionsRead) => keys::memory;
-    "MGET" (2, ANY), Some(SessionsRead) => values::get_many;
-    "MODULE" (2, ANY), None => server::none;
-    "PERSIST" (2, 2), Some(SessionsWrite) => expiry::persist;
-    "PEXPIRE" (3, ANY), Some(SessionsWrite) => expiry::expire_ms;
-    "PEXPIREAT" (3, ANY), Some(SessionsWrite) => expiry::expire_at_ms;
-    "PING" (1, 2), None => server::ping;
-    "PSETEX" (4, 4), Some(SessionsWrite) => values::set_for_milliseconds;
-    "PTTL" (2, 2), Some(SessionsRead) => expiry::ms_left;
-    "READONLY" (1, 1), None => server::accept;
-    "READWRITE" (1, 1), None => server::accept;
-    "SCAN" (2, ANY), Some(SessionsRead) => keys::scan;
-    "SELECT" (2, 2), None => server::select;
-    "SET" (3, ANY), Some(SessionsWrite) => values::set;
-    "SETEX" (4, 4), Some(SessionsWrite) => values::set_for_seconds;
-    "SETNX" (3, 3), Some(SessionsWrite) => values::set_if_absent;
-    "SLOWLOG" (2, ANY), None => server::none;
-    "STRLEN" (2, 2), Some(SessionsRead) => values::length;
-    "TIME" (1, 1), None => server::time;
-    "TOUCH" (2, ANY), Some(SessionsRead) => keys::exists;
-    "TTL" (2, 2), Some(SessionsRead) => expiry::seconds_left;
-    "TYPE" (2, 2), Some(SessionsRead) => keys::kind;
-    "UNLINK" (2, ANY), Some(SessionsRevoke) => keys::delete;
+    "ACL" (2, ANY), false => server::acl;
+    "COMMAND" (1, ANY), false => list;
+    "CONFIG" (2, ANY), false => server::config;
+    "DBSIZE" (1, 1), true => keys::count;
+    "DEL" (2, ANY), true => keys::delete;
+    "ECHO" (2, 2), false => server::echo;
+    "EVAL" (3, ANY), true => script::eval;
+    "EVALSHA" (3, ANY), true => script::eval_by_hash;
+    "EXISTS" (2, ANY), true => keys::exists;
+    "EXPIRE" (3, ANY), true => expiry::expire;
+    "EXPIREAT" (3, ANY), true => expiry::expire_at;
+    "FLUSHALL" (1, 2), true => keys::clear;
+    "FLUSHDB" (1, 2), true => keys::clear;
+    "GET" (2, 2), true => values::get;
+    "GETDEL" (2, 2), true => values::get_and_delete;
+    "GETEX" (2, ANY), true => values::get_and_expire;
+    "INFO" (1, ANY), false => server::info;
+    "KEYS" (2, 2), true => keys::keys;
+    "MEMORY" (2, ANY), true => keys::memory;
+    "MGET" (2, ANY), true => values::get_many;
+    "MODULE" (2, ANY), false => server::none;
+    "PERSIST" (2, 2), true => expiry::persist;
+    "PEXPIRE" (3, ANY), true => expiry::expire_ms;
+    "PEXPIREAT" (3, ANY), true => expiry::expire_at_ms;
+    "PING" (1, 2), false => server::ping;
+    "PSETEX" (4, 4), true => values::set_for_milliseconds;
+    "PTTL" (2, 2), true => expiry::ms_left;
+    "READONLY" (1, 1), false => server::accept;
+    "READWRITE" (1, 1), false => server::accept;
+    "SCAN" (2, ANY), true => keys::scan;
+    "SELECT" (2, 2), false => server::select;
+    "SET" (3, ANY), true => values::set;
+    "SETEX" (4, 4), true => values::set_for_seconds;
+    "SETNX" (3, 3), true => values::set_if_absent;
+    "SLOWLOG" (2, ANY), false => server::none;
+    "STRLEN" (2, 2), true => values::length;
+    "TIME" (1, 1), false => server::time;
+    "TOUCH" (2, ANY), true => keys::exists;
+    "TTL" (2, 2), true => expiry::seconds_left;
+    "TYPE" (2, 2), true => keys::kind;
+    "UNLINK" (2, ANY), true => keys::delete;
 }
 
 /// Commands of Redis for other things than sessions.
@@ -233,11 +232,8 @@ impl Command {
         at.ok().map(|at| &COMMANDS[at])
     }
 
-    /// Runs the command, if the API key has its scope.
+    /// Runs the command.
     pub(crate) async fn run(&self, call: CommandCall<'_>) -> CommandReply {
-        if let Some(scope) = self.scope {
-            call.need(scope)?;
-        }
         (self.answer)(call).await
     }
 
@@ -248,7 +244,7 @@ impl Command {
         ]
         .contains(&self.name);
         let takes_keys = self.words == (2, ANY) && self.name != "GETEX";
-        self.scope.is_some() && !is_for_others && self.takes(words) && (!takes_keys || words == 2)
+        self.is_for_sessions && !is_for_others && self.takes(words) && (!takes_keys || words == 2)
     }
 
     /// Whether the command takes so many words.

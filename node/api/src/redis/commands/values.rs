@@ -5,9 +5,7 @@ use super::lifetime::{ExpiryTime, TimeUnit};
 use crate::redis::error::{CommandError, CommandResult};
 use crate::redis::reply::Reply;
 use crate::redis::request::Words;
-use crate::request::scope::ApiScope;
-use crate::store::{Condition, Lifetime};
-use bytes::Bytes;
+use crate::service::stored::{Condition, Lifetime, StoredSessions};
 use curfew_core::domain::Moment;
 use futures::TryStreamExt as _;
 use std::pin::pin;
@@ -17,7 +15,7 @@ const ANSWER_MAX_BYTES: usize = 32 * 1024 * 1024;
 
 /// `GET key`
 pub(crate) async fn get(call: CommandCall<'_>) -> CommandReply {
-    let found = call.store.get(call.caller, call.read, call.key()).await?;
+    let found = call.store.get(call.key()).await?;
     Ok(Reply::value(found.map(|found| found.value)))
 }
 
@@ -39,18 +37,18 @@ pub(crate) async fn get_many(call: CommandCall<'_>) -> CommandReply {
 
 /// `STRLEN key`
 pub(crate) async fn length(call: CommandCall<'_>) -> CommandReply {
-    let found = call.store.get(call.caller, call.read, call.key()).await?;
+    let found = call.store.get(call.key()).await?;
     Ok(Reply::count(found.map_or(0, |found| found.value.len())))
 }
 
 /// `GETDEL key`
 pub(crate) async fn get_and_delete(call: CommandCall<'_>) -> CommandReply {
-    call.need(ApiScope::SessionsRevoke)?;
-    let found = call.store.get(call.caller, call.read, call.key()).await?;
-    if found.is_some() {
-        call.store.remove(call.caller, call.key()).await?;
-    }
-    Ok(Reply::value(found.map(|found| found.value)))
+    let deleted = call.store.atomically(async |store| {
+        let found = store.get(call.key()).await?;
+        store.remove(&[call.key()]).await?;
+        Ok(Reply::value(found.map(|found| found.value)))
+    });
+    deleted.await
 }
 
 /// `GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]`
@@ -61,57 +59,55 @@ pub(crate) async fn get_and_expire(call: CommandCall<'_>) -> CommandReply {
         [option] if is_option(option, "PERSIST") => Some(Lifetime::Policy),
         [option, time] => {
             let unit = TimeUnit::of_option(option).ok_or(CommandError::SYNTAX)?;
-            unit.read(time, call.shared.cluster.now())?.lifetime()
+            unit.read(time, call.now())?.lifetime()
         }
         _ => return Err(CommandError::SYNTAX),
     };
-    let found = call.store.get(call.caller, call.read, call.key()).await?;
-    match lifetime {
-        _ if found.is_none() => {}
-        Some(Lifetime::Keep) => {}
-        Some(lifetime) => {
-            call.need(ApiScope::SessionsWrite)?;
-            call.store.expire(call.caller, call.key(), lifetime).await?;
+    let renewed = call.store.atomically(async |store| {
+        let found = store.get(call.key()).await?;
+        match lifetime {
+            _ if found.is_none() => {}
+            Some(Lifetime::Keep) => {}
+            Some(lifetime) => drop(store.expire(call.key(), lifetime).await?),
+            None => drop(store.remove(&[call.key()]).await?),
         }
-        None => {
-            call.need(ApiScope::SessionsRevoke)?;
-            call.store.remove(call.caller, call.key()).await?;
-        }
-    }
-    Ok(Reply::value(found.map(|found| found.value)))
+        Ok(Reply::value(found.map(|found| found.value)))
+    });
+    renewed.await
 }
 
 /// `SET key value [NX | XX] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`
 pub(crate) async fn set(call: CommandCall<'_>) -> CommandReply {
-    let options = SetOptions::read(call.words, call.shared.cluster.now())?;
+    let options = SetOptions::read(call.words, call.now())?;
     let (key, value) = (call.key(), value(call.words, 2));
-    let earlier = if options.answers_earlier {
-        call.need(ApiScope::SessionsRead)?;
-        call.store.get(call.caller, call.read, key).await?
-    } else {
-        None
-    };
-    let is_stored = match options.lifetime {
-        Some(lifetime) => put(&call, value, lifetime, options.condition).await?,
+    let put = async |store: StoredSessions<'_>| match options.lifetime {
+        Some(lifetime) => store.put(key, value, lifetime, options.condition).await,
         // The new value would expire at once.
-        None => {
-            call.need(ApiScope::SessionsRevoke)?;
-            call.store.remove(call.caller, key).await?;
-            true
-        }
+        None => store.remove(&[key]).await.map(|_| true),
     };
-    Ok(match (options.answers_earlier, is_stored) {
-        (true, _) => Reply::value(earlier.map(|earlier| earlier.value)),
-        (false, true) => Reply::OK,
-        (false, false) => Reply::Nil,
-    })
+    if !options.answers_earlier {
+        return Ok(if put(call.store).await? {
+            Reply::OK
+        } else {
+            Reply::Nil
+        });
+    }
+    let replaced = call.store.atomically(async |store| {
+        let earlier = store.get(key).await?;
+        put(store).await?;
+        Ok(Reply::value(earlier.map(|earlier| earlier.value)))
+    });
+    replaced.await
 }
 
 /// `SETNX key value`
 pub(crate) async fn set_if_absent(call: CommandCall<'_>) -> CommandReply {
-    let value = value(call.words, 2);
-    let is_stored = put(&call, value, Lifetime::Policy, Condition::IfAbsent).await?;
-    Ok(is_stored.into())
+    let (key, value) = (call.key(), value(call.words, 2));
+    Ok(call
+        .store
+        .put(key, value, Lifetime::Policy, Condition::IfAbsent)
+        .await?
+        .into())
 }
 
 /// `SETEX key s value`
@@ -125,39 +121,34 @@ pub(crate) async fn set_for_milliseconds(call: CommandCall<'_>) -> CommandReply 
 }
 
 async fn set_for(call: CommandCall<'_>, unit: TimeUnit, command: &str) -> CommandReply {
-    let time = unit.read(
-        call.words.get(2).unwrap_or_default(),
-        call.shared.cluster.now(),
-    )?;
+    let time = unit.read(call.words.get(2).unwrap_or_default(), call.now())?;
     let lifetime = time.lifetime().ok_or_else(|| invalid_time(command))?;
-    put(&call, value(call.words, 3), lifetime, Condition::Always).await?;
+    call.store
+        .put(
+            call.key(),
+            value(call.words, 3),
+            lifetime,
+            Condition::Always,
+        )
+        .await?;
     Ok(Reply::OK)
 }
 
 /// `SET key value`, with a lifetime from another command.
 pub(crate) async fn store_with(call: CommandCall<'_>, lifetime: Lifetime) -> CommandReply {
-    call.need(ApiScope::SessionsWrite)?;
-    put(&call, value(call.words, 2), lifetime, Condition::Always).await?;
+    call.store
+        .put(
+            call.key(),
+            value(call.words, 2),
+            lifetime,
+            Condition::Always,
+        )
+        .await?;
     Ok(Reply::OK)
 }
 
-/// Stores a value under the key of the command. Returns whether the condition held.
-async fn put(
-    call: &CommandCall<'_>,
-    value: Bytes,
-    lifetime: Lifetime,
-    condition: Condition,
-) -> CommandResult<bool> {
-    let (caller, read) = (call.caller, &*call.read);
-    let stored = call
-        .store
-        .put(caller, read, call.key(), value, lifetime, condition);
-    Ok(stored.await?)
-}
-
-/// Copies a value out of the buffer of the connection.
-fn value(words: Words<'_>, at: usize) -> Bytes {
-    Bytes::copy_from_slice(words.get(at).unwrap_or_default())
+fn value(words: Words<'_>, at: usize) -> &[u8] {
+    words.get(at).unwrap_or_default()
 }
 
 struct SetOptions {

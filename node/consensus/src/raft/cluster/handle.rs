@@ -10,7 +10,7 @@ use super::rejoin::admit;
 use super::rewrap::{Holders, Rewrap, RewrapError, holders_that_encrypt, rewrap};
 use super::status::{ClusterStatus, NodeStatus};
 use crate::feed::{AckError, Pulse};
-use crate::propose::{Done, ProposeError};
+use crate::propose::{Done, ProposeError, WriteDeadline};
 use crate::raft::peers::invitation_code::InvitationCode;
 use crate::raft::peers::join::Admitted;
 use crate::raft::peers::wire::{Ack, NewLearner, PeerRequest, Replacement};
@@ -59,7 +59,25 @@ impl Cluster {
         command: Command,
         idempotency: Option<Idempotency>,
     ) -> Result<Done, ProposeError> {
-        self.0.writes.propose_keyed(id, command, idempotency).await
+        let deadline = WriteDeadline::usual(self.0.local.clock.boot());
+        self.propose_until(deadline, id, command, idempotency).await
+    }
+
+    /// Like [`Self::propose_keyed`], for a write that has already waited for some time.
+    ///
+    /// # Errors
+    /// As [`Self::propose`].
+    pub async fn propose_until(
+        &self,
+        deadline: WriteDeadline,
+        id: CommandId,
+        command: Command,
+        idempotency: Option<Idempotency>,
+    ) -> Result<Done, ProposeError> {
+        let writes = &self.0.writes;
+        writes
+            .propose_until(deadline, id, command, idempotency)
+            .await
     }
 
     /// Waits until this node has applied every write that was acknowledged anywhere before the

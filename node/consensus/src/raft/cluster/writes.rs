@@ -3,7 +3,7 @@
 
 use super::write_queues::{EndedWrite, FORWARD_TIMEOUT_MS, WriteQueues};
 use crate::feed::Hub;
-use crate::propose::{Done, NotDone, ProposeError};
+use crate::propose::{Done, NotDone, ProposeError, WriteDeadline};
 use crate::raft::engine::state_machine::AppliedIndex;
 use crate::raft::peers::calls::Calls;
 use crate::raft::peers::local::Local;
@@ -16,15 +16,13 @@ use curfew_base::clock::wait::{Deadline, sleep, timeout, timeout_at};
 use curfew_base::dice;
 use curfew_core::codec;
 use curfew_core::command::{Command, DeleteExpired, Outcome, Refusal, Request};
-use curfew_core::domain::{CommandId, Idempotency};
+use curfew_core::domain::{CommandId, Idempotency, Moment};
 use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The longest encoded request, bytes. A message between nodes must have room for it.
 const WRITE_BYTES_MAX: usize = 8 << 20;
-/// How long a write is attempted, milliseconds.
-const WRITE_DEADLINE_MS: u64 = 10_000;
 /// How long a write waits for a leader before it fails as certainly not done, milliseconds.
 const LEADER_PATIENCE_MS: u64 = 3_000;
 /// How long to wait before the next attempt, unless the leader changes earlier, milliseconds.
@@ -63,19 +61,27 @@ impl Writes {
         id: CommandId,
         command: Command,
     ) -> Result<Done, ProposeError> {
-        self.propose_keyed(id, command, None).await
+        let deadline = WriteDeadline::usual(self.local.clock.boot());
+        self.propose_until(deadline, id, command, None).await
     }
 
-    /// Like [`Self::propose`], with an optional idempotency key.
-    pub(crate) async fn propose_keyed(
+    /// Like [`Self::propose`], with a deadline and an optional idempotency key.
+    pub(crate) async fn propose_until(
         &self,
+        limits: WriteDeadline,
         id: CommandId,
         command: Command,
         idempotency: Option<Idempotency>,
     ) -> Result<Done, ProposeError> {
+        let age_ms = || self.local.clock.boot().ms_since(limits.since);
+        // The time first: a stall between the two readings then makes the write older.
+        let drawn_at = || Moment(self.local.time.now().0.saturating_sub(age_ms()));
+        let Some(begin_ms) = limits.begin_ms.checked_sub(age_ms()) else {
+            return Err(NotDone::TooOld.into());
+        };
         let mut request = Request {
             id,
-            drawn_at: self.local.time.now(),
+            drawn_at: drawn_at(),
             command,
             idempotency,
         };
@@ -85,8 +91,10 @@ impl Writes {
         }
         let mut body = Bytes::from(body);
         let mut redrawn = false;
-        let deadline = Deadline::after(Duration::from_millis(WRITE_DEADLINE_MS));
-        let patience = Deadline::after(Duration::from_millis(LEADER_PATIENCE_MS));
+        let deadline = Deadline::after(Duration::from_millis(
+            limits.end_ms.saturating_sub(age_ms()),
+        ));
+        let patience = Deadline::after(Duration::from_millis(LEADER_PATIENCE_MS.min(begin_ms)));
         let mut perhaps_done = false;
         loop {
             let attempt = self.attempt(body.clone(), needed_protocol, revokes(&request.command));
@@ -95,20 +103,19 @@ impl Writes {
             };
             match ended.ending {
                 // The command was too old because this node's cluster time was behind the leader's.
-                // The refusal is itself an entry, and applying it corrects the time. A write of session
-                // data keeps its age, because a newer one may have overtaken it.
+                // The refusal is itself an entry, and applying it corrects the time. The write keeps its
+                // age, because a newer one may have overtaken it.
                 ProposalResult::Done((index, Outcome::Refused(Refusal::CommandTooOld(()))))
-                    if !redrawn
-                        && !perhaps_done
-                        && !matches!(request.command, Command::StoreSession(_)) =>
+                    if !redrawn && !perhaps_done && !patience.has_passed() =>
                 {
                     redrawn = true;
-                    let _ = timeout(
-                        Duration::from_millis(VISIBLE_WAIT_MS),
-                        self.applied.at_least(index),
-                    )
-                    .await;
-                    request.drawn_at = self.local.time.now();
+                    if timeout_at(patience, self.applied.at_least(index))
+                        .await
+                        .is_err()
+                    {
+                        return Err(NotDone::TooOld.into());
+                    }
+                    request.drawn_at = drawn_at();
                     body = Bytes::from(codec::encode(&request));
                     continue;
                 }

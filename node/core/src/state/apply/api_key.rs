@@ -27,6 +27,10 @@ impl State {
         if self.tables.api_keys.len() >= API_KEYS_MAX {
             return Err(Refusal::Overloaded(StateLimit::ApiKeys));
         }
+        let command = match self.application(&command.application) {
+            Some(_) => command.for_application(),
+            None => command,
+        };
         self.put_api_key(command.made(entry.index, entry.at));
         Ok(CommandResult::once(StoredOutcome::Done(())))
     }

@@ -4,12 +4,13 @@
 
 use super::Entry;
 use super::keys::{begun, withdrawn};
-use crate::command::{Event, Refusal};
+use crate::command::{Event, LISTED_MAX, Refusal};
 use crate::domain::{
     AllScope, Cause, Ending, Expired, Keyring, LogIndex, Moment, Revocation, RevocationEntry,
-    RevocationScope, Session, SessionDeadline, SessionId, SessionStatus, SigningKeyRecord,
-    SigningKeyScope, StateLimit,
+    RevocationScope, RevokedSession, Session, SessionDeadline, SessionId, SessionStatus,
+    SigningKeyRecord, SigningKeyScope, StateLimit,
 };
+use crate::state::live::UserHash;
 use crate::state::rows::{Cutoff, Reach};
 use crate::state::{REVOCATIONS_MAX, State};
 use std::sync::Arc;
@@ -130,7 +131,7 @@ impl State {
 
     /// Retains the revocations, if there are any, and reports them to the feed, in the same entry. An
     /// entry may do this several times.
-    pub(super) fn tell_revoked(&mut self, entry: Entry, revocations: Vec<Revocation>) {
+    pub(super) fn tell_revoked(&mut self, entry: Entry, mut revocations: Vec<Revocation>) {
         if revocations.is_empty() {
             return;
         }
@@ -138,6 +139,11 @@ impl State {
             entry.index, self.last_applied,
             "the feed has passed this entry (G8)"
         );
+        if self.has_applications() {
+            for revocation in &mut revocations {
+                revocation.sessions = self.covered_by(entry, &revocation.scope);
+            }
+        }
         let until = entry.at.plus_ms(self.revocation_retention_ms(entry.at));
         let earlier = self.tables.revocations.get(entry.index);
         let until = earlier.map_or(until, |told| told.until.max(until));
@@ -150,6 +156,28 @@ impl State {
         });
         self.tables.revocations.put(told.clone(), &mut self.ledger);
         self.ledger.tell_revoked(told);
+    }
+
+    /// The sessions that a revocation is about to end or change; none if they are too many to list.
+    fn covered_by(&self, entry: Entry, scope: &RevocationScope) -> Vec<RevokedSession> {
+        let sessions: Vec<Arc<Session>> = match scope {
+            RevocationScope::Session(it) => self.session(&it.session_id).into_iter().collect(),
+            RevocationScope::Change(it) => self.session(&it.session_id).into_iter().collect(),
+            RevocationScope::User(it) => self
+                .active_sessions_of(UserHash::for_user(Some(&it.user_id)), 0, entry.at)
+                .filter(|session| Some(session.id) != it.except_session_id)
+                .take(LISTED_MAX + 1)
+                .collect(),
+            RevocationScope::All(_) | RevocationScope::Key(_) => Vec::new(),
+        };
+        if sessions.len() > LISTED_MAX {
+            return Vec::new();
+        }
+        let revoked = sessions.iter().map(|session| RevokedSession {
+            session_id: session.id,
+            users: self.user_group(&session.client_id),
+        });
+        revoked.collect()
     }
 }
 
@@ -224,10 +252,7 @@ impl State {
         let revocations = besides
             .into_iter()
             .chain(keys)
-            .map(|scope| Revocation {
-                scope,
-                reason: Some(reason.to_owned()),
-            })
+            .map(|scope| Revocation::new(scope, Some(reason.to_owned())))
             .collect();
         let told = Arc::new(RevocationEntry {
             index: entry.index,

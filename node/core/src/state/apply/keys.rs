@@ -78,10 +78,10 @@ impl State {
         // has signed.
         self.tell_revoked(
             entry,
-            vec![Revocation {
-                scope: RevocationScope::Key(SigningKeyScope { kid: kid.clone() }),
+            vec![Revocation::new(
+                RevocationScope::Key(SigningKeyScope { kid: kid.clone() }),
                 reason,
-            }],
+            )],
         );
         for key in keyring.keys.iter_mut().filter(|key| key.kid == kid) {
             *key = withdrawn(entry, key);
@@ -252,7 +252,7 @@ fn make_room_for_a_key(entry: Entry, keyring: &mut Keyring) -> Result<(), Refusa
         .keys
         .iter_mut()
         .find(has_expired)
-        .ok_or_else(|| Refusal::Overloaded(StateLimit::SigningKeys))?;
+        .ok_or(Refusal::Overloaded(StateLimit::SigningKeys))?;
     oldest.state = SigningKeyState::Retired(());
     Ok(())
 }

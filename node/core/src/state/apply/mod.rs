@@ -3,6 +3,7 @@
 
 mod acting;
 mod api_key;
+mod application;
 mod audit;
 mod cluster;
 mod ending;
@@ -19,6 +20,7 @@ mod revoke;
 mod session;
 mod stolen;
 mod sweep;
+mod transaction;
 
 pub(super) use policy::Replaced;
 pub use remember::IdempotentEnding;
@@ -220,11 +222,27 @@ impl State {
                 self.put_under_key(entry, drawn, put)
                     .map_or_else(Outcome::Refused, Outcome::Count),
             ),
-            Command::EndStoredSession(remove) => {
-                self.once(entry, drawn, |state| state.remove_key(entry, remove))
+            Command::EndStoredSession(end) => self.once(entry, drawn, |state| {
+                state.must_be_recent(entry, drawn)?;
+                state.remove_key(entry, end)
+            }),
+            Command::RenewStoredSession(renew) => here(
+                self.must_be_recent(entry, drawn)
+                    .map_or_else(Outcome::Refused, |()| self.renew_key(entry, renew)),
+            ),
+            Command::Transaction(writes) => {
+                self.once(entry, drawn, |state| state.transact(entry, drawn, writes))
             }
-            Command::RenewStoredSession(renew) => here(self.renew_key(entry, renew)),
-            Command::NoteSessionRead(token) => here(self.note_key_read(entry, &token)),
+            Command::NoteSessionRead(token) => here(self.note_key_read(entry, &token, None)),
+            Command::NoteApplicationRead(read) => {
+                here(self.note_key_read(entry, &read.token, Some(&read.client_id)))
+            }
+            Command::AddApplication(add) => {
+                self.once(entry, drawn, |state| state.add_application(entry, add))
+            }
+            Command::RemoveApplication(name) => {
+                self.once(entry, drawn, |state| state.remove_application(&name))
+            }
             Command::DropVisitors(revs) => here(self.drop_visitors(entry, &revs)),
             Command::PutData(put) => self.once(entry, drawn, |state| state.put_data(entry, put)),
             Command::KeepReceipt(receipt) => here(self.keep_receipt(*receipt)),

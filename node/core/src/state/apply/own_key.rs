@@ -5,6 +5,7 @@
 
 use super::Entry;
 use super::remember::{CommandResult, Drawn};
+use crate::codec::APPLICATIONS_LEVEL;
 use crate::command::{
     AskedLifetime, EndStoredSession, Outcome, PutCondition, PutData, Refusal, RemoveCondition,
     RenewStoredSession, Start, StoreSession,
@@ -30,12 +31,30 @@ impl State {
         drawn: Drawn,
         put: StoreSession,
     ) -> Result<u64, Refusal> {
-        if entry.at.ms_since(drawn.at) > PUT_AGE_MAX_MS {
+        let is_old = entry.at.ms_since(drawn.at) > PUT_AGE_MAX_MS;
+        match self.done_already(&put) {
+            Some(version) if !is_old || self.has_level(APPLICATIONS_LEVEL) => Ok(version),
+            _ if is_old => Err(Refusal::CommandTooOld(())),
+            _ => self.store(entry, put, true),
+        }
+    }
+
+    /// Refuses a write under a key whose client may have given up. Below this level, releases apply
+    /// the rule only to values (G9).
+    pub(super) fn must_be_recent(&self, entry: Entry, drawn: Drawn) -> Result<(), Refusal> {
+        if entry.at.ms_since(drawn.at) > PUT_AGE_MAX_MS && self.has_level(APPLICATIONS_LEVEL) {
             return Err(Refusal::CommandTooOld(()));
         }
-        if let Some(version) = self.done_already(&put) {
-            return Ok(version);
-        }
+        Ok(())
+    }
+
+    /// Returns the version of the data; 0 if nothing was stored.
+    pub(super) fn store(
+        &mut self,
+        entry: Entry,
+        put: StoreSession,
+        may_start: bool,
+    ) -> Result<u64, Refusal> {
         let present = self.active_under(entry, &put.token);
         if present
             .as_ref()
@@ -47,13 +66,14 @@ impl State {
             return Ok(0);
         }
         if self.is_late(present.as_deref(), &put) {
-            self.note_refused(entry, &put.token);
+            self.note_refused(entry, &put);
             return Ok(0);
         }
         match present {
             Some(present) if present.user_id == put.user_id => {
                 self.change_under_key(entry, &present, put)
             }
+            _ if !may_start => Ok(0),
             present => self.start_under_key(entry, present.as_ref(), put),
         }
     }
@@ -87,11 +107,11 @@ impl State {
     fn is_late(&self, present: Option<&Session>, put: &StoreSession) -> bool {
         if matches!(put.condition, PutCondition::Import(())) {
             // Nothing that ended here comes back from the old store, whoever the user is.
-            return present.is_none() && self.session_by_token(&put.token).is_some();
+            return present.is_none() && self.has_had_session(&put.token, &put.client_id);
         }
         let is_update = present.is_some_and(|present| present.user_id == put.user_id);
         let mut ended = self
-            .sessions_by_token(&put.token)
+            .sessions_under(&put.token, &put.client_id)
             .filter(|session| session.ended.is_some() && session.user_id == put.user_id);
         ended.any(|login| match put.writer {
             SessionWriter::ReadsOnItsConnection(()) => put.read <= login.rev,
@@ -105,9 +125,9 @@ impl State {
     }
 
     /// Keeps the newest tombstone under a key for longer, because late writes still come.
-    fn note_refused(&mut self, entry: Entry, token: &TokenHash) {
+    fn note_refused(&mut self, entry: Entry, put: &StoreSession) {
         let newest = self
-            .sessions_by_token(token)
+            .sessions_under(&put.token, &put.client_id)
             .find(|session| session.ended.is_some());
         let Some(session) = newest else { return };
         let key = own_key(&session);
@@ -141,14 +161,14 @@ impl State {
         replaced: Option<&Arc<Session>>,
         put: StoreSession,
     ) -> Result<u64, Refusal> {
-        let asked_ms = match put.lifetime {
-            AskedLifetime::Ms(ms) => Some(ms),
-            AskedLifetime::Any(()) | AskedLifetime::Keep(()) => None,
-        };
+        let asked_ms = put.lifetime.ms();
         let lifetime = StoredLifetime::new(self.policy(), asked_ms, put.user_id.is_some());
         self.make_room_for_data(entry, put.data.0.len(), replaced.map(|session| session.rev))?;
         let carried = replaced.and_then(|session| self.data(session.rev));
-        let audience = self.cluster().map(|facts| facts.default_audience.clone());
+        let audience = match self.application(&put.client_id) {
+            Some(application) => Some(application.audience.clone()),
+            None => self.cluster().map(|facts| facts.default_audience.clone()),
+        };
         let start = Start {
             session_id: put.session_id,
             token: put.token,
@@ -183,7 +203,7 @@ impl State {
             writes: Vec::new(),
             data: put.data,
         });
-        self.forget_old_logins(&session.token);
+        self.forget_old_logins(&session);
         Ok(1)
     }
 
@@ -279,12 +299,19 @@ impl State {
         Outcome::Count(1)
     }
 
-    /// Records that a request has read the key since logins under it have ended.
-    pub(super) fn note_key_read(&mut self, entry: Entry, token: &TokenHash) -> Outcome {
+    /// Records that a request has read the key since logins under it have ended. `reader` is the
+    /// application of that request; `None`: any.
+    pub(super) fn note_key_read(
+        &mut self,
+        entry: Entry,
+        token: &TokenHash,
+        reader: Option<&str>,
+    ) -> Outcome {
         let is_empty = self.active_under(entry, token).is_none();
         let ended: Vec<_> = self
             .sessions_by_token(token)
             .filter(|session| session.ended.is_some() && needs_note(session, is_empty))
+            .filter(|session| reader.is_none_or(|it| self.share_users(it, &session.client_id)))
             .collect();
         for session in &ended {
             let key = own_key(session);

@@ -4,7 +4,7 @@
 use super::Entry;
 use super::own_key::given_way;
 use crate::command::{Outcome, Refusal, SWEEP_ENTRY_MAX};
-use crate::domain::{Blob, LogIndex, Session, StateLimit, TokenHash};
+use crate::domain::{Blob, LogIndex, Session, StateLimit};
 use crate::state::State;
 use crate::state::bounds::{ENDED_PER_KEY_MAX, VISITORS_DROPPED_PER_ENTRY};
 use crate::state::rows::SessionData;
@@ -122,9 +122,9 @@ impl State {
     }
 
     /// Keeps only the newest ended sessions under a key.
-    pub(super) fn forget_old_logins(&mut self, token: &TokenHash) {
+    pub(super) fn forget_old_logins(&mut self, newest: &Session) {
         let old: Vec<LogIndex> = self
-            .sessions_by_token(token)
+            .sessions_under(&newest.token, &newest.client_id)
             .filter(|session| session.ended.is_some())
             .skip(ENDED_PER_KEY_MAX)
             .map(|session| session.rev)

@@ -83,7 +83,7 @@ impl State {
         let recoveries = self
             .recoveries()
             .checked_add(1)
-            .ok_or_else(|| Refusal::Overloaded(StateLimit::ClockRecoveries))?;
+            .ok_or(Refusal::Overloaded(StateLimit::ClockRecoveries))?;
         let entry = Entry { at: to, ..entry };
         // Retain the revocation for as long as a JWT from the wrong time would be valid by its own
         // `exp`.

@@ -142,13 +142,7 @@ impl State {
             rev_below: entry.index,
             except_session_id,
         });
-        self.tell_revoked(
-            entry,
-            vec![Revocation {
-                scope,
-                reason: revoked.reason.clone(),
-            }],
-        );
+        self.tell_revoked(entry, vec![Revocation::new(scope, revoked.reason.clone())]);
         let Revoked { by, reason } = revoked;
         let reach = Reach::User(UserReach {
             user_id: user.user_id,
@@ -185,10 +179,10 @@ impl State {
             self.has_room_for_a_revocation()?;
             self.tell_revoked(
                 entry,
-                vec![Revocation {
-                    scope: RevocationScope::All(AllScope { rev_below }),
-                    reason: revoked.reason.clone(),
-                }],
+                vec![Revocation::new(
+                    RevocationScope::All(AllScope { rev_below }),
+                    revoked.reason.clone(),
+                )],
             );
             let Revoked { by, reason } = revoked;
             let cutoff = Arc::new(Cutoff {

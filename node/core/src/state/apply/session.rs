@@ -133,7 +133,7 @@ impl State {
 
     /// Returns the user's oldest sessions that must end to make room for a new one, or refuses.
     /// Sessions of the console, of visitors without a login, and of others who act as the user do not
-    /// count.
+    /// count, nor do those of applications with other users.
     fn over_the_limit(&self, entry: Entry, start: &Start) -> Result<Vec<Arc<Session>>, Refusal> {
         let Some(limit) = self
             .policy()
@@ -151,7 +151,19 @@ impl State {
         if self.indexes.users.uncovered_of(user) < max {
             return Ok(Vec::new());
         }
-        let excess = (self.count_active_of(user, entry.at, is_limited) + 1).saturating_sub(max);
+        let counted = || {
+            self.active_sessions_of(user, 0, entry.at)
+                .filter(|it| is_limited(it) && self.share_users(&it.client_id, &start.client_id))
+        };
+        let active = if self.has_applications() {
+            // The quick count for very many sessions would include those of other applications.
+            let enough =
+                usize::try_from(max).map_or(usize::MAX, |it| it.saturating_add(EVICTIONS_MAX));
+            counted().take(enough).count() as u64
+        } else {
+            self.count_active_of(user, entry.at, is_limited)
+        };
+        let excess = (active + 1).saturating_sub(max);
         match limit.mode {
             _ if excess == 0 => Ok(Vec::new()),
             LimitMode::Refuse(()) => Err(Refusal::SessionLimit(max)),
@@ -160,11 +172,7 @@ impl State {
                 let excess = usize::try_from(excess)
                     .unwrap_or(EVICTIONS_MAX)
                     .min(EVICTIONS_MAX);
-                Ok(self
-                    .active_sessions_of(user, 0, entry.at)
-                    .filter(|session| is_limited(session))
-                    .take(excess)
-                    .collect())
+                Ok(counted().take(excess).collect())
             }
         }
     }
@@ -267,7 +275,7 @@ pub(super) fn of_session(session: &Session, reason: Option<String>) -> Option<Re
         session_id: session.id,
         user_id: session.user_id.clone()?,
     });
-    Some(Revocation { scope, reason })
+    Some(Revocation::new(scope, reason))
 }
 
 /// The revocation of a session's older JWTs, as the feed reports it.
@@ -276,10 +284,7 @@ fn of_change(session: &Session) -> Revocation {
         session_id: session.id,
         user_id: session.user().to_owned(),
     });
-    Revocation {
-        scope,
-        reason: None,
-    }
+    Revocation::new(scope, None)
 }
 
 /// A repeated start returns its session. A session that has changed since may have another token.

@@ -28,8 +28,8 @@ use super::ledger::Digest;
 use super::load::LoadError;
 use super::table::{PackedTable, Record, Table};
 use crate::domain::{
-    ApiKey, AuditEntry, Invitation, JwtTyp, Keyring, PolicyInForce, Receipt, RevocationEntry,
-    Session,
+    ApiKey, Application, AuditEntry, Invitation, JwtTyp, Keyring, PolicyInForce, Receipt,
+    RevocationEntry, Session,
 };
 
 /// All tables of the state.
@@ -59,6 +59,7 @@ pub(super) struct StateTables {
     pub(super) audit_shares: Table<AuditShares>,
     pub(super) data: PackedTable<SessionData>,
     pub(super) receipts: Table<Receipt>,
+    pub(super) applications: Table<Application>,
 }
 
 impl StateTables {
@@ -88,6 +89,7 @@ impl StateTables {
             .chain(self.audit_shares.rows())
             .chain(self.data.rows())
             .chain(self.receipts.rows())
+            .chain(self.applications.rows())
     }
 
     /// Replaces a row by that of an earlier state, if both are equal. Only for the kinds that need much
@@ -139,6 +141,7 @@ impl StateTables {
                 .load(key, value, digest)
                 .map(|_| found.add_data(value.len())),
             Receipt::TAG => self.receipts.load(key, value, digest),
+            Application::TAG => self.applications.load(key, value, digest),
             unknown => Err(LoadError::UnknownTag(unknown)),
         }
     }

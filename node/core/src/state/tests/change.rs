@@ -50,13 +50,7 @@ fn change_at_once_is_told_as_a_revocation_of_older_jwts() {
         session_id: new.id,
         user_id: "ann".to_owned(),
     });
-    assert_eq!(
-        told(&applied),
-        [Revocation {
-            scope,
-            reason: None
-        }]
-    );
+    assert_eq!(told(&applied), [Revocation::new(scope, None)]);
     assert_eq!(
         world.state.session_status(&new, world.now),
         SessionStatus::Active

@@ -2,7 +2,7 @@
 
 use super::{Command, DAY, MINUTE, Outcome, Refusal, World};
 use crate::command::{CreateInvitation, UseInvitation};
-use crate::domain::{InvitationId, SecretHash, StoreUuid};
+use crate::domain::{InvitationId, SecretHash, StateLimit, StoreUuid};
 use crate::state::{INVITATION_LIFE_MAX_MS, INVITATIONS_MAX};
 
 fn id(n: u16) -> InvitationId {

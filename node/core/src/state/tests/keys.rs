@@ -233,12 +233,12 @@ fn next_key_replaces_a_withdrawn_signing_key() {
     assert_eq!(withdrawn.outcome, Outcome::Done(()));
     assert_eq!(
         told(&withdrawn),
-        [Revocation {
-            scope: RevocationScope::Key(SigningKeyScope {
+        [Revocation::new(
+            RevocationScope::Key(SigningKeyScope {
                 kid: "a".to_owned()
             }),
-            reason: Some("leaked".to_owned())
-        }]
+            Some("leaked".to_owned())
+        )]
     );
     assert_eq!(
         (withdrawn.events.len(), &withdrawn.events[0]),

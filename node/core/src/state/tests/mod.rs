@@ -27,6 +27,7 @@ mod start;
 mod stolen;
 mod sweep;
 mod time;
+mod transactions;
 mod wide;
 
 use super::{Applied, State};

@@ -19,7 +19,7 @@ pub(super) struct Read(LogIndex);
 impl World {
     /// Reads a key as a node does.
     fn read_key(&mut self, key: u8) -> Read {
-        if self.state.must_note_read(&token(key), self.now) {
+        if self.state.must_note_read(&token(key), "shop", self.now) {
             self.run(Command::NoteSessionRead(token(key)));
         }
         let session = self.state.active_by_token(&token(key), self.now);

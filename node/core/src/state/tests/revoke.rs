@@ -25,10 +25,7 @@ fn revocation_ends_the_session_and_informs_the_feed() {
         });
         assert_eq!(
             told(&applied),
-            vec![Revocation {
-                scope,
-                reason: Some("logout".to_owned())
-            }]
+            vec![Revocation::new(scope, Some("logout".to_owned()))]
         );
         assert_eq!(
             world.ending(1),
@@ -192,10 +189,7 @@ fn cutoff_covers_only_earlier_sessions() {
     });
     assert_eq!(
         told(&applied),
-        vec![Revocation {
-            scope,
-            reason: Some("logout".to_owned())
-        }]
+        vec![Revocation::new(scope, Some("logout".to_owned()))]
     );
     world.start("ann", 3);
     assert_eq!(

@@ -148,13 +148,7 @@ fn oldest_session_is_evicted_at_the_limit() {
         session_id: id(1),
         user_id: "ann".to_owned(),
     });
-    assert_eq!(
-        told(&applied),
-        vec![Revocation {
-            scope: evicted,
-            reason: None
-        }]
-    );
+    assert_eq!(told(&applied), vec![Revocation::new(evicted, None)]);
     assert_eq!(applied.events[1], Event::Ended(world.session(1).rev));
     assert_eq!(
         world.ending(1),

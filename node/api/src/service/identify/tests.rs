@@ -1,50 +1,10 @@
 //! Which API keys are accepted.
 
 use super::*;
-use actix_web::http::header::HeaderValue;
+use crate::service::scope::{ApiScope, ApiScopes};
 use curfew_core::domain::{ApiKeyId, PreviousApiKey};
 
 const KEY: &str = "a-root-key-of-at-least-32-characters";
-
-fn headers(values: &[&str]) -> HeaderMap {
-    let mut headers = HeaderMap::new();
-    for value in values {
-        headers.append(
-            AUTHORIZATION,
-            HeaderValue::from_str(value).expect("a header value"),
-        );
-    }
-    headers
-}
-
-#[test]
-fn key_is_read_from_one_bearer_header() {
-    for accepted in ["Bearer k", "bearer k", "BEARER k", "Bearer  k"] {
-        assert_eq!(
-            bearer(&headers(&[accepted])).expect("a key"),
-            "k",
-            "{accepted}"
-        );
-    }
-    let kind = |values: &[&str]| bearer(&headers(values)).expect_err("no key").kind();
-    assert_eq!(kind(&[]), Kind::ApiKeyMissing);
-    assert_eq!(kind(&["Basic dXNlcjpwYXNz"]), Kind::ApiKeyMissing);
-    assert_eq!(kind(&["Bearer k", "Bearer k"]), Kind::InvalidRequest);
-    for malformed in [
-        "Bearer",
-        "Bearer ",
-        "Bearer  ",
-        "Bearer k k",
-        "Bearer k, Bearer l",
-        "Bearer k\t",
-    ] {
-        assert_eq!(kind(&[malformed]), Kind::InvalidRequest, "{malformed:?}");
-    }
-    assert_eq!(
-        kind(&[&format!("Bearer {}", "k".repeat(API_KEY_MAX_BYTES + 1))]),
-        Kind::InvalidRequest
-    );
-}
 
 #[test]
 fn cluster_root_key_replaces_the_nodes_own() {

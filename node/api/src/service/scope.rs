@@ -1,6 +1,6 @@
 //! Scopes: what an API key may do.
 
-use curfew_core::domain::{NEW_KEY_AT_LOGIN, OWN_SESSIONS};
+use curfew_core::domain::{NEW_KEY_AT_LOGIN, OF_APPLICATION, OWN_SESSIONS};
 use std::fmt;
 
 /// One permission of an API key.
@@ -113,6 +113,11 @@ impl ApiScopes {
         self.0 & Self::bit(scope) != 0
     }
 
+    /// Whether the set has a scope that begins with `admin`.
+    pub(crate) fn has_admin(self) -> bool {
+        self.names().iter().any(|name| name.starts_with("admin:"))
+    }
+
     /// The set and the scope.
     #[must_use]
     pub(crate) fn with(self, scope: ApiScope) -> Self {
@@ -137,11 +142,12 @@ impl ApiScopes {
             .collect()
     }
 
-    /// The first scope of `wanted` that this set lacks; `None` if it has them all. `OWN_SESSIONS`
-    /// and `NEW_KEY_AT_LOGIN` are restrictions, not scopes.
+    /// The first scope of `wanted` that this set lacks; `None` if it has them all. `OWN_SESSIONS`,
+    /// `OF_APPLICATION` and `NEW_KEY_AT_LOGIN` are restrictions, not scopes.
     #[must_use]
     pub(crate) fn first_lacking(self, wanted: Self) -> Option<&'static str> {
-        let lacking = Self(wanted.0 & !self.0 & !(OWN_SESSIONS | NEW_KEY_AT_LOGIN));
+        let lacking =
+            Self(wanted.0 & !self.0 & !(OWN_SESSIONS | OF_APPLICATION | NEW_KEY_AT_LOGIN));
         (lacking != Self::NONE).then(|| lacking.names().first().copied().unwrap_or(UNKNOWN))
     }
 

@@ -1,16 +1,17 @@
 //! The credentials of a session, and the one check whether they are valid: the session is active,
 //! an expired JWT may be exchanged, and the factors are enough.
 
+use super::call::ServiceCall;
+use super::caller::Access;
+use super::consistency::ReadConsistency;
+use super::find::FoundSession;
 use super::jwt;
+use super::node::Service;
+pub(crate) use super::own_token::MALFORMED_TOKEN;
+use super::own_token::hash_of_own;
 pub(crate) use crate::error::problems::{must_be_active, unknown_credential as unknown};
 use crate::error::{Kind, Problem};
 use crate::format::json::is_jwt;
-use crate::request::call::Call;
-use crate::request::context::ApiContext;
-use crate::request::freshness::ReadConsistency;
-pub(super) use crate::request::own_token::MALFORMED_TOKEN;
-use crate::request::own_token::hash_of_own;
-use crate::request::written::FoundSession;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use curfew_base::tokens::{SessionToken, VerifiedJwt};
@@ -22,9 +23,9 @@ use std::sync::Arc;
 
 /// The errors for a session token in the member for JWTs, and for a JWT in the member for session
 /// tokens.
-pub(super) const TOKEN_AS_JWT: &str =
+pub(crate) const TOKEN_AS_JWT: &str =
     "session_jwt contains a session token; send it as session_token";
-pub(super) const JWT_AS_TOKEN: &str = "session_token contains a JWT; send it as session_jwt";
+pub(crate) const JWT_AS_TOKEN: &str = "session_token contains a JWT; send it as session_jwt";
 
 /// A credential of a session. Tokens of Curfew and of applications are found by their hashes.
 #[derive(Debug)]
@@ -49,7 +50,7 @@ impl SessionCredential {
     ///
     /// # Errors
     /// [`Kind::TokenInvalid`] when the text is not a session token.
-    pub(super) fn token(text: &str) -> Result<Self, Problem> {
+    pub(crate) fn token(text: &str) -> Result<Self, Problem> {
         let own = SessionToken::parse(text).map(|token| token.hash());
         let malformed = |_| {
             let why = if is_jwt(text) {
@@ -66,7 +67,7 @@ impl SessionCredential {
 
     /// The name under which a response to the credential is kept. Session tokens are never stored,
     /// only their hashes.
-    pub(super) fn name(&self) -> Cow<'_, str> {
+    pub(crate) fn name(&self) -> Cow<'_, str> {
         match self {
             Self::Token(hash) => URL_SAFE_NO_PAD.encode(hash.0).into(),
             Self::Jwt(jwt) => jwt.into(),
@@ -77,10 +78,10 @@ impl SessionCredential {
     ///
     /// # Errors
     /// As [`jwt::verify`].
-    pub(crate) async fn open(&self, shared: &ApiContext) -> Result<VerifiedCredential, Problem> {
+    pub(crate) async fn open(&self, service: &Service) -> Result<VerifiedCredential, Problem> {
         match self {
             Self::Token(hash) => Ok(VerifiedCredential::Token(*hash)),
-            Self::Jwt(jwt) => jwt::verify(shared, jwt).await.map(VerifiedCredential::Jwt),
+            Self::Jwt(jwt) => jwt::verify(service, jwt).await.map(VerifiedCredential::Jwt),
         }
     }
 }
@@ -94,7 +95,7 @@ pub(crate) enum VerifiedCredential {
 impl VerifiedCredential {
     /// Until when the credential is valid, if its session stays active. A session token is valid as
     /// long as its session.
-    pub(super) fn good_until(&self) -> Moment {
+    pub(crate) fn good_until(&self) -> Moment {
         match self {
             Self::Token(_) => Moment(u64::MAX),
             Self::Jwt(verified) => Moment(verified.expires_at.saturating_mul(1_000)),
@@ -104,7 +105,7 @@ impl VerifiedCredential {
     /// The factors that the credential stands for, if the session has more. A session token stands
     /// for the whole session. `rotates` returns whether a new factor replaces the session token. If
     /// it does not, an old JWT stands for the whole session too.
-    pub(super) fn lesser_factors(
+    pub(crate) fn lesser_factors(
         &self,
         session: &Session,
         rotates: impl FnOnce() -> bool,
@@ -119,19 +120,23 @@ impl VerifiedCredential {
 /// Finds the session and checks the credential. If no session is found and this cluster's log has
 /// not reached the start that a JWT names, this cluster did not start the session, and the JWT is
 /// invalid.
-pub(crate) async fn accept(
-    call: &Call,
+pub(super) async fn accept(
+    call: ServiceCall<'_>,
+    access: Access,
     level: ReadConsistency,
     presented: &VerifiedCredential,
     step_up: &StepUp,
 ) -> Result<AcceptedSession, Problem> {
     let accepted = level
-        .decide(call, |state, now| decide(state, presented, step_up, now))
+        .decide(call, |state, now| {
+            let is_own = |session: &Session| call.caller.may_act_on(access, session);
+            decide(state, is_own, presented, step_up, now)
+        })
         .await;
     accepted.map_err(|problem| match presented {
         VerifiedCredential::Jwt(verified)
             if problem.kind() == Kind::SessionNotFound
-                && verified.rev > call.shared.cluster.applied() =>
+                && verified.rev > call.service.cluster.applied() =>
         {
             jwt::invalid()
         }
@@ -146,6 +151,7 @@ pub(crate) async fn accept(
 /// signature was checked.
 fn decide(
     state: &State,
+    is_own: impl Fn(&Session) -> bool,
     presented: &VerifiedCredential,
     step_up: &StepUp,
     now: Moment,
@@ -161,15 +167,16 @@ fn decide(
     };
     // A session of the console must not log a user in to an application.
     let session = session
-        .filter(|session| !session.is_of_console())
+        .filter(|session| !session.is_of_console() && is_own(session))
         .ok_or_else(|| match presented {
-            // This node has applied the start of the session, so the record was deleted since.
+            // This node has applied the start of the session, so the record was deleted since,
+            // or the session is not the caller's.
             VerifiedCredential::Jwt(verified) if verified.rev <= state.last_applied() => {
                 unknown().for_good()
             }
             _ => unknown(),
         })?;
-    let found = FoundSession::of(state, session, now);
+    let found = FoundSession::new(state, session, now);
     judge_all(&found, state.policy(), presented, step_up, now)?;
     Ok(AcceptedSession {
         session: found.session,
@@ -224,13 +231,14 @@ pub(crate) struct AcceptedSession {
 ///
 /// # Errors
 /// As [`accept`], and [`Kind::TokenExpired`].
-pub(crate) async fn accept_unexpired(
-    call: &Call,
+pub(super) async fn accept_unexpired(
+    call: ServiceCall<'_>,
+    access: Access,
     level: ReadConsistency,
     text: &str,
 ) -> Result<(AcceptedSession, VerifiedCredential), Problem> {
-    let presented = SessionCredential::read(text)?.open(&call.shared).await?;
-    let accepted = accept(call, level, &presented, &StepUp::default()).await?;
+    let presented = SessionCredential::read(text)?.open(call.service).await?;
+    let accepted = accept(call, access, level, &presented, &StepUp::default()).await?;
     match &presented {
         VerifiedCredential::Jwt(verified) if verified.expired => Err(Problem::new(
             Kind::TokenExpired,
@@ -334,8 +342,8 @@ fn wanted(step_up: &StepUp) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::shape::tests::session;
     use super::*;
+    use crate::sessions::shape::tests::session;
     use curfew_core::domain::{
         Cause, Ending, Evicted, Expired, RefreshByExpiredJwt, Revoked, SessionDeadline, SessionId,
         SessionStatus,

@@ -1,7 +1,7 @@
 //! Verifies the JWTs that callers present.
 
+use super::node::Service;
 use crate::error::{Kind, Problem, problems};
-use crate::request::context::ApiContext;
 use curfew_base::telemetry::names;
 use curfew_base::tokens::{Expect, JwtError, SigningKeys, VerifiedJwt, VerifyError};
 use curfew_core::state::State;
@@ -12,20 +12,20 @@ use std::sync::Arc;
 /// # Errors
 /// [`Kind::NotFormed`] until the cluster has formed; [`Kind::SigningKeysClosed`] when this node cannot
 /// decrypt the keys.
-pub(crate) fn keys(shared: &ApiContext) -> Result<Arc<SigningKeys>, Problem> {
-    shared.keys.load_full().ok_or_else(|| {
-        let kind = if shared.cluster.view().read().cluster().is_some() {
+pub(crate) fn keys(service: &Service) -> Result<Arc<SigningKeys>, Problem> {
+    service.keys.load_full().ok_or_else(|| {
+        let kind = if service.cluster.view().read().cluster().is_some() {
             Kind::SigningKeysClosed
         } else {
             Kind::NotFormed
         };
-        Problem::new(kind, why_without_keys(shared))
+        Problem::new(kind, why_without_keys(service))
     })
 }
 
 /// Why this node has no signing keys, as a text for the operator.
-pub(crate) fn why_without_keys(shared: &ApiContext) -> &'static str {
-    if shared.cluster.view().read().cluster().is_some() {
+pub(crate) fn why_without_keys(service: &Service) -> &'static str {
+    if service.cluster.view().read().cluster().is_some() {
         "this node lacks the cluster secret that encrypts the signing keys: give it that secret, and restart it"
     } else {
         "this node has no signing keys yet, because its cluster has not formed"
@@ -38,11 +38,11 @@ pub(crate) fn why_without_keys(shared: &ApiContext) -> &'static str {
 /// # Errors
 /// [`Kind::TokenInvalid`], with the same text for every cause: only the log and the metrics name
 /// the cause. [`Kind::NodeStale`] when the barrier fails.
-pub(crate) async fn verify(shared: &ApiContext, jwt: &str) -> Result<VerifiedJwt, Problem> {
-    let mut proven = examine(shared, jwt, None)?;
+pub(crate) async fn verify(service: &Service, jwt: &str) -> Result<VerifiedJwt, Problem> {
+    let mut proven = examine(service, jwt, None)?;
     if proven.as_ref().is_err_and(may_be_lifted) {
-        shared.cluster.barrier().await.map_err(Problem::from)?;
-        proven = examine(shared, jwt, None)?;
+        service.cluster.barrier().await.map_err(Problem::from)?;
+        proven = examine(service, jwt, None)?;
     }
     proven.map_err(|cause| {
         metrics::counter!(names::JWT_REJECTED_TOTAL, "reason" => reason(&cause)).increment(1);
@@ -65,13 +65,13 @@ fn may_be_lifted(refused: &VerifyError) -> bool {
 /// # Errors
 /// As [`keys`].
 pub(crate) fn examine(
-    shared: &ApiContext,
+    service: &Service,
     jwt: &str,
     audience: Option<&str>,
 ) -> Result<Result<VerifiedJwt, VerifyError>, Problem> {
-    let (keys, now_ms) = (keys(shared)?, shared.cluster.now().0);
+    let (keys, now_ms) = (keys(service)?, service.cluster.now().0);
     let issuers: Vec<String> = {
-        let state = shared.cluster.view().read();
+        let state = service.cluster.view().read();
         let is_issuer = |name: &str| issuers(&state).any(|issuer| issuer == name);
         if let Some(verdict) =
             keys.verify_again(jwt, expect(&state, "", audience, now_ms), is_issuer)
@@ -81,7 +81,7 @@ pub(crate) fn examine(
         issuers(&state).map(str::to_owned).collect()
     };
     let first = issuers.first().ok_or_else(problems::not_formed)?;
-    let expect = expect(&shared.cluster.view().read(), first, audience, now_ms);
+    let expect = expect(&service.cluster.view().read(), first, audience, now_ms);
     let mut examined = Err(VerifyError::Jwt(JwtError::Issuer));
     for issuer in &issuers {
         // If this node minted the JWT itself, it recognizes the bytes. This replaces only the check
@@ -89,7 +89,7 @@ pub(crate) fn examine(
         examined = keys
             .inspect(jwt, Expect { issuer, ..expect })
             .and_then(|unproven| {
-                let minted = shared.actors.minted(unproven.rev());
+                let minted = service.actors.minted(unproven.rev());
                 let verified = unproven.prove(minted.as_ref())?;
                 let text = minted
                     .filter(|minted| *minted.jwt == *jwt)

@@ -23,7 +23,7 @@ impl KeysRead {
     }
 
     /// What was last read under a key; 0 if nothing.
-    pub(super) fn of(&self, key: &TokenHash) -> LogIndex {
+    pub(super) fn under(&self, key: &TokenHash) -> LogIndex {
         let found = self.0.iter().find(|(known, _)| known == key);
         found.map_or(0, |(_, found)| *found)
     }
@@ -42,7 +42,7 @@ mod tests {
             read.note(key(0), 100 + u64::from(n));
         }
         assert_eq!(read.0.len(), KEYS_MAX);
-        assert_eq!((read.of(&key(0)), read.of(&key(19))), (119, 20));
-        assert_eq!(read.of(&key(1)), 0);
+        assert_eq!((read.under(&key(0)), read.under(&key(19))), (119, 20));
+        assert_eq!(read.under(&key(1)), 0);
     }
 }

@@ -1,0 +1,21 @@
+//! Sessions under keys that an application has chosen. The `redis` listener and imports use them.
+//!
+//! Each read waits for a barrier, so that a page shows what the page before it has written, on
+//! whichever node. A write that changes nothing needs no log entry. The state decides about
+//! everything else (`core/src/state/apply/own_key.rs`).
+
+mod draft;
+mod handle;
+mod import;
+mod keys_read;
+mod list;
+mod read;
+mod transaction;
+mod write;
+
+pub(crate) use draft::StoredValue;
+pub(crate) use handle::{Lifetime, StoredSessions};
+pub(crate) use import::{Imported, ImportedValue};
+pub(crate) use keys_read::KeysRead;
+pub(crate) use transaction::WatchedKeys;
+pub(crate) use write::Condition;
