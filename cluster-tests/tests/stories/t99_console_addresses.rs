@@ -8,9 +8,11 @@
 //! 4. The policy has units, shows errors beside their fields, warns before changes are lost, and
 //!    says what a change does.
 //! 5. A new API key gets the scopes of its purpose.
-//! 6. A second tab is signed in too. It signs out, and the first one follows.
+//! 6. The reader adds two applications that share their users, and is warned of an earlier key. The
+//!    logout of a user names the application. An application goes only after its key.
+//! 7. A second tab is signed in too. It signs out, and the first one follows.
 
-use super::console::{ENTER, ESCAPE, SELECT_ALL, close, has_dialog, sign_in, view};
+use super::console::{ENTER, ESCAPE, SELECT_ALL, choose, close, has_dialog, sign_in, view};
 use cluster_tests::binary;
 use cluster_tests::browser::Browser;
 use cluster_tests::client::RecordingClient;
@@ -42,6 +44,7 @@ fn t99_console_finds_and_keeps_its_place() {
     keeps_the_view_while_loading(&browser, &cluster);
     changes_the_policy(&browser, &client);
     makes_a_key_by_purpose(&browser, &client);
+    adds_and_removes_applications(&browser, &cluster);
     let complaints = browser.complaints();
     let unexpected: Vec<_> = complaints
         .iter()
@@ -231,4 +234,54 @@ fn makes_a_key_by_purpose(browser: &Browser, client: &RecordingClient) {
             "admin:read"
         ])
     );
+}
+
+fn adds_and_removes_applications(browser: &Browser, cluster: &TestCluster) {
+    let looks = Looks::new("t99");
+    let closed = "!document.querySelector('dialog') && !location.hash.includes('dialog')";
+    browser.waits(closed);
+    view(browser, "api-keys", "There is no application yet");
+    browser.clicks("Add an application");
+    browser.types("name", "shop");
+    browser.types("audience", "<b>shop</b>\n");
+    browser.sees("You see its API key only once");
+    browser.sees("<b>shop</b>");
+    browser.sees("Can read, change or end its sessions: help desk");
+    looks.check(browser, "a new application");
+    let key = browser.run("return document.querySelector('dialog pre').innerText");
+    browser.clicks("I have stored it");
+    browser.waits(closed);
+
+    browser.clicks("Add an application");
+    browser.types("name", "forum");
+    let _ = browser.run("document.querySelector('[name=shares_users_with]').value = 'shop'");
+    browser.clicks("Add the application");
+    browser.clicks("I have stored it");
+    browser.waits(closed);
+    browser.sees("shares its users with shop");
+    looks.check(browser, "applications");
+
+    let key = key.as_str().expect("the API key");
+    let shop = cluster.client("shop").with_key(key);
+    let _ = shop.start_surely(1, "carol");
+    view(browser, "sessions/carol", "End all");
+    browser.clicks("End all");
+    browser.sees("By application: 1 in shop");
+    browser.clicks("End 1 session");
+    browser.sees("Refused everywhere after");
+    browser.waits(
+        "document.querySelector('dialog .receipt').innerText.includes('By application: 1 in shop')",
+    );
+    close(browser);
+
+    let removal = "api-keys?dialog=remove-application&dialog.application=forum";
+    view(browser, removal, "Revoke its API keys first: forum");
+    close(browser);
+    let _ = browser.run("document.querySelector('[aria-label=\"Revoke forum\"]').click()");
+    browser.sees("Revoke forum?");
+    choose(browser);
+    browser.waits(closed);
+    view(browser, removal, "Its name and its audience become free");
+    choose(browser);
+    browser.waits("!document.body.innerText.includes('forum')");
 }

@@ -1,11 +1,12 @@
-// The API keys, without their secrets, by what each is for.
+// The API keys, without their secrets, by what each is for. The applications stand above them.
 
 import { change, get } from './api.js';
+import { APPLICATION_SCOPES, applicationTable, loadApplications } from './applications.js';
 import { can } from './caller.js';
 import { secret } from './dialog.js';
 import { h } from './dom.js';
 import { ago, when } from './format.js';
-import { badge, check, empty, field, folded, heading, named, opens, pageQuery, pager, table } from './parts.js';
+import { badge, check, empty, field, folded, heading, named, opens, pageQuery, pager, section, table } from './parts.js';
 
 const PATH = '/admin/v1/api-keys';
 
@@ -15,18 +16,14 @@ const SCOPES = {
   'sessions:revoke': 'End sessions',
   'revocations:read': 'Follow the revocations, as a verifier does',
   'admin:read': 'Open the console; see the cluster, the policy and the metrics',
-  'admin:write': 'Change the policy and the API keys',
+  'admin:write': 'Change the policy, the applications and the API keys',
   'admin:members': 'Add and remove nodes',
   'admin:keys': 'Rotate and withdraw signing keys; make backups',
 };
 
 /** The usual purposes: a name, what such a key may do, and its scopes. */
 const PURPOSES = [
-  [
-    'Application',
-    'Logs users in and out, and verifies their JWTs.',
-    ['sessions:read', 'sessions:write', 'sessions:revoke', 'revocations:read'],
-  ],
+  ['Application', 'Logs users in and out, and verifies their JWTs.', APPLICATION_SCOPES],
   ['Verifier', 'A service that only verifies JWTs.', ['revocations:read']],
   [
     'Support',
@@ -42,19 +39,29 @@ const purposeOf = (scopes) => PURPOSES.find(([, , of]) => String(of.toSorted()) 
 export const apiKeys = {
   title: 'API keys',
   everyMs: () => 5000,
-  load: ({ query }) => get(`${PATH}?${pageQuery(query, { limit: 50 })}`),
-  draw: ({ api_keys: all, next_cursor: next }) => [
+  load: ({ query }) => Promise.all([loadApplications(), get(`${PATH}?${pageQuery(query, { limit: 50 })}`)]),
+  draw: ([applications, { api_keys: all, next_cursor: next }]) => [
     heading(
       'API keys',
       'Give each program and each person a key with only the rights that it needs.',
-      can('admin:write') && opens('New API key …', 'new-api-key', {}, { class: 'main' }),
+      can('admin:write', ...APPLICATION_SCOPES) &&
+        opens('Add an application …', 'add-application', {}, { class: 'main' }),
     ),
-    all.length > 0
-      ? table('API keys', ['Name', 'Purpose', 'Last used', 'Expires', 'Actions'], all.map(row))
-      : empty(
-          'There is no API key besides the root key',
-          'Make one for your application, and keep the root key for emergencies.',
-        ),
+    section(
+      'Applications',
+      { about: 'The keys of an application reach only its own sessions.' },
+      applicationTable(applications),
+    ),
+    section(
+      'All keys',
+      { action: can('admin:write') && opens('New API key …', 'new-api-key') },
+      all.length > 0
+        ? table('API keys', ['Name', 'Purpose', 'Last used', 'Expires', 'Actions'], all.map(row))
+        : empty(
+            'There is no API key besides the root key',
+            'Add an application to get its key, and keep the root key for emergencies.',
+          ),
+    ),
     pager(next),
   ],
 };
@@ -105,6 +112,11 @@ export function newApiKey() {
     title: 'New API key',
     content: [
       field('Name', { name: 'name', required: true, maxlength: 64 }, 'The audit log shows it for each call.'),
+      field(
+        'Application (optional)',
+        { name: 'application', maxlength: 64 },
+        'A key for an application that you have added reaches only its sessions. Without one, the name counts.',
+      ),
       h(
         'fieldset',
         {},
@@ -115,7 +127,7 @@ export function newApiKey() {
       ),
       field('Expires after, in days (optional)', { name: 'expires_in_seconds', type: 'number', min: 1, max: 3650 }),
       folded(
-        'Scopes and application',
+        'Scopes and limits',
         h(
           'fieldset',
           {},
@@ -123,11 +135,6 @@ export function newApiKey() {
           scopes.map((scope) =>
             check(scope, { name: scope, checked: purposes[0][2].includes(scope), onchange: chooseOwn }, SCOPES[scope]),
           ),
-        ),
-        field(
-          'Application (optional)',
-          { name: 'application', maxlength: 64 },
-          'Keys of the same application share their sessions. Without one, the name counts.',
         ),
         check('Only sessions of its own application', { name: 'own_sessions' }),
         check('Its application gives each login a new session id', { name: 'new_key_at_login' }),

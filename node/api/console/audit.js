@@ -15,6 +15,8 @@ const SEARCHED_MAX = 10000;
 const CALLS = [
   [/^POST \/console\/session/, 'Sign in'],
   [/^DELETE \/console\/session/, 'Sign out'],
+  [/^POST .*\/applications$/, 'Add an application'],
+  [/^DELETE .*\/applications\//, 'Remove an application'],
   [/^GET |\/(explain|search)$/, 'Read'],
   [/\/(revoke|end)$|^DELETE \/v1\/sessions/, 'End sessions'],
   [/^POST \/v1\/sessions$/, 'Start a session'],

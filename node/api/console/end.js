@@ -8,7 +8,7 @@ import { deviceFacts, deviceIcon, deviceName, line } from './device.js';
 import { h } from './dom.js';
 import { ago, exactly } from './format.js';
 import { field, named, sessionCount } from './parts.js';
-import { receipt } from './receipt.js';
+import { byApplication, receipt } from './receipt.js';
 import { renameDialog } from './router.js';
 
 const PATH = '/v1/sessions/revoke';
@@ -21,7 +21,7 @@ export async function end(parameters) {
     : { user_id: user, except_session_id: except, issued_before: before };
   if (before && Number.isNaN(Date.parse(before)))
     throw new Failure(400, 'invalid_field', 'This link has no valid time.');
-  const [{ revoked: total }, device] = await Promise.all([
+  const [{ revoked: total, applications }, device] = await Promise.all([
     ask(PATH, { ...selected, dry_run: true }),
     session && showDevice(session),
   ]);
@@ -60,6 +60,7 @@ export async function end(parameters) {
         '. ',
         effect(subject.scope),
       ),
+      byApplication({ revoked: total, applications }),
       field(
         'Reason (optional)',
         { name: 'reason', maxlength: 255 },

@@ -127,8 +127,8 @@ export function field(label, attributes, hint) {
   );
 }
 
-/** A labelled list to choose from. Each option is a value and its text. */
-export function choice(label, name, options) {
+/** A labelled list to choose from. Each option is a value and its text. With `none`, the reader may choose that. */
+export function choice(label, name, options, none) {
   const id = `field-${name}`;
   return h(
     'div',
@@ -136,8 +136,8 @@ export function choice(label, name, options) {
     h('label', { for: id }, label),
     h(
       'select',
-      { id, name, required: true },
-      h('option', { value: '' }, 'Choose …'),
+      { id, name, required: !none },
+      h('option', { value: '' }, none ?? 'Choose …'),
       options.map(([value, text]) => h('option', { value }, text)),
     ),
   );

@@ -5,7 +5,7 @@ import { href } from './address.js';
 import { get } from './api.js';
 import { deviceFacts, deviceName } from './device.js';
 import { h } from './dom.js';
-import { count, duration, elapsed, exactly, listed, utc } from './format.js';
+import { count, duration, elapsed, exactly, listed, number, utc } from './format.js';
 import { sign } from './icons.js';
 import { copies, dotted, empty, heading, named, sessionCount, userLink } from './parts.js';
 import { bar } from './plot.js';
@@ -65,6 +65,7 @@ export function receipt(ended) {
       sign(level),
       h('h2', {}, words, took !== undefined && [' after ', h('span', { class: 'took' }, elapsed(took))]),
       h('p', { class: 'subject' }, subject(ended)),
+      byApplication(ended),
       h('p', { class: 'quiet' }, detail),
     ),
     nodes.length > 0 &&
@@ -105,6 +106,15 @@ function subject({ scope, user_id: user, device, revoked }) {
   if (device) return dotted([userLink(user), ' on ', named(deviceName(device))], ...deviceFacts(device));
   const whose = user !== null ? userLink(user) : { all: 'all users', application: 'an application' }[scope];
   return [sessionCount(revoked), whose && [' of ', whose]];
+}
+
+/** "By application: 1 in forum · 2 in shop". Only the response to a revocation of a user has `applications`. */
+export function byApplication({ revoked, applications }) {
+  const counts = Object.entries(applications ?? {});
+  if (counts.length === 0) return null;
+  const rest = counts.reduce((left, [, sessions]) => left - sessions, revoked);
+  const parts = counts.map(([name, sessions]) => [`${number(sessions)} in `, named(name)]);
+  return h('p', {}, 'By application: ', dotted(...parts, rest > 0 && `${number(rest)} not counted`));
 }
 
 const verifierCount = ({ verifiers: of }) => (of ? of.acked + of.waiting + of.lease_expired + of.unbounded : 0);

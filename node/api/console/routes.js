@@ -1,6 +1,7 @@
 // The menu, the views and the dialogs, each with the scopes that it needs. Every console has `admin:read`.
 
 import { apiKeys, newApiKey, revokeApiKey, rotateApiKey } from './apikeys.js';
+import { APPLICATION_SCOPES, addApplication, removeApplication } from './applications.js';
 import { audit } from './audit.js';
 import { cluster } from './cluster.js';
 import { session } from './details.js';
@@ -41,6 +42,8 @@ export const DIALOGS = {
   'take-back': { dialog: takeBack, scopes: ['admin:members'] },
   rotate: { dialog: rotateKey, scopes: ['admin:keys'] },
   withdraw: { dialog: withdrawKey, scopes: ['admin:keys'] },
+  'add-application': { dialog: addApplication, scopes: ['admin:write', ...APPLICATION_SCOPES] },
+  'remove-application': { dialog: removeApplication, scopes: ['admin:write'] },
   'new-api-key': { dialog: newApiKey, scopes: ['admin:write'] },
   'rotate-api-key': { dialog: rotateApiKey, scopes: ['admin:write'] },
   'revoke-api-key': { dialog: revokeApiKey, scopes: ['admin:write'] },

@@ -35,6 +35,7 @@ files! {
     "api.js" SCRIPT;
     "apikeys.js" SCRIPT;
     "app.js" SCRIPT;
+    "applications.js" SCRIPT;
     "audit.js" SCRIPT;
     "caller.js" SCRIPT;
     "cluster.js" SCRIPT;

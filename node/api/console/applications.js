@@ -1,0 +1,105 @@
+// The applications, each with its API keys and with the other keys that reach its sessions.
+
+import { change, get } from './api.js';
+import { can } from './caller.js';
+import { secret } from './dialog.js';
+import { h } from './dom.js';
+import { count, number } from './format.js';
+import { badge, check, choice, empty, facts, field, named, opens, table } from './parts.js';
+
+const PATH = '/admin/v1/applications';
+/** A list shows so many names, and counts the rest. */
+const NAMES_MAX = 10;
+
+/** The scopes of the first API key of an application. */
+export const APPLICATION_SCOPES = ['sessions:read', 'sessions:write', 'sessions:revoke', 'revocations:read'];
+
+export const loadApplications = async () => (await get(PATH)).applications;
+
+export const applicationTable = (all) =>
+  all.length > 0
+    ? table('Applications', ['Name', 'Audience', 'Its API keys', 'Other API keys', 'Actions'], all.map(row))
+    : empty('There is no application yet', 'Add one for each program that logs users in.');
+
+function row(application) {
+  const { name, audience, shares_users_with: sharing, api_keys: keys } = application;
+  const remove = { class: 'small danger', 'aria-label': `Remove ${name}` };
+  return [
+    name,
+    [h('strong', {}, named(name)), sharing.length > 0 && h('small', {}, 'shares its users with ', names(sharing))],
+    named(audience),
+    keys.length > 0 ? names(keys) : 'None',
+    otherKeys(application),
+    can('admin:write') && opens('Remove …', 'remove-application', { application: name }, remove),
+  ];
+}
+
+const names = (all) => [
+  all.slice(0, NAMES_MAX).map((name, at) => [at > 0 && ', ', named(name)]),
+  all.length > NAMES_MAX && ` and ${number(all.length - NAMES_MAX)} more`,
+];
+
+/** Warns of the API keys that do not belong to the application, and still have rights in it. */
+function otherKeys({ reached_by: reaching, audience_named_by: naming }) {
+  const total = new Set([...reaching, ...naming]).size;
+  if (total === 0) return 'Only the root key has access';
+  return [
+    badge('warn', `${count(total, 'key')} with access`),
+    reaching.length > 0 && h('small', {}, 'Can read, change or end its sessions: ', names(reaching)),
+    naming.length > 0 && h('small', {}, 'Can start sessions with its audience: ', names(naming)),
+  ];
+}
+
+export async function addApplication() {
+  const others = (await loadApplications()).map(({ name }) => [name, name]);
+  return {
+    title: 'Add an application',
+    content: [
+      h('p', {}, 'It gets its own sessions, its own user ids, and an API key that reaches only these.'),
+      field('Name', { name: 'name', required: true, maxlength: 64 }, 'Such as shop. You cannot change it later.'),
+      field(
+        'Audience (optional)',
+        { name: 'audience', maxlength: 255 },
+        'Its JWTs have this in aud, and its verifiers must expect it. Without one, the name counts.',
+      ),
+      others.length > 0 &&
+        choice('A user id means the same person as in', 'shares_users_with', others, 'No other application'),
+      check('It gives each login a new session id', { name: 'new_key_at_login' }, 'Only for the Redis protocol.'),
+    ],
+    button: 'Add the application',
+    async act(form) {
+      const { application, key } = await change('POST', PATH, {
+        name: form.get('name').trim(),
+        audience: form.get('audience').trim() || undefined,
+        shares_users_with: form.get('shares_users_with') || undefined,
+        new_key_at_login: form.has('new_key_at_login'),
+      });
+      return secret(
+        'You see its API key only once. Store it before you close this dialog.',
+        key,
+        facts([
+          [
+            'Audience',
+            named(application.audience),
+            h('small', {}, 'Give it to the verifiers and the packages, as audience or CURFEW_AUDIENCE.'),
+          ],
+          ['Other keys', otherKeys(application)],
+        ]),
+      );
+    },
+  };
+}
+
+export async function removeApplication({ application }) {
+  const path = `${PATH}/${encodeURIComponent(application)}`;
+  const { name, api_keys: keys } = (await get(path)).application;
+  const title = ['Remove ', named(name), '?'];
+  if (keys.length > 0) return { title, content: ['Revoke its API keys first: ', names(keys), '.'] };
+  return {
+    title,
+    content: 'Its name and its audience become free. The node refuses this while the application has active sessions.',
+    button: 'Remove',
+    danger: true,
+    act: async () => void (await change('DELETE', path)),
+  };
+}
