@@ -156,14 +156,15 @@ fn free_port() -> SocketAddr {
 fn api_key(cluster: &TestCluster, name: &str, application: &str, scopes: &[&str]) -> String {
     create_api_key(
         cluster,
+        "/admin/v1/api-keys",
         &json!({"name": name, "application": application, "scopes": scopes}),
     )
 }
 
-fn create_api_key(cluster: &TestCluster, body: &Value) -> String {
+fn create_api_key(cluster: &TestCluster, path: &str, body: &Value) -> String {
     let made = cluster
         .client("interop")
-        .ask_admin(1, "POST", "/admin/v1/api-keys", Some(body))
+        .ask_admin(1, "POST", path, Some(body))
         .expect("a node answers");
     made.body["key"]
         .as_str()

@@ -284,9 +284,14 @@ const BEFORE: &[(&str, &str, &str)] = &[
     ("docs/security.md", "Signing keys", "curfew keys rotate --force"),
     (
         "docs/verifiers.md",
+        "Verifying JWTs in a service",
+        "curfew applications add shop --out shop.key",
+    ),
+    (
+        "docs/verifiers.md",
         "The process `curfew verifier`",
         "curfew policy set issuer=http://127.0.0.1:7410
-         curfew session start user-123",
+         curfew session start user-123 --key-file shop.key",
     ),
 ];
 

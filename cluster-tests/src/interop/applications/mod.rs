@@ -201,15 +201,10 @@ impl<'a> ApplicationStart<'a> {
     }
 }
 
-/// Creates an API key with the scopes that the page names.
+/// Adds an application as the page does, and returns its API key.
 fn application_key(cluster: &TestCluster, name: &str, new_key_at_login: bool) -> String {
-    let body = json!({
-        "name": name,
-        "application": name,
-        "scopes": ["sessions:read", "sessions:write", "sessions:revoke"],
-        "new_key_at_login": new_key_at_login,
-    });
-    create_api_key(cluster, &body)
+    let body = json!({"name": name, "new_key_at_login": new_key_at_login});
+    create_api_key(cluster, "/admin/v1/applications", &body)
 }
 
 /// How an application is used. No two examples share a user.
