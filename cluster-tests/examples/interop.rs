@@ -9,10 +9,14 @@ fn main() -> ExitCode {
         let said = match outcome {
             ExampleResult::Works => "works".to_owned(),
             ExampleResult::Failed(why) => format!("FAILED: {why}"),
-            ExampleResult::Skipped(why) => format!("skipped: {why}"),
+            ExampleResult::Skipped(why) => format!("SKIPPED: {why}"),
         };
         println!("{name:26}{said}");
-        has_failed |= matches!(outcome, ExampleResult::Failed(_));
+        has_failed |= match outcome {
+            ExampleResult::Works => false,
+            ExampleResult::Failed(_) => true,
+            ExampleResult::Skipped(_) => test_skip::is_forbidden(),
+        };
     });
     ExitCode::from(u8::from(has_failed))
 }

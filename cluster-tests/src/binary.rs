@@ -4,7 +4,7 @@
 //! a single test can run after a change; without a change this is quick. `CURFEW_TEST_BIN` selects
 //! another node to test.
 
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
@@ -29,12 +29,6 @@ pub fn without_settings(command: &mut Command) -> &mut Command {
         command.env_remove(name);
     }
     command
-}
-
-/// Prints that a test cannot run here. Writes to standard error directly, so that the message is
-/// visible even if the test passes.
-pub fn skip(story: &str, why: &str) {
-    let _ = writeln!(io::stderr(), "{story}: skipped: {why}");
 }
 
 /// No other thread can start a program while this guard exists.

@@ -40,7 +40,7 @@ impl DemoProcess {
     /// When it does not start in time.
     #[must_use]
     pub fn start() -> (Self, [String; 2]) {
-        let (program, slot) = (binary::plain(), ClusterSlot::take());
+        let (program, slot) = (binary::plain(), ClusterSlot::take("demo"));
         let home = tempfile::tempdir().expect("a temporary directory");
         let (temporary, said) = (home.path().join("tmp"), home.path().join("said"));
         std::fs::create_dir(&temporary).expect("a temporary directory can be written");

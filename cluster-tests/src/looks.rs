@@ -1,6 +1,5 @@
 //! Checks that everybody can use a page: at four widths, in light and in dark.
 
-use crate::binary;
 use crate::browser::Browser;
 use serde_json::json;
 
@@ -29,11 +28,10 @@ impl Looks {
     /// # Panics
     /// When the variable names no file.
     #[must_use]
-    pub fn new(story: &str) -> Self {
+    pub fn load() -> Self {
         let path = std::env::var_os(AXE);
         if path.is_none() {
-            binary::skip(
-                story,
+            test_skip::skip(
                 "the checks with axe: AXE_CORE does not name the file axe.min.js of the npm package axe-core",
             );
         }

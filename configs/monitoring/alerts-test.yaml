@@ -14,7 +14,7 @@ tests:
       - {series: 'curfew_raft_role{job="curfew", instance="node-1", role="leader"}', values: "0x120"}
       - {series: 'curfew_raft_role{job="curfew", instance="node-2", role="leader"}', values: "0x120"}
       - {series: 'curfew_raft_failure_tolerance{job="curfew", instance="node-1"}', values: "0x120"}
-      - {series: 'curfew_raft_failure_tolerance{job="curfew", instance="node-2"}', values: "NaNx120"}
+      - {series: 'curfew_raft_failure_tolerance{job="curfew", instance="node-2"}', values: "NaN+0x120"}
       - {series: 'curfew_raft_voters{job="curfew", instance="node-1"}', values: "3x120"}
       - {series: 'curfew_raft_leader_changes_total{job="curfew", instance="node-1"}', values: "1x60 5x59"}
       - {series: 'curfew_raft_replication_lag_entries{job="curfew", instance="node-1", peer="3"}', values: "20000x120"}

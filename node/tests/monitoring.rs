@@ -6,7 +6,7 @@
 use curfew_base::telemetry::names::{self, Metric, MetricKind};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::io::{ErrorKind, Write as _};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -272,13 +272,8 @@ fn promtool(arguments: &[&str]) {
         .current_dir(root().join("configs/monitoring"))
         .output()
     {
-        // Not by println!, whose text the test runner hides.
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            let _ = writeln!(
-                std::io::stderr(),
-                "skipped: promtool {}: not installed (Debian: package prometheus)",
-                arguments[0]
-            );
+            test_skip::skip("promtool is not installed (Debian: package prometheus)");
         }
         ran => {
             let output = ran.unwrap();

@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import os
 from typing import TYPE_CHECKING
 
 import cluster as clusters
@@ -8,6 +9,15 @@ from servers import Server, serve_shop
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+
+
+def pytest_sessionfinish(session: pytest.Session) -> None:
+    """With ``CURFEW_FORBID_SKIPS=1``, as in CI, a skipped test fails the run."""
+    reporter = session.config.pluginmanager.get_plugin("terminalreporter")
+    assert reporter is not None
+    if os.environ.get("CURFEW_FORBID_SKIPS") and reporter.stats.get("skipped"):
+        reporter.write_line("\nFAILED: CURFEW_FORBID_SKIPS forbids the skips below", red=True)
+        session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
 
 @pytest.fixture(scope="session")

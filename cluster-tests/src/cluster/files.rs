@@ -13,7 +13,7 @@ use tempfile::TempDir;
 /// The number of nodes in a cluster, and their settings.
 #[derive(Debug, Clone)]
 pub struct ClusterPlan {
-    story: String,
+    pub(super) story: String,
     members: u64,
     spares: u64,
     settings: String,

@@ -35,7 +35,7 @@ pub struct TestCluster {
     layout: Layout,
     nodes: Mutex<BTreeMap<u64, NodeProcess>>,
     recorder: Recorder,
-    // This field is dropped last, because at most two clusters may run on a machine at once.
+    // This field is dropped last, so that the next cluster starts after these nodes have ended.
     _slot: ClusterSlot,
 }
 
@@ -58,7 +58,7 @@ impl TestCluster {
     /// Creates the directories and settings of `plan`. Starts no node.
     #[must_use]
     pub fn planned(plan: ClusterPlan) -> Self {
-        let slot = ClusterSlot::take();
+        let slot = ClusterSlot::take(&plan.story);
         let layout = Layout::arrange(plan);
         let nodes = layout
             .ids()

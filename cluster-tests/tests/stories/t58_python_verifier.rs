@@ -26,7 +26,7 @@ const PYTHON: &str = "CURFEW_PYTHON";
 #[test]
 fn t58_python_verifier_survives_leader_kills() {
     if let Some(why) = python_is_missing() {
-        return binary::skip("t58", &why);
+        return test_skip::skip(&why);
     }
     let vectors = folder("verifier/tests/vectors");
     let passed = binary::start(

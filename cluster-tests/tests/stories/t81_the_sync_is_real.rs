@@ -38,8 +38,7 @@ fn t81_each_acknowledged_write_was_synced_on_a_majority() {
 #[test]
 fn t81_an_acknowledgement_waits_for_the_disk() {
     if !strace_works() {
-        println!("skipped: needs strace and the right to trace");
-        return;
+        return test_skip::skip("strace is not installed, or has no right to trace");
     }
     let cluster = TestCluster::formed("t81b", 1);
     let client = cluster.client("t81");

@@ -1,7 +1,7 @@
 //! Applications that keep their sessions in Redis change one address, and then Curfew has them.
 //!
-//! Express with Passport and Django run as their users run them, with packages from npm and PyPI.
-//! For each of them:
+//! Express with Passport and Django run as their users run them, with the packages from npm and PyPI
+//! that `scripts/install-tools` installs. For each of them:
 //!
 //! 1. A visitor has a session, and logs in.
 //! 2. An administrator revokes the sessions of the user at another node. The next page shows nobody.
@@ -10,7 +10,6 @@
 //!    not come back, also if another page was opened in between.
 //! 4. The user logs out. A copy of the old cookie is worth nothing.
 
-use cluster_tests::binary;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts;
 use cluster_tests::interop::{ExampleResult, applications};
@@ -22,7 +21,7 @@ fn t84_existing_applications_get_log_out_everywhere() {
     for name in ["Express", "Django"] {
         match applications::run(name, &cluster) {
             ExampleResult::Works => {}
-            ExampleResult::Skipped(why) => binary::skip("t84", &format!("{name}: {why}")),
+            ExampleResult::Skipped(why) => test_skip::skip(&format!("{name}: {why}")),
             ExampleResult::Failed(why) => panic!("{name}: {why}"),
         }
     }

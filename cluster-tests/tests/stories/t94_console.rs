@@ -14,7 +14,6 @@
 
 use super::console::{ENTER, TAB, close, has_dialog, sign_in, view};
 use super::t54_confirmed_everywhere::AckingSubscriber;
-use cluster_tests::binary;
 use cluster_tests::browser::Browser;
 use cluster_tests::client::{ReadLevel, RecordingClient, StartedSession, WriteOutcome};
 use cluster_tests::clock::park;
@@ -79,9 +78,9 @@ fn tab_to(browser: &Browser, name: &str) {
 fn t94_console_shows_and_ends_sessions() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
-        Err(why) => return binary::skip("t94", &why),
+        Err(why) => return test_skip::skip(&why),
     };
-    let looks = Looks::new("t94");
+    let looks = Looks::load();
     let cluster =
         TestCluster::formed_as(ClusterPlan::new("t94", 3).settings(super::BESIDE_A_BROWSER));
     let client = cluster.client("t94");

@@ -9,7 +9,6 @@
 //! 5. The page has a program of `docs/clients.md`. Its API key opens the console, and ends a session.
 //! 6. Ctrl-C leaves no process and no file behind, and the page says that the demo has ended.
 
-use cluster_tests::binary;
 use cluster_tests::browser::Browser;
 use cluster_tests::cluster::PATIENCE;
 use cluster_tests::demo::{DemoPage, DemoProcess};
@@ -28,9 +27,9 @@ const WATCH_FIGURE: &str = "const measure = document.getElementById('measure');
 fn t95_demo_tells_its_story_on_one_page() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
-        Err(why) => return binary::skip("t95", &why),
+        Err(why) => return test_skip::skip(&why),
     };
-    let (page, looks) = (DemoPage(&browser), Looks::new("t95"));
+    let (page, looks) = (DemoPage(&browser), Looks::load());
     let (demo, [first, second]) = DemoProcess::start();
     browser.go(&first);
     page.offers("Log out everywhere");

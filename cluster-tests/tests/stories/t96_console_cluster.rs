@@ -11,7 +11,6 @@
 //!    signing in.
 
 use super::console::{choose, close, confirm_number, view};
-use cluster_tests::binary;
 use cluster_tests::browser::Browser;
 use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
 use cluster_tests::facts::wait_until;
@@ -113,7 +112,7 @@ fn t96_members_say_how_fresh_they_are() {
 fn t96_receipt_is_drawn_while_it_arrives() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
-        Err(why) => return binary::skip("t96", &why),
+        Err(why) => return test_skip::skip(&why),
     };
     let cluster = TestCluster::formed("t96-receipt", 3);
     let client = cluster.client("t96-receipt");
@@ -198,7 +197,7 @@ fn is_cut_off_and_back(browser: &Browser, cluster: &TestCluster) {
         browser.run(states),
         json!(["Cut off", "Unknown", "Unknown"])
     );
-    Looks::new("t96").check(browser, "a node that is cut off");
+    Looks::load().check(browser, "a node that is cut off");
 
     browser.reload();
     browser.sees("Node 1 is cut off since");

@@ -11,7 +11,6 @@
 use super::console::{ENTER, UP, close, sign_in, view};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use cluster_tests::binary;
 use cluster_tests::browser::Browser;
 use cluster_tests::client::RecordingClient;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
@@ -37,7 +36,7 @@ const CONTROLS: &str =
 fn t97_readers_see_100000_users_and_change_none() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
-        Err(why) => return binary::skip("t97", &why),
+        Err(why) => return test_skip::skip(&why),
     };
     let cluster =
         TestCluster::formed_as(ClusterPlan::new("t97", 1).settings(super::BESIDE_A_BROWSER));

@@ -9,7 +9,6 @@
 //! 4. The sessions of all users end after the reader has typed their number.
 
 use super::console::{ENTER, ESCAPE, choose, confirm_number, has_dialog, sign_in, view};
-use cluster_tests::binary;
 use cluster_tests::browser::Browser;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use serde_json::json;
@@ -35,7 +34,7 @@ fn press_enter_again_and_again(browser: &Browser) {
 fn t98_dangerous_dialogs_need_more_than_enter() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
-        Err(why) => return binary::skip("t98", &why),
+        Err(why) => return test_skip::skip(&why),
     };
     let cluster =
         TestCluster::formed_as(ClusterPlan::new("t98", 1).settings(super::BESIDE_A_BROWSER));

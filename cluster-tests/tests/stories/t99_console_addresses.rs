@@ -13,7 +13,6 @@
 //! 7. A second tab is signed in too. It signs out, and the first one follows.
 
 use super::console::{ENTER, ESCAPE, SELECT_ALL, choose, close, has_dialog, sign_in, view};
-use cluster_tests::binary;
 use cluster_tests::browser::Browser;
 use cluster_tests::client::RecordingClient;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
@@ -26,7 +25,7 @@ const OWN_TOKEN: &str = "a-token-that-the-application-chose";
 fn t99_console_finds_and_keeps_its_place() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
-        Err(why) => return binary::skip("t99", &why),
+        Err(why) => return test_skip::skip(&why),
     };
     let cluster =
         TestCluster::formed_as(ClusterPlan::new("t99", 1).settings(super::BESIDE_A_BROWSER));
@@ -176,7 +175,7 @@ fn changes_the_policy(browser: &Browser, client: &RecordingClient) {
         "session_ttl_seconds",
         "60 days is above “Longest lifetime” (30 days)",
     );
-    Looks::new("t99").check(browser, "an error in the policy");
+    Looks::load().check(browser, "an error in the policy");
 
     browser.clicks("Cluster");
     browser.sees("Leave without saving?");
@@ -220,7 +219,7 @@ fn makes_a_key_by_purpose(browser: &Browser, client: &RecordingClient) {
     browser.clicks("Support");
     browser.types("name", &format!("{}\n", "ö".repeat(64)));
     browser.waits("document.querySelector('#field-name-error').innerText.includes('64')");
-    Looks::new("t99").check(browser, "an error in a dialog");
+    Looks::load().check(browser, "an error in a dialog");
     browser.types("name", &format!("{SELECT_ALL}help desk\n"));
     browser.clicks("I have stored it");
     browser.sees("help desk");
@@ -237,7 +236,7 @@ fn makes_a_key_by_purpose(browser: &Browser, client: &RecordingClient) {
 }
 
 fn adds_and_removes_applications(browser: &Browser, cluster: &TestCluster) {
-    let looks = Looks::new("t99");
+    let looks = Looks::load();
     let closed = "!document.querySelector('dialog') && !location.hash.includes('dialog')";
     browser.waits(closed);
     view(browser, "api-keys", "There is no application yet");

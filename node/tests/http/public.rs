@@ -204,7 +204,7 @@ fn openssl_says(pem: &str, message: &str, signature: &[u8]) -> Option<bool> {
     match openssl.output() {
         Ok(output) => Some(output.status.success()),
         Err(error) => {
-            eprintln!("openssl cannot be asked: {error}");
+            test_skip::skip(&format!("the comparison with openssl: {error}"));
             None
         }
     }

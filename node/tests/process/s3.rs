@@ -42,7 +42,7 @@ impl Storage {
             .stdout(Stdio::null())
             .stderr(Stdio::null());
         let Ok(process) = command.spawn() else {
-            println!("skipped: moto_server is not installed (pip install 'moto[server]')");
+            test_skip::skip("moto_server is not installed (pip install 'moto[server]')");
             return None;
         };
         let storage = Self {

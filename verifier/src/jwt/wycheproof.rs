@@ -1,9 +1,5 @@
 //! Runs the public Wycheproof vectors through the code that ships: `Jws::parse` and
 //! `VerifyingKey::check`.
-//!
-//! The repository does not contain the vectors. The tests look for them in `CURFEW_VECTORS`, or
-//! else in `../shared/vectors` beside the workspace. Without them the tests print a message and
-//! check nothing.
 
 use super::{Jws, VerifyingKey};
 use base64::Engine as _;
@@ -11,7 +7,6 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::jwk::Jwk;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::path::PathBuf;
 
 /// Defective vectors, for which the strict verifier is right.
 const JWS_EXCEPTIONS: &[(u64, &str)] = &[
@@ -70,15 +65,7 @@ struct Test {
 }
 
 fn vectors(file: &str) -> Option<Vectors> {
-    let beside = || PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../shared/vectors");
-    let path = std::env::var_os("CURFEW_VECTORS")
-        .map_or_else(beside, PathBuf::from)
-        .join("wycheproof")
-        .join(file);
-    let Ok(text) = std::fs::read(&path) else {
-        eprintln!("skipped: no vectors at {}", path.display());
-        return None;
-    };
+    let text = test_skip::wycheproof(file)?;
     let vectors: Vectors =
         serde_json::from_slice(&text).expect("the vectors have their known form");
     let found: usize = vectors.groups.iter().map(|group| group.tests.len()).sum();

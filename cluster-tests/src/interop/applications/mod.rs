@@ -18,20 +18,22 @@ use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::LazyLock;
 
 const PAGE: &str = "existing-application.md";
 
 /// The fields in which applications without a login library keep the user.
 pub const USER_FIELDS: &[&str] = &["userId", "user_id"];
 
-const EXPRESS: &[&str] = &[
-    "express@5",
-    "express-session@1",
-    "connect-redis@9",
-    "redis@6",
-    "passport@0.7",
-];
-const DJANGO: &[&str] = &["django==5.2.*", "redis==8.*"];
+// The packages of the two applications that a story runs. `scripts/install-tools` installs them.
+static EXPRESS: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    let list = include_str!("../../../applications/express.mjs.packages");
+    list.lines().collect()
+});
+static DJANGO: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    let list = include_str!("../../../applications/django-app.py.packages");
+    list.lines().collect()
+});
 
 pub(super) const ALL: &[(&str, ExampleRun)] = &[
     ("Express", |cluster, folder| {
@@ -39,7 +41,7 @@ pub(super) const ALL: &[(&str, ExampleRun)] = &[
             gives_jwts: true,
             ..Example::new("4701")
         };
-        example.run(cluster, folder, |it| node("express.mjs", EXPRESS, it))
+        example.run(cluster, folder, |it| node("express.mjs", &EXPRESS, it))
     }),
     ("Express with ioredis", |cluster, folder| {
         let packages = [
@@ -67,13 +69,13 @@ pub(super) const ALL: &[(&str, ExampleRun)] = &[
         Example::new("4704").run(cluster, folder, |it| node("koa.mjs", &packages, it))
     }),
     ("Django", |cluster, folder| {
-        Example::new("4711").run(cluster, folder, |it| python("django-app.py", DJANGO, it))
+        Example::new("4711").run(cluster, folder, |it| python("django-app.py", &DJANGO, it))
     }),
     ("Django with django-redis", |cluster, folder| {
         Example::new("4712").run(cluster, folder, |it| {
             let command = python(
                 "django-app.py",
-                &[DJANGO, &["django-redis==7.*"]].concat(),
+                &[&DJANGO[..], &["django-redis==7.*"]].concat(),
                 it,
             )?;
             let (built_in, other) = (
@@ -157,12 +159,23 @@ pub(super) const ALL: &[(&str, ExampleRun)] = &[
     ("The way back", way_back::way_back),
 ];
 
-/// Runs one application on a cluster whose plan has [`USER_FIELDS`].
+/// Runs Express or Django on a cluster whose plan has [`USER_FIELDS`]. Installs nothing: without its
+/// packages the application is skipped.
 ///
 /// # Panics
-/// When there is no application of that name.
+/// When the name is another one.
 #[must_use]
 pub fn run(name: &str, cluster: &TestCluster) -> ExampleResult {
+    let is_installed = match name {
+        "Express" => programs::has_packages("express.mjs", &EXPRESS),
+        "Django" => programs::has_packages("django-app.py", &DJANGO),
+        _ => panic!("scripts/install-tools does not install {name}"),
+    };
+    if !is_installed {
+        return ExampleResult::Skipped(
+            "its packages are missing: run scripts/install-tools".to_owned(),
+        );
+    }
     let (_, example) = ALL
         .iter()
         .find(|(known, _)| *known == name)

@@ -148,22 +148,32 @@ pub(super) fn go(
     Ok(Command::new(program))
 }
 
-/// The folder in the target directory that has the packages of an application. The next run finds
-/// them there.
+/// The folder in the target directory that has the packages of an application. Its file `installed`
+/// lists them.
+fn folder_for(file: &str) -> PathBuf {
+    binary::target_dir().join("applications").join(file)
+}
+
+/// Whether exactly these packages are installed for an application.
+pub(super) fn has_packages(file: &str, packages: &[&str]) -> bool {
+    std::fs::read_to_string(folder_for(file).join("installed"))
+        .is_ok_and(|list| list.lines().eq(packages.iter().copied()))
+}
+
+/// Installs the packages of an application unless an earlier run has, and returns their folder.
 fn packages_folder(
     file: &str,
     packages: &[&str],
     install: impl Fn(&Path) -> Result<(), ExampleResult>,
 ) -> Result<PathBuf, ExampleResult> {
-    let folder = binary::target_dir().join("applications").join(file);
-    let (installed, wanted) = (folder.join("installed"), packages.join(" "));
-    if std::fs::read_to_string(&installed).is_ok_and(|it| it == wanted) {
+    let folder = folder_for(file);
+    if has_packages(file, packages) {
         return Ok(folder);
     }
     let _ = std::fs::remove_dir_all(&folder);
     std::fs::create_dir_all(&folder).map_err(|error| ExampleResult::Failed(error.to_string()))?;
     install(&folder)?;
-    write(&folder, "installed", &wanted);
+    write(&folder, "installed", &packages.join("\n"));
     Ok(folder)
 }
 

@@ -17,7 +17,7 @@ pub(super) fn way_back(cluster: &TestCluster, folder: &Path) -> Result<(), Examp
     let api_key = application_key(cluster, "way-back", false);
     std::fs::create_dir_all(folder).expect("there is room for a folder");
     let before = ApplicationStart::new(cluster, folder, &api_key);
-    let application = ApplicationServer::start(node("express.mjs", EXPRESS, &before)?, &before)?;
+    let application = ApplicationServer::start(node("express.mjs", &EXPRESS, &before)?, &before)?;
     let mut browser = CookieBrowser::new(before.listen);
     wait_until("the application answers", PATIENCE, || browser.open("/"));
     let logged_in = browser
@@ -51,7 +51,7 @@ pub(super) fn way_back(cluster: &TestCluster, folder: &Path) -> Result<(), Examp
     wait_until("Redis takes the sessions", PATIENCE, || {
         printed_by(&mut copy).map_err(|result| format!("{result:?}"))
     });
-    let _application = ApplicationServer::start(node("express.mjs", EXPRESS, &after)?, &after)?;
+    let _application = ApplicationServer::start(node("express.mjs", &EXPRESS, &after)?, &after)?;
     browser.move_to(after.listen);
     let page = wait_until("the application answers", PATIENCE, || browser.open("/"));
     if page.ends_with("user=4790") {

@@ -1,23 +1,12 @@
 //! Compares our PEM files with those of the public Wycheproof vectors. Tests of
 //! `curfew_verifier::jwt` check the signatures of the vectors.
-//!
-//! The vectors are not part of the repository. The tests look in `CURFEW_VECTORS`, else in
-//! `../shared/vectors` beside the workspace. If the vectors are missing, the tests say so and check
-//! nothing.
 
 use super::public;
 use curfew_core::domain::Alg;
 use serde_json::Value;
-use std::path::PathBuf;
 
 fn groups(file: &str) -> Vec<Value> {
-    let beside = || PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../shared/vectors");
-    let path = std::env::var_os("CURFEW_VECTORS")
-        .map_or_else(beside, PathBuf::from)
-        .join("wycheproof")
-        .join(file);
-    let Ok(text) = std::fs::read(&path) else {
-        eprintln!("skipped: no vectors at {}", path.display());
+    let Some(text) = test_skip::wycheproof(file) else {
         return Vec::new();
     };
     let vectors: Value = serde_json::from_slice(&text).expect("the vectors have their known form");

@@ -199,14 +199,17 @@ impl SessionRow {
     }
 }
 
-type ChangeCounts = Arc<[AtomicU32]>;
+/// The counts are made in blocks: one by one, they take half of the time of this crate's tests.
+type ChangeCounts = Arc<[[AtomicU32; COUNTS_PER_BLOCK]]>;
+const COUNTS_PER_BLOCK: usize = 256;
 
 fn no_changes() -> ChangeCounts {
-    (0..COUNTS).map(|_| AtomicU32::default()).collect()
+    let block = |_| [const { AtomicU32::new(0) }; COUNTS_PER_BLOCK];
+    (0..COUNTS / COUNTS_PER_BLOCK).map(block).collect()
 }
 
-fn count_of(changes: &[AtomicU32], rev: LogIndex) -> &AtomicU32 {
-    &changes[rev as usize % COUNTS]
+fn count_of(changes: &ChangeCounts, rev: LogIndex) -> &AtomicU32 {
+    &changes.as_flattened()[rev as usize % COUNTS]
 }
 
 impl<R: Record<Key = LogIndex>> PackedTable<R> {

@@ -126,17 +126,21 @@ fn full_disk_loses_nothing() {
         ])
         .env(DISK, disk.path());
     match command.output() {
-        Ok(output) if output.status.success() => {}
+        // A name that matches no test would succeed too.
+        Ok(output) if output.status.success() => {
+            let said = String::from_utf8_lossy(&output.stdout);
+            assert!(said.contains(" 1 passed;"), "{said}");
+        }
         // `unshare` exits with 1 where it may not create a namespace.
         Ok(output) if matches!(output.status.code(), Some(1 | 77)) => {
-            println!("skipped: this system allows no mount in a namespace")
+            test_skip::skip("this system allows no mount in a namespace");
         }
         Ok(output) => panic!(
             "{}{}",
             String::from_utf8_lossy(&output.stdout),
             String::from_utf8_lossy(&output.stderr)
         ),
-        Err(error) => println!("skipped: cannot run `unshare`: {error}"),
+        Err(error) => test_skip::skip(&format!("cannot run `unshare`: {error}")),
     }
 }
 

@@ -72,7 +72,7 @@ fn worker() -> Command {
     let mut command = Command::new(env::current_exe().unwrap());
     command
         .args([
-            "store::tests::killed::the_process_that_works",
+            "store::tests::killed::acknowledged_writes_survive_a_kill",
             "--exact",
             "--nocapture",
         ])
@@ -80,12 +80,10 @@ fn worker() -> Command {
     command
 }
 
-/// Not a test by itself: the other test starts this process and kills it.
-#[test]
-fn the_process_that_works() {
-    let Some(dir) = env::var_os(DIR) else { return };
+/// The test runs itself again in another process, which does this.
+fn work_until_killed(dir: PathBuf) {
     let settings = DataSettings {
-        data_dir: PathBuf::from(dir),
+        data_dir: dir,
         ballast_bytes: 0,
         log_tail_entries: 20,
         ..DataSettings::default()
@@ -174,6 +172,9 @@ fn kill_after(mut child: Child, acknowledgements: usize, known: &mut Acknowledge
 
 #[test]
 fn acknowledged_writes_survive_a_kill() {
+    if let Some(dir) = env::var_os(DIR) {
+        return work_until_killed(dir.into());
+    }
     for home in Home::of_each_format() {
         let mut known = Acknowledged::default();
         for acknowledgements in [1, 30, 3, 75, 200] {

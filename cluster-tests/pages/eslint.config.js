@@ -1,0 +1,18 @@
+// For the JavaScript that the program serves. Paths begin at the top of the repository, where scripts/verify runs ESLint.
+import eslint from "@eslint/js";
+import globals from "globals";
+
+export default [
+  eslint.configs.recommended,
+  {
+    languageOptions: { globals: globals.browser },
+    rules: {
+      eqeqeq: ["error", "smart"],
+      "no-eval": "error",
+      "no-implied-eval": "error",
+      "no-new-func": "error",
+      "no-var": "error",
+      "prefer-const": "error",
+    },
+  },
+];

@@ -1,0 +1,95 @@
+//! The one way for a test to say that it cannot run on this machine.
+//!
+//! A skip prints a line that begins with `SKIPPED`, also without `--nocapture`. With
+//! `CURFEW_FORBID_SKIPS=1`, as in CI, it fails the test. The scripts and the tests of the packages
+//! in `clients/` obey the same variable.
+
+use std::io::{ErrorKind, Write as _};
+use std::panic::Location;
+use std::path::PathBuf;
+
+const FORBID: &str = "CURFEW_FORBID_SKIPS";
+
+/// Says that the running test, or a part of it, does not run. `why` names what is missing.
+///
+/// # Panics
+/// When skips are forbidden.
+#[track_caller]
+pub fn skip(why: &str) {
+    assert!(
+        !is_forbidden(),
+        "this test cannot run, and {FORBID} forbids a skip: {why}"
+    );
+    announce(why);
+}
+
+/// Whether a skip counts as a failure.
+#[must_use]
+pub fn is_forbidden() -> bool {
+    std::env::var_os(FORBID).is_some_and(|value| !value.is_empty())
+}
+
+/// Reads a file of the public Wycheproof vectors from `wycheproof/` in `CURFEW_VECTORS`, else in
+/// `../shared/vectors` beside the repository. The vectors are not part of the repository, so this
+/// is the one skip that CI allows: `None` if that folder does not exist.
+///
+/// # Panics
+/// When the file cannot be read although the folder exists, or although the variable names it.
+#[must_use]
+#[track_caller]
+pub fn wycheproof(file: &str) -> Option<Vec<u8>> {
+    let named = std::env::var_os("CURFEW_VECTORS").map(PathBuf::from);
+    let beside = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../shared/vectors");
+    let folder = named.as_ref().unwrap_or(&beside).join("wycheproof");
+    let path = folder.join(file);
+    match std::fs::read(&path) {
+        Ok(vectors) => Some(vectors),
+        Err(error)
+            if error.kind() == ErrorKind::NotFound && named.is_none() && !folder.exists() =>
+        {
+            announce(&format!(
+                "CURFEW_VECTORS names no folder with wycheproof/{file}"
+            ));
+            None
+        }
+        Err(error) => panic!("{}: {error}", path.display()),
+    }
+}
+
+#[track_caller]
+fn announce(why: &str) {
+    let (thread, place) = (std::thread::current(), Location::caller());
+    let test = thread.name().unwrap_or("a test");
+    let line = format!("SKIPPED {test} ({}): {why}\n", place.file());
+    // Not by `eprintln!`: the test runner hides that text if the test passes.
+    std::io::stderr()
+        .write_all(line.as_bytes())
+        .expect("a skip can be announced");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::process::Command;
+
+    /// The test runs itself again, and skips there.
+    #[test]
+    fn skip_is_visible_and_can_be_forbidden() {
+        const SKIPS: &str = "CURFEW_TEST_SKIPS";
+        if std::env::var_os(SKIPS).is_some() {
+            return skip("the moon is missing");
+        }
+        let run = |forbid| {
+            let mut test = Command::new(std::env::current_exe().unwrap());
+            test.env(SKIPS, "1").env(FORBID, forbid).output().unwrap()
+        };
+        let allowed = run("");
+        let said = String::from_utf8_lossy(&allowed.stderr);
+        assert!(allowed.status.success(), "{allowed:?}");
+        assert!(
+            said.starts_with("SKIPPED ") && said.ends_with(": the moon is missing\n"),
+            "{said}"
+        );
+        assert!(!run("1").status.success());
+    }
+}
