@@ -26,7 +26,9 @@ const EARLIER: u64 = 20;
 
 #[test]
 fn t72_rewrap_is_complete_or_says_why_not() {
-    let cluster = TestCluster::planned(ClusterPlan::new("t72", 3).redis(&["user_id"]));
+    // The imports keep the processors as busy as a browser does.
+    let plan = ClusterPlan::new("t72", 3).settings(super::BESIDE_A_BROWSER);
+    let cluster = TestCluster::planned(plan.redis(&["user_id"]));
     cluster.speaks(3, EARLIER);
     cluster.start_all();
     cluster.all_fresh();
@@ -34,9 +36,13 @@ fn t72_rewrap_is_complete_or_says_why_not() {
 
     (1..=3).for_each(|node| restart(&cluster, node, &[NEW, OLD]));
     let theft = json!({"keep_sessions": true, "root_key_hash": URL_SAFE_NO_PAD.encode([1; 32])});
-    let client = cluster.client("t72");
-    let refused = client.ask_admin(1, "POST", "/admin/v1/secrets/replace", Some(&theft));
-    let refused = refused.expect("an answer");
+    let client = cluster.client("t72").patience(PATIENCE);
+    let refused = wait_until("the cluster has a leader", PATIENCE, || {
+        match client.ask_admin(1, "POST", "/admin/v1/secrets/replace", Some(&theft)) {
+            Ok(answer) if answer.status != 503 => Ok(answer),
+            other => Err(format!("{other:?}")),
+        }
+    });
     assert!(
         refused.status == 409 && refused.text.contains("do not keep the sessions"),
         "{refused:?}"
@@ -100,11 +106,14 @@ fn value(user: &str) -> String {
 
 /// Stores the sessions, and returns the API key of their application.
 fn import(cluster: &TestCluster) -> String {
-    let client = cluster.client("import");
+    let client = cluster.client("import").patience(PATIENCE);
     let shop = json!({"name": "shop", "scopes": ["sessions:read", "sessions:write"]});
-    let shop = client
-        .admin(1, "POST", "/admin/v1/api-keys", Some(&shop))
-        .done("an API key");
+    let shop = wait_until("the API key is made", PATIENCE, || {
+        match client.ask_admin(1, "POST", "/admin/v1/api-keys", Some(&shop)) {
+            Ok(answer) if answer.status == 201 => Ok(answer),
+            other => Err(format!("{other:?}")),
+        }
+    });
     let session = |number: &u64| {
         let value = value(&format!("user-{number}"));
         json!({"key": STANDARD.encode(key(*number)), "value": STANDARD.encode(value)})
