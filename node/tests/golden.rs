@@ -512,7 +512,7 @@ fn every_command_has_its_golden_bytes() {
     // Later commands are in the test of their level.
     let all = commands.into_iter().chain(commands_of_level_21());
     assert_complete::<Command>("command", all.map(|command| command.tag()).chain([42]));
-    assert_complete::<Selector>("selector", selectors().iter().map(Selector::tag));
+    assert_complete::<Selector>("selector", selectors().iter().map(Selector::tag).chain([7]));
     assert_complete::<SigningKeyState>(
         "key state",
         keyring().keys.iter().map(|key| key.state.tag()),
@@ -846,6 +846,11 @@ fn commands_of_applications() -> Vec<Command> {
             client_id: client_id(),
         }),
         Command::RemoveApplication("blog".to_owned()),
+        Command::Revoke(Revoke {
+            selector: Selector::ListedOfUser(vec![7]),
+            reason: None,
+            by: client_id(),
+        }),
     ]
 }
 

@@ -121,6 +121,51 @@ fn core_is_pure() {
 }
 
 #[test]
+fn service_knows_no_protocol() {
+    for protocol in [
+        "actix_web",
+        "actix_http",
+        "crate::request",
+        "crate::redis",
+        "crate::format::etag",
+    ] {
+        let users = users_of(&FILES["api/src"], protocol, |file| &file.product);
+        assert!(!users.contains("service"), "the service uses {protocol}");
+    }
+}
+
+#[test]
+fn only_the_service_writes_sessions() {
+    let commands = [
+        "Start",
+        "Patch",
+        "Extend",
+        "Revoke",
+        "StoreSession",
+        "EndStoredSession",
+        "RenewStoredSession",
+        "Transaction",
+        "DropVisitors",
+        "PutData",
+    ];
+    for command in commands {
+        let mut users = users_of(&FILES["api/src"], &format!("Command::{command}"), |file| {
+            &file.product
+        });
+        // The service has the session's actor propose a change, so that changes take turns.
+        let writer = if command == "Patch" {
+            "actors"
+        } else {
+            "service"
+        };
+        assert!(
+            users.remove(writer) && users.is_empty(),
+            "{users:?} propose {command}"
+        );
+    }
+}
+
+#[test]
 fn modules_use_each_other_in_one_direction() {
     for krate in CRATES.iter().filter(|it| !it.contains("verifier")) {
         let circles = circles(&FILES[krate]);

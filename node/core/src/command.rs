@@ -473,6 +473,8 @@ tagged! {
         5 => Listed(Vec<LogIndex>),
         /// The session with this id, if it has this version.
         6 => Version(SessionVersion),
+        /// As [`Selector::Listed`], for sessions that end because their user was revoked.
+        7 => ListedOfUser(Vec<LogIndex>) since 21,
     }
 }
 

@@ -2,6 +2,8 @@
 
 use crate::node::{HttpNode, start_with};
 use crate::redis::{RedisClient, with_redis};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use curfew_core::domain::OTHER_USER;
 use serde_json::{Value, json};
 use std::sync::OnceLock;
@@ -328,4 +330,23 @@ fn stored_login_cannot_change_its_user_over_http() {
     };
     put("admin").expect(409, "conflict");
     put("u7").expect(204, "");
+}
+
+#[test]
+fn import_leaves_out_the_applications_revoked_user() {
+    let (shop, forum) = (App::named("shop-8"), App::named("forum-8"));
+    let read_after = shop.get("/v1/revocations?limit=1").text_of("/position");
+    for (app, user) in [(&shop, "u8"), (&forum, "v8")] {
+        app.start(user);
+        app.post("/v1/sessions/revoke", &json!({"user_id": user}))
+            .expect(200, "");
+    }
+    let sessions = ["u8", "v8"].map(|user| {
+        json!({"key": STANDARD.encode(format!("sess:{user}")), "value": STANDARD.encode(login(user))})
+    });
+    let body = json!({"application": "shop-8", "read_after": read_after, "sessions": sessions});
+    let imported = node()
+        .post("/admin/v1/sessions/import", &body)
+        .expect(200, "");
+    assert_eq!(imported.body["sessions"], json!(["revoked", "stored"]));
 }

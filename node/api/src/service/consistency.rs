@@ -133,7 +133,7 @@ impl ServiceCall<'_> {
     /// As [`Self::catch_up`].
     pub(crate) async fn catch_up_if_stale(self) -> Result<(), Problem> {
         if self.service.cluster.freshness().fresh {
-            return Ok(());
+            return self.check_caller();
         }
         self.catch_up().await
     }

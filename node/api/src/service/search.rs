@@ -5,6 +5,7 @@ use super::call::ServiceCall;
 use super::scope::ApiScope;
 use super::write::{AppliedWrite, in_part};
 use crate::error::{Problem, problems};
+use curfew_core::codec::APPLICATIONS_LEVEL;
 use curfew_core::command::{LISTED_MAX, Refusal, Selector, UserSelector};
 use curfew_core::domain::{LogIndex, Moment, Session, SessionStatus};
 use curfew_core::state::State;
@@ -38,13 +39,17 @@ impl Search<'_> {
             if found.is_empty() {
                 continue;
             }
+            let selector = match self {
+                Self::User(..) if call.state().has_level(APPLICATIONS_LEVEL) => {
+                    Selector::ListedOfUser(found)
+                }
+                _ => Selector::Listed(found),
+            };
             if within.is_empty() && first_index.is_none() {
                 // One entry does it all, so it can record the result for a retry too.
-                return call.revoke(Selector::Listed(found), reason).await;
+                return call.revoke(selector, reason).await;
             }
-            let written = call
-                .without_idempotency()
-                .revoke(Selector::Listed(found), reason);
+            let written = call.without_idempotency().revoke(selector, reason);
             let written = written.await.map_err(|problem| match revoked {
                 0 => problem,
                 _ => in_part(

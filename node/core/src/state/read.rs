@@ -448,7 +448,7 @@ impl State {
             Selector::IssuedBefore(moment) => {
                 self.count_active_below(self.first_rev_from(*moment), now)
             }
-            Selector::Listed(revs) => revs
+            Selector::Listed(revs) | Selector::ListedOfUser(revs) => revs
                 .iter()
                 .map(|rev| self.count_active(self.session_by_rev(*rev), now))
                 .sum(),

@@ -101,16 +101,12 @@ impl StoredSessions<'_> {
             let what = "the cluster has forgotten some revocations after read_after; read the sessions again, with a new position";
             return Err(Problem::new(Kind::Conflict, what));
         }
+        let users = state.user_group(self.application());
         for revocation in entries.iter().flat_map(|entry| &entry.revocations) {
-            match &revocation.scope {
-                RevocationScope::User(scope) => {
-                    revoked.users.insert(scope.user_id.clone());
-                }
-                RevocationScope::All(_) => revoked.everybody = true,
-                RevocationScope::Session(_)
-                | RevocationScope::Key(_)
-                | RevocationScope::Change(_) => {}
-            }
+            revoked
+                .users
+                .extend(revocation.revoked_user(users).map(str::to_owned));
+            revoked.everybody |= matches!(revocation.scope, RevocationScope::All(_));
         }
         Ok(revoked)
     }

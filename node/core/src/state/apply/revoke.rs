@@ -44,7 +44,8 @@ impl State {
             }
             Selector::User(user) => self.revoke_user(entry, user, revoked),
             Selector::IssuedBefore(moment) => self.revoke_issued_before(entry, moment, revoked),
-            Selector::Listed(revs) => self.revoke_listed(entry, &revs, revoked),
+            Selector::Listed(revs) => self.revoke_listed(entry, &revs, revoked, false),
+            Selector::ListedOfUser(revs) => self.revoke_listed(entry, &revs, revoked, true),
         }
     }
 
@@ -84,6 +85,7 @@ impl State {
         entry: Entry,
         revs: &[LogIndex],
         revoked: Revoked,
+        is_of_user: bool,
     ) -> Result<CommandResult, Refusal> {
         let listed: BTreeSet<LogIndex> = revs.iter().take(LISTED_MAX).copied().collect();
         let sessions = listed
@@ -101,6 +103,10 @@ impl State {
             active
                 .iter()
                 .filter_map(|session| of_session(session, revoked.reason.clone()))
+                .map(|revocation| Revocation {
+                    is_of_user,
+                    ..revocation
+                })
                 .collect(),
         );
         for session in &active {
