@@ -57,7 +57,7 @@ def test_session_lives_from_start_to_revocation(client: Client) -> None:
 
 
 def test_user_may_have_any_name(client: Client) -> None:
-    for user_id in ("..", "a/b?c#d", "%2e", "Zoë 👩‍💻"):
+    for user_id in (".", "..", "a/b?c#d", "%2e", "%2e%2e", "%", "+", " ", "Zoë 👩‍💻"):
         started = client.start(user_id)
         assert [it["session_id"] for it in client.list(user_id)] == [started["session"]["session_id"]]
 

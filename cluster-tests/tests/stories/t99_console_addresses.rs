@@ -10,7 +10,8 @@
 //! 5. A new API key gets the scopes of its purpose.
 //! 6. The reader adds two applications that share their users, and is warned of an earlier key. The
 //!    logout of a user names the application. An application goes only after its key.
-//! 7. A second tab is signed in too. It signs out, and the first one follows.
+//! 7. A user id stays text in the address and in requests. Dots as another id ask no route.
+//! 8. A second tab is signed in too. It signs out, and the first one follows.
 
 use super::console::{ENTER, ESCAPE, SELECT_ALL, choose, close, has_dialog, sign_in, view};
 use cluster_tests::browser::Browser;
@@ -44,6 +45,7 @@ fn t99_console_finds_and_keeps_its_place() {
     changes_the_policy(&browser, &client);
     makes_a_key_by_purpose(&browser, &client);
     adds_and_removes_applications(&browser, &cluster);
+    keeps_ids_as_text(&browser, &client);
     let complaints = browser.complaints();
     let unexpected: Vec<_> = complaints
         .iter()
@@ -105,6 +107,24 @@ fn finds_everything(browser: &Browser, client: &RecordingClient) {
     browser.presses(ESCAPE);
     view(browser, "sessions/BOB", "No such user");
     browser.sees("Similar ids");
+}
+
+fn keeps_ids_as_text(browser: &Browser, client: &RecordingClient) {
+    for user in [".", "..", "%2e%2e", "a/b", "a?b#c", "%", "+", "a b", "Zoë"] {
+        let started = client.start_with(1, user, json!({})).done("a login");
+        let page = format!("session/{}", started.session);
+        view(browser, &page, &format!("Session of {user}"));
+        let _ = browser.run("document.querySelector('main a[href^=\"#/sessions/\"]').click()");
+        let title = json!(user);
+        browser.waits(&format!(
+            "document.querySelector('h1').innerText === {title}"
+        ));
+        browser.sees("1 active session");
+    }
+    for page in ["session/..", "session/.", "session/%2e%2e"] {
+        view(browser, "live", "Revocations");
+        view(browser, page, "This link has no valid id.");
+    }
 }
 
 fn keeps_dialogs_and_filters(browser: &Browser) {

@@ -61,7 +61,11 @@ const pending = new Set();
 /** While the reader signs out: a promise that says whether that has worked. */
 let closing = null;
 
+/** A browser resolves `.` and `..` in a path, even if they are percent-encoded. That would ask another route. */
+const hasDotSegment = (path) => /^[^?]*\/\.\.?([/?]|$)/.test(path);
+
 async function request(method, path, options) {
+  if (hasDotSegment(path)) throw new Failure(404, 'not_found', 'This link has no valid id.');
   // After the sign-out, the node would refuse this request, and write that into the audit log. No page waits for it.
   if (closing && (await closing)) return new Promise(() => {});
   const sent = send(method, path, options);

@@ -191,7 +191,12 @@ fn parameters(route: &Route) -> Vec<Value> {
     let in_path = names.map(|name| json!({"name": name, "in": "path", "required": true, "schema": text, "description": name.replace('_', " ")}));
     let in_query = route.parameters.iter().map(|name| {
         let (schema, description) = in_query(route, name);
-        json!({"name": name, "in": "query", "schema": schema, "description": description})
+        let mut parameter =
+            json!({"name": name, "in": "query", "schema": schema, "description": description});
+        if (route.pattern, *name) == ("/v1/users/sessions", "user_id") {
+            parameter["required"] = true.into();
+        }
+        parameter
     });
     let header = |name: &str, pattern: &str, description: &str| json!({"name": name, "in": "header", "schema": {"type": "string", "pattern": pattern}, "description": description});
     let key = route.may_write().then(|| {

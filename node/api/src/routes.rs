@@ -106,6 +106,8 @@ routes! {
         up to Data, gives 204, or [UnknownSession SessionEnded VersionMismatch UnsupportedMediaType];
     GET    "/v1/users/{user_id}/sessions"            BOTH  Needs(SessionsRead),    Read,  ["status" "limit" "cursor" "consistency"] => read::<sessions::ListSessions>,
         gives 200 SessionPage<'static>;
+    GET    "/v1/users/sessions"                      BOTH  Needs(SessionsRead),    Read,  ["user_id" "status" "limit" "cursor" "consistency"] => read::<sessions::ListSessions>,
+        gives 200 SessionPage<'static>;
     GET    "/v1/devices"                             API   User,                   Read,  ["limit" "consistency"] => read::<sessions::ListDevices>,
         gives 200 DeviceList;
     POST   "/v1/devices/end"                         API   User,                   Write, [] => write::<sessions::EndDevices>,

@@ -221,6 +221,10 @@ impl NodeClient {
         headers: &[(&str, &str)],
         body: Option<&impl Serialize>,
     ) -> Result<RequestBuilder, CliError> {
+        let route = path.split('?').next().unwrap_or(path);
+        if let Some(dots) = route.split('/').find(|part| is_dot_segment(part)) {
+            return Err(CliError::Usage(format!("{dots:?} is not a valid id")));
+        }
         let failed = |error: &reqwest::Error| unreachable(&self.server, error);
         let client = self.client.as_ref().map_err(failed)?;
         let mut request = client.request(method, format!("{}{path}", self.server.url));
@@ -366,7 +370,13 @@ pub(super) fn refusal(server: &ListenerUrl, status: u16, text: &str) -> CliError
     }
 }
 
-/// Percent-encodes `text` as one path segment.
+/// Whether a path cannot carry `text`. The URL parser resolves `.` and `..`, even if they are
+/// percent-encoded, so the request would go to another route.
+pub(super) fn is_dot_segment(text: &str) -> bool {
+    matches!(text, "." | "..")
+}
+
+/// Percent-encodes `text` as one path segment, or as the value of a query parameter.
 pub(super) fn segment(text: &str) -> String {
     let mut segment = String::with_capacity(text.len());
     for byte in text.bytes() {
@@ -376,12 +386,7 @@ pub(super) fn segment(text: &str) -> String {
             segment.push_str(&format!("%{byte:02X}"));
         }
     }
-    // `.` and `..` would change the path.
-    if segment == "." || segment == ".." {
-        segment.replace('.', "%2E")
-    } else {
-        segment
-    }
+    segment
 }
 
 #[cfg(test)]
@@ -394,7 +399,7 @@ mod tests {
         assert_eq!(segment("user-1_a.b~c"), "user-1_a.b~c");
         assert_eq!(segment("a/b?c#d e%"), "a%2Fb%3Fc%23d%20e%25");
         assert_eq!(segment("ü"), "%C3%BC");
-        assert_eq!(segment(".."), "%2E%2E");
+        assert_eq!(segment("%2e+"), "%252e%2B");
     }
 
     #[test]

@@ -4,7 +4,7 @@ use super::args::{
     CredentialArgs, ListArgs, RevokeArgs, SessionArgs, SessionVerb, StartArgs, WhyArgs,
 };
 use super::error::CliError;
-use super::http::{NodeAnswer, NodeClient, segment};
+use super::http::{NodeAnswer, NodeClient, is_dot_segment, segment};
 use super::show::{self, word};
 use super::target::{SESSION_JWT, SESSION_TOKEN, read_credential};
 use super::{Console, ask, confirmed};
@@ -101,11 +101,12 @@ fn list_path(args: &ListArgs) -> String {
         .as_deref()
         .map(|cursor| format!("&cursor={}", segment(cursor)))
         .unwrap_or_default();
-    format!(
-        "/v1/users/{}/sessions?status={status}&limit={}{cursor}",
-        segment(args.user_id()),
-        args.limit
-    )
+    let query = format!("status={status}&limit={}{cursor}", args.limit);
+    match segment(args.user_id()) {
+        // Nodes of earlier releases lack this route, so it is not used for other ids.
+        dots if is_dot_segment(&dots) => format!("/v1/users/sessions?user_id={dots}&{query}"),
+        user => format!("/v1/users/{user}/sessions?{query}"),
+    }
 }
 
 fn authenticate_body(

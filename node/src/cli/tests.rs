@@ -621,6 +621,24 @@ fn lists_are_pages() {
     );
 }
 
+#[test]
+fn dots_as_an_id_send_no_request() {
+    // A request would fail with the exit code 1, because nothing listens there.
+    let (closed, played) = server(vec![]);
+    played.join().unwrap();
+    for command in [
+        &["session", "show"][..],
+        &["keys", "withdraw"],
+        &["cluster", "invitations", "revoke"],
+    ] {
+        for dots in [".", ".."] {
+            let ran = KeyFileDir::new().run(&closed, &[command, &[dots]].concat(), "");
+            let said = format!("error: \"{dots}\" is not a valid id\n");
+            assert_eq!((ran.code, ran.err), (2, said), "{command:?}");
+        }
+    }
+}
+
 fn cluster_status() -> Value {
     json!({"cluster_id": "7f3ac210", "position": "7f3ac210.4711", "node_id": 2, "leader": {"node_id": 1, "api": "127.0.0.1:7410"}, "term": 3,
         "failure_tolerance": 0, "members": [{"node_id": 1, "role": "leader", "voter": true, "peer": "127.0.0.1:7412", "api": "127.0.0.1:7410", "reachable": true,

@@ -321,6 +321,9 @@ fn user_id_in_the_path_is_percent_decoded() {
             "{user}"
         );
     }
+    node.get("/v1/users/sessions").expect(400, "invalid_field");
+    node.get("/v1/users/ada/sessions?user_id=bob")
+        .expect(400, "unknown_field");
     for malformed in ["%ff", "%00", "%0a", "%zz"] {
         node.get(&format!("/v1/users/{malformed}/sessions"))
             .expect(400, "invalid_field");

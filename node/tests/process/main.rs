@@ -6,6 +6,7 @@ mod backup;
 mod connections;
 mod demo;
 mod documents;
+mod ids;
 mod json_logs;
 mod kept_sessions;
 mod node;

@@ -35,7 +35,7 @@ suite("a client and one node", { skip: noNode }, () => {
   });
 
   test("a list goes on over all pages, for every name of a user", async () => {
-    for (const user_id of ["..", "a/b?c#d%2F", "ü 😀"]) {
+    for (const user_id of [".", "..", "%2e%2e", "a/b?c#d%2F", "%", "+", " ", "ü 😀"]) {
       const started: SessionAnswer[] = [];
       for (let count = 0; count < 3; count++) started.push(await client.start({ user_id }));
       await client.revoke({ session_id: started[0]?.session.session_id ?? "" });

@@ -40,7 +40,7 @@ impl ReadRequest for ShowSession {
     }
 }
 
-/// `GET /v1/users/{user_id}/sessions`
+/// `GET /v1/users/{user_id}/sessions`, and `GET /v1/users/sessions?user_id=`
 pub(crate) struct ListSessions {
     user_id: String,
     active_only: bool,
@@ -58,7 +58,11 @@ impl ReadRequest for ListSessions {
     type Found = FoundPage;
 
     async fn read(call: &mut Call) -> Result<Self, Problem> {
-        let user_id = input::user_id(call.part("user_id")?)?;
+        let user_id = input::user_id(match call.query.get("user_id") {
+            Some(user_id) => user_id.to_owned(),
+            None if call.has_part("user_id") => call.part("user_id")?,
+            None => return Err(Problem::field("the parameter user_id is missing")),
+        })?;
         let active_only = match call.query.get("status") {
             None | Some("active") => true,
             Some("all") => false,

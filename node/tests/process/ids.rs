@@ -1,0 +1,49 @@
+//! Texts that people choose stay the same on their way from a command to a real node.
+
+use crate::node::ServeProcess;
+use serde_json::{Value, json};
+use std::process::Command;
+
+/// Each of these means something in a URL.
+const TEXTS: [&str; 10] = [
+    ".",
+    "..",
+    "%2e%2e",
+    "a/b",
+    "../x",
+    "a?b#c&d",
+    "%",
+    "+",
+    " ",
+    "Zoë 😀",
+];
+
+#[test]
+fn user_ids_and_key_names_stay_text() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut node = ServeProcess::start(&folder.path().join("curfew-data"));
+    node.wait_for("is ready");
+    let run = |args: &[&str], text: &str| -> Value {
+        let ran = Command::new(env!("CARGO_BIN_EXE_curfew"))
+            .args(args)
+            .args(["--json", "--url", &format!("http://{}", node.api)])
+            .args(["--admin-url", &format!("http://{}", node.admin), "--", text])
+            .current_dir(folder.path())
+            .output()
+            .expect("the program runs");
+        assert!(ran.status.success(), "{args:?} {text:?}: {ran:?}");
+        serde_json::from_slice(&ran.stdout).expect("JSON")
+    };
+    for text in TEXTS {
+        let started = run(&["session", "start"], text);
+        let listed = run(&["session", "list"], text);
+        assert_eq!(started["session"]["user_id"], text);
+        assert_eq!(listed["sessions"], json!([started["session"]]), "{text:?}");
+
+        let created = run(&["api-keys", "create", "--scope", "admin:read"], text);
+        let rotated = run(&["api-keys", "rotate"], text);
+        assert_eq!(rotated["api_key"]["name"], text);
+        assert_eq!(rotated["api_key"]["id"], created["api_key"]["id"]);
+        run(&["api-keys", "revoke"], text);
+    }
+}
