@@ -112,6 +112,54 @@ fn only_the_clocks_wait() {
     }
 }
 
+/// The commands read JSON as the types of `curfew_api::types`, so a renamed member does not compile.
+#[test]
+fn commands_do_not_index_json_by_string() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let files = ["cli", "demo"].map(|folder| rust_files(&root.join(folder)));
+    for path in files
+        .iter()
+        .flatten()
+        .filter(|it| !it.ends_with("tests.rs"))
+    {
+        let text = std::fs::read_to_string(path).expect("a source file can be read");
+        let product = text.lines().take_while(|line| *line != "mod tests {");
+        let wrong: Vec<_> = product.filter(|line| indexes_by_string(line)).collect();
+        assert!(wrong.is_empty(), "{}: {wrong:#?}", path.display());
+    }
+}
+
+#[test]
+fn planted_string_index_is_found() {
+    for wrong in [
+        r#"a["b"]"#,
+        r#"a()?["b"]"#,
+        r#"a[0]["b"]"#,
+        r#".get("b")"#,
+        ".pointer(b)",
+    ] {
+        assert!(indexes_by_string(wrong), "{wrong}");
+    }
+    for right in [
+        r#"f(["b"], &["c"], vec!["d"])"#,
+        r#"client.get("/v1")"#,
+        r#"// a["b"]"#,
+    ] {
+        assert!(!indexes_by_string(right), "{right}");
+    }
+}
+
+fn indexes_by_string(line: &str) -> bool {
+    let code = line.split("//").next().unwrap_or_default();
+    let ends_a_value = |it| is_name(it) || ")]?".contains(it);
+    let mut brackets = code.match_indices("[\"");
+    // A text that begins with a slash is the path of a request.
+    let mut lookups = code.split(".get(\"").skip(1);
+    brackets.any(|(at, _)| code[..at].ends_with(ends_a_value))
+        || lookups.any(|name| !name.starts_with('/'))
+        || code.contains(".pointer(")
+}
+
 #[test]
 fn core_is_pure() {
     for outside in OUTSIDE {

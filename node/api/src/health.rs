@@ -10,25 +10,25 @@ use curfew_base::clock::{ACCEPT_COMMAND, ClockRejection, LongOutage, SET_BACK_CO
 use curfew_base::telemetry::Telemetry;
 use curfew_consensus::raft::{Cluster, Freshness};
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// Headers that a proxy adds to the request of another machine.
 const FORWARDED: [&str; 2] = ["forwarded", "x-forwarded-for"];
 
 /// A condition that the process needs to be ready, or that its operator should know of.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Condition {
-    name: &'static str,
-    ok: bool,
-    needed: bool,
-    detail: String,
+    pub name: String,
+    pub ok: bool,
+    pub needed: bool,
+    pub detail: String,
 }
 
 impl Condition {
     fn new(name: &'static str, needed: bool, held: Result<String, String>) -> Self {
         let ok = held.is_ok();
         Self {
-            name,
+            name: name.to_owned(),
             ok,
             needed,
             detail: held.unwrap_or_else(|why| why),
@@ -47,12 +47,12 @@ impl Condition {
     }
 }
 
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct Readiness<'a> {
-    status: &'static str,
-    failing: Vec<&'static str>,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct Readiness {
+    pub status: String,
+    pub failing: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    conditions: Option<&'a [Condition]>,
+    pub conditions: Option<Vec<Condition>>,
 }
 
 /// `GET /livez`: the process answers.
@@ -63,7 +63,7 @@ pub(crate) async fn livez(_: Call) -> HandlerResult {
 /// The response of `/livez`.
 pub fn alive() -> HttpResponse {
     HttpResponse::Ok().json(Readiness {
-        status: "alive",
+        status: "alive".to_owned(),
         failing: Vec::new(),
         conditions: None,
     })
@@ -91,12 +91,12 @@ pub fn readiness(conditions: &[Condition], verbose: bool) -> HttpResponse {
     let failing: Vec<_> = conditions
         .iter()
         .filter(|condition| condition.needed && !condition.ok)
-        .map(|condition| condition.name)
+        .map(|condition| condition.name.clone())
         .collect();
-    let conditions = verbose.then_some(conditions);
+    let conditions = verbose.then(|| conditions.to_vec());
     if failing.is_empty() {
         return HttpResponse::Ok().json(Readiness {
-            status: "ready",
+            status: "ready".to_owned(),
             failing,
             conditions,
         });
@@ -104,7 +104,7 @@ pub fn readiness(conditions: &[Condition], verbose: bool) -> HttpResponse {
     HttpResponse::ServiceUnavailable()
         .insert_header((RETRY_AFTER, 1))
         .json(Readiness {
-            status: "not_ready",
+            status: "not_ready".to_owned(),
             failing,
             conditions,
         })

@@ -11,23 +11,28 @@
 #![forbid(unsafe_code)]
 
 pub mod actors;
+#[expect(missing_docs, reason = "see `types`")]
 mod admin;
 mod connection;
 mod console;
+#[expect(missing_docs, reason = "see `types`")]
 mod error;
 mod format;
+#[expect(missing_docs, reason = "see `types`")]
 mod health;
 mod listeners;
 mod oauth;
 mod openapi;
 mod redis;
+#[expect(missing_docs, reason = "see `types`")]
 mod request;
 mod routes;
 mod service;
+#[expect(missing_docs, reason = "see `types`")]
 mod sessions;
 mod starting;
+pub mod types;
 
-pub use admin::applications::{ApplicationList, ApplicationRequest, ApplicationShape};
 pub use admin::policy::{AlgName, Exchange, LimitName, NamedSettings};
 pub use connection::certificate::{Certificate, CertificateError, crypto_provider};
 pub use connection::tls::ListenerTls;

@@ -369,7 +369,7 @@ fn responses(route: &Route, schemas: &mut Schemas) -> Map<String, Value> {
         })
     } else {
         ("application/problem+json", |schemas| {
-            schemas.subschema_for::<ProblemDocument<'static>>()
+            schemas.subschema_for::<ProblemDocument>()
         })
     };
     let problem = json!({media_type: {"schema": schema(&mut schemas.told)}});

@@ -17,7 +17,7 @@ use crate::admin::cluster::{
 use crate::admin::import::{ImportAnswer, ImportRequest};
 use crate::admin::invitations::{InvitationCreated, InvitationList, InviteRequest};
 use crate::admin::keyring::{KeyringChanged, KeyringShape, RotateRequest, WithdrawRequest};
-use crate::admin::policy::{PolicyAnswer, PolicyRequest, SettingList};
+use crate::admin::policy::{PolicyAnswer, PolicyRequest, PolicyShape, SettingList};
 use crate::admin::receipts::ReceiptShape;
 use crate::admin::search::{SearchRequest, SearchResult};
 use crate::admin::secrets::Rewrapped;
@@ -137,9 +137,9 @@ routes! {
     GET    "/openapi.json"                           API   Open,                   Watch, [] => show_table,
         gives 200 Map<String, Value>;
     GET    "/livez"                                  BOTH  Open,                   Watch, ["verbose"] => health::livez,
-        gives 200 Readiness<'static>;
+        gives 200 Readiness;
     GET    "/readyz"                                 BOTH  Open,                   Watch, ["verbose"] => health::readyz,
-        gives 200 Readiness<'static>, or [ApiKeyInvalid InsufficientScope];
+        gives 200 Readiness, or [ApiKeyInvalid InsufficientScope];
     GET    "/metrics"                                ADMIN Metrics,                Watch, [] => health::metrics,
         gives 200;
     GET    "/console"                                ADMIN Open,                   Watch, [] => console::page::page,
@@ -153,39 +153,39 @@ routes! {
     GET    "/console/{file}"                         ADMIN Open,                   Watch, [] => console::page::file,
         gives 200, or [NoRoute];
     GET    "/admin/v1/cluster"                       ADMIN Needs(AdminRead),       Read,  ["consistency"] => admin::cluster::cluster,
-        gives 200 ClusterShape<'static>;
+        gives 200 ClusterShape;
     POST   "/admin/v1/cluster/init"                  ADMIN Needs(AdminMembers),    ClusterChange, [] => write::<admin::cluster::FormCluster>,
-        may take Nothing, gives 200 ClusterShape<'static>;
+        may take Nothing, gives 200 ClusterShape;
     POST   "/admin/v1/cluster/members"               ADMIN Needs(AdminMembers),    ClusterChange, [] => write::<admin::cluster::AddMember>,
-        takes NewMemberRequest, gives 202 MembershipChanged<'static>;
+        takes NewMemberRequest, gives 202 MembershipChanged;
     POST   "/admin/v1/cluster/members/{id}/promote"  ADMIN Needs(AdminMembers),    ClusterChange, [] => write::<admin::cluster::PromoteMember>,
-        may take Nothing, gives 200 MembershipChanged<'static>, or [UnknownMember];
+        may take Nothing, gives 200 MembershipChanged, or [UnknownMember];
     POST   "/admin/v1/cluster/members/{id}/demote"   ADMIN Needs(AdminMembers),    ClusterChange, [] => write::<admin::cluster::DemoteMember>,
-        may take Nothing, gives 200 MembershipChanged<'static>, or [UnknownMember];
+        may take Nothing, gives 200 MembershipChanged, or [UnknownMember];
     POST   "/admin/v1/cluster/members/{id}/replace"  ADMIN Needs(AdminMembers),    ClusterChange, [] => write::<admin::cluster::ReplaceMember>,
-        takes ReplaceRequest, gives 200 MembershipChanged<'static>, or [UnknownMember];
+        takes ReplaceRequest, gives 200 MembershipChanged, or [UnknownMember];
     POST   "/admin/v1/cluster/members/{id}/admit"    ADMIN Needs(AdminMembers),    ClusterChange, [] => write::<admin::cluster::AdmitNode>,
-        may take Nothing, gives 200 MembershipChanged<'static>, or [UnknownMember];
+        may take Nothing, gives 200 MembershipChanged, or [UnknownMember];
     DELETE "/admin/v1/cluster/members/{id}"          ADMIN Needs(AdminMembers),    ClusterChange, [] => write::<admin::cluster::RemoveMember>,
-        gives 200 MembershipChanged<'static>, or [UnknownMember];
+        gives 200 MembershipChanged, or [UnknownMember];
     GET    "/admin/v1/cluster/invitations"           ADMIN Needs(AdminRead),       Read,  ["consistency"] => read::<admin::invitations::ListInvitations>,
-        gives 200 InvitationList<'static>;
+        gives 200 InvitationList;
     POST   "/admin/v1/cluster/invitations"           ADMIN Needs(AdminMembers),    CertainWrite, [] => write::<admin::invitations::NewInvitation>,
-        may take InviteRequest, gives 201 InvitationCreated<'static>;
+        may take InviteRequest, gives 201 InvitationCreated;
     DELETE "/admin/v1/cluster/invitations/{invitation_id}" ADMIN Needs(AdminMembers), Write, [] => write::<admin::invitations::RevokeInvitation>,
         gives 200 WritePosition, or [UnknownInvitation];
     POST   "/admin/v1/cluster/leader/transfer"       ADMIN Needs(AdminWrite),      ClusterChange, [] => write::<admin::cluster::TransferLead>,
-        may take TransferRequest, gives 200 MembershipChanged<'static>, or [UnknownMember];
+        may take TransferRequest, gives 200 MembershipChanged, or [UnknownMember];
     POST   "/admin/v1/cluster/snapshots"             ADMIN Needs(AdminWrite),      ClusterChange, [] => write::<admin::cluster::BuildSnapshot>,
         may take Nothing, gives 200 SnapshotBuilt;
     GET    "/admin/v1/policy"                        ADMIN Needs(AdminRead),       Read,  ["consistency"] => read::<admin::policy::ShowPolicy>,
-        gives 200 PolicyAnswer<'static>;
+        gives 200 PolicyAnswer<PolicyShape<'static>>;
     GET    "/admin/v1/policy/settings"               ADMIN Needs(AdminRead),       Watch, [] => admin::policy::settings,
         gives 200 SettingList;
     PUT    "/admin/v1/policy"                        ADMIN Needs(AdminWrite),      CertainWrite, [] => write::<admin::policy::ChangePolicy>,
-        takes PolicyRequest, gives 200 PolicyAnswer<'static>, or [VersionMismatch];
+        takes PolicyRequest, gives 200 PolicyAnswer<PolicyShape<'static>>, or [VersionMismatch];
     PATCH  "/admin/v1/policy"                        ADMIN Needs(AdminWrite),      CertainWrite, [] => write::<admin::policy::ChangePolicy>,
-        takes PolicyRequest, gives 200 PolicyAnswer<'static>, or [VersionMismatch];
+        takes PolicyRequest, gives 200 PolicyAnswer<PolicyShape<'static>>, or [VersionMismatch];
     GET    "/admin/v1/keys"                          ADMIN Needs(AdminRead),       Read,  ["consistency"] => read::<admin::keyring::ListSigningKeys>,
         gives 200 KeyringShape;
     POST   "/admin/v1/keys/rotate"                   ADMIN Needs(AdminKeys),       CertainWrite, [] => write::<admin::keyring::SigningKeyRotation>,
@@ -201,15 +201,15 @@ routes! {
     DELETE "/admin/v1/applications/{application}"    ADMIN Needs(AdminWrite),      CertainWrite, [] => write::<admin::applications::ApplicationRemoval>,
         gives 200 WritePosition, or [UnknownApplication];
     GET    "/admin/v1/api-keys"                      ADMIN Needs(AdminRead),       Read,  ["limit" "cursor" "consistency"] => read::<admin::api_keys::ListApiKeys>,
-        gives 200 KeyPage<'static>;
+        gives 200 KeyPage;
     POST   "/admin/v1/api-keys"                      ADMIN Needs(AdminWrite),      CertainWrite, [] => write::<admin::api_keys::ApiKeyCreation>,
-        takes NewKeyRequest, gives 201 ApiKeyShown<'static>;
+        takes NewKeyRequest, gives 201 ApiKeyShown;
     GET    "/admin/v1/api-keys/{key_id}"             ADMIN Needs(AdminRead),       Read,  ["consistency"] => read::<admin::api_keys::ShowApiKey>,
-        gives 200 ApiKeyShown<'static>, or [UnknownApiKey];
+        gives 200 ApiKeyShown, or [UnknownApiKey];
     DELETE "/admin/v1/api-keys/{key_id}"             ADMIN Needs(AdminWrite),      Write, [] => write::<admin::api_keys::ApiKeyRevocation>,
         gives 200 WritePosition, or [UnknownApiKey];
     POST   "/admin/v1/api-keys/{key_id}/rotate"      ADMIN Needs(AdminWrite),      CertainWrite, [] => write::<admin::api_keys::ApiKeyRotation>,
-        may take RotateKeyRequest, gives 200 ApiKeyShown<'static>, or [UnknownApiKey];
+        may take RotateKeyRequest, gives 200 ApiKeyShown, or [UnknownApiKey];
     POST   "/admin/v1/secrets/rewrap"                ADMIN Needs(AdminKeys),       Write, [] => write::<admin::secrets::KeyRewrap>,
         may take Nothing, gives 200 Rewrapped, or [SecretLacking];
     POST   "/admin/v1/secrets/replace"               ADMIN Needs(AdminKeys),       CertainWrite, [] => write::<admin::stolen::ReplaceSecret>,
@@ -231,7 +231,7 @@ routes! {
     GET    "/admin/v1/receipts/{position}"           ADMIN Needs(AdminRead),       Read,  ["consistency"] => admin::receipts::show,
         gives 200 ReceiptShape<'static>, or [UnknownReceipt];
     GET    "/admin/v1/audit"                         ADMIN Needs(AdminRead),       Read,  ["after" "limit" "cursor" "key_name" "consistency"] => read::<admin::audit::ListAudit>,
-        gives 200 AuditPage<'static>;
+        gives 200 AuditPage;
     GET    "/admin/v1/actors"                        ADMIN Needs(AdminRead),       Watch, [] => admin::cluster::actors,
         gives 200 ActorsSeen;
 }

@@ -465,7 +465,8 @@ impl Limits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_base::backup::{AsText, ExportFile, Protection};
+    use curfew_base::as_text::AsText;
+    use curfew_base::backup::{ExportFile, Protection};
     use curfew_core::domain::Position;
 
     const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);

@@ -13,11 +13,13 @@ use super::http::{NodeAnswer, NodeClient, segment};
 use super::show::{self, word};
 use crate::boot::{BootError, ResetRootRequest};
 use crate::config::{Config, ROOT_KEY_FILE, Secret, SecretWriter};
+use curfew_api::types::{
+    ApiKeyShape, ApiKeyShown, KeyPage, NewKeyRequest, RotateKeyRequest, WritePosition,
+};
 use curfew_base::clock::wait;
 use curfew_base::{dice, tokens};
 use curfew_consensus::store::check_owner;
 use curfew_core::domain::ApiKeyId;
-use serde_json::{Map, Value, json};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -48,34 +50,18 @@ fn create(
     args: &CreateKeyArgs,
 ) -> Result<(), CliError> {
     let client = client(target)?;
-    let mut body = Map::from_iter([
-        ("name".to_owned(), json!(args.name)),
-        ("scopes".to_owned(), json!(args.scope)),
-    ]);
-    body.extend(
-        args.application
-            .iter()
-            .map(|application| ("application".to_owned(), json!(application))),
-    );
-    body.extend(
-        args.expires_in
-            .iter()
-            .map(|seconds| ("expires_in_seconds".to_owned(), json!(seconds))),
-    );
-    for (member, is_set) in [
-        ("own_sessions", args.own_sessions),
-        ("new_key_at_login", args.new_key_at_login),
-    ] {
-        if is_set {
-            body.insert(member.to_owned(), json!(true));
-        }
-    }
+    let body = NewKeyRequest {
+        name: args.name.clone(),
+        application: args.application.clone(),
+        scopes: args.scope.clone(),
+        own_sessions: args.own_sessions.then_some(true),
+        new_key_at_login: args.new_key_at_login.then_some(true),
+        expires_in_seconds: args.expires_in,
+        expires_at: None,
+    };
     let place = KeyOutput::prepare(console, args.keep.out.as_deref(), target, true)?;
-    let answer = client.post(PATH, &Value::Object(body)).inspect_err(|error| {
-        let lost = "the API key may exist without a known secret: look for it with `curfew api-keys list`, revoke it, and create another one";
-        note_if_done(console, error, lost);
-    })?;
-    hand_over(console, place, &answer)
+    let lost = "the API key may exist without a known secret: look for it with `curfew api-keys list`, revoke it, and create another one";
+    hand_over(console, place, client.post(PATH, &body), lost)
 }
 
 fn rotate(
@@ -86,18 +72,11 @@ fn rotate(
     let client = client(target)?;
     let place = KeyOutput::prepare(console, args.keep.out.as_deref(), target, false)?;
     let path = format!("{}/rotate", path_of(&client, &args.which)?);
-    let answer = client.post(&path, &json!({"overlap_seconds": args.overlap_seconds})).inspect_err(|error| {
-        let lost = "the API key may have a new secret that nobody knows: if its old secret is refused, rotate the key again";
-        note_if_done(console, error, lost);
-    })?;
-    hand_over(console, place, &answer)
-}
-
-/// After an error: says what is lost if the cluster has made the change.
-fn note_if_done(console: &mut Console<'_>, error: &CliError, lost: &str) {
-    if error.may_be_done() {
-        console.note(lost);
-    }
+    let body = RotateKeyRequest {
+        overlap_seconds: Some(args.overlap_seconds),
+    };
+    let lost = "the API key may have a new secret that nobody knows: if its old secret is refused, rotate the key again";
+    hand_over(console, place, client.post(&path, &body), lost)
 }
 
 fn revoke(console: &mut Console<'_>, target: &TargetArgs, which: &str) -> Result<(), CliError> {
@@ -109,7 +88,7 @@ fn revoke(console: &mut Console<'_>, target: &TargetArgs, which: &str) -> Result
     console.print(&format!(
         "{} is revoked at position {}",
         show::clean(which),
-        word(&answer.json["position"])
+        word(&answer.read::<WritePosition>()?.position)
     ))
 }
 
@@ -122,52 +101,33 @@ fn list(
     if target.json {
         return console.print(&answer.text);
     }
-    let mut table = show::table(&[
-        "id",
-        "name",
-        "application",
-        "scopes",
-        "last used",
-        "expires",
-        "overlap until",
-        "created by",
-    ]);
-    for key in keys_of(&answer) {
-        let columns = [
-            "id",
-            "name",
-            "application",
-            "scopes",
-            "last_used_at",
-            "expires_at",
-            "overlap_until",
-            "created_by",
-        ];
-        table.add_row(columns.map(|column| cell(key, column)));
-    }
-    console.print(&show::text(&table))?;
-    if let Some(cursor) = answer.json["next_cursor"].as_str() {
-        console.note(&format!(
-            "there are more: continue with --cursor {}",
-            show::clean(cursor)
-        ));
-    }
-    Ok(())
+    let page: KeyPage = answer.read()?;
+    let table = show::list(
+        &page.api_keys,
+        &[
+            ("id", |key| word(&key.id)),
+            ("name", |key| word(&key.name)),
+            ("application", |key| word(&key.application)),
+            ("scopes", scopes),
+            ("last used", |key| word(&key.last_used_at)),
+            ("expires", |key| word(&key.expires_at)),
+            ("overlap until", |key| word(&key.overlap_until)),
+            ("created by", |key| word(&key.created_by)),
+        ],
+    );
+    console.print_page(&table, page.next_cursor.as_deref())
 }
 
-/// A member of a key, as a table shows it. The scopes also show what the key is restricted to.
-fn cell(key: &Value, member: &str) -> String {
-    let restrictions = [
-        ("own_sessions", " (own sessions only)"),
-        ("new_key_at_login", " (new key at login)"),
-    ];
-    let shown = restrictions
-        .into_iter()
-        .filter(|(name, _)| member == "scopes" && key[*name] == true)
-        .map(|(_, shown)| shown);
-    std::iter::once(word(&key[member]).as_str())
-        .chain(shown)
-        .collect()
+/// The scopes of a key, and what it is restricted to.
+fn scopes(key: &ApiKeyShape) -> String {
+    let mut text = word(&key.scopes);
+    if key.own_sessions {
+        text.push_str(" (own sessions only)");
+    }
+    if key.new_key_at_login {
+        text.push_str(" (new key at login)");
+    }
+    text
 }
 
 fn page(limit: u64, cursor: Option<&str>) -> String {
@@ -177,10 +137,6 @@ fn page(limit: u64, cursor: Option<&str>) -> String {
     format!("{PATH}?limit={limit}{cursor}")
 }
 
-fn keys_of(answer: &NodeAnswer) -> impl Iterator<Item = &Value> {
-    answer.json["api_keys"].as_array().into_iter().flatten()
-}
-
 /// Returns the path of the key with this id or name.
 fn path_of(client: &NodeClient, which: &str) -> Result<String, CliError> {
     if which.parse::<ApiKeyId>().is_ok() {
@@ -188,14 +144,11 @@ fn path_of(client: &NodeClient, which: &str) -> Result<String, CliError> {
     }
     let mut cursor = None;
     loop {
-        let answer = client.get(&page(1000, cursor.as_deref()))?;
-        if let Some(id) = keys_of(&answer)
-            .find(|key| key["name"] == which)
-            .and_then(|key| key["id"].as_str())
-        {
-            return Ok(format!("{PATH}/{}", segment(id)));
+        let keys: KeyPage = client.get(&page(1000, cursor.as_deref()))?.read()?;
+        if let Some(key) = keys.api_keys.iter().find(|key| key.name == which) {
+            return Ok(format!("{PATH}/{}", key.id.0));
         }
-        cursor = answer.json["next_cursor"].as_str().map(str::to_owned);
+        cursor = keys.next_cursor;
         if cursor.is_none() {
             return Err(CliError::Refused(format!(
                 "no API key has the id or the name {}",
@@ -254,16 +207,23 @@ impl KeyOutput {
     }
 }
 
-/// Sends the key of the response to its destination.
+/// Sends the key of the response to its destination. `lost` says what to do if the cluster may have
+/// made a key that has not arrived.
 fn hand_over(
     console: &mut Console<'_>,
     place: KeyOutput,
-    answer: &NodeAnswer,
+    answer: Result<NodeAnswer, CliError>,
+    lost: &str,
 ) -> Result<(), CliError> {
-    let key = answer.json["key"]
-        .as_str()
-        .ok_or_else(|| CliError::Failed("the response has no API key".to_owned()))?;
-    let mut facts = facts_of(&answer.json["api_key"]);
+    let read = answer.and_then(|answer| Ok((answer.read::<ApiKeyShown>()?, answer)));
+    let (shown, answer) = read.inspect_err(|error| {
+        if error.may_be_done() {
+            console.note(lost);
+        }
+    })?;
+    let key = shown.key.as_deref();
+    let key = key.ok_or_else(|| CliError::Failed("the response has no API key".to_owned()))?;
+    let facts = |place| facts(&shown.api_key, place);
     let sent = match place {
         KeyOutput::Json => {
             return console
@@ -271,17 +231,14 @@ fn hand_over(
                 .map_err(|error| show_anyway(console, key, &error));
         }
         KeyOutput::Reader => {
-            console.note(show::text(&show::facts(facts)).trim_end());
+            console.note(facts(None).trim_end());
             return console
                 .print(key)
                 .map_err(|error| show_anyway(console, key, &error));
         }
-        KeyOutput::Terminal => {
-            facts.push(("key", word(&answer.json["key"])));
-            console
-                .print(&show::text(&show::facts(facts)))
-                .map_err(|error| show_anyway(console, key, &error))
-        }
+        KeyOutput::Terminal => console
+            .print(&facts(Some(word(&key))))
+            .map_err(|error| show_anyway(console, key, &error)),
         KeyOutput::File(path, file) => {
             let failed = |error| {
                 show_anyway(
@@ -291,8 +248,7 @@ fn hand_over(
                 )
             };
             file.write(&Secret::new(key.to_owned())).map_err(failed)?;
-            facts.push(("key", format!("in {}", path.display())));
-            console.print(&show::text(&show::facts(facts)))
+            console.print(&facts(Some(format!("in {}", path.display()))))
         }
     };
     sent?;
@@ -310,20 +266,17 @@ fn show_anyway(console: &mut Console<'_>, key: &str, why: &dyn Display) -> CliEr
     ))
 }
 
-fn facts_of(key: &Value) -> Vec<(&'static str, String)> {
-    let columns = [
-        ("API key", "id"),
-        ("name", "name"),
-        ("application", "application"),
-        ("scopes", "scopes"),
-        ("expires", "expires_at"),
-        ("old key until", "overlap_until"),
-    ];
-    columns
-        .into_iter()
-        .filter(|(_, member)| !key[*member].is_null())
-        .map(|(name, member)| (name, cell(key, member)))
-        .collect()
+/// Describes a new key. `secret` is the secret, or the place where it is.
+fn facts(key: &ApiKeyShape, secret: Option<String>) -> String {
+    show::present([
+        ("API key", Some(word(&key.id))),
+        ("name", Some(word(&key.name))),
+        ("application", Some(word(&key.application))),
+        ("scopes", Some(scopes(key))),
+        ("expires", key.expires_at.as_ref().map(word)),
+        ("old key until", key.overlap_until.as_ref().map(word)),
+        ("key", secret),
+    ])
 }
 
 /// How long the command waits for the running node, before it says that the new key is not in force

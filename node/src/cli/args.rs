@@ -3,8 +3,11 @@
 
 use super::bench::BenchArgs;
 use crate::config::{Flags, Interval};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args as ClapArgs, Parser, Subcommand};
 use clap_complete::Shell;
+use curfew_api::types::ConfirmLevel;
+use curfew_core::domain::Moment;
 use curfew_core::state::INVITATION_USES_MAX;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -617,8 +620,13 @@ pub(super) struct ConfirmArgs {
     /// When to return: quorum when the revocation is durable, everywhere when no node and no
     /// verifier accepts the session or key any more, after max_staleness at the latest [default:
     /// quorum]
-    #[arg(long, value_name = "HOW", value_parser = ["quorum", "everywhere"])]
-    pub(super) confirm: Option<String>,
+    #[arg(long, value_name = "HOW", value_parser = confirm_level())]
+    pub(super) confirm: Option<ConfirmLevel>,
+}
+
+fn confirm_level() -> impl TypedValueParser<Value = ConfirmLevel> {
+    PossibleValuesParser::new(["quorum", "everywhere"])
+        .try_map(|name| serde_json::from_value(name.into()))
 }
 
 /// The sessions to end.
@@ -637,7 +645,7 @@ pub(super) struct WhichArgs {
     /// Only sessions that started before this time (RFC 3339); without --user, those of all users,
     /// which also needs the scope admin:write
     #[arg(long, value_name = "MOMENT", conflicts_with_all = ["token_file", "jwt_file"])]
-    pub(super) issued_before: Option<String>,
+    pub(super) issued_before: Option<Moment>,
     /// The session whose token is in this file; - reads standard input
     #[arg(long, value_name = "FILE", conflicts_with = "jwt_file")]
     pub(super) token_file: Option<PathBuf>,

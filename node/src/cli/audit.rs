@@ -6,10 +6,12 @@
 use super::Console;
 use super::args::{AuditArgs, AuditVerb, TargetArgs};
 use super::error::CliError;
-use super::http::{NodeAnswer, NodeClient, segment};
+use super::http::{NodeClient, segment, unreadable};
 use super::show::{self, clean, word};
+use curfew_api::types::{AuditLink, AuditPage, AuditShape, ChainEnd};
 use curfew_api::{canonical, read_value};
 use curfew_core::domain::AuditHash;
+use serde::Deserialize as _;
 use serde_json::{Map, Value, json};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
@@ -37,6 +39,9 @@ fn client(target: &TargetArgs) -> Result<NodeClient, CliError> {
     Ok(NodeClient::new(target.admin()?, target.api_key()?))
 }
 
+/// An entry with all members that were sent, also those of a later release: its hash covers them.
+type Entry = Map<String, Value>;
+
 /// Reads the log after an index, one page after the other.
 struct AuditPages<'a> {
     client: &'a NodeClient,
@@ -61,25 +66,18 @@ impl<'a> AuditPages<'a> {
 }
 
 impl Iterator for AuditPages<'_> {
-    type Item = Result<NodeAnswer, CliError>;
+    type Item = Result<AuditPage<Entry>, CliError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let query = self.next.take()?;
         let answer = self.client.get(&format!("{PATH}?{query}"));
-        if let Ok(answer) = &answer {
-            self.next = answer.json["next_cursor"]
-                .as_str()
-                .map(|cursor| format!("cursor={}{}", segment(cursor), self.more));
+        let page: Self::Item = answer.and_then(|answer| answer.read());
+        if let Ok(page) = &page {
+            let cursor = page.next_cursor.as_deref().map(segment);
+            self.next = cursor.map(|cursor| format!("cursor={cursor}{}", self.more));
         }
-        Some(answer)
+        Some(page)
     }
-}
-
-fn entries_of(answer: &NodeAnswer) -> &[Value] {
-    answer.json["entries"]
-        .as_array()
-        .map(Vec::as_slice)
-        .unwrap_or_default()
 }
 
 /// Lists the newest entries, or those after an index.
@@ -94,14 +92,14 @@ fn list(
     let from = match (after, key_name) {
         (Some(after), _) => after,
         (None, Some(_)) => 0,
-        (None, None) => client.get(&format!("{PATH}?limit=1"))?.json["head"]["index"]
-            .as_u64()
-            .unwrap_or(0)
-            .saturating_sub(limit),
+        (None, None) => {
+            let page: AuditPage<Entry> = client.get(&format!("{PATH}?limit=1"))?.read()?;
+            page.head.index.saturating_sub(limit)
+        }
     };
     let (keep, mut entries) = (usize::try_from(limit).unwrap_or(usize::MAX), Vec::new());
-    for answer in AuditPages::after(&client, from, PAGE, key_name) {
-        entries.extend_from_slice(entries_of(&answer?));
+    for page in AuditPages::after(&client, from, PAGE, key_name) {
+        entries.extend(page?.entries);
         if after.is_some() && entries.len() >= keep {
             entries.truncate(keep);
             break;
@@ -111,54 +109,42 @@ fn list(
     if target.json {
         return console.print(&json!({ "entries": entries }).to_string());
     }
-    let mut table = show::table(&[
-        "index", "at", "key", "client", "call", "target", "reason", "status", "count", "request",
-    ]);
-    for entry in &entries {
-        let of = |name: &str| word(&entry[name]);
-        let status = [
-            of("status"),
-            entry["code"].as_str().map(clean).unwrap_or_default(),
-        ]
-        .join(" ");
-        let call = format!("{} {}", of("method"), of("path"));
-        table.add_row([
-            of("index"),
-            of("at"),
-            of("key_name"),
-            of("client"),
-            call,
-            of("target"),
-            of("reason"),
-            status.trim_end().to_owned(),
-            of("count"),
-            of("request_id"),
-        ]);
-    }
-    console.print(&show::text(&table))
+    let entries: Result<Vec<_>, _> = entries.iter().map(AuditShape::deserialize).collect();
+    console.print(&show::list(
+        &entries.map_err(unreadable)?,
+        &[
+            ("index", |it| word(&it.link.index)),
+            ("at", |it| word(&it.at)),
+            ("key", |it| word(&it.key_name)),
+            ("client", |it| word(&it.client)),
+            ("call", |it| clean(&format!("{} {}", it.method, it.path))),
+            ("target", |it| word(&it.target)),
+            ("reason", |it| word(&it.reason)),
+            ("status", |it| match &it.code {
+                Some(code) => format!("{} {}", it.status, clean(code)),
+                None => word(&it.status),
+            }),
+            ("count", |it| word(&it.count)),
+            ("request", |it| word(&it.request_id)),
+        ],
+    ))
 }
 
 /// Prints the entries after an index as JSON, one on a line.
 fn export(console: &mut Console<'_>, client: &NodeClient, after: u64) -> Result<(), CliError> {
     let mut next = after;
-    for answer in AuditPages::after(client, after, PAGE, None) {
-        let answer = answer?;
-        let deleted = ChainLink::from_json(&answer.json["deleted"])?.index;
+    for page in AuditPages::after(client, after, PAGE, None) {
+        let page = page?;
+        let deleted = page.deleted.index;
         if deleted > next {
             console.note(&format!(
                 "the cluster has deleted the entries {} to {deleted}, so they are missing here",
                 next + 1
             ));
         }
-        next = entries_of(&answer)
-            .last()
-            .and_then(|entry| entry["index"].as_u64())
-            .unwrap_or(next.max(deleted));
-        let lines: Vec<String> = entries_of(&answer)
-            .iter()
-            .filter_map(Value::as_object)
-            .map(canonical)
-            .collect();
+        let last = page.entries.last().map(link_of).transpose()?;
+        next = last.map_or(next.max(deleted), |last| last.index);
+        let lines: Vec<String> = page.entries.iter().map(canonical).collect();
         if !lines.is_empty() {
             console.print(&lines.join("\n"))?;
         }
@@ -166,64 +152,45 @@ fn export(console: &mut Console<'_>, client: &NodeClient, after: u64) -> Result<
     Ok(())
 }
 
-/// The place and the hash of an entry.
-#[derive(Clone, PartialEq, Eq, Debug)]
-struct ChainLink {
-    index: u64,
-    hash: String,
+fn link_of(entry: &Entry) -> Result<AuditLink, CliError> {
+    AuditLink::deserialize(entry).map_err(|_| {
+        CliError::Refused(
+            "an entry lacks its index, its hash or the hash of the entry before".to_owned(),
+        )
+    })
 }
 
-impl ChainLink {
-    /// Reads an end of the chain from a response.
-    fn from_json(value: &Value) -> Result<Self, CliError> {
-        let link = value["index"].as_u64().zip(value["hash"].as_str());
-        let (index, hash) = link.ok_or_else(|| {
-            CliError::Failed("the response does not name the head of the audit log".to_owned())
-        })?;
-        Ok(Self {
-            index,
-            hash: hash.to_owned(),
-        })
+/// Checks the hash of an entry, and its link to the entry before, if that entry is known. Returns
+/// the new end of the chain.
+fn append(before: Option<&ChainEnd>, mut entry: Entry) -> Result<ChainEnd, CliError> {
+    let AuditLink {
+        index,
+        previous,
+        hash,
+    } = link_of(&entry)?;
+    if let Some(next) = before.map(|before| before.index.saturating_add(1))
+        && index != next
+    {
+        let missing = format!("entry {next} is missing: entry {index} stands in its place");
+        return Err(CliError::Refused(missing));
     }
-
-    /// Checks the hash of an entry, and its link to the entry before, if that entry is known.
-    fn next(before: Option<&Self>, entry: Map<String, Value>) -> Result<Self, CliError> {
-        let mut entry = entry;
-        let hash = entry.remove("hash");
-        let place = entry
-            .get("index")
-            .and_then(Value::as_u64)
-            .zip(entry.get("previous").and_then(Value::as_str));
-        let (index, previous) = place.ok_or_else(|| {
-            CliError::Refused("an entry has no index or no hash of the entry before".to_owned())
-        })?;
-        if let Some(Self { index: last, .. }) = before
-            && index != last + 1
-        {
-            let missing = format!(
-                "entry {} is missing: entry {index} stands in its place",
-                last + 1
-            );
-            return Err(CliError::Refused(missing));
-        }
-        let real = AuditHash::from_text(&canonical(&entry)).to_string();
-        if hash.as_ref().and_then(Value::as_str) != Some(&real) {
-            return Err(CliError::Refused(format!(
-                "entry {index} was altered: its hash does not match"
-            )));
-        }
-        // An entry whose hash was calculated again is still found by the entry after it.
-        match before {
-            Some(before) if before.hash != previous => Err(CliError::Refused(format!(
-                "entry {} was altered: entry {index} has another hash of it",
-                before.index
-            ))),
-            _ => Ok(Self { index, hash: real }),
-        }
+    entry.remove("hash");
+    if hash != AuditHash::from_text(&canonical(&entry)).to_string() {
+        return Err(CliError::Refused(format!(
+            "entry {index} was altered: its hash does not match"
+        )));
+    }
+    // An entry whose hash was calculated again is still found by the entry after it.
+    match before {
+        Some(before) if before.hash != previous => Err(CliError::Refused(format!(
+            "entry {} was altered: entry {index} has another hash of it",
+            before.index
+        ))),
+        _ => Ok(ChainEnd { index, hash }),
     }
 }
 
-fn object(entry: Value) -> Result<Map<String, Value>, CliError> {
+fn object(entry: Value) -> Result<Entry, CliError> {
     match entry {
         Value::Object(members) => Ok(members),
         _ => Err(CliError::Refused(
@@ -238,21 +205,21 @@ fn verify_cluster(
     client: &NodeClient,
     json: bool,
 ) -> Result<(), CliError> {
-    let (mut first, mut last) = (None, None::<ChainLink>);
+    let (mut first, mut last) = (None, None::<ChainEnd>);
     let mut head = None;
-    for answer in AuditPages::after(client, 0, PAGE, None) {
-        let answer = answer?;
-        let deleted = ChainLink::from_json(&answer.json["deleted"])?;
+    for page in AuditPages::after(client, 0, PAGE, None) {
+        let page = page?;
+        let deleted = page.deleted;
         // The cluster may delete old entries while this command reads.
         if last.as_ref().is_none_or(|last| last.index < deleted.index) {
             last = Some(deleted);
         }
-        for entry in entries_of(&answer) {
-            let link = ChainLink::next(last.as_ref(), object(entry.clone())?)?;
+        for entry in page.entries {
+            let link = append(last.as_ref(), entry)?;
             first.get_or_insert(link.index);
             last = Some(link);
         }
-        head = Some(ChainLink::from_json(&answer.json["head"])?);
+        head = Some(page.head);
     }
     match (last, head) {
         (Some(last), Some(head)) if last.index < head.index => Err(CliError::Refused(format!(
@@ -275,7 +242,7 @@ fn intact(
     console: &mut Console<'_>,
     json: bool,
     first: Option<u64>,
-    last: &ChainLink,
+    last: &ChainEnd,
 ) -> Result<(), CliError> {
     if json {
         return console
@@ -330,12 +297,12 @@ fn in_file(file: &Path, error: CliError) -> CliError {
     }
 }
 
-fn read_links(from: impl Read) -> Result<Vec<ChainLink>, CliError> {
-    let beginning = ChainLink {
+fn read_links(from: impl Read) -> Result<Vec<ChainEnd>, CliError> {
+    let beginning = ChainEnd {
         index: 0,
         hash: AuditHash::default().to_string(),
     };
-    let mut links: Vec<ChainLink> = Vec::new();
+    let mut links: Vec<ChainEnd> = Vec::new();
     for (line, text) in (1..).zip(BufReader::new(from).lines()) {
         let text =
             text.map_err(|error| CliError::Failed(format!("line {line} cannot be read: {error}")))?;
@@ -347,9 +314,9 @@ fn read_links(from: impl Read) -> Result<Vec<ChainLink>, CliError> {
             CliError::Refused(format!("line {line} was altered, it is not JSON: {error}"))
         })?;
         let entry = object(entry)?;
-        let is_first_of_all = entry.get("index").and_then(Value::as_u64) == Some(1);
+        let is_first_of_all = link_of(&entry)?.index == 1;
         let before = links.last().or(is_first_of_all.then_some(&beginning));
-        links.push(ChainLink::next(before, entry)?);
+        links.push(append(before, entry)?);
     }
     Ok(links)
 }
@@ -358,27 +325,24 @@ fn read_links(from: impl Read) -> Result<Vec<ChainLink>, CliError> {
 /// or the first difference.
 fn compare(
     client: &NodeClient,
-    links: &[ChainLink],
+    links: &[ChainEnd],
 ) -> Result<Result<&'static str, String>, CliError> {
     let (Some(first), Some(last)) = (links.first(), links.last()) else {
         return Ok(Ok("there is nothing to compare"));
     };
     let in_file = |index: u64| links.get(usize::try_from(index.checked_sub(first.index)?).ok()?);
     let mut is_compared = false;
-    for answer in AuditPages::after(client, first.index.saturating_sub(1), PAGE, None) {
-        let answer = answer?;
-        let head = ChainLink::from_json(&answer.json["head"])?;
-        let end = head.index;
-        let ends = [ChainLink::from_json(&answer.json["deleted"])?, head];
-        let entries = entries_of(&answer)
-            .iter()
-            .map(ChainLink::from_json)
-            .collect::<Result<Vec<_>, _>>()?;
-        for real in ends
-            .iter()
-            .take(1)
+    for page in AuditPages::after(client, first.index.saturating_sub(1), PAGE, None) {
+        let page = page?;
+        let end = page.head.index;
+        let entries = page.entries.iter().map(|entry| {
+            link_of(entry).map(|AuditLink { index, hash, .. }| ChainEnd { index, hash })
+        });
+        let entries = entries.collect::<Result<Vec<_>, _>>()?;
+        for real in [&page.deleted]
+            .into_iter()
             .chain(&entries)
-            .chain(ends.iter().skip(1))
+            .chain([&page.head])
         {
             if let Some(link) = in_file(real.index) {
                 if link != real {

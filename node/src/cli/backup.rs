@@ -11,6 +11,7 @@ use super::target::read_text;
 use crate::boot::{BackupFiles, BootError, count_encrypted, read_backup};
 use crate::bucket::is_s3;
 use crate::config::Config;
+use curfew_api::types::{BackupRequest, StoredRequest};
 use curfew_base::backup::{self, Backup, BackupError, BackupHeader, Protection};
 use curfew_base::rewrap::EncryptedCount;
 use curfew_base::secret::hex;
@@ -54,10 +55,7 @@ fn make(console: &mut Console<'_>, args: &BackupArgs) -> Result<(), CliError> {
     }
     let key = args.target.api_key()?;
     let client = NodeClient::for_download(args.target.admin()?, key.clone());
-    let body = match new_passphrase(console, args)? {
-        Some(passphrase) => json!({ "passphrase": passphrase }),
-        None => json!({}),
-    };
+    let passphrase = new_passphrase(console, args)?;
     let failed = |error: io::Error| {
         CliError::Failed(format!("{} cannot be written: {error}", out.display()))
     };
@@ -66,7 +64,7 @@ fn make(console: &mut Console<'_>, args: &BackupArgs) -> Result<(), CliError> {
     let (from, counts_when_stored) = client.download(
         "/admin/v1/backup",
         ("Curfew-Backup-Counts", "when-stored"),
-        &body,
+        &BackupRequest { passphrase },
     )?;
     let header = backup::copy(from, &mut new, progress()).map_err(|error| {
         let advice = "no backup was made";
@@ -83,10 +81,8 @@ fn make(console: &mut Console<'_>, args: &BackupArgs) -> Result<(), CliError> {
     new.finish().map_err(failed)?;
     if counts_when_stored {
         let client = NodeClient::new(args.target.admin()?, key);
-        if let Err(error) = client.post(
-            "/admin/v1/backup/stored",
-            &json!({ "position": header.position().to_string() }),
-        ) {
+        let position = header.position().to_string();
+        if let Err(error) = client.post("/admin/v1/backup/stored", &StoredRequest { position }) {
             console.note(&format!("warning: the backup is stored, but the node does not count it, so an alert may say that there is none: {error}"));
         }
     }

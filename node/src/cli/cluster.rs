@@ -1,13 +1,16 @@
 //! `curfew cluster status|invite|invitations|add|admit|promote|demote|replace|remove|transfer`.
 
-use super::args::{AddArgs, ClusterArgs, ClusterVerb, InvitationsVerb, InviteArgs};
+use super::args::{ClusterArgs, ClusterVerb, InvitationsVerb, InviteArgs};
 use super::error::{CliError, ErrorFormat};
-use super::http::{NodeAnswer, NodeClient, segment};
+use super::http::{NodeClient, segment};
 use super::show::{self, word};
 use super::{Console, ask};
+use curfew_api::types::{
+    ClusterShape, InvitationCreated, InvitationList, InviteRequest, MembershipChanged,
+    NewMemberRequest, Nothing, ReplaceRequest, TransferRequest, WritePosition,
+};
 use curfew_base::clock::{Clock, wait};
 use curfew_core::domain::Moment;
-use serde_json::{Map, Value, json};
 use std::time::Duration;
 
 const STATUS: &str = "/admin/v1/cluster";
@@ -28,12 +31,7 @@ pub(super) fn run(console: &mut Console<'_>, args: ClusterArgs) -> Result<(), Cl
     let client = NodeClient::new(args.target.admin()?, args.target.api_key()?);
     let changed = match args.verb {
         ClusterVerb::Status { .. } => {
-            let answer = client.get(STATUS)?;
-            return console.print(&if args.target.json {
-                answer.text
-            } else {
-                status(&answer.json)
-            });
+            return console.print(&status(&client, args.target.json)?);
         }
         ClusterVerb::Invite(args_of) => {
             return invite(console, &client, &args_of, args.target.json);
@@ -41,15 +39,23 @@ pub(super) fn run(console: &mut Console<'_>, args: ClusterArgs) -> Result<(), Cl
         ClusterVerb::Invitations { verb } => {
             return invitations(console, &client, verb, args.target.json);
         }
-        ClusterVerb::Add(new) => add(&client, new)?,
+        ClusterVerb::Add(new) => {
+            let body = NewMemberRequest {
+                node_id: new.node_id,
+                peer: new.peer,
+                api: new.api,
+                store_uuid: new.store_uuid,
+            };
+            client.post(MEMBERS, &body)?
+        }
         ClusterVerb::Admit { node_id } => {
-            client.post(&format!("{MEMBERS}/{node_id}/admit"), &json!({}))?
+            client.post(&format!("{MEMBERS}/{node_id}/admit"), &Nothing {})?
         }
         ClusterVerb::Promote { node_id } => {
-            client.post(&format!("{MEMBERS}/{node_id}/promote"), &json!({}))?
+            client.post(&format!("{MEMBERS}/{node_id}/promote"), &Nothing {})?
         }
         ClusterVerb::Demote { node_id } => {
-            client.post(&format!("{MEMBERS}/{node_id}/demote"), &json!({}))?
+            client.post(&format!("{MEMBERS}/{node_id}/demote"), &Nothing {})?
         }
         ClusterVerb::Replace {
             old_id,
@@ -59,7 +65,7 @@ pub(super) fn run(console: &mut Console<'_>, args: ClusterArgs) -> Result<(), Cl
             confirm_removal(console, old_id, yes)?;
             client.post(
                 &format!("{MEMBERS}/{old_id}/replace"),
-                &json!({ "by": new_id }),
+                &ReplaceRequest { by: new_id },
             )?
         }
         ClusterVerb::Remove { node_id, yes } => {
@@ -67,7 +73,7 @@ pub(super) fn run(console: &mut Console<'_>, args: ClusterArgs) -> Result<(), Cl
             client.delete(&format!("{MEMBERS}/{node_id}"))?
         }
         ClusterVerb::Transfer { node_id } => {
-            let body = node_id.map_or_else(|| json!({}), |id| json!({ "node_id": id }));
+            let body = TransferRequest { node_id };
             client.post("/admin/v1/cluster/leader/transfer", &body)?
         }
     };
@@ -75,13 +81,11 @@ pub(super) fn run(console: &mut Console<'_>, args: ClusterArgs) -> Result<(), Cl
         return console.print(&changed.text);
     }
     // The change is done. If the status request fails now, the command still succeeds.
-    if let Ok(status) = client.get(STATUS) {
-        console.print(&members(&status.json))?;
+    if let Ok(status) = client.get(STATUS).and_then(|answer| answer.read()) {
+        console.print(&members(&status))?;
     }
-    console.note(&format!(
-        "done at position {}",
-        word(&changed.json["position"])
-    ));
+    let changed: MembershipChanged = changed.read()?;
+    console.note(&format!("done at position {}", word(&changed.position)));
     Ok(())
 }
 
@@ -94,15 +98,13 @@ fn watch(console: &mut Console<'_>, client: &NodeClient, json: bool) -> Result<(
     }
     let mut gap = "";
     loop {
-        let answer = client.get(STATUS);
+        let answer = status(client, json);
         let now = Moment(Clock::system().wall_ms());
         match answer {
-            Ok(answer) if json => console.print(&answer.text)?,
-            Ok(answer) if in_place => {
-                console.print(&over_the_last(&format!("{now}\n{}", status(&answer.json))))?
-            }
-            Ok(answer) => {
-                console.print(&format!("{gap}{now}\n{}", status(&answer.json)))?;
+            Ok(text) if json => console.print(&text)?,
+            Ok(text) if in_place => console.print(&over_the_last(&format!("{now}\n{text}")))?,
+            Ok(text) => {
+                console.print(&format!("{gap}{now}\n{text}"))?;
                 gap = "\n";
             }
             Err(error) if in_place => {
@@ -133,94 +135,55 @@ fn confirm_removal(console: &mut Console<'_>, node_id: u64, yes: bool) -> Result
     )
 }
 
-fn add(client: &NodeClient, new: AddArgs) -> Result<NodeAnswer, CliError> {
-    let AddArgs {
-        node_id,
-        peer,
-        api,
-        store_uuid,
-    } = new;
-    let mut body = Map::from_iter([
-        ("node_id".to_owned(), json!(node_id)),
-        ("peer".to_owned(), json!(peer)),
-        ("api".to_owned(), json!(api)),
-    ]);
-    body.extend(store_uuid.map(|uuid| ("store_uuid".to_owned(), json!(uuid))));
-    client.post(MEMBERS, &Value::Object(body))
+fn status(client: &NodeClient, json: bool) -> Result<String, CliError> {
+    let answer = client.get(STATUS)?;
+    if json {
+        return Ok(answer.text);
+    }
+    let status = answer.read()?;
+    Ok(format!("{}\n{}", headline(&status), members(&status)))
 }
 
-fn status(status: &Value) -> String {
-    format!("{}\n{}", headline(status), members(status))
-}
-
-fn headline(status: &Value) -> String {
-    let node = &status["node"];
-    let freshness = match (&node["fresh"], &node["staleness_ms"]) {
-        (Value::Bool(true), staleness) => format!("fresh, {} ms", word(staleness)),
-        _ => "not fresh".to_owned(),
+fn headline(status: &ClusterShape) -> String {
+    let node = &status.node;
+    let freshness = if node.fresh {
+        format!("fresh, {} ms", word(&node.staleness_ms))
+    } else {
+        "not fresh".to_owned()
     };
-    let leader = match &status["leader"] {
-        Value::Null => "none".to_owned(),
-        leader => format!(
-            "node {} at {}",
-            word(&leader["node_id"]),
-            word(&leader["api"])
-        ),
+    let leader = match &status.leader {
+        None => "none".to_owned(),
+        Some(leader) => format!("node {} at {}", leader.node_id, word(&leader.api)),
     };
+    let asked = format!("{} ({}, {freshness})", status.node_id, word(&node.role));
+    let (applied, committed) = (word(&node.applied_index), word(&node.committed_index));
     let mut facts = vec![
-        ("cluster", word(&status["cluster_id"])),
-        ("position", word(&status["position"])),
+        ("cluster", word(&status.cluster_id)),
+        ("position", word(&status.position)),
         ("leader", leader),
-        ("term", word(&status["term"])),
+        ("term", word(&status.term)),
         ("may fail", may_fail(status)),
-        (
-            "asked node",
-            format!(
-                "{} ({}, {freshness})",
-                word(&status["node_id"]),
-                word(&node["role"])
-            ),
-        ),
-        (
-            "applied index",
-            format!(
-                "{} of {}",
-                word(&node["applied_index"]),
-                word(&node["committed_index"])
-            ),
-        ),
-        ("version", word(&node["version"])),
+        ("asked node", asked),
+        ("applied index", format!("{applied} of {committed}")),
+        ("version", word(&node.version)),
     ];
-    let older: Vec<String> = (status["earlier_releases"].as_array().into_iter().flatten())
-        .map(word)
-        .collect();
-    if !older.is_empty() {
+    if !status.earlier_releases.is_empty() {
+        let older = word(&status.earlier_releases);
         let advice = "upgrade them: the cluster uses new features when all members know them";
-        facts.push((
-            "earlier release",
-            format!("node {}; {advice}", older.join(", ")),
-        ));
+        facts.push(("earlier release", format!("node {older}; {advice}")));
     }
     show::text(&show::facts(facts))
 }
 
 /// How many more machines may fail, and what to do if it is none.
-fn may_fail(status: &Value) -> String {
-    let Some(tolerance) = status["failure_tolerance"].as_u64() else {
+fn may_fail(status: &ClusterShape) -> String {
+    let Some(tolerance) = status.failure_tolerance else {
         return "unknown".to_owned();
     };
-    let voters = || {
-        status["members"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter(|member| member["voter"] == true)
-    };
+    let voters = || status.members.iter().filter(|member| member.voter);
     let of_voters = format!("{tolerance} of {} voters", voters().count());
-    match voters()
-        .find(|member| member["reachable"] == false)
-        .map(|member| word(&member["node_id"]))
-    {
+    let silent = voters().find(|member| member.reachable == Some(false));
+    match silent.map(|member| member.node_id) {
         Some(id) => format!(
             "{of_voters}, because node {id} does not answer: start it. If it is lost, run `curfew cluster remove {id}`"
         ),
@@ -228,35 +191,22 @@ fn may_fail(status: &Value) -> String {
     }
 }
 
-fn members(status: &Value) -> String {
-    let mut table = show::table(&[
-        "node",
-        "role",
-        "voter",
-        "api",
-        "peer",
-        "reachable",
-        "matched",
-        "lag ms",
-        "clock ms",
-        "version",
-    ]);
-    for member in status["members"].as_array().into_iter().flatten() {
-        let keys = [
-            "node_id",
-            "role",
-            "voter",
-            "api",
-            "peer",
-            "reachable",
-            "matched_index",
-            "lag_ms",
-            "clock_offset_ms",
-            "version",
-        ];
-        table.add_row(keys.map(|key| word(&member[key])));
-    }
-    show::text(&table)
+fn members(status: &ClusterShape) -> String {
+    show::list(
+        &status.members,
+        &[
+            ("node", |it| word(&it.node_id)),
+            ("role", |it| word(&it.role)),
+            ("voter", |it| word(&it.voter)),
+            ("api", |it| word(&it.api)),
+            ("peer", |it| word(&it.peer)),
+            ("reachable", |it| word(&it.reachable)),
+            ("matched", |it| word(&it.matched_index)),
+            ("lag ms", |it| word(&it.lag_ms)),
+            ("clock ms", |it| word(&it.clock_offset_ms)),
+            ("version", |it| word(&it.version)),
+        ],
+    )
 }
 
 const INVITATIONS: &str = "/admin/v1/cluster/invitations";
@@ -269,20 +219,15 @@ fn invite(
     args: &InviteArgs,
     as_json: bool,
 ) -> Result<(), CliError> {
-    let mut body = Map::from_iter([("uses".to_owned(), json!(args.uses))]);
-    body.extend(
-        args.expires_in
-            .iter()
-            .map(|seconds| ("expires_in_seconds".to_owned(), json!(seconds))),
-    );
-    let answer = client.post(INVITATIONS, &Value::Object(body))?;
+    let body = InviteRequest {
+        uses: Some(args.uses),
+        expires_in_seconds: args.expires_in,
+    };
+    let answer = client.post(INVITATIONS, &body)?;
     if as_json {
         return console.print(&answer.text);
     }
-    let code = answer.json["code"]
-        .as_str()
-        .ok_or_else(|| CliError::Failed("the response has no invitation".to_owned()))?;
-    let invitation = &answer.json["invitation"];
+    let created: InvitationCreated = answer.read()?;
     let count = if args.uses == 1 {
         "one node".to_owned()
     } else {
@@ -290,16 +235,10 @@ fn invite(
     };
     console.note(&format!(
         "This invitation lets {count} join until {}. Run `curfew join` on the new machine, and paste the invitation:\n",
-        word(&invitation["expires_at"])
+        created.invitation.expires_at.0
     ));
-    console.print(code)?;
-    let addresses: Vec<&str> = answer.json["addresses"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(Value::as_str)
-        .collect();
-    if addresses.iter().all(|address| {
+    console.print(&created.code)?;
+    if created.addresses.iter().all(|address| {
         address.starts_with("127.")
             || address.starts_with("[::1]")
             || address.starts_with("localhost:")
@@ -307,7 +246,7 @@ fn invite(
         console.note(&format!(
             "\nwarning: other machines cannot use this invitation, because they cannot reach {}. Restart this node with \
              `curfew serve --advertise ADDRESS`, and create a new invitation",
-            addresses.join(", ")
+            word(&created.addresses)
         ));
     }
     Ok(())
@@ -326,7 +265,7 @@ fn invitations(
             let said = format!(
                 "{} is revoked at position {}",
                 show::clean(&invitation_id),
-                word(&answer.json["position"])
+                word(&answer.read::<WritePosition>()?.position)
             );
             console.print(if as_json { &answer.text } else { &said })
         }
@@ -342,20 +281,15 @@ fn list_invitations(
     if as_json {
         return console.print(&answer.text);
     }
-    let mut table = show::table(&["id", "status", "used", "expires", "created by"]);
-    for invitation in answer.json["invitations"].as_array().into_iter().flatten() {
-        let used = format!(
-            "{} of {}",
-            word(&invitation["used"]),
-            word(&invitation["uses"])
-        );
-        table.add_row([
-            word(&invitation["id"]),
-            word(&invitation["status"]),
-            used,
-            word(&invitation["expires_at"]),
-            word(&invitation["created_by"]),
-        ]);
-    }
-    console.print(&show::text(&table))
+    let InvitationList { invitations } = answer.read()?;
+    console.print(&show::list(
+        &invitations,
+        &[
+            ("id", |it| word(&it.id)),
+            ("status", |it| word(&it.status)),
+            ("used", |it| format!("{} of {}", it.used, it.uses)),
+            ("expires", |it| word(&it.expires_at)),
+            ("created by", |it| word(&it.created_by)),
+        ],
+    ))
 }

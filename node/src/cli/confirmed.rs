@@ -4,79 +4,57 @@
 use super::Console;
 use super::error::CliError;
 use super::show::{clean, word};
-use serde_json::Value;
+use curfew_api::types::{Confirmation, Unbounded, WaitedFor};
 
 /// Prints the `confirmed` member of a response, if there is one.
-pub(super) fn show(console: &mut Console<'_>, answer: &Value) -> Result<(), CliError> {
-    let Some(confirmed) = answer
-        .get("confirmed")
-        .filter(|confirmed| confirmed.is_object())
-    else {
+pub(super) fn show(
+    console: &mut Console<'_>,
+    confirmed: Option<&Confirmation>,
+) -> Result<(), CliError> {
+    let Some(confirmed) = confirmed else {
         return Ok(());
     };
     console.print(&headline(confirmed))?;
-    let list = |name: &str| confirmed[name].as_array().cloned().unwrap_or_default();
-    for one in list("waited_for") {
-        console.print(&waited_for(&one))?;
+    for one in &confirmed.waited_for {
+        console.print(&waited_for(one))?;
     }
-    for one in list("unbounded") {
-        console.print(&unbounded(&one))?;
+    let mut unnamed = confirmed.verifiers.unbounded;
+    for one in &confirmed.unbounded {
+        console.print(&unbounded(one))?;
+        unnamed = unnamed.saturating_sub(one.verifiers.unwrap_or(0));
     }
-    let named: u64 = list("unbounded")
-        .iter()
-        .filter_map(|one| one["verifiers"].as_u64())
-        .sum();
-    let all = confirmed["verifiers"]["unbounded"].as_u64().unwrap_or(0);
-    if all > named {
-        console.print(&format!(
-            "MAY STILL ACCEPT: {} more verifiers of other API keys, which are not listed here",
-            all - named
-        ))?;
+    if unnamed > 0 {
+        console.print(&format!("MAY STILL ACCEPT: {unnamed} more verifiers of other API keys, which are not listed here"))?;
     }
-    if let Some(more) = confirmed["unbounded_more"].as_u64() {
+    if let more @ 1.. = confirmed.unbounded_more {
         console.print(&format!("MAY STILL ACCEPT: verifiers of {more} more pairs of an API key and a node, which are not listed here"))?;
     }
     Ok(())
 }
 
-fn headline(confirmed: &Value) -> String {
-    let of = |what: &str| {
-        format!(
-            "{}/{} {what}",
-            word(&confirmed[what]["acked"]),
-            word(&confirmed[what]["total"])
-        )
+fn headline(confirmed: &Confirmation) -> String {
+    let (nodes, verifiers) = (confirmed.nodes, confirmed.verifiers);
+    let waited = if confirmed.early {
+        ""
+    } else if nodes.acked == nodes.total && verifiers.acked == verifiers.total {
+        "; there may be others, so the node waited until the longest lease had expired"
+    } else {
+        "; for the others, the node waited until the longest lease had expired"
     };
-    let all = |what: &str| confirmed[what]["acked"] == confirmed[what]["total"];
-    let waited = match confirmed["early"].as_bool() {
-        Some(false) if all("nodes") && all("verifiers") => {
-            "; there may be others, so the node waited until the longest lease had expired"
-        }
-        Some(false) => "; for the others, the node waited until the longest lease had expired",
-        _ => "",
-    };
-    let tenths = confirmed["elapsed_us"].as_u64().unwrap_or(0).div_ceil(100);
-    format!(
-        "ended on {} and {} in {}.{} ms{waited}",
-        of("nodes"),
-        of("verifiers"),
-        tenths / 10,
-        tenths % 10
-    )
+    let nodes = format!("{}/{} nodes", nodes.acked, nodes.total);
+    let verifiers = format!("{}/{} verifiers", verifiers.acked, verifiers.total);
+    let tenths = confirmed.elapsed_us.div_ceil(100);
+    let took = format!("{}.{} ms", tenths / 10, tenths % 10);
+    format!("ended on {nodes} and {verifiers} in {took}{waited}")
 }
 
-fn waited_for(one: &Value) -> String {
-    let node = word(&one["node_id"]);
-    let what = match one["why"].as_str().unwrap_or_default() {
-        "no_answer" => format!("node {node} did not answer{}", followers(one)),
-        "behind" => format!(
-            "node {node} had not applied the revocation{}",
-            followers(one)
-        ),
-        "removed" => format!(
-            "node {node} was removed from the cluster a moment ago{}",
-            followers(one)
-        ),
+fn waited_for(one: &WaitedFor) -> String {
+    let (node, followers) = (one.node_id, followers(one.verifiers));
+    let verifiers = verifiers(one.verifiers, one.api_key.as_deref());
+    let what = match &*one.why {
+        "no_answer" => format!("node {node} did not answer{followers}"),
+        "behind" => format!("node {node} had not applied the revocation{followers}"),
+        "removed" => format!("node {node} was removed from the cluster a moment ago{followers}"),
         "restarted" => format!(
             "node {node} has just started, and does not know which verifiers followed it before"
         ),
@@ -86,16 +64,16 @@ fn waited_for(one: &Value) -> String {
         "members_unknown" => format!(
             "node {node}, which handled this request, does not know yet which nodes have left the cluster"
         ),
-        "not_acknowledged" => format!("{} at node {node} did not acknowledge", verifiers(one)),
-        "gone" => format!("{} lost the stream from node {node}", verifiers(one)),
+        "not_acknowledged" => format!("{verifiers} at node {node} did not acknowledge"),
+        "gone" => format!("{verifiers} lost the stream from node {node}"),
         other => format!("node {node}: {}", clean(other)),
     };
     format!("waited for leases to expire: {what}")
 }
 
 /// Describes the verifiers of a node that did not report them itself.
-fn followers(one: &Value) -> String {
-    match one["verifiers"].as_u64() {
+fn followers(verifiers: Option<u64>) -> String {
+    match verifiers {
         Some(0) => String::new(),
         Some(1) => "; 1 verifier followed it".to_owned(),
         Some(number) => format!("; {number} verifiers followed it"),
@@ -103,56 +81,66 @@ fn followers(one: &Value) -> String {
     }
 }
 
-fn unbounded(one: &Value) -> String {
-    let (node, seconds) = (word(&one["node_id"]), word(&one["accept_seconds"]));
-    if one["verifiers"].is_u64() && one["api_key"].is_string() {
-        return format!(
-            "MAY STILL ACCEPT: {} at node {node} did not acknowledge, and may accept JWTs for {seconds} s while stale",
-            verifiers(one)
-        );
-    }
-    if one["verifiers"].is_u64() {
-        return format!(
-            "MAY STILL ACCEPT: {} of the verifiers that followed node {node} may accept JWTs while stale",
-            word(&one["verifiers"])
-        );
-    }
-    if one["api_key"].is_null() {
-        return format!(
-            "MAY STILL ACCEPT: unknown verifiers, because node {node}, which handled this request, has not applied the revocation"
-        );
-    }
-    let how = match one["why"].as_str().unwrap_or_default() {
-        "no_answer" => format!("follow node {node}, which did not answer,"),
-        "behind" => format!("follow node {node}, which had not applied the revocation,"),
-        "removed" => format!("followed node {node} before it was removed"),
-        "restarted" => format!("followed node {node} before it restarted"),
-        "many_gone" => format!("disconnected from node {node}, more at once than it remembers,"),
-        other => format!("followed node {node} ({})", clean(other)),
+fn unbounded(one: &Unbounded) -> String {
+    let (node, seconds) = (one.node_id, word(&one.accept_seconds));
+    let who = match (one.verifiers, one.api_key.as_deref()) {
+        (count @ Some(_), key @ Some(_)) => format!(
+            "{} at node {node} did not acknowledge, and may accept JWTs for {seconds} s while stale",
+            verifiers(count, key)
+        ),
+        (Some(count), None) => format!(
+            "{count} of the verifiers that followed node {node} may accept JWTs while stale"
+        ),
+        (None, None) => format!(
+            "unknown verifiers, because node {node}, which handled this request, has not applied the revocation"
+        ),
+        (None, Some(key)) => {
+            let how = match &*one.why {
+                "no_answer" => format!("follow node {node}, which did not answer,"),
+                "behind" => format!("follow node {node}, which had not applied the revocation,"),
+                "removed" => format!("followed node {node} before it was removed"),
+                "restarted" => format!("followed node {node} before it restarted"),
+                "many_gone" => {
+                    format!("disconnected from node {node}, more at once than it remembers,")
+                }
+                other => format!("followed node {node} ({other})"),
+            };
+            format!(
+                "verifiers of API key {key} that {how} may accept JWTs for {seconds} s while stale"
+            )
+        }
     };
-    format!(
-        "MAY STILL ACCEPT: verifiers of API key {} that {how} may accept JWTs for {seconds} s while stale",
-        word(&one["api_key"])
-    )
+    format!("MAY STILL ACCEPT: {}", clean(&who))
 }
 
-fn verifiers(one: &Value) -> String {
-    let what = if one["verifiers"] == 1 {
-        "verifier"
-    } else {
-        "verifiers"
-    };
+fn verifiers(count: Option<u64>, api_key: Option<&str>) -> String {
+    let plural = if count == Some(1) { "" } else { "s" };
     format!(
-        "{} {what} of API key {}",
-        word(&one["verifiers"]),
-        word(&one["api_key"])
+        "{} verifier{plural} of API key {}",
+        word(&count),
+        word(&api_key)
     )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use serde::Deserialize as _;
+    use serde_json::{Value, json};
+
+    fn headline(sent: &Value) -> String {
+        let mut sent = sent.clone();
+        (sent["waited_for"], sent["unbounded"]) = (json!([]), json!([]));
+        super::headline(&Confirmation::deserialize(sent).unwrap())
+    }
+
+    fn waited_for(sent: &Value) -> String {
+        super::waited_for(&WaitedFor::deserialize(sent).unwrap())
+    }
+
+    fn unbounded(sent: &Value) -> String {
+        super::unbounded(&Unbounded::deserialize(sent).unwrap())
+    }
 
     #[test]
     fn headline_counts_nodes_and_verifiers() {
@@ -167,7 +155,8 @@ mod tests {
         assert!(headline(&some).starts_with(
             "ended on 2/3 nodes and 0/0 verifiers in 2004.0 ms; for the others, the node waited"
         ));
-        let doubt = json!({"elapsed_us": 2_004_000, "nodes": {"acked": 3, "total": 3}, "early": false, "verifiers": {"acked": 1, "total": 1}});
+        let doubt = json!({"elapsed_us": 2_004_000, "nodes": {"acked": 3, "lease_expired": 0, "total": 3}, "early": false,
+            "verifiers": {"acked": 1, "lease_expired": 0, "unbounded": 0, "total": 1}});
         assert!(headline(&doubt).ends_with(
             "; there may be others, so the node waited until the longest lease had expired"
         ));
@@ -196,7 +185,7 @@ mod tests {
             waited_for(&silent),
             "waited for leases to expire: 2 verifiers of API key billing at node 2 did not acknowledge"
         );
-        let edge = json!({"node_id": 1, "api_key": "edge", "verifiers": 1, "accept_seconds": 60});
+        let edge = json!({"node_id": 1, "why": "gone", "api_key": "edge", "verifiers": 1, "accept_seconds": 60});
         assert!(
             unbounded(&edge).starts_with("MAY STILL ACCEPT: 1 verifier of API key edge at node 1")
         );

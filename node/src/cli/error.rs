@@ -2,13 +2,14 @@
 
 use super::Console;
 use crate::config::ConfigError;
+use curfew_api::Kind;
+use curfew_api::types::ProblemDocument;
 use curfew_base::telemetry::{self, LogFormat};
+use serde::Deserialize as _;
 use serde_json::{Map, Value, json};
 
 /// Exit code for a command that was refused or failed.
 const FAILED: u8 = 1;
-/// The codes of problem documents after which the request may have been done.
-const MAYBE_DONE: [&str; 2] = ["outcome_unknown", "first_answer_gone"];
 /// Exit code for wrong usage or configuration.
 pub(super) const USAGE: u8 = 2;
 
@@ -38,6 +39,11 @@ pub(super) enum CliError {
     /// The command failed, for example because no response came.
     #[error("{0}")]
     Failed(String),
+    /// The server has accepted the request, but its response has another form than expected.
+    #[error(
+        "the response of the node cannot be read: {0}; use the curfew program of the node's release"
+    )]
+    Unreadable(String),
     /// A comparison failed. Its exit code is 2, because 1 means "something differs".
     #[error("{0}")]
     NotCompared(Box<CliError>),
@@ -57,19 +63,29 @@ impl CliError {
             | Self::Problem { .. }
             | Self::NotSent(_)
             | Self::Failed(_)
+            | Self::Unreadable(_)
             | Self::Differs
             | Self::ReaderGone => FAILED,
         }
     }
 
+    /// The problem document of a refusal.
+    pub(super) fn problem(&self) -> Option<ProblemDocument> {
+        match self {
+            Self::Problem { document, .. } => ProblemDocument::deserialize(document).ok(),
+            _ => None,
+        }
+    }
+
+    /// Whether the server has refused the request for this cause.
+    pub(super) fn is(&self, kind: Kind) -> bool {
+        self.problem().is_some_and(|it| it.code == kind.code())
+    }
+
     /// Whether the server may have done what the failed request asked for.
     pub(super) fn may_be_done(&self) -> bool {
         match self {
-            Self::Problem { document, .. } => MAYBE_DONE.iter().any(|code| {
-                document
-                    .get("code")
-                    .is_some_and(|of_error| of_error == code)
-            }),
+            Self::Problem { .. } => self.is(Kind::OutcomeUnknown) || self.is(Kind::FirstAnswerGone),
             Self::NotSent(_) => false,
             _ => true,
         }
@@ -88,7 +104,11 @@ impl CliError {
             Self::Usage(_) => "cli_usage",
             Self::Config(_) => "cli_config",
             Self::Refused(_) => "cli_refused",
-            Self::NotSent(_) | Self::Failed(_) | Self::Differs | Self::ReaderGone => "cli_failed",
+            Self::NotSent(_)
+            | Self::Failed(_)
+            | Self::Unreadable(_)
+            | Self::Differs
+            | Self::ReaderGone => "cli_failed",
         };
         json!({"code": code, "detail": self.to_string()})
     }

@@ -5,17 +5,11 @@ use super::args::HealthArgs;
 use super::error::CliError;
 use super::http::{NodeClient, refusal};
 use super::target::Sources;
-use serde::Deserialize;
+use curfew_api::types::Readiness;
 use std::time::Duration;
 
 /// Maximum time for the response. A node that answers later is overloaded.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
-
-/// The body of a `/readyz` that is not 200.
-#[derive(Deserialize)]
-struct NotReady {
-    failing: Vec<String>,
-}
 
 pub(super) fn run(console: &mut Console<'_>, args: &HealthArgs) -> Result<(), CliError> {
     let server = Sources {
@@ -28,8 +22,8 @@ pub(super) fn run(console: &mut Console<'_>, args: &HealthArgs) -> Result<(), Cl
     if status == 200 {
         return console.print("the node is ready");
     }
-    Err(match serde_json::from_str::<NotReady>(&text) {
-        Ok(NotReady { failing }) => CliError::Refused(format!(
+    Err(match serde_json::from_str::<Readiness>(&text) {
+        Ok(Readiness { failing, .. }) => CliError::Refused(format!(
             "the node is not ready: {}",
             super::show::clean(&failing.join(", "))
         )),

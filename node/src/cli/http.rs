@@ -5,10 +5,14 @@ use super::show::clean;
 use super::target::ListenerUrl;
 use super::trust::tls_failure;
 use bytes::{Buf as _, Bytes};
+use curfew_api::types::ProblemDocument;
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{ClientBuilder, Method, RequestBuilder, Response};
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use serde_json::{Map, Value};
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -48,18 +52,13 @@ pub(super) struct ResponseBody {
 pub(super) struct NodeAnswer {
     /// The body as received.
     pub(super) text: String,
-    /// The parsed body.
-    pub(super) json: Value,
 }
 
-/// The members of a problem document that the user sees (RFC 9457).
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct ProblemText {
-    title: String,
-    detail: String,
-    code: String,
-    request_id: String,
+impl NodeAnswer {
+    /// Reads the body as the type of its route.
+    pub(super) fn read<T: DeserializeOwned>(&self) -> Result<T, CliError> {
+        read_json(&self.text)
+    }
 }
 
 impl NodeClient {
@@ -114,13 +113,13 @@ impl NodeClient {
     }
 
     pub(super) fn get(&self, path: &str) -> Result<NodeAnswer, CliError> {
-        self.read(self.send(Method::GET, path, &[], None::<&Value>)?)
+        self.read(self.send(Method::GET, path, &[], None)?)
     }
 
     /// Checks whether the server accepts a GET on `path`. Does not read the body of a success,
     /// because a stream has no end.
     pub(super) fn probe(&self, path: &str) -> Result<(), CliError> {
-        let answer = self.send(Method::GET, path, &[], None::<&Value>)?;
+        let answer = self.send(Method::GET, path, &[], None)?;
         self.accepted(answer).map(|_| ())
     }
 
@@ -131,7 +130,7 @@ impl NodeClient {
     /// Sends a POST in the caller's runtime, and discards the body of the response. Returns whether
     /// the request has succeeded.
     pub(super) async fn post_unread(&self, path: &str, body: &impl Serialize) -> bool {
-        let Ok(request) = self.request(Method::POST, path, &[], Some(body)) else {
+        let Ok(request) = self.request(Method::POST, path, &[], Some(without_nulls(body))) else {
             return false;
         };
         let Ok(mut response) = request.send().await else {
@@ -144,7 +143,7 @@ impl NodeClient {
 
     /// Sends a GET request. Returns the status, whatever it is, and the text of the body.
     pub(super) fn look(&self, path: &str) -> Result<(u16, String), CliError> {
-        let answer = self.send(Method::GET, path, &[], None::<&Value>)?;
+        let answer = self.send(Method::GET, path, &[], None)?;
         Ok((answer.status().as_u16(), self.text(answer)?))
     }
 
@@ -154,7 +153,7 @@ impl NodeClient {
         path: &str,
         headers: &[(&str, &str)],
     ) -> Result<(u16, ResponseBody), CliError> {
-        let answer = self.send(Method::GET, path, headers, None::<&Value>)?;
+        let answer = self.send(Method::GET, path, headers, None)?;
         Ok((answer.status().as_u16(), self.body(answer)))
     }
 
@@ -164,9 +163,14 @@ impl NodeClient {
         &self,
         path: &str,
         (name, value): (&str, &str),
-        body: &Value,
+        body: &impl Serialize,
     ) -> Result<(ResponseBody, bool), CliError> {
-        let answer = self.send(Method::POST, path, &[(name, value)], Some(body))?;
+        let answer = self.send(
+            Method::POST,
+            path,
+            &[(name, value)],
+            Some(without_nulls(body)),
+        )?;
         let answer = self.accepted(answer)?;
         let is_repeated = answer.headers().get(name).is_some_and(|sent| sent == value);
         Ok((self.body(answer), is_repeated))
@@ -180,23 +184,29 @@ impl NodeClient {
         body: &impl Serialize,
     ) -> Result<NodeAnswer, CliError> {
         let key = idempotency_key.map(|key| ("Idempotency-Key", key));
-        self.read(self.send(Method::POST, path, key.as_slice(), Some(body))?)
+        self.read(self.send(
+            Method::POST,
+            path,
+            key.as_slice(),
+            Some(without_nulls(body)),
+        )?)
     }
 
     /// Sends a PUT; with a version, the server refuses it if the resource has another version.
     pub(super) fn put(
         &self,
         path: &str,
-        body: &Value,
+        body: &Map<String, Value>,
         if_version: Option<u64>,
     ) -> Result<NodeAnswer, CliError> {
         let version = if_version.map(|version| format!("\"{version}\""));
         let condition = version.as_deref().map(|version| ("If-Match", version));
+        let body = serde_json::to_string(body).expect("a request is JSON");
         self.read(self.send(Method::PUT, path, condition.as_slice(), Some(body))?)
     }
 
     pub(super) fn delete(&self, path: &str) -> Result<NodeAnswer, CliError> {
-        self.read(self.send(Method::DELETE, path, &[], None::<&Value>)?)
+        self.read(self.send(Method::DELETE, path, &[], None)?)
     }
 
     /// Sends a request, and waits for the head of the response.
@@ -205,7 +215,7 @@ impl NodeClient {
         method: Method,
         path: &str,
         headers: &[(&str, &str)],
-        body: Option<&impl Serialize>,
+        body: Option<String>,
     ) -> Result<Response, CliError> {
         let request = self.request(method, path, headers, body)?;
         // `send` starts the time-out, and a timer needs the runtime.
@@ -219,7 +229,7 @@ impl NodeClient {
         method: Method,
         path: &str,
         headers: &[(&str, &str)],
-        body: Option<&impl Serialize>,
+        body: Option<String>,
     ) -> Result<RequestBuilder, CliError> {
         let route = path.split('?').next().unwrap_or(path);
         if let Some(dots) = route.split('/').find(|part| is_dot_segment(part)) {
@@ -234,8 +244,7 @@ impl NodeClient {
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        if let Some(body) = body {
-            let text = serde_json::to_vec(body).expect("a request is JSON");
+        if let Some(text) = body {
             request = request.header(CONTENT_TYPE, "application/json").body(text);
         }
         Ok(request)
@@ -274,7 +283,7 @@ impl NodeClient {
     fn read(&self, answer: Response) -> Result<NodeAnswer, CliError> {
         let text = self.text(self.accepted(answer)?)?;
         match serde_json::from_str(&text) {
-            Ok(json) => Ok(NodeAnswer { text, json }),
+            Ok(IgnoredAny) => Ok(NodeAnswer { text }),
             Err(_) => Err(CliError::Failed(format!(
                 "{} does not respond like a Curfew node; {}",
                 self.server.url,
@@ -304,6 +313,26 @@ impl Read for ResponseBody {
         self.unread = bytes;
         Ok(length)
     }
+}
+
+/// The text of a request, without the members that are `None`. A node of an earlier release refuses
+/// a member that it does not know, even if it is `null`.
+fn without_nulls(request: &impl Serialize) -> String {
+    let text = serde_json::to_string(request).expect("a request is JSON");
+    let mut members: BTreeMap<&str, &RawValue> =
+        serde_json::from_str(&text).expect("a request is an object");
+    members.retain(|_, value| value.get() != "null");
+    serde_json::to_string(&members).expect("a request is JSON")
+}
+
+/// Reads what a node has sent.
+pub(super) fn read_json<T: DeserializeOwned>(text: &str) -> Result<T, CliError> {
+    serde_json::from_str(text).map_err(unreadable)
+}
+
+/// The error for a response that does not have the type of its route.
+pub(super) fn unreadable(error: serde_json::Error) -> CliError {
+    CliError::Unreadable(clean(&error.to_string()))
 }
 
 /// The error for a server that cannot be reached or does not respond.
@@ -341,7 +370,7 @@ fn another_address(server: &ListenerUrl) -> String {
 /// The error for a refusal, in the words of the server.
 pub(super) fn refusal(server: &ListenerUrl, status: u16, text: &str) -> CliError {
     let document: Map<String, Value> = serde_json::from_str(text).unwrap_or_default();
-    let problem = ProblemText::deserialize(&document).unwrap_or_default();
+    let problem = ProblemDocument::deserialize(&document).unwrap_or_default();
     let said = if problem.detail.is_empty() {
         &problem.title
     } else {

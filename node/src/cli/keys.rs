@@ -7,7 +7,7 @@ use super::confirmed;
 use super::error::CliError;
 use super::http::{NodeClient, segment};
 use super::show::{self, word};
-use serde_json::{Map, Value, json};
+use curfew_api::types::{KeyringChanged, KeyringShape, RotateRequest, WithdrawRequest};
 
 pub(super) fn run(console: &mut Console<'_>, args: KeysArgs) -> Result<(), CliError> {
     let (server, api_key) = (args.target.admin()?, args.target.api_key()?);
@@ -21,7 +21,8 @@ pub(super) fn run(console: &mut Console<'_>, args: KeysArgs) -> Result<(), CliEr
     let answer = match &args.verb {
         KeysVerb::List => client.get("/admin/v1/keys")?,
         KeysVerb::Rotate { force } => {
-            client.post("/admin/v1/keys/rotate", &json!({ "force": force }))?
+            let force = Some(*force);
+            client.post("/admin/v1/keys/rotate", &RotateRequest { force })?
         }
         KeysVerb::Withdraw {
             kid,
@@ -38,72 +39,55 @@ pub(super) fn run(console: &mut Console<'_>, args: KeysArgs) -> Result<(), CliEr
                     ),
                 )?;
             }
-            let named = [("reason", reason), ("confirm", &confirm.confirm)];
-            let body: Map<String, Value> = named
-                .into_iter()
-                .filter_map(|(name, value)| Some((name.to_owned(), json!(value.as_ref()?))))
-                .collect();
-            client.post(
-                &format!("/admin/v1/keys/{}/withdraw", segment(kid)),
-                &Value::Object(body),
-            )?
+            let (reason, confirm) = (reason.clone(), confirm.confirm);
+            let path = format!("/admin/v1/keys/{}/withdraw", segment(kid));
+            client.post(&path, &WithdrawRequest { reason, confirm })?
         }
     };
     if args.target.json {
         return console.print(&answer.text);
     }
-    console.print(&table(&answer.json))?;
-    match &args.verb {
-        KeysVerb::List => {}
-        KeysVerb::Rotate { .. } => console.note(&format!(
-            "rotated at position {}",
-            word(&answer.json["position"])
-        )),
-        KeysVerb::Withdraw { .. } => {
-            console.note(&format!(
-                "withdrawn at position {}; sessions continue with their session tokens",
-                word(&answer.json["position"])
-            ));
-            confirmed::show(console, &answer.json)?;
-        }
+    if matches!(args.verb, KeysVerb::List) {
+        return console.print(&table(&answer.read()?));
     }
-    Ok(())
+    let changed: KeyringChanged = answer.read()?;
+    console.print(&table(&changed.keyring))?;
+    let position = word(&changed.position);
+    console.note(&match args.verb {
+        KeysVerb::Rotate { .. } => format!("rotated at position {position}"),
+        _ => {
+            format!("withdrawn at position {position}; sessions continue with their session tokens")
+        }
+    });
+    confirmed::show(console, changed.confirmed.as_ref())
 }
 
-fn table(keyring: &Value) -> String {
-    let mut table = show::table(&[
-        "kid",
-        "alg",
-        "state",
-        "created",
-        "signs from",
-        "signed until",
-        "retires",
-    ]);
-    for key in keyring["keys"].as_array().into_iter().flatten() {
-        let members = [
-            "kid",
-            "alg",
-            "state",
-            "created_at",
-            "signs_from",
-            "signed_until",
-            "retires_at",
-        ];
-        table.add_row(members.map(|member| word(&key[member])));
-    }
-    show::text(&table)
+fn table(keyring: &KeyringShape) -> String {
+    show::list(
+        &keyring.keys,
+        &[
+            ("kid", |key| word(&key.kid)),
+            ("alg", |key| word(&key.alg)),
+            ("state", |key| word(&key.state)),
+            ("created", |key| word(&key.created_at)),
+            ("signs from", |key| word(&key.signs_from)),
+            ("signed until", |key| word(&key.signed_until)),
+            ("retires", |key| word(&key.retires_at)),
+        ],
+    )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn keys_are_shown_one_a_line() {
         let key = json!({"kid": "abc", "alg": "ES256", "state": "next", "created_at": "2026-01-01T10:00:00.000Z",
-            "signs_from": "2026-01-02T10:00:00.000Z", "signed_until": null, "retires_at": null});
-        let shown = table(&json!({"generation": 1, "keys": [key]}));
+            "signs_from": "2026-01-02T10:00:00.000Z", "signed_until": null, "retires_at": null, "max_jwt_ttl_seconds": 300});
+        let shown =
+            table(&serde_json::from_value(json!({"generation": 1, "keys": [key]})).unwrap());
         assert_eq!(shown.lines().count(), 2);
         assert!(
             shown.starts_with("kid  alg")

@@ -89,6 +89,15 @@ impl Console<'_> {
         })
     }
 
+    /// Prints a page of a list, and says how to get the next one.
+    fn print_page(&mut self, table: &str, next_cursor: Option<&str>) -> Result<(), CliError> {
+        self.print(table)?;
+        if let Some(cursor) = next_cursor.map(show::clean) {
+            self.note(&format!("there are more: continue with --cursor {cursor}"));
+        }
+        Ok(())
+    }
+
     /// Prints a message to standard error, besides the result.
     fn note(&mut self, text: &str) {
         // Ignore the failure: a closed standard error must not stop the command.

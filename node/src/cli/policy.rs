@@ -3,10 +3,11 @@
 use super::Console;
 use super::args::{ChangeArgs, PolicyArgs, PolicyVerb};
 use super::error::CliError;
-use super::http::{NodeAnswer, NodeClient};
+use super::http::NodeClient;
 use super::show::{self, clean, word};
 use super::target::read_text;
 use curfew_api::read_value;
+use curfew_api::types::{PolicyAnswer, SettingList, SettingShape};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -31,20 +32,20 @@ fn get(console: &mut Console<'_>, client: &NodeClient, json: bool) -> Result<(),
     if json {
         return console.print(&answer.text);
     }
-    let head = HEAD.map(|name| (name, word(&answer.json[name])));
-    let settings = answer.json["policy"]
-        .as_object()
-        .into_iter()
-        .flatten()
-        .map(|(name, value)| (name.as_str(), setting(value)));
-    console.print(&show::text(&show::facts(head.into_iter().chain(settings))))?;
-    for wider in answer.json["lingering"].as_array().into_iter().flatten() {
-        let of = |name: &str| word(&wider[name]);
+    let shown: PolicyAnswer = answer.read()?;
+    let head = [
+        word(&shown.version),
+        word(&shown.since),
+        word(&shown.position),
+    ];
+    let settings = shown.policy.iter();
+    let settings = settings.map(|(name, value)| (name.as_str(), setting(value)));
+    let rows = HEAD.into_iter().zip(head).chain(settings);
+    console.print(&show::text(&show::facts(rows)))?;
+    for wider in shown.lingering {
         console.note(&format!(
             "larger values of an earlier policy still apply until {}: leeway_seconds {}, max_staleness_ms {} (0: this one does not apply)",
-            of("until"),
-            of("leeway_seconds"),
-            of("max_staleness_ms")
+            wider.until.0, wider.leeway_seconds, wider.max_staleness_ms
         ));
     }
     Ok(())
@@ -55,24 +56,24 @@ fn settings(console: &mut Console<'_>, client: &NodeClient, json: bool) -> Resul
     if json {
         return console.print(&answer.text);
     }
-    let mut table = show::table(&["setting", "what it does", "allowed"]);
-    for setting in answer.json["settings"].as_array().into_iter().flatten() {
-        table.add_row([
-            word(&setting["name"]),
-            word(&setting["help"]),
-            allowed(setting),
-        ]);
-    }
-    console.print(&show::text(&table))
+    let SettingList { settings } = answer.read()?;
+    console.print(&show::list(
+        &settings,
+        &[
+            ("setting", |it| word(&it.name)),
+            ("what it does", |it| word(&it.help)),
+            ("allowed", allowed),
+        ],
+    ))
 }
 
 /// The bounds and the unit of a setting, as far as it has them.
-fn allowed(setting: &Value) -> String {
-    let mut text = match (setting["minimum"].as_u64(), setting["maximum"].as_u64()) {
-        (Some(least), Some(most)) => format!("{least} to {most} {}", word(&setting["unit"])),
-        _ => setting["unit"].as_str().map(clean).unwrap_or_default(),
+fn allowed(setting: &SettingShape) -> String {
+    let mut text = match (setting.minimum, setting.maximum) {
+        (Some(least), Some(most)) => format!("{least} to {most} {}", word(&setting.unit)),
+        _ => setting.unit.as_deref().map(clean).unwrap_or_default(),
     };
-    if setting["nullable"] == true {
+    if setting.nullable {
         text.push_str(", or null");
     }
     text
@@ -85,15 +86,15 @@ fn set(
     change: &ChangeArgs,
     if_version: Option<u64>,
 ) -> Result<(), CliError> {
-    let answer = client.put(PATH, &Value::Object(body(console, change)?), if_version)?;
+    let answer = client.put(PATH, &body(console, change)?, if_version)?;
     if json {
         return console.print(&answer.text);
     }
-    show_changes(console, &answer)?;
+    let shown = answer.read()?;
+    show_changes(console, &shown)?;
+    let (version, position) = (shown.version, word(&shown.position));
     console.note(&format!(
-        "the policy has version {} at position {}",
-        word(&answer.json["version"]),
-        word(&answer.json["position"])
+        "the policy has version {version} at position {position}"
     ));
     Ok(())
 }
@@ -108,41 +109,35 @@ fn diff(
     let mut body = body(console, change)?;
     body.insert("dry_run".to_owned(), json!(true));
     let answer = client
-        .put(PATH, &Value::Object(body), None)
+        .put(PATH, &body, None)
         .map_err(CliError::not_compared)?;
+    let shown: PolicyAnswer = answer.read().map_err(CliError::not_compared)?;
     if json {
         console.print(&answer.text)?;
     } else {
-        show_changes(console, &answer)?;
+        show_changes(console, &shown)?;
     }
-    let differs = answer.json["changed"]
-        .as_array()
-        .is_some_and(|changed| !changed.is_empty());
-    if differs {
+    if shown.changed.is_some_and(|changed| !changed.is_empty()) {
         Err(CliError::Differs)
     } else {
         Ok(())
     }
 }
 
-fn show_changes(console: &mut Console<'_>, answer: &NodeAnswer) -> Result<(), CliError> {
-    let changed = answer.json["changed"]
-        .as_array()
-        .map(Vec::as_slice)
-        .unwrap_or_default();
+fn show_changes(console: &mut Console<'_>, answer: &PolicyAnswer) -> Result<(), CliError> {
+    let changed = answer.changed.as_deref().unwrap_or_default();
     if changed.is_empty() {
         console.note("nothing differs from the current policy");
         return Ok(());
     }
-    let mut table = show::table(&["setting", "is", "wanted"]);
-    for change in changed {
-        table.add_row([
-            word(&change["name"]),
-            setting(&change["from"]),
-            setting(&change["to"]),
-        ]);
-    }
-    console.print(&show::text(&table))
+    console.print(&show::list(
+        changed,
+        &[
+            ("setting", |it| word(&it.name)),
+            ("is", |it| setting(&it.from)),
+            ("wanted", |it| setting(&it.to)),
+        ],
+    ))
 }
 
 /// Formats a setting the way `set` accepts it.

@@ -14,8 +14,8 @@ use crate::config::{Secret, keep_secret};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::Args as ClapArgs;
+use curfew_api::types::{ReplaceSecretRequest, SecretReplaced};
 use curfew_base::{dice, tokens};
-use serde_json::{Value, json};
 use std::path::PathBuf;
 
 const PATH: &str = "/admin/v1/secrets/replace";
@@ -63,24 +63,31 @@ pub(super) fn run(
         ));
     }
     let client = NodeClient::within(ALL_SESSIONS_TIMEOUT, target.admin()?, target.api_key()?);
-    let mut body = json!({"keep_sessions": args.keep_sessions, "keep_api_keys": args.keep_api_keys, "rewrapped": args.rewrapped, "dry_run": true});
-    let seen = client.post(PATH, &body)?;
-    if !seen.json["replaced_at"].is_null() {
-        let (secret, at) = (
-            word(&seen.json["secret_id"]),
-            word(&seen.json["replaced_at"]),
-        );
+    let mut body = ReplaceSecretRequest {
+        root_key_hash: None,
+        keep_sessions: Some(args.keep_sessions),
+        keep_api_keys: Some(args.keep_api_keys),
+        rewrapped: Some(args.rewrapped),
+        dry_run: Some(true),
+    };
+    let post = |body: &ReplaceSecretRequest| -> Result<(SecretReplaced, String), CliError> {
+        let answer = client.post(PATH, body)?;
+        Ok((answer.read()?, answer.text))
+    };
+    let (seen, text) = post(&body)?;
+    if let Some(at) = seen.replaced_at {
+        let (secret, at) = (word(&seen.secret_id), at.0);
         console.note(&format!(
             "this was done at {at} for cluster secret {secret}; nothing was changed now. After another theft, begin with a new secret"
         ));
-        return show(console, target, &seen.text, &seen.json);
+        return show(console, target, &text, &seen);
     }
-    if args.keep_sessions && seen.json["given_away"].is_null() {
+    if args.keep_sessions && seen.given_away.is_none() {
         return Err(CliError::Failed(
             "nothing was done: this node runs an earlier release, which would keep sessions that the thief can use; upgrade all nodes, or leave out --keep-sessions".to_owned(),
         ));
     }
-    let what = what_ends(&seen.json);
+    let what = what_ends(&seen);
     if args.yes {
         console.note(&what)
     } else {
@@ -88,16 +95,14 @@ pub(super) fn run(
     }
     let key = Secret::new(tokens::api_key_of(dice::token_bytes()));
     hand_over(console, args, &key)?;
-    body["dry_run"] = json!(false);
-    body["root_key_hash"] = json!(URL_SAFE_NO_PAD.encode(tokens::hash_key(key.reveal()).0));
-    let done = client
-        .post(PATH, &body)
-        .inspect_err(|error| take_back(console, args, error))?;
-    if done.json["by_this_request"] != json!(true) {
+    body.dry_run = Some(false);
+    body.root_key_hash = Some(URL_SAFE_NO_PAD.encode(tokens::hash_key(key.reveal()).0));
+    let (done, text) = post(&body).inspect_err(|error| take_back(console, args, error))?;
+    if !done.by_this_request {
         console
             .note("another call was faster: its root API key is valid, and the one above is not");
     }
-    show(console, target, &done.text, &done.json)
+    show(console, target, &text, &done)
 }
 
 fn hand_over(console: &mut Console<'_>, args: &ReplaceArgs, key: &Secret) -> Result<(), CliError> {
@@ -135,77 +140,72 @@ fn show(
     console: &mut Console<'_>,
     target: &TargetArgs,
     text: &str,
-    answer: &Value,
+    answer: &SecretReplaced,
 ) -> Result<(), CliError> {
     if target.json {
         return console.print(text);
     }
     console.note(&format!(
         "ended at position {}: {}\n{}{}",
-        word(&answer["position"]),
-        list(&answer["ended"]),
+        word(&answer.position),
+        list(answer),
         why_not_kept(answer),
         what_is_left(answer)
     ));
     Ok(())
 }
 
-fn what_ends(plan: &Value) -> String {
-    let names = if plan["api_keys"] == json!([]) {
+fn what_ends(plan: &SecretReplaced) -> String {
+    let names = if plan.api_keys.is_empty() {
         String::new()
     } else {
-        format!(" ({})", word(&plan["api_keys"]))
+        format!(" ({})", word(&plan.api_keys))
     };
     format!(
         "This replaces the leaked cluster secret by {}. It cannot be undone.\n\
          It ends {}{names}.\n{}\
          If sessions end, users must log in again. If secrets of API keys end, applications and verifiers need new ones.\n\
          `curfew secret replace --help` says when --keep-sessions and --keep-api-keys are safe.",
-        word(&plan["secret_id"]),
-        list(&plan["ended"]),
+        word(&plan.secret_id),
+        list(plan),
         why_not_kept(plan)
     )
 }
 
 /// One line for each cause for which sessions end in spite of `--keep-sessions`.
-fn why_not_kept(answer: &Value) -> String {
+fn why_not_kept(answer: &SecretReplaced) -> String {
+    let Some(given_away) = &answer.given_away else {
+        return String::new();
+    };
     let causes = [
+        (given_away.session_keys, "the keys of stored sessions"),
         (
-            "session_keys",
-            "the old secret decrypts the keys of stored sessions",
-        ),
-        (
-            "shown_tokens",
-            "the old secret decrypts the tokens that were shown for an Idempotency-Key",
+            given_away.shown_tokens,
+            "the tokens that were shown for an Idempotency-Key",
         ),
     ];
-    let lines = causes.into_iter().filter_map(|(member, why)| {
-        let count = answer["given_away"][member].as_u64().filter(|it| *it > 0)?;
-        Some(format!(
-            "Sessions that cannot be kept, because {why}: {count}\n"
-        ))
+    let causes = causes.into_iter().filter(|(count, _)| *count > 0);
+    let lines = causes.map(|(count, what)| {
+        format!("Sessions that cannot be kept, because the old secret decrypts {what}: {count}\n")
     });
     lines.collect()
 }
 
-fn list(ended: &Value) -> String {
-    let count = |member: &str, one: &str| {
-        let number = ended[member].as_u64().unwrap_or(0);
-        format!("{number} {one}{}", if number == 1 { "" } else { "s" })
-    };
+fn list(SecretReplaced { ended, .. }: &SecretReplaced) -> String {
+    let count = |number, one| format!("{number} {one}{}", if number == 1 { "" } else { "s" });
     format!(
         "the root API key, {}, {}, {}, the secrets of {}",
-        count("signing_keys", "signing key"),
-        count("sessions", "session"),
-        count("invitations", "invitation"),
-        count("api_keys", "API key")
+        count(ended.signing_keys, "signing key"),
+        count(ended.sessions, "session"),
+        count(ended.invitations, "invitation"),
+        count(ended.api_keys, "API key")
     )
 }
 
 /// The steps that only the operator can do.
-fn what_is_left(answer: &Value) -> String {
+fn what_is_left(answer: &SecretReplaced) -> String {
     let mut steps = Vec::new();
-    let others = nodes_with_others(answer);
+    let others = nodes_with_others(&answer.members, &answer.secret_id);
     if !others.is_empty() {
         let others = others.join("; ");
         steps.push(format!(
@@ -213,13 +213,10 @@ fn what_is_left(answer: &Value) -> String {
         ));
     }
     steps.push("save the new root API key where you keep the old one: CURFEW_ROOT_KEY, cluster.root_key_file, root.key".to_owned());
-    if answer["api_keys"]
-        .as_array()
-        .is_some_and(|names| !names.is_empty())
-    {
+    if !answer.api_keys.is_empty() {
         steps.push(format!(
             "give new secrets to these API keys, with `curfew api-keys rotate NAME --out FILE`: {}",
-            word(&answer["api_keys"])
+            word(&answer.api_keys)
         ));
     }
     steps.push(
@@ -235,10 +232,12 @@ fn what_is_left(answer: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::{Value, json};
 
-    fn answer(members: &Value) -> Value {
-        json!({"secret_id": "02", "replaced_at": null, "ended": {"signing_keys": 2, "sessions": 1, "api_keys": 1, "invitations": 0},
-            "api_keys": ["billing"], "members": members, "position": "7f3ac210.42"})
+    fn answer(members: &Value) -> SecretReplaced {
+        let sent = json!({"secret_id": "02", "by_this_request": false, "index": 42, "replaced_at": null, "ended": {"signing_keys": 2, "sessions": 1, "api_keys": 1, "invitations": 0},
+            "api_keys": ["billing"], "members": members, "position": "7f3ac210.42"});
+        serde_json::from_value(sent).unwrap()
     }
 
     #[test]

@@ -5,14 +5,17 @@
 use super::Console;
 use super::args::{ExportArgs, RevocationsArgs, RevocationsVerb, TargetArgs};
 use super::error::CliError;
-use super::http::{NodeClient, ResponseBody, cause, refusal};
+use super::http::{NodeClient, ResponseBody, cause, read_json, refusal};
 use super::show::{clean, word};
 use super::target::ListenerUrl;
 use crate::boot::BackupFiles;
+use curfew_api::Kind;
+use curfew_api::types::{Pulse, RevocationData, RevocationShape};
 use curfew_base::backup::{ExportError, ExportFile, ExportPart};
 use curfew_base::clock::wait;
 use curfew_core::domain::{Moment, Position};
 use curfew_verifier::feed::sse::{Event, Parser, SseError};
+use serde::Deserialize as _;
 use serde_json::{Value, json};
 use std::io::Read as _;
 use std::path::Path;
@@ -180,10 +183,14 @@ impl RevocationPrinter {
         if let Some(id) = event.id {
             self.last_id = Some(id.to_owned());
         }
-        let data: Value = serde_json::from_str(event.data).unwrap_or_default();
         match event.name {
             "revocation" if self.json => console.print(event.data),
-            "revocation" => self.revocations(console, &data),
+            "revocation" => {
+                let data: RevocationData<Vec<Value>> = read_json(event.data)?;
+                let position = self.last_id.as_deref().unwrap_or("-");
+                let mut lines = data.revocations.iter().map(|sent| line(position, sent));
+                lines.try_for_each(|line| console.print(&line))
+            }
             "resync" => {
                 let text = "resync: the node cannot continue from the last position, so some revocations may be missing; GET /v1/revocations lists them";
                 self.note(console, "resync", text);
@@ -192,19 +199,11 @@ impl RevocationPrinter {
             // `hello` is ignored: on a resumed stream, its `fresh` is true only when there are no
             // missed revocations to send.
             "heartbeat" => {
-                self.freshness(console, &data["fresh"]);
+                self.freshness(console, read_json::<Pulse>(event.data)?.fresh);
                 Ok(())
             }
             _ => Ok(()),
         }
-    }
-
-    fn revocations(&self, console: &mut Console<'_>, data: &Value) -> Result<(), CliError> {
-        let position = self.last_id.as_deref().unwrap_or("-").to_owned();
-        let revocations = data["revocations"].as_array().into_iter().flatten();
-        revocations
-            .into_iter()
-            .try_for_each(|revocation| console.print(&line(&position, revocation)))
     }
 
     /// Prints a message about the stream, as text or JSON like the command's errors.
@@ -216,8 +215,7 @@ impl RevocationPrinter {
         }
     }
 
-    fn freshness(&mut self, console: &mut Console<'_>, fresh: &Value) {
-        let fresh = *fresh == Value::Bool(true);
+    fn freshness(&mut self, console: &mut Console<'_>, fresh: bool) {
         if fresh != self.fresh {
             let (code, text) = if fresh {
                 ("fresh", "the node is fresh again")
@@ -233,33 +231,27 @@ impl RevocationPrinter {
     }
 }
 
-/// Formats a revocation as one line: time, position, what it covers, reason.
-fn line(position: &str, revocation: &Value) -> String {
-    let member = |key: &str| word(&revocation[key]);
-    let what = match revocation["scope"].as_str() {
-        Some("session") => format!("session {} of {}", member("session_id"), member("user_id")),
-        Some("user") if revocation["except_session_id"].is_string() => {
-            format!(
-                "all sessions of {} started before index {} but {}",
-                member("user_id"),
-                member("rev_below"),
-                member("except_session_id")
-            )
-        }
-        Some("user") => format!(
-            "all sessions of {} started before index {}",
-            member("user_id"),
-            member("rev_below")
-        ),
-        Some("all") => format!("all sessions started before index {}", member("rev_below")),
-        Some("key") => format!("key {}", member("kid")),
-        _ => clean(&revocation.to_string()),
+/// Formats a revocation as one line: time, position, what it covers, reason. One that only a later
+/// release knows is shown as it was sent.
+fn line(position: &str, sent: &Value) -> String {
+    let Ok(it) = RevocationShape::deserialize(sent) else {
+        return clean(&format!("- {position} {sent}"));
     };
-    let reason = revocation["reason"]
-        .as_str()
-        .map(|reason| format!(": {}", clean(reason)))
-        .unwrap_or_default();
-    format!("{} {} {what}{reason}", member("at"), clean(position))
+    let (user, before) = (word(&it.user_id), word(&it.rev_below));
+    let what = match &*it.scope {
+        "session" => format!("session {} of {user}", word(&it.session_id)),
+        "user" => {
+            let except = it.except_session_id.map(|id| format!(" but {}", id.0));
+            let except = except.unwrap_or_default();
+            format!("all sessions of {user} started before index {before}{except}")
+        }
+        "all" => format!("all sessions started before index {before}"),
+        "key" => format!("key {}", word(&it.kid)),
+        _ => sent.to_string(),
+    };
+    let reason = it.reason.map(|reason| format!(": {reason}"));
+    let reason = reason.unwrap_or_default();
+    clean(&format!("{} {position} {what}{reason}", it.at.0))
 }
 
 /// How often the command asks a node. If the cluster is lost, the file lacks what ended since the
@@ -321,7 +313,7 @@ fn export(
     loop {
         let part = match nodes.ask(console, Some(file.position), file.until) {
             Ok(part) => part,
-            Err(error) if is_gap(&error) => {
+            Err(error) if error.is(Kind::Conflict) => {
                 if is_empty {
                     // The next attempt, with another backup, begins a new file.
                     let _ = std::fs::remove_file(&args.out);
@@ -342,11 +334,6 @@ fn export(
         }
         wait::sleep_thread(PAUSE);
     }
-}
-
-/// Whether the cluster can no longer continue the file.
-fn is_gap(error: &CliError) -> bool {
-    matches!(error, CliError::Problem { document, .. } if document.get("code").is_some_and(|code| code == "conflict"))
 }
 
 /// Says that the file ends here.
@@ -399,12 +386,7 @@ impl ExportSources {
                         console.note("a node answers again");
                     }
                     self.has_answered = true;
-                    let unknown = |error| {
-                        CliError::Failed(format!(
-                            "the response of the node cannot be read: {error}"
-                        ))
-                    };
-                    return serde_json::from_str(&answer.text).map_err(unknown);
+                    return answer.read();
                 }
                 Err(error) => error,
             };
@@ -423,12 +405,8 @@ impl ExportSources {
 
 /// Whether another node, or the same one later, may answer.
 fn may_pass(error: &CliError) -> bool {
-    match error {
-        CliError::Problem { document, .. } => document
-            .get("status")
-            .and_then(serde_json::Value::as_u64)
-            .is_some_and(|status| status == 429 || status >= 500),
-        CliError::Failed(_) | CliError::NotSent(_) => true,
-        _ => false,
+    match error.problem() {
+        Some(problem) => problem.status == 429 || problem.status >= 500,
+        None => matches!(error, CliError::Failed(_) | CliError::NotSent(_)),
     }
 }

@@ -8,10 +8,9 @@ use super::replace_secret;
 use super::show::{self, word};
 use crate::config::{Secret, keep_secret};
 use clap::Args as ClapArgs;
-use curfew_base::rewrap::EncryptedCount;
+use curfew_api::types::{Nothing, Rewrapped, SecretHolder};
 use curfew_base::secret::new_text;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -67,62 +66,52 @@ fn rewrap(console: &mut Console<'_>, args: &SecretArgs) -> Result<(), CliError> 
         args.target.admin()?,
         args.target.api_key()?,
     );
-    let answer = client.post("/admin/v1/secrets/rewrap", &json!({}))?;
-    if args.target.json {
-        console.print(&answer.text)?;
+    let answer = client.post("/admin/v1/secrets/rewrap", &Nothing {})?;
+    let done: Rewrapped = answer.read()?;
+    console.print(&if args.target.json {
+        answer.text
     } else {
-        console.print(&keys(&answer.json))?;
-    }
-    let rest = Rest::deserialize(&answer.json).map_err(|_| {
-        CliError::Failed(
-            "this node runs an earlier release, which rewraps only the signing keys; keep the old cluster secret, upgrade all nodes, and run this again".to_owned(),
-        )
+        keys(&done)
     })?;
-    if !args.target.json {
-        console.print(&counts(&rest.encrypted))?;
+    if !done.complete && done.obstacles.is_empty() {
+        return Err(CliError::Failed(
+            "this node runs an earlier release, which rewraps only the signing keys; keep the old cluster secret, upgrade all nodes, and run this again".to_owned(),
+        ));
     }
-    if !rest.obstacles.is_empty() {
+    if !args.target.json {
+        console.print(&counts(&done))?;
+    }
+    if !done.obstacles.is_empty() {
         return Err(CliError::Failed(format!(
             "the rewrap is not complete, so keep all cluster secrets:\n{}",
-            rest.obstacles.join("\n")
+            done.obstacles.join("\n")
         )));
     }
     if !args.target.json {
-        console.note(&what_next(&answer.json));
+        console.note(&what_next(&done));
     }
     Ok(())
 }
 
-/// What the response says about all encrypted values.
-#[derive(Deserialize)]
-struct Rest {
-    obstacles: Vec<String>,
-    encrypted: Vec<EncryptedCount>,
+fn counts(done: &Rewrapped) -> String {
+    show::list(
+        &done.encrypted,
+        &[
+            ("encrypted", |it| it.what()),
+            ("with this secret", |it| word(&it.current)),
+            ("left", |it| word(&it.left)),
+            ("unreadable", |it| word(&it.unreadable)),
+        ],
+    )
 }
 
-fn counts(counts: &[EncryptedCount]) -> String {
-    let mut table = show::table(&["encrypted", "with this secret", "left", "unreadable"]);
-    for count in counts {
-        let numbers = [count.current, count.left, count.unreadable].map(|it| it.to_string());
-        table.add_row([count.what()].into_iter().chain(numbers));
-    }
-    show::text(&table)
-}
-
-fn texts(list: &Value) -> impl Iterator<Item = &str> {
-    list.as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(Value::as_str)
-}
-
-fn keys(answer: &Value) -> String {
+fn keys(done: &Rewrapped) -> String {
     let mut table = show::table(&["signing key", "cluster secret", ""]);
-    for kid in texts(&answer["kids"]) {
-        let now = texts(&answer["rewrapped"]).any(|rewrapped| rewrapped == kid);
+    for kid in &done.kids {
+        let now = done.rewrapped.contains(kid);
         table.add_row([
-            kid.to_owned(),
-            word(&answer["secret_id"]),
+            word(kid),
+            word(&done.secret_id),
             if now { "rewrapped" } else { "already there" }.to_owned(),
         ]);
     }
@@ -131,27 +120,24 @@ fn keys(answer: &Value) -> String {
 
 /// The nodes that have a cluster secret other than `secret_id`, each with the ids of those other
 /// secrets.
-pub(super) fn nodes_with_others(answer: &Value) -> Vec<String> {
-    let wrapping = word(&answer["secret_id"]);
-    let holders = answer["members"].as_array().into_iter().flatten();
-    let with_others = holders.filter_map(|member| {
-        let others: Vec<_> = texts(&member["secret_ids"])
-            .filter(|id| *id != wrapping)
-            .collect();
-        (!others.is_empty())
-            .then(|| format!("node {} {}", word(&member["node_id"]), others.join(" ")))
+pub(super) fn nodes_with_others(members: &[SecretHolder], secret_id: &str) -> Vec<String> {
+    let with_others = members.iter().filter_map(|member| {
+        let ids = member.secret_ids.iter().flatten();
+        let others: Vec<_> = ids.filter(|id| *id != secret_id).map(word).collect();
+        (!others.is_empty()).then(|| format!("node {} {}", member.node_id, others.join(" ")))
     });
     with_others.collect()
 }
 
-fn what_next(answer: &Value) -> String {
-    let (wrapping, still) = (word(&answer["secret_id"]), nodes_with_others(answer));
+fn what_next(done: &Rewrapped) -> String {
+    let wrapping = word(&done.secret_id);
+    let still = nodes_with_others(&done.members, &done.secret_id);
     if still.is_empty() {
         return format!(
             "no node has announced another cluster secret than {wrapping}: nothing is left to do"
         );
     }
-    if texts(&answer["rewrapped"]).next().is_none() {
+    if done.rewrapped.is_empty() {
         return format!(
             "no signing key was changed: {wrapping}, the first cluster secret of all nodes, encrypts everything.\n\
              If {wrapping} is the old secret, put the new one first in the settings of all nodes, restart them one by one, and run this again.\n\
@@ -171,10 +157,12 @@ fn what_next(answer: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::Value;
 
-    fn answer() -> Value {
-        json!({"secret_id": "02", "kids": ["abc", "def"], "rewrapped": ["def"],
-            "members": [{"node_id": 1, "secret_ids": ["02", "01"]}, {"node_id": 2, "secret_ids": ["02"]}, {"node_id": 3, "secret_ids": null}]})
+    fn answer() -> Rewrapped {
+        let sent = json!({"secret_id": "02", "kids": ["abc", "def"], "rewrapped": ["def"], "index": 7, "position": "7f3ac210.7",
+            "members": [{"node_id": 1, "secret_ids": ["02", "01"]}, {"node_id": 2, "secret_ids": ["02"]}, {"node_id": 3, "secret_ids": null}]});
+        serde_json::from_value(sent).unwrap()
     }
 
     #[test]
@@ -198,15 +186,16 @@ mod tests {
                 && !said.contains("node 3"),
             "{said}"
         );
-        let again = what_next(
-            &json!({"secret_id": "02", "kids": ["abc"], "rewrapped": [], "members": answer()["members"]}),
-        );
+        let again = what_next(&Rewrapped {
+            rewrapped: Vec::new(),
+            ..answer()
+        });
         assert!(
             again.contains("no signing key was changed") && again.contains("node 1 01"),
             "{again}"
         );
         let mut done = answer();
-        done["members"][0]["secret_ids"] = json!(["02"]);
+        done.members[0].secret_ids = Some(vec!["02".to_owned()]);
         assert!(what_next(&done).contains("nothing is left to do"));
     }
 

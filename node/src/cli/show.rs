@@ -1,12 +1,34 @@
 //! Formats responses as tables.
 
 use comfy_table::{Table, presets};
+use serde::Serialize;
 use serde_json::Value;
 
 pub(super) fn table(header: &[&str]) -> Table {
     let mut table = empty();
     table.set_header(header);
     table
+}
+
+/// The heading of a column, and how an item gets its cell.
+type Column<'a, T> = (&'a str, fn(&T) -> String);
+
+/// Renders a table with a row for each item.
+pub(super) fn list<T>(items: &[T], columns: &[Column<'_, T>]) -> String {
+    let mut table = empty();
+    table.set_header(columns.iter().map(|(heading, _)| heading));
+    for item in items {
+        table.add_row(columns.iter().map(|(_, cell)| cell(item)));
+    }
+    text(&table)
+}
+
+/// Renders a table of names and values, without those that are absent.
+pub(super) fn present<'a>(rows: impl IntoIterator<Item = (&'a str, Option<String>)>) -> String {
+    let rows = rows.into_iter();
+    text(&facts(
+        rows.filter_map(|(name, value)| Some((name, value?))),
+    ))
 }
 
 /// Creates a table of names and values.
@@ -32,12 +54,12 @@ pub(super) fn text(table: &Table) -> String {
         .collect()
 }
 
-/// Formats a JSON value for people; `-` if it is null, absent or empty.
-pub(super) fn word(value: &Value) -> String {
-    match value {
+/// Formats a value for people; `-` if it is absent or empty.
+pub(super) fn word(value: &impl Serialize) -> String {
+    match serde_json::to_value(value).unwrap_or_else(|error| error.to_string().into()) {
         Value::Null => "-".to_owned(),
-        Value::String(text) => clean(text),
-        Value::Bool(yes) => if *yes { "yes" } else { "no" }.to_owned(),
+        Value::String(text) => clean(&text),
+        Value::Bool(yes) => if yes { "yes" } else { "no" }.to_owned(),
         Value::Array(items) if items.is_empty() => "-".to_owned(),
         Value::Array(items) => items.iter().map(word).collect::<Vec<_>>().join(", "),
         Value::Object(members) if members.is_empty() => "-".to_owned(),

@@ -293,9 +293,10 @@ fn first_readable(files: [PathBuf; 2]) -> Result<PathBuf, CliError> {
 /// shells add are removed.
 pub(super) fn read_credential(
     console: &mut Console<'_>,
-    path: &Path,
+    path: Option<&Path>,
     credential: CredentialField,
-) -> Result<String, CliError> {
+) -> Result<Option<String>, CliError> {
+    let Some(path) = path else { return Ok(None) };
     let text = read_text(console, path)?;
     let found = one_word(
         credential
@@ -303,7 +304,7 @@ pub(super) fn read_credential(
             .unwrap_or_else(|| bare(&text).value),
     );
     // JSON without the credential can also be a single word.
-    found.filter(|word| !word.starts_with('{')).ok_or_else(|| {
+    found.filter(|word| !word.starts_with('{')).map(Some).ok_or_else(|| {
         let (source, what) = (source_of(path), credential.row);
         CliError::Usage(format!("{source} must contain one {what}, alone on a line or as `curfew session start` printed it"))
     })
@@ -355,10 +356,11 @@ fn one_word(word: String) -> Option<String> {
     (!word.is_empty() && word.bytes().all(|b| b.is_ascii_graphic())).then_some(word)
 }
 
-/// The member in the JSON and the row in the table that hold a credential.
+/// The member in the JSON and the row in the table that hold a credential. The text is a file of the
+/// user, who may have left out the other members.
 #[derive(Clone, Copy)]
 pub(super) struct CredentialField {
-    pub(super) member: &'static str,
+    member: &'static str,
     pub(super) row: &'static str,
 }
 
@@ -459,7 +461,8 @@ mod tests {
                 input: &mut std::io::empty(),
                 is_terminal: false,
             };
-            let credential = read_credential(&mut console, &file, SESSION_TOKEN)
+            let credential = read_credential(&mut console, Some(&file), SESSION_TOKEN)
+                .map(Option::unwrap)
                 .map_err(|error| error.to_string());
             (
                 credential,

@@ -9,6 +9,22 @@ use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::thread::JoinHandle;
 
+const SESSION_ID: &str = "ses_AQEBAQEBAQEBAQEBAQEBAQ";
+const AT: &str = "2026-01-01T10:00:00.000Z";
+
+/// An object with other or further members.
+fn with(mut object: Value, members: Value) -> Value {
+    let members: serde_json::Map<_, _> = serde_json::from_value(members).unwrap();
+    object.as_object_mut().unwrap().extend(members);
+    object
+}
+
+fn session(members: Value) -> Value {
+    let active = json!({"session_id": SESSION_ID, "user_id": "u", "status": "active", "started_at": AT, "last_seen_at": AT, "expires_at": AT,
+        "idle_expires_at": null, "attributes": {}, "factors": [], "claims": {}, "audience": ["curfew"], "version": 1});
+    with(active, members)
+}
+
 /// A request that the server received.
 #[derive(Debug)]
 struct ReceivedRequest {
@@ -454,7 +470,7 @@ fn refusal_shows_code_and_request_id() {
 
 #[test]
 fn a_started_session_shows_its_token_once() {
-    let started = json!({"session": {"session_id": "ses_1", "user_id": "u", "status": "active", "audience": ["billing"], "idle_expires_at": null},
+    let started = json!({"session": session(json!({"audience": ["billing"], "of_a_later_release": 1})),
         "session_token": "cft_secret", "session_jwt": "eyJ", "jwt_expires_at": "2026-01-01T10:05:00.000Z"});
     let (url, played) = server(vec![answer(201, &started), answer(201, &started)]);
     let keyed = KeyFileDir::new();
@@ -499,7 +515,8 @@ fn a_started_session_shows_its_token_once() {
 
 #[test]
 fn credentials_come_from_files_or_standard_input() {
-    let session = json!({"session": {"session_id": "ses_1", "status": "active"}, "session_jwt": "eyJ", "jwt_expires_at": "x"});
+    let session =
+        json!({"session": session(json!({})), "session_jwt": "eyJ", "jwt_expires_at": AT});
     let revoked = json!({"revoked": 1, "index": 7, "position": "7f3ac210.7", "elapsed_ms": 2});
     let (url, played) = server(vec![
         answer(200, &session),
@@ -590,19 +607,21 @@ fn revocation_says_how_many_sessions_ended() {
 
 #[test]
 fn an_ended_session_says_who_ended_it() {
-    let session = json!({"session_id": "ses_1", "status": "revoked", "ended_at": "t", "revoked": {"at": "t", "by": "billing", "index": 4, "reason": "lost laptop"}});
-    let (url, _) = server(vec![answer(200, &session)]);
+    let session = session(
+        json!({"status": "revoked", "ended_at": AT, "revoked": {"at": AT, "by": "billing", "index": 4, "reason": "lost \"laptop\""}}),
+    );
+    let (url, _) = server(vec![answer(200, &json!({"session": session}))]);
     let ran = KeyFileDir::new().run(&url, &["session", "show", "ses_1"], "");
     assert!(
         ran.out
-            .contains("revoked  by billing, index 4: lost laptop\n"),
+            .contains("revoked     by billing, index 4: lost \"laptop\"\n"),
         "{ran:?}"
     );
 }
 
 #[test]
 fn lists_are_pages() {
-    let page = json!({"sessions": [{"session_id": "ses_1", "status": "active", "started_at": "t"}], "next_cursor": "c2"});
+    let page = json!({"sessions": [session(json!({}))], "next_cursor": "c2"});
     let (url, played) = server(vec![answer(200, &page)]);
     let ran = KeyFileDir::new().run(
         &url,
@@ -612,7 +631,7 @@ fn lists_are_pages() {
         "",
     );
     assert!(
-        ran.out.contains("ses_1") && ran.err.contains("--cursor c2"),
+        ran.out.contains(SESSION_ID) && ran.err.contains("--cursor c2"),
         "{ran:?}"
     );
     assert_eq!(
@@ -639,12 +658,17 @@ fn dots_as_an_id_send_no_request() {
     }
 }
 
+fn member(members: Value) -> Value {
+    let leader = json!({"node_id": 1, "role": "leader", "voter": true, "peer": "127.0.0.1:7412", "api": "127.0.0.1:7410", "reachable": true,
+        "store_uuid": curfew_core::domain::StoreUuid::default().to_string(), "matched_index": 4711, "lag_ms": 2, "clock_offset_ms": null, "version": "0.1.0"});
+    with(leader, members)
+}
+
 fn cluster_status() -> Value {
     json!({"cluster_id": "7f3ac210", "position": "7f3ac210.4711", "node_id": 2, "leader": {"node_id": 1, "api": "127.0.0.1:7410"}, "term": 3,
-        "failure_tolerance": 0, "members": [{"node_id": 1, "role": "leader", "voter": true, "peer": "127.0.0.1:7412", "api": "127.0.0.1:7410", "reachable": true,
-            "matched_index": 4711, "lag_ms": 2, "clock_offset_ms": null, "version": "0.1.0"},
-            {"node_id": 3, "role": "follower", "voter": true, "reachable": false}],
-        "node": {"role": "follower", "committed_index": 4711, "applied_index": 4710, "fresh": true, "staleness_ms": 12, "version": "0.1.0"}})
+        "failure_tolerance": 0, "members": [member(json!({})), member(json!({"node_id": 3, "role": "follower", "reachable": false}))],
+        "node": {"role": "follower", "committed_index": 4711, "applied_index": 4710, "fresh": true, "staleness_ms": 12, "version": "0.1.0",
+            "digest": {"index": 4710, "sha256": "00"}, "uptime_seconds": 5}})
 }
 
 #[test]
@@ -780,12 +804,9 @@ fn watched_status_survives_a_failed_request() {
 #[test]
 fn members_are_changed_and_shown() {
     let done = || answer(200, &json!({"index": 9, "position": "7f3ac210.9"}));
-    let status = || {
-        answer(
-            200,
-            &json!({"members": [{"node_id": 2, "role": "learner", "voter": false, "peer": "node-2:7402"}]}),
-        )
-    };
+    let learner =
+        member(json!({"node_id": 2, "role": "learner", "voter": false, "peer": "node-2:7402"}));
+    let status = || answer(200, &with(cluster_status(), json!({"members": [learner]})));
     for (args, line, body) in [
         (
             &["add", "2", "--peer", "node-2:7402", "--api", "node-2:7400"][..],
@@ -857,19 +878,33 @@ fn removal_asks_at_a_terminal() {
 /// 4. The API key has been revoked: the command ends.
 #[test]
 fn feed_is_followed_across_nodes_without_a_gap() {
-    let beat = |fresh: bool| format!("event: heartbeat\ndata: {{\"fresh\":{fresh}}}\n\n");
-    let told = |index: u64, body: &str| {
-        format!(
-            "id: 7f3ac210.{index}\nevent: revocation\ndata: {{\"index\":{index},\"revocations\":[{body}]}}\n\n"
-        )
+    let beat = |fresh: bool| {
+        let pulse = json!({"index": 6, "fresh": fresh, "staleness_ms": 1, "max_staleness_ms": 2000, "boot": "b", "t_ms": 1, "now": AT});
+        format!("event: heartbeat\ndata: {pulse}\n\n")
+    };
+    let told = |index: u64, scopes: &[Value]| {
+        let whole = |scope: &Value| {
+            with(
+                json!({"index": index, "at": AT, "until": AT}),
+                scope.clone(),
+            )
+        };
+        let data =
+            json!({"index": index, "revocations": scopes.iter().map(whole).collect::<Vec<_>>()});
+        format!("id: 7f3ac210.{index}\nevent: revocation\ndata: {data}\n\n")
     };
     let one = told(
         5,
-        r#"{"scope":"session","session_id":"ses_1","user_id":"u","reason":"logout","at":"t5"}"#,
+        &[
+            json!({"scope": "session", "session_id": SESSION_ID, "user_id": "u", "reason": "logout"}),
+        ],
     );
     let two = told(
         6,
-        r#"{"scope":"user","user_id":"v","rev_below":6,"at":"t6"},{"scope":"all","rev_below":6,"at":"t6"}"#,
+        &[
+            json!({"scope": "user", "user_id": "v", "rev_below": 6}),
+            json!({"scope": "all", "rev_below": 6}),
+        ],
     );
     let refused = json!({"detail": "the API key is not known", "code": "unauthorized"});
     let (first, first_played) = server(vec![
@@ -902,7 +937,9 @@ fn feed_is_followed_across_nodes_without_a_gap() {
     );
     assert_eq!(
         ran.out,
-        "t5 7f3ac210.5 session ses_1 of u: logout\nt6 7f3ac210.6 all sessions of v started before index 6\nt6 7f3ac210.6 all sessions started before index 6\n"
+        format!(
+            "{AT} 7f3ac210.5 session {SESSION_ID} of u: logout\n{AT} 7f3ac210.6 all sessions of v started before index 6\n{AT} 7f3ac210.6 all sessions started before index 6\n"
+        )
     );
     let resumed: Vec<_> = first_played
         .join()
@@ -1262,9 +1299,8 @@ fn api_key_is_rotated_and_revoked_by_name() {
     let (keyed, kept) = (KeyFileDir::new(), tempfile::tempdir().unwrap());
     let out = kept.path().join("billing.key");
     std::fs::write(&out, "cfk_the-old-one").unwrap();
-    let first =
-        json!({"api_keys": [{"id": "key_AAAAAAAAAAAAAAAA", "name": "other"}], "next_cursor": "c"});
-    let second = json!({"api_keys": [{"id": "key_AQEBAQEBAQEBAQEB", "name": "billing"}], "next_cursor": null});
+    let first = json!({"api_keys": [with(made_key()["api_key"].take(), json!({"id": "key_AAAAAAAAAAAAAAAA", "name": "other"}))], "next_cursor": "c"});
+    let second = json!({"api_keys": [made_key()["api_key"]], "next_cursor": null});
     let (url, played) = server(vec![
         answer(200, &first),
         answer(200, &second),
@@ -1366,9 +1402,11 @@ fn api_keys_are_listed_as_a_table() {
 
 #[test]
 fn next_command_reads_what_start_printed() {
-    let started = json!({"session": {"session_id": "ses_1", "user_id": "u", "status": "active", "attributes": {"session token": "cft_other"}},
+    let started = json!({"session": session(json!({"attributes": {"session token": "cft_other"}})),
         "session_token": "cft_secret", "session_jwt": "eyJ.x.y", "jwt_expires_at": "2026-01-01T10:05:00.000Z"});
-    let (url, played) = server(vec![answer(201, &started); 6]);
+    let revoked = json!({"revoked": 1, "index": 7, "position": "7f3ac210.7", "elapsed_ms": 2});
+    let answers = [&started, &started, &revoked].repeat(2);
+    let (url, played) = server(answers.iter().map(|body| answer(200, body)).collect());
     let keyed = KeyFileDir::new();
     for form in [
         &["session", "start", "u"][..],
@@ -1415,8 +1453,8 @@ fn key_file_reads_what_create_printed() {
     let (url, played) = server(vec![
         answer(201, &made_key()),
         answer(201, &made_key()),
-        answer(200, &json!({})),
-        answer(200, &json!({})),
+        answer(200, &json!({"generation": 1, "keys": []})),
+        answer(200, &json!({"generation": 1, "keys": []})),
     ]);
     let keyed = KeyFileDir::new();
     let (key, kept) = (keyed.path("key"), keyed.path("kept"));
@@ -1619,8 +1657,27 @@ fn broken_settings_follow_the_log_format() {
 }
 
 #[test]
+fn unreadable_response_fails_except_as_json() {
+    let later = json!({"session": session(json!({"started_at": 1}))});
+    let (url, _) = server(vec![answer(200, &later); 3]);
+    let keyed = KeyFileDir::new();
+    let ran = keyed.run(&url, &["session", "show", SESSION_ID], "");
+    assert!(
+        ran.code == 1 && ran.out.is_empty() && ran.err.contains("cannot be read"),
+        "{ran:?}"
+    );
+    let ran = keyed.run(&url, &["session", "show", SESSION_ID, "--json"], "");
+    assert_eq!((ran.code, ran.out), (0, format!("{later}\n")));
+    let ran = keyed.run(&url, CREATE, "");
+    assert!(
+        ran.code == 1 && ran.err.contains("may exist without a known secret"),
+        "{ran:?}"
+    );
+}
+
+#[test]
 fn claims_are_sent_as_typed() {
-    let (url, played) = server(vec![answer(201, &json!({}))]);
+    let (url, played) = server(vec![answer(201, &json!({"session": session(json!({}))}))]);
     let ran = KeyFileDir::new().run(
         &url,
         &[

@@ -1,11 +1,11 @@
 //! The browser of a device. It has cookies of its own, and uses its instance of the shop over HTTP.
 
 use super::cookies::{JWT, SESSION};
-use super::shop::Device;
+use super::shop::{Device, LoggedOut};
 use reqwest::header::{CONTENT_TYPE, COOKIE, HOST, SET_COOKIE, USER_AGENT};
 use reqwest::{Client, Method, RequestBuilder, Response};
-use serde::Serialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -27,7 +27,8 @@ struct Cookies {
 }
 
 /// How the shop answers a request of the device.
-#[derive(Serialize, Default)]
+#[derive(Serialize, Deserialize, Default)]
+#[serde(default)]
 pub(super) struct ShopVerdict {
     /// 0 if the shop did not answer.
     status: u16,
@@ -86,13 +87,9 @@ impl DeviceBrowser {
             return ShopVerdict::default();
         };
         let status = answer.status().as_u16();
-        let body = json_of(answer).await.unwrap_or_default();
-        let text = |name: &str| body[name].as_str().map(str::to_owned);
-        ShopVerdict {
-            status,
-            code: text("code"),
-            user: text("user"),
-        }
+        let body = answer.bytes().await.unwrap_or_default();
+        let said = serde_json::from_slice(&body).unwrap_or_default();
+        ShopVerdict { status, ..said }
     }
 
     /// Begins to watch the session. `None` if the shop does not accept it.
@@ -103,8 +100,9 @@ impl DeviceBrowser {
     }
 
     /// Returns the shop's response when the cluster has confirmed the logout.
-    pub(super) async fn log_out_everywhere(&self) -> Option<Value> {
-        json_of(succeeded(self.request(Method::POST, "/end-everywhere")).await?).await
+    pub(super) async fn log_out_everywhere(&self) -> Option<LoggedOut> {
+        let answer = succeeded(self.request(Method::POST, "/end-everywhere")).await?;
+        serde_json::from_slice(&answer.bytes().await.ok()?).ok()
     }
 
     fn request(&self, method: Method, path: &str) -> RequestBuilder {
@@ -140,10 +138,6 @@ impl SessionWatch {
 async fn succeeded(request: RequestBuilder) -> Option<Response> {
     let answer = request.send().await.ok()?;
     answer.status().is_success().then_some(answer)
-}
-
-async fn json_of(answer: Response) -> Option<Value> {
-    serde_json::from_slice(&answer.bytes().await.ok()?).ok()
 }
 
 /// The value that a response gives to a cookie, unless it deletes the cookie.

@@ -5,7 +5,7 @@
 
 use actix_web::http::header::{COOKIE, HeaderName, SET_COOKIE};
 use actix_web::{HttpRequest, HttpResponseBuilder};
-use serde_json::Value;
+use curfew_api::types::SessionAnswer;
 
 /// The cookie with the session token.
 pub(super) const SESSION: &str = "session";
@@ -21,14 +21,14 @@ fn cookie(name: &str, value: &str, path: &str, seconds: u32) -> (HeaderName, Str
 }
 
 /// The cookie with the session token of a node's response.
-pub(super) fn of_session(answer: &Value) -> (HeaderName, String) {
-    let token = answer["session_token"].as_str().unwrap_or_default();
+pub(super) fn of_session(answer: &SessionAnswer<'_>) -> (HeaderName, String) {
+    let token = answer.session_token.as_deref().unwrap_or_default();
     cookie(SESSION, token, "/session", 2_592_000)
 }
 
 /// The cookie with the JWT of a node's response.
-pub(super) fn of_jwt(answer: &Value) -> (HeaderName, String) {
-    let jwt = answer["session_jwt"].as_str().unwrap_or_default();
+pub(super) fn of_jwt(answer: &SessionAnswer<'_>) -> (HeaderName, String) {
+    let jwt = answer.session_jwt.as_deref().unwrap_or_default();
     cookie(JWT, jwt, "/", 300)
 }
 

@@ -1,12 +1,13 @@
 //! The three nodes of the demo. Each is a process of this program, as on a machine of its own.
 
 use super::DemoError;
+use curfew_api::types::{ApiKeyShown, NewKeyRequest, ProblemDocument, Readiness};
 use curfew_base::clock::wait;
 use curfew_base::secret::hex;
 use curfew_base::{dice, faults};
 use reqwest::Client;
 use reqwest::header::CONTENT_TYPE;
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write as _};
 use std::net::TcpListener;
@@ -234,17 +235,9 @@ impl DemoNodes {
         let request = self.client.get(format!("{url}/readyz?verbose"));
         let answer = request.timeout(READY_MAX).send().await.ok()?;
         let is_ready = answer.status() == 200;
-        let body: Value = serde_json::from_slice(&answer.bytes().await.ok()?).ok()?;
-        let mut conditions = body["conditions"].as_array()?.iter();
-        let leader = conditions
-            .find(|condition| condition["name"] == "leader")
-            .and_then(|condition| {
-                condition["detail"]
-                    .as_str()?
-                    .strip_prefix("node ")?
-                    .parse()
-                    .ok()
-            });
+        let body: Readiness = serde_json::from_slice(&answer.bytes().await.ok()?).ok()?;
+        let leader = body.conditions?.into_iter().find(|it| it.name == "leader");
+        let leader = leader.and_then(|it| it.detail.strip_prefix("node ")?.parse().ok());
         Some(NodeHealth { is_ready, leader })
     }
 
@@ -275,7 +268,11 @@ impl DemoNodes {
         let root_key = fs::read_to_string(self.folder.0.join("root.key"))
             .map_err(|error| DemoError::Io("read the root API key", error))?;
         let url = format!("http://127.0.0.1:{}/admin/v1/api-keys", self.ports[0][1]);
-        let body = json!({"name": name, "scopes": scopes});
+        let body = NewKeyRequest {
+            name: name.to_owned(),
+            scopes: scopes.iter().map(|&scope| scope.to_owned()).collect(),
+            ..NewKeyRequest::default()
+        };
         let request = self
             .client
             .post(url)
@@ -284,16 +281,16 @@ impl DemoNodes {
             .timeout(KEY_MAX);
         let failed = |error: reqwest::Error| DemoError::Answer(error.to_string());
         let answer = request
-            .body(body.to_string())
+            .body(serde_json::to_string(&body).expect("a request is JSON"))
             .send()
             .await
             .map_err(failed)?;
         let text = answer.bytes().await.map_err(failed)?;
-        let answer: Value = serde_json::from_slice(&text).unwrap_or_default();
-        answer["key"]
-            .as_str()
-            .map(str::to_owned)
-            .ok_or_else(|| DemoError::Answer(answer["detail"].to_string()))
+        let shown = serde_json::from_slice::<ApiKeyShown>(&text).ok();
+        shown.and_then(|shown| shown.key).ok_or_else(|| {
+            let problem: ProblemDocument = serde_json::from_slice(&text).unwrap_or_default();
+            DemoError::Answer(problem.detail)
+        })
     }
 
     pub(super) fn api_urls(&self) -> Vec<String> {

@@ -1,9 +1,11 @@
 //! How the shop starts, renews and ends sessions: with HTTP requests to the nodes.
 
+use bytes::Bytes;
 use curfew_base::dice;
 use reqwest::Client;
 use reqwest::header::CONTENT_TYPE;
-use serde_json::Value;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::time::Duration;
 
 /// How long a request may take, with all attempts at one node.
@@ -19,7 +21,14 @@ pub(super) struct DemoClient {
 /// The answer of a node.
 pub(super) struct DemoAnswer {
     pub(super) status: u16,
-    pub(super) body: Value,
+    body: Bytes,
+}
+
+impl DemoAnswer {
+    /// The body; `None` if it has another type.
+    pub(super) fn read<T: DeserializeOwned>(&self) -> Option<T> {
+        serde_json::from_slice(&self.body).ok()
+    }
 }
 
 impl DemoClient {
@@ -38,9 +47,9 @@ impl DemoClient {
         &self,
         first: Option<&str>,
         path: &'static str,
-        body: Value,
+        body: &impl Serialize,
     ) -> Option<DemoAnswer> {
-        let key = dice::nonce();
+        let (key, body) = (dice::nonce(), serde_json::to_string(body).ok()?);
         let first = self
             .nodes
             .iter()
@@ -54,13 +63,12 @@ impl DemoClient {
                 .header("Idempotency-Key", &key)
                 .header(CONTENT_TYPE, "application/json")
                 .timeout(ANSWER_MAX);
-            let Ok(answer) = request.body(body.to_string()).send().await else {
+            let Ok(answer) = request.body(body.clone()).send().await else {
                 continue;
             };
             let status = answer.status().as_u16();
             if status < 500 {
-                let text = answer.bytes().await.unwrap_or_default();
-                let body = serde_json::from_slice(&text).unwrap_or_default();
+                let body = answer.bytes().await.unwrap_or_default();
                 return Some(DemoAnswer { status, body });
             }
         }

@@ -5,13 +5,17 @@ use super::sessions::{DemoAnswer, DemoClient};
 use actix_web::http::header::USER_AGENT;
 use actix_web::{HttpRequest, HttpResponse, web};
 use bytes::Bytes;
+use curfew_api::types::{
+    AuthenticateRequest, ConfirmLevel, ProblemDocument, RevokeRequest, SessionsEnded, StartRequest,
+    WaitedFor,
+};
 use curfew_base::clock::{BootTime, Clock};
 use curfew_verifier::middleware::Carrier;
 use curfew_verifier::middleware::actix::Verify;
 use curfew_verifier::{Reason, Verified, Verifier};
 use futures::stream::{self, StreamExt as _};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -47,7 +51,7 @@ pub(super) struct Shop {
 impl Shop {
     /// Asks the cluster. The node that the verifier follows comes first, because the verifier leaves
     /// a node that is dead or cut off.
-    async fn ask(&self, path: &'static str, body: Value) -> Option<DemoAnswer> {
+    async fn ask(&self, path: &'static str, body: &impl Serialize) -> Option<DemoAnswer> {
         let first = self.verifier.status().node;
         self.sessions.ask(first.as_deref(), path, body).await
     }
@@ -127,14 +131,23 @@ async fn start(
         "user_agent": user_agent,
         "ip_address": shop.device.ip_address,
     });
-    let body = json!({"user_id": login.user, "attributes": attributes});
-    match shop.ask("/v1/sessions", body).await {
-        Some(answer) if answer.status == 201 => HttpResponse::NoContent()
-            .append_header(cookies::of_session(&answer.body))
-            .append_header(cookies::of_jwt(&answer.body))
+    let body = StartRequest {
+        user_id: Some(login.0.user),
+        attributes: Some(attributes),
+        ..StartRequest::default()
+    };
+    let Some(answer) = shop.ask("/v1/sessions", &body).await else {
+        return HttpResponse::ServiceUnavailable().finish();
+    };
+    match answer.read() {
+        Some(started) => HttpResponse::NoContent()
+            .append_header(cookies::of_session(&started))
+            .append_header(cookies::of_jwt(&started))
             .finish(),
-        Some(answer) => HttpResponse::BadRequest().json(json!({"why": answer.body["detail"]})),
-        None => HttpResponse::ServiceUnavailable().finish(),
+        None => {
+            let problem: ProblemDocument = answer.read().unwrap_or_default();
+            HttpResponse::BadRequest().json(json!({"why": problem.detail}))
+        }
     }
 }
 
@@ -144,12 +157,13 @@ async fn renew(shop: web::Data<Shop>, request: HttpRequest) -> HttpResponse {
     let Some(token) = session_token(&request) else {
         return HttpResponse::NoContent().finish();
     };
-    match shop
-        .ask("/v1/sessions/authenticate", json!({"session_token": token}))
-        .await
-    {
-        Some(answer) if answer.status == 200 => HttpResponse::NoContent()
-            .append_header(cookies::of_jwt(&answer.body))
+    let body = AuthenticateRequest {
+        session_token: Some(token.to_owned()),
+        ..AuthenticateRequest::default()
+    };
+    match shop.ask("/v1/sessions/authenticate", &body).await {
+        Some(answer) if let Some(renewed) = answer.read() => HttpResponse::NoContent()
+            .append_header(cookies::of_jwt(&renewed))
             .finish(),
         Some(answer) if answer.status == 401 => logged_out(HttpResponse::NoContent()).finish(),
         // The session may still be active, so the user stays logged in.
@@ -162,10 +176,11 @@ async fn end(shop: web::Data<Shop>, request: HttpRequest) -> HttpResponse {
     let Some(token) = session_token(&request) else {
         return logged_out(HttpResponse::NoContent()).finish();
     };
-    match shop
-        .ask("/v1/sessions/revoke", json!({"session_token": token}))
-        .await
-    {
+    let body = RevokeRequest {
+        session_token: Some(token.to_owned()),
+        ..RevokeRequest::default()
+    };
+    match shop.ask("/v1/sessions/revoke", &body).await {
         Some(answer) if answer.status == 200 => logged_out(HttpResponse::NoContent()).finish(),
         _ => HttpResponse::ServiceUnavailable().finish(),
     }
@@ -181,24 +196,34 @@ async fn who(shop: web::Data<Shop>, verified: Option<Verified>) -> HttpResponse 
         .json(json!({"user": user, "other": {"name": other.name, "address": other.address()}}))
 }
 
+/// The response to a logout on all devices.
+#[derive(Serialize, Deserialize)]
+pub(super) struct LoggedOut {
+    ms: f64,
+    nodes: u64,
+    verifiers: u64,
+    pub(super) waited_for: Vec<WaitedFor>,
+}
+
 /// Logs out on all devices. The answer comes when no node and no verifier accepts a session of the
 /// user any more.
 async fn end_everywhere(shop: web::Data<Shop>, verified: Verified) -> HttpResponse {
     shop.pressed.now();
-    let user = &verified.claims().user_id;
-    let body = json!({"user_id": user, "reason": "log out everywhere", "confirm": "everywhere"});
-    match shop.ask("/v1/sessions/revoke", body).await {
-        Some(answer) if answer.status == 200 => {
-            let confirmed = &answer.body["confirmed"];
-            let said = json!({
-                "ms": ms(shop.pressed.us_ago()),
-                "nodes": confirmed["nodes"]["total"],
-                "verifiers": confirmed["verifiers"]["total"],
-                "waited_for": confirmed["waited_for"],
-            });
-            logged_out(HttpResponse::Ok()).json(said)
-        }
-        _ => HttpResponse::ServiceUnavailable().finish(),
+    let body = RevokeRequest {
+        user_id: Some(verified.claims().user_id.to_string()),
+        reason: Some("log out everywhere".to_owned()),
+        confirm: Some(ConfirmLevel::Everywhere),
+        ..RevokeRequest::default()
+    };
+    let answer = shop.ask("/v1/sessions/revoke", &body).await;
+    match answer.and_then(|answer| answer.read::<SessionsEnded>()?.confirmed) {
+        Some(confirmed) => logged_out(HttpResponse::Ok()).json(LoggedOut {
+            ms: ms(shop.pressed.us_ago()),
+            nodes: confirmed.nodes.total,
+            verifiers: confirmed.verifiers.total,
+            waited_for: confirmed.waited_for,
+        }),
+        None => HttpResponse::ServiceUnavailable().finish(),
     }
 }
 

@@ -7,11 +7,11 @@ use super::cables::Cables;
 use super::nodes::{COUNT, DemoNodes};
 use super::ordinary::{OrdinaryService, OrdinaryVerdict};
 use super::shop::{Shop, ms};
+use curfew_api::types::WaitedFor;
 use curfew_base::clock::{BootTime, Clock, wait};
 use curfew_verifier::Verifier;
 use futures::future::{join, join_all};
 use serde::Serialize;
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -80,7 +80,7 @@ struct Logout {
 #[serde(tag = "state", rename_all = "snake_case")]
 enum Confirmation {
     Waiting,
-    Confirmed { ms: f64, waited_for: Value },
+    Confirmed { ms: f64, waited_for: Vec<WaitedFor> },
     Failed,
 }
 
@@ -220,9 +220,9 @@ impl Story {
 
     async fn confirm_logout(&self, from: usize, began: BootTime) -> Confirmation {
         match self.browsers[from].log_out_everywhere().await {
-            Some(mut answer) => Confirmation::Confirmed {
+            Some(answer) => Confirmation::Confirmed {
                 ms: self.ms_since(began),
-                waited_for: answer["waited_for"].take(),
+                waited_for: answer.waited_for,
             },
             None => Confirmation::Failed,
         }

@@ -6,7 +6,6 @@
 
 use crate::error::{Kind, Problem, problems};
 use crate::format::cursor::List;
-use crate::format::display::{display, display_if_there};
 use crate::format::json::{DateTime, JsonObject, check_count, holds_credential, printable};
 use crate::format::page::{cut, page};
 use crate::request::call::{Call, HandlerResult, about};
@@ -17,6 +16,7 @@ use crate::service::scope::{ApiScope, ApiScopes};
 use crate::service::write::{AppliedWrite, still_there};
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
 use actix_web::{HttpResponse, HttpResponseBuilder};
+use curfew_base::as_text::AsText;
 use curfew_base::{dice, tokens};
 use curfew_core::command::{Command, CreateApiKey, Refusal, RevokeApiKey, RotateApiKey};
 use curfew_core::domain::{
@@ -32,10 +32,10 @@ const SCOPES_MAX: usize = 32;
 /// The longest `expires_in_seconds`: ten years. For a longer life the caller sends `expires_at`.
 const EXPIRES_IN_MAX_SECONDS: u64 = 10 * 365 * 86_400;
 
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct KeyPage<'a> {
-    api_keys: Vec<ApiKeyShape<'a>>,
-    next_cursor: Option<String>,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct KeyPage {
+    pub api_keys: Vec<ApiKeyShape>,
+    pub next_cursor: Option<String>,
 }
 
 /// `GET /admin/v1/api-keys`
@@ -290,64 +290,60 @@ fn handed_over(
         .insert_header((CACHE_CONTROL, "no-store"))
         .json(ApiKeyShown {
             api_key,
-            key: Some(&key),
+            key: Some(key),
         });
     about(&mut response, &row.id.0);
     Ok(response)
 }
 
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct ApiKeyShown<'a> {
-    api_key: ApiKeyShape<'a>,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ApiKeyShown {
+    pub api_key: ApiKeyShape,
     #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<&'a str>,
+    pub key: Option<String>,
 }
 
 /// An API key, without its secret.
-#[derive(Serialize, JsonSchema)]
-pub(super) struct ApiKeyShape<'a> {
-    #[serde(serialize_with = "display")]
-    #[schemars(with = "String")]
-    id: ApiKeyId,
-    name: &'a str,
-    application: &'a str,
-    scopes: Vec<&'static str>,
-    own_sessions: bool,
-    new_key_at_login: bool,
-    #[serde(serialize_with = "display")]
-    #[schemars(with = "String")]
-    created_at: Moment,
-    created_by: &'a str,
-    #[serde(serialize_with = "display_if_there")]
-    #[schemars(with = "Option<String>")]
-    expires_at: Option<Moment>,
-    #[serde(serialize_with = "display_if_there")]
-    #[schemars(with = "Option<String>")]
-    rotated_at: Option<Moment>,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ApiKeyShape {
+    pub id: AsText<ApiKeyId>,
+    pub name: String,
+    pub application: String,
+    pub scopes: Vec<String>,
+    #[serde(default)]
+    #[schemars(!default)]
+    pub own_sessions: bool,
+    #[serde(default)]
+    #[schemars(!default)]
+    pub new_key_at_login: bool,
+    pub created_at: AsText<Moment>,
+    pub created_by: String,
+    pub expires_at: Option<AsText<Moment>>,
+    pub rotated_at: Option<AsText<Moment>>,
     /// Until when the secret from before the last rotation is still valid; `null` if it is not.
-    #[serde(serialize_with = "display_if_there")]
-    #[schemars(with = "Option<String>")]
-    overlap_until: Option<Moment>,
-    #[serde(serialize_with = "display_if_there")]
-    #[schemars(with = "Option<String>")]
-    last_used_at: Option<Moment>,
+    pub overlap_until: Option<AsText<Moment>>,
+    pub last_used_at: Option<AsText<Moment>>,
 }
 
-impl<'a> ApiKeyShape<'a> {
-    pub(super) fn new(key: &'a ApiKey, now: Moment) -> Self {
+impl ApiKeyShape {
+    pub(super) fn new(key: &ApiKey, now: Moment) -> Self {
         Self {
-            id: key.id,
-            name: &key.name,
-            application: &key.application,
-            scopes: ApiScopes::of_bits(key.scopes).names(),
+            id: AsText(key.id),
+            name: key.name.clone(),
+            application: key.application.clone(),
+            scopes: ApiScopes::of_bits(key.scopes)
+                .names()
+                .into_iter()
+                .map(str::to_owned)
+                .collect(),
             own_sessions: key.has_own_sessions_only(),
             new_key_at_login: key.gets_new_key_at_login(),
-            created_at: key.created_at,
-            created_by: &key.created_by,
-            expires_at: key.expires_at,
-            rotated_at: key.rotated_at,
-            overlap_until: key.overlap_until(now),
-            last_used_at: key.last_used_at,
+            created_at: AsText(key.created_at),
+            created_by: key.created_by.clone(),
+            expires_at: key.expires_at.map(AsText),
+            rotated_at: key.rotated_at.map(AsText),
+            overlap_until: key.overlap_until(now).map(AsText),
+            last_used_at: key.last_used_at.map(AsText),
         }
     }
 }
@@ -400,23 +396,23 @@ impl CheckedApiKey {
 }
 
 /// The API key to create.
-#[derive(Clone, Deserialize, JsonSchema)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct NewKeyRequest {
-    name: String,
-    application: Option<String>,
-    scopes: Vec<String>,
-    own_sessions: Option<bool>,
-    new_key_at_login: Option<bool>,
-    expires_in_seconds: Option<u64>,
-    expires_at: Option<DateTime>,
+pub struct NewKeyRequest {
+    pub name: String,
+    pub application: Option<String>,
+    pub scopes: Vec<String>,
+    pub own_sessions: Option<bool>,
+    pub new_key_at_login: Option<bool>,
+    pub expires_in_seconds: Option<u64>,
+    pub expires_at: Option<DateTime>,
 }
 
 /// How long the old secret stays valid after the rotation. The default is 0.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct RotateKeyRequest {
-    overlap_seconds: Option<u64>,
+pub struct RotateKeyRequest {
+    pub overlap_seconds: Option<u64>,
 }
 
 pub(super) fn name(member: &str, text: String) -> Result<String, Problem> {

@@ -116,7 +116,7 @@ pub struct ApplicationList {
 pub(crate) struct ApplicationShown<'a> {
     application: ApplicationShape,
     #[serde(skip_serializing_if = "Option::is_none")]
-    api_key: Option<ApiKeyShape<'a>>,
+    api_key: Option<ApiKeyShape>,
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<&'a str>,
 }

@@ -3,91 +3,85 @@
 
 use crate::error::Problem;
 use crate::format::cursor::{self, List};
-use crate::format::display::{display, display_if_there};
 use crate::format::page::page;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::ReadRequest;
 use actix_web::HttpResponse;
-use curfew_core::domain::{ApiKeyId, AuditEntry, AuditHash, Moment};
+use curfew_base::as_text::AsText;
+use curfew_core::domain::{ApiKeyId, AuditEntry, Moment};
 use curfew_core::state::{AuditChain, State};
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// The most entries that one request compares with `key_name`. The next page continues after them.
 const COMPARED_MAX: usize = 10_000;
 
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct AuditPage<'a> {
-    entries: Vec<AuditShape<'a>>,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct AuditPage<Entry = AuditShape> {
+    pub entries: Vec<Entry>,
     /// The last entry of the whole log.
-    head: ChainEnd,
+    pub head: ChainEnd,
     /// The last entry that was deleted; index 0 if none was.
-    deleted: ChainEnd,
-    next_cursor: Option<String>,
+    pub deleted: ChainEnd,
+    pub next_cursor: Option<String>,
 }
 
 /// An entry at one end of the audit log.
-#[derive(Serialize, JsonSchema)]
-struct ChainEnd {
-    index: u64,
-    #[serde(serialize_with = "display")]
-    #[schemars(with = "String")]
-    hash: AuditHash,
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ChainEnd {
+    pub index: u64,
+    pub hash: String,
 }
 
 /// An entry. `hash` is the SHA-256 of the other members: as JSON without spaces, sorted by name.
-#[derive(Serialize, JsonSchema)]
-struct AuditShape<'a> {
-    index: u64,
-    #[serde(serialize_with = "display")]
-    #[schemars(with = "String")]
-    at: Moment,
-    key_name: &'a str,
-    #[serde(serialize_with = "display_if_there")]
-    #[schemars(with = "Option<String>")]
-    key_id: Option<ApiKeyId>,
-    client: &'a str,
-    method: &'a str,
-    path: &'a str,
-    target: Option<&'a str>,
-    reason: Option<&'a str>,
-    request_id: &'a str,
-    status: u16,
-    code: Option<&'a str>,
-    count: u64,
-    #[serde(serialize_with = "display")]
-    #[schemars(with = "String")]
-    previous: AuditHash,
-    #[serde(serialize_with = "display")]
-    #[schemars(with = "String")]
-    hash: AuditHash,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct AuditShape {
+    #[serde(flatten)]
+    pub link: AuditLink,
+    pub at: AsText<Moment>,
+    pub key_name: String,
+    pub key_id: Option<AsText<ApiKeyId>>,
+    pub client: String,
+    pub method: String,
+    pub path: String,
+    pub target: Option<String>,
+    pub reason: Option<String>,
+    pub request_id: String,
+    pub status: u16,
+    pub code: Option<String>,
+    pub count: u64,
 }
 
-impl<'a> AuditShape<'a> {
-    fn from_entry(entry: &'a AuditEntry) -> Self {
-        let AuditEntry {
-            index,
-            previous,
-            hash,
-            record,
-        } = entry;
+// The members that put an entry into the chain.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct AuditLink {
+    pub index: u64,
+    pub previous: String,
+    pub hash: String,
+}
+
+impl AuditShape {
+    fn from_entry(entry: &AuditEntry) -> Self {
+        let record = &entry.record;
         Self {
-            index: *index,
-            at: record.at,
-            key_name: &record.key_name,
-            key_id: record.key_id,
-            client: &record.client,
-            method: &record.method,
-            path: &record.path,
-            target: record.target.as_deref(),
-            reason: record.reason.as_deref(),
-            request_id: &record.request_id,
+            link: AuditLink {
+                index: entry.index,
+                previous: entry.previous.to_string(),
+                hash: entry.hash.to_string(),
+            },
+            at: AsText(record.at),
+            key_name: record.key_name.clone(),
+            key_id: record.key_id.map(AsText),
+            client: record.client.clone(),
+            method: record.method.clone(),
+            path: record.path.clone(),
+            target: record.target.clone(),
+            reason: record.reason.clone(),
+            request_id: record.request_id.clone(),
             status: record.status,
-            code: record.code.as_deref(),
+            code: record.code.clone(),
             count: record.count,
-            previous: *previous,
-            hash: *hash,
         }
     }
 }
@@ -142,11 +136,11 @@ impl ReadRequest for ListAudit {
                 .collect(),
             head: ChainEnd {
                 index: chain.last,
-                hash: chain.last_hash,
+                hash: chain.last_hash.to_string(),
             },
             deleted: ChainEnd {
                 index: chain.deleted,
-                hash: chain.deleted_hash,
+                hash: chain.deleted_hash.to_string(),
             },
             next_cursor: next_after.map(|after| cursor::write(List::Audit, after)),
         }))
@@ -181,6 +175,7 @@ impl ListAudit {
 mod tests {
     use super::*;
     use crate::format::json::canonical;
+    use curfew_core::domain::AuditHash;
     use curfew_core::domain::AuditRecord;
     use serde_json::Value;
 

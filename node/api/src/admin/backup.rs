@@ -31,11 +31,11 @@ const SNAPSHOT_MAX: Duration = Duration::from_secs(600);
 const PARTS_WAITING_MAX: usize = 2;
 
 /// What encrypts the backup: `passphrase` or, without it, the first cluster secret of the node.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct BackupRequest {
+pub struct BackupRequest {
     #[schemars(length(min = PASSPHRASE_MIN_CHARS, max = PASSPHRASE_MAX_BYTES))]
-    passphrase: Option<String>,
+    pub passphrase: Option<String>,
 }
 
 /// In a request: the caller will report when it has stored the backup. In the response: the node
@@ -105,11 +105,11 @@ pub(crate) async fn make(mut call: Call) -> HandlerResult {
 }
 
 /// The backup that the caller has stored.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct StoredRequest {
+pub struct StoredRequest {
     /// Its position, as the header of the backup has it.
-    position: String,
+    pub position: String,
 }
 
 #[derive(Serialize, JsonSchema)]

@@ -2,7 +2,6 @@
 //! session actors.
 
 use crate::error::{Kind, Problem, problems};
-use crate::format::display::{display, display_if_there};
 use crate::format::json::JsonObject;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::freshness::strict_if_asked;
@@ -10,6 +9,7 @@ use crate::request::handler::{Unwritten, WriteRequest};
 use crate::request::position;
 use crate::service::write::AppliedWrite;
 use actix_web::{HttpResponse, HttpResponseBuilder};
+use curfew_base::as_text::AsText;
 use curfew_base::secret::hex;
 use curfew_consensus::raft::{
     BackupStatus, ClusterStatus, LeaderSeen, MemberStatus, NewMember, NodeStatus, Role,
@@ -274,17 +274,17 @@ async fn noted(call: &Call, index: LogIndex) -> AppliedWrite {
 }
 
 /// The node that replaces the member.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ReplaceRequest {
-    by: NodeId,
+pub struct ReplaceRequest {
+    pub by: NodeId,
 }
 
 /// The voter that becomes the leader. Without `node_id` it is the voter with the most recent log.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct TransferRequest {
-    node_id: Option<NodeId>,
+pub struct TransferRequest {
+    pub node_id: Option<NodeId>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -298,12 +298,12 @@ pub(crate) async fn actors(call: Call) -> HandlerResult {
     Ok(HttpResponse::Ok().json(seen))
 }
 
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct MembershipChanged<'a> {
-    index: LogIndex,
-    position: String,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct MembershipChanged {
+    pub index: LogIndex,
+    pub position: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    member: Option<MemberShape<'a>>,
+    pub member: Option<MemberShape>,
 }
 
 /// The response to a membership change: its position in the log, and the member that it changed.
@@ -340,13 +340,13 @@ fn member_id(call: &Call) -> Result<NodeId, Problem> {
 }
 
 /// The node to add to the cluster.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct NewMemberRequest {
-    node_id: NodeId,
-    peer: String,
-    api: String,
-    store_uuid: Option<String>,
+pub struct NewMemberRequest {
+    pub node_id: NodeId,
+    pub peer: String,
+    pub api: String,
+    pub store_uuid: Option<String>,
 }
 
 fn new_member(body: JsonObject) -> Result<NewMember, Problem> {
@@ -388,30 +388,30 @@ fn address(member: &str, text: String) -> Result<String, Problem> {
     }
 }
 
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct ClusterShape<'a> {
-    #[serde(serialize_with = "display_if_there")]
-    #[schemars(with = "Option<String>")]
-    cluster_id: Option<ClusterId>,
-    position: Option<String>,
-    node_id: NodeId,
-    leader: Option<LeaderShape<'a>>,
-    term: u64,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ClusterShape {
+    pub cluster_id: Option<AsText<ClusterId>>,
+    pub position: Option<String>,
+    pub node_id: NodeId,
+    pub leader: Option<LeaderShape>,
+    pub term: u64,
     /// The leaders that this node has seen since it started, the newest first.
-    recent_leaders: Vec<LeaderSeenShape>,
+    #[serde(default)]
+    #[schemars(!default)]
+    pub recent_leaders: Vec<LeaderSeenShape>,
     /// How many more voters may fail before the cluster stops; `null` if no leader answered.
-    failure_tolerance: Option<usize>,
+    pub failure_tolerance: Option<usize>,
     /// The members that must be upgraded before the cluster uses what is new in this release.
-    #[serde(skip_serializing_if = "<[NodeId]>::is_empty")]
-    earlier_releases: &'a [NodeId],
-    members: Vec<MemberShape<'a>>,
-    node: NodeShape,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier_releases: Vec<NodeId>,
+    pub members: Vec<MemberShape>,
+    pub node: NodeShape,
     #[serde(skip_serializing_if = "Option::is_none")]
-    waiting_for: Option<&'a str>,
+    pub waiting_for: Option<String>,
 }
 
-impl<'a> ClusterShape<'a> {
-    fn from_status(status: &'a ClusterStatus) -> Self {
+impl ClusterShape {
+    fn from_status(status: &ClusterStatus) -> Self {
         let applied = status.node.applied_index.unwrap_or(0);
         let leader = status.leader.map(|id| LeaderShape {
             node_id: id,
@@ -419,10 +419,10 @@ impl<'a> ClusterShape<'a> {
                 .members
                 .iter()
                 .find(|m| m.node_id == id)
-                .map(|m| m.api.as_str()),
+                .map(|m| m.api.clone()),
         });
         Self {
-            cluster_id: status.cluster_id,
+            cluster_id: status.cluster_id.map(AsText),
             position: status.cluster_id.map(|cluster| {
                 curfew_core::domain::Position {
                     cluster,
@@ -439,115 +439,109 @@ impl<'a> ClusterShape<'a> {
                 .map(LeaderSeenShape::new)
                 .collect(),
             failure_tolerance: status.failure_tolerance,
-            earlier_releases: &status.earlier_releases,
+            earlier_releases: status.earlier_releases.clone(),
             members: status
                 .members
                 .iter()
                 .map(MemberShape::from_status)
                 .collect(),
             node: NodeShape::from_status(&status.node),
-            waiting_for: status.waiting_for.as_deref(),
+            waiting_for: status.waiting_for.clone(),
         }
     }
 }
 
-#[derive(Serialize, JsonSchema)]
-struct LeaderShape<'a> {
-    node_id: NodeId,
-    api: Option<&'a str>,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct LeaderShape {
+    pub node_id: NodeId,
+    pub api: Option<String>,
 }
 
-#[derive(Serialize, JsonSchema)]
-struct LeaderSeenShape {
-    node_id: NodeId,
-    term: u64,
-    #[serde(serialize_with = "display")]
-    #[schemars(with = "String")]
-    at: Moment,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct LeaderSeenShape {
+    pub node_id: NodeId,
+    pub term: u64,
+    pub at: AsText<Moment>,
 }
 
 impl LeaderSeenShape {
     fn new(&LeaderSeen { node_id, term, at }: &LeaderSeen) -> Self {
-        Self { node_id, term, at }
+        Self {
+            node_id,
+            term,
+            at: AsText(at),
+        }
     }
 }
 
-#[derive(Serialize, JsonSchema)]
-struct MemberShape<'a> {
-    node_id: NodeId,
-    role: &'static str,
-    voter: bool,
-    peer: &'a str,
-    api: &'a str,
-    #[serde(serialize_with = "display")]
-    #[schemars(with = "String")]
-    store_uuid: StoreUuid,
-    reachable: Option<bool>,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct MemberShape {
+    pub node_id: NodeId,
+    pub role: String,
+    pub voter: bool,
+    pub peer: String,
+    pub api: String,
+    pub store_uuid: AsText<StoreUuid>,
+    pub reachable: Option<bool>,
     /// When the member was last heard; `null` while it answers, or if that is not known.
-    #[serde(serialize_with = "display_if_there")]
-    #[schemars(with = "Option<String>")]
-    unreachable_since: Option<Moment>,
-    matched_index: Option<LogIndex>,
-    lag_ms: Option<u64>,
-    clock_offset_ms: Option<i64>,
-    version: Option<&'a str>,
-    secret_ids: Option<Vec<String>>,
+    pub unreachable_since: Option<AsText<Moment>>,
+    pub matched_index: Option<LogIndex>,
+    pub lag_ms: Option<u64>,
+    pub clock_offset_ms: Option<i64>,
+    pub version: Option<String>,
+    pub secret_ids: Option<Vec<String>>,
     /// Whether the member is fresh. This, `staleness_ms` and `backups` are `null` if it did not
     /// answer.
-    fresh: Option<bool>,
-    staleness_ms: Option<u64>,
-    backups: Option<BackupShape<'a>>,
+    pub fresh: Option<bool>,
+    pub staleness_ms: Option<u64>,
+    pub backups: Option<BackupShape>,
 }
 
 /// The backups of a member.
-#[derive(Serialize, JsonSchema)]
-struct BackupShape<'a> {
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct BackupShape {
     /// The time from one scheduled backup to the next; `null` if the member makes none by itself.
-    every_seconds: Option<u64>,
+    pub every_seconds: Option<u64>,
     /// When the last complete backup was made, as far as the member knows.
-    #[serde(serialize_with = "display_if_there")]
-    #[schemars(with = "Option<String>")]
-    last_at: Option<Moment>,
+    pub last_at: Option<AsText<Moment>>,
     /// When a scheduled backup last failed since the member started, and why.
-    #[serde(serialize_with = "display_if_there")]
-    #[schemars(with = "Option<String>")]
-    failed_at: Option<Moment>,
-    failure: Option<&'a str>,
+    pub failed_at: Option<AsText<Moment>>,
+    pub failure: Option<String>,
 }
 
-impl<'a> BackupShape<'a> {
+impl BackupShape {
     fn from_status(
         BackupStatus {
             every_seconds,
             last_at,
             failed_at,
             failure,
-        }: &'a BackupStatus,
+        }: &BackupStatus,
     ) -> Self {
         Self {
             every_seconds: *every_seconds,
-            last_at: *last_at,
-            failed_at: *failed_at,
-            failure: failure.as_deref(),
+            last_at: last_at.map(AsText),
+            failed_at: failed_at.map(AsText),
+            failure: failure.clone(),
         }
     }
 }
 
-impl<'a> MemberShape<'a> {
-    fn from_status(member: &'a MemberStatus) -> Self {
+impl MemberShape {
+    fn from_status(member: &MemberStatus) -> Self {
         Self {
             node_id: member.node_id,
-            role: role(member.role),
+            role: role(member.role).to_owned(),
             voter: member.voter,
-            peer: &member.peer,
-            api: &member.api,
-            store_uuid: member.store_uuid,
+            peer: member.peer.clone(),
+            api: member.api.clone(),
+            store_uuid: AsText(member.store_uuid),
             reachable: member.reachable,
-            unreachable_since: member.unreachable_since,
+            unreachable_since: member.unreachable_since.map(AsText),
             matched_index: member.matched_index,
             lag_ms: member.lag_ms,
             clock_offset_ms: member.clock_offset_ms,
-            version: member.version.as_deref(),
+            version: member.version.clone(),
             secret_ids: member
                 .secret_ids
                 .as_ref()
@@ -559,30 +553,30 @@ impl<'a> MemberShape<'a> {
     }
 }
 
-#[derive(Serialize, JsonSchema)]
-struct NodeShape {
-    role: &'static str,
-    last_log_index: Option<LogIndex>,
-    committed_index: Option<LogIndex>,
-    applied_index: Option<LogIndex>,
-    snapshot_index: Option<LogIndex>,
-    fresh: bool,
-    staleness_ms: Option<u64>,
-    digest: DigestShape,
-    version: &'static str,
-    uptime_seconds: u64,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct NodeShape {
+    pub role: String,
+    pub last_log_index: Option<LogIndex>,
+    pub committed_index: Option<LogIndex>,
+    pub applied_index: Option<LogIndex>,
+    pub snapshot_index: Option<LogIndex>,
+    pub fresh: bool,
+    pub staleness_ms: Option<u64>,
+    pub digest: DigestShape,
+    pub version: String,
+    pub uptime_seconds: u64,
 }
 
-#[derive(Serialize, JsonSchema)]
-struct DigestShape {
-    index: LogIndex,
-    sha256: String,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct DigestShape {
+    pub index: LogIndex,
+    pub sha256: String,
 }
 
 impl NodeShape {
     fn from_status(node: &NodeStatus) -> Self {
         Self {
-            role: role(node.role),
+            role: role(node.role).to_owned(),
             last_log_index: node.last_log_index,
             committed_index: node.committed_index,
             applied_index: node.applied_index,
@@ -595,7 +589,7 @@ impl NodeShape {
                 index: node.digest_index,
                 sha256: hex(&node.digest),
             },
-            version: node.version,
+            version: node.version.to_owned(),
             uptime_seconds: node.uptime_seconds,
         }
     }

@@ -11,8 +11,9 @@ use crate::service::consistency::ReadConsistency;
 use crate::sessions::revocations::position;
 use actix_web::HttpResponse;
 use actix_web::http::header::CACHE_CONTROL;
+use curfew_base::as_text::AsText;
 use curfew_base::backup::{
-    AsText, ChangedSession, ExistingApiKey, ExportPart, ExportedPolicy, ExportedRevocation,
+    ChangedSession, ExistingApiKey, ExportPart, ExportedPolicy, ExportedRevocation,
 };
 use curfew_core::domain::{
     ClusterId, Fingerprint, LogIndex, Moment, Policy, Position, RevocationEntry, Session,

@@ -22,45 +22,47 @@ const SESSIONS_MAX: usize = 1_000;
 const SHOWN_MAX: usize = 10;
 
 /// Sessions of another store.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ImportRequest {
-    application: Option<String>,
-    read_after: Option<String>,
+pub struct ImportRequest {
+    pub application: Option<String>,
+    pub read_after: Option<String>,
     #[serde(default)]
-    sessions: Vec<SessionToImport>,
+    pub sessions: Vec<SessionToImport>,
     #[serde(default)]
-    removed: Vec<String>,
+    pub removed: Vec<String>,
 }
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct SessionToImport {
-    key: String,
-    value: String,
-    ttl_ms: Option<u64>,
+pub struct SessionToImport {
+    pub key: String,
+    pub value: String,
+    pub ttl_ms: Option<u64>,
 }
 
 /// What became of them.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct ImportAnswer {
-    sessions: Vec<ImportResult>,
-    removed: u64,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ImportAnswer {
+    pub sessions: Vec<ImportResult>,
+    pub removed: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<String>,
-    position: String,
+    pub error: Option<String>,
+    pub position: String,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-enum ImportResult {
+pub enum ImportResult {
     Stored,
     Unchanged,
     EndedHere,
     ChangedHere,
     Revoked,
-    Refused,
     Retry,
+    // A later release may know more results.
+    #[serde(other)]
+    Refused,
 }
 
 /// The route.

@@ -5,7 +5,6 @@
 //! A member of the cluster can do everything, so an invitation can be created only with all scopes.
 
 use crate::error::{Kind, Problem, problems};
-use crate::format::display::display;
 use crate::request::call::{Call, HandlerResult, about};
 use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
 use crate::request::position::WritePosition;
@@ -13,6 +12,7 @@ use crate::service::scope::{ApiScope, ApiScopes};
 use crate::service::write::{AppliedWrite, still_there};
 use actix_web::HttpResponse;
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
+use curfew_base::as_text::AsText;
 use curfew_base::dice;
 use curfew_consensus::raft::InvitationCode;
 use curfew_core::command::{self, Command};
@@ -28,11 +28,11 @@ use std::sync::Arc;
 const EXPIRES_IN_SECONDS: u64 = 1_800;
 
 /// How many nodes the invitation is for, and how long it is valid.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct InviteRequest {
-    uses: Option<u64>,
-    expires_in_seconds: Option<u64>,
+pub struct InviteRequest {
+    pub uses: Option<u64>,
+    pub expires_in_seconds: Option<u64>,
 }
 
 /// `POST /admin/v1/cluster/invitations`
@@ -119,16 +119,16 @@ impl WriteRequest for NewInvitation {
         let mut response = answer.json(InvitationCreated {
             invitation,
             code: code.to_string(),
-            addresses: &code.addresses,
+            addresses: code.addresses.clone(),
         });
         about(&mut response, &row.id.0);
         Ok(response)
     }
 }
 
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct InvitationList<'a> {
-    invitations: Vec<InvitationShape<'a>>,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct InvitationList {
+    pub invitations: Vec<InvitationShape>,
 }
 
 /// `GET /admin/v1/cluster/invitations`
@@ -220,33 +220,27 @@ fn made(command: command::CreateInvitation, index: LogIndex, now: Moment) -> Inv
     }
 }
 
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct InvitationCreated<'a> {
-    invitation: InvitationShape<'a>,
-    code: String,
-    addresses: &'a [String],
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct InvitationCreated {
+    pub invitation: InvitationShape,
+    pub code: String,
+    pub addresses: Vec<String>,
 }
 
 /// An invitation, without its secret.
-#[derive(Serialize, JsonSchema)]
-struct InvitationShape<'a> {
-    #[serde(serialize_with = "display")]
-    #[schemars(with = "String")]
-    id: InvitationId,
-    status: &'static str,
-    uses: u64,
-    used: usize,
-    #[serde(serialize_with = "display")]
-    #[schemars(with = "String")]
-    created_at: Moment,
-    created_by: &'a str,
-    #[serde(serialize_with = "display")]
-    #[schemars(with = "String")]
-    expires_at: Moment,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct InvitationShape {
+    pub id: AsText<InvitationId>,
+    pub status: String,
+    pub uses: u64,
+    pub used: usize,
+    pub created_at: AsText<Moment>,
+    pub created_by: String,
+    pub expires_at: AsText<Moment>,
 }
 
-impl<'a> InvitationShape<'a> {
-    fn new(row: &'a Invitation, now: Moment) -> Self {
+impl InvitationShape {
+    fn new(row: &Invitation, now: Moment) -> Self {
         // Check for a node that has not used the invitation yet: no node has the store UUID zero.
         let status = match row.refusal(StoreUuid::default(), now) {
             None => "open",
@@ -255,13 +249,13 @@ impl<'a> InvitationShape<'a> {
         };
         let (id, uses, used) = (row.id, row.uses, row.used_by.len());
         Self {
-            id,
-            status,
+            id: AsText(id),
+            status: status.to_owned(),
             uses,
             used,
-            created_at: row.created_at,
-            created_by: &row.created_by,
-            expires_at: row.expires_at,
+            created_at: AsText(row.created_at),
+            created_by: row.created_by.clone(),
+            expires_at: AsText(row.expires_at),
         }
     }
 }

@@ -2,13 +2,13 @@
 
 use crate::actors::Successor;
 use crate::error::{Problem, problems};
-use crate::format::display::{display, display_if_there};
 use crate::request::call::{Call, HandlerResult};
 use crate::request::confirm::{self, ConfirmLevel};
 use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
 use crate::request::position;
 use crate::service::write::AppliedWrite;
 use actix_web::HttpResponse;
+use curfew_base::as_text::AsText;
 use curfew_base::telemetry::names;
 use curfew_core::command::{Command, Outcome, Refusal, RotateSigningKey, WithdrawSigningKey};
 use curfew_core::domain::{
@@ -27,18 +27,18 @@ const TRIES_MAX: usize = 16;
 const SHOWN_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Options for replacing the signing key. `force` ignores the lead time of the next key.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct RotateRequest {
-    force: Option<bool>,
+pub struct RotateRequest {
+    pub force: Option<bool>,
 }
 
 /// Options for withdrawing a signing key.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct WithdrawRequest {
-    reason: Option<String>,
-    confirm: Option<ConfirmLevel>,
+pub struct WithdrawRequest {
+    pub reason: Option<String>,
+    pub confirm: Option<ConfirmLevel>,
 }
 
 /// `GET /admin/v1/keys`
@@ -242,49 +242,37 @@ fn changed(
     Ok(response)
 }
 
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct KeyringChanged {
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct KeyringChanged {
     #[serde(flatten)]
-    keyring: KeyringShape,
-    index: LogIndex,
-    position: String,
+    pub keyring: KeyringShape,
+    pub index: LogIndex,
+    pub position: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    confirmed: Option<confirm::Confirmation>,
-    elapsed_ms: u64,
+    pub confirmed: Option<confirm::Confirmation>,
+    pub elapsed_ms: u64,
 }
 
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct KeyringShape {
-    generation: u64,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct KeyringShape {
+    pub generation: u64,
     /// When the leader will replace the signing key by itself.
-    #[serde(serialize_with = "display_if_there")]
-    #[schemars(with = "Option<String>")]
-    next_rotation_at: Option<Moment>,
-    keys: Vec<SigningKey>,
+    pub next_rotation_at: Option<AsText<Moment>>,
+    pub keys: Vec<SigningKey>,
 }
 
-#[derive(Serialize, JsonSchema)]
-struct SigningKey {
-    kid: String,
-    alg: &'static str,
-    state: &'static str,
-    #[serde(serialize_with = "display")]
-    #[schemars(with = "String")]
-    created_at: Moment,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct SigningKey {
+    pub kid: String,
+    pub alg: String,
+    pub state: String,
+    pub created_at: AsText<Moment>,
     /// When the key began to sign; for the next key, when it may begin.
-    #[serde(serialize_with = "display_if_there")]
-    #[schemars(with = "Option<String>")]
-    signs_from: Option<Moment>,
-    #[serde(serialize_with = "display_if_there")]
-    #[schemars(with = "Option<String>")]
-    signed_until: Option<Moment>,
-    #[serde(serialize_with = "display_if_there")]
-    #[schemars(with = "Option<String>")]
-    unpublished_at: Option<Moment>,
-    #[serde(serialize_with = "display_if_there")]
-    #[schemars(with = "Option<String>")]
-    retires_at: Option<Moment>,
-    max_jwt_ttl_seconds: u64,
+    pub signs_from: Option<AsText<Moment>>,
+    pub signed_until: Option<AsText<Moment>>,
+    pub unpublished_at: Option<AsText<Moment>>,
+    pub retires_at: Option<AsText<Moment>>,
+    pub max_jwt_ttl_seconds: u64,
 }
 
 impl KeyringShape {
@@ -297,7 +285,7 @@ impl KeyringShape {
             .collect();
         Self {
             generation: keyring.generation,
-            next_rotation_at: state.next_rotation_at(),
+            next_rotation_at: state.next_rotation_at().map(AsText),
             keys,
         }
     }
@@ -308,17 +296,17 @@ impl SigningKey {
         let is_next = matches!(key.state, SigningKeyState::Next(()));
         Self {
             kid: key.kid.clone(),
-            alg: key.alg.name(),
-            state: key.state.name(),
-            created_at: key.created_at,
+            alg: key.alg.name().to_owned(),
+            state: key.state.name().to_owned(),
+            created_at: AsText(key.created_at),
             signs_from: if is_next {
-                next_signs_from
+                next_signs_from.map(AsText)
             } else {
-                key.signs_from
+                key.signs_from.map(AsText)
             },
-            signed_until: key.signed_until,
-            unpublished_at: key.unpublished_at,
-            retires_at: key.retires_at,
+            signed_until: key.signed_until.map(AsText),
+            unpublished_at: key.unpublished_at.map(AsText),
+            retires_at: key.retires_at.map(AsText),
             max_jwt_ttl_seconds: key.max_jwt_ttl_seconds,
         }
     }

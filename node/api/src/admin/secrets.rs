@@ -15,7 +15,7 @@ use curfew_core::command::{Command, Outcome, Refusal};
 use curfew_core::domain::{EncryptedKind, LogIndex, NodeId};
 use curfew_core::state::EncryptedSlice;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// How often a rewrap is tried while other requests change the keyring.
@@ -23,32 +23,38 @@ const TRIES_MAX: usize = 3;
 /// How long a rewrap waits until this node has applied one of its entries.
 const APPLIED_WAIT_MAX: Duration = Duration::from_secs(10);
 
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct Rewrapped {
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct Rewrapped {
     /// The id of the cluster secret that encrypts the current and the next signing key.
-    secret_id: String,
+    pub secret_id: String,
     /// The ids of these two keys.
-    kids: Vec<String>,
+    pub kids: Vec<String>,
     /// The ids of the keys that this request moved from another secret.
-    rewrapped: Vec<String>,
+    pub rewrapped: Vec<String>,
     /// Whether the other cluster secrets may be removed from the nodes.
-    complete: bool,
+    #[serde(default)]
+    #[schemars(!default)]
+    pub complete: bool,
     /// Why they may not, and what to do.
-    obstacles: Vec<String>,
+    #[serde(default)]
+    #[schemars(!default)]
+    pub obstacles: Vec<String>,
     /// For each kind of encrypted value, how many are under which secret now.
-    encrypted: Vec<EncryptedCount>,
+    #[serde(default)]
+    #[schemars(!default)]
+    pub encrypted: Vec<EncryptedCount>,
     /// The cluster secrets that each member has.
-    members: Vec<SecretHolder>,
-    index: LogIndex,
-    position: String,
+    pub members: Vec<SecretHolder>,
+    pub index: LogIndex,
+    pub position: String,
 }
 
 /// The ids of the cluster secrets that a member has announced.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Holder")]
-pub(crate) struct SecretHolder {
-    node_id: NodeId,
-    secret_ids: Option<Vec<String>>,
+pub struct SecretHolder {
+    pub node_id: NodeId,
+    pub secret_ids: Option<Vec<String>>,
 }
 
 impl From<(NodeId, Option<Vec<[u8; 8]>>)> for SecretHolder {

@@ -6,13 +6,13 @@
 use super::scan;
 use super::secrets::SecretHolder;
 use crate::error::{Kind, Problem};
-use crate::format::display::display_if_there;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::{Unwritten, WriteRequest};
 use crate::request::position;
 use crate::service::scope::{ApiScope, ApiScopes};
 use crate::service::write::{AppliedWrite, still_there};
 use actix_web::HttpResponse;
+use curfew_base::as_text::AsText;
 use curfew_base::secret::hex;
 use curfew_base::telemetry::names;
 use curfew_base::tokens::first_keyring;
@@ -33,58 +33,57 @@ use std::time::Duration;
 /// How long the response waits until this node has applied the write.
 const SHOWN_WAIT_MAX: Duration = Duration::from_secs(2);
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ReplaceSecretRequest {
+pub struct ReplaceSecretRequest {
     /// The SHA-256 of the new root API key, in base64url. Needed unless `dry_run` is set.
-    root_key_hash: Option<String>,
-    keep_sessions: Option<bool>,
-    keep_api_keys: Option<bool>,
+    pub root_key_hash: Option<String>,
+    pub keep_sessions: Option<bool>,
+    pub keep_api_keys: Option<bool>,
     /// The signing keys were rewrapped already, so the secret that encrypts them is the new one.
-    rewrapped: Option<bool>,
-    dry_run: Option<bool>,
+    pub rewrapped: Option<bool>,
+    pub dry_run: Option<bool>,
 }
 
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct SecretReplaced {
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct SecretReplaced {
     /// The id of the new cluster secret: the first one of this node.
-    secret_id: String,
+    pub secret_id: String,
     /// When the old secret was replaced; `null` if it was not yet.
-    #[serde(serialize_with = "display_if_there")]
-    #[schemars(with = "Option<String>")]
-    replaced_at: Option<Moment>,
+    pub replaced_at: Option<AsText<Moment>>,
     /// Whether this request made the replacement, so that its root API key is valid.
-    by_this_request: bool,
+    pub by_this_request: bool,
     /// What has ended; in a dry run, what would end.
-    ended: EndedCounts,
+    pub ended: EndedCounts,
     /// How many of these sessions have ended although `keep_sessions` was set, for each cause.
-    given_away: GivenAwayShape,
+    #[schemars(with = "GivenAwayShape")]
+    pub given_away: Option<GivenAwayShape>,
     /// The names of the API keys that need a new secret; in a dry run, of those that would.
-    api_keys: Vec<String>,
+    pub api_keys: Vec<String>,
     /// The cluster secrets that each member has.
-    members: Vec<SecretHolder>,
-    index: LogIndex,
-    position: String,
+    pub members: Vec<SecretHolder>,
+    pub index: LogIndex,
+    pub position: String,
 }
 
 /// How much has ended.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Ended")]
-struct EndedCounts {
-    signing_keys: u64,
-    sessions: u64,
-    api_keys: u64,
-    invitations: u64,
+pub struct EndedCounts {
+    pub signing_keys: u64,
+    pub sessions: u64,
+    pub api_keys: u64,
+    pub invitations: u64,
 }
 
 /// The sessions whose credentials the thief can decrypt.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "GivenAway")]
-struct GivenAwayShape {
+pub struct GivenAwayShape {
     /// Stored sessions: the data has their keys.
-    session_keys: u64,
+    pub session_keys: u64,
     /// Other sessions: the data has, or may have, their tokens, for an `Idempotency-Key`.
-    shown_tokens: u64,
+    pub shown_tokens: u64,
 }
 
 impl From<Stolen> for EndedCounts {
@@ -242,13 +241,13 @@ impl ReplaceSecret {
         let at = position::at(&call.shared, index)?;
         let mut response = HttpResponse::Ok().json(SecretReplaced {
             secret_id: hex(&call.shared.secrets.first_id()),
-            replaced_at: done.map(|done| done.at),
+            replaced_at: done.map(|done| AsText(done.at)),
             by_this_request: written == Some(index),
             ended: stolen.into(),
-            given_away: GivenAwayShape {
+            given_away: Some(GivenAwayShape {
                 session_keys: given_away.session_keys,
                 shown_tokens: given_away.shown_tokens,
-            },
+            }),
             api_keys,
             members: self
                 .holders

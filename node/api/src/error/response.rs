@@ -6,7 +6,7 @@ use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
 use actix_web::http::header::{ALLOW, CACHE_CONTROL, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// `Retry-After`: seconds after which a request that was certainly not done may be sent again.
 const RETRY_AFTER_SECONDS: u64 = 1;
@@ -34,15 +34,16 @@ pub(crate) enum ErrorRecipient {
     },
 }
 
-#[derive(Serialize, JsonSchema)]
-#[schemars(rename = "Problem")]
-pub(crate) struct ProblemDocument<'a> {
-    r#type: String,
-    title: &'static str,
-    status: u16,
-    detail: &'a str,
-    code: &'static str,
-    request_id: &'a str,
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(rename = "Problem", !default)]
+pub struct ProblemDocument {
+    pub r#type: String,
+    pub title: String,
+    pub status: u16,
+    pub detail: String,
+    pub code: String,
+    pub request_id: String,
 }
 
 /// An error of the OAuth routes.
@@ -167,11 +168,11 @@ impl Problem {
         let code = self.kind.code();
         let document = ProblemDocument {
             r#type: format!("urn:curfew:problem:{code}"),
-            title: self.kind.title(),
+            title: self.kind.title().to_owned(),
             status,
-            detail: &self.detail,
-            code,
-            request_id,
+            detail: self.detail.clone(),
+            code: code.to_owned(),
+            request_id: request_id.to_owned(),
         };
         serde_json::to_string(&document).expect("texts and numbers always serialise")
     }

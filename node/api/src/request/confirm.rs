@@ -14,6 +14,7 @@ use curfew_consensus::raft::{
 use curfew_core::domain::NodeId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -22,10 +23,10 @@ use tokio::sync::watch;
 const NAMED_MAX: usize = 64;
 
 /// How far a revocation must have spread before the response.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Confirm")]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum ConfirmLevel {
+pub enum ConfirmLevel {
     /// The revocation is stored on a majority of the nodes. Strict requests refuse what was
     /// revoked, on any node.
     #[default]
@@ -177,51 +178,51 @@ impl ConfirmResult {
 }
 
 /// Which nodes and verifiers have acknowledged a revocation.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
-pub(crate) struct Confirmation {
-    nodes: NodeCounts,
-    verifiers: VerifierCounts,
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Confirmation {
+    pub nodes: NodeCounts,
+    pub verifiers: VerifierCounts,
     /// `true`: every node and every verifier is accounted for. `false`: the request waited until
     /// the longest lease had expired.
-    early: bool,
+    pub early: bool,
     /// The time from the request to the confirmation, microseconds.
-    elapsed_us: u64,
+    pub elapsed_us: u64,
     /// Nodes and verifiers that did not acknowledge the revocation. The request waited until their
     /// leases had expired, so they do not accept what was revoked.
-    waited_for: Vec<WaitedFor>,
+    pub waited_for: Vec<WaitedFor>,
     /// Verifiers that accept while stale and did not acknowledge the revocation. They may still
     /// accept what was revoked.
-    unbounded: Vec<Unbounded>,
+    pub unbounded: Vec<Unbounded>,
     /// How many further groups of verifiers could not be counted and are missing in `unbounded`.
-    #[serde(skip_serializing_if = "is_zero")]
-    unbounded_more: u64,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub unbounded_more: u64,
 }
 
 /// What one node has reported while a confirmation runs.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
-pub(crate) struct NodeProgress {
-    node_id: NodeId,
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct NodeProgress {
+    pub node_id: NodeId,
     /// Whether the node refuses what was revoked; `null` if it has not answered.
-    applied: Option<bool>,
+    pub applied: Option<bool>,
     /// The verifiers that follow the node; `null` before it has applied the revocation.
-    verifiers: Option<VerifierProgress>,
+    pub verifiers: Option<VerifierProgress>,
     /// Microseconds from the request until the node reported that it has applied the revocation.
-    applied_after_us: Option<u64>,
+    pub applied_after_us: Option<u64>,
     /// Microseconds from the request until the node reported that its verifiers refuse too, except
     /// unbounded ones. `null` if it has not reported that.
-    refused_after_us: Option<u64>,
+    pub refused_after_us: Option<u64>,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
-pub(crate) struct VerifierProgress {
-    acked: u64,
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct VerifierProgress {
+    pub acked: u64,
     /// They may accept what was revoked until their lease expires.
-    waiting: u64,
-    lease_expired: u64,
-    unbounded: u64,
+    pub waiting: u64,
+    pub lease_expired: u64,
+    pub unbounded: u64,
     /// The names of the API keys of those that have not acknowledged; not of all, if there are
     /// many.
-    api_keys: Vec<String>,
+    pub api_keys: Vec<String>,
 }
 
 impl NodeProgress {
@@ -263,46 +264,46 @@ impl NodeProgress {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, JsonSchema)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Nodes")]
-struct NodeCounts {
-    acked: u64,
-    lease_expired: u64,
-    total: u64,
+pub struct NodeCounts {
+    pub acked: u64,
+    pub lease_expired: u64,
+    pub total: u64,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, JsonSchema)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Verifiers")]
-struct VerifierCounts {
-    acked: u64,
-    lease_expired: u64,
-    unbounded: u64,
-    total: u64,
+pub struct VerifierCounts {
+    pub acked: u64,
+    pub lease_expired: u64,
+    pub unbounded: u64,
+    pub total: u64,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
-struct WaitedFor {
-    node_id: NodeId,
-    why: &'static str,
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct WaitedFor {
+    pub node_id: NodeId,
+    pub why: Cow<'static, str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    api_key: Option<String>,
+    pub api_key: Option<String>,
     /// The number of verifiers. For a node that did not answer: how many followed it when it last
     /// answered. Absent if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
-    verifiers: Option<u64>,
+    pub verifiers: Option<u64>,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
-struct Unbounded {
-    node_id: NodeId,
-    why: &'static str,
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Unbounded {
+    pub node_id: NodeId,
+    pub why: Cow<'static, str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    api_key: Option<String>,
+    pub api_key: Option<String>,
     /// The number of verifiers; absent if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
-    verifiers: Option<u64>,
+    pub verifiers: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    accept_seconds: Option<u64>,
+    pub accept_seconds: Option<u64>,
 }
 
 impl Confirmation {
@@ -336,7 +337,7 @@ impl Confirmation {
         if leavers_unknown && !early {
             shape.waited_for.push(WaitedFor {
                 node_id: own,
-                why: "members_unknown",
+                why: "members_unknown".into(),
                 api_key: None,
                 verifiers: None,
             });
@@ -366,7 +367,7 @@ impl Confirmation {
                 self.nodes.lease_expired += 1;
                 self.waited_for.push(WaitedFor {
                     node_id,
-                    why,
+                    why: why.into(),
                     api_key: None,
                     verifiers: verifiers.as_ref().map(|it| it.waiting),
                 });
@@ -378,7 +379,7 @@ impl Confirmation {
                     .filter(|number| *number > 0);
                 self.unbounded.extend(accepting.map(|_| Unbounded {
                     node_id,
-                    why,
+                    why: why.into(),
                     api_key: None,
                     verifiers: accepting,
                     accept_seconds: None,
@@ -413,7 +414,7 @@ impl Confirmation {
         });
         self.waited_for.extend(doubt.map(|why| WaitedFor {
             node_id,
-            why,
+            why: why.into(),
             api_key: None,
             verifiers: None,
         }));
@@ -440,7 +441,7 @@ impl Confirmation {
             if self.unbounded.len() < NAMED_MAX {
                 self.unbounded.push(Unbounded {
                     node_id,
-                    why,
+                    why: why.into(),
                     api_key: Some(key_name),
                     verifiers: Some(verifiers),
                     accept_seconds,
@@ -453,7 +454,7 @@ impl Confirmation {
         }
         self.waited_for.push(WaitedFor {
             node_id,
-            why,
+            why: why.into(),
             api_key: Some(key_name),
             verifiers: Some(verifiers),
         });
@@ -482,7 +483,7 @@ fn uncounted(UnvouchedGroup { node_id, key, why }: UnvouchedGroup) -> Unbounded 
         .unzip();
     Unbounded {
         node_id,
-        why,
+        why: why.into(),
         api_key,
         verifiers: None,
         accept_seconds,

@@ -7,13 +7,13 @@ use crate::error::Problem;
 use crate::service::consistency::ReadConsistency;
 use curfew_core::domain::Position;
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// How recent the data in the answer must be.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Consistency {
+pub enum Consistency {
     /// The node answers from memory, at most `max_staleness` behind the cluster.
     Local,
     /// The node asks a majority first. The answer includes every write that was acknowledged before

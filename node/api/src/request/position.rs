@@ -9,7 +9,7 @@ use actix_web::HttpResponse;
 use actix_web::http::header::{HeaderName, HeaderValue};
 use curfew_core::domain::{LogIndex, Position};
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// The header of requests and responses.
 pub(crate) static POSITION: HeaderName = HeaderName::from_static("curfew-position");
@@ -34,11 +34,11 @@ pub(crate) fn put(response: &mut HttpResponse, position: Position) {
 }
 
 /// The index and the position of a write.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Done")]
-pub(crate) struct WritePosition {
-    pub(crate) index: LogIndex,
-    pub(crate) position: String,
+pub struct WritePosition {
+    pub index: LogIndex,
+    pub position: String,
 }
 
 impl WritePosition {

@@ -6,16 +6,17 @@ use crate::service::acting::{ActorSession, NewActor};
 use curfew_core::domain::{Actor, check_reason};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 
 /// The staff member's own session, and why the staff member acts as the user.
-#[derive(Clone, Deserialize, JsonSchema)]
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ActorRequest {
-    session_token: Option<String>,
-    session_jwt: Option<String>,
-    session_id: Option<String>,
+pub struct ActorRequest {
+    pub session_token: Option<String>,
+    pub session_jwt: Option<String>,
+    pub session_id: Option<String>,
     #[schemars(length(min = 1, max = 255))]
-    pub(super) reason: String,
+    pub reason: String,
 }
 
 impl ActorRequest {
@@ -58,19 +59,19 @@ impl ActorRequest {
 }
 
 /// The staff member who acts as the user.
-#[derive(Serialize, JsonSchema)]
-pub(super) struct ActorShape<'a> {
-    user_id: &'a str,
-    session_id: String,
-    reason: &'a str,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ActorShape<'a> {
+    pub user_id: Cow<'a, str>,
+    pub session_id: String,
+    pub reason: Cow<'a, str>,
 }
 
 impl<'a> ActorShape<'a> {
     pub(super) fn new(actor: &'a Actor) -> Self {
         Self {
-            user_id: &actor.user_id,
+            user_id: Cow::Borrowed(&actor.user_id),
             session_id: actor.session_id.to_string(),
-            reason: &actor.reason,
+            reason: Cow::Borrowed(&actor.reason),
         }
     }
 }

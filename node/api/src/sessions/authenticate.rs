@@ -17,7 +17,7 @@ use actix_web::http::header::ContentType;
 use bytes::Bytes;
 use curfew_core::domain::{Acr, SESSION_TOKEN_PREFIX};
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// `POST /v1/sessions/authenticate`
 pub(crate) async fn authenticate(mut call: Call) -> HandlerResult {
@@ -89,17 +89,17 @@ fn ok(body: Bytes) -> HttpResponse {
 }
 
 /// The credential to check, and further requirements.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct AuthenticateRequest {
-    session_token: Option<String>,
-    session_jwt: Option<String>,
-    consistency: Option<Consistency>,
+pub struct AuthenticateRequest {
+    pub session_token: Option<String>,
+    pub session_jwt: Option<String>,
+    pub consistency: Option<Consistency>,
     #[schemars(range(min = 1))]
-    extend_seconds: Option<u64>,
-    max_factor_age_seconds: Option<u64>,
-    required_acr: Option<AcrName>,
-    with_data: Option<bool>,
+    pub extend_seconds: Option<u64>,
+    pub max_factor_age_seconds: Option<u64>,
+    pub required_acr: Option<AcrName>,
+    pub with_data: Option<bool>,
 }
 
 impl CheckedAuthenticate {

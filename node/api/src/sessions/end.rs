@@ -18,7 +18,7 @@ use curfew_base::tokens::{claimed_session, hash_of_presented};
 use curfew_core::command::UserSelector;
 use curfew_core::domain::{SESSION_TOKEN_PREFIX, check_reason};
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// `POST /v1/sessions/revoke`
 pub(crate) struct RevokeSessions(CheckedRevoke);
@@ -187,19 +187,19 @@ pub(crate) struct EndRequest {
 }
 
 /// The sessions to revoke, and options.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct RevokeRequest {
-    session_id: Option<String>,
-    session_token: Option<String>,
-    session_jwt: Option<String>,
-    user_id: Option<String>,
-    except_session_id: Option<String>,
-    application: Option<String>,
-    issued_before: Option<DateTime>,
-    reason: Option<String>,
-    confirm: Option<ConfirmLevel>,
-    dry_run: Option<bool>,
+pub struct RevokeRequest {
+    pub session_id: Option<String>,
+    pub session_token: Option<String>,
+    pub session_jwt: Option<String>,
+    pub user_id: Option<String>,
+    pub except_session_id: Option<String>,
+    pub application: Option<String>,
+    pub issued_before: Option<DateTime>,
+    pub reason: Option<String>,
+    pub confirm: Option<ConfirmLevel>,
+    pub dry_run: Option<bool>,
 }
 
 /// A checked [`RevokeRequest`].

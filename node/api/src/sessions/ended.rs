@@ -20,33 +20,33 @@ use curfew_core::domain::{LogIndex, Position};
 use futures::future::LocalBoxFuture;
 use futures::{FutureExt as _, stream};
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::watch;
 
 /// The result of a revocation.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct SessionsEnded {
-    revoked: u64,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct SessionsEnded {
+    pub revoked: u64,
     /// How many of them each application had; only for the sessions of a user.
     #[serde(skip_serializing_if = "Option::is_none")]
-    applications: Option<BTreeMap<String, u64>>,
-    index: LogIndex,
-    position: String,
+    pub applications: Option<BTreeMap<String, u64>>,
+    pub index: LogIndex,
+    pub position: String,
     /// Which nodes and verifiers have acknowledged the revocation; only with `confirm=everywhere`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    confirmed: Option<Confirmation>,
+    pub confirmed: Option<Confirmation>,
     /// What each node has reported; only with `confirm=everywhere`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    nodes: Option<Vec<NodeProgress>>,
+    pub nodes: Option<Vec<NodeProgress>>,
     /// The position of the receipt; only if the cluster will keep one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    receipt: Option<String>,
-    elapsed_ms: u64,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    dry_run: bool,
+    pub receipt: Option<String>,
+    pub elapsed_ms: u64,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
 }
 
 /// The data of an event `progress`: a revocation that is applied, and what the nodes have reported

@@ -6,7 +6,6 @@
 
 use super::shape::{RevokedShape, revoked, status_name};
 use crate::error::Problem;
-use crate::format::display::{display, display_if_there};
 use crate::format::json::{JsonObject, is_jwt};
 use crate::request::call::{Call, HandlerResult, about};
 use crate::request::context::ApiContext;
@@ -17,6 +16,7 @@ use crate::service::credential::{
 use crate::service::find::FoundSession;
 use crate::service::{find, jwt};
 use actix_web::HttpResponse;
+use curfew_base::as_text::AsText;
 use curfew_base::tokens::{JwtError, VerifiedJwt, VerifyError, claimed_session};
 use curfew_core::domain::{
     Cause, Moment, Policy, SESSION_TOKEN_PREFIX, Session, SessionDeadline, SessionId,
@@ -25,6 +25,7 @@ use curfew_core::domain::{
 use curfew_core::state::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::sync::Arc;
 
 /// `GET /v1/sessions/{session_id}/explain` and `POST /v1/sessions/explain`
@@ -86,13 +87,13 @@ enum ExplainSubject {
 }
 
 /// The session or the credential to explain.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ExplainRequest {
-    session_id: Option<String>,
-    session_token: Option<String>,
-    session_jwt: Option<String>,
-    audience: Option<String>,
+pub struct ExplainRequest {
+    pub session_id: Option<String>,
+    pub session_token: Option<String>,
+    pub session_jwt: Option<String>,
+    pub audience: Option<String>,
 }
 
 impl Explain {
@@ -256,47 +257,41 @@ fn name_of(error: &VerifyError) -> &'static str {
 }
 
 /// Why a session, or a credential of it, is accepted or refused.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct Explained<'a> {
-    #[serde(serialize_with = "display")]
-    #[schemars(with = "String")]
-    session_id: SessionId,
-    user_id: Option<&'a str>,
-    status: &'static str,
-    rule: &'static str,
-    #[serde(serialize_with = "display_if_there")]
-    #[schemars(with = "Option<String>")]
-    at: Option<Moment>,
-    detail: &'a str,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct Explained<'a> {
+    pub session_id: AsText<SessionId>,
+    pub user_id: Option<Cow<'a, str>>,
+    pub status: Cow<'static, str>,
+    pub rule: Cow<'static, str>,
+    pub at: Option<AsText<Moment>>,
+    pub detail: Cow<'a, str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    revoked: Option<RevokedShape<'a>>,
-    clock: ClockShape,
+    pub revoked: Option<RevokedShape<'a>>,
+    pub clock: ClockShape,
 }
 
 /// The clock of the node that answered. Rules about time depend on it.
-#[derive(Serialize, JsonSchema)]
-struct ClockShape {
-    #[serde(serialize_with = "display")]
-    #[schemars(with = "String")]
-    now: Moment,
-    wall_offset_ms: i64,
-    stepped: bool,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ClockShape {
+    pub now: AsText<Moment>,
+    pub wall_offset_ms: i64,
+    pub stepped: bool,
 }
 
 impl<'a> Explained<'a> {
     fn new(shared: &ApiContext, found: &'a FoundSession, rule: &'a Rule, now: Moment) -> Self {
         let clock = ClockShape {
-            now,
+            now: AsText(now),
             wall_offset_ms: shared.cluster.clock_offset_ms(),
             stepped: shared.cluster.clock_disbelief().is_some(),
         };
         Self {
-            session_id: found.session.id,
-            user_id: found.session.user_id.as_deref(),
-            status: status_name(&found.status),
-            rule: rule.name,
-            at: rule.at,
-            detail: &rule.detail,
+            session_id: AsText(found.session.id),
+            user_id: found.session.user_id.as_deref().map(Cow::from),
+            status: status_name(&found.status).into(),
+            rule: rule.name.into(),
+            at: rule.at.map(AsText),
+            detail: Cow::Borrowed(&rule.detail),
             revoked: revoked(&found.status),
             clock,
         }

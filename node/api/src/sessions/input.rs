@@ -13,7 +13,7 @@ use curfew_core::domain::{
 };
 use curfew_core::state::FACTORS_MAX;
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 /// How far the time of a factor may be in the future, milliseconds: the clock of the application
@@ -81,29 +81,30 @@ impl NewSession {
 }
 
 /// The session to start.
-#[derive(Clone, Deserialize, JsonSchema)]
+// A client can send `Object` as raw text, so that no long number is rounded before the node sees it.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct StartRequest {
+pub struct StartRequest<Object = Map<String, Value>> {
     #[schemars(length(min = 1, max = 255))]
-    user_id: Option<String>,
+    pub user_id: Option<String>,
     #[schemars(length(min = OWN_TOKEN_CHARS_MIN, max = OWN_TOKEN_CHARS_MAX))]
-    session_token: Option<String>,
-    visitor_token: Option<String>,
+    pub session_token: Option<String>,
+    pub visitor_token: Option<String>,
     #[schemars(range(min = 1))]
-    ttl_seconds: Option<u64>,
+    pub ttl_seconds: Option<u64>,
     #[schemars(range(min = 1))]
-    idle_timeout_seconds: Option<u64>,
-    attributes: Option<Map<String, Value>>,
-    claims: Option<Map<String, Value>>,
-    factors: Option<Vec<FactorRequest>>,
+    pub idle_timeout_seconds: Option<u64>,
+    pub attributes: Option<Object>,
+    pub claims: Option<Object>,
+    pub factors: Option<Vec<FactorRequest>>,
     #[schemars(length(min = 1, max = AUDIENCE_MAX))]
-    audience: Option<Vec<String>>,
+    pub audience: Option<Vec<String>>,
     #[schemars(extend("contentEncoding" = "base64"))]
-    data: Option<String>,
-    actor: Option<ActorRequest>,
+    pub data: Option<String>,
+    pub actor: Option<ActorRequest>,
     /// The error for an integer that was rounded. It is reported after all other errors.
     #[serde(skip)]
-    rounded: Option<Problem>,
+    pub rounded: Option<Problem>,
 }
 
 impl StartRequest {
@@ -159,18 +160,18 @@ fn must_suit_a_visitor(factors: &[Factor], names_visitor: bool) -> Result<(), Pr
 }
 
 /// A factor with which the user has authenticated.
-#[derive(Clone, Deserialize, JsonSchema)]
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct FactorRequest {
+pub struct FactorRequest {
     #[schemars(length(min = 1, max = METHOD_MAX_CHARS))]
-    method: String,
-    at: Option<DateTime>,
+    pub method: String,
+    pub at: Option<DateTime>,
 }
 
 /// An assurance level.
-#[derive(Clone, Copy, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum AcrName {
+pub enum AcrName {
     Aal1,
     Aal2,
     Aal3,

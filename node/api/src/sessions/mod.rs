@@ -3,22 +3,22 @@
 //! These modules read requests, call the [`service`](crate::service), and build responses.
 
 mod actor;
-mod authenticate;
+pub(crate) mod authenticate;
 pub(crate) mod change;
 mod data;
 mod data_text;
 pub(crate) mod device;
 mod device_name;
 mod devices;
-mod end;
-mod ended;
-mod explain;
+pub(crate) mod end;
+pub(crate) mod ended;
+pub(crate) mod explain;
 mod fan_out;
 pub(crate) mod forward_auth;
 pub(crate) mod input;
 mod keep_receipt;
 mod own_cookies;
-mod read;
+pub(crate) mod read;
 mod receipt;
 pub(crate) mod revocations;
 pub(crate) mod shape;

@@ -14,7 +14,7 @@ use actix_web::http::header::ETAG;
 use curfew_core::domain::{LogIndex, Moment, SessionId};
 use curfew_core::state::State;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// `GET /v1/sessions/{session_id}`
 pub(crate) struct ShowSession(SessionId);
@@ -48,10 +48,10 @@ pub(crate) struct ListSessions {
     after: Option<LogIndex>,
 }
 
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct SessionPage<'a> {
-    sessions: Vec<SessionShape<'a>>,
-    next_cursor: Option<String>,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct SessionPage<'a> {
+    pub sessions: Vec<SessionShape<'a>>,
+    pub next_cursor: Option<String>,
 }
 
 impl ReadRequest for ListSessions {

@@ -7,20 +7,20 @@ use crate::request::position;
 use crate::service::write::AppliedWrite;
 use curfew_core::domain::LogIndex;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// Who has heard of a change that applies at once.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct ChangeReceipt {
-    index: LogIndex,
-    position: String,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ChangeReceipt {
+    pub index: LogIndex,
+    pub position: String,
     /// Which nodes and verifiers have acknowledged the change; only with `confirm`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    confirmed: Option<Confirmation>,
+    pub confirmed: Option<Confirmation>,
     /// The number of verifiers of earlier releases. They accept the JWTs from before the change
     /// until these expire. `null` if a node did not answer.
-    older_verifiers: Option<u64>,
-    elapsed_ms: u64,
+    pub older_verifiers: Option<u64>,
+    pub elapsed_ms: u64,
 }
 
 impl ChangeReceipt {

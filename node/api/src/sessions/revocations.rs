@@ -45,16 +45,16 @@ const INVENTED_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The longest accepted subscriber id, bytes.
 const SUBSCRIBER_MAX: usize = 128;
 
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Listed")]
-pub(crate) struct RevocationList {
-    revocations: Vec<ListedRevocation>,
-    position: String,
+pub struct RevocationList<Revocation = ListedRevocation> {
+    pub revocations: Vec<Revocation>,
+    pub position: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    nonce: Option<String>,
+    pub nonce: Option<String>,
     #[serde(flatten)]
-    pulse: Pulse,
-    next_cursor: Option<String>,
+    pub pulse: Pulse,
+    pub next_cursor: Option<String>,
 }
 
 /// `GET /v1/revocations`: a node that is not fresh answers too, and says that it is not.

@@ -4,19 +4,20 @@ use super::actor::ActorShape;
 use super::data_text;
 use super::receipt::ChangeReceipt;
 use crate::error::{Kind, Problem};
-use crate::format::display::{display, display_if_there};
 use actix_web::http::header::ContentType;
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use bytes::Bytes;
+use curfew_base::as_text::AsText;
 use curfew_base::tokens::Minted;
 use curfew_core::domain::{
     Cause, Ending, Factor, LogIndex, Moment, Session, SessionId, SessionStatus,
 };
 use curfew_core::state::SessionData;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
+use std::borrow::Cow;
 use std::io::Write as _;
 
 /// The reason in a session that ended to make room for a newer one.
@@ -26,27 +27,23 @@ const EVICTED: &str = "session limit";
 const BODY_BYTES: usize = 640;
 
 /// A session, and its new credentials if there are any.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct SessionAnswer<'a> {
-    session: SessionShape<'a>,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct SessionAnswer<'a> {
+    pub session: SessionShape<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    session_token: Option<String>,
+    pub session_token: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    session_jwt: Option<&'a str>,
-    #[serde(
-        skip_serializing_if = "Option::is_none",
-        serialize_with = "display_if_there"
-    )]
-    #[schemars(with = "Option<String>")]
-    jwt_expires_at: Option<Moment>,
+    pub session_jwt: Option<Cow<'a, str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub jwt_expires_at: Option<AsText<Moment>>,
     /// The data beside the session, in Base64. Only if the request asks for it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    data: Option<String>,
+    pub data: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    data_version: Option<u64>,
+    pub data_version: Option<u64>,
     /// Only for a change that applies at once.
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
-    receipt: Option<ChangeReceipt>,
+    pub receipt: Option<ChangeReceipt>,
 }
 
 impl<'a> SessionAnswer<'a> {
@@ -91,8 +88,8 @@ impl<'a> SessionAnswer<'a> {
     /// Adds a JWT.
     pub(crate) fn with_jwt(self, minted: &'a Minted) -> Self {
         Self {
-            session_jwt: Some(&minted.jwt),
-            jwt_expires_at: Some(minted.expires_at),
+            session_jwt: Some(Cow::Borrowed(&minted.jwt)),
+            jwt_expires_at: Some(AsText(minted.expires_at)),
             ..self
         }
     }
@@ -113,9 +110,10 @@ impl<'a> SessionAnswer<'a> {
         // The JWT is by far the longest member, and JSON need not escape any of its characters. So
         // it is copied behind the others.
         let jwt = self.session_jwt.take().zip(self.jwt_expires_at.take());
-        let mut body = Vec::with_capacity(BODY_BYTES + jwt.map_or(0, |(jwt, _)| jwt.len()));
+        let mut body =
+            Vec::with_capacity(BODY_BYTES + jwt.as_ref().map_or(0, |(jwt, _)| jwt.len()));
         serde_json::to_writer(&mut body, &self).map_err(|_| unreadable())?;
-        if let Some((jwt, expires_at)) = jwt {
+        if let Some((jwt, AsText(expires_at))) = jwt {
             body.pop();
             body.extend_from_slice(b",\"session_jwt\":\"");
             body.extend_from_slice(jwt.as_bytes());
@@ -163,44 +161,30 @@ fn unreadable() -> Problem {
 }
 
 /// A session.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct SessionShape<'a> {
-    #[serde(serialize_with = "display")]
-    #[schemars(with = "String")]
-    session_id: SessionId,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct SessionShape<'a> {
+    pub session_id: AsText<SessionId>,
     /// `null`: the visitor has not logged in.
-    user_id: Option<&'a str>,
-    status: &'static str,
-    #[serde(serialize_with = "display")]
-    #[schemars(with = "String")]
-    started_at: Moment,
-    #[serde(serialize_with = "display")]
-    #[schemars(with = "String")]
-    last_seen_at: Moment,
-    #[serde(serialize_with = "display")]
-    #[schemars(with = "String")]
-    expires_at: Moment,
-    #[serde(serialize_with = "display_if_there")]
-    #[schemars(with = "Option<String>")]
-    idle_expires_at: Option<Moment>,
+    pub user_id: Option<Cow<'a, str>>,
+    pub status: Cow<'static, str>,
+    pub started_at: AsText<Moment>,
+    pub last_seen_at: AsText<Moment>,
+    pub expires_at: AsText<Moment>,
+    pub idle_expires_at: Option<AsText<Moment>>,
     #[schemars(with = "Map<String, Value>")]
-    attributes: &'a RawValue,
-    factors: Vec<FactorShape<'a>>,
+    pub attributes: Cow<'a, RawValue>,
+    pub factors: Vec<FactorShape<'a>>,
     #[schemars(with = "Map<String, Value>")]
-    claims: &'a RawValue,
-    audience: &'a [String],
+    pub claims: Cow<'a, RawValue>,
+    pub audience: Cow<'a, [String]>,
     /// A staff member who acts as the user in this session.
     #[serde(skip_serializing_if = "Option::is_none")]
-    actor: Option<ActorShape<'a>>,
-    version: u64,
-    #[serde(
-        skip_serializing_if = "Option::is_none",
-        serialize_with = "display_if_there"
-    )]
-    #[schemars(with = "Option<String>")]
-    ended_at: Option<Moment>,
+    pub actor: Option<ActorShape<'a>>,
+    pub version: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    revoked: Option<RevokedShape<'a>>,
+    pub ended_at: Option<AsText<Moment>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revoked: Option<RevokedShape<'a>>,
 }
 
 impl<'a> SessionShape<'a> {
@@ -210,50 +194,46 @@ impl<'a> SessionShape<'a> {
     /// [`Kind::Internal`] if the record contains invalid JSON.
     pub(crate) fn new(session: &'a Session, status: &'a SessionStatus) -> Result<Self, Problem> {
         Ok(Self {
-            session_id: session.id,
-            user_id: session.user_id.as_deref(),
-            status: status_name(status),
-            started_at: session.started_at,
-            last_seen_at: session.last_seen_at,
-            expires_at: session.expires_at,
-            idle_expires_at: session.idle_expires_at(),
-            attributes: raw(&session.attributes)?,
+            session_id: AsText(session.id),
+            user_id: session.user_id.as_deref().map(Cow::from),
+            status: status_name(status).into(),
+            started_at: AsText(session.started_at),
+            last_seen_at: AsText(session.last_seen_at),
+            expires_at: AsText(session.expires_at),
+            idle_expires_at: session.idle_expires_at().map(AsText),
+            attributes: Cow::Borrowed(raw(&session.attributes)?),
             factors: session.factors.iter().map(FactorShape::new).collect(),
-            claims: raw(&session.claims)?,
-            audience: &session.audience,
+            claims: Cow::Borrowed(raw(&session.claims)?),
+            audience: Cow::Borrowed(&session.audience),
             actor: session.actor.as_ref().map(ActorShape::new),
             version: session.version,
-            ended_at: ended_at(status),
+            ended_at: ended_at(status).map(AsText),
             revoked: revoked(status),
         })
     }
 }
 
-#[derive(Serialize, JsonSchema)]
-struct FactorShape<'a> {
-    method: &'a str,
-    #[serde(serialize_with = "display")]
-    #[schemars(with = "String")]
-    at: Moment,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct FactorShape<'a> {
+    pub method: Cow<'a, str>,
+    pub at: AsText<Moment>,
 }
 
 impl<'a> FactorShape<'a> {
     fn new(factor: &'a Factor) -> Self {
         Self {
-            method: &factor.method,
-            at: factor.at,
+            method: Cow::Borrowed(&factor.method),
+            at: AsText(factor.at),
         }
     }
 }
 
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct RevokedShape<'a> {
-    reason: Option<&'a str>,
-    by: String,
-    #[serde(serialize_with = "display")]
-    #[schemars(with = "String")]
-    at: Moment,
-    index: LogIndex,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct RevokedShape<'a> {
+    pub reason: Option<Cow<'a, str>>,
+    pub by: String,
+    pub at: AsText<Moment>,
+    pub index: LogIndex,
 }
 
 /// The name of a session's status in the API.
@@ -292,9 +272,9 @@ pub(crate) fn revoked_by(Ending { at, index, cause }: &Ending) -> Option<Revoked
         Cause::Evicted(evicted) => (Some(EVICTED), evicted.by.to_string()),
     };
     Some(RevokedShape {
-        reason,
+        reason: reason.map(Cow::from),
         by,
-        at: *at,
+        at: AsText(*at),
         index: *index,
     })
 }

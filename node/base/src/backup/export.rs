@@ -7,16 +7,14 @@
 //! of the line before and of the text before this member. So a missing, moved or altered line is
 //! found.
 
+use crate::as_text::AsText;
 use curfew_core::domain::{AllScope, SigningKeyScope};
 use curfew_core::domain::{
     ApiKeyId, ClusterId, Fingerprint, LogIndex, Moment, Position, RevocationScope, SessionId,
     SessionScope, UserScope,
 };
-use schemars::{JsonSchema, Schema, SchemaGenerator};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use std::borrow::Cow;
-use std::fmt::Display;
-use std::str::FromStr;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 /// The version of the format.
 pub(super) const VERSION: u32 = 1;
@@ -172,38 +170,5 @@ impl From<ExportedRevocation> for RevocationScope {
             ExportedRevocation::All { rev_below } => Self::All(AllScope { rev_below }),
             ExportedRevocation::Key { kid } => Self::Key(SigningKeyScope { kid }),
         }
-    }
-}
-
-/// A value that JSON holds as its text.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct AsText<T>(pub T);
-
-impl<T: Display> Serialize for AsText<T> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(&self.0)
-    }
-}
-
-impl<'de, T: FromStr<Err: Display>> Deserialize<'de> for AsText<T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer)?
-            .parse()
-            .map(Self)
-            .map_err(serde::de::Error::custom)
-    }
-}
-
-impl<T> JsonSchema for AsText<T> {
-    fn inline_schema() -> bool {
-        true
-    }
-
-    fn schema_name() -> Cow<'static, str> {
-        "Text".into()
-    }
-
-    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
-        String::json_schema(generator)
     }
 }

@@ -1,7 +1,8 @@
 //! Appends to an export of the revocations. Reads an export, and checks that no line is missing or
 //! altered.
 
-use super::export::{AsText, ExistingApiKey, ExportHead, ExportPart, ExportedPolicy, VERSION};
+use super::export::{ExistingApiKey, ExportHead, ExportPart, ExportedPolicy, VERSION};
+use crate::as_text::AsText;
 use curfew_core::domain::{AuditHash, Moment, Position};
 use serde::de::DeserializeOwned;
 use std::fs::{File, TryLockError};

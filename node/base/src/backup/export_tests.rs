@@ -1,4 +1,5 @@
 use super::*;
+use crate::as_text::AsText;
 use curfew_core::domain::{ClusterId, Moment, Position};
 use proptest::prelude::*;
 use std::fs;

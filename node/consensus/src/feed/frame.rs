@@ -1,15 +1,16 @@
 //! Encodes the messages of the feed as Server-Sent Events, and each revocation as JSON: one flat
 //! object for every scope.
 
-use super::pulse::{Pulse, as_text};
+use super::pulse::Pulse;
 use bytes::Bytes;
+use curfew_base::as_text::AsText;
 use curfew_core::domain::{
     ClusterId, LogIndex, Moment, Position, Revocation, RevocationEntry, RevocationScope, SessionId,
     UserGroup,
 };
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::ser::SerializeSeq;
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::sync::{Arc, Mutex};
@@ -67,8 +68,7 @@ pub fn event(name: &str, data: &impl Serialize) -> Bytes {
 #[derive(Serialize)]
 pub(super) struct HelloData<'a> {
     pub(super) subscriber: &'a str,
-    #[serde(serialize_with = "as_text")]
-    pub(super) cluster: ClusterId,
+    pub(super) cluster: AsText<ClusterId>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) nonce: Option<&'a str>,
     pub(super) heartbeat_ms: u64,
@@ -81,7 +81,7 @@ pub(super) struct HelloData<'a> {
 /// missed.
 pub(super) fn hello(id: Option<LogIndex>, hello: &HelloData<'_>) -> Bytes {
     let id = id.map(|index| Position {
-        cluster: hello.cluster,
+        cluster: hello.cluster.0,
         index,
     });
     let frame = Frame::new(id, "hello", hello).with_id();
@@ -90,13 +90,17 @@ pub(super) fn hello(id: Option<LogIndex>, hello: &HelloData<'_>) -> Bytes {
         .into()
 }
 
+/// The data of the event `revocation`.
+#[derive(Serialize, Deserialize)]
+pub struct RevocationData<Revocations> {
+    /// The index of the log entry.
+    pub index: LogIndex,
+    /// Its revocations, each a [`RevocationShape`].
+    pub revocations: Revocations,
+}
+
 /// All revocations of one log entry.
 pub(super) fn revocation(cluster: ClusterId, entry: &RevocationEntry) -> Frame {
-    #[derive(Serialize)]
-    struct RevocationData<'a> {
-        index: LogIndex,
-        revocations: EntryRevocations<'a>,
-    }
     let id = Position {
         cluster,
         index: entry.index,
@@ -185,14 +189,13 @@ pub(super) fn confirm(index: LogIndex) -> Frame {
 pub(super) fn resync(cluster: ClusterId, index: LogIndex) -> Bytes {
     #[derive(Serialize)]
     struct ResyncData {
-        #[serde(serialize_with = "as_text")]
-        position: Position,
+        position: AsText<Position>,
     }
     Frame::new(
         None,
         "resync",
         &ResyncData {
-            position: Position { cluster, index },
+            position: AsText(Position { cluster, index }),
         },
     )
     .with_id()
@@ -223,7 +226,7 @@ impl ListedRevocation {
 
 impl Serialize for ListedRevocation {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        Body::new(&self.entry, &self.entry.revocations[self.nth]).serialize(serializer)
+        RevocationShape::new(&self.entry, &self.entry.revocations[self.nth]).serialize(serializer)
     }
 }
 
@@ -234,19 +237,9 @@ impl Serialize for EntryRevocations<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut array = serializer.serialize_seq(Some(self.0.revocations.len()))?;
         for revocation in &self.0.revocations {
-            array.serialize_element(&Body::new(self.0, revocation))?;
+            array.serialize_element(&RevocationShape::new(self.0, revocation))?;
         }
         array.end()
-    }
-}
-
-fn as_text_if_any<T: std::fmt::Display, S: Serializer>(
-    value: &Option<T>,
-    serializer: S,
-) -> Result<S::Ok, S::Error> {
-    match value {
-        Some(value) => serializer.collect_str(value),
-        None => serializer.serialize_none(),
     }
 }
 
@@ -256,89 +249,78 @@ impl JsonSchema for ListedRevocation {
     }
 
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
-        Body::json_schema(generator)
+        RevocationShape::json_schema(generator)
     }
 }
 
-#[derive(Serialize, JsonSchema)]
-struct Body<'a> {
-    index: LogIndex,
-    scope: &'static str,
-    #[serde(
-        skip_serializing_if = "Option::is_none",
-        serialize_with = "as_text_if_any"
-    )]
-    #[schemars(with = "Option<String>")]
-    session_id: Option<SessionId>,
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[expect(missing_docs, reason = "docs/feed-protocol.md describes the members")]
+pub struct RevocationShape<'a> {
+    pub index: LogIndex,
+    pub scope: Cow<'static, str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    user_id: Option<&'a str>,
+    pub session_id: Option<AsText<SessionId>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    rev_below: Option<LogIndex>,
-    #[serde(
-        skip_serializing_if = "Option::is_none",
-        serialize_with = "as_text_if_any"
-    )]
-    #[schemars(with = "Option<String>")]
-    except_session_id: Option<SessionId>,
+    pub user_id: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    kid: Option<&'a str>,
+    pub rev_below: Option<LogIndex>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    reason: Option<&'a str>,
-    #[serde(serialize_with = "as_text")]
-    #[schemars(with = "String")]
-    at: Moment,
-    #[serde(serialize_with = "as_text")]
-    #[schemars(with = "String")]
-    until: Moment,
+    pub except_session_id: Option<AsText<SessionId>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kid: Option<Cow<'a, str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<Cow<'a, str>>,
+    pub at: AsText<Moment>,
+    pub until: AsText<Moment>,
 }
 
-impl<'a> Body<'a> {
+impl<'a> RevocationShape<'a> {
     fn new(entry: &RevocationEntry, revocation: &'a Revocation) -> Self {
         let reason = revocation.reason.as_deref();
         let (index, at, until) = (entry.index, entry.at, entry.until);
         let bare = Self {
             index,
-            scope: "",
+            scope: "".into(),
             session_id: None,
             user_id: None,
             rev_below: None,
             except_session_id: None,
             kid: None,
-            reason,
-            at,
-            until,
+            reason: reason.map(Cow::from),
+            at: AsText(at),
+            until: AsText(until),
         };
         match &revocation.scope {
             RevocationScope::Session(s) => Self {
-                scope: "session",
-                session_id: Some(s.session_id),
-                user_id: Some(&s.user_id),
+                scope: "session".into(),
+                session_id: Some(AsText(s.session_id)),
+                user_id: Some(Cow::Borrowed(&s.user_id)),
                 ..bare
             },
             RevocationScope::User(s) => {
                 let (rev_below, except_session_id) = (Some(s.rev_below), s.except_session_id);
                 Self {
-                    scope: "user",
-                    user_id: Some(&s.user_id),
+                    scope: "user".into(),
+                    user_id: Some(Cow::Borrowed(&s.user_id)),
                     rev_below,
-                    except_session_id,
+                    except_session_id: except_session_id.map(AsText),
                     ..bare
                 }
             }
             RevocationScope::All(s) => Self {
-                scope: "all",
+                scope: "all".into(),
                 rev_below: Some(s.rev_below),
                 ..bare
             },
             RevocationScope::Key(s) => Self {
-                scope: "key",
-                kid: Some(&s.kid),
+                scope: "key".into(),
+                kid: Some(Cow::Borrowed(&s.kid)),
                 ..bare
             },
             RevocationScope::Change(s) => Self {
-                scope: "change",
-                session_id: Some(s.session_id),
-                user_id: Some(&s.user_id),
+                scope: "change".into(),
+                session_id: Some(AsText(s.session_id)),
+                user_id: Some(Cow::Borrowed(&s.user_id)),
                 ..bare
             },
         }
@@ -360,7 +342,7 @@ mod tests {
             max_staleness_ms: 2000,
             boot: "b".into(),
             t_ms: 9,
-            now: Moment(1_767_261_600_000),
+            now: AsText(Moment(1_767_261_600_000)),
         }
     }
 
@@ -386,7 +368,7 @@ mod tests {
     fn nonce_cannot_break_the_hello_event() {
         let hello_of = |nonce| HelloData {
             subscriber: "s",
-            cluster: CLUSTER,
+            cluster: AsText(CLUSTER),
             nonce,
             heartbeat_ms: 250,
             pulse: pulse(),

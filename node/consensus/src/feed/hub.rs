@@ -9,6 +9,7 @@ use super::stream::{Stream, StreamCursor};
 use super::subscribers::{
     AckError, StaleMode, StreamRegistry, SubscribeError, Subscriber, Subscription,
 };
+use curfew_base::as_text::AsText;
 use curfew_base::clock::{BootTime, Clock};
 use curfew_base::dice;
 use curfew_base::telemetry::names;
@@ -369,7 +370,7 @@ impl Hub {
         let nonce = subscription.nonce.as_deref();
         let hello = HelloData {
             subscriber: &me.id,
-            cluster,
+            cluster: AsText(cluster),
             nonce,
             heartbeat_ms: self.0.settings.heartbeat_ms,
             pulse,

@@ -36,11 +36,11 @@ impl Hub {
     ) -> Option<RevocationPage> {
         let pulse = self.pulse();
         let position = self.position(pulse.index)?;
-        let kept_ms = self.view().read().revocation_retention_ms(pulse.now);
+        let kept_ms = self.view().read().revocation_retention_ms(pulse.now.0);
         let mut page = Page {
             revocations: Vec::new(),
             limit,
-            now: pulse.now,
+            now: pulse.now.0,
             kept_ms,
             changes,
             users,

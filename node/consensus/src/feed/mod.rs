@@ -23,7 +23,7 @@ mod subscribers;
 #[cfg(test)]
 mod tests;
 
-pub use frame::{ListedRevocation, event};
+pub use frame::{ListedRevocation, RevocationData, RevocationShape, event};
 pub(crate) use hub::node_of_subscriber;
 pub use hub::{FeedLimits, Hub, HubStats};
 pub use leases::{

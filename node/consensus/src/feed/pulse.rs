@@ -1,9 +1,10 @@
 //! The freshness of this node, as heartbeats report it (G2).
 
+use curfew_base::as_text::AsText;
 use curfew_base::clock::{BootTime, ClockReading};
 use curfew_core::domain::{LogIndex, Moment};
 use schemars::JsonSchema;
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// What the node knows about its own freshness at one moment.
@@ -30,7 +31,7 @@ pub struct HeartbeatFacts {
 /// The freshness of a node, in heartbeats, `hello`, the revocation list and responses to
 /// acknowledgements. A response that echoes the caller's nonce takes these values after the request
 /// has arrived, so the caller can use them as an anchor for its own clock.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Pulse {
     /// The node has published every revocation up to this log index.
     pub index: LogIndex,
@@ -45,9 +46,7 @@ pub struct Pulse {
     /// The boot clock of this node, milliseconds.
     pub t_ms: u64,
     /// Cluster time.
-    #[serde(serialize_with = "as_text")]
-    #[schemars(with = "String")]
-    pub now: Moment,
+    pub now: AsText<Moment>,
 }
 
 impl HeartbeatFacts {
@@ -96,7 +95,7 @@ impl HeartbeatFacts {
             max_staleness_ms,
             boot: boot.clone(),
             t_ms,
-            now,
+            now: AsText(now),
         }
     }
 
@@ -117,17 +116,9 @@ impl HeartbeatFacts {
             max_staleness_ms: self.max_staleness_ms,
             boot: boot.clone(),
             t_ms,
-            now,
+            now: AsText(now),
         }
     }
-}
-
-/// Serialises a value as a JSON string, using its `Display` form.
-pub(super) fn as_text<T: std::fmt::Display, S: Serializer>(
-    value: &T,
-    serializer: S,
-) -> Result<S::Ok, S::Error> {
-    serializer.collect_str(value)
 }
 
 #[cfg(test)]
@@ -170,7 +161,7 @@ mod tests {
         );
         let later = facts.at(reading(5_100_100), 9, &boot);
         assert_eq!(
-            (later.fresh, later.t_ms, later.staleness_ms, later.now),
+            (later.fresh, later.t_ms, later.staleness_ms, later.now.0),
             (true, 5_101, 141, Moment(176))
         );
         assert!(facts.at(reading(6_960_000), 9, &boot).fresh);

@@ -640,7 +640,7 @@ fn clock_set_back_causes_a_resync() {
     // This heartbeat still contains the wrong, later time.
     node.beat();
     let list = node.hub.list(None, 10, true, None).unwrap();
-    assert!(list.pulse.now < BEGINNING, "{:?}", list.pulse);
+    assert!(list.pulse.now.0 < BEGINNING, "{:?}", list.pulse);
     assert!(
         list.revocations.len() > 1,
         "what must be known is not left out"

@@ -8,9 +8,9 @@ use super::subject::Subject;
 use crate::cli::error::CliError;
 use crate::cli::http::NodeClient;
 use crate::cli::meter::Meter;
+use curfew_api::types::SessionsEnded;
 use curfew_base::clock::{BootTime, Clock, wait};
 use curfew_base::dice;
-use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -102,15 +102,12 @@ impl<S: Subject> Driver<'_, S> {
         })?;
         self.wait_until(due.max(self.clock.boot().plus_ms(SETTLE_MS)));
         let sent = self.clock.boot();
-        let answer = self.client.post(
-            REVOKE,
-            &json!({"session_id": session.id, "reason": "curfew bench"}),
-        )?;
+        let answer = self.client.post(REVOKE, &session.revocation())?;
         let moments = Moments {
             sent,
             acknowledged: self.clock.boot(),
         };
-        if answer.json["revoked"] != 1 {
+        if answer.read::<SessionsEnded>()?.revoked != 1 {
             return Err(CliError::Failed(format!(
                 "the session {} ended before the benchmark revoked it",
                 session.id
@@ -139,10 +136,7 @@ impl<S: Subject> Driver<'_, S> {
 /// Ends sessions that are not needed. Sessions that cannot be ended now expire by themselves.
 pub(super) fn end_all(client: &NodeClient, left: &[BenchSession]) {
     for session in left {
-        let _ = client.post(
-            REVOKE,
-            &json!({"session_id": session.id, "reason": "curfew bench"}),
-        );
+        let _ = client.post(REVOKE, &session.revocation());
     }
 }
 

@@ -26,6 +26,7 @@ use super::error::CliError;
 use super::http::NodeClient;
 use super::target::ListenerUrl;
 use args::{BenchVerb, RevocationArgs};
+use curfew_api::types::{RevocationList, RevocationShape};
 use curfew_base::clock::Clock;
 use driver::Driver;
 use library::VerifierCrowd;
@@ -146,20 +147,14 @@ struct Feed {
 
 impl Feed {
     fn look(client: &NodeClient) -> Result<Self, CliError> {
-        let list = client.get("/v1/revocations?limit=1")?.json;
-        let no_list = || {
-            CliError::Failed(
-                "the list of revocations has no position or no max_staleness_ms".to_owned(),
-            )
-        };
-        let position = list["position"].as_str().ok_or_else(no_list)?;
-        let max_staleness_ms = list["max_staleness_ms"].as_u64().ok_or_else(no_list)?;
-        let oldest = list["revocations"][0]["index"]
-            .as_u64()
-            .and_then(|index| Some(format!("{}.{}", position.split_once('.')?.0, index - 1)));
+        let list: RevocationList<RevocationShape<'_>> =
+            client.get("/v1/revocations?limit=1")?.read()?;
+        let oldest = list.revocations.first().zip(list.position.split_once('.'));
+        let oldest = oldest
+            .map(|(first, (cluster, _))| format!("{cluster}.{}", first.index.saturating_sub(1)));
         Ok(Self {
-            max_staleness_ms,
-            oldest: oldest.unwrap_or_else(|| position.to_owned()),
+            max_staleness_ms: list.pulse.max_staleness_ms,
+            oldest: oldest.unwrap_or(list.position),
         })
     }
 }

@@ -5,8 +5,10 @@ use crate::cli::http::NodeClient;
 use crate::cli::target::ListenerUrl;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use curfew_api::types::{RevokeRequest, SessionAnswer, StartRequest};
 use curfew_base::dice;
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::Value;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
@@ -33,29 +35,34 @@ pub(super) struct JwtTerms {
 }
 
 impl BenchSession {
+    /// The request that ends the session.
+    pub(super) fn revocation(&self) -> RevokeRequest {
+        RevokeRequest {
+            session_id: Some(self.id.clone()),
+            reason: Some("curfew bench".to_owned()),
+            ..RevokeRequest::default()
+        }
+    }
+
     /// Reads the issuer and audience from the JWT.
     ///
     /// # Errors
     /// The JWT has no issuer or no audience.
     pub(super) fn terms(&self) -> Result<JwtTerms, CliError> {
-        let claims = self
-            .jwt
-            .split('.')
-            .nth(1)
-            .and_then(|part| URL_SAFE_NO_PAD.decode(part).ok());
-        let claims: Value = claims
-            .and_then(|bytes| serde_json::from_slice(&bytes).ok())
-            .unwrap_or_default();
-        let audience = claims["aud"].as_str().or_else(|| claims["aud"][0].as_str());
-        match (claims["iss"].as_str(), audience) {
-            (Some(issuer), Some(audience)) => Ok(JwtTerms {
-                issuer: issuer.to_owned(),
-                audience: audience.to_owned(),
-            }),
-            _ => Err(CliError::Failed(
-                "the JWT of a new session has no issuer or no audience".to_owned(),
-            )),
+        #[derive(Deserialize)]
+        struct Claims {
+            iss: String,
+            aud: Value,
         }
+        let read = || {
+            let payload = URL_SAFE_NO_PAD.decode(self.jwt.split('.').nth(1)?).ok()?;
+            let Claims { iss: issuer, aud } = serde_json::from_slice(&payload).ok()?;
+            let audience = aud.as_str().or(aud[0].as_str())?.to_owned();
+            Some(JwtTerms { issuer, audience })
+        };
+        read().ok_or_else(|| {
+            CliError::Failed("the JWT of a new session has no issuer or no audience".to_owned())
+        })
     }
 }
 
@@ -91,24 +98,22 @@ impl Supply {
     }
 
     /// The body of the next request to start a session.
-    pub(super) fn next_start(&self) -> Value {
+    pub(super) fn next_start(&self) -> StartRequest {
         let nth = self.started.fetch_add(1, Ordering::Relaxed);
-        json!({"user_id": format!("{}-{nth}", self.user_prefix), "ttl_seconds": TTL_SECONDS})
+        StartRequest {
+            user_id: Some(format!("{}-{nth}", self.user_prefix)),
+            ttl_seconds: Some(TTL_SECONDS),
+            ..StartRequest::default()
+        }
     }
 
     fn start(&self, client: &NodeClient) -> Result<BenchSession, CliError> {
-        let answer = client.post(START, &self.next_start())?;
-        let text = |value: &Value| value.as_str().map(str::to_owned);
-        let session =
-            text(&answer.json["session"]["session_id"]).zip(text(&answer.json["session_jwt"]));
-        session
-            .map(|(id, jwt)| BenchSession { id, jwt })
-            .ok_or_else(|| {
-                CliError::Failed(
-                    "the response to the start of a session has no session_id or no session_jwt"
-                        .to_owned(),
-                )
-            })
+        let answer: SessionAnswer<'_> = client.post(START, &self.next_start())?.read()?;
+        let no_jwt = || CliError::Failed("a new session has no JWT".to_owned());
+        Ok(BenchSession {
+            id: answer.session.session_id.0.to_string(),
+            jwt: answer.session_jwt.ok_or_else(no_jwt)?.into_owned(),
+        })
     }
 
     /// Starts `count` sessions.

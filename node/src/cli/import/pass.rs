@@ -5,7 +5,8 @@ use super::super::meter::Meter;
 use super::super::show::clean;
 use super::Counts;
 use super::redis::{Redis, Reply};
-use super::send::{Became, Item, NodeAccess};
+use super::send::{Item, NodeAccess};
+use curfew_api::types::ImportResult;
 use curfew_base::clock::{BootTime, Clock};
 use curfew_base::tokens::hash_of_key;
 use curfew_core::domain::TokenHash;
@@ -41,7 +42,7 @@ struct Known {
     /// When the key expires, milliseconds since the import began.
     ends_ms: u64,
     pass: u32,
-    became: Became,
+    became: ImportResult,
 }
 
 /// The import of one command.
@@ -57,7 +58,7 @@ pub(super) struct Import {
     counts: Counts,
 }
 
-type Sent = Result<(Vec<Item>, Vec<Became>, Option<String>), CliError>;
+type Sent = Result<(Vec<Item>, Vec<ImportResult>, Option<String>), CliError>;
 
 impl Import {
     pub(super) fn new(redis: Redis, node: NodeAccess, pattern: String) -> Self {
@@ -231,11 +232,11 @@ impl Import {
             value: !value,
             ends_ms,
             pass,
-            became: Became::Retry,
+            became: ImportResult::Retry,
         });
         known.pass = pass;
         let is_news = known.value != value || ends_ms > known.ends_ms.saturating_add(spare_ms);
-        if !is_news || known.became == Became::Revoked {
+        if !is_news || known.became == ImportResult::Revoked {
             return false;
         }
         (known.value, known.ends_ms) = (value, ends_ms);
@@ -247,7 +248,7 @@ impl Import {
         for (item, became) in items.iter().zip(became) {
             if let Some(known) = self.known.get_mut(&item.token) {
                 known.became = became;
-                if became == Became::Refused {
+                if became == ImportResult::Refused {
                     // The next pass tries again.
                     known.value = !known.value;
                 }
@@ -291,14 +292,14 @@ impl Import {
 }
 
 impl Counts {
-    fn add(&mut self, became: Became) {
+    fn add(&mut self, became: ImportResult) {
         let count = match became {
-            Became::Stored => &mut self.stored,
-            Became::Unchanged => &mut self.unchanged,
-            Became::EndedHere => &mut self.ended_here,
-            Became::ChangedHere => &mut self.changed_here,
-            Became::Revoked => &mut self.revoked,
-            Became::Refused | Became::Retry => &mut self.refused,
+            ImportResult::Stored => &mut self.stored,
+            ImportResult::Unchanged => &mut self.unchanged,
+            ImportResult::EndedHere => &mut self.ended_here,
+            ImportResult::ChangedHere => &mut self.changed_here,
+            ImportResult::Revoked => &mut self.revoked,
+            ImportResult::Refused | ImportResult::Retry => &mut self.refused,
         };
         *count += 1;
     }

@@ -5,10 +5,10 @@ use super::super::http::NodeClient;
 use super::super::target::ListenerUrl;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use curfew_api::types::{ImportAnswer, ImportRequest, ImportResult, SessionToImport};
 use curfew_base::clock::wait::{self, Deadline};
 use curfew_base::clock::{BootTime, Clock};
 use curfew_core::domain::TokenHash;
-use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 const PATH: &str = "/admin/v1/sessions/import";
@@ -36,9 +36,9 @@ pub(super) struct Item {
 
 impl Item {
     /// The session as it is sent now: it may have waited for its turn.
-    fn sent(&self, now: BootTime) -> Sent {
+    fn sent(&self, now: BootTime) -> SessionToImport {
         let waited_ms = now.ms_since(self.read_at);
-        Sent {
+        SessionToImport {
             key: STANDARD.encode(&self.key),
             value: STANDARD.encode(&self.value),
             ttl_ms: self
@@ -46,45 +46,6 @@ impl Item {
                 .map(|ttl_ms| ttl_ms.saturating_sub(waited_ms).max(1)),
         }
     }
-}
-
-#[derive(Serialize)]
-struct Request<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    application: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    read_after: Option<&'a str>,
-    sessions: Vec<Sent>,
-    removed: Vec<String>,
-}
-
-#[derive(Serialize)]
-struct Sent {
-    key: String,
-    value: String,
-    ttl_ms: Option<u64>,
-}
-
-#[derive(Deserialize)]
-struct Answer {
-    sessions: Vec<Became>,
-    removed: u64,
-    error: Option<String>,
-    position: String,
-}
-
-/// What has become of a session. A later release may know more words.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Became {
-    Stored,
-    Unchanged,
-    EndedHere,
-    ChangedHere,
-    Revoked,
-    Retry,
-    #[serde(other)]
-    Refused,
 }
 
 /// A client of one thread.
@@ -117,13 +78,13 @@ impl Sender {
         &self,
         read_after: &str,
         items: &[Item],
-    ) -> Result<(Vec<Became>, Option<String>), CliError> {
-        let mut became = vec![Became::Retry; items.len()];
+    ) -> Result<(Vec<ImportResult>, Option<String>), CliError> {
+        let mut became = vec![ImportResult::Retry; items.len()];
         let deadline = Deadline::after(PATIENCE);
         loop {
-            let open = |became: &[Became]| -> Vec<usize> {
+            let open = |became: &[ImportResult]| -> Vec<usize> {
                 let open = became.iter().enumerate();
-                open.filter(|(_, became)| **became == Became::Retry)
+                open.filter(|(_, became)| **became == ImportResult::Retry)
                     .map(|(at, _)| at)
                     .collect()
             };
@@ -156,36 +117,27 @@ impl Sender {
     fn post(
         &self,
         read_after: Option<&str>,
-        sessions: Vec<Sent>,
+        sessions: Vec<SessionToImport>,
         removed: Vec<String>,
-    ) -> Result<Answer, CliError> {
-        let request = Request {
-            application: self.application.as_deref(),
-            read_after,
+    ) -> Result<ImportAnswer, CliError> {
+        let request = ImportRequest {
+            application: self.application.clone(),
+            read_after: read_after.map(str::to_owned),
             sessions,
             removed,
         };
         let deadline = Deadline::after(PATIENCE);
-        let answer = loop {
+        loop {
             match self.client.post(PATH, &request) {
                 Err(error) if is_temporary(&error) && !deadline.has_passed() => {
                     wait::sleep_thread(PAUSE);
                 }
-                answer => break answer?,
+                answer => return answer?.read(),
             }
-        };
-        serde_json::from_value(answer.json).map_err(|error| {
-            CliError::Failed(format!("the node's answer is not as expected: {error}"))
-        })
+        }
     }
 }
 
 fn is_temporary(error: &CliError) -> bool {
-    match error {
-        CliError::Problem { document, .. } => {
-            document.get("status").and_then(serde_json::Value::as_u64) == Some(503)
-        }
-        CliError::Failed(_) => true,
-        _ => false,
-    }
+    matches!(error, CliError::Failed(_)) || error.problem().is_some_and(|it| it.status == 503)
 }

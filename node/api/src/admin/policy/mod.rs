@@ -22,8 +22,9 @@ use curfew_core::command::{
 use curfew_core::domain::{JwtTyp, LogIndex, Moment, Policy, PolicyInForce, SigningKeyRecord};
 use curfew_core::state::State;
 pub use settings::NamedSettings;
-pub(crate) use settings::SettingList;
-pub(crate) use shape::PolicyAnswer;
+pub use settings::{SettingList, SettingShape};
+pub use shape::PolicyAnswer;
+pub(crate) use shape::PolicyShape;
 pub use values::{AlgName, Exchange, LimitName};
 
 use change::PolicyChange;
@@ -175,7 +176,7 @@ impl CurrentPolicy {
         })
     }
 
-    fn answer(&self, position: String) -> PolicyAnswer<'_> {
+    fn answer(&self, position: String) -> PolicyAnswer<PolicyShape<'_>> {
         PolicyAnswer::new(
             &self.in_force,
             &self.issuer,
@@ -304,7 +305,7 @@ async fn next_key(
     Ok(Some(made.next))
 }
 
-fn answer(shown: &PolicyAnswer<'_>, version: u64) -> HttpResponse {
+fn answer(shown: &PolicyAnswer<PolicyShape<'_>>, version: u64) -> HttpResponse {
     HttpResponse::Ok()
         .insert_header((ETAG, format!("\"{version}\"")))
         .json(shown)

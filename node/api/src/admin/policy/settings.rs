@@ -182,25 +182,25 @@ impl Serialize for ShownSettings<'_> {
 }
 
 /// The settings that the policy has, for clients that show or change them.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct SettingList {
-    settings: Vec<SettingShape>,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct SettingList {
+    pub settings: Vec<SettingShape>,
 }
 
 /// A setting, without its value.
-#[derive(Serialize, JsonSchema)]
-struct SettingShape {
-    name: &'static str,
-    help: &'static str,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct SettingShape {
+    pub name: String,
+    pub help: String,
     /// The unit, if the setting is a number.
     #[serde(skip_serializing_if = "Option::is_none")]
-    unit: Option<&'static str>,
+    pub unit: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    minimum: Option<u64>,
+    pub minimum: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    maximum: Option<u64>,
+    pub maximum: Option<u64>,
     /// Whether the setting can be `null`.
-    nullable: bool,
+    pub nullable: bool,
 }
 
 impl SettingList {
@@ -212,9 +212,9 @@ impl SettingList {
                 .map(|number| &number.range)
                 .filter(|range| *range.end() < u64::MAX);
             SettingShape {
-                name: setting.name,
-                help: setting.help,
-                unit: number.map(|number| number.unit.name()),
+                name: setting.name.to_owned(),
+                help: setting.help.to_owned(),
+                unit: number.map(|number| number.unit.name()).map(str::to_owned),
                 minimum: bounds.map(|range| *range.start()),
                 maximum: bounds.map(|range| *range.end()),
                 nullable: number.is_some_and(|number| number.can_be_absent),

@@ -3,32 +3,30 @@
 use super::change::besides;
 use super::settings::{ShownSettings, schemas};
 use super::values::TypName;
-use crate::format::display::display;
+use curfew_base::as_text::AsText;
 use curfew_core::domain::{JwtTyp, Lingering, Moment, Policy, PolicyInForce};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
-use serde::Serialize;
 use serde::ser::{SerializeMap, Serializer};
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 use std::borrow::Cow;
 
 /// The policy, and the changes that a request made.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct PolicyAnswer<'a> {
-    policy: PolicyShape<'a>,
-    version: u64,
-    #[serde(serialize_with = "display")]
-    #[schemars(with = "String")]
-    since: Moment,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct PolicyAnswer<Settings = Map<String, Value>> {
+    pub policy: Settings,
+    pub version: u64,
+    pub since: AsText<Moment>,
     /// Wider bounds of earlier policies that are still in force.
-    lingering: Vec<LingeringShape>,
-    position: String,
+    pub lingering: Vec<LingeringShape>,
+    pub position: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    changed: Option<Vec<SettingChanged>>,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    dry_run: bool,
+    pub changed: Option<Vec<SettingChanged>>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
 }
 
-impl<'a> PolicyAnswer<'a> {
+impl<'a> PolicyAnswer<PolicyShape<'a>> {
     pub(super) fn new(
         in_force: &'a PolicyInForce,
         issuer: &'a str,
@@ -46,16 +44,14 @@ impl<'a> PolicyAnswer<'a> {
         Self {
             policy,
             version: in_force.version,
-            since: in_force.since,
+            since: AsText(in_force.since),
             lingering,
             position,
             changed: None,
             dry_run: false,
         }
     }
-}
 
-impl PolicyAnswer<'_> {
     /// Adds the settings that have changed, or would change.
     pub(super) fn with_changes(self, changed: Option<Vec<SettingChanged>>, dry_run: bool) -> Self {
         Self {
@@ -67,11 +63,11 @@ impl PolicyAnswer<'_> {
 }
 
 /// A setting that has changed, with its old and its new value.
-#[derive(Clone, Serialize, JsonSchema, Debug, PartialEq)]
-pub(super) struct SettingChanged {
-    pub(super) name: String,
-    from: Value,
-    to: Value,
+#[derive(Clone, Serialize, Deserialize, JsonSchema, Debug, PartialEq)]
+pub struct SettingChanged {
+    pub name: String,
+    pub from: Value,
+    pub to: Value,
 }
 
 impl SettingChanged {
@@ -98,13 +94,11 @@ pub(super) fn changed(from: &Policy, to: &Policy) -> Vec<SettingChanged> {
     pairs.filter(|it| it.from != it.to).collect()
 }
 
-#[derive(Serialize, JsonSchema)]
-struct LingeringShape {
-    #[serde(serialize_with = "display")]
-    #[schemars(with = "String")]
-    until: Moment,
-    leeway_seconds: u64,
-    max_staleness_ms: u64,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct LingeringShape {
+    pub until: AsText<Moment>,
+    pub leeway_seconds: u64,
+    pub max_staleness_ms: u64,
 }
 
 impl LingeringShape {
@@ -115,7 +109,7 @@ impl LingeringShape {
             max_staleness_ms,
         } = *lingering;
         Self {
-            until,
+            until: AsText(until),
             leeway_seconds,
             max_staleness_ms,
         }
@@ -123,7 +117,7 @@ impl LingeringShape {
 }
 
 /// The settings, with those that are stored beside the policy.
-struct PolicyShape<'a> {
+pub(crate) struct PolicyShape<'a> {
     policy: &'a Policy,
     issuer: &'a str,
     jwt_typ: TypName,

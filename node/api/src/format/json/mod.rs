@@ -18,6 +18,7 @@ use serde::de::{
     DeserializeOwned, DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Unexpected,
     Visitor,
 };
+use serde::{Serialize, Serializer};
 use serde_json::{Map, Number, Value};
 use std::fmt;
 
@@ -144,16 +145,20 @@ impl JsonObject {
 }
 
 /// A request without members.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Nothing {}
+pub struct Nothing {}
 
 /// A date and time in RFC 3339, such as `2026-01-01T10:00:00.000Z`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, JsonSchema)]
 #[schemars(transparent, rename = "At")]
-pub(crate) struct DateTime(
-    #[schemars(with = "String", extend("format" = "date-time"))] pub(crate) Moment,
-);
+pub struct DateTime(#[schemars(with = "String", extend("format" = "date-time"))] pub Moment);
+
+impl Serialize for DateTime {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(&self.0)
+    }
+}
 
 impl<'de> Deserialize<'de> for DateTime {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

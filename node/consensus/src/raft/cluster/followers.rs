@@ -10,6 +10,7 @@ use crate::raft::peers::wire::{
     Ack, AckPulse, Answered, CallRefusal, Followers, PeerRequest, REFUSED_NO_STREAM,
     REFUSED_NOT_TOLD,
 };
+use curfew_base::as_text::AsText;
 use curfew_base::clock::BootTime;
 use curfew_core::domain::{LogIndex, NodeId};
 use std::collections::BTreeMap;
@@ -183,7 +184,7 @@ fn encode_pulse(pulse: Pulse) -> AckPulse {
         max_staleness_ms,
         boot: boot.to_string(),
         t_ms,
-        now,
+        now: now.0,
     }
 }
 
@@ -204,7 +205,7 @@ fn decode_response(answered: Answered, acked: LogIndex) -> Result<Pulse, AckErro
             max_staleness_ms,
             boot: boot.into(),
             t_ms,
-            now,
+            now: AsText(now),
         }),
         Answered::Refused(CallRefusal {
             code: REFUSED_NOT_TOLD,
