@@ -1,20 +1,23 @@
 //! A public key with its only algorithm.
 //!
-//! The key is parsed once. `jsonwebtoken` would parse and check it again for every signature.
+//! `jsonwebtoken` checks the signatures, except those of RSA keys: it parses the key again for every
+//! signature, which costs too much for these. docs/decisions.md has the figures.
+//!
+//! The provider is always named. The default provider of the process belongs to the service: a
+//! single use would fix it, and it panics if the service has enabled a second one.
 
 use super::{Jws, JwsError};
-#[cfg(test)]
-use aws_lc_rs::hmac;
 use aws_lc_rs::signature::{
     self, ParsedPublicKey, RsaParameters, RsaPublicKeyComponents, VerificationAlgorithm,
 };
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::Algorithm;
+use jsonwebtoken::crypto::aws_lc::DEFAULT_PROVIDER;
 use jsonwebtoken::jwk::{
     AlgorithmParameters, EllipticCurve, EllipticCurveKeyParameters, Jwk, KeyOperations,
     PublicKeyUse, RSAKeyParameters,
 };
+use jsonwebtoken::{Algorithm, DecodingKey};
 use std::fmt;
 
 /// The longest signature of any key, bytes: that of an RSA key of 8192 bits.
@@ -43,11 +46,8 @@ pub struct VerifyingKey {
 }
 
 enum PublicKey {
-    Public(ParsedPublicKey),
-    /// Only for tests, so that all public vectors run through the code that ships. No cluster has
-    /// such a key, and no verifier accepts one.
-    #[cfg(test)]
-    Shared(Box<hmac::Key>),
+    Rsa(ParsedPublicKey),
+    Other(DecodingKey),
 }
 
 impl VerifyingKey {
@@ -114,7 +114,7 @@ impl VerifyingKey {
             Err(base64::DecodeSliceError::OutputSliceTooSmall) => return Err(JwsError::Signature),
             Err(base64::DecodeSliceError::DecodeError(_)) => return Err(JwsError::Encoding),
         };
-        if self.key.has_signed(message, &bytes[..length]) {
+        if self.key.has_signed(self.alg, message, &bytes[..length]) {
             Ok(())
         } else {
             Err(JwsError::Signature)
@@ -149,7 +149,11 @@ impl PublicKey {
             (EdDSA, AlgorithmParameters::OctetKeyPair(key))
                 if key.curve == EllipticCurve::Ed25519 =>
             {
-                parsed(&signature::ED25519, &decode(&key.x)?)
+                parsed(
+                    &signature::ED25519,
+                    &decode(&key.x)?,
+                    DecodingKey::from_ed_der,
+                )
             }
             (RS256, AlgorithmParameters::RSA(key)) => {
                 modulus(&signature::RSA_PKCS1_2048_8192_SHA256, key)
@@ -169,35 +173,36 @@ impl PublicKey {
             (PS512, AlgorithmParameters::RSA(key)) => {
                 modulus(&signature::RSA_PSS_2048_8192_SHA512, key)
             }
+            // Only for tests, so that all public vectors run through the code that ships. No cluster
+            // has such a key, and no verifier accepts one.
             #[cfg(test)]
-            (Algorithm::HS256, AlgorithmParameters::OctetKey(key)) => Ok(Self::Shared(Box::new(
-                hmac::Key::new(hmac::HMAC_SHA256, &decode(&key.value)?),
-            ))),
-            #[cfg(test)]
-            (Algorithm::HS384, AlgorithmParameters::OctetKey(key)) => Ok(Self::Shared(Box::new(
-                hmac::Key::new(hmac::HMAC_SHA384, &decode(&key.value)?),
-            ))),
-            #[cfg(test)]
-            (Algorithm::HS512, AlgorithmParameters::OctetKey(key)) => Ok(Self::Shared(Box::new(
-                hmac::Key::new(hmac::HMAC_SHA512, &decode(&key.value)?),
-            ))),
+            (
+                Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512,
+                AlgorithmParameters::OctetKey(key),
+            ) => Ok(Self::Other(DecodingKey::from_secret(&decode(&key.value)?))),
             _ => Err(JwkError::Alg),
         }
     }
 
-    fn has_signed(&self, message: &[u8], signature: &[u8]) -> bool {
+    fn has_signed(&self, alg: Algorithm, message: &[u8], signature: &[u8]) -> bool {
         match self {
-            Self::Public(key) => key.verify_sig(message, signature).is_ok(),
-            #[cfg(test)]
-            Self::Shared(key) => hmac::verify(key, message, signature).is_ok(),
+            Self::Rsa(key) => key.verify_sig(message, signature).is_ok(),
+            // The library's verifier is not `Send`. It only holds a copy of the key's bytes, so
+            // keeping it would save nothing.
+            Self::Other(key) => (DEFAULT_PROVIDER.verifier_factory)(&alg, key)
+                .is_ok_and(|verifier| verifier.verify(message, &signature.to_vec()).is_ok()),
         }
     }
 }
 
-fn parsed(alg: &'static dyn VerificationAlgorithm, bytes: &[u8]) -> Result<PublicKey, JwkError> {
-    ParsedPublicKey::new(alg, bytes)
-        .map(PublicKey::Public)
-        .map_err(|_| JwkError::Parameters)
+/// Checks the key of a curve now. `jsonwebtoken` takes any bytes, and would refuse each signature.
+fn parsed(
+    alg: &'static dyn VerificationAlgorithm,
+    bytes: &[u8],
+    decoding_key: fn(&[u8]) -> DecodingKey,
+) -> Result<PublicKey, JwkError> {
+    ParsedPublicKey::new(alg, bytes).map_err(|_| JwkError::Parameters)?;
+    Ok(PublicKey::Other(decoding_key(bytes)))
 }
 
 /// Reads an uncompressed point (SEC 1 section 2.3.3) whose coordinates have `coordinate_bytes`
@@ -214,7 +219,7 @@ fn point(
     {
         return Err(JwkError::Parameters);
     }
-    parsed(alg, &[&[4][..], &x, &y].concat())
+    parsed(alg, &[&[4][..], &x, &y].concat(), DecodingKey::from_ec_der)
 }
 
 /// Reads an RSA key: at least 2048 bits, an odd exponent above 1, and no leading zeros (RFC 7518
@@ -229,7 +234,7 @@ fn modulus(alg: &'static RsaParameters, key: &RSAKeyParameters) -> Result<Public
     }
     RsaPublicKeyComponents { n, e }
         .to_parsed_public_key(alg)
-        .map(PublicKey::Public)
+        .map(PublicKey::Rsa)
         .map_err(|_| JwkError::Parameters)
 }
 

@@ -1,8 +1,8 @@
 //! Session tokens, API keys, JWTs, and the keys that sign and verify JWTs.
 //!
-//! This is the only module that uses `jsonwebtoken`, and it uses it only for JWKs. Callers pass in
-//! keys, time and random bytes. Nothing here reads a clock, a disk or the network, and nothing here
-//! knows whether a session is active.
+//! This is the only module that uses `jsonwebtoken`, for signatures and JWKs. Callers pass in keys,
+//! time and random bytes. Nothing here reads a clock, a disk or the network, and nothing here knows
+//! whether a session is active.
 //!
 //! `curfew_verifier::jwt` decides what a valid JWT looks like. Nodes and verifiers share that code.
 //! This module adds what only a node knows: which of its keys still verify, and which JWTs it has

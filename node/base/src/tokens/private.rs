@@ -1,58 +1,124 @@
 //! Private keys that are ready to sign.
 //!
-//! A key is decoded once and kept. jsonwebtoken would decode the private key and check its point
-//! for every signature, which takes as long as signing.
+//! `jsonwebtoken` signs with ES256 and EdDSA. Its signer holds the parsed key but is not `Send`, so
+//! each thread makes its own. Its RSA signer parses the key for every signature, so RS256 calls
+//! aws-lc directly. docs/decisions.md has the figures.
 
+use super::public;
 use aws_lc_rs::rand::SystemRandom;
-use aws_lc_rs::signature::{
-    ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, RSA_PKCS1_SHA256, RsaKeyPair,
-};
+use aws_lc_rs::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use curfew_core::domain::Alg;
+use jsonwebtoken::EncodingKey;
+use jsonwebtoken::crypto::JwtSigner;
+use jsonwebtoken::crypto::aws_lc::DEFAULT_PROVIDER;
+use std::cell::Cell;
+use std::sync::{Arc, Weak};
 
 /// A private key.
 pub(super) enum PrivateKey {
-    Es256(EcdsaKeyPair),
+    Curve(Alg, Arc<EncodingKey>),
     Rs256(RsaKeyPair),
-    EdDsa(Ed25519KeyPair),
+}
+
+/// A signer, and the key from which it was made.
+struct ThreadSigner {
+    /// Keeps the address of the key from being used for another one.
+    key: Weak<EncodingKey>,
+    signer: Box<dyn JwtSigner>,
+}
+
+thread_local! {
+    /// The signer that this thread used last. Only one key of a cluster signs at a time.
+    static SIGNER: Cell<Option<ThreadSigner>> = const { Cell::new(None) };
 }
 
 impl PrivateKey {
-    /// Reads a PKCS#8 document; `None` if it holds no key of this algorithm. Does not check that
-    /// the key fits its public key.
+    /// Takes a PKCS#8 document. If it holds no key of this algorithm, either this or
+    /// [`Self::sign`] returns `None`. Does not check that the key fits its public key.
     pub(super) fn open(alg: Alg, pkcs8: &[u8]) -> Option<Self> {
-        match alg {
-            Alg::Es256(()) => EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, pkcs8)
-                .ok()
-                .map(Self::Es256),
-            Alg::Rs256(()) => RsaKeyPair::from_pkcs8(pkcs8).ok().map(Self::Rs256),
-            Alg::EdDsa(()) => Ed25519KeyPair::from_pkcs8(pkcs8).ok().map(Self::EdDsa),
-        }
+        let key = match alg {
+            Alg::Es256(()) => EncodingKey::from_ec_der(pkcs8),
+            Alg::EdDsa(()) => EncodingKey::from_ed_der(pkcs8),
+            Alg::Rs256(()) => return RsaKeyPair::from_pkcs8(pkcs8).ok().map(Self::Rs256),
+        };
+        Some(Self::Curve(alg, Arc::new(key)))
     }
 
     /// The signature of `message` in base64url (RFC 7518 sections 3.3 and 3.4, RFC 8037 section
     /// 3.1). aws-lc's generator draws the ECDSA nonces. Each process seeds it from the operating
     /// system, so two nodes that sign at the same time use different nonces (RFC 8725 section 3.2).
     pub(super) fn sign(&self, message: &str) -> Option<String> {
-        let message = message.as_bytes();
-        match self {
-            Self::Es256(key) => key
-                .sign(&SystemRandom::new(), message)
-                .ok()
-                .map(|signature| URL_SAFE_NO_PAD.encode(signature)),
+        let signature = match self {
+            Self::Curve(alg, key) => sign_on_this_thread(*alg, key, message.as_bytes())?,
             Self::Rs256(key) => {
                 let mut signature = vec![0; key.public_modulus_len()];
                 key.sign(
                     &RSA_PKCS1_SHA256,
                     &SystemRandom::new(),
-                    message,
+                    message.as_bytes(),
                     &mut signature,
                 )
                 .ok()?;
-                Some(URL_SAFE_NO_PAD.encode(signature))
+                signature
             }
-            Self::EdDsa(key) => Some(URL_SAFE_NO_PAD.encode(key.sign(message))),
+        };
+        Some(URL_SAFE_NO_PAD.encode(signature))
+    }
+}
+
+fn sign_on_this_thread(alg: Alg, key: &Arc<EncodingKey>, message: &[u8]) -> Option<Vec<u8>> {
+    let kept = match SIGNER.take() {
+        Some(kept) if kept.key.as_ptr() == Arc::as_ptr(key) => kept,
+        _ => ThreadSigner {
+            key: Arc::downgrade(key),
+            signer: (DEFAULT_PROVIDER.signer_factory)(&public::algorithm(alg), key).ok()?,
+        },
+    };
+    let signature = kept.signer.try_sign(message).ok();
+    SIGNER.set(Some(kept));
+    signature
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tokens::fixtures::{keyring_of, ring};
+    use curfew_verifier::jwt::VerifyingKey;
+
+    #[test]
+    fn each_thread_signs_with_the_right_key() {
+        let records = Alg::ALL.into_iter().flat_map(|alg| &keyring_of(alg).keys);
+        let pairs: Vec<_> = records
+            .map(|record| {
+                let pkcs8 = ring().unwrap(&record.kid, &record.wrapped).unwrap();
+                let verifying = VerifyingKey::from_jwk(&public::jwk(record).unwrap()).unwrap();
+                (PrivateKey::open(record.alg, &pkcs8).unwrap(), verifying)
+            })
+            .collect();
+        let sign_in_turn = || {
+            for (private, verifying) in pairs.iter().chain(&pairs) {
+                for message in ["with a new signer", "with the kept signer"] {
+                    let signature = private.sign(message).unwrap();
+                    assert_eq!(
+                        verifying.check_signature(message.as_bytes(), &signature),
+                        Ok(())
+                    );
+                }
+            }
+        };
+        std::thread::scope(|scope| {
+            scope.spawn(sign_in_turn);
+            sign_in_turn();
+        });
+    }
+
+    #[test]
+    fn damaged_key_signs_nothing() {
+        for alg in Alg::ALL {
+            let signature = PrivateKey::open(alg, b"no key").and_then(|key| key.sign("text"));
+            assert_eq!(signature, None, "{alg:?}");
         }
     }
 }

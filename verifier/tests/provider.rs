@@ -1,0 +1,33 @@
+//! The default crypto provider of `jsonwebtoken` belongs to the service. There is one for each
+//! process, so this file has only one test.
+
+mod support;
+
+use jsonwebtoken::crypto::{CryptoProvider, KeyUtils};
+use support::signer::Signer;
+use support::{claims, core};
+
+static OF_THE_SERVICE: CryptoProvider = CryptoProvider {
+    signer_factory: |_, _| panic!("the verifier signs with the default provider"),
+    verifier_factory: |_, _| panic!("the verifier checks with the default provider"),
+    key_utils: KeyUtils::new_unimplemented(),
+};
+
+#[test]
+fn verifier_leaves_the_default_provider_alone() {
+    let signers = ["ES256", "EdDSA", "RS256"].map(|alg| [(); 2].map(|()| Signer::new(alg, "k1")));
+    let verify_all = || {
+        for [signer, stranger] in &signers {
+            let core = core(signer, 16);
+            assert!(core.verify(&signer.jwt(&claims(1))).is_ok());
+            assert!(core.verify(&stranger.jwt(&claims(1))).is_err());
+        }
+    };
+    verify_all();
+    // The first use of the default provider installs one too.
+    assert!(
+        OF_THE_SERVICE.install_default().is_ok(),
+        "the verifier has installed or used a default provider"
+    );
+    verify_all();
+}
