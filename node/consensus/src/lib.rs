@@ -9,4 +9,5 @@
 pub mod feed;
 pub mod propose;
 pub mod raft;
+mod spans;
 pub mod store;

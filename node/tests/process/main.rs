@@ -12,5 +12,6 @@ mod kept_sessions;
 mod node;
 mod s3;
 mod secrets;
+mod spans;
 mod start;
 mod tls;

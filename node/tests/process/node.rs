@@ -74,6 +74,12 @@ impl ServeProcess {
         );
     }
 
+    /// Reads the log on another thread, until the process ends.
+    pub(crate) fn collect_log(&mut self) -> std::thread::JoinHandle<String> {
+        let log = self.process.stderr.take().expect("nobody has read it");
+        std::thread::spawn(move || std::io::read_to_string(log).expect("text"))
+    }
+
     pub(crate) fn is_running(&mut self) -> bool {
         self.process.try_wait().expect("it is our child").is_none()
     }

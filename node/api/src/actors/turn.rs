@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::oneshot;
+use tracing::Instrument as _;
 
 /// How many times a change is tried if other nodes' changes are applied first. Of several
 /// conflicting changes, one always succeeds. So this limits how many other changes may come first,
@@ -48,7 +49,7 @@ impl<T> TurnResult<T> {
     }
 }
 
-/// Makes a turn that sends its result to the waiting caller.
+/// Makes a turn that sends its result to the waiting caller. It runs in the caller's span.
 pub(super) fn turn<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> (TurnWork, TurnResult<T>) {
@@ -60,7 +61,10 @@ pub(super) fn turn<T: Send + 'static>(
         // The caller may have stopped waiting. The change is made anyway.
         let _ = tell.send(work.await);
     };
-    (Box::pin(turn), TurnResult { ending, begun })
+    (
+        Box::pin(turn.in_current_span()),
+        TurnResult { ending, begun },
+    )
 }
 
 /// Computes a change from the current record and proposes it. Does both again if another change

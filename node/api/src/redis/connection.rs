@@ -13,6 +13,7 @@ use crate::service::audit::EndedCall;
 use crate::service::node::Service;
 use bytes::BytesMut;
 use curfew_base::clock::{BootTime, Clock};
+use curfew_base::telemetry::WRITES;
 use futures::FutureExt as _;
 use std::future::poll_fn;
 use std::io;
@@ -20,6 +21,8 @@ use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::task::coop::{consume_budget, unconstrained};
+use tracing::Instrument as _;
+use tracing::field::display;
 
 /// How much memory an idle connection keeps for its answers, bytes.
 const KEPT_BYTES: usize = 16 * 1024;
@@ -58,6 +61,8 @@ impl RedisService {
         let mut stopped = pin!(stopped.fuse());
         let mut requests = RequestReader::default();
         let mut answers = BytesMut::new();
+        let (connection, address) = (client.id, client.address.map(display));
+        let span = tracing::debug_span!(target: WRITES, "redis", connection, client = address);
         loop {
             let mut has_waited = false;
             let read = {
@@ -90,6 +95,7 @@ impl RedisService {
             }
             let answered = self
                 .answer(&mut stream, &mut client, &mut requests, &mut answers)
+                .instrument(span.clone())
                 .await?;
             match answered {
                 Ok(()) => {}

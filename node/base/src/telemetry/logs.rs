@@ -44,6 +44,9 @@ pub enum LogFormat {
 /// overrides this.
 const QUIET: &str = "openraft=error,sled=warn,actix_server=warn,actix_http=off,mio=warn,h2=warn,rustls_platform_verifier=off";
 
+/// The target of the spans that follow a write, and of their lines. They are at the level `debug`.
+pub const WRITES: &str = "curfew_writes";
+
 const RAFT_LIBRARY: &str = "openraft";
 /// The filter of the log, if [`silence_raft`] may change it.
 static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
@@ -96,11 +99,15 @@ pub(super) fn subscribe(
                 .try_init()
         }
         LogFormat::Json => {
+            // Spans are nested only at these levels. At the others, the list would repeat `span`.
+            let has_nested_spans = ["debug", "trace"]
+                .iter()
+                .any(|word| settings.level.contains(word));
             let lines = lines
                 .json()
                 .flatten_event(true)
                 .with_current_span(true)
-                .with_span_list(false);
+                .with_span_list(has_nested_spans);
             tracing_subscriber::registry()
                 .with(lines.with_filter(filter))
                 .try_init()

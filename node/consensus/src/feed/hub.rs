@@ -232,10 +232,10 @@ impl Hub {
             if matches!(item, Item::SigningKeys(_)) {
                 inner.keys_changed = inner.keys_changed.max(applied);
             }
-            self.0.counts.events.fetch_add(
-                u64::from(matches!(item, Item::Revocation(..) | Item::Change(..))),
-                Ordering::Relaxed,
-            );
+            if let Item::Revocation(index, _) | Item::Change(index, _) = item {
+                self.0.counts.events.fetch_add(1, Ordering::Relaxed);
+                crate::spans::feed(index);
+            }
             inner.ring.push(item);
         }
         inner.told = inner.told.max(applied);

@@ -26,6 +26,13 @@ macro_rules! tagged {
             $vis fn tag(&self) -> u8 {
                 match self { $( Self::$variant(_) => $tag ),+ }
             }
+
+            /// The name of this variant, without its body, for log lines.
+            #[must_use]
+            #[allow(dead_code, reason = "only some of these enums are logged")]
+            $vis fn variant(&self) -> &'static str {
+                match self { $( Self::$variant(_) => stringify!($variant) ),+ }
+            }
         }
 
         impl serde::Serialize for $name {

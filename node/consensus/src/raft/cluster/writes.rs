@@ -11,6 +11,7 @@ use crate::raft::peers::wire::{
     Answered, NOT_DONE_DISK_FULL, NOT_DONE_NO_LEADER, NOT_DONE_OVERLOADED, NOT_DONE_REMOVED,
     NOT_DONE_UNHEARD, NOT_DONE_UNREADABLE, OLDEST_PROTOCOL, PROTOCOL, ProposalResult, Proposed,
 };
+use crate::spans;
 use bytes::Bytes;
 use curfew_base::clock::wait::{Deadline, sleep, timeout, timeout_at};
 use curfew_base::dice;
@@ -90,6 +91,7 @@ impl Writes {
             return Err(NotDone::Overloaded("write_bytes_max").into());
         }
         let mut body = Bytes::from(body);
+        let span = spans::write(&request);
         let mut redrawn = false;
         let deadline = Deadline::after(Duration::from_millis(
             limits.end_ms.saturating_sub(age_ms()),
@@ -101,6 +103,13 @@ impl Writes {
             let Ok(ended) = timeout_at(deadline, attempt).await else {
                 return Err(ProposeError::Unknown);
             };
+            let (result, index) = match &ended.ending {
+                ProposalResult::Done((index, Outcome::Refused(_))) => ("refused", Some(*index)),
+                ProposalResult::Done((index, _)) => ("done", Some(*index)),
+                ProposalResult::NotDone(_) => ("not done", None),
+                ProposalResult::Unknown(()) => ("unknown", None),
+            };
+            spans::attempt_ended(span.as_ref(), result, index);
             match ended.ending {
                 // The command was too old because this node's cluster time was behind the leader's.
                 // The refusal is itself an entry, and applying it corrects the time. The write keeps its

@@ -9,6 +9,7 @@ use super::types::{
     AppliedOutcome, Engine, Proposal, decode_membership, encode_membership, io_error, member_ids,
     pos, snapshot_meta, stored_membership,
 };
+use crate::spans;
 use crate::store::{Health, LogPos, SnapshotFile, SnapshotMeta, Snapshots, Tables};
 use bytes::Bytes;
 use curfew_base::clock::{Clock, ClusterClock};
@@ -90,6 +91,8 @@ impl StateMachine {
     async fn apply_batch(&mut self, batch: Vec<EntryResponder<Engine>>) -> Result<(), io::Error> {
         let mut work = Vec::with_capacity(batch.len());
         let mut responders = Vec::with_capacity(batch.len());
+        // The feed finds these spans until the events are reported.
+        let mut commit_spans = Vec::new();
         for (entry, responder) in batch {
             let what = match &entry.payload {
                 EntryPayload::Blank => Work::Nothing,
@@ -97,7 +100,9 @@ impl StateMachine {
                     Work::Membership(encode_membership(membership), member_ids(membership))
                 }
                 EntryPayload::Normal(proposal) => {
-                    decode(proposal).map(|(stamp, request)| Work::Request(stamp, request))?
+                    let (stamp, request) = decode(proposal)?;
+                    commit_spans.extend(spans::commit(entry.log_id.index, &request));
+                    Work::Request(stamp, request)
                 }
             };
             work.push((pos(&entry.log_id), what));
@@ -110,6 +115,7 @@ impl StateMachine {
             .await
             .map_err(io_error)?;
         self.tell(last.index, &events);
+        drop(commit_spans);
         for (responder, answer) in responders.into_iter().zip(answers) {
             if let Some(responder) = responder {
                 responder.send(answer);

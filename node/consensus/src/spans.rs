@@ -1,0 +1,93 @@
+//! The `tracing` spans that follow a write: `write`, in it `commit`, and in that `feed`.
+//!
+//! A write passes queues and batches that many writes share, and other nodes. So no span travels
+//! with it: each step finds the span of the step before in a table. On a node that did not propose
+//! the write, `commit` has no parent, and its log index leads to the other nodes' lines.
+//!
+//! The spans name only kinds and numbers. They do not show the id of a command, because that of a
+//! start is the id of its session. While they are off, each step only compares the log level.
+
+use curfew_base::telemetry::WRITES;
+use curfew_core::command::Request;
+use curfew_core::domain::{CommandId, LogIndex};
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use tracing::{Span, debug, debug_span};
+
+/// The spans of the steps in progress. Like the subscriber, it belongs to the process.
+static OPEN: Mutex<BTreeMap<Step, Span>> = Mutex::new(BTreeMap::new());
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Step {
+    Write(CommandId),
+    Commit(LogIndex),
+}
+
+/// The span of a step. The next step can find it until this is dropped.
+pub(crate) struct StepSpan {
+    step: Step,
+    span: Span,
+}
+
+impl StepSpan {
+    /// `None` if the span is off.
+    fn open(step: Step, span: Span) -> Option<Self> {
+        if span.is_disabled() {
+            return None;
+        }
+        open_spans().insert(step, span.clone());
+        Some(Self { step, span })
+    }
+}
+
+impl Drop for StepSpan {
+    fn drop(&mut self) {
+        open_spans().remove(&self.step);
+    }
+}
+
+/// This node proposes a request. The span is a child of the current one, which the listener opened.
+pub(crate) fn write(request: &Request) -> Option<StepSpan> {
+    let span = debug_span!(target: WRITES, "write", command = request.command.variant());
+    let write = StepSpan::open(Step::Write(request.id), span)?;
+    write.span.in_scope(|| debug!(target: WRITES, "proposed"));
+    Some(write)
+}
+
+/// An attempt of a write has ended.
+pub(crate) fn attempt_ended(
+    write: Option<&StepSpan>,
+    result: &'static str,
+    index: Option<LogIndex>,
+) {
+    if let Some(write) = write {
+        write
+            .span
+            .in_scope(|| debug!(target: WRITES, result, index, "attempt ended"));
+    }
+}
+
+/// A request is committed, and this node is about to apply it.
+pub(crate) fn commit(index: LogIndex, request: &Request) -> Option<StepSpan> {
+    let span = debug_span!(target: WRITES, parent: &find(Step::Write(request.id)), "commit", index);
+    let commit = StepSpan::open(Step::Commit(index), span)?;
+    let command = request.command.variant();
+    commit
+        .span
+        .in_scope(|| debug!(target: WRITES, command, "committed"));
+    Some(commit)
+}
+
+/// The feed has the revocations of an entry, for all subscribers of this node.
+pub(crate) fn feed(index: LogIndex) {
+    let span = debug_span!(target: WRITES, parent: &find(Step::Commit(index)), "feed");
+    span.in_scope(|| debug!(target: WRITES, index, "published"));
+}
+
+fn find(step: Step) -> Span {
+    open_spans().get(&step).cloned().unwrap_or_else(Span::none)
+}
+
+fn open_spans() -> MutexGuard<'static, BTreeMap<Step, Span>> {
+    OPEN.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,136 @@
+//! Spans follow a write from its listener to the commit and the feed.
+//!
+//! 1. Start a session, change it and revoke it over HTTP. Store and delete one over `redis`.
+//! 2. Stop the node, and read its log.
+
+use crate::backup::ApiClient;
+use crate::node::{PATIENCE, ServeProcess, free_address};
+use serde_json::{Value, json};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::process::Command;
+
+const USER: &str = "ada-the-user";
+const SESSION_KEY: &str = "sess:a-key-that-is-a-credential";
+const STORED_VALUE: &str = "a-stored-value";
+
+#[test]
+fn spans_follow_writes_to_commit_and_feed() {
+    let lines = log_of_writes("info,curfew_writes=debug");
+    for (listener, command, reaches_feed) in [
+        ("request", "Start", false),
+        ("request", "Patch", false),
+        ("request", "Revoke", true),
+        ("redis", "StoreSession", false),
+        ("redis", "EndStoredSession", true),
+    ] {
+        let of_write = |line: &&Value| line["spans"][1]["command"] == command;
+        let steps: Vec<_> = lines.iter().filter(of_write).collect();
+        let mut expected = vec![
+            format!("{listener}/write: proposed"),
+            format!("{listener}/write/commit: committed"),
+            format!("{listener}/write/commit/feed: published"),
+            format!("{listener}/write: attempt ended"),
+        ];
+        expected.retain(|step| reaches_feed || !step.contains("feed"));
+        assert_eq!(
+            steps.iter().map(|line| step(line)).collect::<Vec<_>>(),
+            expected,
+            "{command}"
+        );
+        let (first, last) = (steps[0], steps[steps.len() - 1]);
+        assert!(
+            steps
+                .iter()
+                .all(|line| line["spans"][0] == first["spans"][0]),
+            "{steps:#?}"
+        );
+        assert!(last["index"].is_u64() && last["result"] == "done", "{last}");
+        assert_eq!(steps[1]["span"]["index"], last["index"]);
+        if listener == "request" {
+            let is_access_line =
+                |line: &&Value| line["message"] == "request" && line["span"] == first["spans"][0];
+            assert_eq!(lines.iter().filter(is_access_line).count(), 1, "{first}");
+        }
+    }
+}
+
+#[test]
+fn default_level_has_only_the_request_span() {
+    let lines = log_of_writes("info");
+    assert!(
+        lines
+            .iter()
+            .any(|line| line["span"]["request_id"].is_string())
+    );
+    for line in lines {
+        assert!(
+            line["target"] != "curfew_writes" && line["spans"].is_null(),
+            "{line}"
+        );
+    }
+}
+
+/// The spans of a line from the outermost on, and its message.
+fn step(line: &Value) -> String {
+    let spans = line["spans"].as_array().expect("a list of spans");
+    let names: Vec<_> = spans.iter().map(|span| text(&span["name"])).collect();
+    format!("{}: {}", names.join("/"), text(&line["message"]))
+}
+
+/// Makes the writes, and returns the lines of the log. Checks that they show no secret and no id.
+fn log_of_writes(level: &str) -> Vec<Value> {
+    let (dir, redis) = (tempfile::tempdir().expect("a directory"), free_address());
+    let data = dir.path().join("data");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_curfew"));
+    command
+        .env("CURFEW__LOG__FORMAT", "json")
+        .env("CURFEW__LOG__LEVEL", level)
+        .env("CURFEW__REDIS__LISTEN", redis.to_string());
+    let mut node = ServeProcess::start_by(command, &data);
+    let log = node.collect_log();
+    node.wait_for("is ready");
+    let root_key = std::fs::read_to_string(data.join("root.key")).expect("the root key");
+    let root = ApiClient::new(node.api, &root_key);
+
+    // 1
+    let (status, started) = root.post("/v1/sessions", &json!({ "user_id": USER }));
+    assert_eq!(status, 201, "{started}");
+    let id = text(&started["session"]["session_id"]);
+    root.patch(&format!("/v1/sessions/{id}"), &json!({"claims": {"a": 1}}));
+    let (status, revoked) = root.post("/v1/sessions/revoke", &json!({ "session_id": id }));
+    assert_eq!(status, 200, "{revoked}");
+    store_and_delete(redis, &root.key);
+
+    // 2
+    assert!(node.terminate().success());
+    let log = log.join().expect("the log was read");
+    let (token, jwt) = (
+        text(&started["session_token"]),
+        text(&started["session_jwt"]),
+    );
+    for secret in [&root.key, token, jwt, id, USER, SESSION_KEY, STORED_VALUE] {
+        assert!(!log.contains(secret), "the log shows {secret}");
+    }
+    log.lines()
+        .map(|line| serde_json::from_str(line).expect("JSON"))
+        .collect()
+}
+
+fn store_and_delete(redis: SocketAddr, api_key: &str) {
+    let stream = TcpStream::connect(redis).expect("the node listens");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+    let mut answers = BufReader::new(&stream).lines();
+    for (command, answer) in [
+        (format!("AUTH {api_key}"), "+OK"),
+        (format!("SET {SESSION_KEY} {STORED_VALUE} EX 600"), "+OK"),
+        (format!("DEL {SESSION_KEY}"), ":1"),
+    ] {
+        write!(&stream, "{command}\r\n").expect("the connection is open");
+        assert_eq!(answers.next().expect("an answer").expect("text"), answer);
+    }
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().expect("a text")
+}
