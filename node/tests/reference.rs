@@ -58,16 +58,18 @@ fn entries(text: &str) -> Vec<ReferenceLine> {
     entries
 }
 
-/// The keys of the settings, and whether each has a default.
+/// The keys of the settings, and whether each has a fixed default. That of `workers` follows the cores.
 fn keys() -> BTreeMap<String, bool> {
     let all = serde_json::to_value(Config::default()).unwrap();
     let sections = all.as_object().unwrap().iter();
     sections
         .flat_map(|(section, body)| {
-            body.as_object()
-                .unwrap()
-                .iter()
-                .map(move |(key, value)| (format!("{section}.{key}"), !value.is_null()))
+            body.as_object().unwrap().iter().map(move |(key, value)| {
+                (
+                    format!("{section}.{key}"),
+                    !value.is_null() && key != "workers",
+                )
+            })
         })
         .collect()
 }
@@ -75,6 +77,22 @@ fn keys() -> BTreeMap<String, bool> {
 #[test]
 fn reference_has_the_default_values() {
     assert_eq!(load(configs().join("reference.toml")), Config::default());
+}
+
+#[test]
+fn workers_follow_the_cores() {
+    let (config, workers) = (
+        Config::default(),
+        curfew_base::open_files::default_workers(),
+    );
+    assert_eq!(
+        [
+            config.api.workers,
+            config.redis.workers,
+            config.actors.workers
+        ],
+        [workers; 3]
+    );
 }
 
 #[test]
@@ -149,6 +167,12 @@ fn every_example_of_the_reference_loads() {
         });
         let path = dir.path().join(format!("{}.toml", entry.key));
         std::fs::write(&path, uncommented.collect::<Vec<_>>().join("\n")).unwrap();
+        // The example of `workers` is the default on a machine with as many cores.
+        if let Some(section) = entry.key.strip_suffix(".workers") {
+            let loaded = serde_json::to_value(load(path)).unwrap();
+            assert_eq!(loaded[section]["workers"], 3, "{}", entry.key);
+            continue;
+        }
         assert_ne!(
             load(path),
             Config::default(),

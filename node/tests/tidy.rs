@@ -30,7 +30,6 @@ const PACKAGES: &[(&str, &str, &[&str])] = &[
     ("consensus/src", "rustls", &["raft"]),
     ("consensus/src", "tokio_rustls", &["raft"]),
     ("api/src", "actix", &["actors"]),
-    ("src", "actix_http", &["sidecar"]),
     ("src", "actix_rt", &["sidecar", "boot"]),
     ("src", "actix_web", &["sidecar", "demo", "boot"]),
     ("src", "clap", &["cli"]),

@@ -26,6 +26,7 @@ mod openapi;
 mod redis;
 #[expect(missing_docs, reason = "see `types`")]
 mod request;
+mod router;
 mod routes;
 mod service;
 #[expect(missing_docs, reason = "see `types`")]
@@ -57,7 +58,7 @@ pub use format::json::{canonical, read_value};
 pub use admin::backup::{begin_backup, note_backup};
 
 // The sidecar gives the same responses.
-pub use connection::server::RunningServer;
+pub use connection::server::{RunningServer, answering};
 pub use format::query::Query;
 pub use health::{Condition, alive, readiness, scraped};
 pub use request::body::object_of;

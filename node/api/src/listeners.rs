@@ -6,15 +6,17 @@ use crate::connection::tls::ListenerTls;
 use crate::redis::listener::{RedisListener, RunningRedis};
 use crate::request::context::{ApiContext, ApiDeps, HttpSettings};
 use crate::request::enter::enter;
-use crate::request::route::{ListenerName, ListenerRoutes};
-use crate::routes::ROUTES;
+use crate::request::route::{ListenerName, PathRoutes};
+use crate::router;
 use crate::starting::{StartProgress, Starting};
 use actix_web::http::Uri;
+use actix_web::web::ServiceConfig;
 use curfew_base::clock::Clock;
 use curfew_base::open_files::Shares;
 use curfew_base::telemetry::{Telemetry, names};
 use std::io;
 use std::net::TcpListener;
+use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 
 /// The metadata that clients look for with the path of the issuer at the end.
@@ -197,38 +199,41 @@ fn listen(
     connections_max: usize,
     entrance: &Arc<Entrance>,
 ) -> io::Result<RunningServer> {
-    let paths = Arc::new(ListenerRoutes::new(ROUTES, listener, is_local));
     let entrance = entrance.clone();
+    let routes = move |config: &mut ServiceConfig| {
+        // Each request clones this. Other threads do not share the counter of an `Rc`.
+        let entrance = Rc::new(entrance.clone());
+        let of_issuer = entrance.clone();
+        let other_uri = move |uri: &Uri| {
+            let node = of_issuer
+                .node
+                .get()
+                .filter(|_| listener == ListenerName::Api)?;
+            without_issuer(node, uri)
+        };
+        let answer = move |path: Rc<PathRoutes>, request, payload| {
+            let entrance = entrance.clone();
+            async move {
+                match entrance.node.get() {
+                    Some(shared) => enter(shared.clone(), &path, request, payload).await,
+                    None => entrance.starting.answer(&path, &request),
+                }
+            }
+        };
+        router::register(config, (listener, is_local), other_uri, answer);
+    };
     RunningServer::start_http(
         listener.name(),
         socket,
         workers,
         connections_max,
         tls,
-        move |mut request| {
-            let (paths, entrance) = (paths.clone(), entrance.clone());
-            async move {
-                let mut path = paths.find(request.uri());
-                match entrance.node.get() {
-                    Some(shared) => {
-                        if listener == ListenerName::Api
-                            && path.routes.is_empty()
-                            && let Some(uri) = without_issuer(shared, request.uri())
-                        {
-                            path = paths.find(&uri);
-                            request.head_mut().uri = uri;
-                        }
-                        enter(shared.clone(), path, request).await
-                    }
-                    None => entrance.starting.answer(path, &request),
-                }
-            }
-        },
+        routes,
     )
 }
 
 /// The address without the path of the issuer; `None` if it does not have that path.
-pub(crate) fn without_issuer(shared: &ApiContext, uri: &Uri) -> Option<Uri> {
+fn without_issuer(shared: &ApiContext, uri: &Uri) -> Option<Uri> {
     let state = shared.cluster.view().read();
     let path = state
         .issuer()

@@ -57,7 +57,7 @@ macro_rules! routes {
     (limit $limit:ident) => { BodyLimit::$limit };
     ($( $method:ident $pattern:literal $listeners:ident $access:expr, $effect:ident, [$($parameter:literal)*]
         => $handler:path $(, takes $takes:ty)? $(, may take $may_take:ty)? $(, up to $limit:ident)?, gives $status:literal $($gives:ty)? $(, or [$($refuses:ident)+])?; )+) => {
-        /// All routes. If two patterns match a path, the first one counts.
+        /// All routes. If two patterns match a path, one without parameters counts, else the first.
         pub static ROUTES: &[Route] = &[$( Route {
             method: Method::$method,
             pattern: $pattern,

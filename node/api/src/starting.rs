@@ -8,8 +8,7 @@ use crate::request::call::HandlerResult;
 use crate::request::enter::{self, RequestIds, seal};
 use crate::request::idempotency::IDEMPOTENCY_KEY;
 use crate::request::route::PathRoutes;
-use actix_http::Request;
-use actix_web::{HttpMessage as _, HttpResponse};
+use actix_web::{HttpRequest, HttpResponse};
 use curfew_base::clock::Clock;
 use curfew_base::telemetry::Telemetry;
 use std::fmt;
@@ -46,7 +45,7 @@ pub(crate) struct Starting {
 
 impl Starting {
     /// Answers a request.
-    pub(crate) fn answer(&self, path: &PathRoutes, request: &Request) -> HttpResponse {
+    pub(crate) fn answer(&self, path: &PathRoutes, request: &HttpRequest) -> HttpResponse {
         let started = self.clock.boot();
         let trace = RequestIds::read(request.headers());
         let mut response = self.route(path, request).unwrap_or_else(|problem| {
@@ -65,7 +64,7 @@ impl Starting {
         response
     }
 
-    fn route(&self, path: &PathRoutes, request: &Request) -> HandlerResult {
+    fn route(&self, path: &PathRoutes, request: &HttpRequest) -> HandlerResult {
         let route = path.find(request.method())?;
         let query = Query::parse(request.uri().query().unwrap_or_default(), route.parameters);
         match route.pattern {

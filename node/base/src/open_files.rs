@@ -3,13 +3,18 @@
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-/// Files that a node needs besides the connections that it accepts: the store, the runtimes, and
-/// the connections to other nodes.
-const OF_A_NODE: usize = 96;
+/// Files that a node needs besides the connections that it accepts: the store, the fixed runtimes,
+/// and the connections to other nodes.
+const OF_A_NODE: usize = 92;
 /// Files that a verifier needs besides the connections that it accepts.
 const OF_A_VERIFIER: usize = 64;
-/// Files that each thread of a listener needs.
+/// Files that each thread of a listener or of the session actors needs.
 const PER_WORKER: usize = 4;
+/// The most threads of a listener, or of the session actors.
+pub const WORKERS_MAX: u64 = 256;
+/// By default, there is at most one worker for this many files. So the threads of two listeners and
+/// of the actors take less than a tenth of the files.
+const FILES_FOR_A_WORKER: u64 = 128;
 /// Every listener may have at least this many connections, however low the limit of open files is.
 const CONNECTIONS_MIN: usize = 16;
 /// The most connections from other nodes.
@@ -30,13 +35,31 @@ pub struct Shares {
     pub redis: usize,
 }
 
-/// The threads of the listeners for applications.
+/// The threads whose number is a setting.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Workers {
     /// Those of the `api` listener.
     pub api: usize,
     /// Those of the `redis` listener; 0 if it is off.
     pub redis: usize,
+    /// Those of the session actors.
+    pub actors: usize,
+}
+
+/// The default number of threads of a listener, and of the session actors: one for each core that
+/// this process may use, as far as it has files for them.
+#[must_use]
+pub fn default_workers() -> u64 {
+    let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
+    // The hard limit counts, because the process raises its own limit to it.
+    workers_for(
+        cores,
+        getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX),
+    )
+}
+
+fn workers_for(cores: u64, files: u64) -> u64 {
+    cores.min(files / FILES_FOR_A_WORKER).clamp(1, WORKERS_MAX)
 }
 
 impl Shares {
@@ -91,7 +114,7 @@ pub fn of_verifier(limit: usize, workers: usize) -> usize {
 }
 
 fn own_files(workers: Workers) -> usize {
-    OF_A_NODE + PER_WORKER * (workers.api + workers.redis)
+    OF_A_NODE + PER_WORKER * (workers.api + workers.redis + workers.actors)
 }
 
 /// The current limit of open files.
@@ -129,7 +152,11 @@ mod tests {
     fn shares_leave_files_for_the_store() {
         for limit in [192, 256, 1_024, 4_096, 20_000, 1_048_576] {
             for (api, redis) in [(1, 0), (2, 0), (8, 0), (2, 2)] {
-                let workers = Workers { api, redis };
+                let workers = Workers {
+                    api,
+                    redis,
+                    actors: 2,
+                };
                 let shares = Shares::divide(limit, workers);
                 assert!(
                     own_files(workers) + shares.sum() <= limit,
@@ -140,9 +167,16 @@ mod tests {
             }
         }
         assert_eq!(
-            Shares::divide(1_024, Workers { api: 2, redis: 0 }),
+            Shares::divide(
+                1_024,
+                Workers {
+                    api: 2,
+                    redis: 0,
+                    actors: 2
+                }
+            ),
             Shares {
-                api: 728,
+                api: 724,
                 admin: 64,
                 peer: 128,
                 redis: 0
@@ -151,9 +185,33 @@ mod tests {
     }
 
     #[test]
+    fn workers_follow_the_cores_while_files_last() {
+        for (cores, files, workers) in [
+            (1, 524_288, 1),
+            (48, 524_288, 48),
+            (384, 524_288, 256),
+            (48, 1_024, 8),
+            (48, 64, 1),
+        ] {
+            assert_eq!(
+                workers_for(cores, files),
+                workers,
+                "{cores} cores, {files} files"
+            );
+        }
+    }
+
+    #[test]
     fn every_listener_keeps_a_few_connections() {
         assert_eq!(
-            Shares::divide(64, Workers { api: 64, redis: 1 }),
+            Shares::divide(
+                64,
+                Workers {
+                    api: 64,
+                    redis: 1,
+                    actors: 1
+                }
+            ),
             Shares {
                 api: CONNECTIONS_MIN,
                 admin: CONNECTIONS_MIN,

@@ -78,12 +78,14 @@ pub(super) fn workers(config: &Config) -> Workers {
     Workers {
         api: count(config.api.workers),
         redis: redis.unwrap_or(0),
+        actors: count(config.actors.workers),
     }
 }
 
 pub(super) fn actors_settings(config: &Config) -> actors::ActorSettings {
     let from = &config.actors;
     actors::ActorSettings {
+        workers: count(from.workers),
         live_max: count(from.live_max),
         dormant_after: Duration::from_secs(from.dormant_after_seconds),
         mailbox_max: count(from.mailbox_max),

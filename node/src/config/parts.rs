@@ -6,6 +6,7 @@ use super::interval::Interval;
 use super::{Listen, NodeAddress};
 use crate::bucket::S3Settings;
 use curfew_api::IpNetwork;
+use curfew_base::open_files::default_workers;
 use curfew_core::domain::NodeId;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -85,6 +86,8 @@ impl Default for FeedSettings {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ActorsSettings {
+    /// Number of threads that run session actors.
+    pub workers: u64,
     /// Maximum number of live session actors on this node; beyond that, the actor that was idle
     /// longest is stopped.
     pub live_max: u64,
@@ -97,6 +100,7 @@ pub struct ActorsSettings {
 impl Default for ActorsSettings {
     fn default() -> Self {
         Self {
+            workers: default_workers(),
             live_max: 100_000,
             dormant_after_seconds: 300,
             mailbox_max: 1_024,
@@ -308,7 +312,7 @@ impl Default for ApiSettings {
             private_key_file: None,
             behind_tls_proxy: false,
             trusted_proxies: Vec::new(),
-            workers: 2,
+            workers: default_workers(),
         }
     }
 }
@@ -374,7 +378,7 @@ impl Default for RedisSettings {
             certificate_file: None,
             private_key_file: None,
             behind_tls_proxy: false,
-            workers: 2,
+            workers: default_workers(),
             user_fields: Vec::new(),
         }
     }

@@ -3,8 +3,8 @@
 
 use super::measure;
 use super::server::SidecarState;
-use actix_http::Payload;
 use actix_web::HttpResponse;
+use actix_web::dev::Payload;
 use actix_web::http::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderName, HeaderValue};
 use curfew_api::{
     CURFEW_ERROR, Condition, Problem, object_of, passed, readiness, status_unavailable,

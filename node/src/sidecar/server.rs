@@ -1,10 +1,12 @@
 //! The HTTP listener of the sidecar, with its five paths.
 
 use super::{SidecarSettings, answers, measure};
-use actix_http::{Payload, Request};
+use actix_web::dev::Payload;
 use actix_web::http::{ConnectionType, Method};
-use actix_web::{HttpMessage as _, HttpResponse};
-use curfew_api::{Kind, Problem, Query, RequestIds, RunningServer, asks_for_upgrade, seal};
+use actix_web::{HttpRequest, HttpResponse};
+use curfew_api::{
+    Kind, Problem, Query, RequestIds, RunningServer, answering, asks_for_upgrade, seal,
+};
 use curfew_base::open_files;
 use curfew_base::telemetry::Telemetry;
 use curfew_verifier::Verifier;
@@ -13,8 +15,6 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Number of threads that handle requests.
-const WORKERS: usize = 2;
 /// The state that all requests share.
 pub(super) struct SidecarState {
     pub(super) verifier: Verifier,
@@ -110,20 +110,25 @@ fn verifier(settings: SidecarSettings) -> Result<Verifier, SidecarError> {
 
 fn listen(socket: TcpListener, shared: &Arc<SidecarState>) -> std::io::Result<RunningServer> {
     let shared = shared.clone();
-    let connections_max = open_files::of_verifier(open_files::limit(), WORKERS);
+    let workers = usize::try_from(open_files::default_workers()).unwrap_or(1);
+    let connections_max = open_files::of_verifier(open_files::limit(), workers);
     RunningServer::start_http(
         "verifier",
         socket,
-        WORKERS,
+        workers,
         connections_max,
         None,
-        move |request| enter(shared.clone(), request),
+        move |routes| {
+            let shared = shared.clone();
+            routes.default_service(answering(move |request, payload| {
+                enter(shared.clone(), request, payload)
+            }));
+        },
     )
 }
 
 /// Handles a request and completes the response with the common headers.
-async fn enter(shared: Arc<SidecarState>, mut request: Request) -> HttpResponse {
-    let payload = request.take_payload();
+async fn enter(shared: Arc<SidecarState>, request: HttpRequest, payload: Payload) -> HttpResponse {
     let trace = RequestIds::read(request.headers());
     let answer = route(&shared, &request, payload, &trace.request_id).await;
     let mut response = answer.unwrap_or_else(|problem| problem.response(&trace.request_id));
@@ -145,7 +150,7 @@ async fn enter(shared: Arc<SidecarState>, mut request: Request) -> HttpResponse 
 
 async fn route(
     shared: &SidecarState,
-    request: &Request,
+    request: &HttpRequest,
     payload: Payload,
     request_id: &str,
 ) -> Result<HttpResponse, Problem> {

@@ -26,7 +26,7 @@ use curfew_core::domain::{
     SessionStatus,
 };
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::oneshot;
 
 /// A noted last-seen time is normally committed within this time, milliseconds: one round of the
@@ -38,13 +38,14 @@ const NOTED_WITHIN_MS: u64 = 2_000;
 #[derive(Clone)]
 pub struct Actors {
     pub(super) shared: Arc<ActorContext>,
-    registry: Arc<Addr<Registry>>,
+    /// One for each thread of session actors.
+    registries: Arc<[Addr<Registry>]>,
     keeper: Arc<Addr<Maintenance>>,
 }
 
 impl Actors {
-    /// Starts the actors: the registry and the session actors on one arbiter, the keeper on
-    /// another. The caller replaces `keys` when the keyring changes. `ring` encrypts the private
+    /// Starts the actors: an arbiter with a registry for each of `settings.workers`, and one for the
+    /// keeper. The caller replaces `keys` when the keyring changes. `ring` encrypts the private
     /// keys that this node makes.
     ///
     /// # Panics
@@ -68,11 +69,6 @@ impl Actors {
     ) -> Self {
         let counters = Arc::new(Counters::default());
         let slots = Slots::new(counters.clone());
-        let (uses, audit, sweep) = (
-            Uses::default(),
-            AuditQueue::default(),
-            AtomicBool::new(false),
-        );
         let shared = Arc::new(ActorContext {
             proposer,
             keys,
@@ -82,16 +78,19 @@ impl Actors {
             slots,
             counters,
             signed: SignedJwts::new(),
-            uses,
-            audit,
-            sweep,
+            uses: Uses::default(),
+            audit: AuditQueue::default(),
+            sweeps: AtomicU64::new(0),
         });
-        let (of_registry, of_keeper) = (shared.clone(), shared.clone());
-        let registry = started(settings.mailbox_max, move || Registry::new(of_registry));
+        let registries = (0..settings.workers.max(1))
+            .map(|_| shared.clone())
+            .map(|shared| started(settings.mailbox_max, move || Registry::new(shared)))
+            .collect();
+        let of_keeper = shared.clone();
         let keeper = started(settings.mailbox_max, move || Maintenance::new(of_keeper));
         Self {
             shared,
-            registry: Arc::new(registry),
+            registries,
             keeper: Arc::new(keeper),
         }
     }
@@ -114,12 +113,8 @@ impl Actors {
             idempotency,
             wish,
         ));
-        self.post(
-            session.rev,
-            self.shared.proposer.now(),
-            SessionJob::Turn(turn),
-        )
-        .map_err(ProposeError::from)?;
+        self.post(session, self.shared.proposer.now(), SessionJob::Turn(turn))
+            .map_err(ProposeError::from)?;
         match waiting.ending().await {
             Ok(ending) => ending,
             Err(true) => Err(ProposeError::Unknown.into()),
@@ -182,7 +177,7 @@ impl Actors {
         if let Some(minted) = kept() {
             // The JWT is valid whether or not the actor learns about it.
             let _ = self.post(
-                session.rev,
+                session,
                 now,
                 SessionJob::Keep {
                     session: session.clone(),
@@ -194,7 +189,7 @@ impl Actors {
         }
         let (reply, minted) = oneshot::channel();
         self.post(
-            session.rev,
+            session,
             now,
             SessionJob::Mint {
                 session: session.clone(),
@@ -302,7 +297,7 @@ impl Actors {
                     // Setting the clock back ends every session, and the times that the actors hold
                     // are wrong. The sweep finds an actor that starts at this moment.
                     slots.end_all();
-                    self.shared.sweep.store(true, Ordering::SeqCst);
+                    self.shared.sweeps.fetch_add(1, Ordering::SeqCst);
                 }
                 Event::Revoked(entry) => {
                     if entry.revocations.iter().any(|revocation| {
@@ -311,7 +306,7 @@ impl Actors {
                             RevocationScope::Session(_) | RevocationScope::Change(_)
                         )
                     }) {
-                        self.shared.sweep.store(true, Ordering::SeqCst);
+                        self.shared.sweeps.fetch_add(1, Ordering::SeqCst);
                     }
                 }
             }
@@ -341,11 +336,12 @@ impl Actors {
         let _ = self.keeper.try_send(keeper::KeeperRound);
     }
 
-    /// Runs a round of the registry, with `now` as the time.
+    /// Runs a round of each registry, with `now` as the time.
     #[cfg(test)]
     pub(super) fn registry_round(&self, now: Moment) -> impl Future<Output = ()> + use<> {
-        let asked = self.registry.send(super::registry::RegistryRound(now));
-        async move { asked.await.expect("the registry lives") }
+        let round = |registry: &Addr<Registry>| registry.send(super::registry::RegistryRound(now));
+        let asked = futures::future::try_join_all(self.registries.iter().map(round));
+        async move { drop(asked.await.expect("the registries live")) }
     }
 
     /// Runs a round of the keeper.
@@ -355,9 +351,10 @@ impl Actors {
         async move { asked.await.expect("the keeper lives") }
     }
 
-    /// Sends a job to the session's actor. If the actor does not run, the registry starts it.
-    fn post(&self, rev: LogIndex, now: Moment, job: SessionJob) -> Result<(), NotDone> {
-        let posted = Posted::new(&self.shared.counters);
+    /// Sends a job to the session's actor. If the actor does not run, the registry of its thread
+    /// starts it.
+    fn post(&self, session: &Session, now: Moment, job: SessionJob) -> Result<(), NotDone> {
+        let (rev, posted) = (session.rev, Posted::new(&self.shared.counters));
         let (job, posted) = match self.shared.slots.get(rev) {
             None => (job, posted),
             Some(live) => match post_to(&live, now, PostedJob { job, posted })? {
@@ -365,7 +362,9 @@ impl Actors {
                 Some(PostedJob { job, posted }) => (job, posted),
             },
         };
-        self.registry
+        // Session ids are random, so each thread gets the same share.
+        let thread = u128::from_be_bytes(session.id.0) % self.registries.len() as u128;
+        self.registries[thread as usize]
             .try_send(Wake {
                 rev,
                 now,

@@ -1,5 +1,8 @@
-//! Session actors, their registry, and the keeper (G5, G7; ARCHITECTURE.md "Actors act, readers
+//! Session actors, their registries, and the keeper (G5, G7; ARCHITECTURE.md "Actors act, readers
 //! read").
+//!
+//! The session actors run on several threads, each with a registry. The session id chooses the
+//! thread.
 //!
 //! A session actor lives while its session is in use on this node. It owns the session's current
 //! JWT, makes it once for all callers that wait, and runs this node's changes of the session one

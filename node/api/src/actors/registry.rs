@@ -1,5 +1,5 @@
-//! The registry starts session actors, limits how many there are, and stops those whose session is
-//! not in use.
+//! A registry starts the session actors of its thread, limits how many there are, and stops those
+//! whose session is not in use.
 
 use super::job::{PostedJob, SessionJob};
 use super::mint::mint;
@@ -10,9 +10,9 @@ use super::shared::ActorContext;
 use super::slots::{JwtSlot, Live};
 use actix::{Actor, Context, Handler, Message};
 use curfew_core::domain::{LogIndex, Moment, SessionStatus};
-use std::collections::VecDeque;
-use std::sync::Arc;
+use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// How often the registry looks for actors that can stop.
@@ -43,9 +43,13 @@ impl Message for RegistryRound {
     type Result = ();
 }
 
-/// The registry of this node.
+/// The registry of one thread.
 pub(super) struct Registry {
     shared: Arc<ActorContext>,
+    /// The actors of this thread. Each round forgets those that have stopped.
+    actors: HashMap<LogIndex, Weak<Live>>,
+    /// The value of [`ActorContext::sweeps`] in the last round.
+    sweeps_done: u64,
     /// The actors that may be stopped to make room, the longest idle first.
     may_go: VecDeque<(Moment, LogIndex)>,
 }
@@ -54,6 +58,8 @@ impl Registry {
     pub(super) fn new(shared: Arc<ActorContext>) -> Self {
         Self {
             shared,
+            actors: HashMap::new(),
+            sweeps_done: 0,
             may_go: VecDeque::new(),
         }
     }
@@ -62,8 +68,9 @@ impl Registry {
         if let Some(live) = self.shared.slots.get(rev) {
             return Some(live);
         }
-        if self.shared.slots.len() >= self.shared.settings.live_max && !self.make_room() {
-            return None;
+        while !self.shared.slots.reserve(self.shared.settings.live_max) {
+            let (idle_since, rev) = self.may_go.pop_front()?;
+            self.shared.slots.sleep(rev, idle_since);
         }
         let slot = Arc::new(JwtSlot::new(now));
         let actor = SessionActor::create(|ctx| {
@@ -75,31 +82,24 @@ impl Registry {
             actor: actor.recipient(),
         });
         self.shared.slots.insert(rev, live.clone());
+        self.actors.insert(rev, Arc::downgrade(&live));
         count(&self.shared.counters.woken);
         Some(live)
     }
 
-    fn make_room(&mut self) -> bool {
-        while let Some((idle_since, rev)) = self.may_go.pop_front() {
-            if self.shared.slots.sleep(rev, idle_since) {
-                return true;
-            }
-        }
-        false
-    }
-
     fn round(&mut self, now: Moment) {
-        if self.shared.sweep.swap(false, Ordering::SeqCst) {
+        self.actors.retain(|_, live| live.strong_count() > 0);
+        let sweeps = self.shared.sweeps.load(Ordering::SeqCst);
+        if std::mem::replace(&mut self.sweeps_done, sweeps) != sweeps {
             self.end_the_ended(now);
         }
         let live_max = self.shared.settings.live_max;
         let dormant_ms =
             u64::try_from(self.shared.settings.dormant_after.as_millis()).unwrap_or(u64::MAX);
         let (dormant, mut idle): (Vec<_>, Vec<_>) = self
-            .shared
-            .slots
-            .idle()
-            .into_iter()
+            .actors
+            .iter()
+            .filter_map(|(rev, live)| Some((live.upgrade()?.slot.idle_since()?, *rev)))
             .partition(|(since, _)| now.ms_since(*since) >= dormant_ms);
         for (since, rev) in dormant {
             self.shared.slots.sleep(rev, since);
@@ -115,7 +115,7 @@ impl Registry {
 
     /// Stops the actors whose sessions have ended, after a revocation of many sessions.
     fn end_the_ended(&self, now: Moment) {
-        for rev in self.shared.slots.revs() {
+        for &rev in self.actors.keys() {
             let ended = {
                 let state = self.shared.proposer.view().read();
                 state.session_by_rev(rev).is_none_or(|session| {

@@ -10,14 +10,16 @@ use arc_swap::ArcSwapOption;
 use curfew_base::secret::SecretRing;
 use curfew_base::tokens::SigningKeys;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 /// The limits of the actors.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ActorSettings {
-    /// The most session actors at once. At the limit, the actor that has been idle longest stops.
-    /// If none is idle, the operation runs without an actor.
+    /// The number of threads for session actors.
+    pub workers: usize,
+    /// The most session actors at once, on all threads together. At the limit, a thread stops its
+    /// actor that has been idle longest. If none is idle, the operation runs without an actor.
     pub live_max: usize,
     /// A session actor stops when it has not been used for this long.
     pub dormant_after: Duration,
@@ -32,7 +34,7 @@ pub(super) struct ActorContext {
     /// Encrypts the private keys that this node makes.
     pub(super) ring: Arc<SecretRing>,
     pub(super) settings: ActorSettings,
-    /// Whether the registry and the keeper run their rounds by a timer. Tests start the rounds
+    /// Whether the registries and the keeper run their rounds by a timer. Tests start the rounds
     /// themselves.
     pub(super) rounds: bool,
     pub(super) slots: Slots,
@@ -42,7 +44,7 @@ pub(super) struct ActorContext {
     pub(super) uses: Uses,
     /// The calls that are to be written to the audit log.
     pub(super) audit: AuditQueue,
-    /// A revocation of many sessions was applied. The registry must look for actors whose sessions
-    /// it ended.
-    pub(super) sweep: AtomicBool,
+    /// Counts the revocations of many sessions. After each, every registry looks for actors whose
+    /// sessions have ended.
+    pub(super) sweeps: AtomicU64,
 }

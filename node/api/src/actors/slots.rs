@@ -90,7 +90,8 @@ impl JwtSlot {
         self.noted.store(0, Ordering::Relaxed);
     }
 
-    fn idle_since(&self) -> Option<Moment> {
+    /// When the actor was last used; `None` while it has changes to run.
+    pub(super) fn idle_since(&self) -> Option<Moment> {
         (self.turns.load(Ordering::SeqCst) == 0).then(|| self.last_used())
     }
 }
@@ -124,10 +125,19 @@ impl Slots {
         usize::try_from(self.counters.live.load(Ordering::SeqCst)).unwrap_or(usize::MAX)
     }
 
+    /// Takes one of `live_max` places, for which the registries compete. False if none is free.
+    pub(super) fn reserve(&self, live_max: usize) -> bool {
+        let one_more = |live| (live < live_max as u64).then_some(live + 1);
+        let live = &self.counters.live;
+        live.fetch_update(Ordering::SeqCst, Ordering::SeqCst, one_more)
+            .is_ok()
+    }
+
+    /// Fills a place that was [reserved](Self::reserve).
     pub(super) fn insert(&self, rev: LogIndex, live: Arc<Live>) {
         let before = self.write(self.shard(rev), |shard| shard.insert(rev, live));
-        if before.is_none() {
-            self.counters.live.fetch_add(1, Ordering::SeqCst);
+        if before.is_some() {
+            self.counters.live.fetch_sub(1, Ordering::SeqCst);
         }
     }
 
@@ -170,21 +180,7 @@ impl Slots {
         slept
     }
 
-    /// The sessions whose actors have no changes to run, and when each was last used.
-    pub(super) fn idle(&self) -> Vec<(Moment, LogIndex)> {
-        let mut idle = Vec::new();
-        for shard in &self.shards {
-            self.read(shard, |live| {
-                idle.extend(
-                    live.iter()
-                        .filter_map(|(rev, live)| Some((live.slot.idle_since()?, *rev))),
-                )
-            });
-        }
-        idle
-    }
-
-    pub(super) fn revs(&self) -> Vec<LogIndex> {
+    fn revs(&self) -> Vec<LogIndex> {
         self.shards
             .iter()
             .flat_map(|shard| self.read(shard, |live| live.keys().copied().collect::<Vec<_>>()))

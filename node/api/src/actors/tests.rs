@@ -27,9 +27,15 @@ use tokio::sync::{Semaphore, watch};
 
 const BEGINNING: Moment = Moment(1_767_261_600_000);
 const SETTINGS: ActorSettings = ActorSettings {
+    workers: 3,
     live_max: 1_000,
     dormant_after: Duration::from_secs(60),
     mailbox_max: 512,
+};
+/// For tests in which sessions must share a thread.
+const ONE_THREAD: ActorSettings = ActorSettings {
+    workers: 1,
+    ..SETTINGS
 };
 
 /// A cluster of one node in memory. It applies each command as soon as `gate` lets it pass.
@@ -286,7 +292,7 @@ fn longer(present: &Session) -> Result<Patch, String> {
 
 type HeldChange<'a> = futures::future::LocalBoxFuture<'a, Result<Done, PatchError<()>>>;
 
-/// Starts a change that blocks the thread of the session actors until the test releases it.
+/// Starts a change that blocks the thread of its session actor until the test releases it.
 fn hold<'a>(
     house: &'a House,
     session: &'a Arc<Session>,
@@ -306,7 +312,7 @@ fn hold<'a>(
 
 #[actix_rt::test]
 async fn waiting_callers_share_one_new_jwt() {
-    let house = House::new();
+    let house = House::with(ONE_THREAD);
     let (session, other) = (house.started(), house.started());
     // All callers wait while the thread of the actors is blocked.
     let (held, release) = hold(&house, &other);
@@ -332,6 +338,56 @@ async fn waiting_callers_share_one_new_jwt() {
     );
     assert_eq!((seen.mailbox_depth, seen.mailbox_depth_max), (0, 100));
     assert_eq!(held.await, Err(PatchError::Unwanted(())));
+}
+
+#[actix_rt::test]
+async fn blocked_thread_delays_only_its_own_sessions() {
+    let house = House::new();
+    // The ids follow each other, so the first and the fourth session have the same thread.
+    let [one, two, three, four] = [(); 4].map(|()| house.started());
+    let (held, release) = hold(&house, &one);
+    let mut waiting = Box::pin(house.jwt(&four));
+    assert!(waiting.as_mut().now_or_never().is_none());
+    let (also_held, also_release) = hold(&house, &two);
+    house.jwt(&three).await.unwrap();
+    also_release.send(()).unwrap();
+    assert_eq!(also_held.await, Err(PatchError::Unwanted(())));
+    assert!(waiting.as_mut().now_or_never().is_none());
+    release.send(()).unwrap();
+    waiting.await.unwrap();
+    assert_eq!(held.await, Err(PatchError::Unwanted(())));
+}
+
+#[actix_rt::test]
+async fn live_max_holds_for_all_threads_together() {
+    let house = House::with(ActorSettings {
+        live_max: 10,
+        ..SETTINGS
+    });
+    let sessions: Vec<_> = (0..90).map(|_| house.started()).collect();
+    let minted = join_all(sessions.iter().map(|session| house.jwt(session))).await;
+    assert!(minted.iter().all(Result::is_ok));
+    let seen = house.actors.observe();
+    assert_eq!((seen.live, seen.woken, seen.alone), (10, 10, 80));
+}
+
+#[actix_rt::test]
+async fn wide_revocation_ends_actors_on_every_thread() {
+    let house = House::new();
+    for session in [(); 6].map(|()| house.started()) {
+        house.jwt(&session).await.unwrap();
+    }
+    house.proposer.apply(Command::Revoke(Revoke {
+        selector: Selector::User(UserSelector {
+            user_id: "user".into(),
+            except_session_id: None,
+        }),
+        reason: None,
+        by: "app".into(),
+    }));
+    house.actors.registry_round(house.now()).await;
+    let seen = house.actors.observe();
+    assert_eq!((seen.live, seen.ended), (0, 6));
 }
 
 #[actix_rt::test]
@@ -562,7 +618,7 @@ async fn snapshot_ends_all_actors_and_they_restart() {
 async fn at_live_max_idle_actors_make_room() {
     let house = House::with(ActorSettings {
         live_max: 2,
-        ..SETTINGS
+        ..ONE_THREAD
     });
     let [one, two, three, four] = [(); 4].map(|()| house.started());
     house.jwt(&one).await.unwrap();
@@ -670,7 +726,7 @@ async fn changes_beyond_turns_max_are_refused() {
 async fn full_mailbox_is_reported_as_overload() {
     let house = House::with(ActorSettings {
         mailbox_max: 4,
-        ..SETTINGS
+        ..ONE_THREAD
     });
     let (session, other) = (house.started(), house.started());
     let (held, release) = hold(&house, &session);

@@ -4,13 +4,17 @@ use super::awake::watch_this_thread;
 use super::connections::{Connections, IdleRule, InRequest, ROUND};
 use super::tls::{ListenerTls, PlainClients, TlsServer};
 use actix_http::{HttpService, KeepAlive, Protocol, Request};
-use actix_web::HttpResponse;
+use actix_service::map_config;
 use actix_web::body::{BodySize, BoxBody, MessageBody};
-use actix_web::dev::{Server, ServerHandle, Service as _, ServiceFactory, fn_factory, fn_service};
+use actix_web::dev::{
+    AppConfig, Payload, Server, ServerHandle, Service as _, ServiceFactory, ServiceRequest,
+    ServiceResponse, fn_factory, fn_service,
+};
+use actix_web::web::ServiceConfig;
+use actix_web::{App, HttpRequest, HttpResponse};
 use bytes::Bytes;
 use curfew_base::clock::wait;
 use futures::future::LocalBoxFuture;
-use std::convert::Infallible;
 use std::future::ready;
 use std::io;
 use std::net::TcpListener;
@@ -67,23 +71,20 @@ impl StopSignal {
 }
 
 impl RunningServer {
-    /// Answers HTTP requests with `answer` on `workers` threads, with at most about
-    /// `connections_max` connections. With `tls` the server speaks HTTPS. Must be called on an actix
-    /// system.
+    /// Answers HTTP requests on `workers` threads, with at most about `connections_max` connections.
+    /// Each thread calls `routes` once, which registers services that [`answering`] has made. With
+    /// `tls` the server speaks HTTPS. Must be called on an actix system.
     ///
     /// # Errors
     /// When the socket cannot be listened on.
-    pub fn start_http<Answering>(
+    pub fn start_http(
         name: &'static str,
         socket: TcpListener,
         workers: usize,
         connections_max: usize,
         tls: Option<ListenerTls>,
-        answer: impl Fn(Request) -> Answering + Clone + Send + 'static,
-    ) -> io::Result<Self>
-    where
-        Answering: Future<Output = HttpResponse> + 'static,
-    {
+        routes: impl Fn(&mut ServiceConfig) + Clone + Send + 'static,
+    ) -> io::Result<Self> {
         let socket = ServerSocket {
             name,
             socket,
@@ -96,7 +97,7 @@ impl RunningServer {
                 move || {
                     let accept = |stream| ready(Some(stream));
                     serve_http(
-                        answer.clone(),
+                        routes.clone(),
                         connections.clone(),
                         stopping.clone(),
                         accept,
@@ -110,7 +111,7 @@ impl RunningServer {
                 let (tls, stop) = (tls.clone(), stopping.clone());
                 let accept = move |stream| tls.clone().accept_until(stream, stop.stopped());
                 serve_http(
-                    answer.clone(),
+                    routes.clone(),
                     connections.clone(),
                     stopping.clone(),
                     accept,
@@ -173,22 +174,19 @@ impl ServerSocket {
 
 /// Answers the requests of every connection. `accept` returns the stream that carries the requests,
 /// or `None` if there is nothing to serve.
-fn serve_http<Answering, IO, Accept, Accepted>(
-    answer: impl Fn(Request) -> Answering + Clone + 'static,
+fn serve_http<IO, Accept, Accepted>(
+    routes: impl Fn(&mut ServiceConfig) + 'static,
     connections: Arc<Connections>,
     stopping: StopSignal,
     accept: Accept,
 ) -> impl ServiceFactory<TcpStream, Config = (), Response = (), Error = (), InitError = ()>
 where
-    Answering: Future<Output = HttpResponse> + 'static,
     IO: AsyncRead + AsyncWrite + Unpin + 'static,
     Accept: Fn(TcpStream) -> Accepted + Clone + 'static,
     Accepted: Future<Output = Option<IO>> + 'static,
 {
-    let answer = move |request| {
-        let answering = answer(request);
-        async { Ok::<_, Infallible>(in_request(answering).await) }
-    };
+    let app = App::new().configure(routes);
+    let app = map_config::<_, _, Request, _, _>(app, |()| AppConfig::default());
     let http = HttpService::build()
         // `connections.rs` closes idle connections, because the library's own limit ends with the
         // first byte of a request's head.
@@ -198,7 +196,7 @@ where
         // At a stop, idle connections are closed at once, and the others with the end of their
         // response.
         .graceful_shutdown_signal(move || stopping.stopped())
-        .finish(answer);
+        .finish(app);
     fn_factory(move || {
         let (http, connections, accept) =
             (http.new_service(()), connections.clone(), accept.clone());
@@ -245,11 +243,34 @@ fn give_up_in_time(socket: &TcpListener) -> io::Result<()> {
     )?)
 }
 
-/// Answers a request. Until the response is there, the connection does not count as idle; if the
-/// response is a stream, until the stream ends.
-async fn in_request(answer: impl Future<Output = HttpResponse>) -> HttpResponse {
-    let request = InRequest::begin();
-    let response = answer.await;
+/// The service of a route. Until the response is there, the connection does not count as idle; if
+/// the response is a stream, until the stream ends.
+pub fn answering<Answer: Future<Output = HttpResponse> + 'static>(
+    answer: impl Fn(HttpRequest, Payload) -> Answer + 'static,
+) -> impl ServiceFactory<
+    ServiceRequest,
+    Config = (),
+    Response = ServiceResponse,
+    Error = actix_web::Error,
+    InitError = (),
+> {
+    let answer = Rc::new(answer);
+    fn_service(move |request: ServiceRequest| {
+        let answer = answer.clone();
+        // The large future of `answer` is made inside this one, so that it is not copied.
+        async move {
+            let in_request = InRequest::begin();
+            let (request, payload) = request.into_parts();
+            let response = answer(request.clone(), payload).await;
+            Ok(ServiceResponse::new(
+                request,
+                until_sent(response, in_request),
+            ))
+        }
+    })
+}
+
+fn until_sent(response: HttpResponse, request: Option<InRequest>) -> HttpResponse {
     match request {
         Some(request) if response.body().size() == BodySize::Stream => {
             response.map_body(|_, stream| {

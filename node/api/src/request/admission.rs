@@ -21,8 +21,8 @@ use crate::service::caller::Caller;
 use crate::service::identify::{API_KEY_MAX_BYTES, is_api_key};
 use crate::service::own_token::{MALFORMED_TOKEN, hash_of_own};
 use crate::service::scope::ApiScope;
-use actix_http::{Payload, Request};
-use actix_web::HttpMessage as _;
+use actix_web::HttpRequest;
+use actix_web::dev::Payload;
 use actix_web::http::Method;
 use actix_web::http::header::{AUTHORIZATION, HeaderMap, HeaderName};
 use bytes::Bytes;
@@ -44,7 +44,7 @@ impl Call {
     pub(crate) async fn admit(
         shared: Arc<ApiContext>,
         path: &PathRoutes,
-        request: Rc<Request>,
+        request: HttpRequest,
         payload: Payload,
         started: BootTime,
         audit: Rc<AuditNote>,

@@ -5,7 +5,7 @@ use super::route::Route;
 use crate::error::Problem;
 use crate::format::query;
 use crate::service::audit::{AuditNote, EndedCall};
-use actix_http::Request;
+use actix_web::HttpRequest;
 use curfew_core::domain::{ApiKeyId, InvitationId, NodeId, SessionId};
 use curfew_core::state::State;
 use std::net::IpAddr;
@@ -19,7 +19,7 @@ const CLIENT_GONE: u16 = 499;
 pub(crate) struct AuditGuard<'a> {
     shared: &'a ApiContext,
     route: Option<&'static Route>,
-    request: Rc<Request>,
+    request: HttpRequest,
     request_id: &'a str,
     client: Option<IpAddr>,
     pub(crate) note: Rc<AuditNote>,
@@ -31,7 +31,7 @@ impl<'a> AuditGuard<'a> {
     pub(crate) fn new(
         shared: &'a ApiContext,
         route: Option<&'static Route>,
-        request: &Rc<Request>,
+        request: &HttpRequest,
         request_id: &'a str,
         client: Option<IpAddr>,
     ) -> Self {

@@ -7,7 +7,7 @@ use crate::error::{Kind, Problem};
 use crate::format::form::{FORM, Form};
 use crate::format::header::one_header;
 use crate::format::json::{self, JsonObject, Nothing};
-use actix_http::Payload;
+use actix_web::dev::Payload;
 use actix_web::http::header::{
     CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, TRANSFER_ENCODING, UPGRADE,
 };

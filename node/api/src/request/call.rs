@@ -8,10 +8,10 @@ use crate::service::arrival::Arrival;
 use crate::service::audit::AuditNote;
 use crate::service::call::ServiceCall;
 use crate::service::caller::Caller;
-use actix_http::{Payload, Request};
+use actix_web::dev::Payload;
 use actix_web::http::header::{HeaderMap, HeaderName};
 use actix_web::http::{ConnectionType, Method, Version};
-use actix_web::{HttpMessage as _, HttpResponse};
+use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
 use curfew_base::clock::BootTime;
 use curfew_base::tokens::SessionToken;
@@ -84,7 +84,7 @@ pub(crate) struct Call {
     pub(super) effect: Effect,
     pub(super) body_limit: BodyLimit,
     pub(super) handler: RouteHandler,
-    pub(super) request: Rc<Request>,
+    pub(super) request: HttpRequest,
     /// The body, until it is read.
     pub(super) payload: Option<Payload>,
     /// The body, once it has been read.

@@ -8,20 +8,19 @@ use super::context::ApiContext;
 use super::idempotency::IDEMPOTENCY_KEY;
 use super::route::{ListenerName, PathRoutes, RouteAccess};
 use crate::error::Problem;
-use actix_http::Request;
 use actix_web::body::{BodySize, MessageBody as _};
+use actix_web::dev::Payload;
 use actix_web::http::header::{
     CACHE_CONTROL, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS,
 };
 use actix_web::http::{ConnectionType, Method};
-use actix_web::{HttpMessage as _, HttpResponse};
+use actix_web::{HttpRequest, HttpResponse};
 use curfew_base::clock::BootTime;
 use curfew_base::dice;
 use curfew_base::telemetry::names;
 use metrics::{Counter, Histogram};
 use std::cell::RefCell;
 use std::net::IpAddr;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::field::display;
@@ -40,10 +39,9 @@ const REQUEST_ID_MAX: usize = 128;
 pub(crate) async fn enter(
     shared: Arc<ApiContext>,
     path: &PathRoutes,
-    mut request: Request,
+    request: HttpRequest,
+    payload: Payload,
 ) -> HttpResponse {
-    let payload = request.take_payload();
-    let request = Rc::new(request);
     let arrival = RequestArrival::note(&shared, path, &request);
     let mut audited = arrival.watch(&shared, &request);
     let is_keyed = arrival.changes && request.headers().contains_key(&IDEMPOTENCY_KEY);
@@ -94,7 +92,7 @@ pub(crate) async fn enter(
 /// Whether the client asks for another protocol (`Upgrade`), as Java's HTTP client does with each
 /// first request. The server closes such a connection after the response and must announce that.
 /// Otherwise the client's next request would fail.
-pub fn asks_for_upgrade(request: &Request) -> bool {
+pub fn asks_for_upgrade(request: &HttpRequest) -> bool {
     request.head().upgrade()
 }
 
@@ -125,7 +123,7 @@ struct RequestArrival<'a> {
 }
 
 impl<'a> RequestArrival<'a> {
-    fn note(shared: &ApiContext, path: &'a PathRoutes, request: &Request) -> Self {
+    fn note(shared: &ApiContext, path: &'a PathRoutes, request: &HttpRequest) -> Self {
         let route = path.route(request.method());
         // The headers of a question about a user's request describe that request, not the proxy
         // that asks.
@@ -148,7 +146,7 @@ impl<'a> RequestArrival<'a> {
     }
 
     /// Notes the request for the audit log, if it belongs there.
-    fn watch<'b>(&'b self, shared: &'b ApiContext, request: &Rc<Request>) -> AuditGuard<'b> {
+    fn watch<'b>(&'b self, shared: &'b ApiContext, request: &HttpRequest) -> AuditGuard<'b> {
         let route = self.path.route(&self.method);
         AuditGuard::new(shared, route, request, &self.ids.request_id, self.client)
     }

@@ -13,8 +13,8 @@ use super::call::Call;
 use crate::error::{Kind, Problem};
 use crate::format::header::one_header;
 use crate::service::write::AppliedWrite;
+use actix_web::HttpResponse;
 use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue};
-use actix_web::{HttpMessage as _, HttpResponse};
 use aws_lc_rs::digest::{Context, SHA256};
 use curfew_core::domain::Idempotency;
 

@@ -6,9 +6,8 @@ use crate::actors::Audited;
 use crate::error::response::ErrorRecipient;
 use crate::error::{Kind, Problem};
 use crate::service::scope::ApiScope;
-use actix_web::dev::{ResourceDef, Url};
+use actix_web::http::Method;
 use actix_web::http::header::{AUTHORIZATION, HeaderMap, HeaderName};
-use actix_web::http::{Method, Uri};
 use schemars::{Schema, SchemaGenerator};
 use std::fmt;
 
@@ -248,67 +247,4 @@ pub(crate) fn sends_bearer(headers: &HeaderMap) -> bool {
         .get(AUTHORIZATION)
         .and_then(|value| value.as_bytes().split(|byte| *byte == b' ').next())
         .is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"bearer"))
-}
-
-/// The paths of a listener.
-pub(crate) struct ListenerRoutes {
-    known: Vec<(PathRoutes, ResourceDef)>,
-    unknown: PathRoutes,
-}
-
-impl ListenerRoutes {
-    pub(crate) fn new(routes: &'static [Route], listener: ListenerName, is_local: bool) -> Self {
-        let known = PathRoutes::all(routes, listener, is_local)
-            .into_iter()
-            .map(|path| {
-                let paths = ResourceDef::new(path.paths());
-                (path, paths)
-            });
-        Self {
-            known: known.collect(),
-            unknown: PathRoutes::unknown(listener),
-        }
-    }
-
-    /// The routes of a path. An unknown path has none.
-    pub(crate) fn find(&self, uri: &Uri) -> &PathRoutes {
-        // Most requests have a path without parameters. Comparing texts is cheaper than matching
-        // patterns.
-        let same = self
-            .known
-            .iter()
-            .find(|(path, _)| path.pattern == uri.path());
-        let found = same.or_else(|| {
-            let decoded = Url::new(uri.clone());
-            self.known
-                .iter()
-                .find(|(_, paths)| paths.is_match(decoded.path()))
-        });
-        found.map_or(&self.unknown, |(path, _)| path)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::routes::ROUTES;
-
-    #[test]
-    fn path_is_found_by_its_pattern() {
-        let paths = ListenerRoutes::new(ROUTES, ListenerName::Api, true);
-        let found = |path: &'static str| paths.find(&Uri::from_static(path)).pattern;
-        for (path, pattern) in [
-            ("/v1/sessions/authenticate", "/v1/sessions/authenticate"),
-            ("/v1/sessions/%61uthenticate", "/v1/sessions/authenticate"),
-            ("/v1/sessions/ses_x", "/v1/sessions/{session_id}"),
-            ("/v1/sessions/ses%2Fx", "/v1/sessions/{session_id}"),
-            ("/v1/forward-auth/app/x?y", "/v1/forward-auth"),
-            ("/v1/forward-authority", "unknown"),
-            ("/v1/sessions/", "unknown"),
-            ("/v1/sessions/ses_x/", "unknown"),
-            ("/", "unknown"),
-        ] {
-            assert_eq!(found(path), pattern, "{path}");
-        }
-    }
 }

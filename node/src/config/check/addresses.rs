@@ -4,6 +4,7 @@ use super::{Check, MIB};
 use crate::config::formed::is_joined_file;
 use crate::config::limits::MEMBERS_MAX;
 use crate::config::{Config, Listen};
+use curfew_base::open_files::WORKERS_MAX;
 use std::collections::BTreeSet;
 
 /// The most names in `redis.user_fields`.
@@ -69,7 +70,7 @@ impl Check<'_> {
             config.api.body_max_bytes,
             1_024..=16 * MIB,
         );
-        self.within("api.workers", config.api.workers, 1..=256);
+        self.within("api.workers", config.api.workers, 1..=WORKERS_MAX);
     }
 
     fn redis(&mut self, config: &Config) {
@@ -82,7 +83,7 @@ impl Check<'_> {
         if let Some(listen) = redis.listen {
             self.tls("redis", listen, has_certificate || redis.behind_tls_proxy);
         }
-        self.within("redis.workers", redis.workers, 1..=256);
+        self.within("redis.workers", redis.workers, 1..=WORKERS_MAX);
         let is_name = |name: &String| {
             (1..=USER_FIELD_MAX_BYTES).contains(&name.len())
                 && name.bytes().all(|b| b.is_ascii_graphic())

@@ -7,6 +7,7 @@ use super::error::SettingProblem;
 use super::limits::AUDIENCE_MAX_BYTES;
 use crate::bucket::{S3Address, is_s3};
 use curfew_api::LimitName;
+use curfew_base::open_files::WORKERS_MAX;
 use curfew_core::domain::check_issuer;
 use std::ops::RangeInclusive;
 
@@ -166,6 +167,7 @@ impl Check<'_> {
             feed.streams_per_key_max,
             1..=1_000_000,
         );
+        self.within("actors.workers", actors.workers, 1..=WORKERS_MAX);
         self.within("actors.live_max", actors.live_max, 1..=10_000_000);
         self.within(
             "actors.dormant_after_seconds",
