@@ -12,6 +12,6 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 
 fn main() -> ExitCode {
     curfew_node::cli::run(std::env::args_os(), |config, invitation| {
-        ExitCode::from(curfew_node::boot::serve(config, invitation))
+        ExitCode::from(curfew_node::boot::serve::serve(config, invitation))
     })
 }

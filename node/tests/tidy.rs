@@ -69,21 +69,17 @@ const OUTSIDE: &[&str] = &[
     "aws_lc_rs::rand",
 ];
 
-/// The top-level modules whose own files may have circular dependencies.
+/// The folders whose own files may have circular dependencies.
 const TANGLED: &[&str] = &[
-    "backup",
-    "boot",
-    "bucket",
-    "cli",
-    "config",
-    "demo",
-    "feed",
-    "sidecar",
-    "state",
-    "store",
-    "telemetry",
-    "tokens",
+    "base/src/backup/",
+    "base/src/telemetry/",
+    "base/src/tokens/",
+    "core/src/state/",
+    "src/cli/",
 ];
+
+/// The modules that only tests compile.
+const TEST_MODULES: &[&str] = &["tests", "wycheproof"];
 
 #[test]
 fn packages_stay_in_their_modules() {
@@ -214,8 +210,13 @@ fn only_the_service_writes_sessions() {
 
 #[test]
 fn modules_use_each_other_in_one_direction() {
-    for krate in CRATES.iter().filter(|it| !it.contains("verifier")) {
-        let circles = circles(&FILES[krate]);
+    for krate in CRATES {
+        let mut circles = circles(&FILES[krate]);
+        circles.retain(|name, _| {
+            !TANGLED
+                .iter()
+                .any(|it| format!("{krate}/{name}").starts_with(it))
+        });
         assert!(circles.is_empty(), "circles in {krate}: {circles:#?}");
     }
 }
@@ -223,11 +224,9 @@ fn modules_use_each_other_in_one_direction() {
 #[test]
 fn no_function_is_called_of() {
     let node = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let not_yet = ["store", "redis", "sessions", "request"].map(|it| node.join("api/src").join(it));
     let tests = ["tests", "../verifier/tests", "../cluster-tests"];
     let folders = CRATES.iter().chain(&tests);
     let mut files: Vec<_> = folders.flat_map(|it| rust_files(&node.join(it))).collect();
-    files.retain(|file| !not_yet.iter().any(|it| file.starts_with(it)));
     files.retain(|file| defines_of(&std::fs::read_to_string(file).expect("it can be read")));
     assert!(
         files.is_empty(),
@@ -279,6 +278,10 @@ fn planted_mistakes_are_found() {
         ("t/d.rs", "use crate::s::b;"),
     ];
     assert!(circle(&between_folders));
+    assert!(!circle(&[
+        ("s/mod.rs", "use a::A;"),
+        ("s/a.rs", "pub(in crate::s) struct A;")
+    ]));
     assert!(!circle(&[
         ("a.rs", "use super::b;"),
         (
@@ -387,7 +390,7 @@ impl File {
             .lines()
             .map(|line| line.split("//").next().unwrap_or_default().to_owned() + "\n")
             .collect();
-        let is_tests = module.iter().any(|it| it == "tests");
+        let is_tests = module.iter().any(|it| TEST_MODULES.contains(&it.as_str()));
         let tests_from = code
             .find("mod tests {")
             .filter(|_| !is_tests)
@@ -407,7 +410,9 @@ fn paths_in(code: &str) -> Vec<NamedPath> {
     while let Some(start) = rest.find(is_name) {
         let before = &code[..code.len() - rest.len() + start];
         let is_import = before.ends_with("use ");
-        let starts = !before.ends_with("::") && !before.ends_with('"');
+        let starts = !["::", "\"", "pub(in "]
+            .iter()
+            .any(|it| before.ends_with(it));
         let first = found.len();
         rest = read_path(&rest[start..], "", &mut found);
         if !starts {
@@ -484,11 +489,7 @@ fn circles(files: &[File]) -> BTreeMap<String, BTreeSet<String>> {
             let folder = file.module[..shared].join("/");
             // The root module has what all modules share, and exports their names.
             let at_root = file.module.is_empty() || used.is_empty();
-            if at_root
-                || TANGLED
-                    .iter()
-                    .any(|it| folder.split('/').next() == Some(it))
-            {
+            if at_root {
                 continue;
             }
             let neighbour = |module: &[String]| {

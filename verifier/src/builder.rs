@@ -1,23 +1,16 @@
 //! Builds a verifier from its settings.
 
+use crate::build_error::{ACCEPT_MAX, BuildError, NODES_MAX};
 use crate::client::{AddressError, ApiKeyHeader, Follower, Trust, address};
 use crate::clock::{Clock, SystemClock};
+use crate::common::Common;
 use crate::core::Core;
+use crate::fact::Observer;
 use crate::settings::LEEWAY_MAX;
 use crate::{Fact, Settings, StaleMode, Verifier};
-use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// The longest time for [`StaleMode::AcceptUntil`]. Nodes refuse a verifier that declares a longer
-/// one.
-pub const ACCEPT_MAX: Duration = Duration::from_secs(86_400);
-/// The largest number of nodes.
-pub const NODES_MAX: usize = 64;
-
-/// The function that receives the facts.
-pub(crate) type Observer = Arc<dyn Fn(&Fact) + Send + Sync>;
 
 /// Collects the settings of a [`Verifier`]. Nodes, API key and issuer are required.
 pub struct Builder {
@@ -28,60 +21,6 @@ pub struct Builder {
     other_issuers: Vec<String>,
     clock: Arc<dyn Clock>,
     observer: Observer,
-}
-
-/// Why a verifier cannot be built. The messages are for the operator.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum BuildError {
-    /// There is no node, or there are more than [`NODES_MAX`].
-    #[error("set 1 to {NODES_MAX} nodes, such as http://127.0.0.1:7410")]
-    Nodes,
-    /// The address of a node is invalid.
-    #[error("the node address {address} is not valid: {why}")]
-    Node {
-        /// The address, without a user and a password.
-        address: String,
-        /// What is wrong with it.
-        why: String,
-    },
-    /// An address begins with https, and this crate was built without the feature `tls`.
-    #[error("the node address {address} needs TLS: build curfew-verifier with its feature \"tls\"")]
-    NoTls {
-        /// The address as given.
-        address: String,
-    },
-    /// The API key is missing, or has characters that are not allowed in a header.
-    #[error(
-        "set an API key with the scope revocations:read; it must have only visible ASCII characters"
-    )]
-    ApiKey,
-    /// The issuer is missing. A verifier that accepts any issuer would accept the JWTs of other
-    /// clusters.
-    #[error(
-        "set the issuer, as in the setting \"issuer\" of the cluster and in \"iss\" of its JWTs"
-    )]
-    Issuer,
-    /// The audience is empty, so every JWT would be refused.
-    #[error("the audience must not be empty: set the name of this service, or accept any audience")]
-    Audience,
-    /// The leeway is longer than [`LEEWAY_MAX`].
-    #[error("the leeway must be at most {} seconds, because nodes delete revocations that long after the last JWT has expired", LEEWAY_MAX.as_secs())]
-    Leeway,
-    /// The time of [`StaleMode::AcceptUntil`] is out of range.
-    #[error("the time to accept JWTs while stale must be 1 to {} seconds", ACCEPT_MAX.as_secs())]
-    AcceptUntil,
-    /// The given PEM contains no usable CA certificate.
-    #[error(
-        "the PEM has no usable CA certificate; each one begins with -----BEGIN CERTIFICATE----- and ends with -----END CERTIFICATE-----"
-    )]
-    Ca,
-    /// The HTTP client cannot be built, for example because the system has no CA certificates.
-    #[error("the HTTP client cannot be created: {0}")]
-    Client(#[source] Box<dyn Error + Send + Sync>),
-    /// The thread of the verifier or its tokio runtime cannot be started.
-    #[error("the thread of the verifier cannot be started: {0}")]
-    Thread(#[source] std::io::Error),
 }
 
 impl Default for Builder {
@@ -95,6 +34,14 @@ impl Default for Builder {
             clock: Arc::new(SystemClock),
             observer: Arc::new(|_| {}),
         }
+    }
+}
+
+impl Verifier {
+    /// Returns a builder with the default settings.
+    #[must_use]
+    pub fn builder() -> Builder {
+        Builder::default()
     }
 }
 
@@ -246,7 +193,9 @@ impl Builder {
         }
         let stale = settings.stale;
         let core = Arc::new(Core::new(settings, clock).with_other_issuers(other_issuers));
-        Follower::new(core, nodes, api_key, &trust, stale, observer)
+        let common = Arc::new(Common::new(core, observer));
+        let (link, follower) = Follower::new(common.clone(), nodes, api_key, &trust, stale)?;
+        Ok((Verifier::new(common, link), follower))
     }
 
     fn addresses(&self) -> Result<Vec<Arc<str>>, BuildError> {

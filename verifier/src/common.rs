@@ -1,8 +1,8 @@
 //! The state that a verifier and its follower share.
 
-use crate::builder::Observer;
 use crate::clock::Reading;
 use crate::core::Core;
+use crate::fact::Observer;
 use crate::memory::Revocation;
 use crate::status::{Status, StatusBoard, Tally};
 use crate::watch::Watches;

@@ -184,3 +184,6 @@ impl fmt::Display for TlsFault {
         }
     }
 }
+
+/// The function that receives the facts.
+pub(crate) type Observer = Arc<dyn Fn(&Fact) + Send + Sync>;

@@ -37,6 +37,7 @@
 //! required order. `feed` turns the messages of a node into calls on the core. `client` does the
 //! I/O.
 
+mod build_error;
 mod builder;
 mod client;
 pub mod clock;
@@ -62,7 +63,8 @@ mod verifier;
 mod wanted;
 mod watch;
 
-pub use builder::{ACCEPT_MAX, BuildError, Builder, NODES_MAX};
+pub use build_error::{ACCEPT_MAX, BuildError, NODES_MAX};
+pub use builder::Builder;
 pub use client::Follower;
 // For Curfew's command line, which trusts the same certificates and explains the same errors.
 #[cfg(feature = "tls")]

@@ -1,13 +1,12 @@
 //! The verifier, as a service uses it.
 
-use crate::client::Asks;
+use crate::client::FollowerLink;
 use crate::common::Common;
 use crate::status::{CountedVerdict, Status};
 use crate::watch::Watch;
-use crate::{Builder, Refused, Verified};
+use crate::{Refused, Verified};
 use std::fmt;
 use std::sync::Arc;
-use tokio::sync::watch;
 
 /// Verifies the JWTs of a cluster. Clones share one state. When the last clone is dropped, the
 /// follower of the feed ends.
@@ -16,32 +15,12 @@ pub struct Verifier(Arc<Held>);
 
 struct Held {
     common: Arc<Common>,
-    /// The way to ask a node about a JWT, for `StaleMode::AskANode`.
-    asks: Option<Asks>,
-    ready: watch::Receiver<bool>,
-    /// The follower ends when this is dropped.
-    _alive: watch::Sender<()>,
+    follower: FollowerLink,
 }
 
 impl Verifier {
-    /// Returns a builder with the default settings.
-    #[must_use]
-    pub fn builder() -> Builder {
-        Builder::default()
-    }
-
-    pub(crate) fn new(
-        common: Arc<Common>,
-        asks: Option<Asks>,
-        ready: watch::Receiver<bool>,
-        alive: watch::Sender<()>,
-    ) -> Self {
-        Self(Arc::new(Held {
-            common,
-            asks,
-            ready,
-            _alive: alive,
-        }))
+    pub(crate) fn new(common: Arc<Common>, follower: FollowerLink) -> Self {
+        Self(Arc::new(Held { common, follower }))
     }
 
     /// Verifies a JWT without a network request and without waiting. There is one exception: with
@@ -52,7 +31,7 @@ impl Verifier {
     /// See [`Refused`].
     pub fn verify(&self, jwt: &str) -> Result<Verified, Refused> {
         let verdict = self.0.common.judge(jwt);
-        self.counted(match (verdict, &self.0.asks) {
+        self.counted(match (verdict, &self.0.follower.asks) {
             (Err(stale @ Refused::Stale { .. }), Some(asks)) => {
                 asks.ask(&self.0.common, jwt, stale)
             }
@@ -68,7 +47,7 @@ impl Verifier {
     /// See [`Refused`].
     pub async fn verify_async(&self, jwt: &str) -> Result<Verified, Refused> {
         let verdict = self.0.common.verdict(jwt).await;
-        self.counted(match (verdict, &self.0.asks) {
+        self.counted(match (verdict, &self.0.follower.asks) {
             (Err(stale @ Refused::Stale { .. }), Some(asks)) => {
                 asks.ask_async(&self.0.common, jwt, stale).await
             }
@@ -79,7 +58,13 @@ impl Verifier {
     /// Waits until the verifier is fresh for the first time and has the keys of the cluster.
     /// Returns `false` if the follower has ended before that.
     pub async fn ready(&self) -> bool {
-        self.0.ready.clone().wait_for(|ready| *ready).await.is_ok()
+        self.0
+            .follower
+            .ready
+            .clone()
+            .wait_for(|ready| *ready)
+            .await
+            .is_ok()
     }
 
     /// Watches an accepted JWT, and reports when a revocation ends it. The watch ends at once if

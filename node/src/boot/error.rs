@@ -1,6 +1,7 @@
 //! The errors that keep a node from starting.
 
 use crate::config::ConfigError;
+use curfew_base::telemetry;
 use curfew_consensus::store::OpenError;
 use std::io::{self, ErrorKind};
 
@@ -82,6 +83,11 @@ impl BootError {
             _ => false,
         }
     }
+}
+
+pub(super) fn fail(code: u8, why: &dyn std::fmt::Display) -> u8 {
+    telemetry::fatal(why);
+    code
 }
 
 #[cfg(test)]

@@ -24,20 +24,20 @@ mod reset_root;
 mod restore;
 mod runtimes;
 mod secrets;
-mod serve;
+pub mod serve;
 mod settings;
 
 pub use backup_files::{BackupFiles, NewBackup};
 pub use backups::check_backup_directory;
 pub use error::BootError;
 pub use join::address_for_members;
+pub use ports::ListenAddresses;
 pub use recover_clock::{ClockRequest, RECOVER_CLOCK_FILE, RecoverClockRequest};
 pub use recover_quorum::{Remains, examine, recover_quorum};
 pub use reset_root::ResetRootRequest;
 pub use restore::{
     Exported, KeptState, Restored, can_restore, count_encrypted, end_exported, read_backup, restore,
 };
-pub use serve::{serve, serve_verifier};
 
 use crate::config::Config;
 use arc_swap::ArcSwapOption;
@@ -62,7 +62,7 @@ use settings::{
     actors_settings, api_settings, check_cluster_settings, feed_settings, note_formed,
     raft_settings, redis_listener, watch_identity, workers,
 };
-use std::net::{SocketAddr, TcpListener};
+use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -85,19 +85,6 @@ pub struct Node {
     resumed: bool,
     shutdown_delay: Duration,
     died: oneshot::Receiver<String>,
-}
-
-/// The addresses on which a node listens.
-#[derive(Clone, Copy, Debug)]
-pub struct ListenAddresses {
-    /// The API listener.
-    pub api: SocketAddr,
-    /// The admin listener.
-    pub admin: SocketAddr,
-    /// The peer listener.
-    pub peer: SocketAddr,
-    /// The Redis listener, if it is on.
-    pub redis: Option<SocketAddr>,
 }
 
 impl Node {

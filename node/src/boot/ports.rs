@@ -1,6 +1,6 @@
 //! The sockets of the listeners. They are bound before anything is written.
 
-use super::{BootError, ListenAddresses};
+use super::BootError;
 use crate::config::Config;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -64,4 +64,17 @@ pub(super) fn bind(
         ))
     })?;
     TcpListener::bind(socket).map_err(refuse)
+}
+
+/// The addresses on which a node listens.
+#[derive(Clone, Copy, Debug)]
+pub struct ListenAddresses {
+    /// The API listener.
+    pub api: SocketAddr,
+    /// The admin listener.
+    pub admin: SocketAddr,
+    /// The peer listener.
+    pub peer: SocketAddr,
+    /// The Redis listener, if it is on.
+    pub redis: Option<SocketAddr>,
 }

@@ -2,7 +2,7 @@
 //! cannot change the id of a running node.
 
 use super::Node;
-use super::serve::fail;
+use super::error::fail;
 use crate::config::{Joined, MEMBERS_MAX};
 use curfew_base::telemetry::{FlushOnDrop, log_format};
 use curfew_consensus::raft::Admitted;

@@ -1,5 +1,6 @@
 //! Runs a node or a sidecar, from its settings to the signal that stops it.
 
+use super::error::fail;
 use super::rejoin::start_again;
 use super::{DRAIN_NOTICE_MS, Node, banner, join};
 use crate::config::Config;
@@ -88,11 +89,6 @@ async fn run(mut node: Node, mut signals: StopSignals, schemes: banner::Schemes)
             }
         }
     }
-}
-
-pub(super) fn fail(code: u8, why: &dyn std::fmt::Display) -> u8 {
-    telemetry::fatal(why);
-    code
 }
 
 /// The signals that ask this process to stop. Register the handlers first: the kernel drops a

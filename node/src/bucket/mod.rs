@@ -8,6 +8,7 @@
 
 mod address;
 mod credentials;
+mod error;
 mod failure;
 mod requests;
 mod settings;
@@ -15,23 +16,7 @@ mod store;
 mod upload;
 
 pub use address::{S3Address, is_s3};
+pub use error::BucketError;
 pub use settings::S3Settings;
 pub use store::{Bucket, BucketObject};
 pub use upload::Upload;
-
-/// Why a bucket cannot be used. The text is for the operator.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct BucketError(String);
-
-impl BucketError {
-    fn new(text: impl Into<String>) -> Self {
-        Self(text.into())
-    }
-}
-
-impl From<BucketError> for std::io::Error {
-    fn from(error: BucketError) -> Self {
-        Self::other(error)
-    }
-}

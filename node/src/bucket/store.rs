@@ -130,7 +130,7 @@ impl Bucket {
             .runtime
             .block_on(self.store.put_multipart(&key(address)?))
             .map_err(|error| failed(address, &error))?;
-        Ok(Upload::new(self.clone(), address.clone(), upload))
+        Ok(Upload::new(self.runtime.clone(), address.clone(), upload))
     }
 }
 

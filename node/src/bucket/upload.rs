@@ -1,10 +1,11 @@
 //! Writes an object in parts. It becomes visible only when it is complete.
 
 use super::failure::failed;
-use super::store::Bucket;
 use super::{BucketError, S3Address};
 use object_store::{MultipartUpload, WriteMultipart};
 use std::io::{self, Write};
+use std::sync::Arc;
+use tokio::runtime::Runtime;
 
 /// The length of a part, bytes. An object can have 10,000 parts.
 const PART_BYTES: usize = 8 << 20;
@@ -14,19 +15,19 @@ const PARTS_AT_ONCE: usize = 2;
 /// An object that is being written. If this value is dropped before [`Upload::finish`], the
 /// provider deletes the parts.
 pub struct Upload {
-    bucket: Bucket,
+    runtime: Arc<Runtime>,
     address: S3Address,
     parts: Option<WriteMultipart>,
 }
 
 impl Upload {
     pub(super) fn new(
-        bucket: Bucket,
+        runtime: Arc<Runtime>,
         address: S3Address,
         upload: Box<dyn MultipartUpload>,
     ) -> Self {
         Self {
-            bucket,
+            runtime,
             address,
             parts: Some(WriteMultipart::new_with_chunk_size(upload, PART_BYTES)),
         }
@@ -40,8 +41,7 @@ impl Upload {
         let Some(parts) = self.parts.take() else {
             return Ok(());
         };
-        self.bucket
-            .runtime
+        self.runtime
             .block_on(parts.finish())
             .map(|_| ())
             .map_err(|error| failed(&self.address, &error))
@@ -53,7 +53,7 @@ impl Write for Upload {
         let parts = self.parts.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
         // Wait for at most one part, so that only a bounded number of parts are in memory.
         let bytes = &bytes[..bytes.len().min(PART_BYTES)];
-        let sent = self.bucket.runtime.block_on(async {
+        let sent = self.runtime.block_on(async {
             parts.wait_for_capacity(PARTS_AT_ONCE).await?;
             parts.write(bytes);
             Ok(bytes.len())
@@ -71,7 +71,7 @@ impl Drop for Upload {
         if let Some(parts) = self.parts.take() {
             // If this fails too, the provider keeps the parts, but shows no object. A lifecycle
             // rule of the bucket can delete them.
-            let _ = self.bucket.runtime.block_on(parts.abort());
+            let _ = self.runtime.block_on(parts.abort());
         }
     }
 }

@@ -223,7 +223,7 @@ fn serve_verifier(console: &mut Console<'_>, args: &VerifierArgs, errors: ErrorF
     match verifier::settings(args) {
         Ok((settings, log)) => {
             let _last_lines_get_out = FlushOnDrop::new(log.format);
-            ExitCode::from(crate::boot::serve_verifier(settings, &log))
+            ExitCode::from(crate::boot::serve::serve_verifier(settings, &log))
         }
         Err(error) => finish(console, Err(error), errors),
     }

@@ -1,6 +1,5 @@
 //! The types of the addresses in the settings.
 
-use super::PEER_PORT;
 use curfew_consensus::raft::is_loopback;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -206,6 +205,9 @@ impl<'de> Deserialize<'de> for NodeAddress {
             .map_err(D::Error::custom)
     }
 }
+
+/// The default port of the peer listener.
+pub(super) const PEER_PORT: u16 = 7402;
 
 #[cfg(test)]
 mod tests {

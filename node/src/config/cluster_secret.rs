@@ -5,7 +5,7 @@
 //! of it, so such a text yields both versions: first the bare secrets, then the secrets as earlier
 //! releases read them. A text that an earlier release accepted is never refused.
 
-use super::secrets::Secret;
+use super::secret_value::Secret;
 use super::text_file::{bare, decode, line_at};
 use curfew_base::secret::{SECRET_MIN_BYTES, SECRETS_MAX};
 

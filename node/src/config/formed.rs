@@ -10,7 +10,7 @@
 
 use super::address::advertised;
 use super::error::{ConfigError, SettingProblem};
-use super::load::text_of;
+use super::settings_file::text_of;
 use super::{Config, MEMBERS_MAX, NodeAddress, Secret, keep_secret_again, text_file};
 use curfew_consensus::raft::is_loopback;
 use curfew_consensus::store::belongs_to_cluster;

@@ -1,15 +1,14 @@
 //! Loads the settings in four layers: defaults, file, environment, flags.
 
 use super::error::{ConfigError, SettingProblem};
-use super::text_file::decode;
-use super::{CONFIG_FILE_MAX_BYTES, Config, MemberAddresses, NodeSettings, check, formed, unknown};
+use super::settings_file::{refuse_file, text_of};
+use super::{Config, MemberAddresses, NodeSettings, check, formed, unknown};
 use figment::error::Kind;
-use figment::providers::{Format as _, Serialized, Toml};
+use figment::providers::Format as _;
+use figment::providers::{Serialized, Toml};
 use figment::value::{Dict, Map, Value};
 use figment::{Figment, Metadata, Profile, Provider};
 use std::ffi::OsString;
-use std::fs::File;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 /// The prefix of the environment variables for settings; other `CURFEW_*` variables are not
@@ -202,30 +201,6 @@ fn file(path: &Path) -> Result<FileLayer, ConfigError> {
         path: path.to_owned(),
         toml: Toml::string(&text),
     })
-}
-
-fn refuse_file(path: &Path, message: String) -> ConfigError {
-    ConfigError::for_setting("", format!("file {}", path.display()), message)
-}
-
-/// Reads the text of a configuration file.
-pub(super) fn text_of(path: &Path) -> Result<String, ConfigError> {
-    let refuse = |message: String| refuse_file(path, message);
-    let unreadable = |error: std::io::Error| refuse(format!("cannot be read: {error}"));
-    let file = File::open(path).map_err(unreadable)?;
-    if !file.metadata().map_err(unreadable)?.is_file() {
-        return Err(refuse("is not a file".to_owned()));
-    }
-    let mut bytes = Vec::new();
-    file.take(CONFIG_FILE_MAX_BYTES + 1)
-        .read_to_end(&mut bytes)
-        .map_err(unreadable)?;
-    if bytes.len() as u64 > CONFIG_FILE_MAX_BYTES {
-        return Err(refuse(format!(
-            "is larger than {CONFIG_FILE_MAX_BYTES} bytes"
-        )));
-    }
-    decode(&bytes).map_err(|why| refuse(why.to_string()))
 }
 
 /// The settings from a file.

@@ -1,6 +1,7 @@
 //! Reads only the log format, so that a process with broken settings can report them in that
 //! format.
 
+use super::settings_file::text_of;
 use super::{Config, Flags, LogFormat, load};
 use figment::providers::{Format as _, Toml};
 use figment::{Figment, Provider as _};
@@ -24,9 +25,7 @@ fn log_format(
     path: Option<&Path>,
     environment: impl Iterator<Item = (OsString, OsString)>,
 ) -> LogFormat {
-    let text = path
-        .and_then(|path| load::text_of(path).ok())
-        .unwrap_or_default();
+    let text = path.and_then(|path| text_of(path).ok()).unwrap_or_default();
     let tomls = [Toml::string(&text), Toml::string(&log_table(&text))];
     let file = tomls
         .into_iter()

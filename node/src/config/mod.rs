@@ -17,11 +17,14 @@ mod load;
 mod local_node;
 mod log_format;
 mod member_file;
+mod node_config;
 mod parts;
 mod policy;
 mod secret_file;
+mod secret_value;
 mod secret_writer;
 mod secrets;
+mod settings_file;
 mod text_file;
 mod unknown;
 
@@ -35,6 +38,7 @@ pub use limits::{CONFIG_FILE_MAX_BYTES, MEMBERS_MAX, ROOT_KEY_MIN_CHARS, SECRET_
 pub use load::Flags;
 pub use local_node::{LocalListener, LocalNode};
 pub use member_file::MemberFile;
+pub use node_config::Config;
 pub use parts::{
     ActorsSettings, AdminSettings, ApiSettings, BackupSettings, ClusterSettings, FeedSettings,
     MemberAddresses, NodeSettings, PeerSettings, RaftSettings, RedisSettings, StoreSettings,
@@ -42,166 +46,8 @@ pub use parts::{
 pub use policy::PolicySettings;
 pub(crate) use secret_file::read_request;
 pub use secret_file::{close_to_others, read_kept_secret};
+pub use secret_value::Secret;
 pub use secret_writer::{SecretWriter, keep_secret, keep_secret_again};
 pub(crate) use secrets::api_key_in;
-pub use secrets::{
-    CLUSTER_SECRET_FILE, CLUSTER_SECRET_VARIABLE, NodeSecrets, ROOT_KEY_FILE, Secret,
-};
+pub use secrets::{CLUSTER_SECRET_FILE, CLUSTER_SECRET_VARIABLE, NodeSecrets, ROOT_KEY_FILE};
 pub(crate) use text_file::{bare, decode};
-
-use curfew_core::domain::NodeTiming;
-use parts::ISSUER;
-use serde::{Deserialize, Serialize};
-
-/// The default port of the peer listener.
-const PEER_PORT: u16 = 7402;
-
-/// All settings of a node. [`Config::load`] creates them; the default is what a node without a
-/// configuration file uses.
-#[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct Config {
-    /// The id of this node and the place of its data.
-    pub node: NodeSettings,
-    /// The listener for applications, verifiers and proxies.
-    pub api: ApiSettings,
-    /// The listener for operators.
-    pub admin: AdminSettings,
-    /// The listener for applications that keep their sessions in Redis.
-    pub redis: RedisSettings,
-    /// The listener for the other nodes.
-    pub peer: PeerSettings,
-    /// The cluster that this node is part of.
-    pub cluster: ClusterSettings,
-    /// Elections, freshness and snapshots.
-    pub raft: RaftSettings,
-    /// The policy of a cluster that this node forms.
-    pub policy: PolicySettings,
-    /// The revocation feed.
-    pub feed: FeedSettings,
-    /// Session actors.
-    pub actors: ActorsSettings,
-    /// Disk and caches.
-    pub store: StoreSettings,
-    /// Backups that this node makes by itself.
-    pub backup: BackupSettings,
-    /// The log on standard error.
-    pub log: LogSettings,
-}
-
-impl Config {
-    /// The address at which other nodes reach the peer listener: `peer.advertise`, else this node's
-    /// entry in `cluster.peers`, else `node.advertise`, else [`Self::peer_listen`].
-    #[must_use]
-    pub fn peer_address(&self) -> NodeAddress {
-        self.told_peer_address()
-            .unwrap_or_else(|| self.peer_listen().into())
-    }
-
-    /// Whether the settings contain an address at which other nodes reach the peer listener.
-    #[must_use]
-    pub fn tells_peer_address(&self) -> bool {
-        self.told_peer_address().is_some() || self.peer.listen.is_some()
-    }
-
-    fn told_peer_address(&self) -> Option<NodeAddress> {
-        self.peer_entry().or_else(|| self.node.advertise.clone())
-    }
-
-    fn peer_entry(&self) -> Option<NodeAddress> {
-        let own = self
-            .cluster
-            .member(self.node.id)
-            .map(|member| member.peer.clone());
-        self.peer.advertise.clone().or(own)
-    }
-
-    /// The address of the peer listener: `peer.listen` if set. Otherwise, if the other nodes get an
-    /// address that is not loopback, the port of that address on all interfaces. Otherwise a
-    /// loopback address, with the port of `node.advertise` or 7402.
-    #[must_use]
-    pub fn peer_listen(&self) -> Listen {
-        let of_address = match self.peer_entry() {
-            Some(address) if address.is_loopback() => None,
-            Some(address) => Some(address.listener()),
-            None => self.node.advertise.as_ref().map(NodeAddress::listener),
-        };
-        self.peer
-            .listen
-            .or(of_address)
-            .unwrap_or(Listen::loopback(PEER_PORT))
-    }
-
-    /// Makes `api` and `admin` listen on all interfaces too, if `node.advertise` names an address
-    /// for other machines and the traffic is encrypted. A listener with an explicit address does
-    /// not change.
-    fn open_listeners(&mut self, is_default: impl Fn(&str) -> bool) {
-        let Some(advertise) = self
-            .node
-            .advertise
-            .as_ref()
-            .filter(|address| !address.is_loopback())
-        else {
-            return;
-        };
-        if (self.api.behind_tls_proxy || self.api.certificate_file.is_some())
-            && is_default("api.listen")
-        {
-            self.api.listen = advertise.with_port(self.api.listen.0.port()).listener();
-        }
-        if (self.admin.behind_tls_proxy || self.admin.certificate_file.is_some())
-            && is_default("admin.listen")
-        {
-            self.admin.listen = advertise.with_port(self.admin.listen.0.port()).listener();
-        }
-    }
-
-    /// The issuer of a cluster that this node forms: `cluster.issuer`, else the address of the
-    /// `api` listener for other machines.
-    #[must_use]
-    pub fn issuer_at_init(&self) -> String {
-        let address = self.api_address();
-        let of_address = || {
-            if address.is_loopback() {
-                ISSUER.to_owned()
-            } else {
-                format!("https://{}", address.as_str().trim_end_matches(":443"))
-            }
-        };
-        self.cluster.issuer.clone().unwrap_or_else(of_address)
-    }
-
-    /// The timing of this node, which limits the policies that it can follow.
-    #[must_use]
-    pub fn node_timing(&self) -> NodeTiming {
-        NodeTiming {
-            refresh_interval_ms: self.raft.refresh_interval_ms,
-            feed_heartbeat_ms: self.feed.heartbeat_ms,
-            leader_change_ms: self.raft.leader_change_ms(),
-        }
-    }
-
-    /// The address at which clients reach the `api` listener: `api.advertise`, else this node's
-    /// entry in `cluster.peers`, else the host of `node.advertise` if `api.listen` is not loopback,
-    /// else `api.listen`.
-    #[must_use]
-    pub fn api_address(&self) -> NodeAddress {
-        let own = self
-            .cluster
-            .member(self.node.id)
-            .map(|member| member.api.clone());
-        let of_node = || {
-            self.node
-                .advertise
-                .as_ref()
-                .filter(|_| !self.api.listen.is_loopback())
-                .map(|node| node.with_port(self.api.listen.0.port()))
-        };
-        self.api
-            .advertise
-            .clone()
-            .or(own)
-            .or_else(of_node)
-            .unwrap_or_else(|| self.api.listen.into())
-    }
-}

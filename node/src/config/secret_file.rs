@@ -1,7 +1,7 @@
 //! Reads files with a secret, and checks who can access them.
 
 use super::SECRET_FILE_MAX_BYTES;
-use super::secrets::Secret;
+use super::secret_value::Secret;
 use rustix::process::{getegid, geteuid, getgroups};
 use std::fs::{File, Permissions};
 use std::io::{self, Read as _};

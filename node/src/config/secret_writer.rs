@@ -1,7 +1,7 @@
 //! Writes secrets to files.
 
 use super::SECRET_FILE_MAX_BYTES;
-use super::secrets::Secret;
+use super::secret_value::Secret;
 use rustix::process::geteuid;
 use std::fs::{File, OpenOptions, Permissions};
 use std::io;

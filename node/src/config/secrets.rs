@@ -4,11 +4,11 @@ use super::cluster_secret::{self, ClusterSecrets};
 use super::error::{ConfigError, SettingProblem};
 use super::limits::ROOT_KEY_MAX_CHARS;
 use super::secret_file::{SecretFileError, SecretLocation, read_secret_file};
+use super::secret_value::Secret;
 use super::text_file::{bare, decode};
 use super::{Config, ROOT_KEY_MIN_CHARS};
 use curfew_base::tokens::API_KEY_PREFIX;
 use std::ffi::OsString;
-use std::fmt;
 use std::io;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::Path;
@@ -22,30 +22,6 @@ pub const ROOT_KEY_FILE: &str = "root.key";
 pub const CLUSTER_SECRET_VARIABLE: &str = "CURFEW_CLUSTER_SECRET";
 /// The environment variable with the root API key.
 const ROOT_KEY_VARIABLE: &str = "CURFEW_ROOT_KEY";
-
-/// A text that must not appear in logs or errors; its `Debug` output hides it.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Secret(String);
-
-impl Secret {
-    /// Wraps a secret text.
-    #[must_use]
-    pub fn new(text: String) -> Self {
-        Self(text)
-    }
-
-    /// The secret text.
-    #[must_use]
-    pub fn reveal(&self) -> &str {
-        &self.0
-    }
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Secret(..)")
-    }
-}
 
 /// The secrets of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -160,7 +136,7 @@ impl Config {
                 ),
             )
         });
-        Ok((Some(Secret(read.key)), doubt))
+        Ok((Some(Secret::new(read.key)), doubt))
     }
 
     fn find(
@@ -302,7 +278,7 @@ mod tests {
     fn as_secrets(texts: &[&str]) -> Vec<Secret> {
         texts
             .iter()
-            .map(|text| Secret((*text).to_owned()))
+            .map(|text| Secret::new((*text).to_owned()))
             .collect()
     }
 

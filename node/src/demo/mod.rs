@@ -7,6 +7,7 @@
 mod browser;
 mod cables;
 mod cookies;
+mod error;
 mod examples;
 mod nodes;
 mod ordinary;
@@ -16,11 +17,11 @@ mod sessions;
 mod shop;
 mod story;
 
+pub use error::DemoError;
 pub use nodes::become_node;
 
 use cables::{Cables, Relays};
-use curfew_base::clock::Clock;
-use curfew_base::clock::wait;
+use curfew_base::clock::{Clock, wait};
 use curfew_verifier::Verifier;
 use nodes::DemoNodes;
 use sessions::DemoClient;
@@ -47,26 +48,6 @@ const CONSOLE_SCOPES: &[&str] = &[
 ];
 /// How long the nodes may take to form a cluster.
 const START_MAX: Duration = Duration::from_secs(60);
-
-/// Why the demo could not start, or ended by itself.
-#[derive(Debug, thiserror::Error)]
-pub enum DemoError {
-    /// A port is in use, or not allowed.
-    #[error("the shop cannot listen on {0}: {1}; choose another port with --port")]
-    Port(String, io::Error),
-    /// The folder of the demo or a process cannot be created.
-    #[error("the demo cannot {0}: {1}")]
-    Io(&'static str, io::Error),
-    /// A node has ended, or was not ready in time.
-    #[error("node {0} did not start: {1}")]
-    Node(usize, String),
-    /// The nodes refused a request that the demo needs.
-    #[error("the nodes do not answer as expected: {0}")]
-    Answer(String),
-    /// The settings of a verifier are wrong.
-    #[error("the verifier does not start: {0}")]
-    Verifier(String),
-}
 
 /// Runs the demo until SIGINT, SIGTERM or SIGHUP. The page and the shop have the ports `port` and
 /// `port + 1`. `tell` gets what the user should read.

@@ -2,17 +2,18 @@
 //! request pass, and whether the verifier is ready.
 
 use super::measure;
-use super::server::SidecarState;
 use actix_web::HttpResponse;
 use actix_web::dev::Payload;
 use actix_web::http::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderName, HeaderValue};
 use curfew_api::{
     CURFEW_ERROR, Condition, Problem, object_of, passed, readiness, status_unavailable,
 };
-use curfew_verifier::Verified;
-use curfew_verifier::middleware::{Answer, one_user};
+use curfew_base::telemetry::Telemetry;
+use curfew_verifier::middleware::{Answer, Carrier, one_user};
+use curfew_verifier::{Verified, Verifier};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The largest request body, bytes.
 const BODY_MAX_BYTES: usize = 64 * 1024;
@@ -177,4 +178,19 @@ fn conditions(shared: &SidecarState) -> Vec<Condition> {
         Condition::needed("serving", serving),
         Condition::wanted("node", node),
     ]
+}
+
+/// The state that all requests share.
+pub(super) struct SidecarState {
+    pub(super) verifier: Verifier,
+    pub(super) carrier: Carrier,
+    pub(super) telemetry: Telemetry,
+    pub(super) draining: AtomicBool,
+}
+
+impl SidecarState {
+    /// Whether the process is shutting down.
+    pub(super) fn draining(&self) -> bool {
+        self.draining.load(Ordering::Relaxed)
+    }
 }

@@ -1,5 +1,6 @@
 //! The HTTP listener of the sidecar, with its five paths.
 
+use super::answers::SidecarState;
 use super::{SidecarSettings, answers, measure};
 use actix_web::dev::Payload;
 use actix_web::http::{ConnectionType, Method};
@@ -10,25 +11,10 @@ use curfew_api::{
 use curfew_base::open_files;
 use curfew_base::telemetry::Telemetry;
 use curfew_verifier::Verifier;
-use curfew_verifier::middleware::Carrier;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The state that all requests share.
-pub(super) struct SidecarState {
-    pub(super) verifier: Verifier,
-    pub(super) carrier: Carrier,
-    pub(super) telemetry: Telemetry,
-    draining: AtomicBool,
-}
-
-impl SidecarState {
-    /// Whether the process is shutting down.
-    pub(super) fn draining(&self) -> bool {
-        self.draining.load(Ordering::Relaxed)
-    }
-}
 
 /// A running sidecar.
 pub struct Sidecar {

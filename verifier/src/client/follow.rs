@@ -3,7 +3,7 @@
 
 use super::http::{HEAD_MAX, HEAD_MIN, HttpResponse, lost};
 use super::nodes::{Left, Nodes, patience};
-use super::open::{Open, Pages, UnderWay};
+use super::open::{Happened, Open, Pages, UnderWay};
 use super::url::url;
 use super::{Shared, chance, scout, wait};
 use crate::fact::Loss;
@@ -101,18 +101,6 @@ struct Follow {
     not_fresh: u32,
     /// How long a node may take for the head of a response.
     head: Duration,
-}
-
-/// An event on a stream or beside it.
-pub(super) enum Happened {
-    Silence,
-    Bytes(reqwest::Result<Option<bytes::Bytes>>),
-    Acked(Result<HttpResponse, Loss>),
-    AckDue,
-    Page(Result<HttpResponse, Loss>),
-    ListDue,
-    BetterNode(Arc<str>),
-    Look,
 }
 
 impl Follow {

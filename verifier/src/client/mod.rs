@@ -10,26 +10,26 @@ mod nodes;
 mod open;
 mod scout;
 mod seldom_woken;
+mod shared;
 #[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
 mod tls;
 mod url;
 mod wait;
 
-use crate::builder::Observer;
 use crate::common::Common;
-use crate::core::Core;
-use crate::{BuildError, StaleMode, Verifier};
-pub(crate) use ask::Asks;
+use crate::{BuildError, StaleMode};
+use ask::Asks;
 pub(crate) use http::ApiKeyHeader;
 use http::Http;
 use seldom_woken::seldom_woken;
+use shared::Shared;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 pub(crate) use tls::Trust;
 #[cfg(feature = "tls")]
 pub use tls::{ca_certificates, tls_fault};
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 pub(crate) use url::{AddressError, address};
 
 /// How often the follower checks freshness and keys while the verifier is stale, or while keys are
@@ -38,12 +38,12 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The longest pause between two of these checks.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// Follows the feed for a [`Verifier`]. The caller must run it, in a tokio runtime with time and
+/// Follows the feed for a [`Verifier`](crate::Verifier). The caller must run it, in a tokio runtime with time and
 /// I/O.
 ///
-/// With [`StaleMode::AskANode`], a thread that calls [`Verifier::verify`] is blocked until the
+/// With [`StaleMode::AskANode`], a thread that calls [`Verifier::verify`](crate::Verifier::verify) is blocked until the
 /// follower answers. So it must not be the only thread of this runtime; otherwise use
-/// [`Verifier::verify_async`].
+/// [`Verifier::verify_async`](crate::Verifier::verify_async).
 #[must_use = "a verifier whose follower is not run is never fresh"]
 pub struct Follower {
     shared: Shared,
@@ -53,31 +53,27 @@ pub struct Follower {
     alive: watch::Receiver<()>,
 }
 
-/// The state that the concurrent tasks of a follower share.
-#[derive(Clone)]
-struct Shared {
-    common: Arc<Common>,
-    http: Http,
-    /// Notified when the key set must be fetched.
-    keys_wanted: Arc<Notify>,
-    /// Whether the verifier has been fresh and has had keys.
-    ready: Arc<watch::Sender<bool>>,
+/// What a verifier has of its follower.
+pub(crate) struct FollowerLink {
+    /// The way to ask a node about a JWT, for `StaleMode::AskANode`.
+    pub(crate) asks: Option<Asks>,
+    pub(crate) ready: watch::Receiver<bool>,
+    /// The follower ends when this is dropped.
+    pub(crate) _alive: watch::Sender<()>,
 }
 
 impl Follower {
     pub(crate) fn new(
-        core: Arc<Core>,
+        common: Arc<Common>,
         nodes: Vec<Arc<str>>,
         api_key: ApiKeyHeader,
         trust: &Trust,
         stale: StaleMode,
-        observer: Observer,
-    ) -> Result<(Verifier, Self), BuildError> {
+    ) -> Result<(FollowerLink, Self), BuildError> {
         let http = Http::new(api_key, |client| trust.apply(client, &nodes))?;
-        let common = Arc::new(Common::new(core, observer));
         let (ready, ready_seen) = watch::channel(false);
         let shared = Shared {
-            common: common.clone(),
+            common,
             http,
             keys_wanted: Arc::default(),
             ready: Arc::new(ready),
@@ -91,8 +87,12 @@ impl Follower {
             asks,
             alive: alive_seen,
         };
-        let way = (stale == StaleMode::AskANode).then_some(way);
-        Ok((Verifier::new(common, way, ready_seen, alive), follower))
+        let link = FollowerLink {
+            asks: (stale == StaleMode::AskANode).then_some(way),
+            ready: ready_seen,
+            _alive: alive,
+        };
+        Ok((link, follower))
     }
 
     /// Follows the feed until the last clone of the verifier is dropped. To stop earlier, drop the
@@ -157,41 +157,6 @@ async fn look(shared: &Shared) {
             () = wait::sleep(pause) => {}
             () = shared.common.called() => {}
         }
-    }
-}
-
-impl Shared {
-    /// Checks whether the verifier is fresh, and wakes those who wait for it.
-    fn look(&self) {
-        if self.common.note_freshness()
-            && !*self.ready.borrow()
-            && !self.common.core.keys().is_empty()
-        {
-            self.ready.send_replace(true);
-        }
-    }
-
-    /// Starts a fetch of the key set, if there is a reason.
-    fn look_for_keys(&self) {
-        if self.common.core.keys_wanted() {
-            self.keys_wanted.notify_one();
-            // Check more often until the keys have arrived, because callers may wait for them.
-            self.common.call_follower();
-        }
-    }
-
-    /// Every node once: first the one that is followed, then the others, from a random one on.
-    fn order<'a>(&self, nodes: &'a [Arc<str>]) -> impl Iterator<Item = &'a Arc<str>> {
-        let followed = self.common.board.shown().node;
-        let first = followed.and_then(|followed| nodes.iter().find(|node| **node == followed));
-        let others = nodes
-            .iter()
-            .cycle()
-            .skip(chance::below(nodes.len()))
-            .take(nodes.len());
-        first
-            .into_iter()
-            .chain(others.filter(move |node| Some(*node) != first))
     }
 }
 

@@ -1,7 +1,6 @@
 //! An open stream, and the requests that are in progress beside it.
 
 use super::chance;
-use super::follow::Happened;
 use super::http::HttpResponse;
 use super::nodes::PATIENCE_MIN;
 use super::wait::Alarm;
@@ -125,4 +124,16 @@ async fn done<T>(under_way: &mut Option<UnderWay<T>>) -> T {
         }
         None => std::future::pending().await,
     }
+}
+
+/// An event on a stream or beside it.
+pub(super) enum Happened {
+    Silence,
+    Bytes(reqwest::Result<Option<bytes::Bytes>>),
+    Acked(Result<HttpResponse, Loss>),
+    AckDue,
+    Page(Result<HttpResponse, Loss>),
+    ListDue,
+    BetterNode(Arc<str>),
+    Look,
 }

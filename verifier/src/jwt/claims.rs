@@ -1,8 +1,6 @@
 //! The claims of a JWT.
 
-use super::expect::CLAIMS_DEPTH_MAX;
-use super::json;
-use super::{Audience, Text};
+use super::{Audience, Text, json};
 use crate::SessionId;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
@@ -124,3 +122,6 @@ impl Serialize for AllClaims {
         (**self).serialize(serializer)
     }
 }
+
+/// The deepest nesting of claims, including the object itself.
+pub const CLAIMS_DEPTH_MAX: usize = 16;

@@ -4,8 +4,8 @@
 //! This layer is the same for every algorithm, so that public test vectors run through the code
 //! that ships. It does not know the claims, the keys of a cluster, or the time.
 
-use super::json::{self, JsonError};
-use super::{JwtError, Text};
+use super::error::{JWT_MAX_BYTES, JwsError};
+use super::{JwtError, Text, json};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Map, Value};
@@ -13,8 +13,6 @@ use std::borrow::Cow;
 use std::fmt;
 use std::sync::LazyLock;
 
-/// The longest JWT that is read, bytes.
-pub const JWT_MAX_BYTES: usize = 8192;
 /// The longest `kid`, bytes.
 pub const KID_MAX_BYTES: usize = 64;
 /// The `kid` of a JWS that names no key.
@@ -26,37 +24,6 @@ const HEADER_DEPTH_MAX: usize = 4;
 const FORBIDDEN: &[&str] = &[
     "crit", "b64", "jwk", "jku", "x5u", "x5c", "zip", "enc", "cty", "p2c",
 ];
-
-/// Why a text is not a JWS that the key has signed. The reason is for the operator; the client only
-/// learns that the token is invalid.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum JwsError {
-    /// Longer than [`JWT_MAX_BYTES`].
-    #[error("the JWT is longer than {JWT_MAX_BYTES} bytes")]
-    TooLong,
-    /// The text is not three parts of base64url characters, or the header or the signature is
-    /// empty.
-    #[error("the JWT is not three parts of base64url, separated by dots")]
-    NotCompact,
-    /// A part is not canonical base64url.
-    #[error("a part of the JWT is not canonical base64url")]
-    Encoding,
-    /// The header is not a JSON object, or is ambiguous.
-    #[error("the header of the JWT cannot be read: {0}")]
-    Header(JsonError),
-    /// The header has a forbidden member.
-    #[error("the header of the JWT has the member {0}, which is not allowed")]
-    Forbidden(&'static str),
-    /// A header member has the wrong type.
-    #[error("the header member {0} is not a string")]
-    Member(&'static str),
-    /// `alg` is missing, or is not the algorithm of the key.
-    #[error("the algorithm of the JWT is not that of its key")]
-    Alg,
-    /// The signature is not by this key.
-    #[error("the signature of the JWT is wrong")]
-    Signature,
-}
 
 /// The header of a JWS, parsed and as text.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -11,6 +11,7 @@
 //! measures what the allocator gave.
 
 mod kids;
+mod room;
 mod sessions;
 mod shards;
 mod users;
@@ -20,6 +21,8 @@ use crate::clock::Reading;
 use crate::freshness::{DRIFT_DIVISOR, Fresh};
 use crate::jwt::Claims;
 use kids::Kids;
+pub use room::Full;
+use room::{Room, Until};
 use serde_json::Value;
 use sessions::{LastChange, Sessions};
 pub(crate) use shards::Spread;
@@ -98,12 +101,6 @@ pub enum Ending {
     Key,
 }
 
-/// There is no room for another revocation. The caller must not renew freshness until the memory
-/// has stored the whole list.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("the memory for revocations is full")]
-pub struct Full;
-
 /// The stored revocations. All methods take `&self`. Changes are made one after the other.
 pub struct Memory {
     sessions: Sessions<Until>,
@@ -137,30 +134,6 @@ pub(crate) enum Found {
 /// first one.
 #[derive(Default)]
 pub(crate) struct Alive(AtomicU64);
-
-/// The number of stored revocations, and the limit.
-struct Room {
-    taken: AtomicUsize,
-    max: usize,
-}
-
-impl Room {
-    fn take(&self) -> Result<(), Full> {
-        let more = |taken| (taken < self.max).then_some(taken + 1);
-        self.taken
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, more)
-            .map(drop)
-            .map_err(|_| Full)
-    }
-
-    fn give_back(&self, count: usize) {
-        self.taken.fetch_sub(count, Ordering::Relaxed);
-    }
-}
-
-/// When an entry ends: seconds of the boot clock, rounded up. An entry at the largest value, after
-/// 136 years, never ends.
-type Until = u32;
 
 /// The highest cutoff of the revocations that end all sessions.
 #[derive(Default)]

@@ -85,7 +85,14 @@ pub(super) mod testing {
         let header =
             |number, user| format!("Bearer {}", signer.jwt(&claims(session(number), user, 7)));
         (
-            Verifier::new(Arc::new(common), None, ready, alive),
+            Verifier::new(
+                Arc::new(common),
+                crate::client::FollowerLink {
+                    asks: None,
+                    ready,
+                    _alive: alive,
+                },
+            ),
             header(1, "ada"),
             header(2, "eve"),
         )

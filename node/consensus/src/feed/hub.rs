@@ -1,11 +1,11 @@
 //! The hub: receives what was applied, in log order, and serves all streams.
 
+use super::cursor::StreamCursor;
 use super::frame::{self, HelloData};
 use super::leases::{AckStatus, GONE_MAX, Leases, Report, StalenessBounds};
 use super::pulse::{HeartbeatFacts, Pulse};
 use super::ring::{Head, Item, Overtaken, Place, Ring};
 use super::signal::{Signal, Signals, Urgency};
-use super::stream::{Stream, StreamCursor};
 use super::subscribers::{
     AckError, StaleMode, StreamRegistry, SubscribeError, Subscriber, Subscription,
 };
@@ -137,6 +137,14 @@ pub(super) enum Look {
     /// The ring has dropped the next items. Read the state up to this index, then continue in the
     /// ring at this place.
     Overtaken(LogIndex, Place),
+}
+
+/// What the stream of a new subscriber begins with.
+pub(super) struct StreamStart {
+    pub(super) me: Arc<Subscriber>,
+    pub(super) course: StreamCursor,
+    pub(super) fresh_from: Option<LogIndex>,
+    pub(super) first: [Option<bytes::Bytes>; 2],
 }
 
 impl Hub {
@@ -323,11 +331,8 @@ impl Hub {
         }
     }
 
-    /// Opens a stream.
-    ///
-    /// # Errors
-    /// See [`SubscribeError`].
-    pub fn subscribe(&self, subscription: Subscription) -> Result<Stream, SubscribeError> {
+    /// Enters a subscriber for [`Hub::subscribe`].
+    pub(super) fn admit(&self, subscription: Subscription) -> Result<StreamStart, SubscribeError> {
         let cluster = self.cluster().ok_or(SubscribeError::NotFormed)?;
         let reading = self.0.clock.reading();
         // If revocations are deleted after this read, the stream notices it when it reads the
@@ -376,17 +381,16 @@ impl Hub {
             pulse,
         };
         let hello = frame::hello(course.id_of_hello(), &hello);
-        Ok(Stream::new(
-            self.clone(),
+        Ok(StreamStart {
             me,
             course,
             fresh_from,
-            [Some(hello), keys],
-        ))
+            first: [Some(hello), keys],
+        })
     }
 
     /// Returns a receiver that is signalled whenever streams may have something to send. Get it
-    /// before the first [`Stream::try_next`], so that no signal is missed.
+    /// before the first [`Stream::try_next`](super::Stream::try_next), so that no signal is missed.
     #[must_use]
     pub fn signals(&self) -> Signals {
         self.0.wake.subscribe()

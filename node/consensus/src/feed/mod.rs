@@ -11,6 +11,7 @@
 //! part of the HTTP contract. They are here because each frame is encoded once for all streams.
 
 mod confirm;
+mod cursor;
 mod frame;
 mod hub;
 mod leases;

@@ -1,12 +1,14 @@
 //! The stream of one subscriber: its cursor, and the frames to send next.
 
+use super::cursor::StreamCursor;
 use super::frame;
 use super::hub::{Hub, Look};
 use super::pulse::Pulse;
 use super::ring::{Item, Place};
 use super::subscribers::Subscriber;
+use super::subscribers::{SubscribeError, Subscription};
 use bytes::Bytes;
-use curfew_core::domain::{ClusterId, LogIndex, Position, RevocationEntry};
+use curfew_core::domain::{LogIndex, RevocationEntry};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::Poll;
@@ -19,83 +21,6 @@ const LOOK_ITEMS: usize = 64;
 /// measured by counting heartbeats.
 const AHEAD_MAX_MS: u64 = 5_000;
 
-/// The cursor of a stream.
-#[derive(PartialEq, Eq, Debug)]
-pub(super) struct StreamCursor {
-    cluster: ClusterId,
-    /// The client has received everything up to this index.
-    position: LogIndex,
-    /// If set, read the state up to this index before reading the ring.
-    backlog: Option<LogIndex>,
-    /// The next item in the ring.
-    place: Place,
-    /// The client's position cannot be served, so it needs a `resync`.
-    lost: bool,
-    /// Number of heartbeats sent while the client was ahead of this node.
-    beats_ahead: u64,
-    /// A caller waits for acknowledgements up to this index, but this stream has not sent the
-    /// `confirm` frame. It is sent after the backlog.
-    pub(super) confirm: Option<LogIndex>,
-}
-
-impl StreamCursor {
-    /// Creates a cursor when `told` is the last published index and `place` is the end of the ring.
-    pub(super) fn new(
-        after: Option<Position>,
-        cluster: ClusterId,
-        told: LogIndex,
-        floor: LogIndex,
-        place: Place,
-    ) -> Self {
-        let lost = after.is_some_and(|after| after.cluster != cluster || after.index < floor);
-        let position = after.filter(|_| !lost).map_or(told, |after| after.index);
-        Self {
-            cluster,
-            position,
-            backlog: (position < told).then_some(told),
-            place,
-            lost,
-            beats_ahead: 0,
-            confirm: None,
-        }
-    }
-
-    /// Whether the client has everything that was published, so that `hello` may say that the node
-    /// is fresh.
-    pub(super) fn is_live(&self) -> bool {
-        self.backlog.is_none() && !self.lost
-    }
-
-    /// Whether the client resumes from a position below `index`.
-    pub(super) fn resumes_below(&self, index: LogIndex) -> bool {
-        !self.lost && self.backlog.is_some() && self.position < index
-    }
-
-    /// The index up to which the client has everything that this node has published.
-    pub(super) fn told_to_it(&self, told: LogIndex) -> LogIndex {
-        self.position.min(told)
-    }
-
-    /// Whether the client may hear that the node is fresh at `index`. A client that is ahead of
-    /// this node must not rely on the node's freshness until the node has caught up. For
-    /// `fresh_from` see [`Hub::fresh_from`].
-    pub(super) fn may_hear_fresh(&self, fresh_from: Option<LogIndex>, index: LogIndex) -> bool {
-        self.position <= index && fresh_from.is_some_and(|from| from <= index)
-    }
-
-    /// The index that the client has applied, according to its start position; 0 if that position
-    /// cannot be served.
-    pub(super) fn declared(&self, told: LogIndex) -> LogIndex {
-        if self.lost { 0 } else { self.told_to_it(told) }
-    }
-
-    /// The position in `hello`. `None` before a `resync`: the client must keep its old position
-    /// until it has read the `resync`.
-    pub(super) fn id_of_hello(&self) -> Option<LogIndex> {
-        (!self.lost).then_some(self.position)
-    }
-}
-
 /// The frames for one subscriber, in order. Dropping the stream unsubscribes.
 pub struct Stream {
     hub: Hub,
@@ -107,23 +32,24 @@ pub struct Stream {
     ready: VecDeque<Bytes>,
 }
 
-impl Stream {
-    pub(super) fn new(
-        hub: Hub,
-        me: Arc<Subscriber>,
-        course: StreamCursor,
-        fresh_from: Option<LogIndex>,
-        first: [Option<Bytes>; 2],
-    ) -> Self {
-        Self {
-            hub,
-            me,
-            course,
-            fresh_from,
-            ready: first.into_iter().flatten().collect(),
-        }
+impl Hub {
+    /// Opens a stream.
+    ///
+    /// # Errors
+    /// See [`SubscribeError`].
+    pub fn subscribe(&self, subscription: Subscription) -> Result<Stream, SubscribeError> {
+        let start = self.admit(subscription)?;
+        Ok(Stream {
+            hub: self.clone(),
+            me: start.me,
+            course: start.course,
+            fresh_from: start.fresh_from,
+            ready: start.first.into_iter().flatten().collect(),
+        })
     }
+}
 
+impl Stream {
     /// The id of the subscriber, as `hello` contains it.
     #[cfg(test)]
     #[must_use]

@@ -1,8 +1,8 @@
 //! Moves a store aside, so that a new one can take its place in the same data directory.
 
-use super::directory::{self, own_names};
 use super::disk;
 use super::error::OpenError;
+use super::own_files::{is_in_use, lock, own_names};
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -26,7 +26,7 @@ pub fn undo_interrupted(data_dir: &Path) -> Result<(), OpenError> {
         return Ok(());
     }
     // The recovery holds the lock of the old store, or that of the new one.
-    if [data_dir, &aside].into_iter().any(directory::is_in_use) {
+    if [data_dir, &aside].into_iter().any(is_in_use) {
         return Err(OpenError::Locked(data_dir.to_owned()));
     }
     let failed = |error| OpenError::failed("move the store back from", &aside, error);
@@ -78,7 +78,7 @@ impl SetAside {
     /// When a process uses the directory, an earlier store is still aside, or a file cannot be
     /// moved.
     pub fn begin(data_dir: &Path) -> Result<Self, OpenError> {
-        let lock = directory::lock(data_dir)?;
+        let lock = lock(data_dir)?;
         let aside = data_dir.join(ASIDE);
         DirBuilder::new().mode(0o700).create(&aside).map_err(|error| match error.kind() {
             io::ErrorKind::AlreadyExists => {

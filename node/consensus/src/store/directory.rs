@@ -18,6 +18,7 @@ use super::aside::{ASIDE, undo_interrupted};
 use super::database::Database;
 use super::error::{OpenError, StoreError};
 use super::marker::Marker;
+use super::own_files::{OWN, OWN_WHEN_MADE, lock};
 use super::{DataSettings, disk};
 use curfew_core::domain::{ClusterId, StoreUuid};
 use std::fs::{self, DirBuilder, File, Permissions};
@@ -45,23 +46,6 @@ const NEIGHBOURS: [&str; 7] = [
     "lost+found",
     ASIDE,
 ];
-/// Everything that an interrupted creation of a store can leave behind.
-const OWN: [&str; 12] = [
-    "LOCK",
-    "FORMAT.part",
-    "marker",
-    "marker.part",
-    "log",
-    "tables",
-    "snapshots",
-    "ballast",
-    "cluster",
-    "cluster.part",
-    "history",
-    "history.part",
-];
-/// What a complete store has in addition.
-const OWN_WHEN_MADE: [&str; 1] = ["FORMAT"];
 
 /// A locked data directory. Every part of the store that uses the directory holds a clone.
 #[derive(Clone)]
@@ -435,36 +419,6 @@ pub fn check_owner(path: &Path) -> Result<(), OpenError> {
     }
 }
 
-/// Whether a process uses this data directory.
-#[must_use]
-pub fn is_in_use(data_dir: &Path) -> bool {
-    let held = |file: File| {
-        rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive)
-            == Err(rustix::io::Errno::WOULDBLOCK)
-    };
-    File::open(data_dir.join("LOCK")).is_ok_and(held)
-}
-
-/// The names of everything that a store makes in its directory, the header first.
-pub(super) fn own_names() -> impl Iterator<Item = &'static str> {
-    OWN_WHEN_MADE.into_iter().chain(OWN)
-}
-
-/// Locks the directory, so that no other process can use it.
-pub(super) fn lock(path: &Path) -> Result<File, OpenError> {
-    let name = path.join("LOCK");
-    let file = disk::private()
-        .create(true)
-        .truncate(false)
-        .open(&name)
-        .map_err(|error| OpenError::failed("open", &name, error))?;
-    match rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => Ok(file),
-        Err(rustix::io::Errno::WOULDBLOCK) => Err(OpenError::Locked(path.to_owned())),
-        Err(error) => Err(OpenError::failed("lock", &name, error.into())),
-    }
-}
-
 fn format_text(store: StoreUuid) -> String {
     format!("{MAGIC_LINE}\nformat {FORMAT_VERSION}\nstore {store}\n")
 }
@@ -506,6 +460,7 @@ fn read_format(path: &Path) -> Result<Option<(u16, StoreUuid)>, OpenError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::is_in_use;
 
     const STORE: StoreUuid = StoreUuid([0xab; 16]);
 

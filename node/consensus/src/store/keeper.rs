@@ -4,12 +4,10 @@
 use super::disk;
 use super::error::StoreError;
 use super::health::{Health, Thread};
-use super::log::LogState;
 use curfew_base::clock::wait;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 use tracing::{info, warn};
@@ -25,7 +23,7 @@ pub(super) struct Keeper {
 impl Keeper {
     pub(super) fn start(
         health: &Health,
-        log: Arc<LogState>,
+        promise_committed: impl Fn() -> Result<(), StoreError> + Send + 'static,
         space: Space,
     ) -> Result<Self, StoreError> {
         let (stop, stopped) = channel::<()>();
@@ -33,7 +31,7 @@ impl Keeper {
         let thread = health.spawn("store-keeper", move || {
             while wait::receive(&stopped, PERIOD) == Err(RecvTimeoutError::Timeout) {
                 space.look(&own);
-                if own.check().is_ok() && own.watched(log.promise_committed()).is_err() {
+                if own.check().is_ok() && own.watched(promise_committed()).is_err() {
                     return;
                 }
             }

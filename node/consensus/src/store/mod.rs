@@ -25,7 +25,9 @@ mod keeper;
 mod log;
 mod marker;
 mod new;
+mod own_files;
 mod row;
+mod settings;
 mod snapshots;
 mod tables;
 
@@ -35,7 +37,7 @@ pub(crate) mod testing;
 mod tests;
 
 pub use aside::{SetAside, undo_interrupted};
-pub use directory::{Identity, belongs_to_cluster, check_owner, check_vacant, is_in_use};
+pub use directory::{Identity, belongs_to_cluster, check_owner, check_vacant};
 pub(crate) use disk::{RealSync, Syncer};
 pub use entry::LogPos;
 pub(crate) use entry::{LogEntry, Payload, Vote};
@@ -44,9 +46,11 @@ pub use health::{Health, Stats};
 pub(crate) use history::HistoryFile;
 pub(crate) use log::Log;
 pub use new::NewStore;
+pub use own_files::is_in_use;
 #[cfg(test)]
 pub(crate) use row::MEMBERSHIP_BYTES_MAX;
 pub use row::SnapshotMeta;
+pub use settings::DataSettings;
 pub(crate) use snapshots::{SnapshotFile, Snapshots};
 pub use snapshots::{SnapshotRows, read_snapshot};
 pub(crate) use tables::Tables;
@@ -57,8 +61,7 @@ use directory::Directory;
 use keeper::Space;
 use log::{LogFiles, LogState, RecoveredLog};
 use marker::Marker;
-use serde::{Deserialize, Serialize};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 use tables::Rows;
@@ -164,7 +167,8 @@ impl Store {
             recovered,
             settings.log_tail_entries,
         ));
-        let keeper = keeper::Keeper::start(&health, Arc::clone(&shared), space)?;
+        let promising = Arc::clone(&shared);
+        let keeper = keeper::Keeper::start(&health, move || promising.promise_committed(), space)?;
         let tables = Tables::start(
             rows,
             health.clone(),
@@ -262,44 +266,4 @@ fn join(log: &mut RecoveredLog, files: &LogFiles, rows: &Rows) -> Result<(), Ope
 
 fn index(pos: Option<LogPos>) -> Option<u64> {
     pos.map(|pos| pos.index)
-}
-
-/// The data directory of the store, and its limits.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct DataSettings {
-    /// The data directory. The caller sets it; it is not among the serialised settings.
-    #[serde(skip)]
-    pub data_dir: PathBuf,
-    /// The page cache of the log's database, in bytes.
-    pub log_cache_bytes: u64,
-    /// The page cache of the tables' database, in bytes.
-    pub tables_cache_bytes: u64,
-    /// The size of the ballast file, which is deleted when the disk is full; 0 for none.
-    pub ballast_bytes: u64,
-    /// Below this many free bytes, `Health::writable` is false.
-    pub free_space_floor_bytes: u64,
-    /// How many of the newest log entries stay in memory for readers. Entries that are not yet
-    /// durable always stay.
-    pub log_tail_entries: usize,
-    /// How many rows may wait to be written to the tables. `Tables::write` waits while the queue is
-    /// full.
-    pub queued_rows_max: usize,
-    /// How many snapshots are kept; at least 1.
-    pub snapshots_kept: usize,
-}
-
-impl Default for DataSettings {
-    fn default() -> Self {
-        Self {
-            data_dir: PathBuf::from("curfew-data"),
-            log_cache_bytes: 64 << 20,
-            tables_cache_bytes: 64 << 20,
-            ballast_bytes: 16 << 20,
-            free_space_floor_bytes: 64 << 20,
-            log_tail_entries: 20_000,
-            queued_rows_max: 50_000,
-            snapshots_kept: 2,
-        }
-    }
 }

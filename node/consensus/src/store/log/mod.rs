@@ -10,22 +10,22 @@ mod memory;
 mod recover;
 mod round;
 mod segments;
+mod shared;
 mod sizes;
 mod writer;
 
 pub(super) use files::LogFiles;
 pub(crate) use memory::LogBounds;
 pub(super) use recover::RecoveredLog;
+pub(super) use shared::{LogState, WatchedLog};
 
 use super::entry::{ENTRY_BYTES_MAX, LogEntry, LogPos, Vote};
 use super::error::StoreError;
-use super::health::{Health, Thread};
+use super::health::Thread;
 use super::keeper::Keeper;
-use super::marker::Marker;
-use memory::{Allowance, LogMemory};
-use segments::FoundSegments;
+use memory::LogMemory;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use writer::{LogJob, LogWork, LogWriter, OnWritten};
 
@@ -47,137 +47,10 @@ struct LogParts {
     keeper: Option<Keeper>,
 }
 
-/// What the handle and the threads share.
-pub(super) struct LogState {
-    files: LogFiles,
-    marker: Marker,
-    health: Health,
-    memory: Arc<Mutex<LogMemory>>,
-    synced: watch::Sender<Option<LogPos>>,
-    tail_entries: usize,
-    /// What the writer continues with. It takes the value when it starts.
-    found_segments: Mutex<Option<FoundSegments>>,
-}
-
 struct Read {
     range: Range<u64>,
     bytes_max: usize,
     answer: oneshot::Sender<Result<Vec<LogEntry>, StoreError>>,
-}
-
-/// The parts of the log that the tables watch.
-pub(super) struct WatchedLog {
-    /// The end of the durable log.
-    pub(super) synced: watch::Receiver<Option<LogPos>>,
-    memory: Arc<Mutex<LogMemory>>,
-}
-
-impl WatchedLog {
-    /// The end of the log, including entries that are not yet durable.
-    pub(super) fn end(&self) -> Option<LogPos> {
-        lock(&self.memory).bounds.last
-    }
-}
-
-fn lock(memory: &Mutex<LogMemory>) -> MutexGuard<'_, LogMemory> {
-    memory.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-impl LogState {
-    pub(super) fn new(
-        files: LogFiles,
-        marker: Marker,
-        health: Health,
-        recovered: RecoveredLog,
-        tail_entries: usize,
-    ) -> Self {
-        let synced = watch::Sender::new(recovered.bounds.last);
-        let (memory, found_segments) = recovered.into_parts();
-        Self {
-            files,
-            marker,
-            health,
-            memory: Arc::new(Mutex::new(memory)),
-            synced,
-            tail_entries,
-            found_segments: Mutex::new(found_segments),
-        }
-    }
-
-    fn memory(&self) -> MutexGuard<'_, LogMemory> {
-        lock(&self.memory)
-    }
-
-    pub(super) fn synced(&self) -> watch::Receiver<Option<LogPos>> {
-        self.synced.subscribe()
-    }
-
-    /// The parts of the log that the tables watch.
-    pub(super) fn watched(&self) -> WatchedLog {
-        WatchedLog {
-            synced: self.synced(),
-            memory: Arc::clone(&self.memory),
-        }
-    }
-
-    /// Writes the newest position that is both committed and durable here to the marker.
-    pub(super) fn promise_committed(&self) -> Result<(), StoreError> {
-        let committed = self.memory().committed;
-        let synced = *self.synced.borrow();
-        match (committed, synced) {
-            (Some(committed), Some(synced)) => {
-                self.marker
-                    .promise_committed(if committed.index <= synced.index {
-                        committed
-                    } else {
-                        synced
-                    })
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Reads entries from memory and, if necessary, from the disk, until they have `bytes_max` bytes.
-    /// Reads again if a purge or a truncation happened meanwhile.
-    fn read(&self, range: &Range<u64>, bytes_max: usize) -> Result<Vec<LogEntry>, StoreError> {
-        loop {
-            self.health.check()?;
-            let mut allowance = Allowance(bytes_max);
-            let plan = self.memory().plan(range.clone(), bytes_max);
-            let read = self.read_disk(&plan.on_disk, &mut allowance);
-            if self.memory().epoch == plan.epoch {
-                let mut entries = self.health.watched(read)?;
-                let tail = plan.tail.into_iter();
-                entries.extend(tail.take_while(|entry| allowance.takes(entry)));
-                let follows = |one: &LogEntry, next: &LogEntry| one.at.index + 1 == next.at.index;
-                assert!(entries.is_sorted_by(follows), "a read of the log has a gap");
-                return Ok(entries);
-            }
-        }
-    }
-
-    fn read_disk(
-        &self,
-        range: &Range<u64>,
-        allowance: &mut Allowance,
-    ) -> Result<Vec<LogEntry>, StoreError> {
-        let mut entries = Vec::new();
-        if range.is_empty() {
-            return Ok(entries);
-        }
-        let mut found = self.files.entries(range.clone())?;
-        for index in range.clone() {
-            let entry = found.next().transpose()?;
-            let Some(entry) = entry.filter(|entry| entry.at.index == index) else {
-                return Err(self.files.db.damaged(format!("entry {index} is missing")));
-            };
-            if !allowance.takes(&entry) {
-                break;
-            }
-            entries.push(entry);
-        }
-        Ok(entries)
-    }
 }
 
 impl Log {

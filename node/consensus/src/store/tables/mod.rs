@@ -22,12 +22,13 @@ use super::row::{MEMBERSHIP_BYTES_MAX, TablesMeta, check_sizes};
 use super::snapshots::SnapshotFile;
 use bytes::Bytes;
 use curfew_core::state::Row;
+use rows::Write;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{mem, thread};
 use tokio::sync::{Semaphore, mpsc, oneshot};
-use writer::{Job, TableWriter, Write, weight};
+use writer::{Job, TableWriter, weight};
 
 /// When this many bytes of keys and values are queued, the writer does not wait for more. This is a
 /// quarter of the limit of a batch, because sled writes each row more than once.

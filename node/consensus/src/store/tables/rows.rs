@@ -10,9 +10,10 @@ use super::super::row::SnapshotMeta;
 use super::super::snapshots::SnapshotFile;
 use super::layout;
 use super::placement::{Placement, RowChange};
-use super::writer::Write;
+use bytes::Bytes;
+use curfew_core::state::Row;
 use std::sync::Arc;
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, watch};
 
 /// Rows written or removed in one batch while a snapshot replaces the tables.
 const REPLACE_CHUNK: usize = 1_000;
@@ -180,4 +181,12 @@ impl Rows {
             self.db.apply(batch)?;
         }
     }
+}
+
+/// The changes of log entries that were applied together.
+pub(super) struct Write {
+    pub(super) applied: LogPos,
+    pub(super) membership: Option<(LogPos, Bytes)>,
+    pub(super) rows: Vec<Row>,
+    pub(super) _room: OwnedSemaphorePermit,
 }

@@ -14,8 +14,7 @@ use super::super::error::StoreError;
 use super::super::health::Health;
 use super::super::log::WatchedLog;
 use super::super::snapshots::SnapshotFile;
-use super::rows::Rows;
-use bytes::Bytes;
+use super::rows::{Rows, Write};
 use curfew_base::clock::wait;
 use curfew_core::state::Row;
 use futures::executor::block_on;
@@ -23,7 +22,7 @@ use std::collections::VecDeque;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::oneshot;
 
 /// A batch is full after this many rows. Further rows go into the next batch.
 const BATCH_ROWS_MAX: usize = 10_000;
@@ -32,14 +31,6 @@ const BATCH_BYTES_MAX: usize = 256 * 1024;
 /// The longest time for which rows gather before they are written. A caller that must wait for them
 /// rings the bell. The longer this is, the more of the log a restart replays.
 const GATHER: Duration = Duration::from_millis(250);
-
-/// The changes of log entries that were applied together.
-pub(super) struct Write {
-    pub(super) applied: LogPos,
-    pub(super) membership: Option<(LogPos, Bytes)>,
-    pub(super) rows: Vec<Row>,
-    pub(super) _room: OwnedSemaphorePermit,
-}
 
 /// Receives the position up to which the tables are durable.
 type Synced = oneshot::Sender<Result<Option<LogPos>, StoreError>>;

@@ -8,85 +8,10 @@
 
 mod frame;
 mod index;
+mod reader;
 mod scan;
 mod writer;
 
+pub(super) use reader::Segments;
 pub(super) use scan::FoundSegments;
 pub(super) use writer::SegmentWriter;
-
-use super::super::entry::LogEntry;
-use super::super::error::StoreError;
-use super::layout;
-use index::{RunIndex, StoredRun};
-use std::fs::File;
-use std::ops::Range;
-use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-const EXTENSION: &str = "seg";
-
-/// Reads the segments. All clones see what the writer adds and deletes.
-#[derive(Clone)]
-pub(super) struct Segments {
-    dir: PathBuf,
-    index: Arc<Mutex<RunIndex>>,
-}
-
-impl Segments {
-    /// Segments in `dir` that have no frame yet.
-    pub(super) fn empty(dir: PathBuf) -> Self {
-        Self {
-            dir,
-            index: Arc::default(),
-        }
-    }
-
-    /// The index from which on only the segments count. `None` if they have no frame.
-    pub(super) fn begin(&self) -> Option<u64> {
-        self.index().begin()
-    }
-
-    /// The entries of `wanted` that the segments have, in order. The CRC of each is checked.
-    pub(super) fn entries(
-        &self,
-        mut wanted: Range<u64>,
-    ) -> impl Iterator<Item = Result<LogEntry, StoreError>> + '_ {
-        let reads = std::iter::from_fn(move || {
-            let runs = self.index().next_read(&wanted);
-            let end = runs.last()?.entries.end;
-            let read = self.read(&runs, &wanted);
-            wanted.start = end;
-            Some(read)
-        });
-        reads.flat_map(layout::one_by_one)
-    }
-
-    /// Reads runs that are in one segment.
-    fn read(&self, runs: &[StoredRun], wanted: &Range<u64>) -> Result<Vec<LogEntry>, StoreError> {
-        let (Some(first), Some(last)) = (runs.first(), runs.last()) else {
-            return Ok(Vec::new());
-        };
-        let path = path_of(&self.dir, first.segment);
-        let within = |offset: u64| usize::try_from(offset - first.bytes.start).unwrap_or_default();
-        let mut bytes = vec![0; within(last.bytes.end)];
-        File::open(&path)
-            .and_then(|file| file.read_exact_at(&mut bytes, first.bytes.start))
-            .map_err(|error| StoreError::failed("read", &path, error))?;
-        let mut entries = Vec::new();
-        for run in runs {
-            let stored = &bytes[within(run.bytes.start)..within(run.bytes.end)];
-            let own = wanted.start..wanted.end.min(run.entries.end);
-            entries.extend(layout::entries_of(&path, run.entries.start, stored, &own)?);
-        }
-        Ok(entries)
-    }
-
-    fn index(&self) -> MutexGuard<'_, RunIndex> {
-        self.index.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-fn path_of(dir: &Path, segment: u64) -> PathBuf {
-    dir.join(format!("{segment:020}.{EXTENSION}"))
-}

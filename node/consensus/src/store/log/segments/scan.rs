@@ -8,7 +8,7 @@ use super::super::super::error::OpenError;
 use super::super::layout;
 use super::frame::{FrameHeader, FramePlace, HEADER_BYTES};
 use super::index::StoredRun;
-use super::{EXTENSION, Segments, path_of};
+use super::reader::{EXTENSION, Segments, path_of};
 use curfew_core::domain::StoreUuid;
 use std::ops::Range;
 use std::path::Path;

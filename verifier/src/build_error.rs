@@ -1,0 +1,66 @@
+//! Why a verifier cannot be built, and the limits that these errors name.
+
+use crate::settings::LEEWAY_MAX;
+use std::error::Error;
+use std::time::Duration;
+
+/// The longest time for [`StaleMode::AcceptUntil`]. Nodes refuse a verifier that declares a longer
+/// one.
+pub const ACCEPT_MAX: Duration = Duration::from_secs(86_400);
+
+/// The largest number of nodes.
+pub const NODES_MAX: usize = 64;
+
+/// Why a verifier cannot be built. The messages are for the operator.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum BuildError {
+    /// There is no node, or there are more than [`NODES_MAX`].
+    #[error("set 1 to {NODES_MAX} nodes, such as http://127.0.0.1:7410")]
+    Nodes,
+    /// The address of a node is invalid.
+    #[error("the node address {address} is not valid: {why}")]
+    Node {
+        /// The address, without a user and a password.
+        address: String,
+        /// What is wrong with it.
+        why: String,
+    },
+    /// An address begins with https, and this crate was built without the feature `tls`.
+    #[error("the node address {address} needs TLS: build curfew-verifier with its feature \"tls\"")]
+    NoTls {
+        /// The address as given.
+        address: String,
+    },
+    /// The API key is missing, or has characters that are not allowed in a header.
+    #[error(
+        "set an API key with the scope revocations:read; it must have only visible ASCII characters"
+    )]
+    ApiKey,
+    /// The issuer is missing. A verifier that accepts any issuer would accept the JWTs of other
+    /// clusters.
+    #[error(
+        "set the issuer, as in the setting \"issuer\" of the cluster and in \"iss\" of its JWTs"
+    )]
+    Issuer,
+    /// The audience is empty, so every JWT would be refused.
+    #[error("the audience must not be empty: set the name of this service, or accept any audience")]
+    Audience,
+    /// The leeway is longer than [`LEEWAY_MAX`].
+    #[error("the leeway must be at most {} seconds, because nodes delete revocations that long after the last JWT has expired", LEEWAY_MAX.as_secs())]
+    Leeway,
+    /// The time of [`StaleMode::AcceptUntil`] is out of range.
+    #[error("the time to accept JWTs while stale must be 1 to {} seconds", ACCEPT_MAX.as_secs())]
+    AcceptUntil,
+    /// The given PEM contains no usable CA certificate.
+    #[error(
+        "the PEM has no usable CA certificate; each one begins with -----BEGIN CERTIFICATE----- and ends with -----END CERTIFICATE-----"
+    )]
+    Ca,
+    /// The HTTP client cannot be built, for example because the system has no CA certificates.
+    #[error("the HTTP client cannot be created: {0}")]
+    Client(#[source] Box<dyn Error + Send + Sync>),
+    /// The thread of the verifier or its tokio runtime cannot be started.
+    #[error("the thread of the verifier cannot be started: {0}")]
+    Thread(#[source] std::io::Error),
+}

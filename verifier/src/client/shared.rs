@@ -1,0 +1,53 @@
+//! What the tasks of a follower share.
+
+use super::chance;
+use super::http::Http;
+use crate::common::Common;
+use std::sync::Arc;
+use tokio::sync::{Notify, watch};
+
+/// The state that the concurrent tasks of a follower share.
+#[derive(Clone)]
+pub(super) struct Shared {
+    pub(super) common: Arc<Common>,
+    pub(super) http: Http,
+    /// Notified when the key set must be fetched.
+    pub(super) keys_wanted: Arc<Notify>,
+    /// Whether the verifier has been fresh and has had keys.
+    pub(super) ready: Arc<watch::Sender<bool>>,
+}
+
+impl Shared {
+    /// Checks whether the verifier is fresh, and wakes those who wait for it.
+    pub(super) fn look(&self) {
+        if self.common.note_freshness()
+            && !*self.ready.borrow()
+            && !self.common.core.keys().is_empty()
+        {
+            self.ready.send_replace(true);
+        }
+    }
+
+    /// Starts a fetch of the key set, if there is a reason.
+    pub(super) fn look_for_keys(&self) {
+        if self.common.core.keys_wanted() {
+            self.keys_wanted.notify_one();
+            // Check more often until the keys have arrived, because callers may wait for them.
+            self.common.call_follower();
+        }
+    }
+
+    /// Every node once: first the one that is followed, then the others, from a random one on.
+    pub(super) fn order<'a>(&self, nodes: &'a [Arc<str>]) -> impl Iterator<Item = &'a Arc<str>> {
+        let followed = self.common.board.shown().node;
+        let first = followed.and_then(|followed| nodes.iter().find(|node| **node == followed));
+        let others = nodes
+            .iter()
+            .cycle()
+            .skip(chance::below(nodes.len()))
+            .take(nodes.len());
+        first
+            .into_iter()
+            .chain(others.filter(move |node| Some(*node) != first))
+    }
+}

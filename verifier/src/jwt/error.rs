@@ -1,0 +1,87 @@
+//! Why a JWT is refused, and the limit that an error names.
+
+use super::json::JsonError;
+
+/// Why a JWT is refused. The reason is for the operator; the client only learns that the JWT is
+/// invalid. It contains nothing of the token.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum JwtError {
+    /// The token is not a JWS, or its key did not sign it.
+    #[error(transparent)]
+    Jws(#[from] JwsError),
+    /// `typ` is missing, or is neither `at+jwt` nor `JWT`: this is another kind of token, of this
+    /// or another issuer.
+    #[error("the type of the JWT is neither at+jwt nor JWT")]
+    Typ,
+    /// `kid` is missing, or is not 1 to 64 characters of base64url.
+    #[error("the JWT has no valid kid")]
+    Kid,
+    /// The payload is not a JSON object, or is ambiguous.
+    #[error("the claims of the JWT cannot be read: {0}")]
+    Claims(JsonError),
+    /// A claim is missing or has the wrong type.
+    #[error("the claim {0} is missing or has the wrong type")]
+    Claim(&'static str),
+    /// `iss` names another issuer.
+    #[error("the JWT is from another issuer")]
+    Issuer,
+    /// `aud` does not contain this service.
+    #[error("the JWT is for another audience")]
+    Audience,
+    /// The token has a `cnf` claim, which cannot be checked here and must not be ignored.
+    #[error("the JWT is bound to a key (cnf), which is not supported")]
+    Bound,
+    /// `exp` is not after `iat`, or later than any JWT of this cluster may live.
+    #[error("exp must be after iat, by at most the longest lifetime that the cluster allows")]
+    Life,
+    /// `iat` is in the future.
+    #[error("the JWT was issued in the future: check the clocks")]
+    IssuedInFuture,
+    /// `nbf` is in the future.
+    #[error("the JWT is not valid yet")]
+    NotYet,
+    /// `exp` has passed.
+    #[error("the JWT has expired")]
+    Expired,
+}
+
+impl JwtError {
+    /// Whether the signature was valid. The claims are checked only after it.
+    pub(crate) fn is_of_signed(&self) -> bool {
+        !matches!(self, Self::Jws(_) | Self::Typ | Self::Kid)
+    }
+}
+
+/// Why a text is not a JWS that the key has signed. The reason is for the operator; the client only
+/// learns that the token is invalid.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum JwsError {
+    /// Longer than [`JWT_MAX_BYTES`].
+    #[error("the JWT is longer than {JWT_MAX_BYTES} bytes")]
+    TooLong,
+    /// The text is not three parts of base64url characters, or the header or the signature is
+    /// empty.
+    #[error("the JWT is not three parts of base64url, separated by dots")]
+    NotCompact,
+    /// A part is not canonical base64url.
+    #[error("a part of the JWT is not canonical base64url")]
+    Encoding,
+    /// The header is not a JSON object, or is ambiguous.
+    #[error("the header of the JWT cannot be read: {0}")]
+    Header(JsonError),
+    /// The header has a forbidden member.
+    #[error("the header of the JWT has the member {0}, which is not allowed")]
+    Forbidden(&'static str),
+    /// A header member has the wrong type.
+    #[error("the header member {0} is not a string")]
+    Member(&'static str),
+    /// `alg` is missing, or is not the algorithm of the key.
+    #[error("the algorithm of the JWT is not that of its key")]
+    Alg,
+    /// The signature is not by this key.
+    #[error("the signature of the JWT is wrong")]
+    Signature,
+}
+
+/// The longest JWT that is read, bytes.
+pub const JWT_MAX_BYTES: usize = 8192;

@@ -1,0 +1,33 @@
+//! How many revocations the memory may hold, and for how long.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// There is no room for another revocation. The caller must not renew freshness until the memory
+/// has stored the whole list.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("the memory for revocations is full")]
+pub struct Full;
+
+/// The number of stored revocations, and the limit.
+pub(super) struct Room {
+    pub(super) taken: AtomicUsize,
+    pub(super) max: usize,
+}
+
+impl Room {
+    pub(super) fn take(&self) -> Result<(), Full> {
+        let more = |taken| (taken < self.max).then_some(taken + 1);
+        self.taken
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, more)
+            .map(drop)
+            .map_err(|_| Full)
+    }
+
+    pub(super) fn give_back(&self, count: usize) {
+        self.taken.fetch_sub(count, Ordering::Relaxed);
+    }
+}
+
+/// When an entry ends: seconds of the boot clock, rounded up. An entry at the largest value, after
+/// 136 years, never ends.
+pub(super) type Until = u32;
