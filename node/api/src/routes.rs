@@ -195,9 +195,9 @@ routes! {
     GET    "/admin/v1/applications"                  ADMIN Needs(AdminRead),       Read,  ["consistency"] => admin::applications::list,
         gives 200 ApplicationList;
     POST   "/admin/v1/applications"                  ADMIN Needs(AdminWrite),      CertainWrite, [] => write::<admin::applications::ApplicationCreation>,
-        takes ApplicationRequest, gives 201 ApplicationShown<'static>, or [UnknownApplication];
+        takes ApplicationRequest, gives 201 ApplicationShown, or [UnknownApplication];
     GET    "/admin/v1/applications/{application}"    ADMIN Needs(AdminRead),       Read,  ["consistency"] => read::<admin::applications::ShowApplication>,
-        gives 200 ApplicationShown<'static>, or [UnknownApplication];
+        gives 200 ApplicationShown, or [UnknownApplication];
     DELETE "/admin/v1/applications/{application}"    ADMIN Needs(AdminWrite),      CertainWrite, [] => write::<admin::applications::ApplicationRemoval>,
         gives 200 WritePosition, or [UnknownApplication];
     GET    "/admin/v1/api-keys"                      ADMIN Needs(AdminRead),       Read,  ["limit" "cursor" "consistency"] => read::<admin::api_keys::ListApiKeys>,

@@ -8,7 +8,9 @@
 pub use crate::admin::api_keys::{
     ApiKeyShape, ApiKeyShown, KeyPage, NewKeyRequest, RotateKeyRequest,
 };
-pub use crate::admin::applications::{ApplicationList, ApplicationRequest, ApplicationShape};
+pub use crate::admin::applications::{
+    ApplicationList, ApplicationRequest, ApplicationShape, ApplicationShown,
+};
 pub use crate::admin::audit::{AuditLink, AuditPage, AuditShape, ChainEnd};
 pub use crate::admin::backup::{BackupRequest, StoredRequest};
 pub use crate::admin::cluster::{

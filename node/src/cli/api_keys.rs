@@ -40,7 +40,7 @@ pub(super) fn run(console: &mut Console<'_>, args: ApiKeysArgs) -> Result<(), Cl
     }
 }
 
-fn client(target: &TargetArgs) -> Result<NodeClient, CliError> {
+pub(super) fn client(target: &TargetArgs) -> Result<NodeClient, CliError> {
     Ok(NodeClient::new(target.admin()?, target.api_key()?))
 }
 
@@ -160,7 +160,7 @@ fn path_of(client: &NodeClient, which: &str) -> Result<String, CliError> {
 
 /// The destination of a key. It is chosen and opened before the key is created, so that no key gets
 /// lost.
-enum KeyOutput {
+pub(super) enum KeyOutput {
     Terminal,
     /// A program that reads the output, as in `KEY=$(curfew api-keys create ...)`.
     Reader,
@@ -171,7 +171,7 @@ enum KeyOutput {
 impl KeyOutput {
     /// Chooses the destination. `create` refuses an existing file, so that no other key is
     /// overwritten. `rotate` may replace the old key in its file.
-    fn prepare(
+    pub(super) fn prepare(
         console: &mut Console<'_>,
         out: Option<&Path>,
         target: &TargetArgs,
@@ -209,7 +209,7 @@ impl KeyOutput {
 
 /// Sends the key of the response to its destination. `lost` says what to do if the cluster may have
 /// made a key that has not arrived.
-fn hand_over(
+pub(super) fn hand_over(
     console: &mut Console<'_>,
     place: KeyOutput,
     answer: Result<NodeAnswer, CliError>,

@@ -64,6 +64,8 @@ pub(super) enum CurfewCommand {
     /// Create a cluster secret, re-encrypt the signing keys under a new one, or replace a leaked
     /// one
     Secret(SecretArgs),
+    /// Add an application, with an API key that reaches only its own sessions
+    Applications(ApplicationsArgs),
     /// Create, list, rotate and revoke API keys
     ApiKeys(ApiKeysArgs),
     /// Show and change the policy: lifetimes, limits, JWT settings
@@ -740,6 +742,49 @@ pub(super) enum SecretVerb {
     Rewrap,
     /// Answer a theft of the cluster's data and secret: end everything that the thief can use
     Replace(super::replace_secret::ReplaceArgs),
+}
+
+#[derive(Debug, ClapArgs)]
+pub(super) struct ApplicationsArgs {
+    #[command(flatten)]
+    pub(super) target: TargetArgs,
+    #[command(subcommand)]
+    pub(super) verb: ApplicationsVerb,
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum ApplicationsVerb {
+    /// Add an application with its own sessions, user ids and audience; its API key is shown only once
+    Add(AddApplicationArgs),
+    /// List the applications
+    List,
+    /// Show an application, and the API keys that reach it
+    Show {
+        /// Name of the application
+        name: String,
+    },
+    /// Remove an application that has no API keys and no active sessions
+    Remove {
+        /// Name of the application
+        name: String,
+    },
+}
+
+#[derive(Debug, ClapArgs)]
+pub(super) struct AddApplicationArgs {
+    /// Name of the application; its sessions have it as client_id
+    pub(super) name: String,
+    /// The audience of its JWTs [default: the name]
+    #[arg(long)]
+    pub(super) audience: Option<String>,
+    /// An application in which a user id means the same person; a logout everywhere then covers both
+    #[arg(long, value_name = "APPLICATION")]
+    pub(super) share_users_with: Option<String>,
+    /// The application gives each login a new session id; only for the redis listener
+    #[arg(long)]
+    pub(super) new_key_at_login: bool,
+    #[command(flatten)]
+    pub(super) keep: KeepArgs,
 }
 
 #[derive(Debug, ClapArgs)]

@@ -6,6 +6,7 @@
 //! load the settings and pass them to the caller's function.
 
 mod api_keys;
+mod applications;
 mod args;
 mod ask;
 mod audit;
@@ -153,6 +154,7 @@ fn run_on(
         Some(CurfewCommand::Recover(args)) => recover::run(console, args),
         Some(CurfewCommand::Keys(args)) => keys::run(console, args),
         Some(CurfewCommand::Secret(args)) => secret::run(console, args),
+        Some(CurfewCommand::Applications(args)) => applications::run(console, args),
         Some(CurfewCommand::ApiKeys(args)) => api_keys::run(console, args),
         Some(CurfewCommand::Policy(args)) => policy::run(console, args),
         Some(CurfewCommand::Audit(args)) => audit::run(console, args),

@@ -220,7 +220,8 @@ fn show_revoked(
 ) -> Result<(), CliError> {
     let number = sessions(ended);
     if dry_run {
-        return console.print(&format!("{number} would be revoked; nothing was changed"));
+        console.print(&format!("{number} would be revoked; nothing was changed"))?;
+        return show_applications(console, ended);
     }
     let hint = match ended.revoked {
         0 => ": no active session matched",
@@ -235,7 +236,22 @@ fn show_revoked(
     console.print(&format!(
         "{number} revoked at position {position}{took}{hint}"
     ))?;
+    show_applications(console, ended)?;
     confirmed::show(console, ended.confirmed.as_ref())
+}
+
+/// Says in which applications the sessions of a user were.
+fn show_applications(console: &mut Console<'_>, ended: &SessionsEnded) -> Result<(), CliError> {
+    let Some(applications) = &ended.applications else {
+        return Ok(());
+    };
+    for (name, count) in applications {
+        console.print(&format!("  {count} in {}", show::clean(name)))?;
+    }
+    match ended.revoked.saturating_sub(applications.values().sum()) {
+        0 => Ok(()),
+        rest => console.print(&format!("  {rest} not counted by application")),
+    }
 }
 
 fn sessions(ended: &SessionsEnded) -> String {

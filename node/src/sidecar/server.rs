@@ -15,7 +15,6 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-
 /// A running sidecar.
 pub struct Sidecar {
     shared: Arc<SidecarState>,

@@ -112,13 +112,16 @@ pub struct ApplicationList {
 }
 
 /// One application. The response that adds it also has its first API key.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct ApplicationShown<'a> {
-    application: ApplicationShape,
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ApplicationShown {
+    /// The application.
+    pub application: ApplicationShape,
+    /// Its first API key, without the secret.
     #[serde(skip_serializing_if = "Option::is_none")]
-    api_key: Option<ApiKeyShape>,
+    pub api_key: Option<ApiKeyShape>,
+    /// The secret of that key.
     #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<&'a str>,
+    pub key: Option<String>,
 }
 
 /// `GET /admin/v1/applications`
@@ -248,7 +251,7 @@ impl WriteRequest for ApplicationCreation {
         Ok(HttpResponse::Created().json(ApplicationShown {
             application: ApplicationShape::new(&state, application, now),
             api_key: Some(ApiKeyShape::new(api_key, now)),
-            key: Some(&key),
+            key: Some(key),
         }))
     }
 }
