@@ -74,10 +74,16 @@ impl ServeProcess {
         );
     }
 
-    /// Reads the log on another thread, until the process ends.
-    pub(crate) fn collect_log(&mut self) -> std::thread::JoinHandle<String> {
-        let log = self.process.stderr.take().expect("nobody has read it");
-        std::thread::spawn(move || std::io::read_to_string(log).expect("text"))
+    /// Waits until the log holds `text`. Another thread reads on, and returns the whole log when the
+    /// process has ended.
+    pub(crate) fn collect_log(&mut self, text: &str) -> std::thread::JoinHandle<String> {
+        let mut rest = BufReader::new(self.process.stderr.take().expect("nobody has read it"));
+        let mut log = String::new();
+        while !log.contains(text) {
+            let read = rest.read_line(&mut log).expect("text");
+            assert!(read > 0, "the process never logged {text:?}: {log}");
+        }
+        std::thread::spawn(move || log + &std::io::read_to_string(rest).expect("text"))
     }
 
     pub(crate) fn is_running(&mut self) -> bool {

@@ -88,8 +88,7 @@ fn log_of_writes(level: &str) -> Vec<Value> {
         .env("CURFEW__LOG__LEVEL", level)
         .env("CURFEW__REDIS__LISTEN", redis.to_string());
     let mut node = ServeProcess::start_by(command, &data);
-    let log = node.collect_log();
-    node.wait_for("is ready");
+    let log = node.collect_log("the node is ready");
     let root_key = std::fs::read_to_string(data.join("root.key")).expect("the root key");
     let root = ApiClient::new(node.api, &root_key);
 
@@ -121,12 +120,17 @@ fn store_and_delete(redis: SocketAddr, api_key: &str) {
     let stream = TcpStream::connect(redis).expect("the node listens");
     stream.set_read_timeout(Some(PATIENCE)).expect("a time-out");
     let mut answers = BufReader::new(&stream).lines();
-    for (command, answer) in [
-        (format!("AUTH {api_key}"), "+OK"),
-        (format!("SET {SESSION_KEY} {STORED_VALUE} EX 600"), "+OK"),
-        (format!("DEL {SESSION_KEY}"), ":1"),
+    // The end of a session without a user is no revocation.
+    let value = json!({"cookie": {}, "passport": {"user": USER}, "cart": STORED_VALUE}).to_string();
+    for (words, answer) in [
+        (&["AUTH", api_key][..], "+OK"),
+        (&["SET", SESSION_KEY, &value, "EX", "600"], "+OK"),
+        (&["DEL", SESSION_KEY], ":1"),
     ] {
-        write!(&stream, "{command}\r\n").expect("the connection is open");
+        write!(&stream, "*{}\r\n", words.len()).expect("the connection is open");
+        for word in words {
+            write!(&stream, "${}\r\n{word}\r\n", word.len()).expect("the connection is open");
+        }
         assert_eq!(answers.next().expect("an answer").expect("text"), answer);
     }
 }
