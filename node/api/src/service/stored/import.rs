@@ -5,6 +5,7 @@ use super::draft::Present;
 use super::handle::{StoredSessions, token_of};
 use crate::error::{Kind, Problem};
 use crate::service::arrival::Arrival;
+use crate::service::audit::open;
 use crate::service::call::ServiceCall;
 use crate::service::scope::ApiScope;
 use curfew_base::tokens::hash_of_key;
@@ -63,6 +64,8 @@ impl<'a> ServiceCall<'a> {
         sessions: &[ImportedValue],
         removed: &[TokenHash],
     ) -> Result<(Vec<Result<Imported, Problem>>, u64), Problem> {
+        self.audit
+            .selects(Some(format!("application {}", open(application))), None);
         self.caller.need(ApiScope::AdminWrite)?;
         let store = StoredSessions {
             imported_for: Some(application),
@@ -78,6 +81,10 @@ impl<'a> ServiceCall<'a> {
                 let ended = store.remove_imported(hash_of_key(&new.key)).await;
                 *result = ended.map(|_| Imported::Revoked);
             }
+        }
+        if !removed.is_empty() {
+            // Another node may have imported one of these a moment ago (G10).
+            self.catch_up().await?;
         }
         let mut ended = 0;
         for token in removed {
