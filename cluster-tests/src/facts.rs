@@ -131,7 +131,10 @@ fn session_of(operation: Operation) -> Option<String> {
     match operation {
         Operation::Start { session, .. } => session,
         Operation::Read { session, .. } | Operation::RevokeSession { session } => Some(session),
-        Operation::RevokeUser { .. } | Operation::RevokeBefore { .. } => None,
+        Operation::Save { .. }
+        | Operation::Load { .. }
+        | Operation::RevokeUser { .. }
+        | Operation::RevokeBefore { .. } => None,
     }
 }
 

@@ -18,6 +18,8 @@ pub enum OperationOutcome {
         /// The log index of the revocation.
         index: u64,
     },
+    /// A write that was acknowledged without its log index, as `redis` does.
+    Acknowledged,
     /// A read that found the session active.
     Accepted,
     /// A write that was certainly not done, or a read that did not accept the session.
@@ -45,6 +47,20 @@ pub enum Operation {
         session: String,
         /// Whether the read level was `strict`.
         strict: bool,
+    },
+    /// Replace the value of a stored session.
+    Save {
+        /// The id of the session.
+        session: String,
+        /// The number in the value. No other save has it.
+        save: u64,
+    },
+    /// A strict read that got the value of a stored session.
+    Load {
+        /// The id of the session.
+        session: String,
+        /// The number in the value.
+        save: u64,
     },
     /// End one session.
     RevokeSession {
@@ -80,6 +96,19 @@ pub struct HistoryLine {
     pub t1: u64,
     /// How the operation ended.
     pub ending: OperationOutcome,
+}
+
+impl HistoryLine {
+    /// Whether it is a write that was acknowledged.
+    #[must_use]
+    pub fn is_acknowledged(&self) -> bool {
+        matches!(
+            self.ending,
+            OperationOutcome::Done { .. }
+                | OperationOutcome::Everywhere { .. }
+                | OperationOutcome::Acknowledged
+        )
+    }
 }
 
 /// Collects the history of all clients of a cluster.

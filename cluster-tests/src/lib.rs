@@ -10,7 +10,8 @@
 //!   revocation feed. [`tries`] presents credentials repeatedly.
 //! - [`facts`] waits for conditions. [`check`] judges the history. [`secrets`] searches logs and
 //!   data directories for secrets.
-//! - [`redis_client`] reads and writes sessions as a web framework does.
+//! - [`redis_client`] reads and writes sessions as a web framework does. [`stored`] records that in
+//!   the history.
 //! - [`browser`] drives a real browser. [`looks`] checks its pages, and [`pictures`] keeps them for
 //!   the documents. [`demo`] runs `curfew demo`.
 //! - [`machines`] creates network namespaces, for tests that need more than one machine.
@@ -46,5 +47,6 @@ pub mod secrets;
 pub mod service;
 pub mod soak;
 mod sse;
+pub mod stored;
 pub mod tries;
 pub mod verifier;

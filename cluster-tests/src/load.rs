@@ -1,13 +1,15 @@
 //! Clients that keep sending requests while a test injects faults.
 
 use crate::chance::Chance;
-use crate::client::{ReadLevel, ReadOutcome, RecordingClient, StartedSession, WriteOutcome};
+use crate::client::{ReadLevel, ReadOutcome, RecordingClient, StartedSession};
 use crate::cluster::TestCluster;
+use crate::stored::{StoredClient, is_stored};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Runs `story` while `clients` clients use all `nodes`. Returns the result of `story`. Each client
-/// starts, authenticates and revokes its own sessions, and a third of its reads are strict. The
-/// cluster's history has the results.
+/// starts, authenticates and revokes its own sessions, and a third of its reads are strict. If the
+/// cluster has the `redis` listener, the client also stores sessions there, and uses them through both
+/// protocols. The cluster's history has the results.
 pub fn during<T>(
     cluster: &TestCluster,
     seed: &Chance,
@@ -15,15 +17,7 @@ pub fn during<T>(
     nodes: &[u64],
     story: impl FnOnce() -> T,
 ) -> T {
-    let work = |number, over: &AtomicBool| {
-        go_on(
-            &cluster.client(&format!("load-{number}")),
-            &mut seed.branch(number),
-            &format!("user-{number}"),
-            nodes,
-            over,
-        )
-    };
+    let work = |number, over: &AtomicBool| go_on(cluster, number, seed.branch(number), nodes, over);
     beside(clients, work, story)
 }
 
@@ -57,32 +51,26 @@ impl Drop for SetOnDrop<'_> {
     }
 }
 
-fn go_on(
-    client: &RecordingClient,
-    chance: &mut Chance,
-    user: &str,
-    nodes: &[u64],
-    over: &AtomicBool,
-) {
+fn go_on(cluster: &TestCluster, number: u64, mut chance: Chance, nodes: &[u64], over: &AtomicBool) {
+    let (name, user) = (format!("load-{number}"), format!("user-{number}"));
+    let (client, mut redis) = (cluster.client(&name), StoredClient::new(cluster, &name));
     let mut mine: Vec<StartedSession> = Vec::new();
     while !over.load(Ordering::SeqCst) {
         let node = *chance.pick(nodes);
         if mine.is_empty() || chance.percent(20) {
-            if let WriteOutcome::Done(session) = client.start(node, user) {
-                mine.push(session);
-            }
-        } else if chance.percent(20) {
-            drop(client.revoke(node, chance.pick(&mine)));
+            mine.extend(if cluster.has_redis() && chance.percent(60) {
+                redis.start(node, &user)
+            } else {
+                client.start(node, &user).ok()
+            });
         } else {
             let session = chance.pick(&mine);
-            let level = if chance.percent(33) {
-                ReadLevel::Strict
+            let is_answered = if is_stored(session) && chance.percent(70) {
+                use_stored(&mut redis, &mut chance, node, session)
             } else {
-                ReadLevel::Local
+                use_by_http(&client, &mut chance, node, session)
             };
-            if let ReadOutcome::Silence(_) | ReadOutcome::NotNow(_) =
-                client.authenticate(node, session, level)
-            {
+            if !is_answered {
                 crate::clock::park(std::time::Duration::from_millis(20));
             }
         }
@@ -91,4 +79,43 @@ fn go_on(
             mine.remove(0);
         }
     }
+}
+
+/// Returns `false` after a read that the node could not answer.
+fn use_by_http(
+    client: &RecordingClient,
+    chance: &mut Chance,
+    node: u64,
+    session: &StartedSession,
+) -> bool {
+    if chance.percent(20) {
+        drop(client.revoke(node, session));
+        return true;
+    }
+    let level = if chance.percent(33) {
+        ReadLevel::Strict
+    } else {
+        ReadLevel::Local
+    };
+    matches!(
+        client.authenticate(node, session, level),
+        ReadOutcome::Active(_) | ReadOutcome::No(_)
+    )
+}
+
+/// The same for the value of a stored session.
+fn use_stored(
+    client: &mut StoredClient<'_>,
+    chance: &mut Chance,
+    node: u64,
+    session: &StartedSession,
+) -> bool {
+    match chance.below(10) {
+        0 => client.del(node, session),
+        1..=3 => client.set(node, session),
+        4 => client.put_data(node, session),
+        5 => client.get_data(node, session),
+        _ => return client.get(node, session),
+    }
+    true
 }

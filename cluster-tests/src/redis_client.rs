@@ -3,7 +3,7 @@
 
 use crate::facts;
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
 /// How long a command may take. The node answers within two seconds.
@@ -23,6 +23,8 @@ pub enum RedisAnswer {
     Number(i64),
     /// A value; `None` if the key has none.
     Value(Option<Vec<u8>>),
+    /// Several answers; `None` for a transaction that did not run.
+    List(Option<Vec<RedisAnswer>>),
 }
 
 /// One connection.
@@ -50,12 +52,28 @@ impl RedisClient {
     /// # Errors
     /// When the connection fails, or the answer is of another kind.
     pub fn ask(&mut self, words: &[&str]) -> io::Result<RedisAnswer> {
+        self.send(words)?;
+        self.answer()
+    }
+
+    /// Sends a command, and does not wait for its answer.
+    ///
+    /// # Errors
+    /// When the connection fails.
+    pub fn send(&mut self, words: &[&str]) -> io::Result<()> {
         let mut command = format!("*{}\r\n", words.len());
         for word in words {
             command.push_str(&format!("${}\r\n{word}\r\n", word.len()));
         }
-        self.0.get_mut().write_all(command.as_bytes())?;
-        self.answer()
+        self.0.get_mut().write_all(command.as_bytes())
+    }
+
+    /// Closes the sending side of the connection. Answers can still be read.
+    ///
+    /// # Errors
+    /// When the connection has failed.
+    pub fn stop_sending(&self) -> io::Result<()> {
+        self.0.get_ref().shutdown(Shutdown::Write)
     }
 
     /// Like [`Self::ask`], and repeats the command while the node asks for that, as clients of web
@@ -83,7 +101,11 @@ impl RedisClient {
         }
     }
 
-    fn answer(&mut self) -> io::Result<RedisAnswer> {
+    /// Reads the next answer.
+    ///
+    /// # Errors
+    /// As [`Self::ask`].
+    pub fn answer(&mut self) -> io::Result<RedisAnswer> {
         let mut line = String::new();
         if self.0.read_line(&mut line)? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
@@ -102,6 +124,13 @@ impl RedisClient {
                     self.0.read_exact(&mut value)?;
                     value.truncate(length);
                     Ok(RedisAnswer::Value(Some(value)))
+                }
+            },
+            "*" => match usize::try_from(number()?) {
+                Err(_) => Ok(RedisAnswer::List(None)),
+                Ok(length) => {
+                    let answers: io::Result<_> = (0..length).map(|_| self.answer()).collect();
+                    Ok(RedisAnswer::List(Some(answers?)))
                 }
             },
             _ => Err(io::Error::other(format!("unknown answer {line:?}"))),

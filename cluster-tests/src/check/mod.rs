@@ -2,10 +2,12 @@
 
 mod feeds;
 mod sessions;
+mod values;
 
 pub use feeds::feeds;
 pub use sessions::history;
 
+use crate::history::HistoryLine;
 use std::fmt;
 
 /// A broken rule.
@@ -20,6 +22,14 @@ pub struct Violation {
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "rule {}: {}", self.rule, self.what)
+    }
+}
+
+fn broken(rule: u8, what: &str, lines: &[&HistoryLine]) -> Violation {
+    let told: Vec<String> = lines.iter().map(|it| format!("    {it:?}")).collect();
+    Violation {
+        rule,
+        what: format!("{what}:\n{}", told.join("\n")),
     }
 }
 

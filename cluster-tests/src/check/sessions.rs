@@ -2,7 +2,8 @@
 //! response limits the time at which the session was created or ended, and it is enough to compare
 //! these limits.
 
-use super::Violation;
+use super::values::values;
+use super::{Violation, broken};
 use crate::history::{HistoryLine, Operation, OperationOutcome};
 use std::collections::{BTreeMap, HashMap};
 
@@ -19,9 +20,12 @@ use std::collections::{BTreeMap, HashMap};
 /// - Rule 10: an acknowledged session is never `session_not_found`.
 /// - Rule 11: no node and no verifier accepts a session after its ending was confirmed everywhere.
 /// - Rule 12: a session that was shown as ended never becomes active again.
+/// - Rule 13: a read sees only a value that a client has saved, and none whose save was refused.
+/// - Rule 14: no strict read sees a value that a newer save has replaced.
 #[must_use]
 pub fn history(lines: &[HistoryLine], max_staleness_ms: u64) -> Vec<Violation> {
     let mut told = indexes(lines);
+    told.extend(values(lines));
     for life in lives(lines).values() {
         told.extend(life.check(max_staleness_ms * 1_000));
     }
@@ -66,7 +70,8 @@ fn indexes(lines: &[HistoryLine]) -> Vec<Violation> {
 fn index(line: &HistoryLine) -> Option<u64> {
     match line.ending {
         OperationOutcome::Done { index } | OperationOutcome::Everywhere { index } => Some(index),
-        OperationOutcome::Accepted
+        OperationOutcome::Acknowledged
+        | OperationOutcome::Accepted
         | OperationOutcome::Refused { .. }
         | OperationOutcome::Unknown => None,
     }
@@ -98,6 +103,8 @@ fn lives(lines: &[HistoryLine]) -> BTreeMap<&str, Life<'_>> {
                 lives.entry(session).or_default().endings.push(line)
             }
             Operation::Start { .. }
+            | Operation::Save { .. }
+            | Operation::Load { .. }
             | Operation::RevokeSession { .. }
             | Operation::RevokeUser { .. }
             | Operation::RevokeBefore { .. } => {}
@@ -136,20 +143,16 @@ fn lives(lines: &[HistoryLine]) -> BTreeMap<&str, Life<'_>> {
 }
 
 fn may_be_done(line: &HistoryLine) -> bool {
-    matches!(
-        line.ending,
-        OperationOutcome::Done { .. }
-            | OperationOutcome::Everywhere { .. }
-            | OperationOutcome::Unknown
-    )
+    line.is_acknowledged() || line.ending == OperationOutcome::Unknown
 }
 
 /// Whether a revocation of all sessions of a user covers a session with this start. The log indexes
-/// decide. If one of them is unknown, the revocation may cover the session, and so it counts.
+/// decide. If one of them is unknown, the revocation may cover the session, and so it counts, unless it
+/// was acknowledged before the start.
 fn covers(revocation: &HistoryLine, start: &HistoryLine) -> bool {
     match (index(revocation), index(start)) {
         (Some(revocation), Some(start)) => start < revocation,
-        _ => true,
+        _ => !(revocation.is_acknowledged() && revocation.t1 < start.t0),
     }
 }
 
@@ -182,7 +185,7 @@ impl Life<'_> {
         self.endings
             .iter()
             .copied()
-            .filter(|it| index(it).is_some())
+            .filter(|it| it.is_acknowledged())
             .min_by_key(|it| it.t1)
     }
 
@@ -257,7 +260,7 @@ impl Life<'_> {
                 if says(refusal, "session_revoked") && !self.endings.is_empty() =>
             {
                 let reaches = |it: &&HistoryLine| {
-                    it.t0 <= refusal.t1 && (index(it).is_none() || it.t1 >= accept.t0)
+                    it.t0 <= refusal.t1 && (!it.is_acknowledged() || it.t1 >= accept.t0)
                 };
                 if self.endings.iter().any(reaches) {
                     Vec::new()
@@ -332,7 +335,7 @@ impl Life<'_> {
 
     /// Rule 10.
     fn never_lost(&self) -> Vec<Violation> {
-        let Some(start) = self.start.filter(|it| index(it).is_some()) else {
+        let Some(start) = self.start.filter(|it| it.is_acknowledged()) else {
             return Vec::new();
         };
         let lost = self
@@ -350,14 +353,6 @@ fn is_strict(line: &HistoryLine) -> bool {
 
 fn says(line: &HistoryLine, code: &str) -> bool {
     matches!(&line.ending, OperationOutcome::Refused { code: it } if it == code)
-}
-
-fn broken(rule: u8, what: &str, lines: &[&HistoryLine]) -> Violation {
-    let told: Vec<String> = lines.iter().map(|it| format!("    {it:?}")).collect();
-    Violation {
-        rule,
-        what: format!("{what}:\n{}", told.join("\n")),
-    }
 }
 
 #[cfg(test)]

@@ -178,6 +178,10 @@ impl Layout {
         1..=self.plan.members + self.plan.spares
     }
 
+    pub(super) fn has_redis(&self) -> bool {
+        self.plan.redis_user_fields.is_some()
+    }
+
     pub(super) fn members(&self) -> impl Iterator<Item = u64> {
         1..=self.plan.members
     }

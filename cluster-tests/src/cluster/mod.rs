@@ -220,6 +220,12 @@ impl TestCluster {
         self.layout.seat(id).redis
     }
 
+    /// Whether the plan turns the `redis` listener on.
+    #[must_use]
+    pub fn has_redis(&self) -> bool {
+        self.layout.has_redis()
+    }
+
     /// The root API key.
     #[must_use]
     pub fn root_key(&self) -> &str {

@@ -8,6 +8,7 @@
 mod console;
 mod service;
 mod t01_rotation_under_load;
+mod t02_table;
 mod t10_start_anywhere;
 mod t11_racing_starts;
 mod t12_sessions_per_user;
@@ -33,6 +34,7 @@ mod t41_paused_leader;
 mod t42_minority;
 mod t43_paused_streams;
 mod t45_everywhere_under_faults;
+mod t46_two_protocols_under_partitions;
 mod t47_accepting_while_stale;
 mod t50_feed_over_a_snapshot;
 mod t51_feed_under_leader_kills;

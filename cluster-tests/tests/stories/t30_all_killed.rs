@@ -6,7 +6,7 @@
 //!    every acknowledged write, in its order.
 
 use cluster_tests::chance::Chance;
-use cluster_tests::cluster::TestCluster;
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_for};
 use cluster_tests::history::{HistoryLine, OperationOutcome};
 use cluster_tests::load;
@@ -17,7 +17,7 @@ const WRITES: usize = 60;
 #[test]
 fn t30_all_killed_and_restarted() {
     let chance = Chance::of_this_run("t30");
-    let cluster = TestCluster::formed("t30", 3);
+    let cluster = TestCluster::formed_as(ClusterPlan::new("t30", 3).redis(&[]));
     for round in 1..=2 {
         load::during(
             &cluster,

@@ -8,7 +8,7 @@
 
 use cluster_tests::binary;
 use cluster_tests::chance::Chance;
-use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::load;
 use serde_json::Value;
@@ -73,7 +73,7 @@ fn check(cluster: &TestCluster, file: &Path) -> Value {
 #[test]
 fn t35_backup_has_the_state_of_one_moment() {
     let chance = Chance::of_this_run("t35");
-    let cluster = TestCluster::formed("t35", 3);
+    let cluster = TestCluster::formed_as(ClusterPlan::new("t35", 3).redis(&[]));
     let saved: Mutex<Vec<PathBuf>> = Mutex::default();
     let back_up = |number: u64, over: &AtomicBool| {
         for at in 0.. {

@@ -3,22 +3,25 @@
 //! For some seconds the test makes and heals one fault after the other, each at a random target and
 //! for a random time. It kills, pauses or cuts off a node, and holds, cuts, buffers or slows the
 //! connections of a verifier. Meanwhile clients start sessions and revoke them everywhere, through
-//! any node. Every node and every verifier is asked all the time about active and recently ended
-//! sessions. At the end the whole history is checked, by the starts of the requests.
+//! any node. Half of the sessions are stored through `redis`. Every node, by both protocols, and every
+//! verifier is asked all the time about active and recently ended sessions.
+//! At the end the whole history is checked, by the starts of the requests.
 //!
 //! `CURFEW_TEST_FAULT_SECONDS` sets how long the faults go on. `CURFEW_TEST_SEED` repeats the
 //! schedule of the faults, but not the interleaving of the threads.
 
 use super::service::ProxiedVerifier;
 use cluster_tests::chance::Chance;
-use cluster_tests::client::{StartedSession, WriteOutcome};
+use cluster_tests::client::StartedSession;
 use cluster_tests::clock::now_us;
-use cluster_tests::cluster::TestCluster;
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, holds_for};
 use cluster_tests::history::OperationOutcome;
 use cluster_tests::proxy::LinkState;
+use cluster_tests::stored::{StoredClient, is_stored};
 use cluster_tests::tries::{self, CredentialReader, SharedSessions, answered_since};
 use std::collections::VecDeque;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -41,11 +44,12 @@ fn t45_confirmed_revocations_hold_under_random_faults() {
         .and_then(|it| it.parse().ok())
         .unwrap_or(SECONDS);
     let chance = Chance::of_this_run("t45");
-    let cluster = TestCluster::formed("t45", 3);
+    let cluster = TestCluster::formed_as(ClusterPlan::new("t45", 3).redis(&[]));
     let verifiers = [1, 2, 3].map(|number| ProxiedVerifier::ready(&cluster, number));
     let wanted = SharedSessions::default();
     let readers: Vec<_> = CredentialReader::of_nodes(&cluster, &[1, 2, 3], NODE_PACE)
         .into_iter()
+        .chain([1, 2, 3].map(|node| redis_reader(&cluster, node)))
         .chain(verifiers.iter().map(ProxiedVerifier::reader))
         .collect();
     let names: Vec<String> = readers.iter().map(|it| it.name().to_owned()).collect();
@@ -102,6 +106,17 @@ fn t45_confirmed_revocations_hold_under_random_faults() {
     facts::happy_end(&cluster);
 }
 
+/// Reads the stored sessions with `GET`.
+fn redis_reader(cluster: &TestCluster, node: u64) -> CredentialReader<'_> {
+    let name = format!("node {node} by redis");
+    let client = Mutex::new(StoredClient::new(cluster, &name));
+    CredentialReader::new(&name, NODE_PACE, move |session| {
+        if is_stored(session) {
+            client.lock().expect("one thread reads").get(node, session);
+        }
+    })
+}
+
 /// Starts a session, lets the readers use it for a moment, and ends it everywhere; again and again.
 /// Returns all sessions that were ended, also those whose outcome is unknown.
 fn revoke_on(
@@ -112,12 +127,19 @@ fn revoke_on(
     over: &AtomicBool,
 ) -> Vec<StartedSession> {
     let client = cluster.client(&format!("revoker-{number}")).everywhere();
+    let mut redis = StoredClient::new(cluster, &format!("revoker-{number}"));
     let (mut ended, mut asked) = (Vec::new(), VecDeque::new());
     while !over.load(Ordering::SeqCst) {
-        let WriteOutcome::Done(session) = client.start(
+        let (node, user) = (
             1 + chance.below(3),
-            &format!("user-{number}-{}", ended.len()),
-        ) else {
+            format!("user-{number}-{}", ended.len()),
+        );
+        let started = if ended.len() % 2 == 0 {
+            redis.start(node, &user)
+        } else {
+            client.start(node, &user).ok()
+        };
+        let Some(session) = started else {
             holds_for("a moment passes", Duration::from_millis(20), || true);
             continue;
         };

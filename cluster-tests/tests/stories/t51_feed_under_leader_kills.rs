@@ -8,7 +8,7 @@
 
 use cluster_tests::chance::Chance;
 use cluster_tests::check;
-use cluster_tests::cluster::TestCluster;
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_for};
 use cluster_tests::history::{Operation, OperationOutcome};
 use cluster_tests::load;
@@ -20,7 +20,7 @@ const REVOCATIONS_A_ROUND: usize = 12;
 #[test]
 fn t51_feed_resumes_elsewhere_under_leader_kills() {
     let chance = Chance::of_this_run("t51");
-    let cluster = TestCluster::formed("t51", 3);
+    let cluster = TestCluster::formed_as(ClusterPlan::new("t51", 3).redis(&[]));
     let first = cluster.client("t51").start_surely(1, "ada");
     let subscribers = [1, 2, 3].map(|node| cluster.follow(node, Some(&first.position), ""));
     load::during(&cluster, &chance, 3, &[1, 2, 3], || {
@@ -59,7 +59,7 @@ fn t51_feed_resumes_elsewhere_under_leader_kills() {
 
 /// The indexes of the acknowledged revocations that must be in the feed. A revocation that ended
 /// nothing makes no event. So of several revocations of a session, only the first counts. If one of
-/// them has an unknown outcome, none counts.
+/// them has an unknown outcome or an unknown index, none counts.
 fn acknowledged(cluster: &TestCluster) -> BTreeSet<u64> {
     let mut ended: BTreeSet<String> = BTreeSet::new();
     let mut lines = cluster.recorder().lines();
@@ -69,8 +69,10 @@ fn acknowledged(cluster: &TestCluster) -> BTreeSet<u64> {
     });
     let mut perhaps: BTreeSet<String> = BTreeSet::new();
     for line in &lines {
-        if let (Operation::RevokeSession { session }, OperationOutcome::Unknown) =
-            (&line.operation, &line.ending)
+        if let (
+            Operation::RevokeSession { session },
+            OperationOutcome::Unknown | OperationOutcome::Acknowledged,
+        ) = (&line.operation, &line.ending)
         {
             perhaps.insert(session.clone());
         }

@@ -9,7 +9,7 @@
 
 use cluster_tests::chance::Chance;
 use cluster_tests::clock::now_us;
-use cluster_tests::cluster::TestCluster;
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts;
 use cluster_tests::history::{HistoryLine, OperationOutcome};
 use cluster_tests::load;
@@ -18,7 +18,7 @@ use std::time::Duration;
 #[test]
 fn t61_drain_ends_with_zero_in_time() {
     let chance = Chance::of_this_run("t61");
-    let cluster = TestCluster::formed("t61", 3);
+    let cluster = TestCluster::formed_as(ClusterPlan::new("t61", 3).redis(&[]));
     let mut ends = Vec::new();
     load::during(&cluster, &chance, 3, &[1, 2, 3], || {
         for _ in 0..2 {

@@ -15,7 +15,7 @@
 
 use cluster_tests::chance::Chance;
 use cluster_tests::client::{ReadLevel, ReadOutcome, RecordingClient, StartedSession};
-use cluster_tests::cluster::{FIRST_SECRET, PATIENCE, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, FIRST_SECRET, PATIENCE, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::load;
 use serde_json::{Value, json};
@@ -31,7 +31,7 @@ const REWRAP: &str = "/admin/v1/secrets/rewrap";
 #[test]
 fn t62_secret_changes_without_a_refused_request() {
     let chance = Chance::of_this_run("t62");
-    let cluster = TestCluster::formed("t62", 3);
+    let cluster = TestCluster::formed_as(ClusterPlan::new("t62", 3).redis(&[]));
     let client = cluster.client("t62");
     let session = client.start_surely(1, "held-throughout");
     load::during(&cluster, &chance, 2, &[1, 2, 3], || {

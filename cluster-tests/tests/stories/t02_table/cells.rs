@@ -1,0 +1,124 @@
+//! Runs the cells of a row side by side, so that they share one cluster and each of its faults.
+
+use super::ways::Way;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::thread;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cell {
+    Runs,
+    /// With the reason.
+    NotApplicable(&'static str),
+}
+
+/// What the cells work on. A way can have several cases.
+pub(super) type Cases<T> = Vec<(Way, T)>;
+
+/// The cells of one row that run.
+pub(super) struct Cells {
+    row: &'static str,
+    ways: BTreeSet<Way>,
+    checked: RefCell<BTreeSet<Way>>,
+}
+
+impl Cells {
+    pub(super) fn run(row: &'static str, cell: fn(Way) -> Cell, test: fn(&Self)) {
+        let cells = Self {
+            row,
+            ways: Way::ALL
+                .into_iter()
+                .filter(|way| cell(*way) == Cell::Runs)
+                .collect(),
+            checked: RefCell::default(),
+        };
+        test(&cells);
+        assert_eq!(
+            cells.checked.take(),
+            cells.ways,
+            "row {row} must check each cell that runs"
+        );
+        println!("{row} holds for {:?}", cells.ways);
+    }
+
+    /// Makes a case for each way, and for each origin of the sessions that the way reaches.
+    #[track_caller]
+    pub(super) fn prepare<T: Send>(&self, make: impl Fn(Way, Way) -> T + Sync) -> Cases<T> {
+        let ways = self.ways.iter();
+        let origins = ways.flat_map(|way| way.origins().iter().map(|origin| (*way, *origin)));
+        self.step(&origins.collect(), |way, origin| make(way, *origin))
+    }
+
+    /// Takes all cases one step further, each in a thread. Fails if any of them does.
+    #[track_caller]
+    pub(super) fn step<T: Sync, U: Send>(
+        &self,
+        cases: &Cases<T>,
+        step: impl Fn(Way, &T) -> U + Sync,
+    ) -> Cases<U> {
+        let results: Vec<_> = thread::scope(|scope| {
+            let threads = cases.iter().map(|(way, case)| {
+                let thread = thread::Builder::new().name(format!("{} by {}", self.row, way.name()));
+                (
+                    *way,
+                    thread
+                        .spawn_scoped(scope, || step(*way, case))
+                        .expect("a thread"),
+                )
+            });
+            let threads: Vec<_> = threads.collect();
+            threads
+                .into_iter()
+                .map(|(way, thread)| (way, thread.join().ok()))
+                .collect()
+        });
+        let failed = results.iter().filter(|(_, result)| result.is_none());
+        let failed: BTreeSet<_> = failed.map(|(way, _)| way.name()).collect();
+        assert!(
+            failed.is_empty(),
+            "row {} fails in the cells {failed:?}",
+            self.row
+        );
+        results
+            .into_iter()
+            .filter_map(|(way, result)| Some((way, result?)))
+            .collect()
+    }
+
+    /// A step that asserts the claim of the row.
+    #[track_caller]
+    pub(super) fn check<T: Sync>(&self, cases: &Cases<T>, check: impl Fn(Way, &T) + Sync) {
+        let checked = self.step(cases, check);
+        self.checked
+            .borrow_mut()
+            .extend(checked.into_iter().map(|(way, ())| way));
+    }
+}
+
+#[test]
+#[should_panic(expected = "must check each cell that runs")]
+fn row_that_leaves_out_a_cell_fails() {
+    Cells::run(
+        "planted",
+        |_| Cell::Runs,
+        |cells| {
+            let mut cases = cells.prepare(|_, _| ());
+            cases.retain(|(way, ())| *way != Way::Import);
+            cells.check(&cases, |_, ()| {});
+        },
+    );
+}
+
+#[test]
+#[should_panic(expected = "fails in the cells {\"redis\"}")]
+fn failed_cell_is_named() {
+    Cells::run(
+        "planted",
+        |_| Cell::Runs,
+        |cells| {
+            cells.check(&cells.prepare(|_, _| ()), |way, ()| {
+                assert_ne!(way, Way::Redis)
+            });
+        },
+    );
+}

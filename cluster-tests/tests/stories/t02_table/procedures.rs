@@ -1,0 +1,301 @@
+//! The rows of what operators do to a whole cluster: change of the secret, theft, backup and restore,
+//! upgrade.
+
+use super::cells::{Cases, Cells};
+use super::stage::{
+    MAX_STALENESS_MS, Stage, add_application, admin, sign_in, verifier_says, with_key,
+};
+use super::ways::{Answer, Login, Way};
+use cluster_tests::binary;
+use cluster_tests::cluster::{FIRST_SECRET, PATIENCE, TestCluster};
+use cluster_tests::facts::{self, wait_until};
+use cluster_tests::redis_client::RedisAnswer;
+use cluster_tests::stored::login_value;
+use serde_json::json;
+use std::process::{Command, Stdio};
+
+const SECOND_SECRET: &str = "second-cluster-secret-0123456789abcdef0123456789abcdef";
+const THIRD_SECRET: &str = "third-cluster-secret-0123456789abcdef0123456789abcdef";
+/// The format level of the last release.
+const EARLIER: u64 = 20;
+
+/// An active session, and one that the way has ended.
+struct Pair {
+    active: Login,
+    ended: Login,
+}
+
+fn pairs(cells: &Cells, stage: &Stage, node: u64) -> Cases<Pair> {
+    cells.prepare(|way, origin| {
+        let [active, ended] = [(); 2].map(|()| stage.login(origin, node));
+        stage.via(way, node).end(&ended);
+        Pair { active, ended }
+    })
+}
+
+/// Nothing has changed for the sessions: they work, and the way back to Redis finds them.
+#[track_caller]
+fn assert_unchanged(stage: &Stage, way: Way, node: u64, Pair { active, ended }: &Pair) {
+    let via = stage.via(way, node);
+    via.accepts(active);
+    via.refuses(ended);
+    if active.is_stored() {
+        let key = RedisAnswer::Value(Some(active.token.clone().into()));
+        assert_eq!(
+            via.redis().ask_surely(&["KEYS", &active.token]),
+            RedisAnswer::List(Some(vec![key]))
+        );
+    }
+}
+
+#[track_caller]
+fn assert_writable(stage: &Stage, way: Way, node: u64, login: &Login) {
+    let via = stage.via(way, node);
+    if let Some(answer) = via.save(login, &login_value(&login.user, 1)) {
+        assert_eq!((answer, via.saved(login)), (Answer::Yes, 1));
+    }
+    via.end(login);
+    via.refuses(login);
+}
+
+fn restart(cluster: &TestCluster, node: u64, change: impl FnOnce()) {
+    cluster.terminate(node, PATIENCE);
+    change();
+    cluster.start(node);
+    cluster.all_fresh();
+}
+
+fn restart_with(cluster: &TestCluster, secrets: &[&str]) {
+    restart(cluster, 1, || cluster.give_secrets(1, secrets));
+}
+
+/// A command of the program, with the root key, for node 1.
+fn curfew(cluster: &TestCluster, arguments: &[&str]) -> Command {
+    let mut command = Command::new(binary::with_faults());
+    binary::without_settings(&mut command)
+        .args(arguments)
+        .env("CURFEW_API_KEY", cluster.root_key())
+        .env("CURFEW_URL", format!("http://{}", cluster.api(1)))
+        .env("CURFEW_ADMIN_URL", format!("http://{}", cluster.admin(1)))
+        .env("CURFEW_CONFIG", cluster.config_file(1))
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    command
+}
+
+#[track_caller]
+fn run(cluster: &TestCluster, arguments: &[&str]) {
+    let started = binary::start(&mut curfew(cluster, arguments));
+    let output = started
+        .and_then(|it| it.wait_with_output())
+        .expect("the command can be run");
+    assert!(
+        output.status.success(),
+        "{arguments:?}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+}
+
+/// A file beside the data directory of node 1.
+fn file(cluster: &TestCluster, extension: &str) -> String {
+    cluster
+        .data_dir(1)
+        .with_extension(extension)
+        .display()
+        .to_string()
+}
+
+pub(super) fn change_of_secret(cells: &Cells) {
+    let stage = Stage::new("secret", 1);
+    let mut cases = pairs(cells, &stage, 1);
+    restart_with(&stage.cluster, &[SECOND_SECRET, FIRST_SECRET]);
+    cases.extend(pairs(cells, &stage, 1));
+    run(&stage.cluster, &["secret", "rewrap"]);
+    restart_with(&stage.cluster, &[SECOND_SECRET]);
+    cells.check(&cases, |way, pair| {
+        assert_unchanged(&stage, way, 1, pair);
+        assert_eq!(stage.via(Way::Http, 1).check_jwt(&pair.active), Answer::Yes);
+        assert_writable(&stage, way, 1, &pair.active);
+    });
+}
+
+pub(super) fn theft(cells: &Cells) {
+    let mut stage = Stage::new("theft", 1);
+    let cases = cells.prepare(|_, origin| stage.login(origin, 1));
+    replace_secret(
+        &mut stage,
+        [SECOND_SECRET, FIRST_SECRET],
+        &["--keep-sessions"],
+    );
+    let verifier = stage.verifier(1);
+    cells.check(&cases, |way, login| {
+        let via = stage.via(way, 1);
+        assert!(
+            verifier.verify(&login.jwt).is_err(),
+            "the thief can sign such a JWT"
+        );
+        if !login.is_stored() {
+            // The data has only the hash of this token.
+            return via.accepts(login);
+        }
+        via.refuses(login);
+        for late in [Way::Redis, Way::Import] {
+            via.by(late).save(login, &login_value(&login.user, 1));
+            via.refuses(login);
+        }
+    });
+
+    let cases = cells.prepare(|_, origin| stage.login(origin, 1));
+    cells.step(&cases, |way, login| {
+        stage.via(way, 1).accepts(login);
+        verifier_says(&verifier, login, Ok(()));
+    });
+    replace_secret(&mut stage, [THIRD_SECRET, SECOND_SECRET], &[]);
+    cells.check(&cases, |way, login| stage.via(way, 1).refuses(login));
+}
+
+/// Answers a theft. The old root key and its console end; the operator goes on with new ones.
+fn replace_secret(stage: &mut Stage, secrets: [&str; 2], flags: &[&str]) {
+    restart_with(&stage.cluster, &secrets);
+    let new_root_key = file(&stage.cluster, &format!("{}.key", flags.len()));
+    let command = [
+        "secret",
+        "replace",
+        "--leaked",
+        "--yes",
+        "--keep-api-keys",
+        "--out",
+        &new_root_key,
+    ];
+    run(&stage.cluster, &[&command, flags].concat());
+    stage
+        .via(Way::Console, 1)
+        .console("GET", "/console/session")
+        .expect(401);
+    stage.via(Way::Import, 1).import(json!({})).expect(401);
+    let key = std::fs::read_to_string(&new_root_key).expect("the new root key");
+    stage.cluster.use_root_key(key.trim());
+    key.trim().clone_into(&mut stage.shop.operator);
+    stage.shop.cookie = sign_in(&stage.cluster, key.trim()).expect("a console");
+}
+
+pub(super) fn backup_and_restore(cells: &Cells) {
+    let mut stage = Stage::new("backup", 1);
+    let forum = add_application(&stage.cluster, "forum");
+    let cases = pairs(cells, &stage, 1);
+    let ended_later = cells.prepare(|_, origin| stage.login(origin, 1));
+    let (backup, export) = (
+        file(&stage.cluster, "backup"),
+        file(&stage.cluster, "jsonl"),
+    );
+    run(&stage.cluster, &["backup", "--out", &backup]);
+    cells.step(&ended_later, |way, login| stage.via(way, 1).end(login));
+    export_revocations(&stage.cluster, &backup, &export, &ended_later);
+
+    restore(&mut stage, &[&backup, "--revocations", &export, "--yes"]);
+    cells.check(&ended_later, |way, login| stage.via(way, 1).refuses(login));
+    cells.check(&cases, |way, pair| {
+        let via = stage.via(way, 1);
+        assert_unchanged(&stage, way, 1, pair);
+        let jwt = via.by(Way::Http).check_jwt(&pair.active);
+        assert!(
+            jwt.is_no("token_invalid"),
+            "a restore makes new signing keys: {jwt:?}"
+        );
+        via.by(Way::Http).with(&forum).refuses(&pair.active);
+        assert_writable(&stage, way, 1, &pair.active);
+    });
+
+    restore(&mut stage, &[&backup]);
+    cells.check(&cases, |way, Pair { active, .. }| {
+        let via = stage.via(way, 1);
+        if active.is_stored() {
+            via.by(Way::Redis)
+                .save(active, &login_value(&active.user, 1));
+        }
+        via.refuses(active);
+        via.accepts(&via.by(active.origin).start(&active.user));
+    });
+}
+
+/// Runs the export until it has all of these endings.
+fn export_revocations(cluster: &TestCluster, backup: &str, export: &str, ended: &Cases<Login>) {
+    let mut command = curfew(
+        cluster,
+        &["revocations", "export", "--out", export, "--backup", backup],
+    );
+    let exporting = binary::start(&mut command).expect("the command can be run");
+    let _ends_with_the_test = KillOnDrop(exporting);
+    wait_until("the export has all endings", PATIENCE, || {
+        let written = std::fs::read_to_string(export).unwrap_or_default();
+        match ended.iter().find(|(_, login)| !written.contains(&login.id)) {
+            None if written.ends_with('\n') => Ok(()),
+            missing => Err(format!("{missing:?} is not in {written}")),
+        }
+    });
+}
+
+struct KillOnDrop(std::process::Child);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        // It may have ended by itself.
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+/// Replaces the data of node 1 by a backup.
+fn restore(stage: &mut Stage, arguments: &[&str]) {
+    let cluster = &stage.cluster;
+    let data_dir = cluster.data_dir(1).display().to_string();
+    restart(cluster, 1, || {
+        cluster.wipe(1);
+        run(
+            cluster,
+            &[&["restore", "--data-dir", &data_dir], arguments].concat(),
+        );
+    });
+    stage.shop.cookie = sign_in(cluster, cluster.root_key()).expect("a console");
+}
+
+pub(super) fn upgrade(cells: &Cells) {
+    let cluster = TestCluster::planned(Stage::plan("upgrade", 3, MAX_STALENESS_MS));
+    (1..=3).for_each(|node| cluster.speaks(node, EARLIER));
+    cluster.start_all();
+    cluster.all_fresh();
+    let key =
+        json!({"name": "shop", "scopes": ["sessions:read", "sessions:write", "sessions:revoke"]});
+    let key = admin(&cluster, "POST", "/admin/v1/api-keys")
+        .json(&key)
+        .expect(201);
+    let stage = Stage {
+        shop: with_key(&cluster, "shop", &key),
+        cluster,
+    };
+    let add_forum =
+        admin(&stage.cluster, "POST", "/admin/v1/applications").json(&json!({"name": "forum"}));
+
+    let mut cases = Cases::new();
+    for node in 1..=3 {
+        add_forum.expect(409);
+        cases.extend(pairs(cells, &stage, node));
+        cases.extend(pairs(cells, &stage, 1));
+        restart(&stage.cluster, node, || stage.cluster.speaks_newest(node));
+    }
+    let forum = wait_until(
+        "the cluster has the new level",
+        PATIENCE,
+        || match add_forum.ask() {
+            answer if answer.status == 201 => Ok(with_key(&stage.cluster, "forum", &answer.body)),
+            answer => Err(answer.text),
+        },
+    );
+    cells.check(&cases, |way, pair| {
+        assert_unchanged(&stage, way, 2, pair);
+        assert_eq!(stage.via(Way::Http, 2).check_jwt(&pair.active), Answer::Yes);
+        stage.via(Way::Http, 2).with(&forum).refuses(&pair.active);
+        assert_writable(&stage, way, 3, &pair.active);
+    });
+    facts::equal_digests(&stage.cluster);
+}

@@ -1,0 +1,117 @@
+//! HTTP requests with any credential. A request can wait in the socket of a paused node.
+
+use cluster_tests::cluster::PATIENCE;
+use cluster_tests::http::HttpAnswer;
+use serde_json::Value;
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpStream;
+
+#[derive(Clone)]
+pub(super) struct Request {
+    to: String,
+    head: String,
+    body: String,
+}
+
+impl Request {
+    pub(super) fn new(to: String, method: &str, path: &str) -> Self {
+        let head = format!("{method} {path} HTTP/1.1\r\nHost: {to}\r\n");
+        Self {
+            to,
+            head,
+            body: String::new(),
+        }
+    }
+
+    pub(super) fn header(mut self, name: &str, value: &str) -> Self {
+        self.head += &format!("{name}: {value}\r\n");
+        self
+    }
+
+    pub(super) fn bearer(self, credential: &str) -> Self {
+        self.header("Authorization", &format!("Bearer {credential}"))
+    }
+
+    pub(super) fn json(mut self, body: &Value) -> Self {
+        self.body = body.to_string();
+        self.header("Content-Type", "application/json")
+    }
+
+    /// The token must need no percent-encoding.
+    pub(super) fn token_form(mut self, token: &str) -> Self {
+        self.body = format!("token={token}");
+        self.header("Content-Type", "application/x-www-form-urlencoded")
+    }
+
+    pub(super) fn connect(&self) -> io::Result<Connection> {
+        let stream = TcpStream::connect(&self.to)?;
+        stream.set_read_timeout(Some(PATIENCE))?;
+        Ok(Connection(BufReader::new(stream)))
+    }
+
+    /// Sends the request on a new connection. A running node answers each request.
+    #[track_caller]
+    pub(super) fn ask(&self) -> HttpAnswer {
+        let mut connection = self.connect().expect("a connection");
+        connection.send(self).expect("the request is sent");
+        connection.answer().expect("an answer")
+    }
+
+    /// Repeats the request while the node asks for that.
+    #[track_caller]
+    pub(super) fn ask_surely(&self) -> HttpAnswer {
+        cluster_tests::facts::wait_until("a final answer", PATIENCE, || match self.ask() {
+            answer if matches!(answer.status, 503 | 504) => Err(format!("{answer:?}")),
+            answer => Ok(answer),
+        })
+    }
+
+    /// The body of the final answer, which must have this status.
+    #[track_caller]
+    pub(super) fn expect(&self, status: u16) -> Value {
+        let answer = self.ask_surely();
+        assert_eq!(answer.status, status, "{answer:?}");
+        answer.body
+    }
+}
+
+pub(super) struct Connection(BufReader<TcpStream>);
+
+impl Connection {
+    pub(super) fn send(&mut self, Request { head, body, .. }: &Request) -> io::Result<()> {
+        let text = format!("{head}Content-Length: {}\r\n\r\n{body}", body.len());
+        self.0.get_mut().write_all(text.as_bytes())
+    }
+
+    pub(super) fn answer(&mut self) -> io::Result<HttpAnswer> {
+        let lines = self
+            .0
+            .by_ref()
+            .lines()
+            .take_while(|line| !line.as_ref().is_ok_and(String::is_empty));
+        let lines: Vec<String> = lines.collect::<io::Result<_>>()?;
+        let status = lines
+            .first()
+            .and_then(|line| line.split(' ').nth(1)?.parse().ok());
+        let headers = lines.iter().filter_map(|line| line.split_once(": "));
+        let mut answer = HttpAnswer {
+            status: status.ok_or(io::ErrorKind::UnexpectedEof)?,
+            text: String::new(),
+            body: Value::Null,
+            position: None,
+            headers: headers
+                .map(|(name, value)| (name.to_lowercase(), value.to_owned()))
+                .collect(),
+        };
+        let length = answer
+            .header("content-length")
+            .and_then(|it| it.parse().ok());
+        self.0
+            .by_ref()
+            .take(length.unwrap_or(0))
+            .read_to_string(&mut answer.text)?;
+        answer.body = serde_json::from_str(&answer.text).unwrap_or(Value::Null);
+        answer.position = answer.header("curfew-position").map(str::to_owned);
+        Ok(answer)
+    }
+}

@@ -1,0 +1,141 @@
+//! The cluster of a row, with an application and an operator.
+
+use super::request::Request;
+use super::ways::{Caller, Login, Via, Way, text};
+use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::facts::wait_until;
+use curfew_verifier::Verifier;
+use serde_json::{Value, json};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Settings under which a leader outlasts a busy machine and a slow link.
+const STEADY: &str = "[raft]\nheartbeat_ms = 250\nelection_min_ms = 1200\nelection_max_ms = 1700\npurge_keep_entries = 0";
+/// The shortest bound that these time-outs allow, rounded up.
+pub(super) const MAX_STALENESS_MS: u64 = 4_000;
+/// The issuer of a cluster whose settings name none.
+const ISSUER: &str = "http://127.0.0.1:7400";
+
+pub(super) struct Stage {
+    pub(super) cluster: TestCluster,
+    /// The application `shop`, and the root key as its operator.
+    pub(super) shop: Caller,
+}
+
+impl Stage {
+    pub(super) fn plan(row: &str, nodes: u64, max_staleness_ms: u64) -> ClusterPlan {
+        ClusterPlan::new(&format!("t02-{row}"), nodes)
+            .redis(&[])
+            .settings(STEADY)
+            .settings(&format!("[policy]\nmax_staleness_ms = {max_staleness_ms}"))
+    }
+
+    pub(super) fn new(row: &str, nodes: u64) -> Self {
+        Self::formed(Self::plan(row, nodes, MAX_STALENESS_MS))
+    }
+
+    pub(super) fn formed(plan: ClusterPlan) -> Self {
+        let cluster = TestCluster::formed_as(plan);
+        let shop = add_application(&cluster, "shop");
+        Self { cluster, shop }
+    }
+
+    pub(super) fn via(&self, way: Way, node: u64) -> Via<'_> {
+        Via {
+            cluster: &self.cluster,
+            caller: &self.shop,
+            way,
+            node,
+        }
+    }
+
+    /// Starts a session of a new user.
+    #[track_caller]
+    pub(super) fn login(&self, origin: Way, node: u64) -> Login {
+        self.via(origin, node).start(&new_user())
+    }
+
+    /// The leader, and a follower.
+    #[track_caller]
+    pub(super) fn roles(&self) -> (u64, u64) {
+        let leader = self.cluster.all_fresh();
+        (leader, 1 + leader % 3)
+    }
+
+    /// A fresh verifier with the shop's API key that knows only this node. It takes any audience, so
+    /// that only a revocation makes it refuse the JWT of another application.
+    #[track_caller]
+    pub(super) fn verifier(&self, node: u64) -> Verifier {
+        let verifier = Verifier::builder()
+            .nodes([format!("http://{}", self.cluster.api(node))])
+            .api_key(self.shop.key.clone())
+            .issuer(ISSUER)
+            .any_audience()
+            .start()
+            .expect("a verifier starts");
+        wait_until("the verifier is fresh", PATIENCE, || {
+            match verifier.status() {
+                status if status.fresh && status.keys > 0 => Ok(()),
+                status => Err(format!("{status:?}")),
+            }
+        });
+        verifier
+    }
+}
+
+/// A user id that is no part of another one.
+pub(super) fn new_user() -> String {
+    static LAST: AtomicU64 = AtomicU64::new(0);
+    format!("user-{:05}", LAST.fetch_add(1, Ordering::Relaxed))
+}
+
+/// A request of the root key at node 1.
+pub(super) fn admin(cluster: &TestCluster, method: &str, path: &str) -> Request {
+    Request::new(cluster.admin(1), method, path).bearer(cluster.root_key())
+}
+
+#[track_caller]
+pub(super) fn add_application(cluster: &TestCluster, name: &str) -> Caller {
+    let added = admin(cluster, "POST", "/admin/v1/applications").json(&json!({"name": name}));
+    with_key(cluster, name, &added.expect(201))
+}
+
+/// The caller that has a new API key, from the response that shows it.
+#[track_caller]
+pub(super) fn with_key(cluster: &TestCluster, application: &str, shown: &Value) -> Caller {
+    cluster.recorder().secrets.learn_from(shown);
+    Caller {
+        application: application.to_owned(),
+        key: text(&shown["key"]),
+        operator: cluster.root_key().to_owned(),
+        cookie: sign_in(cluster, cluster.root_key()).expect("the root key opens the console"),
+        device: None,
+    }
+}
+
+/// The cookie of a console; or the status and code of the refusal.
+#[track_caller]
+pub(super) fn sign_in(cluster: &TestCluster, key: &str) -> Result<String, String> {
+    let request = Request::new(cluster.admin(1), "POST", "/console/session").bearer(key);
+    let answer = request.header("Sec-Fetch-Site", "same-origin").ask_surely();
+    let cookie = answer
+        .header("set-cookie")
+        .and_then(|it| it.split(';').next());
+    cookie.map(str::to_owned).ok_or_else(|| answer.verdict())
+}
+
+/// Waits until a verifier has this verdict on the first JWT of a session.
+#[track_caller]
+pub(super) fn verifier_says(verifier: &Verifier, login: &Login, wanted: Result<(), &str>) {
+    wait_until(
+        &format!("{wanted:?} for {login:?}"),
+        PATIENCE,
+        || match verifier
+            .verify(&login.jwt)
+            .map(drop)
+            .map_err(|refused| refused.code().to_owned())
+        {
+            said if said == wanted.map_err(str::to_owned) => Ok(()),
+            said => Err(format!("{said:?}")),
+        },
+    );
+}

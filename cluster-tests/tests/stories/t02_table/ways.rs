@@ -1,0 +1,471 @@
+//! The columns: how each way in starts, checks, saves and ends a session.
+
+use super::request::Request;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use cluster_tests::client::ReadLevel;
+use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::facts::wait_until;
+use cluster_tests::http::HttpAnswer;
+use cluster_tests::redis_client::{RedisAnswer, RedisClient};
+use cluster_tests::stored::{login_value, new_key};
+use serde_json::{Value, json};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Way {
+    Http,
+    Redis,
+    ForwardAuth,
+    OAuth,
+    Devices,
+    Console,
+    Import,
+}
+
+impl Way {
+    pub(super) const ALL: [Self; 7] = [
+        Self::Http,
+        Self::Redis,
+        Self::ForwardAuth,
+        Self::OAuth,
+        Self::Devices,
+        Self::Console,
+        Self::Import,
+    ];
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Http => "HTTP",
+            Self::Redis => "redis",
+            Self::ForwardAuth => "forward-auth",
+            Self::OAuth => "OAuth",
+            Self::Devices => "devices",
+            Self::Console => "console",
+            Self::Import => "import",
+        }
+    }
+
+    /// The ways that start the sessions on which this way is tested.
+    pub(super) fn origins(self) -> &'static [Self] {
+        match self {
+            Self::Http => &[Self::Http, Self::Redis, Self::Import],
+            Self::Redis => &[Self::Redis, Self::Import],
+            Self::ForwardAuth | Self::OAuth | Self::Devices | Self::Console => {
+                &[Self::Http, Self::Redis]
+            }
+            Self::Import => &[Self::Import],
+        }
+    }
+}
+
+/// What a caller presents, for each of the ways.
+#[derive(Debug, Clone)]
+pub(super) struct Caller {
+    pub(super) application: String,
+    /// The API key for HTTP, `redis`, forward-auth and OAuth.
+    pub(super) key: String,
+    /// The API key for the import.
+    pub(super) operator: String,
+    /// The cookie of the console.
+    pub(super) cookie: String,
+    /// The session token for devices. `None`: that of the session which the call is about.
+    pub(super) device: Option<String>,
+}
+
+/// The session of a user.
+#[derive(Debug, Clone)]
+pub(super) struct Login {
+    pub(super) origin: Way,
+    pub(super) user: String,
+    pub(super) id: String,
+    /// The session token, which is the key of a stored session.
+    pub(super) token: String,
+    pub(super) jwt: String,
+}
+
+impl Login {
+    pub(super) fn is_stored(&self) -> bool {
+        self.origin != Way::Http
+    }
+}
+
+/// The answer to a call, in the same words for all ways.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Answer {
+    /// The session was accepted, or the write is done.
+    Yes,
+    /// The call was refused, or found no active session.
+    No(String),
+    /// Nothing was done, and the caller should retry.
+    NotNow(String),
+    /// The write may have been done.
+    Unknown(String),
+}
+
+impl Answer {
+    /// `is_yes` judges the body of a response with a status of 2xx.
+    fn from_http(answer: &HttpAnswer, is_yes: impl FnOnce(&Value) -> bool) -> Self {
+        let said = format!("{} {}", answer.verdict(), answer.text);
+        match answer.status {
+            200..300 if is_yes(&answer.body) => Self::Yes,
+            200..300 | 400..500 => Self::No(said),
+            503 => Self::NotNow(said),
+            504 => Self::Unknown(said),
+            _ => panic!("the contract does not know this answer: {answer:?}"),
+        }
+    }
+
+    /// Repeats a call until its answer is final.
+    #[track_caller]
+    pub(super) fn settled(mut call: impl FnMut() -> Self) -> Self {
+        wait_until("a final answer", PATIENCE, || match call() {
+            Self::NotNow(why) | Self::Unknown(why) => Err(why),
+            answer => Ok(answer),
+        })
+    }
+
+    /// Whether it is a refusal that has this text.
+    pub(super) fn is_no(&self, text: &str) -> bool {
+        matches!(self, Self::No(said) if said.contains(text))
+    }
+}
+
+/// One caller at one node, by one way.
+#[derive(Clone, Copy)]
+pub(super) struct Via<'a> {
+    pub(super) cluster: &'a TestCluster,
+    pub(super) caller: &'a Caller,
+    pub(super) way: Way,
+    pub(super) node: u64,
+}
+
+impl<'a> Via<'a> {
+    pub(super) fn by(self, way: Way) -> Self {
+        Self { way, ..self }
+    }
+
+    pub(super) fn with(self, caller: &'a Caller) -> Self {
+        Self { caller, ..self }
+    }
+
+    /// Tries once to start a session. Also returns its token.
+    pub(super) fn try_start(self, user: &str) -> (Answer, String) {
+        match self.way {
+            Way::Http => {
+                let answer = self
+                    .api("POST", "/v1/sessions")
+                    .json(&json!({"user_id": user}))
+                    .ask();
+                let token = answer.body["session_token"].as_str().unwrap_or_default();
+                (Answer::from_http(&answer, |_| true), token.to_owned())
+            }
+            Way::Redis | Way::Import => {
+                let key = new_key();
+                (
+                    Answer::settled(|| self.store(&key, &login_value(user, 0))),
+                    key,
+                )
+            }
+            Way::ForwardAuth | Way::OAuth | Way::Devices | Way::Console => {
+                panic!("{:?} starts no session of a user", self.way)
+            }
+        }
+    }
+
+    #[track_caller]
+    pub(super) fn start(self, user: &str) -> Login {
+        let token = wait_until("a start", PATIENCE, || match self.try_start(user) {
+            (Answer::Yes, token) => Ok(token),
+            (Answer::No(why), _) => panic!("{:?} refuses a start: {why}", self.way),
+            (other, _) => Err(format!("{other:?}")),
+        });
+        let body = json!({"session_token": token});
+        let found = self
+            .api("POST", "/v1/sessions/authenticate")
+            .json(&body)
+            .expect(200);
+        let secrets = &self.cluster.recorder().secrets;
+        secrets.learn(&token);
+        secrets.learn_from(&found);
+        Login {
+            origin: self.way,
+            user: user.to_owned(),
+            id: text(&found["session"]["session_id"]),
+            token,
+            jwt: text(&found["session_jwt"]),
+        }
+    }
+
+    /// Asks once whether a session is active. An application reads imported sessions through `redis`.
+    pub(super) fn try_check(self, login: &Login, level: ReadLevel) -> Answer {
+        let (id, query) = (&login.id, format!("?consistency={}", level.word()));
+        match self.way {
+            Way::Http => {
+                let body = json!({"session_token": login.token, "consistency": level.word()});
+                let answer = self
+                    .api("POST", "/v1/sessions/authenticate")
+                    .json(&body)
+                    .ask();
+                Answer::from_http(&answer, |body| body["session"]["session_id"] == *id)
+            }
+            Way::Redis | Way::Import => self.command(&["GET", &login.token]),
+            Way::ForwardAuth => {
+                let request = match login.token.strip_prefix("sess:") {
+                    Some(cookie) => self
+                        .forward_auth()
+                        .header("Curfew-Cookie", "sid")
+                        .header("Curfew-Key-Prefix", "sess:")
+                        .header("Cookie", &format!("sid={cookie}")),
+                    None => self.forward_auth().bearer(&login.token),
+                };
+                let answer = request.ask();
+                // A proxy gets 403 in place of 503. The code tells them apart.
+                if answer.status == 403
+                    && ["node_stale", "no_leader", "overloaded"].contains(&answer.code().as_str())
+                {
+                    return Answer::NotNow(answer.text);
+                }
+                Answer::from_http(&answer, |_| answer.header("x-session-id") == Some(id))
+            }
+            Way::OAuth => {
+                let request = self.api("POST", &format!("/oauth2/introspect{query}"));
+                Answer::from_http(&request.token_form(&login.token).ask(), |body| {
+                    body["active"] == true
+                })
+            }
+            Way::Devices => {
+                let answer = self
+                    .device(login, "GET", &format!("/v1/devices{query}"))
+                    .ask();
+                Answer::from_http(&answer, |body| body["devices"].to_string().contains(id))
+            }
+            Way::Console => {
+                let answer = self
+                    .console("GET", &format!("/admin/v1/sessions/{id}{query}"))
+                    .ask();
+                Answer::from_http(&answer, |body| body["session"]["status"] == "active")
+            }
+        }
+    }
+
+    /// Asks whether the first JWT of a session is valid. Applications that use `redis` ask by HTTP.
+    #[track_caller]
+    pub(super) fn check_jwt(self, login: &Login) -> Answer {
+        let (request, member) = match self.way {
+            Way::Http | Way::Redis | Way::Import => {
+                let body = json!({"session_jwt": login.jwt});
+                (
+                    self.api("POST", "/v1/sessions/authenticate").json(&body),
+                    None,
+                )
+            }
+            Way::ForwardAuth => (self.forward_auth().bearer(&login.jwt), None),
+            Way::OAuth => (
+                self.api("POST", "/oauth2/introspect")
+                    .token_form(&login.jwt),
+                Some("active"),
+            ),
+            Way::Devices | Way::Console => panic!("{:?} takes no JWT", self.way),
+        };
+        Answer::from_http(&request.ask_surely(), |body| {
+            member.is_none_or(|it| body[it] == true)
+        })
+    }
+
+    /// The final answer to a read that is strict, if the way has such reads.
+    #[track_caller]
+    pub(super) fn check(self, login: &Login) -> Answer {
+        if self.way == Way::ForwardAuth {
+            // After a strict read, the node has applied all that was acknowledged.
+            self.api("GET", "/v1/users/nobody/sessions?consistency=strict")
+                .ask_surely();
+        }
+        Answer::settled(|| self.try_check(login, ReadLevel::Strict))
+    }
+
+    #[track_caller]
+    pub(super) fn accepts(self, login: &Login) {
+        assert_eq!(
+            self.check(login),
+            Answer::Yes,
+            "node {}: {login:?}",
+            self.node
+        );
+    }
+
+    /// The way must refuse the session itself, not the caller or the request.
+    #[track_caller]
+    pub(super) fn refuses(self, login: &Login) {
+        let answer = self.check(login);
+        let causes = ["401 session_", "404 session_", "200 ", "Value(None)"];
+        assert!(
+            matches!(&answer, Answer::No(said) if causes.iter().any(|it| said.starts_with(it))),
+            "node {} says {answer:?} about {login:?}",
+            self.node
+        );
+    }
+
+    /// The request that ends a session; `None` for `redis`. Behind forward-auth, an application logs
+    /// out by HTTP.
+    pub(super) fn end_request(self, login: &Login) -> Option<Request> {
+        let by_id = json!({"session_id": login.id});
+        Some(match self.way {
+            Way::Http | Way::ForwardAuth => self.api("POST", "/v1/sessions/revoke").json(&by_id),
+            Way::Redis => return None,
+            Way::OAuth => self.api("POST", "/oauth2/revoke").token_form(&login.token),
+            Way::Devices => self.device(login, "POST", "/v1/devices/end").json(&by_id),
+            Way::Console => self.console("POST", "/v1/sessions/revoke").json(&by_id),
+            Way::Import => {
+                let hash =
+                    aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, login.token.as_bytes());
+                self.import(json!({"removed": [STANDARD.encode(hash)]}))
+            }
+        })
+    }
+
+    /// Tries once to end a session. OAuth does not say whether it has found one.
+    pub(super) fn try_end(self, login: &Login) -> Answer {
+        match self.end_request(login) {
+            Some(request) => Answer::from_http(&request.ask(), |body| {
+                self.way == Way::OAuth || body["revoked"] == 1 || body["removed"] == 1
+            }),
+            None => self.command(&["DEL", &login.token]),
+        }
+    }
+
+    /// Ends an active session. After an unknown outcome, a retry may find it ended.
+    #[track_caller]
+    pub(super) fn end(self, login: &Login) {
+        let mut may_have_ended = false;
+        let answer = Answer::settled(|| {
+            let answer = self.try_end(login);
+            may_have_ended |= matches!(answer, Answer::Unknown(_));
+            answer
+        });
+        assert!(
+            answer == Answer::Yes || may_have_ended,
+            "{answer:?} to the end of {login:?}"
+        );
+    }
+
+    /// Tries once to replace the value of a session; `None` if the way has no such write.
+    pub(super) fn try_save(self, login: &Login, value: &Value) -> Option<Answer> {
+        match self.way {
+            Way::Http => Some(Answer::from_http(
+                &self.put_data(login, value).ask(),
+                |_| true,
+            )),
+            Way::Redis | Way::Import => Some(self.store(&login.token, value)),
+            Way::ForwardAuth | Way::OAuth | Way::Devices | Way::Console => None,
+        }
+    }
+
+    /// The same until the answer is final.
+    #[track_caller]
+    pub(super) fn save(self, login: &Login, value: &Value) -> Option<Answer> {
+        match self.try_save(login, value)? {
+            Answer::NotNow(_) | Answer::Unknown(_) => Some(Answer::settled(|| {
+                self.try_save(login, value).expect("the way saves")
+            })),
+            answer => Some(answer),
+        }
+    }
+
+    /// The number in the value of a session, by a strict read; 0 without a value.
+    #[track_caller]
+    pub(super) fn saved(self, login: &Login) -> u64 {
+        let path = format!("/v1/sessions/{}/data?consistency=strict", login.id);
+        let answer = self.api("GET", &path).ask_surely();
+        assert!(matches!(answer.status, 200 | 404), "{answer:?}");
+        answer.body["save"].as_u64().unwrap_or(0)
+    }
+
+    fn store(self, key: &str, value: &Value) -> Answer {
+        if self.way == Way::Redis {
+            return self.command(&["SET", key, &value.to_string()]);
+        }
+        let answer = self
+            .import(json!({"sessions": [imported(key, value)]}))
+            .ask();
+        match answer.body["sessions"][0].as_str() {
+            Some("retry") => Answer::Unknown(answer.text),
+            word => Answer::from_http(&answer, |_| matches!(word, Some("stored" | "unchanged"))),
+        }
+    }
+
+    /// Sends a command on a new connection. No value and the number 0 are a `No`.
+    pub(super) fn command(self, words: &[&str]) -> Answer {
+        let connected = RedisClient::connect(self.cluster.redis(self.node), &self.caller.key);
+        match connected.map(|mut redis| redis.ask(words)) {
+            Err(error) if error.to_string().contains("LOADING") => {
+                Answer::NotNow(error.to_string())
+            }
+            Err(error) => Answer::No(error.to_string()),
+            Ok(Err(error)) => Answer::Unknown(error.to_string()),
+            Ok(Ok(RedisAnswer::Error(error))) if error.starts_with("LOADING") => {
+                Answer::NotNow(error)
+            }
+            Ok(Ok(
+                no @ (RedisAnswer::Error(_) | RedisAnswer::Value(None) | RedisAnswer::Number(0)),
+            )) => Answer::No(format!("{no:?}")),
+            Ok(Ok(_)) => Answer::Yes,
+        }
+    }
+
+    #[track_caller]
+    pub(super) fn redis(self) -> RedisClient {
+        wait_until("a connection", PATIENCE, || {
+            RedisClient::connect(self.cluster.redis(self.node), &self.caller.key)
+                .map_err(|it| it.to_string())
+        })
+    }
+
+    pub(super) fn api(self, method: &str, path: &str) -> Request {
+        Request::new(self.cluster.api(self.node), method, path).bearer(&self.caller.key)
+    }
+
+    pub(super) fn put_data(self, login: &Login, value: &Value) -> Request {
+        self.api("PUT", &format!("/v1/sessions/{}/data", login.id))
+            .json(value)
+    }
+
+    pub(super) fn console(self, method: &str, path: &str) -> Request {
+        Request::new(self.cluster.admin(self.node), method, path)
+            .header("Cookie", &self.caller.cookie)
+            .header("Sec-Fetch-Site", "same-origin")
+    }
+
+    pub(super) fn import(self, mut body: Value) -> Request {
+        body["application"] = json!(self.caller.application);
+        Request::new(
+            self.cluster.admin(self.node),
+            "POST",
+            "/admin/v1/sessions/import",
+        )
+        .bearer(&self.caller.operator)
+        .json(&body)
+    }
+
+    pub(super) fn device(self, login: &Login, method: &str, path: &str) -> Request {
+        let token = self.caller.device.as_ref().unwrap_or(&login.token);
+        Request::new(self.cluster.api(self.node), method, path).bearer(token)
+    }
+
+    fn forward_auth(self) -> Request {
+        Request::new(self.cluster.api(self.node), "GET", "/v1/forward-auth")
+            .header("Curfew-Api-Key", &self.caller.key)
+    }
+}
+
+/// A session in the request of an import.
+pub(super) fn imported(key: &str, value: &Value) -> Value {
+    json!({"key": STANDARD.encode(key), "value": STANDARD.encode(value.to_string())})
+}
+
+#[track_caller]
+pub(super) fn text(value: &Value) -> String {
+    value
+        .as_str()
+        .unwrap_or_else(|| panic!("{value} is no text"))
+        .to_owned()
+}

@@ -1,0 +1,96 @@
+//! G1, G2, G3, G5, G7, G10: `redis` and HTTP work on the same sessions while the network breaks at
+//! random.
+//!
+//! 1. Clients start, save, read and end sessions at all nodes. They choose the protocol anew for each
+//!    request.
+//! 2. Meanwhile one fault follows another: a node is cut off, paused or killed, its bytes are held back
+//!    or lost in one direction, two nodes lose each other, or all do. Every second fault hits the leader.
+//! 3. At the end the whole history is checked, with the values that the clients have read.
+//!
+//! `CURFEW_TEST_FAULT_SECONDS` sets how long the faults go on, at least. `CURFEW_TEST_SEED` repeats the
+//! schedule of the faults, but not the interleaving of the threads.
+
+use cluster_tests::chance::Chance;
+use cluster_tests::clock::{now_us, park};
+use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::facts::{self, wait_for};
+use cluster_tests::history::{HistoryLine, Operation};
+use cluster_tests::load;
+use cluster_tests::proxy::LinkState;
+use std::time::Duration;
+
+const SECONDS: u64 = 12;
+const CLIENTS: u64 = 5;
+const NODES: [u64; 3] = [1, 2, 3];
+
+#[derive(Debug, Clone, Copy)]
+enum Fault {
+    Links(LinkState),
+    OneLink,
+    NoMajority,
+    Pause,
+    Kill,
+}
+
+#[test]
+fn t46_both_protocols_hold_under_random_partitions() {
+    let seconds = std::env::var("CURFEW_TEST_FAULT_SECONDS").ok();
+    let seconds = seconds.and_then(|it| it.parse().ok()).unwrap_or(SECONDS);
+    let chance = Chance::of_this_run("t46");
+    let cluster = TestCluster::formed_as(ClusterPlan::new("t46", 3).redis(&[]));
+    load::during(&cluster, &chance, CLIENTS, &NODES, || {
+        let (mut chance, until) = (chance.branch(CLIENTS), now_us() + seconds * 1_000_000);
+        let mut faults = [
+            Fault::Links(LinkState::Cut),
+            Fault::Links(LinkState::Hold),
+            Fault::Links(LinkState::DropDown),
+            Fault::OneLink,
+            Fault::NoMajority,
+            Fault::Pause,
+            Fault::Kill,
+        ];
+        chance.shuffle(&mut faults);
+        for fault in faults.into_iter().cycle().take_while(|_| now_us() < until) {
+            inject(&cluster, fault, &mut chance);
+            clients_go_on(&cluster);
+        }
+    });
+    facts::happy_end(&cluster);
+}
+
+fn inject(cluster: &TestCluster, fault: Fault, chance: &mut Chance) {
+    let leader = cluster.all_fresh();
+    let node = 1 + (leader - 1 + chance.pick(&[0, 0, 1, 2])) % 3;
+    let time = Duration::from_millis(300 + chance.below(2_700));
+    println!("t46: {fault:?} at node {node} for {time:?}; node {leader} leads");
+    match fault {
+        Fault::Links(state) => cluster.set_links_of(node, state),
+        Fault::OneLink => cluster.set_links(node, 1 + node % 3, LinkState::Cut),
+        Fault::NoMajority => NODES.into_iter().for_each(|node| cluster.cut_off(node)),
+        Fault::Pause => cluster.pause(node),
+        Fault::Kill => cluster.kill(node),
+    }
+    park(time);
+    match fault {
+        Fault::Links(_) | Fault::OneLink | Fault::NoMajority => cluster.heal(),
+        Fault::Pause => cluster.resume(node),
+        Fault::Kill => cluster.start(node),
+    }
+}
+
+/// Waits until clients have saved, read and ended sessions again, so that the history cannot be empty.
+fn clients_go_on(cluster: &TestCluster) {
+    let since = now_us();
+    let wanted: [fn(&HistoryLine) -> bool; 3] = [
+        |it| matches!(it.operation, Operation::Save { .. }) && it.is_acknowledged(),
+        |it| matches!(it.operation, Operation::RevokeSession { .. }) && it.is_acknowledged(),
+        |it| matches!(it.operation, Operation::Load { .. }),
+    ];
+    wait_for("the clients go on", PATIENCE, || {
+        let mut lines = cluster.recorder().lines();
+        lines.retain(|it| it.t0 > since);
+        let has_enough =
+            |wanted: fn(&HistoryLine) -> bool| lines.iter().filter(|it| wanted(it)).count() >= 5;
+        wanted.into_iter().all(has_enough).then_some(())
+    });
+}
