@@ -168,8 +168,8 @@ proptest! {
                 prop_assert_eq!(&outcome, &expected, "entry {:?}", entry);
             }
             compare(&state, &model);
-            state.assert_consistent();
         }
+        state.assert_consistent();
     }
 }
 

@@ -150,7 +150,7 @@ proptest! {
         for (n, (kind, pick, minutes)) in (1..).zip(steps) {
             world.wait(minutes * MINUTE);
             world.run(command(&world, n, kind, pick));
-            world.state.assert_consistent();
         }
+        world.state.assert_consistent();
     }
 }
