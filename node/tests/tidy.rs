@@ -75,7 +75,6 @@ const TANGLED: &[&str] = &[
     "base/src/telemetry/",
     "base/src/tokens/",
     "core/src/state/",
-    "src/cli/",
 ];
 
 /// The modules that only tests compile.

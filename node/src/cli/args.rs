@@ -1,7 +1,7 @@
 //! The command-line arguments (clap). The `///` comments on commands and flags are the texts of
 //! `--help`.
 
-use super::bench::BenchArgs;
+use super::bench_args::BenchArgs;
 use crate::config::{Flags, Interval};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args as ClapArgs, Parser, Subcommand};
@@ -736,12 +736,12 @@ pub(super) struct SecretArgs {
 #[derive(Debug, Subcommand)]
 pub(super) enum SecretVerb {
     /// Generate a new cluster secret; contacts no node
-    New(super::secret::NewSecretArgs),
+    New(NewSecretArgs),
     /// Encrypt everything that the cluster secret protects under the first secret of the node that
     /// --admin-url names; refused until every node has that secret
     Rewrap,
     /// Answer a theft of the cluster's data and secret: end everything that the thief can use
-    Replace(super::replace_secret::ReplaceArgs),
+    Replace(ReplaceArgs),
 }
 
 #[derive(Debug, ClapArgs)]
@@ -1069,6 +1069,41 @@ fn seconds(text: &str) -> Result<u64, String> {
     text.parse::<Interval>()
         .map(Interval::seconds)
         .map_err(str::to_owned)
+}
+
+/// The arguments of `curfew secret new`.
+#[derive(Debug, ClapArgs)]
+pub(super) struct NewSecretArgs {
+    /// Write the secret to this new file (mode 0600) instead of printing it
+    #[arg(long, value_name = "FILE")]
+    pub(super) out: Option<PathBuf>,
+}
+
+/// The arguments of `curfew secret replace`.
+#[derive(Debug, ClapArgs)]
+pub(super) struct ReplaceArgs {
+    /// The old secret has leaked: also end all that a thief of the data can use with it. Without a
+    /// leak, use `secret rewrap`
+    #[arg(long)]
+    pub(super) leaked: bool,
+    /// Keep the sessions, except those whose credentials the old secret gives away: all that were
+    /// stored by the Redis protocol, and those that were started with an Idempotency-Key. Of
+    /// Idempotency-Keys that a release before this one has forgotten, the cluster knows nothing
+    #[arg(long)]
+    pub(super) keep_sessions: bool,
+    /// Keep the secrets of the API keys. Safe only if no API key was created or rotated with an
+    /// Idempotency-Key; `curfew api-keys` sends none
+    #[arg(long)]
+    pub(super) keep_api_keys: bool,
+    /// The new secret encrypts the signing keys already, because of an earlier `secret rewrap`
+    #[arg(long)]
+    pub(super) rewrapped: bool,
+    /// Write the new root API key to this new file (mode 0600) instead of printing it
+    #[arg(long, value_name = "FILE")]
+    pub(super) out: Option<PathBuf>,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    pub(super) yes: bool,
 }
 
 #[cfg(test)]

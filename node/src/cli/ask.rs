@@ -3,30 +3,13 @@
 use super::Console;
 use super::error::CliError;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
-use std::io::{self, BufRead as _, BufReader, IsTerminal as _, Read};
+use std::io::{self, BufRead as _, BufReader, Read as _};
 
 /// The longest secret that is read from a terminal, bytes. The terminal's own limit for a line is
 /// shorter.
 const HIDDEN_MAX_BYTES: u64 = 16 * 1024;
 /// The longest reply that is read, bytes.
 const ANSWER_MAX_BYTES: u64 = 64;
-
-/// The standard input of a command.
-pub(super) trait Input: Read {
-    /// Whether a person can read questions and type replies.
-    fn is_interactive(&self) -> bool {
-        false
-    }
-}
-
-impl Input for io::Stdin {
-    fn is_interactive(&self) -> bool {
-        self.is_terminal() && io::stderr().is_terminal()
-    }
-}
-
-impl Input for io::Empty {}
-impl Input for &[u8] {}
 
 /// Asks for a secret; the terminal does not show what the user types.
 ///

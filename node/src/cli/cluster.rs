@@ -110,7 +110,7 @@ fn watch(console: &mut Console<'_>, client: &NodeClient, json: bool) -> Result<(
             Err(error) if in_place => {
                 console.print(&over_the_last(&format!("{now}\nerror: {error}\n")))?
             }
-            Err(error) if json => ErrorFormat::Json.write(console, &error),
+            Err(error) if json => console.report(ErrorFormat::Json, &error),
             Err(error) => console.note(&format!("{now} error: {error}")),
         }
         wait::sleep_thread(WATCH_PAUSE);

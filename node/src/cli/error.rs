@@ -1,6 +1,5 @@
 //! The errors of commands, their exit codes and their formats.
 
-use super::Console;
 use crate::config::ConfigError;
 use curfew_api::Kind;
 use curfew_api::types::ProblemDocument;
@@ -135,13 +134,12 @@ impl ErrorFormat {
         }
     }
 
-    pub(super) fn write(self, console: &mut Console<'_>, error: &CliError) {
-        let text = match self {
+    pub(super) fn text(self, error: &CliError) -> String {
+        match self {
             Self::Text => format!("error: {error}"),
             Self::Json => error.to_json().to_string(),
             Self::LogEvent => telemetry::fatal_line(LogFormat::Json, &error.to_string()),
-        };
-        console.note(text.trim_end());
+        }
     }
 }
 

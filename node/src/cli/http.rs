@@ -3,9 +3,10 @@
 use super::error::CliError;
 use super::show::clean;
 use super::target::ListenerUrl;
-use super::trust::tls_failure;
+use super::trust::ServerTrust;
 use bytes::{Buf as _, Bytes};
 use curfew_api::types::ProblemDocument;
+use curfew_verifier::{TlsFault, tls_fault};
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{ClientBuilder, Method, RequestBuilder, Response};
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -416,6 +417,29 @@ pub(super) fn segment(text: &str) -> String {
         }
     }
     segment
+}
+
+/// Returns a readable error if `error` comes from TLS.
+fn tls_failure(server: &ListenerUrl, error: &reqwest::Error) -> Option<CliError> {
+    let why = match tls_fault(error)? {
+        TlsFault::Other(_) if matches!(server.trust, ServerTrust::Only(_)) => format!(
+            "its certificate is not the one in the settings of the node on this machine. A node uses a new file after a few seconds: try again, or \
+             set {} to the address of another node",
+            server.flag
+        ),
+        TlsFault::UnknownCa if server.trust.ca_pem().is_some() => {
+            "the CA in --ca-file did not issue its certificate; set --ca-file to the certificate of the CA that did".to_owned()
+        }
+        TlsFault::UnknownCa => "this system does not trust the CA of its certificate; set --ca-file to the certificate of that CA".to_owned(),
+        TlsFault::NoSystemCa => {
+            "this system has no CA certificates; install the package ca-certificates, or set --ca-file to the certificate of a CA".to_owned()
+        }
+        other => other.to_string(),
+    };
+    Some(CliError::NotSent(format!(
+        "{} cannot be used: {why}",
+        server.url
+    )))
 }
 
 #[cfg(test)]

@@ -12,9 +12,11 @@ mod ask;
 mod audit;
 mod backup;
 mod bench;
+mod bench_args;
 mod check;
 mod cluster;
 mod confirmed;
+mod console;
 mod demo;
 mod error;
 mod health;
@@ -39,13 +41,13 @@ mod verifier;
 
 use crate::config::{Config, Flags};
 use args::{Args, CurfewCommand, DemoArgs, ServeArgs, VerifierArgs};
-use ask::Input;
 use clap::Parser as _;
+use console::Console;
 use curfew_base::telemetry::FlushOnDrop;
 use curfew_consensus::raft::InvitationCode;
 use error::{CliError, ErrorFormat};
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _, Write};
+use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -64,46 +66,6 @@ pub fn run(
         is_terminal,
     };
     run_on(&mut console, args, serve)
-}
-
-/// The streams that a command reads and writes.
-struct Console<'a> {
-    out: &'a mut dyn Write,
-    err: &'a mut dyn Write,
-    input: &'a mut dyn Input,
-    /// Whether `out` is a terminal, where a secret is shown but not stored.
-    is_terminal: bool,
-}
-
-impl Console<'_> {
-    /// Prints the result of the command.
-    ///
-    /// # Errors
-    /// [`CliError::ReaderGone`] if the reader has closed the pipe; [`CliError::Failed`] if writing
-    /// fails. Neither undoes what the command has done.
-    fn print(&mut self, text: &str) -> Result<(), CliError> {
-        let written =
-            writeln!(self.out, "{}", text.trim_end_matches('\n')).and_then(|()| self.out.flush());
-        written.map_err(|error| match error.kind() {
-            io::ErrorKind::BrokenPipe => CliError::ReaderGone,
-            _ => CliError::Failed(format!("the output cannot be written: {error}")),
-        })
-    }
-
-    /// Prints a page of a list, and says how to get the next one.
-    fn print_page(&mut self, table: &str, next_cursor: Option<&str>) -> Result<(), CliError> {
-        self.print(table)?;
-        if let Some(cursor) = next_cursor.map(show::clean) {
-            self.note(&format!("there are more: continue with --cursor {cursor}"));
-        }
-        Ok(())
-    }
-
-    /// Prints a message to standard error, besides the result.
-    fn note(&mut self, text: &str) {
-        // Ignore the failure: a closed standard error must not stop the command.
-        let _ = writeln!(self.err, "{text}");
-    }
 }
 
 fn run_on(
@@ -237,7 +199,7 @@ fn finish(console: &mut Console<'_>, done: Result<(), CliError>, errors: ErrorFo
         // The command has already printed its result, so only the exit code remains.
         Err(CliError::Differs) => ExitCode::from(CliError::Differs.exit_code()),
         Err(error) => {
-            errors.write(console, &error);
+            console.report(errors, &error);
             ExitCode::from(error.exit_code())
         }
     }
@@ -254,8 +216,8 @@ fn usage(console: &mut Console<'_>, error: &clap::Error, errors: ErrorFormat) ->
     if errors == ErrorFormat::Text {
         console.note(text.trim_end());
     } else {
-        errors.write(
-            console,
+        console.report(
+            errors,
             &CliError::Usage(text.trim().trim_start_matches("error: ").to_owned()),
         );
     }

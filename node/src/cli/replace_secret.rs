@@ -3,49 +3,19 @@
 //! This command draws the new root API key, and shows it before it sends the hash of the key to the
 //! cluster. So the key is not lost if the command is interrupted.
 
-use super::Console;
-use super::args::TargetArgs;
-use super::ask;
+use super::args::{ReplaceArgs, TargetArgs};
 use super::error::CliError;
 use super::http::NodeClient;
-use super::secret::{ALL_SESSIONS_TIMEOUT, nodes_with_others};
 use super::show::word;
+use super::{Console, ask};
 use crate::config::{Secret, keep_secret};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use clap::Args as ClapArgs;
-use curfew_api::types::{ReplaceSecretRequest, SecretReplaced};
+use curfew_api::types::{ReplaceSecretRequest, SecretHolder, SecretReplaced};
 use curfew_base::{dice, tokens};
-use std::path::PathBuf;
+use std::time::Duration;
 
 const PATH: &str = "/admin/v1/secrets/replace";
-
-/// The arguments of `curfew secret replace`.
-#[derive(Debug, ClapArgs)]
-pub(super) struct ReplaceArgs {
-    /// The old secret has leaked: also end all that a thief of the data can use with it. Without a
-    /// leak, use `secret rewrap`
-    #[arg(long)]
-    leaked: bool,
-    /// Keep the sessions, except those whose credentials the old secret gives away: all that were
-    /// stored by the Redis protocol, and those that were started with an Idempotency-Key. Of
-    /// Idempotency-Keys that a release before this one has forgotten, the cluster knows nothing
-    #[arg(long)]
-    keep_sessions: bool,
-    /// Keep the secrets of the API keys. Safe only if no API key was created or rotated with an
-    /// Idempotency-Key; `curfew api-keys` sends none
-    #[arg(long)]
-    keep_api_keys: bool,
-    /// The new secret encrypts the signing keys already, because of an earlier `secret rewrap`
-    #[arg(long)]
-    rewrapped: bool,
-    /// Write the new root API key to this new file (mode 0600) instead of printing it
-    #[arg(long, value_name = "FILE")]
-    out: Option<PathBuf>,
-    /// Do not ask for confirmation
-    #[arg(long)]
-    yes: bool,
-}
 
 pub(super) fn run(
     console: &mut Console<'_>,
@@ -227,6 +197,20 @@ fn what_is_left(answer: &SecretReplaced) -> String {
         .map(|(number, step): (usize, String)| format!("{number}. {step}"))
         .collect();
     format!("what is left to do:\n{}", steps.join("\n"))
+}
+
+/// How long a command waits for a node that visits all sessions.
+pub(super) const ALL_SESSIONS_TIMEOUT: Duration = Duration::from_secs(3_600);
+
+/// The nodes that have a cluster secret other than `secret_id`, each with the ids of those other
+/// secrets.
+pub(super) fn nodes_with_others(members: &[SecretHolder], secret_id: &str) -> Vec<String> {
+    let with_others = members.iter().filter_map(|member| {
+        let ids = member.secret_ids.iter().flatten();
+        let others: Vec<_> = ids.filter(|id| *id != secret_id).map(word).collect();
+        (!others.is_empty()).then(|| format!("node {} {}", member.node_id, others.join(" ")))
+    });
+    with_others.collect()
 }
 
 #[cfg(test)]

@@ -1,30 +1,17 @@
 //! `curfew secret new|rewrap|replace`.
 
-use super::Console;
 use super::args::{SecretArgs, SecretVerb};
 use super::error::CliError;
 use super::http::NodeClient;
-use super::replace_secret;
+use super::replace_secret::{ALL_SESSIONS_TIMEOUT, nodes_with_others};
 use super::show::{self, word};
+use super::{Console, replace_secret};
 use crate::config::{Secret, keep_secret};
-use clap::Args as ClapArgs;
-use curfew_api::types::{Nothing, Rewrapped, SecretHolder};
+use curfew_api::types::{Nothing, Rewrapped};
 use curfew_base::secret::new_text;
 use serde_json::json;
 use std::io;
-use std::path::{Path, PathBuf};
-use std::time::Duration;
-
-/// How long a command waits for a node that visits all sessions.
-pub(super) const ALL_SESSIONS_TIMEOUT: Duration = Duration::from_secs(3_600);
-
-/// The arguments of `curfew secret new`.
-#[derive(Debug, ClapArgs)]
-pub(super) struct NewSecretArgs {
-    /// Write the secret to this new file (mode 0600) instead of printing it
-    #[arg(long, value_name = "FILE")]
-    out: Option<PathBuf>,
-}
+use std::path::Path;
 
 pub(super) fn run(console: &mut Console<'_>, args: SecretArgs) -> Result<(), CliError> {
     match &args.verb {
@@ -116,17 +103,6 @@ fn keys(done: &Rewrapped) -> String {
         ]);
     }
     show::text(&table)
-}
-
-/// The nodes that have a cluster secret other than `secret_id`, each with the ids of those other
-/// secrets.
-pub(super) fn nodes_with_others(members: &[SecretHolder], secret_id: &str) -> Vec<String> {
-    let with_others = members.iter().filter_map(|member| {
-        let ids = member.secret_ids.iter().flatten();
-        let others: Vec<_> = ids.filter(|id| *id != secret_id).map(word).collect();
-        (!others.is_empty()).then(|| format!("node {} {}", member.node_id, others.join(" ")))
-    });
-    with_others.collect()
 }
 
 fn what_next(done: &Rewrapped) -> String {

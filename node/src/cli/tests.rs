@@ -1,10 +1,11 @@
 //! Runs commands against a scripted HTTP server, and checks requests, output and exit codes.
 
+use super::console::Input;
 use super::*;
 use curfew_base::backup::{BackupHeader, BackupKey, Protection};
 use curfew_core::domain::{ClusterId, InvitationId, Moment};
 use serde_json::{Value, json};
-use std::io::{BufRead as _, BufReader, Read};
+use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::thread::JoinHandle;

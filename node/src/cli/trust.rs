@@ -2,9 +2,8 @@
 
 use super::error::CliError;
 use super::own_certificate::only_certificate;
-use super::target::ListenerUrl;
 use crate::config::{certificates_in, read_public_file};
-use curfew_verifier::{TlsFault, ca_certificates, tls_fault};
+use curfew_verifier::ca_certificates;
 use reqwest::ClientBuilder;
 use std::path::Path;
 use std::sync::Arc;
@@ -71,27 +70,4 @@ fn pem_in(file: &Path) -> Result<Arc<str>, String> {
     let text = read_public_file(file).and_then(|bytes| certificates_in(&bytes));
     text.map(Arc::from)
         .map_err(|why| format!("{} {why}", file.display()))
-}
-
-/// Returns a readable error if `error` comes from TLS.
-pub(super) fn tls_failure(server: &ListenerUrl, error: &reqwest::Error) -> Option<CliError> {
-    let why = match tls_fault(error)? {
-        TlsFault::Other(_) if matches!(server.trust, ServerTrust::Only(_)) => format!(
-            "its certificate is not the one in the settings of the node on this machine. A node uses a new file after a few seconds: try again, or \
-             set {} to the address of another node",
-            server.flag
-        ),
-        TlsFault::UnknownCa if server.trust.ca_pem().is_some() => {
-            "the CA in --ca-file did not issue its certificate; set --ca-file to the certificate of the CA that did".to_owned()
-        }
-        TlsFault::UnknownCa => "this system does not trust the CA of its certificate; set --ca-file to the certificate of that CA".to_owned(),
-        TlsFault::NoSystemCa => {
-            "this system has no CA certificates; install the package ca-certificates, or set --ca-file to the certificate of a CA".to_owned()
-        }
-        other => other.to_string(),
-    };
-    Some(CliError::NotSent(format!(
-        "{} cannot be used: {why}",
-        server.url
-    )))
 }

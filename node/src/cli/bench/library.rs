@@ -195,7 +195,7 @@ fn ask_why(nodes: &[ListenerUrl], api_key: &str) -> Result<(), CliError> {
             NodeClient::new(node.clone(), api_key.to_owned()).probe("/v1/revocations/stream")
         {
             let said = refused.to_string();
-            return Err(CliError::Failed(limits::advice(&said).map_or_else(
+            return Err(CliError::Failed(limits::advice(&refused).map_or_else(
                 || said.clone(),
                 |advice| format!("{said}; {advice}"),
             )));

@@ -1,6 +1,7 @@
 //! The limits on the number of connections, and how to raise them.
 
 use crate::cli::error::CliError;
+use curfew_api::Kind;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 /// Each verifier has a feed stream, and a connection for its other requests.
@@ -38,15 +39,15 @@ fn enough(needed: u64, limit: Option<u64>) -> Result<(), CliError> {
 }
 
 /// Returns the node setting that raises the limit named in a refusal.
-pub(super) fn advice(said: &str) -> Option<String> {
+pub(super) fn advice(refused: &CliError) -> Option<String> {
     let lifts = |setting: &str| {
         format!(
             "{setting} of that node sets this limit: raise it, or spread the verifiers over more nodes with --node"
         )
     };
-    if said.contains("(too_many_streams") {
+    if refused.is(Kind::TooManyStreams) {
         Some(lifts("feed.streams_per_key_max"))
-    } else if said.contains("(overloaded") {
+    } else if refused.is(Kind::Overloaded) {
         Some(lifts("feed.subscribers_max"))
     } else {
         None
@@ -56,6 +57,16 @@ pub(super) fn advice(said: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn refused(code: &str) -> CliError {
+        let document = serde_json::json!({
+            "type": "", "title": "", "status": 429, "detail": "", "code": code, "request_id": "r"
+        });
+        CliError::Problem {
+            said: String::new(),
+            document: document.as_object().unwrap().clone(),
+        }
+    }
 
     #[test]
     fn too_low_limit_names_the_needed_number() {
@@ -71,15 +82,15 @@ mod tests {
     #[test]
     fn each_limit_of_a_node_names_its_setting() {
         assert!(
-            advice("as many as it may have (too_many_streams, request r)")
+            advice(&refused("too_many_streams"))
                 .unwrap()
                 .starts_with("feed.streams_per_key_max")
         );
         assert!(
-            advice("as many as it may have (overloaded)")
+            advice(&refused("overloaded"))
                 .unwrap()
                 .starts_with("feed.subscribers_max")
         );
-        assert_eq!(advice("it may not (forbidden)"), None);
+        assert_eq!(advice(&refused("forbidden")), None);
     }
 }

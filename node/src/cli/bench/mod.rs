@@ -19,13 +19,11 @@ mod sessions;
 mod subject;
 mod svg;
 
-pub(super) use args::BenchArgs;
-
 use super::Console;
+use super::bench_args::{BenchArgs, BenchVerb, RevocationArgs};
 use super::error::CliError;
 use super::http::NodeClient;
 use super::target::ListenerUrl;
-use args::{BenchVerb, RevocationArgs};
 use curfew_api::types::{RevocationList, RevocationShape};
 use curfew_base::clock::Clock;
 use driver::Driver;

@@ -1,10 +1,10 @@
 //! The report: a table for people, JSON for programs.
 
-use super::args::RevocationArgs;
 use super::figures::{DelayRange, Delays, Summary};
 use super::load::Loaded;
 use super::measured::Measurements;
 use super::svg::{Panel, picture};
+use crate::cli::bench_args::RevocationArgs;
 use crate::cli::show;
 use serde_json::{Value, json};
 

@@ -8,43 +8,24 @@ mod pass;
 mod redis;
 mod send;
 
-use super::Console;
 use super::args::ImportArgs;
 use super::error::CliError;
 use super::meter::Meter;
-use super::show;
 use super::target::read_text;
 use super::trust::ServerTrust;
+use super::{Console, show};
 use address::RedisAddress;
 use curfew_base::clock::{Clock, wait};
-use pass::Import;
+use pass::{Counts, Import};
 use redis::Redis;
 use send::NodeAccess;
 use serde_json::json;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The environment variable with the password of the Redis.
 const PASSWORD_VARIABLE: &str = "CURFEW_IMPORT_PASSWORD";
 /// The shortest time between two passes, milliseconds.
 const PAUSE_MIN_MS: u64 = 1_000;
-
-/// What has become of the keys so far.
-#[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(super) struct Counts {
-    stored: u64,
-    unchanged: u64,
-    ended_here: u64,
-    changed_here: u64,
-    revoked: u64,
-    refused: u64,
-    too_long: u64,
-    removed: u64,
-    /// Keys that hold no text, by their type.
-    other_types: BTreeMap<String, u64>,
-    /// Why the first session was refused.
-    error: Option<String>,
-}
 
 pub(super) fn run(console: &mut Console<'_>, args: &ImportArgs) -> Result<(), CliError> {
     let address = with_password(console, args)?;

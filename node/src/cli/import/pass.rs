@@ -3,14 +3,13 @@
 use super::super::error::CliError;
 use super::super::meter::Meter;
 use super::super::show::clean;
-use super::Counts;
 use super::redis::{Redis, Reply};
 use super::send::{Item, NodeAccess};
 use curfew_api::types::ImportResult;
 use curfew_base::clock::{BootTime, Clock};
 use curfew_base::tokens::hash_of_key;
 use curfew_core::domain::TokenHash;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender};
@@ -308,4 +307,21 @@ impl Counts {
 fn next(waiting: &Mutex<Receiver<Vec<Item>>>) -> Option<Vec<Item>> {
     let waiting = waiting.lock().unwrap_or_else(PoisonError::into_inner);
     waiting.recv().ok()
+}
+
+/// What has become of the keys so far.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(super) struct Counts {
+    pub(super) stored: u64,
+    pub(super) unchanged: u64,
+    pub(super) ended_here: u64,
+    pub(super) changed_here: u64,
+    pub(super) revoked: u64,
+    pub(super) refused: u64,
+    pub(super) too_long: u64,
+    pub(super) removed: u64,
+    /// Keys that hold no text, by their type.
+    pub(super) other_types: BTreeMap<String, u64>,
+    /// Why the first session was refused.
+    pub(super) error: Option<String>,
 }
