@@ -209,6 +209,10 @@ export interface components {
         };
         /** @description The result of a revocation. */
         SessionsEnded: {
+            /** @description How many of them each application had; only for the sessions of a user. */
+            applications?: {
+                [key: string]: number;
+            } | null;
             /** @description Which nodes and verifiers have acknowledged the revocation; only with `confirm=everywhere`. */
             confirmed?: components["schemas"]["Confirmation"] | null;
             dry_run?: boolean;

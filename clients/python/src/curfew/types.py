@@ -253,6 +253,8 @@ class NodeProgress(TypedDict):
 class SessionsEnded(TypedDict):
     """The result of a revocation."""
 
+    applications: NotRequired[dict[str, Any]]
+    """How many of them each application had; only for the sessions of a user."""
     confirmed: NotRequired[Confirmation]
     """Which nodes and verifiers have acknowledged the revocation; only with `confirm=everywhere`."""
     dry_run: NotRequired[bool]

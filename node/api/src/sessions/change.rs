@@ -110,8 +110,13 @@ pub(crate) struct ChangeRequest {
     #[serde(default)]
     apply: Apply,
     /// When the node responds; only with `"apply": "now"`.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     confirm: ConfirmLevel,
+}
+
+/// Keeps a default out of the schema. Beside a `$ref`, generators take it for a required member.
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl CheckedChange {
