@@ -34,6 +34,11 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "scripts/verify runs it",
     ),
     (
+        "docs/guarantees.md",
+        "cargo test --workspace",
+        "scripts/verify runs it, among all tests",
+    ),
+    (
         "docs/install.md",
         "cargo build --profile dist",
         "the test runs the program that cargo has built for it",

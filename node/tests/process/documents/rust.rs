@@ -50,6 +50,7 @@ async fn verifiers(key: String, jwt: String) -> Result<(), BuildError> {
         ])
         .api_key(key)
         .issuer("http://127.0.0.1:7410")
+        .audience("shop")
         .start()?;
     verifier.ready().await; // until then every JWT is refused as stale
     match verifier.verify(&jwt) {
