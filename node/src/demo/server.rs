@@ -15,6 +15,9 @@ use std::sync::Arc;
 
 const POLICY: &str = "default-src 'self'; frame-ancestors 'none'";
 
+/// The header in which a browser says where a request comes from.
+const FETCH_SITE: &str = "sec-fetch-site";
+
 /// The running servers.
 pub(super) struct Serving(Vec<ServerHandle>);
 
@@ -66,7 +69,7 @@ pub(super) fn serve(
 /// Whether the request may change something: a page of another site cannot send one from the user's
 /// browser.
 fn is_own_page(request: &GuardContext<'_>) -> bool {
-    let site = request.head().headers().get("sec-fetch-site");
+    let site = request.head().headers().get(FETCH_SITE);
     request.head().method == Method::GET || site.is_none_or(|site| site == "same-origin")
 }
 
