@@ -4,8 +4,8 @@ use crate::settings::LEEWAY_MAX;
 use std::error::Error;
 use std::time::Duration;
 
-/// The longest time for [`StaleMode::AcceptUntil`]. Nodes refuse a verifier that declares a longer
-/// one.
+/// The longest time for [`crate::StaleMode::AcceptUntil`]. Nodes refuse a verifier that declares a
+/// longer one.
 pub const ACCEPT_MAX: Duration = Duration::from_secs(86_400);
 
 /// The largest number of nodes.
@@ -49,7 +49,7 @@ pub enum BuildError {
     /// The leeway is longer than [`LEEWAY_MAX`].
     #[error("the leeway must be at most {} seconds, because nodes delete revocations that long after the last JWT has expired", LEEWAY_MAX.as_secs())]
     Leeway,
-    /// The time of [`StaleMode::AcceptUntil`] is out of range.
+    /// The time of [`crate::StaleMode::AcceptUntil`] is out of range.
     #[error("the time to accept JWTs while stale must be 1 to {} seconds", ACCEPT_MAX.as_secs())]
     AcceptUntil,
     /// The given PEM contains no usable CA certificate.

@@ -199,7 +199,7 @@ pub(crate) fn user_id(text: String) -> Result<String, Problem> {
 /// Checks a lifetime and converts it from seconds to milliseconds.
 ///
 /// # Errors
-/// [`Kind::AbovePolicyCap`] that says what the cap is; a field error for 0.
+/// [`crate::Kind::AbovePolicyCap`] that says what the cap is; a field error for 0.
 pub(crate) fn lifetime(
     member: &str,
     seconds: Option<u64>,
