@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import ctypes
 import os
+import shlex
 import signal
 import subprocess
 import sys
@@ -206,15 +207,18 @@ def test_blocked_event_loop_accepts_nothing_old(cluster: Cluster, verifier: Veri
     assert asyncio.run(serve()) == "session_revoked"
 
 
-def test_blocked_interpreter_accepts_nothing_old(cluster: Cluster, verifier: Verifier) -> None:
+def test_blocked_interpreter_accepts_nothing_old(
+    cluster: Cluster, verifier: Verifier, monkeypatch: pytest.MonkeyPatch
+) -> None:
     session = cluster.start_session("ada")
     assert verdict(verifier, session["session_jwt"]) == "accepted"
-    revoke = "import time, curfew; time.sleep(0.2); curfew.Client().revoke(user_id='ada')"
-    environment = {**os.environ, "CURFEW_URL": cluster.urls[0], "CURFEW_API_KEY": cluster.key}
-    with subprocess.Popen([sys.executable, "-c", revoke], env=environment) as other:
-        ctypes.PyDLL(None).usleep(3_000_000)  # keeps the lock of the interpreter
-        assert verdict(verifier, session["session_jwt"]) != "accepted"
-    assert other.returncode == 0
+    monkeypatch.setenv("CURFEW_URL", cluster.urls[0])
+    monkeypatch.setenv("CURFEW_API_KEY", cluster.key)
+    # The time counts from the revocation, however long the other process takes to start.
+    revoke = "import time, curfew; curfew.Client().revoke(user_id='ada'); time.sleep(2.5)"
+    command = shlex.join([sys.executable, "-c", revoke]).encode()
+    assert ctypes.PyDLL(None).system(command) == 0  # keeps the lock of the interpreter
+    assert verdict(verifier, session["session_jwt"]) != "accepted"
     comes_to(verifier, session["session_jwt"], "session_revoked")
 
 
