@@ -104,7 +104,7 @@ impl ServiceCall<'_> {
         Ok(Some(vec![own]))
     }
 
-    /// The JWT of a new session. A visitor who has not logged in gets none.
+    /// Issues the JWT of a new session. A session without a user gets no JWT.
     ///
     /// Every user gets one, even if the session has ended in the meantime, perhaps because its user
     /// started another one. That JWT is already revoked. Its lifetime counts from the start of the

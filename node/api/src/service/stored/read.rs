@@ -19,8 +19,9 @@ impl StoredSessions<'_> {
         self.find(key).await
     }
 
-    /// How much longer the session under a key lives, for a caller that is about to change that. The
-    /// outer `None`: there is none; the inner: as long as the policy allows.
+    /// How much longer the session under a key lives, for a caller that is about to change that.
+    /// `None` means that the key has no session. `Some(None)` means that the session lives as long
+    /// as the policy allows.
     ///
     /// # Errors
     /// As [`Self::get`].
