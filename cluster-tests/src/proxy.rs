@@ -18,6 +18,8 @@ pub enum LinkState {
     Pass,
     /// Holds everything back until the state changes.
     Hold,
+    /// Holds back what goes up until the state changes.
+    HoldUp,
     /// Holds back what goes down until the state changes.
     HoldDown,
     /// Drops what goes up.
@@ -277,9 +279,9 @@ fn pump(number: u64, way: Way, mut from: TcpStream, mut to: TcpStream, shared: &
             }
             Some(Fate::Swallow) => Ok(()),
             Some(Fate::HandOn) => to.write_all(bytes),
-            Some(Fate::HandOnWithTheRest) => to
-                .write_all(bytes)
-                .and_then(|()| hand_on_what_waits(&from, &mut to, &mut buffer)),
+            Some(Fate::HandOnWithTheRest) => {
+                to.write_all(&with_what_waits(bytes, &from, &mut buffer))
+            }
         };
         waiting.came.pop_front();
         if handed_on.is_err() {
@@ -323,18 +325,16 @@ impl DelayedBytes {
     }
 }
 
-/// Forwards everything that the kernel has received on a connection so far.
-fn hand_on_what_waits(
-    from: &TcpStream,
-    to: &mut TcpStream,
-    buffer: &mut [u8],
-) -> std::io::Result<()> {
+/// `bytes`, and everything that the kernel has received on a connection so far. It is read before any
+/// of it is forwarded: what the receiver then causes must wait for its own time.
+fn with_what_waits(bytes: &[u8], from: &TcpStream, buffer: &mut [u8]) -> Vec<u8> {
     use rustix::net::{RecvFlags, recv};
+    let mut all = bytes.to_vec();
     // The next normal read reports an error, or the end of the connection, again.
     while let Ok((length @ 1.., _)) = recv(from, &mut *buffer, RecvFlags::DONTWAIT) {
-        to.write_all(&buffer[..length])?;
+        all.extend_from_slice(&buffer[..length]);
     }
-    Ok(())
+    all
 }
 
 /// The longest time until a delayed connection checks the state of the link again.
@@ -362,7 +362,9 @@ fn fate(number: u64, way: Way, came: u64, shared: &Arc<WatchedState>) -> Option<
             return None;
         }
         let kept_us = match (state, way) {
-            (LinkState::Hold, _) | (LinkState::HoldDown, Way::Down) => u64::MAX,
+            (LinkState::Hold, _)
+            | (LinkState::HoldUp, Way::Up)
+            | (LinkState::HoldDown, Way::Down) => u64::MAX,
             (LinkState::Delay(ms), _) | (LinkState::BufferDown(ms), Way::Down) => ms * 1_000,
             (LinkState::StretchDown(hundredths), Way::Down) => {
                 came.saturating_sub(shared_now.since) * hundredths / 100

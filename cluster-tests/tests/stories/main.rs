@@ -33,6 +33,7 @@ mod t40_paused_follower;
 mod t41_paused_leader;
 mod t42_minority;
 mod t43_paused_streams;
+mod t44_late_responses;
 mod t45_everywhere_under_faults;
 mod t46_two_protocols_under_partitions;
 mod t47_accepting_while_stale;

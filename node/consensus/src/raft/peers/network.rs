@@ -98,13 +98,18 @@ fn answer_due() -> Deadline {
 
 type AppendStep = Result<StreamAppendResult<Engine>, RPCError<Engine>>;
 
-/// One run of `stream_append`: the requests that are still to be sent, and how many bytes of entries
-/// each of those in flight has.
+/// An append that waits for its response.
+struct SentAppend {
+    has_entries: bool,
+    bytes: usize,
+}
+
+/// One run of `stream_append`: the requests that are still to be sent, and those in flight.
 struct AppendRun<'a, S> {
     client: &'a mut PeerClient,
     input: S,
     input_ended: bool,
-    under_way: VecDeque<usize>,
+    under_way: VecDeque<SentAppend>,
     /// When the response to the oldest one is due.
     answer_due: Deadline,
 }
@@ -137,7 +142,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Engine>> + Unpin + Send> AppendRun<'_
             }
             let room = !self.input_ended
                 && self.under_way.len() < PIPELINE_MAX
-                && self.under_way.iter().sum::<usize>() < PIPELINE_BYTES_MAX;
+                && self.under_way.iter().map(|it| it.bytes).sum::<usize>() < PIPELINE_BYTES_MAX;
             let Some(frames) = self.client.appends.as_mut() else {
                 continue;
             };
@@ -147,6 +152,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Engine>> + Unpin + Send> AppendRun<'_
                     self.under_way.pop_front();
                     self.answer_due = answer_due();
                     return Some(match answer {
+                        Ok(Ok(Appended::Upto(_))) if self.next_is_empty() => continue,
                         Ok(Ok(appended)) => Ok(self.concluded(appended)),
                         Ok(Err(error)) => Err(self.broken(&error)),
                         Err(_) => Err(self.broken(&WireError::TimedOut(APPEND_TIMEOUT_MS))),
@@ -164,6 +170,14 @@ impl<S: Stream<Item = AppendEntriesRequest<Engine>> + Unpin + Send> AppendRun<'_
         }
     }
 
+    /// Whether the oldest append in flight has no entries, and so ends at the same log id as the one
+    /// before it. openraft takes a success as the response to each append up to that id, and as proof
+    /// that it still led when it sent the last of them. The follower may have a new leader by then
+    /// (G2, G3), so openraft gets only the last of these responses.
+    fn next_is_empty(&self) -> bool {
+        self.under_way.front().is_some_and(|next| !next.has_entries)
+    }
+
     async fn post(&mut self, request: AppendEntriesRequest<Engine>) -> Result<(), WireError> {
         let append = Append {
             vote: to_vote(&request.vote),
@@ -171,14 +185,16 @@ impl<S: Stream<Item = AppendEntriesRequest<Engine>> + Unpin + Send> AppendRun<'_
             entries: request.entries.into_iter().map(to_entry).collect(),
             committed: request.leader_commit.as_ref().map(pos),
         };
-        let bytes = append.entries.iter().map(|entry| entry.payload.len());
-        let bytes = bytes.sum();
+        let sent = SentAppend {
+            has_entries: !append.entries.is_empty(),
+            bytes: append.entries.iter().map(|entry| entry.payload.len()).sum(),
+        };
         let frames = self.client.appends.as_mut().ok_or(WireError::Closed)?;
         within(APPEND_TIMEOUT_MS, send(frames, &append)).await?;
         if self.under_way.is_empty() {
             self.answer_due = answer_due();
         }
-        self.under_way.push_back(bytes);
+        self.under_way.push_back(sent);
         Ok(())
     }
 
