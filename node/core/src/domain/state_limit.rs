@@ -65,6 +65,8 @@ limits! {
     RetiredNodes = "retired_nodes_max",
     /// How often cluster time can be set back.
     ClockRecoveries = "clock_recoveries_max",
+    /// A session cannot become a stored one while the answer to a theft ends the stored sessions.
+    PendingTheft = "pending_theft",
 }
 
 impl From<StateLimit> for String {

@@ -218,10 +218,7 @@ impl State {
             Command::BoundSessionBytes(average) => here(self.bound_session_bytes(average)),
             Command::ShareAuditLog(()) => here(self.share_audit_log()),
             Command::RaiseLevel(level) => here(self.raise_level(level)),
-            Command::StoreSession(put) => here(
-                self.put_under_key(entry, drawn, put)
-                    .map_or_else(Outcome::Refused, Outcome::Count),
-            ),
+            Command::StoreSession(put) => self.put_under_key(entry, drawn, put),
             Command::EndStoredSession(end) => self.once(entry, drawn, |state| {
                 state.must_be_recent(entry, drawn)?;
                 state.remove_key(entry, end)
@@ -244,7 +241,10 @@ impl State {
                 self.once(entry, drawn, |state| state.remove_application(&name))
             }
             Command::DropVisitors(revs) => here(self.drop_visitors(entry, &revs)),
-            Command::PutData(put) => self.once(entry, drawn, |state| state.put_data(entry, put)),
+            Command::PutData(put) => self.once(entry, drawn, |state| {
+                state.must_be_recent(entry, drawn)?;
+                state.put_data(entry, put)
+            }),
             Command::KeepReceipt(receipt) => here(self.keep_receipt(*receipt)),
             Command::SetAuditEntriesMax(set) => self.once(entry, drawn, |state| {
                 state.set_audit_entries_max(entry, set)

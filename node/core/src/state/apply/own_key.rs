@@ -7,12 +7,12 @@ use super::Entry;
 use super::remember::{CommandResult, Drawn};
 use crate::codec::APPLICATIONS_LEVEL;
 use crate::command::{
-    AskedLifetime, EndStoredSession, Outcome, PutCondition, PutData, Refusal, RemoveCondition,
-    RenewStoredSession, Start, StoreSession,
+    AskedLifetime, EndStoredSession, Outcome, PutCondition, PutData, REMEMBERED_OUTCOMES_MAX,
+    Refusal, RemoveCondition, RenewStoredSession, Start, StoreSession,
 };
 use crate::domain::{
-    Cause, Ending, Expired, Moment, OwnSessionKey, Revoked, Session, SessionId, SessionWriter,
-    StoredLifetime, TokenHash,
+    Cause, Ending, Expired, LogIndex, Moment, OwnSessionKey, Revoked, Session, SessionId,
+    SessionWriter, StateLimit, StoredLifetime, TokenHash,
 };
 use crate::state::bounds::DATA_WRITES_REMEMBERED;
 use crate::state::keys_read::needs_note;
@@ -24,19 +24,36 @@ use std::sync::Arc;
 const REFUSED_ACCURACY_MS: u64 = 600_000;
 
 impl State {
-    /// Returns the version of the data; 0 if nothing was stored.
+    /// The outcome counts the version of the data; 0 if nothing was stored.
+    ///
+    /// A session knows only its last writes, and a deleted one none. So the outcome is remembered too,
+    /// while half of that table stays free for revocations.
     pub(super) fn put_under_key(
         &mut self,
         entry: Entry,
         drawn: Drawn,
         put: StoreSession,
-    ) -> Result<u64, Refusal> {
+    ) -> (LogIndex, Outcome) {
+        let remembers = self.has_level(APPLICATIONS_LEVEL);
+        if let Some(first) = self.first_outcome(drawn).filter(|_| remembers) {
+            return first;
+        }
         let is_old = entry.at.ms_since(drawn.at) > PUT_AGE_MAX_MS;
-        match self.done_already(&put) {
-            Some(version) if !is_old || self.has_level(APPLICATIONS_LEVEL) => Ok(version),
+        let stored = match self.done_already(&put) {
+            Some(version) if !is_old || remembers => Ok(version),
             _ if is_old => Err(Refusal::CommandTooOld(())),
             _ => self.store(entry, put, true),
+        };
+        if let Ok(version @ 1..) = stored
+            && remembers
+            && self.tables.outcomes.len() < REMEMBERED_OUTCOMES_MAX / 2
+        {
+            self.remember(entry, drawn, StoredOutcome::Count(version));
         }
+        (
+            entry.index,
+            stored.map_or_else(Outcome::Refused, Outcome::Count),
+        )
     }
 
     /// Refuses a write under a key whose client may have given up. Below this level, releases apply
@@ -213,6 +230,10 @@ impl State {
         present: &Session,
         put: StoreSession,
     ) -> Result<u64, Refusal> {
+        // The session would become a stored one, and so count as ended by the theft.
+        if self.pending_theft_for(present.rev).is_some() {
+            return Err(Refusal::Overloaded(StateLimit::PendingTheft));
+        }
         let old = self.data(present.rev);
         let old_bytes = old.as_ref().map_or(0, |old| old.data.0.len());
         let added = put.data.0.len().saturating_sub(old_bytes);

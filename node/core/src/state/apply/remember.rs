@@ -55,13 +55,8 @@ impl State {
         drawn: Drawn,
         command: impl FnOnce(&mut Self) -> Result<CommandResult, Refusal>,
     ) -> (LogIndex, Outcome) {
-        if let Some(index) = self.indexes.by_command.get(&drawn.id).copied() {
-            let first = self
-                .tables
-                .outcomes
-                .get(index)
-                .expect("the index of commands follows the table of outcomes");
-            return (index, self.recall(first.answer));
+        if let Some(first) = self.first_outcome(drawn) {
+            return first;
         }
         let outcome = if self.tables.outcomes.len() >= REMEMBERED_OUTCOMES_MAX {
             Outcome::Refused(Refusal::Overloaded(StateLimit::RememberedOutcomes))
@@ -74,6 +69,14 @@ impl State {
             })
         };
         (entry.index, outcome)
+    }
+
+    /// The remembered outcome of a command, and the index of its entry.
+    pub(super) fn first_outcome(&self, drawn: Drawn) -> Option<(LogIndex, Outcome)> {
+        let index = *self.indexes.by_command.get(&drawn.id)?;
+        let first = self.tables.outcomes.get(index);
+        let first = first.expect("the index of commands follows the table of outcomes");
+        Some((index, self.recall(first.answer)))
     }
 
     pub(super) fn remember(&mut self, entry: Entry, drawn: Drawn, answer: StoredOutcome) {

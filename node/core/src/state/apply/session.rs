@@ -3,6 +3,7 @@
 
 use super::Entry;
 use super::remember::CommandResult;
+use crate::codec::APPLICATIONS_LEVEL;
 use crate::command::{Event, Extend, Outcome, Patch, Refusal, Start, Touch};
 use crate::domain::{
     CONSOLE_CLIENT_ID, Cause, ChangeScope, Ending, Evicted, LimitMode, LogIndex, Moment,
@@ -27,7 +28,12 @@ impl State {
         });
         let added = data.as_ref().map_or(0, |data| data.0.len());
         self.make_room_for_data(entry, added, visitor.as_ref().map(|visitor| visitor.rev))?;
-        let session = self.begin(entry, start, visitor.as_ref(), None)?;
+        // The log has the key of a stored visitor, encrypted. A theft must end the login too.
+        let own_key = visitor
+            .as_ref()
+            .filter(|visitor| visitor.token == start.token && self.has_level(APPLICATIONS_LEVEL))
+            .and_then(|visitor| visitor.own_key);
+        let session = self.begin(entry, start, visitor.as_ref(), own_key)?;
         self.activity.started(&session);
         if let Some(data) = data {
             self.add_data(session.rev, data);

@@ -126,10 +126,16 @@ impl State {
 
     /// The ending of a stored session that a theft has ended, until its record has it.
     pub(in crate::state) fn theft_ending(&self, session: &Session) -> Option<Ending> {
-        let (from, theft) = session.own_key.and_then(|_| self.pending_theft())?;
-        (from..theft.index)
-            .contains(&session.rev)
-            .then(|| ending(theft))
+        let theft = session
+            .own_key
+            .and_then(|_| self.pending_theft_for(session.rev));
+        theft.map(ending)
+    }
+
+    /// The last theft, if it has yet to visit the session with this start index.
+    pub(super) fn pending_theft_for(&self, rev: LogIndex) -> Option<&StolenEnded> {
+        let (from, theft) = self.pending_theft()?;
+        (from..theft.index).contains(&rev).then_some(theft)
     }
 
     /// Records that the token of a session was in a remembered write that is deleted now. Earlier

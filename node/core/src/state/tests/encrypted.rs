@@ -214,3 +214,36 @@ fn forgotten_response_leaves_a_trace() {
         assert_eq!(world.state.shown_tokens_below(), expected);
     }
 }
+
+#[test]
+fn save_during_a_theft_ends_no_kept_session() {
+    let mut world = upgraded();
+    world.store(2, "bob");
+    world.start("ann", 1);
+    world.keep_sessions(2, Some(given_away(0, &[])));
+    let save = |world: &mut World| {
+        let put = world.put_of(SessionWriter::Unknown(()), Read::default(), 1, "ann", "x");
+        world.run(Command::StoreSession(put))
+    };
+    let refusal = refused(save(&mut world));
+    assert_eq!(refusal, Refusal::Overloaded(StateLimit::PendingTheft));
+    while world.state.has_expired_records(world.now) {
+        world.trim();
+    }
+    assert_eq!(save(&mut world), Outcome::Count(1));
+    assert!(world.is_active(1) && !world.is_stored(2));
+}
+
+#[test]
+fn theft_ends_a_login_under_a_visitors_key() {
+    let mut world = upgraded();
+    world.store(1, "");
+    let own_token = true;
+    world.run(Command::Start(Start {
+        own_token,
+        ..start("ann", 1)
+    }));
+    assert!(world.is_active(1));
+    world.keep_sessions(2, Some(given_away(0, &[])));
+    assert!(!world.is_active(1));
+}

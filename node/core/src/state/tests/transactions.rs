@@ -4,9 +4,10 @@ use super::own_keys::Read;
 use super::*;
 use crate::codec::APPLICATIONS_LEVEL;
 use crate::command::{
-    EndStoredSession, RemoveCondition, RenewStoredSession, StoredVersion, StoredWrite, Transaction,
+    EndStoredSession, PutData, RemoveCondition, RenewStoredSession, StoredVersion, StoredWrite,
+    Transaction,
 };
-use crate::domain::{LimitMode, SessionLimit, SessionWriter};
+use crate::domain::{Blob, LimitMode, SessionLimit, SessionWriter};
 use crate::state::PUT_AGE_MAX_MS;
 
 impl World {
@@ -90,7 +91,7 @@ fn limit_tells_how_many_writes_were_done() {
 }
 
 #[test]
-fn g9_old_ends_are_refused_from_level_21() {
+fn g9_old_writes_are_refused_from_level_21() {
     for level in [APPLICATIONS_LEVEL - 1, APPLICATIONS_LEVEL] {
         let mut world = World::new();
         world.run(Command::RaiseLevel(level));
@@ -99,7 +100,12 @@ fn g9_old_ends_are_refused_from_level_21() {
             rev: world.index,
             ttl_ms: Some(HOUR),
         };
-        for command in [Command::RenewStoredSession(renew), end(1).into()] {
+        let put = Command::PutData(PutData {
+            session_id: world.start("bob", 2).id,
+            expected_version: None,
+            data: Blob([1].into()),
+        });
+        for command in [Command::RenewStoredSession(renew), put, end(1).into()] {
             let request = world.request(command);
             world.wait(PUT_AGE_MAX_MS + 1);
             let expected = match level {
@@ -124,4 +130,16 @@ fn g7_late_repetition_gets_the_first_outcome() {
         world.wait(PUT_AGE_MAX_MS + 1);
         assert_eq!(world.apply_request(request).outcome, Outcome::Count(1));
     }
+}
+
+#[test]
+fn g7_repetition_revives_no_deleted_visitor() {
+    let mut world = World::new();
+    world.run(Command::RaiseLevel(APPLICATIONS_LEVEL));
+    let request = world.request(world.write_of(1, "").into());
+    world.apply_request(request.clone());
+    assert_eq!(world.run(end(1).into()), Outcome::Count(1));
+    world.reload();
+    assert_eq!(world.apply_request(request).outcome, Outcome::Count(1));
+    assert_eq!(world.version_of(1).1, None);
 }
