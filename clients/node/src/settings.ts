@@ -84,8 +84,8 @@ function readApiKey(setting: string | undefined, env: NodeJS.ProcessEnv): string
   const key = clean(setting) ?? clean(env.CURFEW_API_KEY) ?? readKeyFile(clean(env.CURFEW_KEY_FILE));
   if (key === undefined) {
     const message =
-      "no API key; create one with `curfew api-keys create NAME --scope sessions:read --scope sessions:write " +
-      "--scope sessions:revoke --scope revocations:read`, and set CURFEW_API_KEY to it";
+      "no API key; run `curfew applications add NAME --out FILE`, then set CURFEW_KEY_FILE to the file " +
+      "(or CURFEW_API_KEY to its content), and CURFEW_AUDIENCE to the name";
     throw new ApiKeyRefused(message, { code: "api_key_missing", status: 401 });
   }
   if (!/^[\x21-\x7e]+$/.test(key)) {

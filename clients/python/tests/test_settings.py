@@ -44,7 +44,7 @@ def test_key_is_read_as_editors_and_shells_write_it(
 
 
 def test_missing_key_says_how_to_create_one(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    with pytest.raises(ApiKeyRefused, match="curfew api-keys create"):
+    with pytest.raises(ApiKeyRefused, match="curfew applications add"):
         Settings.load()
     monkeypatch.setenv("CURFEW_KEY_FILE", str(tmp_path / "absent"))
     with pytest.raises(SettingsError, match="No such file"):

@@ -1,6 +1,6 @@
 import type { AuthenticateRequest } from "../client/api.js";
 import type { AuthenticatedSession, Client } from "../client/client.js";
-import { LoginRequired, Refused, Unavailable } from "../errors.js";
+import { LoginRequired, Refused, SettingsError, Unavailable } from "../errors.js";
 import type { VerifiedSession } from "../index.js";
 import type { Verifier } from "../verifier/verifier.js";
 import { JwtMemory, keyOf } from "./jwt-memory.js";
@@ -60,6 +60,13 @@ export class SessionChecker {
   async renew(token: string, present: ActiveSession): Promise<ActiveSession | null> {
     const key = keyOf(token);
     return this.#jwts.get(key) === present.jwt ? this.#renew(key, token) : this.check({ kind: "token", value: token });
+  }
+
+  /** Throws if the next request would refuse a new session with this audience. */
+  checkAudience(audience: readonly string[]): void {
+    if (audience.includes(this.#audience)) return;
+    const own = audience[0] ?? "";
+    throw new SettingsError(`sessions of this API key have the audience ${own}, not ${this.#audience}; set CURFEW_AUDIENCE to ${own}`);
   }
 
   /** Keeps the JWT of a session that has just started. */

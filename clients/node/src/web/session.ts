@@ -112,6 +112,7 @@ export class RequestSession {
       const acting = actor === undefined ? {} : { actor: { session_token: this.#token(), reason: actor.reason } };
       if (actor === undefined) await this.#end({ reason: "new login in the same browser" });
       const started = await this.#services.client.start({ ...request, ...acting });
+      if (members.audience == null) this.#services.checker.checkAudience(started.session.audience);
       this.#enter(started.session_token, this.#services.checker.remember(started.session_token, started.session_jwt));
       this.#cookies.set(started.session_token, started.session);
     });

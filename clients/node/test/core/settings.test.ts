@@ -55,6 +55,6 @@ test("a wrong setting is refused with a hint, and without its secrets", () => {
       JSON.stringify(settings),
     );
   }
-  assert.throws(() => resolveSettings({}, {}), { name: "ApiKeyRefused", code: "api_key_missing", message: /curfew api-keys create/ });
+  assert.throws(() => resolveSettings({}, {}), { name: "ApiKeyRefused", code: "api_key_missing", message: /curfew applications add/ });
   assert.throws(() => new Client({ apiKey: "" }), ApiKeyRefused);
 });

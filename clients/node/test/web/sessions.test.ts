@@ -169,6 +169,19 @@ describe("sessions of a web application", { skip, timeout: 60_000 }, () => {
     }
   });
 
+  test("login says that the audience of the application is not set", async () => {
+    const headers = { authorization: `Bearer ${cluster.apiKey}`, "content-type": "application/json" };
+    const added = await fetch(`${cluster.adminUrl}/admin/v1/applications`, { method: "POST", headers, body: '{"name":"forum"}' });
+    const { key } = (await added.json()) as { key: string };
+    const forum = new Sessions({ nodes: cluster.urls, apiKey: key });
+    try {
+      const session = await forum.openFacts({ method: "POST", header: () => null, secure: true, host: "forum.example", ip: null });
+      await assert.rejects(session.login("ada"), (error: Error) => String(error.cause).endsWith("set CURFEW_AUDIENCE to forum"));
+    } finally {
+      forum.close();
+    }
+  });
+
   test("visitor with a basket keeps the cookie", async () => {
     const { session_token } = await cluster.client.start({});
     const browser = new Browser(shop.url);

@@ -20,8 +20,8 @@ if TYPE_CHECKING:
 DEFAULT_NODE = "http://127.0.0.1:7400"
 LEEWAY_MAX_SECONDS = 10
 _CREATE_KEY = (
-    "create one with `curfew api-keys create NAME --scope SCOPE --out FILE`, then set CURFEW_KEY_FILE to the file, "
-    "or CURFEW_API_KEY to its content"
+    "run `curfew applications add NAME --out FILE`, then set CURFEW_KEY_FILE to the file "
+    "(or CURFEW_API_KEY to its content), and CURFEW_AUDIENCE to the name"
 )
 
 

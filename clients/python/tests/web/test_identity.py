@@ -1,4 +1,4 @@
-"""JWTs in ``Authorization`` while the verifier is stale: the node does not check all of it."""
+"""What the node does not check: JWTs in ``Authorization`` while the verifier is stale, and the audience of a login."""
 
 from __future__ import annotations
 
@@ -7,9 +7,11 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from curfew import LoginRequired, Refused, Settings
+from curfew import LoginRequired, Refused, Settings, SettingsError
+from curfew.web import AsyncSession, Web, WebRequest
 from curfew.web.identity import Identifier
 from curfew.web.nodes import BlockingNodes, Flights, run
+from curfew.web.state import LoginState
 
 if TYPE_CHECKING:
     from cluster import Cluster
@@ -47,3 +49,13 @@ def test_stale_verifier_has_a_node_decide(cluster: Cluster, monkeypatch: pytest.
         run(identifier.by_jwt(nodes, jwt))
     assert expired.value.code == "token_expired"
     nodes.close()
+
+
+def test_login_says_that_the_audience_is_not_set(cluster: Cluster) -> None:
+    key = cluster.call("POST", "/admin/v1/applications", {"name": "forum"})["key"]
+    web = Web(nodes=cluster.urls, api_key=key)
+    state = LoginState(WebRequest("POST", "https", "forum.example", "/login", None, lambda _: None))
+    with pytest.raises(SettingsError, match="set CURFEW_AUDIENCE to forum"):
+        run(AsyncSession(web, state, web.nodes).login("ada"))
+    web.nodes.close()
+    web.verifier.close()

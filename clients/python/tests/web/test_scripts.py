@@ -52,7 +52,7 @@ def test_program_of_the_readme_verifies_a_jwt(cluster: Cluster, tmp_path: Path) 
 
 def test_server_without_api_key_does_not_start(cluster: Cluster, tmp_path: Path) -> None:
     output = run(tmp_path, cluster, "-m", "uvicorn", "--port=0", "fastapi_app:app", CURFEW_API_KEY="")
-    assert "there is no API key; create one with `curfew api-keys create" in output
+    assert "there is no API key; run `curfew applications add" in output
     assert "Application startup failed" in output
 
 

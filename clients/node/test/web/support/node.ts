@@ -16,6 +16,7 @@ const START_MS = 20_000;
 /** A real node, or several that form a cluster. */
 export interface TestCluster {
   readonly urls: readonly string[];
+  readonly adminUrl: string;
   readonly apiKey: string;
   readonly client: Client;
   readonly kill: (index: number) => Promise<void>;
@@ -52,6 +53,7 @@ export async function startCluster(count = 1): Promise<TestCluster> {
   await Promise.all(nodes.map((_, index) => start(index)));
   return {
     urls,
+    adminUrl: `http://127.0.0.1:${nodes[0]?.ports[1]}`,
     apiKey,
     client: new Client({ nodes: urls, apiKey }),
     kill,

@@ -9,7 +9,7 @@ import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from ..errors import CurfewError, LoginRequired, Refused, Unavailable
+from ..errors import CurfewError, LoginRequired, Refused, SettingsError, Unavailable
 from ..verified import VerifiedSession
 from .memory import JwtMemory, Refusal, key_of
 
@@ -95,6 +95,14 @@ class Identifier:
             token = identity.token
             return await nodes.once(key_of(token), lambda: self._renew(nodes, token, is_revoked=False))
         return await self.by_token(nodes, identity.token)
+
+    def check_audience(self, audience: list[str]) -> None:
+        """Raises ``SettingsError`` if the next request would refuse a new session with this audience."""
+        expected = self._settings.audience
+        if expected not in audience:
+            own = audience[0]
+            problem = f"sessions of this API key have the audience {own}, not {expected}"
+            raise SettingsError(f"{problem}; set CURFEW_AUDIENCE to {own}", code="invalid_settings")
 
     def fresh(self, token: str, answer: SessionAnswer) -> Identity:
         """Returns the user of a session that a node has shown just now."""

@@ -83,6 +83,8 @@ class AsyncSession(Visitor):
             await self._nodes.client.revoke(session_token=earlier.token, reason=REPLACED)
             self.web.identifier.memory.refuse(key_of(earlier.token), Refusal("session_revoked", is_over=False))
         answer = await self._nodes.client.start(user_id, **members)
+        if "audience" not in members:
+            self.web.identifier.check_audience(answer["session"]["audience"])
         self.state.identity = self.web.identifier.fresh(answer["session_token"], answer)
         self.state.by_cookie = True
         self._set_cookie(answer)
