@@ -14,6 +14,7 @@ use actix_web::web::ServiceConfig;
 use actix_web::{App, HttpRequest, HttpResponse};
 use bytes::Bytes;
 use curfew_base::clock::wait;
+use curfew_base::telemetry;
 use futures::future::LocalBoxFuture;
 use std::future::ready;
 use std::io;
@@ -123,6 +124,7 @@ impl RunningServer {
     /// Takes no new connection, closes idle ones, and gives running requests a few seconds to
     /// finish.
     pub async fn stop(&self) {
+        telemetry::silence_accepting();
         self.0.stop(true).await;
     }
 

@@ -48,7 +48,7 @@ const QUIET: &str = "openraft=error,sled=warn,actix_server=warn,actix_http=off,m
 pub const WRITES: &str = "curfew_writes";
 
 const RAFT_LIBRARY: &str = "openraft";
-/// The filter of the log, if [`silence_raft`] may change it.
+/// The filter of the log, if [`silence`] may change it.
 static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 
 const LEVELS: &[&str] = &["off", "error", "warn", "info", "debug", "trace"];
@@ -120,14 +120,24 @@ pub(super) fn subscribe(
 /// openraft stops: it reports every later call as an error. If the store fails meanwhile, the store
 /// itself logs it.
 pub fn silence_raft() {
+    silence(RAFT_LIBRARY);
+}
+
+/// The same for the threads of actix-server that accept connections. Call this before a listener
+/// stops: they report a connection that arrives at that moment as the error "No workers".
+pub fn silence_accepting() {
+    silence("actix_server::accept");
+}
+
+fn silence(target: &str) {
     if let Some(filter) = FILTER.get() {
         // An error only means that the process has another subscriber, for example in a test.
-        let _ = filter.modify(|filter| *filter = silenced(std::mem::take(filter)));
+        let _ = filter.modify(|filter| *filter = silenced(std::mem::take(filter), target));
     }
 }
 
-fn silenced(filter: Targets) -> Targets {
-    filter.with_target(RAFT_LIBRARY, LevelFilter::OFF)
+fn silenced(filter: Targets, target: &str) -> Targets {
+    filter.with_target(target, LevelFilter::OFF)
 }
 
 fn filter(level: &str) -> Result<Targets, String> {
@@ -216,7 +226,7 @@ mod tests {
                 .would_enable("openraft::core", &Level::DEBUG)
         );
         assert!(quiet.would_enable("openraft::core", &Level::ERROR));
-        let silenced = silenced(quiet);
+        let silenced = silenced(quiet, RAFT_LIBRARY);
         assert!(
             !silenced.would_enable("openraft::core", &Level::ERROR)
                 && silenced.would_enable("curfew_consensus::raft", &Level::DEBUG)

@@ -10,7 +10,7 @@ pub mod names;
 mod output;
 mod process;
 
-pub use logs::{LogFormat, LogSettings, WRITES, check_level, silence_raft};
+pub use logs::{LogFormat, LogSettings, WRITES, check_level, silence_accepting, silence_raft};
 pub use process::{FlushOnDrop, fatal, fatal_line, log_format, print};
 
 use crate::clock::wait;
