@@ -184,6 +184,16 @@ fn answers_are_those_of_redis() {
         ("TTL K", ":400"),
         ("SET K x NX", "$-1"),
         ("SET O x XX", "$-1"),
+        ("SET K x NX PXAT 1", "$-1"),
+        (
+            "SET K x EXAT 0",
+            "-ERR invalid expire time in 'set' command",
+        ),
+        (
+            "GETEX K EX 0",
+            "-ERR invalid expire time in 'getex' command",
+        ),
+        ("SET O x XX PXAT 1", "$-1"),
         ("SET K x XX GET EX 500", "$1\r\nw"),
         ("SETNX K y", ":0"),
         ("SETEX K 600 value", "+OK"),
@@ -452,6 +462,12 @@ fn changed_session_stops_the_transaction() {
     assert_eq!(other.ask(&["DEL", &key]), ":1\r\n");
     assert_eq!(client.say("UNWATCH"), "+OK\r\n");
     assert_eq!(transact(&mut client, "fourth"), "*1\r\n+OK\r\n");
+
+    watch(&mut client);
+    assert_eq!(other.ask(&["SET", &key, "fifth"]), "+OK\r\n");
+    assert_eq!(client.say("MULTI"), "+OK\r\n");
+    assert_eq!(client.say("UNWATCH"), "+QUEUED\r\n");
+    assert_eq!(client.say("EXEC"), "*-1\r\n");
 }
 
 /// If `XX` fails, actix-session saves what it has under a new key. So the login would be back.

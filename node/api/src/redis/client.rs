@@ -149,7 +149,7 @@ impl Client {
             "DISCARD" => ("DISCARD", self.discard()),
             "EXEC" => ("EXEC", self.exec(node, &audit).await),
             "WATCH" => ("WATCH", self.watch(node, &audit, words).await),
-            "UNWATCH" => ("UNWATCH", self.unwatch()),
+            "UNWATCH" if self.transaction.is_none() => ("UNWATCH", self.unwatch()),
             "CLIENT" => ("CLIENT", self.client(words)),
             _ => {
                 let command = Command::find(name);

@@ -26,7 +26,7 @@ impl Login {
             .ok()
             .filter(|password| is_api_key(password))
             .ok_or(CommandError::wrong_password(
-                "the password is no API key; create one with `curfew api-keys create`",
+                "the password is no API key; create one with `curfew applications add`",
             ))?;
         let key = tokens::hash_key(password);
         let caller = node

@@ -74,6 +74,8 @@ commands! {
     "TTL" (2, 2), true => expiry::seconds_left;
     "TYPE" (2, 2), true => keys::kind;
     "UNLINK" (2, ANY), true => keys::delete;
+    // Only in a transaction, where it does nothing: `EXEC` has compared the keys before.
+    "UNWATCH" (1, 1), false => server::accept;
 }
 
 /// Commands of Redis for other things than sessions.

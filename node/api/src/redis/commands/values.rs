@@ -1,7 +1,7 @@
 //! Commands that read and store values: `GET`, `SET` and their relatives.
 
-use super::call::{CommandCall, CommandReply, is_option};
-use super::lifetime::{ExpiryTime, TimeUnit};
+use super::call::{CommandCall, CommandReply, integer, is_option};
+use super::lifetime::TimeUnit;
 use crate::redis::error::{CommandError, CommandResult};
 use crate::redis::reply::Reply;
 use crate::redis::request::Words;
@@ -59,7 +59,7 @@ pub(crate) async fn get_and_expire(call: CommandCall<'_>) -> CommandReply {
         [option] if is_option(option, "PERSIST") => Some(Lifetime::Policy),
         [option, time] => {
             let unit = TimeUnit::of_option(option).ok_or(CommandError::SYNTAX)?;
-            unit.read(time, call.now())?.lifetime()
+            positive_time(unit, time, call.now(), "getex")?
         }
         _ => return Err(CommandError::SYNTAX),
     };
@@ -80,22 +80,26 @@ pub(crate) async fn get_and_expire(call: CommandCall<'_>) -> CommandReply {
 pub(crate) async fn set(call: CommandCall<'_>) -> CommandReply {
     let options = SetOptions::read(call.words, call.now())?;
     let (key, value) = (call.key(), value(call.words, 2));
-    let put = async |store: StoredSessions<'_>| match options.lifetime {
+    let put = async |store: StoredSessions<'_>, has_session| match options.lifetime {
         Some(lifetime) => store.put(key, value, lifetime, options.condition).await,
         // The new value would expire at once.
-        None => store.remove(&[key]).await.map(|_| true),
+        None if options.condition.holds(has_session) => store.remove(&[key]).await.map(|_| true),
+        None => Ok(false),
     };
-    if !options.answers_earlier {
-        return Ok(if put(call.store).await? {
-            Reply::OK
-        } else {
-            Reply::Nil
-        });
+    let answer = |is_stored| if is_stored { Reply::OK } else { Reply::Nil };
+    let reads = options.answers_earlier
+        || options.lifetime.is_none() && options.condition != Condition::Always;
+    if !reads {
+        return Ok(answer(put(call.store, true).await?));
     }
     let replaced = call.store.atomically(async |store| {
         let earlier = store.get(key).await?;
-        put(store).await?;
-        Ok(Reply::value(earlier.map(|earlier| earlier.value)))
+        let is_stored = put(store, earlier.is_some()).await?;
+        Ok(if options.answers_earlier {
+            Reply::value(earlier.map(|earlier| earlier.value))
+        } else {
+            answer(is_stored)
+        })
     });
     replaced.await
 }
@@ -165,12 +169,8 @@ impl SetOptions {
         let mut rest = words.from(3);
         while let Some(option) = rest.next() {
             if let Some(unit) = TimeUnit::of_option(option) {
-                let time = unit.read(rest.next().ok_or(CommandError::SYNTAX)?, now)?;
-                let is_relative = matches!(unit, TimeUnit::Seconds | TimeUnit::Milliseconds);
-                if time == ExpiryTime::Past && is_relative {
-                    return Err(invalid_time("set"));
-                }
-                once(&mut lifetime, time.lifetime())?;
+                let time = rest.next().ok_or(CommandError::SYNTAX)?;
+                once(&mut lifetime, positive_time(unit, time, now, "set")?)?;
             } else if is_option(option, "KEEPTTL") {
                 once(&mut lifetime, Some(Lifetime::Keep))?;
             } else if is_option(option, "NX") {
@@ -197,6 +197,19 @@ fn once<T>(option: &mut Option<T>, value: T) -> CommandResult<()> {
         None => Ok(()),
         Some(_) => Err(CommandError::SYNTAX),
     }
+}
+
+/// The lifetime in an option of `SET` or `GETEX`; `None` if its time has passed.
+fn positive_time(
+    unit: TimeUnit,
+    word: &[u8],
+    now: Moment,
+    command: &str,
+) -> CommandResult<Option<Lifetime>> {
+    if integer(word)? <= 0 {
+        return Err(invalid_time(command));
+    }
+    Ok(unit.read(word, now)?.lifetime())
 }
 
 fn invalid_time(command: &str) -> CommandError {

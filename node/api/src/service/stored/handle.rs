@@ -130,7 +130,7 @@ impl<'a> StoredSessions<'a> {
 pub(super) fn other_application() -> Problem {
     Problem::new(
         Kind::InsufficientScope,
-        "the key belongs to another application",
+        "the key belongs to another application; give each application its own prefix for keys",
     )
 }
 

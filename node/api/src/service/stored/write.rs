@@ -32,7 +32,8 @@ pub(crate) enum Condition {
 }
 
 impl Condition {
-    fn holds(self, has_session: bool) -> bool {
+    /// Whether a key with or without a session meets the condition.
+    pub(crate) fn holds(self, has_session: bool) -> bool {
         self == Self::Always || has_session == (self == Self::IfPresent)
     }
 }
