@@ -21,12 +21,6 @@ find_tools() {
     export PATH="$PATH:$PWD/target/cargo-deny/bin"
 }
 
-# From now on each file is compiled once: by clippy, which says what `cargo clippy` would and then goes on like rustc. CLIPPY_ARGS is how
-# `cargo clippy` hands over its arguments.
-compile_with_clippy() {
-    export RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS="-Dwarnings__CLIPPY_HACKERY__"
-}
-
 # Runs a command or a function, and says how long it took: the name, then the command. A failure ends the script.
 step() {
     local name="$1" started=$SECONDS code

@@ -653,7 +653,8 @@ impl RecordingClient {
         );
     }
 
-    fn note(&self, node: u64, operation: Operation, t0: u64, ending: OperationOutcome) {
+    /// Adds an operation that began at `t0` and ends now to the history.
+    pub(crate) fn note(&self, node: u64, operation: Operation, t0: u64, ending: OperationOutcome) {
         self.recorder.add(HistoryLine {
             client: self.name.clone(),
             node,

@@ -4,7 +4,7 @@
 use crate::client::{NoAnswer, RecordingClient, StartedSession};
 use crate::clock::now_us;
 use crate::cluster::TestCluster;
-use crate::history::{HistoryLine, Operation, OperationOutcome};
+use crate::history::{Operation, OperationOutcome};
 use crate::redis_client::{RedisAnswer, RedisClient};
 use serde_json::{Value, json};
 use std::collections::btree_map::{BTreeMap, Entry};
@@ -44,7 +44,6 @@ pub fn is_stored(session: &StartedSession) -> bool {
 #[derive(Debug)]
 pub struct StoredClient<'a> {
     cluster: &'a TestCluster,
-    name: String,
     http: RecordingClient,
     connections: BTreeMap<u64, RedisClient>,
 }
@@ -55,7 +54,6 @@ impl<'a> StoredClient<'a> {
     pub fn new(cluster: &'a TestCluster, name: &str) -> Self {
         Self {
             cluster,
-            name: name.to_owned(),
             http: cluster.client(name),
             connections: BTreeMap::new(),
         }
@@ -86,7 +84,8 @@ impl<'a> StoredClient<'a> {
             session: Some(session.clone()),
         };
         for operation in [start, Operation::Save { session, save }] {
-            self.note(node, operation, t0, OperationOutcome::Acknowledged);
+            self.http
+                .note(node, operation, t0, OperationOutcome::Acknowledged);
         }
         Some(started)
     }
@@ -97,7 +96,8 @@ impl<'a> StoredClient<'a> {
         let value = login_value(&session.user, save).to_string();
         let answer = self.command(node, &["SET", &session.token, &value]);
         let session = session.session.clone();
-        self.note(node, Operation::Save { session, save }, t0, written(answer));
+        self.http
+            .note(node, Operation::Save { session, save }, t0, written(answer));
     }
 
     /// Saves a new value with `PUT /v1/sessions/{session_id}/data`.
@@ -116,7 +116,8 @@ impl<'a> StoredClient<'a> {
             Err(NoAnswer::Lost(_)) => OperationOutcome::Unknown,
         };
         let session = session.session.clone();
-        self.note(node, Operation::Save { session, save }, t0, ending);
+        self.http
+            .note(node, Operation::Save { session, save }, t0, ending);
     }
 
     /// Reads with `GET`, which is always strict. Returns whether the node knew the answer.
@@ -135,7 +136,8 @@ impl<'a> StoredClient<'a> {
         };
         let session = session.session.clone();
         let strict = true;
-        self.note(node, Operation::Read { session, strict }, t0, ending);
+        self.http
+            .note(node, Operation::Read { session, strict }, t0, ending);
         is_known
     }
 
@@ -155,7 +157,8 @@ impl<'a> StoredClient<'a> {
         let t0 = now_us();
         let ending = written(self.command(node, &["DEL", &session.token]));
         let session = session.session.clone();
-        self.note(node, Operation::RevokeSession { session }, t0, ending);
+        self.http
+            .note(node, Operation::RevokeSession { session }, t0, ending);
     }
 
     /// `LOADING` means not done. A connection that closes leaves the outcome unknown.
@@ -185,18 +188,7 @@ impl<'a> StoredClient<'a> {
             session: session.session.clone(),
             save: value["save"].as_u64().expect("a value has its number"),
         };
-        self.note(node, load, t0, OperationOutcome::Accepted);
-    }
-
-    fn note(&self, node: u64, operation: Operation, t0: u64, ending: OperationOutcome) {
-        self.cluster.recorder().add(HistoryLine {
-            client: self.name.clone(),
-            node,
-            operation,
-            t0,
-            t1: now_us(),
-            ending,
-        });
+        self.http.note(node, load, t0, OperationOutcome::Accepted);
     }
 }
 

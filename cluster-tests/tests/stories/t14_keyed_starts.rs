@@ -90,7 +90,8 @@ fn snapshots_are_built_once(cluster: &TestCluster) {
         };
         // The follower is paused during the first request. So it does not know this request when
         // the second one arrives.
-        let (leader, follower) = (cluster.wait_leader(), cluster.a_follower());
+        let leader = cluster.wait_leader();
+        let follower = 1 + leader % 3;
         cluster.pause(follower);
         let first = snapshot(leader);
         cluster.resume(follower);

@@ -70,7 +70,8 @@ fn t58_python_verifier_survives_leader_kills() {
         .for_each(|session| verifier.comes_to("session_revoked", session));
     facts::happy_end(&cluster);
 
-    let (leader, leaver) = (cluster.wait_leader(), cluster.a_follower());
+    let leader = cluster.wait_leader();
+    let leaver = 1 + leader % 3;
     wait_until("the node is removed", PATIENCE, || {
         client
             .admin(

@@ -5,6 +5,7 @@
 
 use cluster_tests::binary;
 use std::path::Path;
+use std::process::Command;
 
 const NAMES: &[&str] = &[
     "CURFEW_FAULT_WALL_OFFSET_FILE",
@@ -31,6 +32,13 @@ fn t80_a_release_has_no_faults() {
 }
 
 fn holds(program: &Path, name: &str) -> bool {
-    let bytes = std::fs::read(program).expect("a built program can be read");
-    bytes.windows(name.len()).any(|it| it == name.as_bytes())
+    // In a debug build, a search of our own takes seconds.
+    let mut grep = Command::new("grep");
+    grep.args(["-qF", name]).arg(program).env("LC_ALL", "C");
+    let status = binary::start(&mut grep).and_then(|mut it| it.wait());
+    match status.expect("grep runs").code() {
+        Some(0) => true,
+        Some(1) => false,
+        other => panic!("grep cannot read {}: {other:?}", program.display()),
+    }
 }
