@@ -61,7 +61,19 @@ fn create(
     };
     let place = KeyOutput::prepare(console, args.keep.out.as_deref(), target, true)?;
     let lost = "the API key may exist without a known secret: look for it with `curfew api-keys list`, revoke it, and create another one";
-    hand_over(console, place, client.post(PATH, &body), lost)
+    let answer = client.post(PATH, &body);
+    let shown = answer.as_ref().ok().map(NodeAnswer::read::<ApiKeyShown>);
+    hand_over(console, place, answer, lost)?;
+    let reaches_all = shown.transpose()?.is_some_and(|it| {
+        !it.api_key.own_sessions && args.scope.iter().any(|it| it.starts_with("sessions:"))
+    });
+    if reaches_all && args.application.is_some() && !target.json {
+        console.note(
+            "warning: --application names no added application, so this API key reaches the sessions of all applications; \
+             `curfew applications list` has the names",
+        );
+    }
+    Ok(())
 }
 
 fn rotate(

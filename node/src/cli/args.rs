@@ -497,7 +497,8 @@ pub(super) struct StartArgs {
     /// End the session after so many seconds without activity [default: from the policy]
     #[arg(long, value_name = "N")]
     pub(super) idle_timeout_seconds: Option<u64>,
-    /// Audience of the session's JWTs (aud); repeatable [default: the cluster's default_audience]
+    /// Audience of the session's JWTs (aud); repeatable [default: that of the API key's
+    /// application, else the cluster's default_audience]
     #[arg(long, value_name = "NAME")]
     pub(super) audience: Vec<String>,
     /// Data that the application stores with the session (a JSON object)
@@ -638,8 +639,9 @@ pub(super) struct WhichArgs {
     /// Id of the session (ses_...)
     #[arg(conflicts_with_all = ["user", "application", "issued_before", "token_file", "jwt_file"])]
     pub(super) session_id: Option<String>,
-    /// All sessions of this user
-    #[arg(long, value_name = "USER_ID", conflicts_with_all = ["application", "token_file", "jwt_file"])]
+    /// All sessions of this user; with --application, only there. For an id that begins with a
+    /// dash, write --user=-ID
+    #[arg(long, value_name = "USER_ID", conflicts_with_all = ["token_file", "jwt_file"])]
     pub(super) user: Option<String>,
     /// All sessions started with the API keys of this application
     #[arg(long, value_name = "NAME", conflicts_with_all = ["issued_before", "token_file", "jwt_file"])]

@@ -48,7 +48,7 @@ pub(super) fn run(console: &mut Console<'_>, args: SessionArgs) -> Result<(), Cl
     match &args.verb {
         SessionVerb::List(_) => show_list(console, &answer.read()?),
         SessionVerb::Why(_) => show_why(console, &answer.read()?),
-        SessionVerb::Revoke(args) => show_revoked(console, &answer.read()?, args.dry_run),
+        SessionVerb::Revoke(args) => show_revoked(console, &answer.read()?, args),
         _ => show_session(console, &answer.read()?),
     }
 }
@@ -204,6 +204,7 @@ fn show_list(console: &mut Console<'_>, page: &SessionPage<'_>) -> Result<(), Cl
         &[
             ("session", |it| word(&it.session_id)),
             ("status", |it| word(&it.status)),
+            ("audience", |it| word(&it.audience)),
             ("started", |it| word(&it.started_at)),
             ("last seen", |it| word(&it.last_seen_at)),
             ("expires", |it| word(&it.expires_at)),
@@ -216,10 +217,13 @@ fn show_list(console: &mut Console<'_>, page: &SessionPage<'_>) -> Result<(), Cl
 fn show_revoked(
     console: &mut Console<'_>,
     ended: &SessionsEnded,
-    dry_run: bool,
+    args: &RevokeArgs,
 ) -> Result<(), CliError> {
+    if ended.revoked == 0 && args.which.application.is_some() {
+        console.note("check the name of the application: `curfew api-keys list` shows those that have an API key");
+    }
     let number = sessions(ended);
-    if dry_run {
+    if args.dry_run {
         console.print(&format!("{number} would be revoked; nothing was changed"))?;
         return show_applications(console, ended);
     }

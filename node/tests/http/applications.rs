@@ -121,6 +121,35 @@ fn operator_ends_a_user_in_all_applications() {
 }
 
 #[test]
+fn operator_ends_a_user_in_one_application() {
+    let (shop, forum) = (App::named("shop-one"), App::named("forum-one"));
+    shop.start("u-one");
+    forum.start("u-one");
+    node().post("/v1/sessions", &json!({"user_id": "u-one"}));
+    let revoke = |application: Option<&str>| {
+        let body = json!({"user_id": "u-one", "application": application});
+        let ended = node().post("/v1/sessions/revoke", &body).expect(200, "");
+        ended.body["applications"].clone()
+    };
+    assert_eq!(revoke(Some("shop-typo")), json!({}));
+    assert_eq!(revoke(Some("shop-one")), json!({"shop-one": 1}));
+    assert_eq!(revoke(None), json!({"forum-one": 1, "root": 1}));
+}
+
+#[test]
+fn names_that_mislead_are_refused() {
+    for body in [
+        json!({"name": " shop", "audience": "spaced"}),
+        json!({"name": "shöp"}),
+        json!({"name": "spaced", "audience": "shop "}),
+    ] {
+        node()
+            .post("/admin/v1/applications", &body)
+            .expect(400, "invalid_field");
+    }
+}
+
+#[test]
 fn user_with_many_sessions_stays_hidden_too() {
     let node = start_with("applications-many", |_| {}).0;
     let [shop, forum] = ["shop", "forum"].map(|name| App::add(node, &json!({"name": name})));
@@ -266,7 +295,7 @@ fn application_is_removed_only_when_unused() {
         remove()
             .expect(409, "conflict")
             .detail()
-            .contains("1 active")
+            .contains("active sessions (1)")
     );
     node()
         .post("/v1/sessions/revoke", &json!({"application": "old-5"}))

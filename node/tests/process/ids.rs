@@ -47,3 +47,25 @@ fn user_ids_and_key_names_stay_text() {
         run(&["api-keys", "revoke"], text);
     }
 }
+
+#[test]
+fn key_for_a_mistyped_application_gets_a_warning() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut node = ServeProcess::start(&folder.path().join("curfew-data"));
+    node.wait_for("is ready");
+    let warns = |line: &str| {
+        let ran = Command::new(env!("CARGO_BIN_EXE_curfew"))
+            .args(line.split(' '))
+            .args(["--admin-url", &format!("http://{}", node.admin)])
+            .current_dir(folder.path())
+            .output()
+            .expect("the program runs");
+        assert!(ran.status.success(), "{line}: {ran:?}");
+        String::from_utf8_lossy(&ran.stderr).contains("the sessions of all applications")
+    };
+    assert!(!warns("api-keys create a --scope sessions:read"));
+    warns("applications add shop");
+    let create = "api-keys create --scope sessions:read --application";
+    assert!(!warns(&format!("{create} shop b")));
+    assert!(warns(&format!("{create} shopp c")));
+}

@@ -190,13 +190,19 @@ impl WriteRequest for ApplicationCreation {
                 request.name
             )));
         }
+        if request.name.trim() != request.name {
+            return Err(Problem::field(
+                "name begins or ends with white space; remove it",
+            ));
+        }
         let audience = request.audience.get_or_insert_with(|| request.name.clone());
         if audience.is_empty()
             || audience.len() > AUDIENCE_MAX_BYTES
-            || audience.contains(char::is_control)
+            || !audience.bytes().all(|byte| byte.is_ascii_graphic())
         {
+            // A proxy sends it in the header `Curfew-Audience`.
             return Err(Problem::field(format!(
-                "audience must have 1 to {AUDIENCE_MAX_BYTES} bytes, without control characters"
+                "audience, by default the name, must be 1 to {AUDIENCE_MAX_BYTES} visible ASCII characters; set another one"
             )));
         }
         if RESERVED_AUDIENCES.contains(&audience.as_str()) {
@@ -289,7 +295,7 @@ impl WriteRequest for ApplicationRemoval {
         let active = call.service().count_of_application(&self.0).await?;
         if active > 0 {
             let detail = format!(
-                "the application still has {active} active sessions; revoke its API keys, then end them with `curfew session revoke --application`"
+                "the application still has active sessions ({active}); revoke its API keys, then end them with `curfew session revoke --application`"
             );
             return Err(Problem::new(Kind::Conflict, detail).into());
         }

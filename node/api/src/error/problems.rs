@@ -360,6 +360,10 @@ fn described(refusal: Refusal) -> Problem {
             Kind::Overloaded,
             "the policy allows no session without a user; nothing was done. Send user_id, or raise visitors_max",
         ),
+        Refusal::Overloaded(StateLimit::PendingTheft) => Problem::new(
+            Kind::Overloaded,
+            "the cluster is still ending the stored sessions after a theft; nothing was done. Retry later",
+        ),
         Refusal::Overloaded(bound) => Problem::new(
             Kind::Overloaded,
             format!("the limit {bound} is reached; nothing was done. Retry later"),
@@ -436,7 +440,7 @@ fn described(refusal: Refusal) -> Problem {
 pub(crate) fn audience_taken() -> Problem {
     Problem::new(
         Kind::Conflict,
-        "other sessions have this audience, so their services would accept the application's JWTs; choose another audience",
+        "another application has this audience, or the cluster uses it itself, so other services would accept the JWTs; set another audience (--audience)",
     )
 }
 

@@ -8,7 +8,7 @@ use super::credential::{SessionCredential, VerifiedCredential, must_speak_of};
 use super::find::{self, FoundSession};
 use super::jwt;
 use super::scope::ApiScope;
-use super::search::Search;
+use super::search::{Search, UserFilter};
 use super::write::AppliedWrite;
 use crate::actors::Audited;
 use crate::error::{Kind, Problem, problems};
@@ -27,8 +27,7 @@ pub(crate) enum RevokeTarget {
     Version(SessionId, Expected),
     Token(TokenHash),
     Jwt(String),
-    /// The sessions of a user; with a moment, only those that started before it.
-    User(UserSelector, Option<Moment>),
+    User(UserSelector, UserFilter),
     IssuedBefore(Moment),
     Application(String),
 }
@@ -159,8 +158,10 @@ impl ServiceCall<'_> {
             RevokeTarget::Application(name) => {
                 return Ok(RevokePlan::Search(Search::Application(name)));
             }
-            RevokeTarget::User(user, before) if before.is_some() || self.must_list(user) => {
-                return Ok(RevokePlan::Search(Search::User(user, *before)));
+            RevokeTarget::User(user, only)
+                if *only != UserFilter::default() || self.must_list(user) =>
+            {
+                return Ok(RevokePlan::Search(Search::User(user, only)));
             }
             RevokeTarget::User(user, _) => Selector::User(user.clone()),
             RevokeTarget::IssuedBefore(moment) => Selector::IssuedBefore(*moment),
@@ -243,11 +244,15 @@ impl RevokeTarget {
             Self::Id(id) | Self::Version(id, _) => Some(*id),
             Self::Token(hash) => state.session_by_token(hash).map(|session| session.id),
             Self::Jwt(jwt) => claimed_session(jwt),
-            Self::User(user, before) => {
-                let except = user.except_session_id.map(|id| format!(" except {id}"));
-                let before = before.map(|moment| format!(" issued_before {moment}"));
-                let (except, before) = (except.unwrap_or_default(), before.unwrap_or_default());
-                return format!("user_id {}{except}{before}", open(&user.user_id));
+            Self::User(user, only) => {
+                let application = only.application.as_deref().map(open);
+                let parts = [
+                    user.except_session_id.map(|id| format!(" except {id}")),
+                    only.before.map(|moment| format!(" issued_before {moment}")),
+                    application.map(|name| format!(" application {name}")),
+                ];
+                let parts: String = parts.into_iter().flatten().collect();
+                return format!("user_id {}{parts}", open(&user.user_id));
             }
             Self::IssuedBefore(moment) => return format!("issued_before {moment}"),
             Self::Application(application) => return format!("application {}", open(application)),

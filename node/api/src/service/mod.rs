@@ -30,7 +30,7 @@ pub(crate) mod jwt;
 pub(crate) mod node;
 pub(crate) mod own_token;
 pub(crate) mod scope;
-mod search;
+pub(crate) mod search;
 pub(crate) mod start;
 pub(crate) mod stored;
 pub(crate) mod write;

@@ -15,13 +15,33 @@ use std::ops::Range;
 /// How many pages of a user's sessions are visited to count them by application.
 const COUNTED_PAGES_MAX: usize = 400;
 
+/// Limits a revocation to some sessions of its user.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct UserFilter {
+    /// Only those that started before this moment.
+    pub(crate) before: Option<Moment>,
+    /// Only those of this application, and of the applications that share its users.
+    pub(crate) application: Option<String>,
+}
+
+impl UserFilter {
+    fn allows(&self, state: &State, session: &Session) -> bool {
+        let is_of = |name: &str| {
+            name == session.client_id
+                || state.application(name).is_some() && state.share_users(name, &session.client_id)
+        };
+        self.before.is_none_or(|moment| session.started_at < moment)
+            && self.application.as_deref().is_none_or(is_of)
+    }
+}
+
 /// The sessions to search for.
 #[derive(Clone, Copy)]
 pub(super) enum Search<'a> {
     /// All sessions that keys of this application have started.
     Application(&'a str),
-    /// The sessions of one of the caller's users; with a moment, only those that started before it.
-    User(&'a UserSelector, Option<Moment>),
+    /// The sessions of one of the caller's users.
+    User(&'a UserSelector, &'a UserFilter),
 }
 
 impl Search<'_> {
@@ -83,7 +103,7 @@ impl Search<'_> {
     async fn begin(self, call: ServiceCall<'_>) -> Result<Range<LogIndex>, Problem> {
         call.catch_up().await?;
         let now = call.now();
-        if matches!(self, Self::User(_, Some(moment)) if moment > now) {
+        if matches!(self, Self::User(_, only) if only.before > Some(now)) {
             return Err(problems::refused(Refusal::InFuture(now)));
         }
         Ok(0..call.state().last_applied() + 1)
@@ -100,13 +120,13 @@ impl Search<'_> {
             Self::Application(name) => {
                 state.sessions_of_application(name, now, within.clone(), LISTED_MAX)
             }
-            Self::User(user, before) => {
+            Self::User(user, only) => {
                 let after = within.start.checked_sub(1);
                 let visited = state.sessions_of_user(&user.user_id, true, now, after, LISTED_MAX);
                 let last = visited.last().filter(|_| visited.len() == LISTED_MAX);
-                let found = visited.iter().filter(|it| {
-                    within.contains(&it.rev) && call.selects(&state, user, before, it)
-                });
+                let found = visited
+                    .iter()
+                    .filter(|it| within.contains(&it.rev) && call.selects(&state, user, only, it));
                 (
                     found.map(|it| it.rev).collect(),
                     last.map(|last| last.rev + 1),
@@ -133,11 +153,11 @@ impl ServiceCall<'_> {
         self,
         state: &State,
         user: &UserSelector,
-        before: Option<Moment>,
+        only: &UserFilter,
         session: &Session,
     ) -> bool {
         user.except_session_id != Some(session.id)
-            && before.is_none_or(|moment| session.started_at < moment)
+            && only.allows(state, session)
             && self.caller.has_user_of(state, session)
     }
 
@@ -145,7 +165,7 @@ impl ServiceCall<'_> {
     /// `written` is `None` for a dry run. The sum is lower if this node does not know them all.
     pub(crate) async fn count_by_application(
         self,
-        (user, before): (&UserSelector, Option<Moment>),
+        (user, only): (&UserSelector, &UserFilter),
         revoked: u64,
         written: Option<&AppliedWrite>,
     ) -> BTreeMap<String, u64> {
@@ -164,7 +184,7 @@ impl ServiceCall<'_> {
                     .iter()
                     .filter_map(|rev| state.session_by_rev(*rev))
                     .filter(|it| {
-                        self.selects(&state, user, before, it)
+                        self.selects(&state, user, only, it)
                             && is_counted(state.session_status(it, now))
                     });
                 while missing > 0

@@ -17,6 +17,7 @@ use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
 use crate::service::audit::open;
 use crate::service::end::RevokeTarget;
 use crate::service::find;
+use crate::service::search::UserFilter;
 use crate::service::write::AppliedWrite;
 use actix_web::HttpResponse;
 use curfew_core::command::UserSelector;
@@ -136,7 +137,7 @@ impl WriteRequest for EndDevices {
                     except_session_id: Some(own.id),
                 };
                 let shown = format!("the other sessions of user_id {}", open(own.user()));
-                (RevokeTarget::User(others, None), shown)
+                (RevokeTarget::User(others, UserFilter::default()), shown)
             }
             _ => {
                 return Err(Problem::field(

@@ -13,6 +13,7 @@ use crate::service::consistency::ReadConsistency;
 use crate::service::credential::{JWT_AS_TOKEN, TOKEN_AS_JWT};
 use crate::service::end::RevokeTarget;
 use crate::service::find;
+use crate::service::search::UserFilter;
 use crate::service::write::AppliedWrite;
 use curfew_base::tokens::{claimed_session, hash_of_presented};
 use curfew_core::command::UserSelector;
@@ -136,9 +137,9 @@ impl CheckedRevoke {
         written: Option<&AppliedWrite>,
     ) -> EndedSessions {
         let applications = match &self.target {
-            RevokeTarget::User(user, before) => Some(
+            RevokeTarget::User(user, only) => Some(
                 call.service()
-                    .count_by_application((user, *before), revoked, written)
+                    .count_by_application((user, only), revoked, written)
                     .await,
             ),
             _ => None,
@@ -279,12 +280,14 @@ fn target(body: RevokeRequest) -> Result<RevokeTarget, Problem> {
         (None, Some(token), None, None, None, None) => there("session_token", token)
             .map(|token| RevokeTarget::Token(hash_of_presented(&token))),
         (None, None, Some(jwt), None, None, None) => Ok(RevokeTarget::Jwt(jwt)),
-        (None, None, None, Some(user_id), None, before) => {
+        (None, None, None, Some(user_id), application, before) => {
             let user = user_selector(user_id, except_session_id.as_deref())?;
-            Ok(RevokeTarget::User(
-                user,
-                before.map(|DateTime(moment)| moment),
-            ))
+            let application = application.map(|name| there("application", name));
+            let only = UserFilter {
+                before: before.map(|DateTime(moment)| moment),
+                application: application.transpose()?,
+            };
+            Ok(RevokeTarget::User(user, only))
         }
         (None, None, None, None, Some(application), None) => {
             there("application", application).map(RevokeTarget::Application)
@@ -293,8 +296,8 @@ fn target(body: RevokeRequest) -> Result<RevokeTarget, Problem> {
             Ok(RevokeTarget::IssuedBefore(moment))
         }
         _ => {
-            let detail = "send exactly one of session_id, session_token, session_jwt, user_id, application and issued_before; only user_id and \
-                          issued_before may stand together";
+            let detail = "send exactly one of session_id, session_token, session_jwt, user_id, application and issued_before; user_id may also have \
+                          application and issued_before beside it";
             Err(Problem::field(detail))
         }
     }
