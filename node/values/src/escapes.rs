@@ -1,9 +1,9 @@
-//! The escapes in JSON texts, such as `\n` and `\u00e4`.
+//! The escapes in texts, such as `\n` and `\u00e4`.
 
 use crate::reader::Reader;
 
-/// Replaces the escapes of a text. `None` if the result is no valid Unicode.
-pub(crate) fn unescape(text: &str) -> Option<String> {
+/// Replaces the escapes of a JSON text. `None` if the result is no valid Unicode.
+pub(crate) fn unescape_json(text: &str) -> Option<String> {
     let mut reader = Reader::new(text.as_bytes());
     let mut units = Vec::new();
     while !reader.is_empty() {
@@ -18,7 +18,21 @@ pub(crate) fn unescape(text: &str) -> Option<String> {
     String::from_utf16(&units).ok()
 }
 
-/// Reads what follows a backslash: a character, or half of one that needs two escapes.
+/// Decodes Python's `raw-unicode-escape`: Latin-1, and an escape for each other character.
+pub(crate) fn unescape_pickle(text: &[u8]) -> Option<String> {
+    let mut reader = Reader::new(text);
+    let mut letters = String::new();
+    while let Some(byte) = reader.byte() {
+        letters.push(char::from_u32(match byte {
+            b'\\' if reader.expect(b"u").is_some() => hexadecimal(&mut reader, 4)?,
+            b'\\' if reader.expect(b"U").is_some() => hexadecimal(&mut reader, 8)?,
+            _ => byte.into(),
+        })?);
+    }
+    Some(letters)
+}
+
+/// Reads what follows a backslash in JSON: a character, or half of one that needs two escapes.
 pub(crate) fn read_escape(reader: &mut Reader) -> Option<u16> {
     Some(match reader.byte()? {
         byte @ (b'"' | b'\\' | b'/') => byte.into(),
@@ -27,13 +41,14 @@ pub(crate) fn read_escape(reader: &mut Reader) -> Option<u16> {
         b'n' => 0x0a,
         b'r' => 0x0d,
         b't' => 0x09,
-        b'u' => {
-            let digits = reader.take(4)?;
-            let digits = str::from_utf8(digits)
-                .ok()
-                .filter(|it| !it.starts_with('+'))?;
-            u16::from_str_radix(digits, 16).ok()?
-        }
+        b'u' => hexadecimal(reader, 4)?.try_into().ok()?,
         _ => return None,
+    })
+}
+
+fn hexadecimal(reader: &mut Reader, length: usize) -> Option<u32> {
+    let mut digits = reader.take(length)?.iter();
+    digits.try_fold(0, |number, digit| {
+        Some(number << 4 | char::from(*digit).to_digit(16)?)
     })
 }

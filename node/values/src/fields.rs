@@ -1,8 +1,21 @@
 //! The few fields of a session that can name its user or its writer.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
-use crate::escapes::unescape;
+use crate::escapes::{unescape_json, unescape_pickle};
+use crate::names::Names;
+use crate::work;
+
+/// A value with more parts is not read. A part is a name, a value or an instruction, and takes at
+/// least one byte. So only a compressed value can have as many.
+const PARTS_MAX: usize = 1 << 21;
+
+/// After this many fields, only those of the outermost group are kept.
+const FIELDS_MAX: usize = 1 << 18;
+
+/// A longer name does not matter. Some formats repeat a text of any length with two bytes.
+const NAME_MAX_BYTES: usize = 255;
 
 /// What a field contains, as far as it matters here.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -10,7 +23,9 @@ pub(crate) enum Value<'a> {
     /// A text, or the digits of a whole number.
     Text(&'a [u8]),
     /// A JSON text with escapes in it.
-    Escaped(&'a str),
+    EscapedJson(&'a str),
+    /// A text of pickle's protocol 0 that is more than plain ASCII.
+    EscapedPickle(&'a [u8]),
     Integer(i64),
     Unsigned(u64),
     /// A map, a list or an object with fields of its own.
@@ -25,93 +40,31 @@ pub(crate) type GroupId = usize;
 pub(crate) const ROOT: GroupId = 0;
 
 impl<'a> Value<'a> {
+    /// The whole number with these decimal digits, which can have a sign.
+    pub(crate) fn from_digits(digits: &'a [u8]) -> Self {
+        let number = str::from_utf8(digits).ok().and_then(|it| it.parse().ok());
+        number.map_or(Value::Text(digits), Value::Integer)
+    }
+
     /// The text, or the number in decimal digits.
     pub(crate) fn text(self) -> Option<Cow<'a, [u8]>> {
-        match self {
-            Value::Text(text) => Some(Cow::Borrowed(text)),
-            Value::Escaped(text) => unescape(text).map(|it| Cow::Owned(it.into_bytes())),
-            Value::Integer(number) => Some(Cow::Owned(number.to_string().into_bytes())),
-            Value::Unsigned(number) => Some(Cow::Owned(number.to_string().into_bytes())),
-            Value::Group(_) | Value::Other => None,
-        }
-    }
-}
-
-/// Names of fields that frameworks use, at any depth.
-const FRAMEWORK_NAMES: &[&str] = &[
-    "__authKey",
-    "__id",
-    "_auth_user_backend",
-    "_auth_user_id",
-    "_csrf_token",
-    "_csrftoken",
-    "_expire",
-    "_fresh",
-    "_permanent",
-    "_session",
-    "_session_expiry",
-    "_sf2_attributes",
-    "_user_id",
-    "auth_web",
-    "cookie",
-    "passport",
-    "user",
-    "userId",
-    "user_id",
-    "@value",
-    "Values",
-    // The parts of a login in Rails and in Symfony.
-    "0",
-    "1",
-    "2",
-    "id",
-    "uid",
-    "username",
-    // What Fastify always writes about its cookie.
-    "domain",
-    "sameSite",
-    // What some stores put around a session.
-    "c",
-    "created",
-    "expires",
-    "item",
-    "m",
-    "message",
-    "purpose",
-    "session",
-    "stored",
-    "ttl",
-    "v",
-    "value",
-];
-
-/// Beginnings of names that contain the name of a guard, a firewall or a scope.
-const FRAMEWORK_PREFIXES: &[&str] = &["login_", "_security_", "warden.user."];
-
-/// The names of the fields that matter.
-#[derive(Clone, Copy)]
-pub(crate) struct Names<'n> {
-    configured: &'n [String],
-}
-
-impl<'n> Names<'n> {
-    pub(crate) fn new(configured: &'n [String]) -> Self {
-        Self { configured }
-    }
-
-    fn contain(self, name: &[u8]) -> bool {
-        let is_name = |it: &str| it.as_bytes() == name;
-        let is_configured = |it: &String| {
-            is_name(it)
-                || it
-                    .split_once('.')
-                    .is_some_and(|(outer, inner)| is_name(outer) || is_name(inner))
+        let text = match self {
+            Value::Text(text) => return Some(Cow::Borrowed(text)),
+            Value::EscapedJson(text) => unescape_json(text)?,
+            Value::EscapedPickle(text) => unescape_pickle(text)?,
+            Value::Integer(number) => number.to_string(),
+            Value::Unsigned(number) => number.to_string(),
+            Value::Group(_) | Value::Other => return None,
         };
-        FRAMEWORK_NAMES.iter().any(|it| is_name(it))
-            || FRAMEWORK_PREFIXES
-                .iter()
-                .any(|it| name.starts_with(it.as_bytes()))
-            || self.configured.iter().any(is_configured)
+        Some(Cow::Owned(text.into_bytes()))
+    }
+
+    /// Whether this is a number that can be a time after 2001, in seconds or in milliseconds.
+    pub(crate) fn is_time(self) -> bool {
+        matches!(
+            self,
+            Value::Integer(1_000_000_000..) | Value::Unsigned(1_000_000_000..)
+        )
     }
 }
 
@@ -120,12 +73,15 @@ pub(crate) struct Fields<'a, 'n> {
     names: Names<'n>,
     /// The group with the session's own fields.
     top: GroupId,
-    kept: Vec<Field<'a>>,
+    kept: BTreeMap<(GroupId, Cow<'a, [u8]>), Field<'a>>,
+    /// The number of fields in the outermost group, also of those that do not matter.
+    root_count: usize,
+    parts_left: usize,
 }
 
 struct Field<'a> {
-    group: GroupId,
-    name: Cow<'a, [u8]>,
+    /// How many fields were kept before this one.
+    order: usize,
     value: Value<'a>,
 }
 
@@ -134,25 +90,55 @@ impl<'a, 'n> Fields<'a, 'n> {
         Self {
             names,
             top: ROOT,
-            kept: Vec::new(),
+            kept: BTreeMap::new(),
+            root_count: 0,
+            parts_left: PARTS_MAX,
         }
+    }
+
+    /// `None` if the value has too many parts.
+    pub(crate) fn count_part(&mut self) -> Option<()> {
+        self.parts_left = self.parts_left.checked_sub(1)?;
+        Some(())
     }
 
     /// Keeps a field if it matters. Returns whether it does.
     pub(crate) fn keep(&mut self, group: GroupId, name: Value<'a>, value: Value<'a>) -> bool {
-        let name = match name {
-            // In a list, only the first places matter.
-            Value::Integer(3..) | Value::Unsigned(3..) => None,
-            name => name.text(),
-        };
-        let Some(name) = name else {
+        self.root_count += usize::from(group == ROOT);
+        if !self.has_room(group) {
             return false;
-        };
-        let matters = self.names.contain(without_class(&name));
-        if matters {
-            self.kept.push(Field { group, name, value });
         }
-        matters
+        let name = match name {
+            // In a list, only the first places matter. All names that matter are ASCII.
+            Value::Integer(..0 | 3..) | Value::Unsigned(3..) | Value::EscapedPickle(_) => None,
+            name => name.text().filter(|it| it.len() <= NAME_MAX_BYTES),
+        };
+        name.is_some_and(|name| {
+            work::count(name.len());
+            self.names.contain(&name) && self.insert(group, name, value)
+        })
+    }
+
+    /// Keeps a field of a PHP object. PHP writes the class before the name of a private field:
+    /// `\0App\Entity\User\0id`. Such a field is kept under both names.
+    pub(crate) fn keep_property(
+        &mut self,
+        group: GroupId,
+        name: Value<'a>,
+        value: Value<'a>,
+    ) -> bool {
+        match name {
+            Value::Text(whole @ [0, ..]) if whole.len() <= NAME_MAX_BYTES => {
+                work::count(whole.len());
+                let short = whole.rsplit(|byte| *byte == 0).next().unwrap_or(whole);
+                let matters = self.keep(group, Value::Text(short), value);
+                if self.has_room(group) && self.names.contain(short) {
+                    self.insert(group, Cow::Borrowed(whole), value);
+                }
+                matters
+            }
+            name => self.keep(group, name, value),
+        }
     }
 
     /// Continues in a field of the top level, which has the session in it. `None` if it has not.
@@ -165,14 +151,16 @@ impl<'a, 'n> Fields<'a, 'n> {
         self.top
     }
 
-    /// The field of a group. `None` also if the group has two of this name: no framework writes
-    /// that, and they do not agree on which one to read.
+    pub(crate) fn root_count(&self) -> usize {
+        self.root_count
+    }
+
     pub(crate) fn get(&self, group: GroupId, name: &str) -> Option<Value<'a>> {
-        let name = name.as_bytes();
-        let is_named = |it: &&Field| *it.name == *name || without_class(&it.name) == name;
-        let mut fields = self.in_group(group).filter(is_named);
-        let field = fields.next()?;
-        fields.next().is_none().then_some(field.value)
+        work::count(1);
+        // The type shortens the lifetime of the keys to that of `name`.
+        let kept: &BTreeMap<(GroupId, Cow<[u8]>), Field<'a>> = &self.kept;
+        let field = kept.get(&(group, Cow::Borrowed(name.as_bytes())))?;
+        Some(field.value)
     }
 
     pub(crate) fn has(&self, group: GroupId, name: &str) -> bool {
@@ -187,30 +175,52 @@ impl<'a, 'n> Fields<'a, 'n> {
         }
     }
 
+    /// Whether this field comes before all others that matter in its group.
+    pub(crate) fn begins_with(&self, group: GroupId, name: &str) -> bool {
+        let first = self.with_prefix(group, "").min_by_key(|(_, it)| it.order);
+        first.is_some_and(|(first, _)| first == name.as_bytes())
+    }
+
     /// The fields of a group whose names have this beginning and this end, each with what is
     /// between the two.
     pub(crate) fn between(
         &self,
         group: GroupId,
-        start: &str,
-        end: &str,
+        start: &'static str,
+        end: &'static str,
     ) -> impl Iterator<Item = (&str, Value<'a>)> {
-        self.in_group(group).filter_map(move |field| {
-            let name = str::from_utf8(&field.name).ok()?;
-            let middle = name.strip_prefix(start)?.strip_suffix(end)?;
-            Some((middle, field.value))
+        let fields = self.with_prefix(group, start);
+        fields.filter_map(move |(name, field)| {
+            let middle = str::from_utf8(&name[start.len()..]).ok()?;
+            Some((middle.strip_suffix(end)?, field.value))
         })
     }
 
-    fn in_group(&self, group: GroupId) -> impl Iterator<Item = &Field<'a>> {
-        self.kept.iter().filter(move |field| field.group == group)
+    fn with_prefix(
+        &self,
+        group: GroupId,
+        prefix: &'static str,
+    ) -> impl Iterator<Item = (&[u8], &Field<'a>)> {
+        let fields = self.kept.range((group, Cow::Borrowed(prefix.as_bytes()))..);
+        fields.map_while(move |((in_group, name), field)| {
+            work::count(1);
+            let has_prefix = *in_group == group && name.starts_with(prefix.as_bytes());
+            has_prefix.then_some((&**name, field))
+        })
     }
-}
 
-/// PHP writes the class before the name of a private field: `\0App\Entity\User\0id`.
-fn without_class(name: &[u8]) -> &[u8] {
-    match name {
-        [0, ..] => name.rsplit(|byte| *byte == 0).next().unwrap_or(name),
-        _ => name,
+    fn has_room(&self, group: GroupId) -> bool {
+        group == ROOT || self.kept.len() < FIELDS_MAX
+    }
+
+    /// Returns whether the name is new in its group. A field that is there twice has no value: no
+    /// framework writes that, and they do not agree on which one to read.
+    fn insert(&mut self, group: GroupId, name: Cow<'a, [u8]>, value: Value<'a>) -> bool {
+        let order = self.kept.len();
+        let field = self.kept.entry((group, name));
+        field
+            .and_modify(|field| field.value = Value::Other)
+            .or_insert(Field { order, value });
+        self.kept.len() > order
     }
 }

@@ -5,19 +5,26 @@
 //! only at its exact place. Damaged data has no user.
 //!
 //! The work and the memory grow with the length of the value, and with nothing else. Compressed
-//! values count with their content, of at most 1 MiB.
+//! values count with their content, of at most 16 MiB and two million parts.
 
 #![forbid(unsafe_code)]
 
+mod compression;
 mod escapes;
 mod fields;
 mod formats;
 mod frameworks;
+mod names;
 mod packing;
 mod reader;
+#[cfg(test)]
+mod tests;
 mod tree;
+mod work;
 
-use fields::Names;
+use fields::Fields;
+use formats::Format;
+use names::Names;
 
 /// What a value says about the framework that wrote it, and about its user.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,15 +51,20 @@ pub enum Writer {
 /// Finds out who is logged in according to a session's value, and which kind of framework wrote it.
 ///
 /// `fields` names the fields in which the application itself keeps the id of the user, such as
-/// `userId`, or `account.id` for a field in a field. The first of them that has an id decides.
-/// Without one, the login of the framework does.
+/// `userId`, or a path of any depth such as `passport.user.id`. The first of them that has an id
+/// decides. Without one, the login of the framework does.
 pub fn inspect(value: &[u8], fields: &[String]) -> Inspected {
-    let value = packing::unpack(value);
-    let Some((format, found)) = formats::read(&value, Names::new(fields)) else {
-        return Inspected {
-            writer: Writer::Unknown,
-            user: None,
-        };
-    };
-    frameworks::inspect(format, found, fields)
+    let names = Names::new(fields);
+    let judge = |(format, found): (Format, Fields)| frameworks::inspect(format, found, fields);
+    let read_php = |content: Vec<u8>| formats::read_php(&content, names).map(judge);
+    // The LZ4 and LZF of phpredis have no signature. LZ4 comes first: it begins with a length, which
+    // a visitor can choose so that it looks like the beginning of another format.
+    let found = compression::lz4(value)
+        .and_then(read_php)
+        .or_else(|| formats::read(&packing::unpack(value), names).map(judge))
+        .or_else(|| compression::lzf(value).and_then(read_php));
+    found.unwrap_or(Inspected {
+        writer: Writer::Unknown,
+        user: None,
+    })
 }

@@ -4,12 +4,9 @@ use std::borrow::Cow;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use miniz_oxide::inflate::decompress_to_vec_zlib_with_limit;
 
+use crate::compression;
 use crate::reader::{Reader, signed};
-
-/// A compressed session with more content than this is not read.
-const UNPACKED_MAX_BYTES: usize = 1 << 20;
 
 /// The beginning of a compressed entry of Rails 6.1: an object with five fields.
 const RAILS_6_COMPRESSED: &[u8] = b"\x04\x08o:\x20ActiveSupport::Cache::Entry\x0a:\x0b@value\"";
@@ -22,6 +19,7 @@ pub(crate) fn unpack(value: &[u8]) -> Cow<'_, [u8]> {
 fn unpacked(value: &[u8]) -> Option<Cow<'_, [u8]>> {
     match value {
         [b'x', ..] => inflate(value),
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => compression::zstandard(value).map(Cow::Owned),
         [b'.', signed @ ..] => inflate(&signed_content(signed)?),
         // `{"` in base64.
         [b'e', b'y', b'J', ..] => signed_content(value).map(Cow::Owned),
@@ -38,10 +36,8 @@ fn unpacked(value: &[u8]) -> Option<Cow<'_, [u8]>> {
     }
 }
 
-/// Decompresses zlib's format (RFC 1950). What follows the compressed data is ignored.
 fn inflate<'a>(compressed: &[u8]) -> Option<Cow<'a, [u8]>> {
-    let content = decompress_to_vec_zlib_with_limit(compressed, UNPACKED_MAX_BYTES);
-    content.ok().map(Cow::Owned)
+    compression::zlib(compressed).map(Cow::Owned)
 }
 
 /// The content of a text that Django signed. A time and the signature follow it.

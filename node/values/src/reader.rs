@@ -1,5 +1,7 @@
 //! Reads bytes, numbers and texts from the front of a value.
 
+use crate::work;
+
 /// What is left of a value. Each method returns `None` if the value ends too early.
 #[derive(Clone, Copy)]
 pub(crate) struct Reader<'a> {
@@ -8,6 +10,7 @@ pub(crate) struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
+        work::count(bytes.len());
         Self { rest: bytes }
     }
 

@@ -3,25 +3,31 @@
 //! The formats call this with each part of a value, in order. The open groups are a list, not calls
 //! in calls, so a deeply nested value cannot overflow the stack.
 
-use crate::fields::{Fields, GroupId, Names, ROOT, Value};
+use crate::fields::{Fields, GroupId, ROOT, Value};
+use crate::names::Names;
 
-/// How many groups may contain each other.
-const DEPTH_MAX: usize = 512;
+/// No field matters at a greater depth: a configured path has fewer names.
+const FOLLOWED_MAX: usize = 128;
 
 pub(crate) struct Tree<'a, 'n> {
     fields: Fields<'a, 'n>,
-    open: Vec<Group<'a>>,
+    open: Vec<Group>,
+    /// More about the outermost of the open groups, as far as fields in them can matter.
+    followed: Vec<Followed<'a>>,
     root: Option<Value<'a>>,
     /// The id of the next group.
     next: GroupId,
 }
 
 /// A map, a list or an object whose content is being read.
-struct Group<'a> {
-    /// `None` if no field in the group matters.
-    id: Option<GroupId>,
+struct Group {
+    kind: Kind,
     /// How many names and values follow. `None` if the format marks the end instead.
-    left: Option<usize>,
+    left: Option<u32>,
+}
+
+struct Followed<'a> {
+    id: GroupId,
     position: Position<'a>,
 }
 
@@ -40,6 +46,8 @@ pub(crate) enum Kind {
     List,
     /// Names and values, by turns.
     Map,
+    /// A map with the fields of a PHP object.
+    Object,
 }
 
 impl<'a, 'n> Tree<'a, 'n> {
@@ -47,6 +55,7 @@ impl<'a, 'n> Tree<'a, 'n> {
         Self {
             fields: Fields::new(names),
             open: Vec::new(),
+            followed: Vec::new(),
             root: None,
             next: ROOT,
         }
@@ -61,18 +70,26 @@ impl<'a, 'n> Tree<'a, 'n> {
     pub(crate) fn open(&mut self, kind: Kind, left: Option<usize>) -> Option<()> {
         let id = self.next;
         self.next += 1;
-        let matters = self.place(Value::Group(id))?;
-        self.push(matters.then_some(id), kind, left)
+        if self.place(Value::Group(id))? && self.followed.len() < FOLLOWED_MAX {
+            let position = match kind {
+                Kind::List => Position::Index(0),
+                Kind::Map | Kind::Object => Position::Name,
+            };
+            self.followed.push(Followed { id, position });
+        }
+        self.push(kind, left)
     }
 
     /// Opens a group that belongs to the last value, and has no place of its own.
     pub(crate) fn open_appendix(&mut self, left: usize) -> Option<()> {
-        self.push(None, Kind::Map, Some(left))
+        self.push(Kind::Map, Some(left))
     }
 
     /// Closes the innermost group.
     pub(crate) fn close(&mut self) -> Option<()> {
-        self.open.pop().map(|_| ())
+        self.open.pop()?;
+        self.followed.truncate(self.open.len());
+        Some(())
     }
 
     /// Whether the innermost group has all of its counted content.
@@ -83,8 +100,13 @@ impl<'a, 'n> Tree<'a, 'n> {
     /// Closes the groups that have all of their content.
     pub(crate) fn close_full(&mut self) {
         while self.is_full() {
-            self.open.pop();
+            self.close();
         }
+    }
+
+    /// Counts a part that has no place. `None` if the value has too many parts.
+    pub(crate) fn count_part(&mut self) -> Option<()> {
+        self.fields.count_part()
     }
 
     pub(crate) fn depth(&self) -> usize {
@@ -93,10 +115,7 @@ impl<'a, 'n> Tree<'a, 'n> {
 
     /// What the innermost group contains. `None` after the end of the value.
     pub(crate) fn innermost(&self) -> Option<Kind> {
-        self.open.last().map(|group| match group.position {
-            Position::Index(_) => Kind::List,
-            Position::Name | Position::Value(_) => Kind::Map,
-        })
+        self.open.last().map(|group| group.kind)
     }
 
     /// The outermost value, with the fields in it. `None` before its end.
@@ -105,26 +124,25 @@ impl<'a, 'n> Tree<'a, 'n> {
         Some((root, self.fields))
     }
 
-    fn push(&mut self, id: Option<GroupId>, kind: Kind, left: Option<usize>) -> Option<()> {
-        if self.open.len() == DEPTH_MAX {
-            return None;
-        }
-        let position = match kind {
-            Kind::List => Position::Index(0),
-            Kind::Map => Position::Name,
-        };
-        self.open.push(Group { id, left, position });
+    fn push(&mut self, kind: Kind, left: Option<usize>) -> Option<()> {
+        let left = left.map(u32::try_from).transpose().ok()?;
+        self.open.push(Group { kind, left });
         Some(())
     }
 
     /// Puts a value at the next place. Returns whether it matters.
     fn place(&mut self, value: Value<'a>) -> Option<bool> {
+        self.fields.count_part()?;
         let Some(group) = self.open.last_mut() else {
             return self.root.replace(value).is_none().then_some(true);
         };
         if let Some(left) = &mut group.left {
             *left = left.checked_sub(1)?;
         }
+        let kind = group.kind;
+        let Some(group) = self.followed.get_mut(self.open.len() - 1) else {
+            return Some(false);
+        };
         let name = match group.position {
             Position::Name => {
                 group.position = Position::Value(value);
@@ -139,7 +157,9 @@ impl<'a, 'n> Tree<'a, 'n> {
                 Value::Integer(index)
             }
         };
-        let matters = |id| self.fields.keep(id, name, value);
-        Some(group.id.is_some_and(matters))
+        Some(match kind {
+            Kind::Object => self.fields.keep_property(group.id, name, value),
+            Kind::List | Kind::Map => self.fields.keep(group.id, name, value),
+        })
     }
 }

@@ -1,6 +1,7 @@
 //! Go's gob, as gorilla and scs write it.
 
-use crate::fields::{Fields, GroupId, Names, ROOT, Value};
+use crate::fields::{Fields, GroupId, ROOT, Value};
+use crate::names::Names;
 use crate::reader::Reader;
 
 /// Ids of built-in types.
@@ -112,6 +113,8 @@ fn read_definition<'a>(reader: &mut Reader<'a>) -> Option<Definition<'a>> {
             (STRUCT, 2) => {
                 for _ in 0..unsigned(reader)? {
                     definition.fields.push(read_name(reader)?);
+                    // Three are enough to tell another struct from that of scs.
+                    definition.fields.truncate(3);
                 }
             }
             (_, 2 | 3) => definition.content.push(integer(reader)?),
@@ -148,6 +151,7 @@ fn read_map<'a>(
     for _ in 0..unsigned(&mut parts.reader)? {
         let name = read_name(parts)?;
         let value = read_any(parts)?;
+        fields.count_part()?;
         fields.keep(group, name, value);
     }
     Some(())

@@ -1,6 +1,7 @@
 //! igbinary, a compact format for PHP, which phpredis can use instead of `serialize`.
 
-use crate::fields::{Fields, Names, Value};
+use crate::fields::{Fields, Value};
+use crate::names::Names;
 use crate::reader::Reader;
 use crate::tree::{Kind, Tree};
 
@@ -47,7 +48,7 @@ fn next<'a>(
         0x0d => Value::Text(b""),
         0x0e..=0x10 => Value::Text(earlier_text(reader, texts, kind - 0x0e)?),
         0x11..=0x13 => Value::Text(new_text(reader, texts, kind - 0x11)?),
-        0x14..=0x16 => return open(reader, tree, kind - 0x14),
+        0x14..=0x16 => return open(reader, tree, Kind::Map, kind - 0x14),
         0x17..=0x19 => {
             new_text(reader, texts, kind - 0x17)?;
             return object(reader, tree, texts);
@@ -68,7 +69,7 @@ fn object<'a>(
     texts: &mut Vec<&'a [u8]>,
 ) -> Option<()> {
     match reader.byte()? {
-        kind @ 0x14..=0x16 => return open(reader, tree, kind - 0x14),
+        kind @ 0x14..=0x16 => return open(reader, tree, Kind::Object, kind - 0x14),
         // In a format of its own.
         kind @ 0x1d..=0x1f => skip(reader.counted(1 << (kind - 0x1d)))?,
         // The name of a case of an enumeration.
@@ -83,9 +84,9 @@ fn object<'a>(
 }
 
 /// `size` is the binary logarithm of the length of the count.
-fn open(reader: &mut Reader, tree: &mut Tree, size: u8) -> Option<()> {
+fn open(reader: &mut Reader, tree: &mut Tree, kind: Kind, size: u8) -> Option<()> {
     let count = usize::try_from(reader.big_endian(1 << size)?).ok()?;
-    tree.open(Kind::Map, Some(count.checked_mul(2)?))
+    tree.open(kind, Some(count.checked_mul(2)?))
 }
 
 fn new_text<'a>(reader: &mut Reader<'a>, texts: &mut Vec<&'a [u8]>, size: u8) -> Option<&'a [u8]> {

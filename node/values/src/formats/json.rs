@@ -1,13 +1,14 @@
 //! JSON (RFC 8259), also with the `NaN` and `Infinity` of Python.
 
 use crate::escapes::read_escape;
-use crate::fields::{Fields, Names, Value};
+use crate::fields::{Fields, Value};
+use crate::names::Names;
 use crate::reader::Reader;
 use crate::tree::{Kind, Tree};
 
 const WORDS: &[&str] = &["true", "false", "null", "NaN", "Infinity", "-Infinity"];
 
-pub(super) fn read<'a, 'n>(value: &'a [u8], names: Names<'n>) -> Option<Fields<'a, 'n>> {
+pub(crate) fn read<'a, 'n>(value: &'a [u8], names: Names<'n>) -> Option<Fields<'a, 'n>> {
     str::from_utf8(value).ok()?;
     let mut reader = Reader::new(value);
     let mut tree = Tree::new(names);
@@ -97,7 +98,7 @@ fn text<'a>(reader: &mut Reader<'a>) -> Option<Value<'a>> {
     }
     let text = &whole[..whole.len() - reader.rest().len() - 1];
     Some(match has_escapes {
-        true => Value::Escaped(str::from_utf8(text).ok()?),
+        true => Value::EscapedJson(str::from_utf8(text).ok()?),
         false => Value::Text(text),
     })
 }
@@ -109,7 +110,7 @@ fn number_or_word<'a>(reader: &mut Reader<'a>) -> Option<Value<'a>> {
     let word = reader.take(length.unwrap_or(rest.len()))?;
     let digits = word.strip_prefix(b"-").unwrap_or(word);
     if is_whole_number(digits) {
-        return Some(Value::Text(word));
+        return Some(Value::from_digits(word));
     }
     let word = str::from_utf8(word).ok()?;
     (WORDS.contains(&word) || is_fraction(digits)).then_some(Value::Other)

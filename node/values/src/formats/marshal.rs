@@ -1,12 +1,12 @@
 //! Ruby's Marshal 4.8, as Rack and Rails write it.
 
-use crate::fields::{Fields, Names, Value};
+use crate::fields::{Fields, Value};
+use crate::names::Names;
 use crate::reader::Reader;
 use crate::tree::{Kind, Tree};
 
 pub(super) fn read<'a, 'n>(value: &'a [u8], names: Names<'n>) -> Option<Fields<'a, 'n>> {
     let mut marshal = Marshal {
-        whole: value,
         reader: Reader::new(value),
         tree: Tree::new(names),
         symbols: Vec::new(),
@@ -35,18 +35,14 @@ pub(super) fn read<'a, 'n>(value: &'a [u8], names: Names<'n>) -> Option<Fields<'
 }
 
 struct Marshal<'a, 'n> {
-    whole: &'a [u8],
     reader: Reader<'a>,
     tree: Tree<'a, 'n>,
     symbols: Vec<&'a [u8]>,
-    /// Where the text of each object is. A later copy of the object is a link to its number.
-    objects: Vec<usize>,
+    /// The text of each object that is one. A later copy of an object is a link to its number.
+    objects: Vec<Option<&'a [u8]>>,
     /// The depths at which an object gets its number only after what belongs to it.
     late_objects: Vec<usize>,
 }
-
-/// The place of an object that is no text.
-const NO_TEXT: usize = usize::MAX;
 
 /// The cache of Rails 6.1 puts the session into this object, as its `@value`.
 const CACHE_ENTRY: &[u8] = b"\x04\x08o:\x20ActiveSupport::Cache::Entry";
@@ -61,6 +57,7 @@ impl<'a> Marshal<'a, '_> {
         }
         // Names of a subclass, or of a module that extends the object.
         while matches!(kind, b'C' | b'e') {
+            self.tree.count_part()?;
             self.symbol()?;
             kind = self.reader.byte()?;
         }
@@ -71,24 +68,24 @@ impl<'a> Marshal<'a, '_> {
             b';' => Value::Text(self.earlier_symbol()?),
             b'@' => self.link()?,
             b'"' => {
-                self.objects
-                    .push(self.whole.len() - self.reader.rest().len());
-                Value::Text(self.bytes()?)
+                let text = self.bytes()?;
+                self.objects.push(Some(text));
+                Value::Text(text)
             }
             b'f' | b'c' | b'm' | b'M' => {
-                self.objects.push(NO_TEXT);
+                self.objects.push(None);
                 self.bytes()?;
                 Value::Other
             }
             // A pattern, and its options.
             b'/' => {
-                self.objects.push(NO_TEXT);
+                self.objects.push(None);
                 self.bytes()?;
                 self.reader.byte()?;
                 Value::Other
             }
             b'l' => {
-                self.objects.push(NO_TEXT);
+                self.objects.push(None);
                 self.large_number()?
             }
             b'[' if !has_variables => return self.open(Kind::List, 0),
@@ -102,7 +99,7 @@ impl<'a> Marshal<'a, '_> {
             // An object that is described by one other.
             b'U' if !has_variables => {
                 self.symbol()?;
-                self.objects.push(NO_TEXT);
+                self.objects.push(None);
                 return self.tree.open(Kind::List, Some(1));
             }
             // An object in a format of its own.
@@ -126,13 +123,13 @@ impl<'a> Marshal<'a, '_> {
         self.tree.close_full();
         let depth = self.tree.depth();
         while self.late_objects.pop_if(|it| depth <= *it).is_some() {
-            self.objects.push(NO_TEXT);
+            self.objects.push(None);
         }
     }
 
     /// Opens a group. `extra` is the number of values after its content.
     fn open(&mut self, kind: Kind, extra: usize) -> Option<()> {
-        self.objects.push(NO_TEXT);
+        self.objects.push(None);
         let parts = if kind == Kind::Map { 2 } else { 1 };
         let left = self.count()?.checked_mul(parts)?.checked_add(extra)?;
         self.tree.open(kind, Some(left))
@@ -140,13 +137,7 @@ impl<'a> Marshal<'a, '_> {
 
     fn link(&mut self) -> Option<Value<'a>> {
         let number = self.count()?;
-        let place = *self.objects.get(number)?;
-        let Some(text) = self.whole.get(place..) else {
-            return Some(Value::Other);
-        };
-        let mut reader = Reader::new(text);
-        let length = usize::try_from(number_from(&mut reader)?).ok()?;
-        reader.take(length).map(Value::Text)
+        Some(self.objects.get(number)?.map_or(Value::Other, Value::Text))
     }
 
     fn symbol(&mut self) -> Option<&'a [u8]> {

@@ -3,13 +3,14 @@
 
 mod gob;
 mod igbinary;
-mod json;
+pub(crate) mod json;
 mod marshal;
 mod msgpack;
 pub(crate) mod php;
 mod pickle;
 
-use crate::fields::{Fields, Names};
+use crate::fields::Fields;
+use crate::names::Names;
 
 /// The format of a value.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -22,6 +23,8 @@ pub(crate) enum Format {
     Msgpack,
     /// PHP, also with another format inside.
     Php,
+    /// PHP inside a serialized text, as Laravel's cache writes it.
+    PhpInText,
     /// Python.
     Pickle,
 }
@@ -34,10 +37,21 @@ pub(crate) fn read<'a, 'n>(value: &'a [u8], names: Names<'n>) -> Option<(Format,
         Format::Json => json::read(value, names),
         Format::Marshal => marshal::read(value, names),
         Format::Msgpack => msgpack::read(value, names),
-        Format::Php => php::read(value, names),
+        Format::Php | Format::PhpInText => return read_php(value, names),
         Format::Pickle => pickle::read(value, names),
     };
     Some((format, fields?))
+}
+
+/// Like [`read`], for a value that PHP wrote.
+pub(crate) fn read_php<'a, 'n>(
+    value: &'a [u8],
+    names: Names<'n>,
+) -> Option<(Format, Fields<'a, 'n>)> {
+    Some(match php::read(value, names)? {
+        (true, fields) => (Format::PhpInText, fields),
+        (false, fields) => (Format::Php, fields),
+    })
 }
 
 impl Format {
@@ -46,6 +60,8 @@ impl Format {
         match value {
             [b'{' | b'[', ..] => Self::Json,
             [0x80, 2..=5, ..] => Self::Pickle,
+            // Protocols 0 and 1 have no version. They make a dictionary and remember it.
+            [b'(', b'd', b'p', b'0' | b'1', b'\n', ..] | [b'}', b'q', 0 | 1, ..] => Self::Pickle,
             // PHP's msgpack begins each array that is no list with a mark: nothing, 1.
             [0x80..=0x8f, 0xc0, 1, ..] | [0xde, _, _, 0xc0, 1, ..] => Self::Php,
             [4, 8, ..] => Self::Marshal,

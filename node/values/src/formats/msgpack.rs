@@ -1,6 +1,7 @@
 //! MessagePack, as Flask-Session and django-redis write it.
 
-use crate::fields::{Fields, Names, Value};
+use crate::fields::{Fields, Value};
+use crate::names::Names;
 use crate::reader::{Reader, signed};
 use crate::tree::{Kind, Tree};
 
@@ -21,7 +22,7 @@ pub(super) fn read<'a, 'n>(value: &'a [u8], names: Names<'n>) -> Option<Fields<'
 fn next<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<()> {
     let value = match reader.byte()? {
         byte @ 0x00..=0x7f => Value::Integer(byte.into()),
-        byte @ 0x80..=0x8f => return open(tree, Kind::Map, u64::from(byte & 0xf)),
+        byte @ 0x80..=0x8f => return open(tree, map_kind(reader), u64::from(byte & 0xf)),
         byte @ 0x90..=0x9f => return open(tree, Kind::List, u64::from(byte & 0xf)),
         byte @ 0xa0..=0xbf => Value::Text(reader.take(usize::from(byte & 0x1f))?),
         // Nothing, false and true.
@@ -48,7 +49,7 @@ fn next<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<()> {
         }
         byte @ 0xde..=0xdf => {
             let count = reader.big_endian(2 << (byte - 0xde))?;
-            return open(tree, Kind::Map, count);
+            return open(tree, map_kind(reader), count);
         }
         byte @ 0xe0..=0xff => Value::Integer(byte.cast_signed().into()),
         0xc1 => return None,
@@ -56,8 +57,16 @@ fn next<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<()> {
     tree.add(value)
 }
 
+/// PHP writes an object as a map that begins with nothing, and the name of the class.
+fn map_kind(reader: &Reader) -> Kind {
+    match reader.rest() {
+        [0xc0, 0xa0..=0xbf | 0xd9, ..] => Kind::Object,
+        _ => Kind::Map,
+    }
+}
+
 fn open(tree: &mut Tree, kind: Kind, count: u64) -> Option<()> {
-    let parts = if kind == Kind::Map { 2 } else { 1 };
+    let parts = if kind == Kind::List { 1 } else { 2 };
     let left = usize::try_from(count).ok()?.checked_mul(parts)?;
     tree.open(kind, Some(left))
 }

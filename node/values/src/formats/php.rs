@@ -1,7 +1,8 @@
 //! PHP's formats: `serialize`, and the three of `session.serialize_handler` that use it.
 
 use super::{igbinary, json, msgpack};
-use crate::fields::{Fields, Names, Value};
+use crate::fields::{Fields, Value};
+use crate::names::Names;
 use crate::reader::Reader;
 use crate::tree::{Kind, Tree};
 
@@ -9,9 +10,10 @@ use crate::tree::{Kind, Tree};
 /// already, and phpredis can do it once more.
 const LAYERS_MAX: usize = 3;
 
-/// Reads a session. An encrypted one has no fields.
-pub(super) fn read<'a, 'n>(value: &'a [u8], names: Names<'n>) -> Option<Fields<'a, 'n>> {
+/// Reads a session, and tells whether it is inside a text. An encrypted one has no fields.
+pub(super) fn read<'a, 'n>(value: &'a [u8], names: Names<'n>) -> Option<(bool, Fields<'a, 'n>)> {
     let (mut root, mut fields) = read_layer(value, names)?;
+    let is_in_text = matches!(root, Value::Text(_));
     for _ in 0..LAYERS_MAX {
         let Value::Text(text) = root else { break };
         let Some(inner) = read_layer(text, names) else {
@@ -19,9 +21,7 @@ pub(super) fn read<'a, 'n>(value: &'a [u8], names: Names<'n>) -> Option<Fields<'
         };
         (root, fields) = inner;
     }
-    // Symfony's own place in the session.
-    let _ = fields.enter("_sf2_attributes");
-    Some(fields)
+    Some((is_in_text, fields))
 }
 
 fn read_layer<'a, 'n>(value: &'a [u8], names: Names<'n>) -> Option<(Value<'a>, Fields<'a, 'n>)> {
@@ -117,11 +117,11 @@ fn read_part<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<()>
             reader.expect(b";")?;
             tree.add(Value::Other)
         }
-        b'a' => open(reader, tree),
+        b'a' => open(reader, tree, Kind::Map),
         b'O' => {
             quoted(reader)?;
             reader.expect(b":")?;
-            open(reader, tree)
+            open(reader, tree, Kind::Object)
         }
         // An object in a format of its own.
         b'C' => {
@@ -137,10 +137,10 @@ fn read_part<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<()>
     }
 }
 
-fn open(reader: &mut Reader, tree: &mut Tree) -> Option<()> {
+fn open(reader: &mut Reader, tree: &mut Tree, kind: Kind) -> Option<()> {
     let count = number(reader.until(b':')?)?;
     reader.expect(b"{")?;
-    tree.open(Kind::Map, Some(count.checked_mul(2)?))
+    tree.open(kind, Some(count.checked_mul(2)?))
 }
 
 fn quoted<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {

@@ -1,9 +1,10 @@
-//! Python's pickle, protocols 2 to 5, as Django and older Flask-Session write it.
+//! Python's pickle, protocols 0 to 5, as Django and older Flask-Session write it.
 //!
 //! A pickle is a program for a stack machine. This runs it without making an object: the stack only
-//! has texts, numbers and the ids of dictionaries.
+//! has texts, numbers and the ids of dictionaries and objects.
 
-use crate::fields::{Fields, GroupId, Names, ROOT, Value};
+use crate::fields::{Fields, GroupId, ROOT, Value};
+use crate::names::Names;
 use crate::reader::{Reader, signed};
 
 pub(super) fn read<'a, 'n>(value: &'a [u8], names: Names<'n>) -> Option<Fields<'a, 'n>> {
@@ -27,13 +28,14 @@ struct Machine<'a, 'n> {
     stack: Vec<Option<Value<'a>>>,
     /// Values that the program uses again.
     memo: Vec<Value<'a>>,
-    /// The id of the next dictionary.
+    /// The id of the next dictionary or object.
     next: GroupId,
 }
 
 impl<'a> Machine<'a, '_> {
     /// Runs one instruction. Returns whether another follows.
     fn step(&mut self) -> Option<bool> {
+        self.fields.count_part()?;
         let code = self.reader.byte()?;
         match code {
             b'.' => return Some(false),
@@ -41,13 +43,20 @@ impl<'a> Machine<'a, '_> {
             0x80 => self.skip(1)?,
             0x95 => self.skip(8)?,
             b'(' => self.stack.push(None),
-            b'0' | b'a' | b'b' => self.drop_values(1)?,
+            b'0' => self.stack.pop().map(|_| ())?,
+            b'a' | b'b' => self.drop_values(1)?,
             b'1' | b'e' | 0x90 => self.drop_to_mark()?,
             b'2' => self.push(self.top()?),
             b'N' | b']' | b')' | 0x88 | 0x89 | 0x8f => self.push(Value::Other),
-            b'}' => {
-                self.push(Value::Group(self.next));
-                self.next += 1;
+            b'}' => self.push_group(),
+            // Python starts with an empty dictionary, and sets the fields afterwards.
+            b'd' => {
+                self.stack.pop_if(|top| top.is_none())?;
+                self.push_group();
+            }
+            b'F' | b'I' | b'L' | b'S' | b'V' => {
+                let line = self.reader.until(b'\n')?;
+                self.push(line_value(code, line));
             }
             b'K' | b'M' => {
                 let length = if code == b'K' { 1 } else { 2 };
@@ -63,16 +72,16 @@ impl<'a> Machine<'a, '_> {
                 let length = self.length(4)?;
                 self.push_integer(length)?;
             }
-            b'X' => self.push_text(4)?,
-            0x8c => self.push_text(1)?,
+            // `T` and `U` are the texts of Python 2.
+            b'X' | b'T' => self.push_text(4)?,
+            0x8c | b'U' => self.push_text(1)?,
             0x8d => self.push_text(8)?,
             b'G' => self.push_skipped(8)?,
-            // Bytes, and the texts of Python 2.
-            b'C' | b'U' => self.push_bytes(1)?,
-            b'B' | b'T' => self.push_bytes(4)?,
+            b'C' => self.push_bytes(1)?,
+            b'B' => self.push_bytes(4)?,
             0x8e | 0x96 => self.push_bytes(8)?,
-            // Lists, tuples, sets and dictionaries of what lies above a mark.
-            b'l' | b't' | b'd' | 0x91 => {
+            // Lists, tuples and sets of what lies above a mark.
+            b'l' | b't' | 0x91 => {
                 self.drop_to_mark()?;
                 self.push(Value::Other);
             }
@@ -84,19 +93,21 @@ impl<'a> Machine<'a, '_> {
             }
             b'u' => self.set_all()?,
             // Names a class or a function.
+            0x93 => self.replace(2)?,
             b'c' => {
                 self.reader.until(b'\n')?;
                 self.reader.until(b'\n')?;
                 self.push(Value::Other);
             }
-            // Makes an object of the topmost two or three values.
-            b'R' | 0x81 | 0x93 => self.replace(2)?,
-            0x92 => self.replace(3)?,
+            // Makes an object of the topmost two or three values. It can be a dictionary of its
+            // own class, such as the user of Authlib.
+            b'R' | 0x81 | 0x92 => {
+                self.drop_values(if code == 0x92 { 3 } else { 2 })?;
+                self.push_group();
+            }
             0x94 => self.memo.push(self.top()?),
-            b'q' => self.remember(1)?,
-            b'r' => self.remember(4)?,
-            b'h' => self.recall(1)?,
-            b'j' => self.recall(4)?,
+            b'p' | b'q' | b'r' => self.remember(code)?,
+            b'g' | b'h' | b'j' => self.recall(code)?,
             _ => return None,
         }
         Some(true)
@@ -104,6 +115,11 @@ impl<'a> Machine<'a, '_> {
 
     fn push(&mut self, value: Value<'a>) {
         self.stack.push(Some(value));
+    }
+
+    fn push_group(&mut self) {
+        self.push(Value::Group(self.next));
+        self.next += 1;
     }
 
     /// Takes the topmost value. `None` also if there is a mark.
@@ -192,8 +208,8 @@ impl<'a> Machine<'a, '_> {
     }
 
     /// Stores the topmost value under a number. Python counts up from 0 or from 1.
-    fn remember(&mut self, size: usize) -> Option<()> {
-        let number = self.length(size)?;
+    fn remember(&mut self, code: u8) -> Option<()> {
+        let number = self.memo_number(code)?;
         let value = self.top()?;
         if self.memo.is_empty() && number == 1 {
             self.memo.push(Value::Other);
@@ -201,9 +217,30 @@ impl<'a> Machine<'a, '_> {
         (number == self.memo.len()).then(|| self.memo.push(value))
     }
 
-    fn recall(&mut self, size: usize) -> Option<()> {
-        let number = self.length(size)?;
+    fn recall(&mut self, code: u8) -> Option<()> {
+        let number = self.memo_number(code)?;
         self.push(*self.memo.get(number)?);
         Some(())
+    }
+
+    fn memo_number(&mut self, code: u8) -> Option<usize> {
+        match code {
+            b'q' | b'h' => self.length(1),
+            b'r' | b'j' => self.length(4),
+            _ => str::from_utf8(self.reader.until(b'\n')?).ok()?.parse().ok(),
+        }
+    }
+}
+
+/// A number or a text of protocol 0, which writes each as a line.
+fn line_value(code: u8, line: &[u8]) -> Value<'_> {
+    let is_plain = line.is_ascii() && !line.contains(&b'\\');
+    match (code, line) {
+        // False and true.
+        (b'I', b"00" | b"01") => Value::Other,
+        (b'I', digits) | (b'L', [digits @ .., b'L']) => Value::from_digits(digits),
+        (b'S', [b'\'', text @ .., b'\'']) | (b'V', text) if is_plain => Value::Text(text),
+        (b'V', text) => Value::EscapedPickle(text),
+        _ => Value::Other,
     }
 }

@@ -5,6 +5,7 @@ use crate::fields::Fields;
 
 /// The user whom both parts name.
 pub(super) fn user(fields: &Fields) -> Option<String> {
+    fields.begins_with(fields.top(), "session").then_some(())?;
     let part = |name, id| {
         let part = fields.group(fields.top(), name)?;
         user_id(fields.get(part, id)?)

@@ -1,33 +1,71 @@
 //! What some stores put around a session: an object with the session in one field, and times beside
-//! it.
+//! it. An object with any other field is a session itself, and a visitor may have typed its content.
 
-use crate::fields::Fields;
+use crate::fields::{Fields, ROOT, Value};
 use crate::formats::Format;
 
 pub(super) const ADONIS: &str = "message";
+pub(super) const KEYV: &str = "value";
 
-/// The field with the session, and the fields that are always beside it.
-const ENVELOPES: &[(&str, &[&str])] = &[
-    // AdonisJS.
-    (ADONIS, &["purpose"]),
-    // Keyv, and cache-manager with it.
-    ("value", &["expires"]),
+struct Envelope {
+    /// The field with the session.
+    session: &'static str,
+    formats: &'static [Format],
+    /// A field that is always there, and a test of its content.
+    mark: (&'static str, fn(Value) -> bool),
+    /// The other fields that can be there.
+    others: &'static [&'static str],
+}
+
+const NODE: &[Format] = &[Format::Json];
+const PYTHON: &[Format] = &[Format::Json, Format::Msgpack, Format::Pickle];
+
+const ENVELOPES: &[Envelope] = &[
+    Envelope {
+        session: ADONIS,
+        formats: NODE,
+        mark: ("purpose", |it| matches!(it, Value::Text(_))),
+        others: &["expiryDate"],
+    },
+    // Also cache-manager. An entry that does not expire has `null`.
+    Envelope {
+        session: KEYV,
+        formats: NODE,
+        mark: ("expires", |it| it.is_time() || it == Value::Other),
+        others: &[],
+    },
     // The cache of hapi, where yar keeps sessions.
-    ("item", &["stored", "ttl"]),
+    Envelope {
+        session: "item",
+        formats: NODE,
+        mark: ("stored", |it| it.is_time()),
+        others: &["ttl"],
+    },
     // aiohttp-session.
-    ("session", &["created"]),
+    Envelope {
+        session: "session",
+        formats: PYTHON,
+        mark: ("created", |it| it.is_time()),
+        others: &[],
+    },
     // pyramid-session-redis.
-    ("m", &["c", "v"]),
+    Envelope {
+        session: "m",
+        formats: PYTHON,
+        mark: ("c", |it| it.is_time()),
+        others: &["t", "v", "x"],
+    },
 ];
 
-/// Continues in the session, if it has an envelope. `None` if it has none.
-pub(super) fn open(format: Format, fields: &mut Fields) -> Option<()> {
-    if !matches!(format, Format::Json | Format::Msgpack | Format::Pickle) {
-        return None;
-    }
-    let top = fields.top();
-    let (session, _) = ENVELOPES.iter().find(|(session, others)| {
-        fields.group(top, session).is_some() && others.iter().all(|other| fields.has(top, other))
+/// Continues in the session, and returns the name of its field. `None` if it has no envelope.
+pub(super) fn open(format: Format, fields: &mut Fields) -> Option<&'static str> {
+    let envelope = ENVELOPES.iter().find(|envelope| {
+        let (mark, is_right) = envelope.mark;
+        let others = envelope.others.iter().filter(|it| fields.has(ROOT, it));
+        envelope.formats.contains(&format)
+            && fields.get(ROOT, mark).is_some_and(is_right)
+            && fields.root_count() == 2 + others.count()
     })?;
-    fields.enter(session)
+    fields.enter(envelope.session)?;
+    Some(envelope.session)
 }

@@ -1,142 +1,84 @@
 //! Where each framework keeps the user, and how it treats its keys.
 
 mod better_auth;
+mod detect;
 mod envelope;
 mod guard;
+mod openid;
+mod passport;
+mod path;
 mod php;
 mod user_id;
 mod warden;
 
+use detect::Framework;
 use user_id::user_id;
 
-use crate::fields::{Fields, ROOT, Value};
+use crate::fields::Fields;
 use crate::formats::Format;
 use crate::{Inspected, Writer};
 
-/// Finds the user and the writer. `configured` names the fields of the application itself.
-pub(crate) fn inspect(format: Format, mut fields: Fields, configured: &[String]) -> Inspected {
-    let found = inspect_top(format, &fields, configured);
-    let is_unknown = found.user.is_none() && found.writer == Writer::Unknown;
-    if is_unknown && envelope::open(format, &mut fields).is_some() {
-        return inspect_top(format, &fields, configured);
-    }
-    found
-}
-
-fn inspect_top(format: Format, fields: &Fields, configured: &[String]) -> Inspected {
-    let framework = Framework::detect(format, fields);
-    let configured = configured
-        .iter()
-        .find_map(|name| user_id(configured_field(fields, name)?));
+/// Finds the user and the writer. `paths` names the fields of the application itself. A path starts
+/// at the top of the value, or where the framework keeps the data of the application.
+pub(crate) fn inspect(format: Format, mut fields: Fields, paths: &[String]) -> Inspected {
+    let outer_user = path::user(&fields, paths);
+    let framework = enter_session(format, &mut fields);
     Inspected {
-        writer: framework.writer(format),
-        user: configured.or_else(|| framework.user(fields)),
+        writer: writer(framework, format),
+        user: outer_user
+            .or_else(|| path::user(&fields, paths))
+            .or_else(|| login(framework, &fields)),
     }
 }
 
-#[derive(Clone, Copy, PartialEq)]
-enum Framework {
-    /// AdonisJS.
-    Adonis,
-    BetterAuth,
-    Django,
-    /// Flask-Session.
-    Flask,
-    /// Express, Fastify and koa.
-    Node,
-    /// Also Laravel and Symfony.
-    Php,
-    /// Also Rails.
-    Rack,
-    /// A session store for Go.
-    Scs,
-    Other,
+/// Continues where the data of the application is, and returns the framework.
+fn enter_session(format: Format, fields: &mut Fields) -> Framework {
+    let framework = match envelope::open(format, fields) {
+        None => Framework::detect(format, fields),
+        Some(envelope::ADONIS) => Framework::Adonis,
+        // Keyv is a store for other frameworks of Node.
+        Some(envelope::KEYV) => match Framework::detect(format, fields) {
+            it @ (Framework::BetterAuth | Framework::ExpressOpenId | Framework::Node) => it,
+            _ => Framework::Other,
+        },
+        Some(_) => Framework::Other,
+    };
+    match framework {
+        Framework::ExpressOpenId => fields.enter("data"),
+        Framework::Symfony => fields.enter("_sf2_attributes"),
+        _ => None,
+    };
+    framework
 }
 
-impl Framework {
-    /// Several frameworks use JSON, msgpack or pickle. Their own fields tell them apart.
-    fn detect(format: Format, fields: &Fields) -> Self {
-        match format {
-            Format::Php => return Self::Php,
-            Format::Marshal => return Self::Rack,
-            Format::Gob if fields.top() != ROOT => return Self::Scs,
-            Format::Gob => return Self::Other,
-            Format::Json | Format::Msgpack | Format::Pickle => {}
-        }
-        let top = fields.top();
-        let has_any = |names: &[&str]| names.iter().any(|name| fields.has(top, name));
-        if has_any(&["_auth_user_id", "_auth_user_backend"]) {
-            Self::Django
-        } else if has_any(&["_user_id"]) {
-            Self::Flask
-        } else if fields.group(top, "cookie").is_some() || has_any(&["_expire", "_session"]) {
-            Self::Node
-        } else if has_any(&["_csrftoken", "_session_expiry"]) {
-            Self::Django
-        } else if has_any(&["_permanent", "_fresh"]) {
-            Self::Flask
-        } else if has_any(&["_csrf_token"]) || warden::user(fields).is_some() {
-            Self::Rack
-        } else if top != ROOT && fields.group(ROOT, envelope::ADONIS) == Some(top) {
-            Self::Adonis
-        } else if better_auth::user(fields).is_some() {
-            Self::BetterAuth
-        } else {
-            Self::Other
-        }
-    }
-
-    fn writer(self, format: Format) -> Writer {
-        match self {
-            Self::Php => Writer::ReadsOnItsConnection,
-            // Flask-Session before 0.7 writes pickles, and starts a session under an ended key.
-            Self::Flask if format == Format::Pickle => Writer::Unknown,
-            Self::Django | Self::Flask | Self::Node | Self::Rack | Self::Scs => {
-                Writer::NewKeyIfEmpty
-            }
-            Self::Adonis | Self::BetterAuth | Self::Other => Writer::Unknown,
-        }
-    }
-
-    fn user(self, fields: &Fields) -> Option<String> {
-        let field = |name| user_id(fields.get(fields.top(), name)?);
-        match self {
-            Self::Adonis => field("auth_web"),
-            Self::BetterAuth => better_auth::user(fields),
-            Self::Django => field("_auth_user_id"),
-            Self::Flask => field("_user_id"),
-            Self::Node => user_id(passport(fields)?),
-            Self::Php => php::user(fields),
-            Self::Rack => warden::user(fields),
-            Self::Scs | Self::Other => None,
-        }
+fn writer(framework: Framework, format: Format) -> Writer {
+    use Framework::*;
+    match framework {
+        Laravel | Php | Symfony | Yii => Writer::ReadsOnItsConnection,
+        // Flask-Session before 0.7 writes pickles, and starts a session under an ended key.
+        Flask if format == Format::Pickle => Writer::Unknown,
+        Django | ExpressOpenId | Flask | Node | Rack | Scs => Writer::NewKeyIfEmpty,
+        Adonis | BetterAuth | Starlette | Other => Writer::Unknown,
     }
 }
 
-/// The field with this name, or with this path of two names.
-fn configured_field<'a>(fields: &Fields<'a, '_>, name: &str) -> Option<Value<'a>> {
-    let top = fields.top();
-    fields.get(top, name).or_else(|| {
-        let (outer, inner) = name.split_once('.')?;
-        match fields.get(top, outer)? {
-            Value::Group(group) => fields.get(group, inner),
-            Value::Text(token) => php::symfony_user_field(outer, token, inner),
-            _ => None,
-        }
-    })
-}
-
-/// Passport's user. Express and koa have it in a group, Fastify has not.
-fn passport<'a>(fields: &Fields<'a, '_>) -> Option<Value<'a>> {
-    let top = fields.top();
-    match fields.get(top, "passport")? {
-        Value::Group(passport) => fields.get(passport, "user"),
-        // An application can keep the number of a passport under this name. Only Fastify always
-        // writes both of these members.
-        value => {
-            let cookie = fields.group(top, "cookie")?;
-            let is_fastify = fields.has(cookie, "sameSite") && fields.has(cookie, "domain");
-            is_fastify.then_some(value)
-        }
+/// The user according to the framework's own login.
+fn login(framework: Framework, fields: &Fields) -> Option<String> {
+    let field = |name| user_id(fields.get(fields.top(), name)?);
+    let authlib = || openid::authlib_user(fields);
+    match framework {
+        Framework::Adonis => field("auth_web"),
+        Framework::BetterAuth => better_auth::user(fields),
+        Framework::Django => field("_auth_user_id").or_else(authlib),
+        Framework::ExpressOpenId => openid::express_user(fields),
+        Framework::Flask => field("_user_id").or_else(authlib),
+        Framework::Laravel => php::laravel_user(fields),
+        Framework::Node => passport::user(fields),
+        Framework::Rack => warden::user(fields),
+        // A session of Django or Flask need not have a field that tells its framework.
+        Framework::Starlette | Framework::Other => authlib(),
+        Framework::Symfony => php::symfony_user(fields),
+        Framework::Yii => field("__id"),
+        Framework::Php | Framework::Scs => None,
     }
 }

@@ -2,6 +2,7 @@
 
 mod damaged;
 mod encode;
+mod hidden;
 mod samples;
 mod typed;
 

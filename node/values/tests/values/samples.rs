@@ -8,6 +8,8 @@ use super::{inspect_with, sample, user_in};
 pub(super) const SAMPLES: &[(&str, Writer, Option<&str>)] = &[
     ("adonis", Unknown, Some("alice-4711")),
     ("aiohttp", Unknown, None),
+    ("authlib", NewKeyIfEmpty, Some("alice-4711")),
+    ("authlib-token", Unknown, Some("alice-4711")),
     (
         "better-auth",
         Unknown,
@@ -16,6 +18,8 @@ pub(super) const SAMPLES: &[(&str, Writer, Option<&str>)] = &[
     ("django", NewKeyIfEmpty, Some("4711")),
     ("django-json", NewKeyIfEmpty, Some("4711")),
     ("django-msgpack", NewKeyIfEmpty, Some("4711")),
+    ("django-protocol-0", NewKeyIfEmpty, Some("4711")),
+    ("django-protocol-1", NewKeyIfEmpty, Some("4711")),
     ("django-protocol-2", NewKeyIfEmpty, Some("4711")),
     ("django-protocol-3", NewKeyIfEmpty, Some("4711")),
     ("django-signed", NewKeyIfEmpty, Some("4711")),
@@ -23,12 +27,17 @@ pub(super) const SAMPLES: &[(&str, Writer, Option<&str>)] = &[
     ("django-typed", NewKeyIfEmpty, Some("4711")),
     ("django-visitor", Unknown, None),
     ("django-zlib", NewKeyIfEmpty, Some("4711")),
+    ("django-zstd", NewKeyIfEmpty, Some("4711")),
     ("express", NewKeyIfEmpty, Some("alice-4711")),
+    ("express-form-visitor", NewKeyIfEmpty, None),
+    ("express-guide", NewKeyIfEmpty, Some("4711")),
     ("express-number", NewKeyIfEmpty, Some("4711")),
-    ("express-object", NewKeyIfEmpty, None),
+    ("express-object", NewKeyIfEmpty, Some("alice")),
+    ("express-openid", NewKeyIfEmpty, Some("auth0|4711")),
     ("express-own", NewKeyIfEmpty, None),
     ("express-visitor", NewKeyIfEmpty, None),
     ("fastify", NewKeyIfEmpty, Some("alice-4711")),
+    ("fastify-object", NewKeyIfEmpty, Some("alice-4711")),
     ("fastify-visitor", NewKeyIfEmpty, None),
     ("flask", NewKeyIfEmpty, Some("alice-4711")),
     ("flask-0.6", Unknown, Some("müller")),
@@ -45,10 +54,14 @@ pub(super) const SAMPLES: &[(&str, Writer, Option<&str>)] = &[
     ("laravel-admin", ReadsOnItsConnection, Some("admin:4711")),
     ("laravel-encrypted", ReadsOnItsConnection, None),
     ("laravel-igbinary", ReadsOnItsConnection, Some("4711")),
+    ("laravel-lz4", ReadsOnItsConnection, Some("4711")),
+    ("laravel-lzf", ReadsOnItsConnection, Some("4711")),
+    ("laravel-lzf-igbinary", ReadsOnItsConnection, Some("4711")),
     ("laravel-serializer", ReadsOnItsConnection, Some("4711")),
     ("laravel-text", ReadsOnItsConnection, Some("alice-4711")),
     ("laravel-two-guards", ReadsOnItsConnection, Some("4711")),
     ("laravel-visitor", ReadsOnItsConnection, None),
+    ("laravel-zstd", ReadsOnItsConnection, Some("4711")),
     ("php", ReadsOnItsConnection, None),
     ("php-binary", ReadsOnItsConnection, None),
     ("php-igbinary", ReadsOnItsConnection, None),
@@ -159,4 +172,26 @@ fn json_of_laravel_names_the_user() {
     let found = inspect_with(value.as_bytes(), &[]);
     assert_eq!(found.writer, ReadsOnItsConnection);
     assert_eq!(found.user.as_deref(), Some("4711"));
+}
+
+#[test]
+fn path_has_any_depth() {
+    for (name, path, user) in [
+        ("authlib-token", "user.userinfo.name", "bob"),
+        ("django-protocol-0", "n", "4711"),
+        ("django-protocol-0", "user_id", "mü\\ller€😀"),
+        ("express-guide", "passport.user.username", "alice"),
+        ("express-openid", "data.userId", "7"),
+        ("express-openid", "userId", "7"),
+        ("php", "basket.user_id", "bob"),
+        ("php-igbinary", "basket.user_id", "bob"),
+        ("php-msgpack", "basket.user_id", "bob"),
+        ("rails", "nested.warden.user.user.key.0.0", "4712"),
+    ] {
+        let found = user_in(&sample(name), &[path]);
+        assert_eq!(found.as_deref(), Some(user), "{name}: {path}");
+    }
+    let value = format!("{}7{}", "{\"a\":".repeat(64), "}".repeat(64));
+    let user = user_in(value.as_bytes(), &[&["a"; 64].join(".")]);
+    assert_eq!(user.as_deref(), Some("7"));
 }

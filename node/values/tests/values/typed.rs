@@ -95,3 +95,57 @@ fn user_cannot_pose_as_an_administrator() {
         br#"a:1:{s:50:"login_web_59ba36addc2b2f9401580f014c7f58ea4e30989d";s:7:"admin:1";}"#;
     assert_eq!(user_in(value, &[]), None);
 }
+
+#[test]
+fn rule_applies_only_to_its_framework() {
+    for value in [
+        br#"{"cookie":{"originalMaxAge":1},"_user_id":"bob","_auth_user_id":"bob"}"#.as_slice(),
+        br#"{"cookie":{},"user":{"sub":"bob","iss":"a","exp":1798131108}}"#,
+        br#"{"cookie":{},"passport":{"id":"C01X00T47"}}"#,
+        br#"{"_permanent":true,"cookie":{"originalMaxAge":1},"passport":{"user":"bob"}}"#,
+        br#"{"_permanent":true,"user":{"sub":"bob","iss":"a","exp":"1798131108"}}"#,
+        br#"{"_user_id":"bob","__metadata__":{}}"#,
+        br#"{"_expire":"1798212789628","passport":{"user":"bob"}}"#,
+        b"(dp0\nVcookie\n(dsVpassport\n(dVuser\nVbob\nss.",
+        b"(dp0\nVwarden.user.user.key\nVbob\ns.",
+        b"login_web_59ba36addc2b2f9401580f014c7f58ea4e30989d|i:7;",
+        b"_token|N;_flash|N;__id|i:7;__authKey|N;",
+    ] {
+        assert_eq!(user_in(value, &[]), None, "{}", value.escape_ascii());
+    }
+}
+
+#[test]
+fn data_of_a_form_is_no_envelope() {
+    for value in [
+        br#"{"value":{"userId":"bob"},"expires":1}"#.as_slice(),
+        br#"{"value":{"userId":"bob"},"expires":"1798134711567"}"#,
+        br#"{"value":{"userId":"bob"},"expires":1798134711567,"cart":[]}"#,
+        b"(dp0\nVvalue\n(dVuserId\nVbob\nssVexpires\nI1798134711567\ns.",
+    ] {
+        assert_eq!(
+            user_in(value, &["userId"]),
+            None,
+            "{}",
+            value.escape_ascii()
+        );
+    }
+}
+
+/// Only in a PHP object does a name begin with a class.
+#[test]
+fn name_with_nul_is_another_name() {
+    for value in [
+        br#"{"\u0000x\u0000user_id":"bob"}"#.as_slice(),
+        b"\x81\xa9\0_user_id\xa3bob",
+        b"a:1:{s:8:\"\0user_id\";i:7;}",
+        b"\0\0\0\x02\x14\x01\x11\x08\0user_id\x06\x07",
+    ] {
+        assert_eq!(
+            user_in(value, &[OWN_FIELD]),
+            None,
+            "{}",
+            value.escape_ascii()
+        );
+    }
+}

@@ -1,0 +1,120 @@
+//! Tells which framework wrote a value.
+//!
+//! An application can keep typed text under a name that another framework uses. So the format counts
+//! first, then what a framework writes before any data of the application, then its other fields.
+
+use super::{better_auth, warden};
+use crate::fields::{Fields, ROOT, Value};
+use crate::formats::Format;
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Framework {
+    /// AdonisJS.
+    Adonis,
+    BetterAuth,
+    Django,
+    /// express-openid-connect.
+    ExpressOpenId,
+    /// Flask-Session.
+    Flask,
+    Laravel,
+    /// Express, Fastify and koa.
+    Node,
+    /// PHP without a known login.
+    Php,
+    /// Also Rails.
+    Rack,
+    /// A session store for Go.
+    Scs,
+    /// starsessions.
+    Starlette,
+    Symfony,
+    Yii,
+    Other,
+}
+
+/// Fields that only one framework writes. The first row that fits decides.
+const MARKS: &[(&str, Framework)] = &[
+    ("_auth_user_backend", Framework::Django),
+    ("_fresh", Framework::Flask),
+    ("_csrftoken", Framework::Django),
+    ("_session_expiry", Framework::Django),
+    ("_permanent", Framework::Flask),
+    ("__metadata__", Framework::Starlette),
+];
+
+impl Framework {
+    pub(super) fn detect(format: Format, fields: &Fields) -> Self {
+        match format {
+            Format::Php | Format::PhpInText => detect_php(format, fields),
+            Format::Marshal => Self::Rack,
+            Format::Gob if fields.top() != ROOT => Self::Scs,
+            Format::Gob => Self::Other,
+            Format::Json | Format::Msgpack | Format::Pickle => detect_by_start(format, fields)
+                .or_else(|| detect_by_mark(fields))
+                .or_else(|| (format == Format::Json).then(|| detect_json(fields))?)
+                .unwrap_or_else(|| detect_by_login(fields)),
+        }
+    }
+}
+
+fn detect_by_start(format: Format, fields: &Fields) -> Option<Framework> {
+    let top = fields.top();
+    let starts_with = |name, member| {
+        let group = fields.group(top, name);
+        group.is_some_and(|it| fields.has(it, member)) && fields.begins_with(top, name)
+    };
+    let is_node = starts_with("cookie", "originalMaxAge") || starts_with("cookie", "httpOnly");
+    if is_node && format != Format::Pickle {
+        Some(Framework::Node)
+    } else if format == Format::Json && starts_with("header", "uat") {
+        Some(Framework::ExpressOpenId)
+    } else {
+        (fields.begins_with(top, "_permanent")).then_some(Framework::Flask)
+    }
+}
+
+fn detect_by_mark(fields: &Fields) -> Option<Framework> {
+    let (_, framework) = MARKS.iter().find(|(it, _)| fields.has(fields.top(), it))?;
+    Some(*framework)
+}
+
+fn detect_json(fields: &Fields) -> Option<Framework> {
+    let top = fields.top();
+    // koa writes the time at which the session ends, or `true` if it ends with the browser.
+    let is_koa = fields.get(top, "_expire").is_some_and(Value::is_time)
+        || fields.get(top, "_session") == Some(Value::Other);
+    let has_csrf_token = fields.has(top, "_csrf_token");
+    if is_koa || fields.group(top, "cookie").is_some() && !has_csrf_token {
+        Some(Framework::Node)
+    } else if has_csrf_token || warden::user(fields).is_some() {
+        Some(Framework::Rack)
+    } else {
+        better_auth::user(fields).map(|_| Framework::BetterAuth)
+    }
+}
+
+fn detect_by_login(fields: &Fields) -> Framework {
+    if fields.has(fields.top(), "_auth_user_id") {
+        Framework::Django
+    } else if fields.has(fields.top(), "_user_id") {
+        Framework::Flask
+    } else {
+        Framework::Other
+    }
+}
+
+fn detect_php(format: Format, fields: &Fields) -> Framework {
+    let has = |name| fields.has(ROOT, name);
+    if has("_token") && has("_flash") {
+        Framework::Laravel
+    } else if has("__id") && has("__authKey") {
+        Framework::Yii
+    } else if has("_sf2_meta") || fields.begins_with(ROOT, "_sf2_attributes") {
+        Framework::Symfony
+    } else if format == Format::PhpInText {
+        Framework::Laravel
+    } else {
+        Framework::Php
+    }
+}

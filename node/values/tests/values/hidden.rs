@@ -1,0 +1,80 @@
+//! What a user puts into the session does not hide the login.
+
+use miniz_oxide::deflate::compress_to_vec_zlib;
+
+use super::{sample, user_in};
+
+#[test]
+fn deep_basket_hides_no_user() {
+    let deep = |start: &[u8], open: &[u8], inner: &[u8], close: &[u8], end: &[u8]| {
+        let (open, close) = (open.repeat(20_000), close.repeat(20_000));
+        [start, &open, inner, &close, end].concat()
+    };
+    let passport = br#","passport":{"user":7}}"#;
+    for value in [
+        deep(br#"{"cookie":{},"cart":"#, b"[", b"", b"]", passport),
+        deep(
+            br#"{"cookie":{},"user":"#,
+            b"{\"id\":",
+            b"1",
+            b"}",
+            passport,
+        ),
+        deep(b"\x82\xa4cart", b"\x91", b"\0", b"", b"\xa8_user_id\x07"),
+        deep(b"cart|", b"a:1:{i:0;", b"N;", b"}", b"id|i:7;"),
+        deep(
+            b"\0\0\0\x02\x14\x02\x0d",
+            b"\x14\x01\x0d",
+            b"\0",
+            b"",
+            b"\x11\x02id\x06\x07",
+        ),
+        deep(b"\x04\x08{\x07:\x06a", b"[\x06", b"0", b"", b":\x07idi\x0c"),
+        deep(b"(dp0\nVcart\n", b"(l", b"N", b"a", b"sVid\nI7\ns."),
+    ] {
+        let start = value[..20].escape_ascii();
+        assert_eq!(user_in(&value, &["id"]).as_deref(), Some("7"), "{start}");
+    }
+}
+
+/// The first three places of a list matter. This basket has more of them than the reader keeps.
+#[test]
+fn wide_basket_hides_no_user() {
+    let basket = (0..11).fold(vec![0], |inner, _| [&[0x93], &inner.repeat(3)[..]].concat());
+    let value = [
+        b"\x83\xa4user",
+        &basket[..],
+        b"\xa2id",
+        &basket,
+        b"\xa8_user_id\x07",
+    ]
+    .concat();
+    assert_eq!(user_in(&value, &[]).as_deref(), Some("7"));
+}
+
+#[test]
+fn long_compressed_text_hides_no_user() {
+    for name in ["laravel-lz4-long", "laravel-lzf-long", "laravel-zstd-long"] {
+        let user = user_in(&sample(name), &[]);
+        assert_eq!(user.as_deref(), Some("4711"), "{name}");
+    }
+    let note = "x".repeat(3 << 20);
+    let django = format!("(dp0\nVnote\nV{note}\nsV_auth_user_id\nV7\ns.");
+    let value = compress_to_vec_zlib(django.as_bytes(), 1);
+    assert_eq!(user_in(&value, &[]).as_deref(), Some("7"));
+}
+
+#[test]
+fn names_of_other_frameworks_hide_no_user() {
+    for value in [
+        br#"{"cookie":{"originalMaxAge":1},"_auth_user_id":8,"_fresh":1,"passport":{"user":7}}"#
+            .as_slice(),
+        br#"{"cookie":{},"_user_id":8,"\u0000passport":1,"passport":{"user":7}}"#,
+        br#"{"_permanent":true,"_auth_user_id":8,"_auth_user_backend":"b","_user_id":7}"#,
+        br#"{"cookie":{"ads":true},"_user_id":8,"_auth_user_id":7,"_auth_user_backend":"b"}"#,
+        b"_sf2_attributes|a:0:{}user_id|i:7;",
+    ] {
+        let user = user_in(value, &["user_id"]);
+        assert_eq!(user.as_deref(), Some("7"), "{}", value.escape_ascii());
+    }
+}
