@@ -16,83 +16,80 @@ impl<'n> Names<'n> {
     }
 }
 
-/// Names of fields that frameworks use, at any depth.
-const FRAMEWORK_NAMES: &[&str] = &[
-    "__authKey",
-    "__id",
-    "__metadata__",
-    "_auth_user_backend",
-    "_auth_user_id",
-    "_csrf_token",
-    "_csrftoken",
-    "_expire",
-    "_flash",
-    "_fresh",
-    "_permanent",
-    "_session",
-    "_session_expiry",
-    "_sf2_attributes",
-    "_sf2_meta",
-    "_token",
-    "_user_id",
-    "auth_web",
-    "cookie",
-    "passport",
-    "user",
-    "@value",
-    "Values",
-    // The parts of a login.
-    "0",
-    "1",
-    "2",
-    "_id",
-    "id",
-    "nameID",
-    "oid",
-    "uid",
-    "userId",
-    "user_id",
-    "username",
-    // OpenID Connect.
-    "data",
-    "exp",
-    "header",
-    "id_token",
-    "iss",
-    "sub",
-    "token",
-    "uat",
-    "userinfo",
-    // What Express and Fastify write about their cookie.
-    "domain",
-    "httpOnly",
-    "originalMaxAge",
-    "sameSite",
-    // What some stores put around a session.
-    "c",
-    "created",
-    "expires",
-    "expiryDate",
-    "item",
-    "m",
-    "message",
-    "purpose",
-    "session",
-    "stored",
-    "t",
-    "ttl",
-    "v",
-    "value",
-    "x",
-];
-
 /// Beginnings of names that contain the name of a guard, a firewall or a scope.
-const FRAMEWORK_PREFIXES: &[&str] = &["login_", "_security_", "warden.user."];
+const FRAMEWORK_PREFIXES: &[&[u8]] = &[b"login_", b"_security_", b"warden.user."];
 
+/// Whether a framework uses this name, at any depth.
 fn is_framework_name(name: &[u8]) -> bool {
-    let is_prefix = |prefix: &&str| name.starts_with(prefix.as_bytes());
-    FRAMEWORK_NAMES.iter().any(|it| it.as_bytes() == name)
-        || FRAMEWORK_PREFIXES.iter().any(is_prefix)
+    matches!(
+        name,
+        b"__authKey"
+            | b"__id"
+            | b"__metadata__"
+            | b"_auth_user_backend"
+            | b"_auth_user_id"
+            | b"_csrf_token"
+            | b"_csrftoken"
+            | b"_expire"
+            | b"_flash"
+            | b"_fresh"
+            | b"_permanent"
+            | b"_session"
+            | b"_session_expiry"
+            | b"_sf2_attributes"
+            | b"_sf2_meta"
+            | b"_token"
+            | b"_user_id"
+            | b"auth_web"
+            | b"cookie"
+            | b"passport"
+            | b"user"
+            | b"@value"
+            | b"Values"
+            // The parts of a login.
+            | b"0"
+            | b"1"
+            | b"2"
+            | b"_id"
+            | b"id"
+            | b"nameID"
+            | b"oid"
+            | b"uid"
+            | b"userId"
+            | b"user_id"
+            | b"username"
+            // OpenID Connect.
+            | b"data"
+            | b"exp"
+            | b"header"
+            | b"id_token"
+            | b"iss"
+            | b"sub"
+            | b"token"
+            | b"uat"
+            | b"userinfo"
+            // What Express and Fastify write about their cookie.
+            | b"domain"
+            | b"httpOnly"
+            | b"originalMaxAge"
+            | b"sameSite"
+            // What some stores put around a session.
+            | b"c"
+            | b"created"
+            | b"expires"
+            | b"expiryDate"
+            | b"item"
+            | b"m"
+            | b"message"
+            | b"purpose"
+            | b"session"
+            | b"stored"
+            | b"t"
+            | b"ttl"
+            | b"v"
+            | b"value"
+            | b"x"
+    ) || FRAMEWORK_PREFIXES.iter().any(|it| name.starts_with(it))
 }
 
 /// A name can have dots of its own, so `a.b.c` also has the names `a.b` and `b.c`.
