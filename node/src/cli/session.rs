@@ -219,7 +219,7 @@ fn show_revoked(
     ended: &SessionsEnded,
     args: &RevokeArgs,
 ) -> Result<(), CliError> {
-    if ended.revoked == 0 && args.which.application.is_some() {
+    if ended.revoked == 0 && args.which.application.is_some() && args.which.user.is_none() {
         console.note("check the name of the application: `curfew api-keys list` shows those that have an API key");
     }
     let number = sessions(ended);

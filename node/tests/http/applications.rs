@@ -131,7 +131,10 @@ fn operator_ends_a_user_in_one_application() {
         let ended = node().post("/v1/sessions/revoke", &body).expect(200, "");
         ended.body["applications"].clone()
     };
-    assert_eq!(revoke(Some("shop-typo")), json!({}));
+    let mistyped = json!({"user_id": "u-one", "application": "shop-on"});
+    node()
+        .post("/v1/sessions/revoke", &mistyped)
+        .expect(400, "invalid_field");
     assert_eq!(revoke(Some("shop-one")), json!({"shop-one": 1}));
     assert_eq!(revoke(None), json!({"forum-one": 1, "root": 1}));
 }

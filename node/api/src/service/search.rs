@@ -20,16 +20,13 @@ const COUNTED_PAGES_MAX: usize = 400;
 pub(crate) struct UserFilter {
     /// Only those that started before this moment.
     pub(crate) before: Option<Moment>,
-    /// Only those of this application, and of the applications that share its users.
+    /// Only those of this added application, and of the applications that share its users.
     pub(crate) application: Option<String>,
 }
 
 impl UserFilter {
     fn allows(&self, state: &State, session: &Session) -> bool {
-        let is_of = |name: &str| {
-            name == session.client_id
-                || state.application(name).is_some() && state.share_users(name, &session.client_id)
-        };
+        let is_of = |name| state.share_users(name, &session.client_id);
         self.before.is_none_or(|moment| session.started_at < moment)
             && self.application.as_deref().is_none_or(is_of)
     }
@@ -105,6 +102,14 @@ impl Search<'_> {
         let now = call.now();
         if matches!(self, Self::User(_, only) if only.before > Some(now)) {
             return Err(problems::refused(Refusal::InFuture(now)));
+        }
+        if let Self::User(_, only) = self
+            && let Some(name) = &only.application
+            && call.state().application(name).is_none()
+        {
+            return Err(Problem::field(
+                "beside user_id, application must be an added application; `curfew applications list` has the names",
+            ));
         }
         Ok(0..call.state().last_applied() + 1)
     }
