@@ -32,7 +32,7 @@ pub(crate) fn unescape_pickle(text: &[u8]) -> Option<String> {
     Some(letters)
 }
 
-/// Reads what follows a backslash in JSON: a character, or half of one that needs two escapes.
+/// Reads the JSON escape after a backslash, and returns its UTF-16 code unit.
 pub(crate) fn read_escape(reader: &mut Reader) -> Option<u16> {
     Some(match reader.byte()? {
         byte @ (b'"' | b'\\' | b'/') => byte.into(),
