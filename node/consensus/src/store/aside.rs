@@ -2,8 +2,8 @@
 
 use super::disk;
 use super::error::OpenError;
-use super::own_files::{is_in_use, lock, own_names};
-use std::fs::{self, DirBuilder, File};
+use super::own_files::{DirectoryLock, is_in_use, lock, own_names};
+use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
@@ -67,7 +67,7 @@ pub struct SetAside {
     /// store can be started.
     moved: Vec<&'static str>,
     is_kept: bool,
-    _lock: File,
+    _lock: DirectoryLock,
 }
 
 impl SetAside {

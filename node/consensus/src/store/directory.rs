@@ -18,10 +18,10 @@ use super::aside::{ASIDE, undo_interrupted};
 use super::database::Database;
 use super::error::{OpenError, StoreError};
 use super::marker::Marker;
-use super::own_files::{OWN, OWN_WHEN_MADE, lock};
+use super::own_files::{DirectoryLock, OWN, OWN_WHEN_MADE, lock};
 use super::{DataSettings, disk};
 use curfew_core::domain::{ClusterId, StoreUuid};
-use std::fs::{self, DirBuilder, File, Permissions};
+use std::fs::{self, DirBuilder, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
@@ -54,7 +54,7 @@ pub(super) struct Directory(Arc<Locked>);
 struct Locked {
     path: PathBuf,
     has_newest_format: AtomicBool,
-    _lock: File,
+    _lock: DirectoryLock,
 }
 
 /// The result of `Directory::open`.
