@@ -294,6 +294,7 @@ fn commands_of_level_16() -> Vec<Command> {
             condition,
             writer,
             read: 4711,
+            facts: WriteFacts::default(),
         })
     };
     let remove = |condition| {
@@ -591,6 +592,7 @@ fn level_16_has_its_golden_bytes() {
         writer,
         was_read: true,
         refused_at,
+        notes: KeyNotes::default(),
     };
     let own_key = Session {
         own_key: Some(key(
@@ -792,6 +794,7 @@ fn commands_of_level_21() -> Vec<Command> {
     reseals
         .chain([theft])
         .chain(commands_of_applications())
+        .chain(commands_of_stores())
         .collect()
 }
 
@@ -822,6 +825,7 @@ fn commands_of_applications() -> Vec<Command> {
             condition: PutCondition::Always(()),
             writer: SessionWriter::Unknown(()),
             read: 0,
+            facts: WriteFacts::default(),
         })
     };
     let end = StoredWrite::End(EndStoredSession {
@@ -846,10 +850,66 @@ fn commands_of_applications() -> Vec<Command> {
             client_id: client_id(),
         }),
         Command::RemoveApplication("blog".to_owned()),
-        Command::Revoke(Revoke {
-            selector: Selector::ListedOfUser(vec![7]),
-            reason: None,
-            by: client_id(),
+    ]
+}
+
+fn commands_of_stores() -> Vec<Command> {
+    let application = || "forum".to_owned();
+    let moved = StoreSession {
+        session_id: SessionId([0x23; 16]),
+        token: TokenHash([0x23; 32]),
+        user_id: Some("9".to_owned()),
+        client_id: application(),
+        lifetime: AskedLifetime::Ms(u64::MAX),
+        data: Blob([3].into()),
+        name: None,
+        condition: PutCondition::Moved(()),
+        writer: SessionWriter::Unknown(()),
+        read: 0,
+        facts: WriteFacts {
+            database: 2,
+            is_unreadable: true,
+            fields_version: 0,
+            read_after: 1,
+            device: Some(r#"{"user_agent":"curl"}"#.to_owned()),
+            origin: Some(ImportOrigin {
+                source: 5,
+                expires_at: Some(Moment(6)),
+            }),
+        },
+    };
+    let session = RereadSession {
+        rev: 7,
+        versions: (1, 2),
+        user_id: Some("9".to_owned()),
+        is_unreadable: false,
+        attributes: "{}".to_owned(),
+    };
+    vec![
+        Command::StoreSession(moved),
+        Command::SetFields(SetFields {
+            application: application(),
+            user: Some(vec!["uid".to_owned()]),
+            browser: None,
+            address: Some(vec!["ip".to_owned()]),
+        }),
+        Command::Reread(Reread {
+            walk: 3,
+            sessions: vec![session],
+            next: Some(8),
+        }),
+        Command::OpenImport(OpenImport {
+            application: application(),
+            anew: true,
+        }),
+        Command::Exclude(Exclude {
+            applications: vec![application()],
+            subjects: vec![
+                Excluded::User("6".to_owned()),
+                Excluded::Key(TokenHash([6; 32])),
+                Excluded::All(()),
+            ],
+            before: Some(Moment(4)),
         }),
     ]
 }
@@ -875,12 +935,13 @@ fn level_21_has_its_golden_bytes() {
     }
     let rows = state
         .rows()
-        .filter(|(key, value)| value[0] == 21 || key[0] == 25);
+        .filter(|(key, value)| value[0] == 21 || key[0] >= 25);
     lines.extend(rows.map(|(key, value)| (format!("row {}", hex(&key)), value)));
     assert_golden("level-21.txt", &lines);
-    // An application is a new kind of row, so its bytes need no level.
-    let has_level =
-        |(what, bytes): &(String, Vec<u8>)| bytes[0] == 21 || what.starts_with("row 19");
+    // New kinds of rows need no level.
+    let has_level = |(what, bytes): &(String, Vec<u8>)| {
+        bytes[0] == 21 || ("row 19".."row 1d").contains(&what.as_str())
+    };
     assert!(lines.iter().all(has_level));
 }
 
@@ -923,6 +984,7 @@ fn every_outcome_has_its_golden_bytes() {
         Refusal::ApplicationExists(()),
         Refusal::AudienceTaken(()),
         Refusal::ApplicationHasApiKeys(()),
+        Refusal::ImportForgotten(Moment(1_767_261_600_000)),
     ];
     let replayed = Replayed {
         index: 7,

@@ -19,6 +19,7 @@ pub struct ClusterPlan {
     settings: String,
     /// The fields in which applications keep the user. `None`: the `redis` listener is off.
     redis_user_fields: Option<Vec<String>>,
+    has_sentinels: bool,
     peers_seen_by: Vec<(u64, Vec<u64>)>,
     /// `None` means the node with fault injection, and a proxy on every link.
     released: Option<PathBuf>,
@@ -35,6 +36,7 @@ impl ClusterPlan {
             spares: 0,
             settings: String::new(),
             redis_user_fields: None,
+            has_sentinels: false,
             peers_seen_by: Vec::new(),
             released: None,
             under: None,
@@ -84,6 +86,13 @@ impl ClusterPlan {
         self
     }
 
+    /// Lets each node answer as a Sentinel. It needs [`Self::redis`].
+    #[must_use]
+    pub fn sentinels(mut self) -> Self {
+        self.has_sentinels = true;
+        self
+    }
+
     /// Lets applications keep their sessions in the nodes, as in Redis. `user_fields` are the fields
     /// in which applications without a login library keep the user.
     #[must_use]
@@ -112,6 +121,7 @@ pub(super) struct Seat {
     pub(super) admin: SocketAddr,
     pub(super) peer: SocketAddr,
     pub(super) redis: SocketAddr,
+    pub(super) sentinel: SocketAddr,
     pub(super) config_file: PathBuf,
     pub(super) data_dir: PathBuf,
     pub(super) log_file: PathBuf,
@@ -143,13 +153,13 @@ impl Layout {
             .unwrap_or_else(|| crate::binary::with_faults().to_owned());
         let turn = crate::binary::no_start();
         let held =
-            hold_addresses(usize::try_from((plan.members + plan.spares) * 4).expect("a few nodes"));
+            hold_addresses(usize::try_from((plan.members + plan.spares) * 5).expect("a few nodes"));
         let addresses: Vec<SocketAddr> = held
             .iter()
             .map(|it| it.local_addr().expect("a bound listener has an address"))
             .collect();
         let mut seats: Vec<Seat> = (1..=plan.members + plan.spares)
-            .zip(addresses.chunks(4))
+            .zip(addresses.chunks(5))
             .map(|(id, it)| seat(folder.path(), &binary, id, it))
             .collect();
         let links = if plan.released.is_none() {
@@ -278,6 +288,9 @@ impl Layout {
                 seat.redis
             ));
         }
+        if self.plan.has_sentinels {
+            add(format!("[sentinel]\nlisten = \"{}\"", seat.sentinel));
+        }
         add("[cluster]".to_owned());
         add(format!(
             "secret_file = {:?}\nroot_key_file = {:?}",
@@ -331,6 +344,7 @@ fn seat(folder: &Path, binary: &Path, id: u64, addresses: &[SocketAddr]) -> Seat
         admin,
         peer,
         redis,
+        sentinel: addresses[4],
         config_file,
         data_dir,
         log_file,

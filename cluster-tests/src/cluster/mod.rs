@@ -220,6 +220,12 @@ impl TestCluster {
         self.layout.seat(id).redis
     }
 
+    /// The address of a node's Sentinel, if the plan turns it on.
+    #[must_use]
+    pub fn sentinel(&self, id: u64) -> SocketAddr {
+        self.layout.seat(id).sentinel
+    }
+
     /// Whether the plan turns the `redis` listener on.
     #[must_use]
     pub fn has_redis(&self) -> bool {

@@ -10,6 +10,7 @@ import { ago, exactly } from './format.js';
 import { field, named, sessionCount } from './parts.js';
 import { byApplication, receipt } from './receipt.js';
 import { renameDialog } from './router.js';
+import { storedSessions } from './stored.js';
 
 const PATH = '/v1/sessions/revoke';
 
@@ -21,7 +22,7 @@ export async function end(parameters) {
     : { user_id: user, except_session_id: except, issued_before: before };
   if (before && Number.isNaN(Date.parse(before)))
     throw new Failure(400, 'invalid_field', 'This link has no valid time.');
-  const [{ revoked: total, applications }, device] = await Promise.all([
+  const [{ revoked: total, applications, stored_sessions: unseen }, device] = await Promise.all([
     ask(PATH, { ...selected, dry_run: true }),
     session && showDevice(session),
   ]);
@@ -41,7 +42,11 @@ export async function end(parameters) {
         ],
     '?',
   ];
-  if (total === 0) return { title, content: 'There is no active session to end.' };
+  // While sessions are read again, the revocation also counts for those that are found later.
+  if (total === 0 && !unseen?.some((report) => report.reading_again)) {
+    const doubt = unseen && [h('p', {}, 'Curfew sees no session of this user, but may miss some.'), storedSessions(unseen)];
+    return { title, content: doubt ?? 'There is no active session to end.' };
+  }
   return {
     title,
     content: [
@@ -61,6 +66,7 @@ export async function end(parameters) {
         effect(subject.scope),
       ),
       byApplication({ revoked: total, applications }),
+      storedSessions(unseen),
       field(
         'Reason (optional)',
         { name: 'reason', maxlength: 255 },

@@ -11,6 +11,7 @@ import { empty, heading, named, quiet, section, sessionCount, tile, userLink } f
 import { counts, levels } from './plot.js';
 import { loadReceipt, receiptLink } from './receipt.js';
 import { verdictCard } from './status.js';
+import { storedSessions } from './stored.js';
 import { backups } from './verdict.js';
 
 const HOUR_MS = 3600 * 1000;
@@ -44,6 +45,8 @@ export const overview = {
         tile(`Logouts ${period(activity)}`, number(activity.logouts), counts(activity, 'logouts')),
         health.cluster?.term && lastBackup(backups(health.cluster, Date.now())),
       ),
+    health.cluster?.stored_sessions &&
+      section('Sessions by the Redis protocol', {}, storedSessions(health.cluster.stored_sessions)),
     activity &&
       can('sessions:read') &&
       h('div', { class: 'halves', 'data-key': 'newest' }, newestLogins(activity), newestLogouts(activity)),

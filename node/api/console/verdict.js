@@ -19,6 +19,9 @@ export const CONDITIONS = {
   disk: ['Disk has space', 'Disk is full'],
 };
 
+const ONE_ADDRESS =
+  'But an application that has only the Redis address of a node that is down has no sessions. Give it the Sentinels.';
+
 const nodes = (ids) => `${ids.length === 1 ? 'Node' : 'Nodes'} ${listed(ids)}`;
 const nodesAre = (ids) => `${nodes(ids)} ${ids.length === 1 ? 'is' : 'are'}`;
 const since = (moment) => (moment ? ` since ${clock(moment)}` : '');
@@ -95,7 +98,7 @@ const noLeader = (self, { leader, failure_tolerance: spare }) =>
         steps: ['If it takes longer, start the nodes that are down, or repair the network between them.'],
       };
 
-function down({ members, failure_tolerance: spare }) {
+function down({ members, failure_tolerance: spare, stored_sessions: stored }) {
   const silent = members.filter(({ reachable }) => reachable === false);
   if (silent.length === 0) return null;
   const ids = idsOf(silent);
@@ -116,7 +119,7 @@ function down({ members, failure_tolerance: spare }) {
     level: hasMajority ? 'warn' : 'bad',
     short: `${nodesAre(ids)} down`,
     title: `${nodesAre(ids)} down${since(first)}`,
-    effect,
+    effect: hasMajority && stored ? `${effect} ${ONE_ADDRESS}` : effect,
     steps: [
       ...silent.map(start),
       'If the machine or its disk is lost for good, replace the node: choose Cluster, then Manage.',

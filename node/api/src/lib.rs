@@ -40,7 +40,7 @@ pub use connection::tls::ListenerTls;
 pub use error::response::CURFEW_ERROR;
 pub use error::{Kind, Problem};
 pub use listeners::{ListenerDeps, Listeners, TlsOfListeners};
-pub use redis::listener::RedisListener;
+pub use redis::listener::{RedisListener, SentinelListener};
 pub use request::call::Effect;
 pub use request::client_address::IpNetwork;
 pub use request::context::{ApiDeps, HttpSettings};

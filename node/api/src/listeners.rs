@@ -8,6 +8,7 @@ use crate::request::context::{ApiContext, ApiDeps, HttpSettings};
 use crate::request::enter::enter;
 use crate::request::route::{ListenerName, PathRoutes};
 use crate::router;
+use crate::service::stored::walk_while_leading;
 use crate::starting::{StartProgress, Starting};
 use actix_web::http::Uri;
 use actix_web::web::ServiceConfig;
@@ -123,7 +124,7 @@ impl Listeners {
             &entrance,
         )?;
         let redis = redis
-            .map(|redis| redis.start(shares.redis, redis_clock))
+            .map(|redis| redis.start(shares.redis, redis_clock, settings.timing))
             .transpose()?;
         Ok(Self {
             entrance,
@@ -146,6 +147,7 @@ impl Listeners {
         if let Some(redis) = &self.redis {
             redis.open(&node.service);
         }
+        actix_web::rt::spawn(walk_while_leading(Arc::downgrade(&node.service)));
         let opened = self.entrance.node.set(node);
         debug_assert!(opened.is_ok(), "a node starts once");
     }
@@ -155,6 +157,16 @@ impl Listeners {
     pub fn drain(&self) {
         if let Some(node) = self.entrance.node.get() {
             node.drain();
+        }
+        if let Some(redis) = &self.redis {
+            redis.drain();
+        }
+    }
+
+    /// After [`Self::drain`], gives the Redis clients time to go to another node.
+    pub async fn hand_over(&self) {
+        if let Some(redis) = &self.redis {
+            redis.hand_over().await;
         }
     }
 
@@ -174,7 +186,7 @@ impl Listeners {
     }
 
     fn servers(&self) -> impl Iterator<Item = &RunningServer> {
-        let redis = self.redis.iter().map(|redis| &redis.server);
+        let redis = self.redis.iter().flat_map(|redis| &redis.servers);
         self.servers.iter().chain(redis)
     }
 }

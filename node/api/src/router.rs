@@ -33,9 +33,10 @@ pub(crate) fn register<Answer: Future<Output = HttpResponse> + 'static>(
                 .map(|pattern| (pattern, path.clone())),
         );
     }
-    // The router tries one pattern after the other. Most requests have a path without parameters,
-    // and comparing texts is cheaper than matching regular expressions.
-    patterns.sort_by_key(|(pattern, _)| pattern.contains('{'));
+    // The router tries one pattern after the other. Most requests authenticate, and comparing texts is
+    // cheaper than matching regular expressions.
+    patterns
+        .sort_by_key(|(pattern, _)| (!pattern.ends_with("/authenticate"), pattern.contains('{')));
     let known = |config: &mut ServiceConfig| {
         for (pattern, path) in &patterns {
             config.service(web::service(pattern).finish(service(path.clone())));

@@ -14,7 +14,8 @@ use crate::admin::cluster::{
     ClusterShape, MembershipChanged, NewMemberRequest, ReplaceRequest, SnapshotBuilt,
     TransferRequest,
 };
-use crate::admin::import::{ImportAnswer, ImportRequest};
+use crate::admin::fields::{FieldsRequest, FieldsShape};
+use crate::admin::import::{ImportAnswer, ImportRequest, ImportedPage};
 use crate::admin::invitations::{InvitationCreated, InvitationList, InviteRequest};
 use crate::admin::keyring::{KeyringChanged, KeyringShape, RotateRequest, WithdrawRequest};
 use crate::admin::policy::{PolicyAnswer, PolicyRequest, PolicyShape, SettingList};
@@ -200,6 +201,12 @@ routes! {
         gives 200 ApplicationShown, or [UnknownApplication];
     DELETE "/admin/v1/applications/{application}"    ADMIN Needs(AdminWrite),      CertainWrite, [] => write::<admin::applications::ApplicationRemoval>,
         gives 200 WritePosition, or [UnknownApplication];
+    GET    "/admin/v1/applications/{application}/fields" ADMIN Needs(AdminRead),   Read,  [] => admin::fields::show,
+        gives 200 FieldsShape, or [UnknownApplication];
+    POST   "/admin/v1/applications/{application}/fields" ADMIN Needs(AdminWrite),  CertainWrite, [] => write::<admin::fields::ChangeFields>,
+        takes FieldsRequest, gives 200 FieldsShape, or [UnknownApplication];
+    GET    "/admin/v1/applications/{application}/imported" ADMIN Needs(AdminWrite), Read, ["source" "cursor"] => admin::import::imported,
+        gives 200 ImportedPage, or [NoLeader];
     GET    "/admin/v1/api-keys"                      ADMIN Needs(AdminRead),       Read,  ["limit" "cursor" "consistency"] => read::<admin::api_keys::ListApiKeys>,
         gives 200 KeyPage;
     POST   "/admin/v1/api-keys"                      ADMIN Needs(AdminWrite),      CertainWrite, [] => write::<admin::api_keys::ApiKeyCreation>,

@@ -16,7 +16,10 @@ pub use crate::admin::backup::{BackupRequest, StoredRequest};
 pub use crate::admin::cluster::{
     ClusterShape, MembershipChanged, NewMemberRequest, ReplaceRequest, TransferRequest,
 };
-pub use crate::admin::import::{ImportAnswer, ImportRequest, ImportResult, SessionToImport};
+pub use crate::admin::fields::{FieldsRequest, FieldsShape};
+pub use crate::admin::import::{
+    ImportAnswer, ImportRequest, ImportResult, ImportedPage, SessionToImport,
+};
 pub use crate::admin::invitations::{InvitationCreated, InvitationList, InviteRequest};
 pub use crate::admin::keyring::{KeyringChanged, KeyringShape, RotateRequest, WithdrawRequest};
 pub use crate::admin::policy::{PolicyAnswer, SettingList, SettingShape};
@@ -36,4 +39,5 @@ pub use crate::sessions::input::StartRequest;
 pub use crate::sessions::read::SessionPage;
 pub use crate::sessions::revocations::RevocationList;
 pub use crate::sessions::shape::{RevokedShape, SessionAnswer};
+pub use crate::sessions::store_report::StoreReport;
 pub use curfew_consensus::feed::{Pulse, RevocationData, RevocationShape};

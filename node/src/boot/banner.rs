@@ -53,14 +53,15 @@ pub(super) async fn when_ready(
             admin,
             peer,
             redis,
+            sentinel,
         } = addresses;
-        let redis = redis.map(tracing::field::display);
+        let [redis, sentinel] = [redis, sentinel].map(|it| it.map(tracing::field::display));
         let (version, node, data_dir) = (
             env!("CARGO_PKG_VERSION"),
             cluster.node_id(),
             data_dir.display(),
         );
-        tracing::info!(version, node, %data_dir, resumed, %api, %admin, %peer, redis, "the node has started");
+        tracing::info!(version, node, %data_dir, resumed, %api, %admin, %peer, redis, sentinel, "the node has started");
     } else {
         telemetry::print(&started(&cluster, addresses, schemes, &data_dir, resumed));
     }
@@ -97,6 +98,7 @@ fn started(
         admin,
         peer,
         redis,
+        sentinel,
     } = addresses;
     // An operator who has opened the peer port to other machines expects to reach the API from
     // there too.
@@ -113,6 +115,9 @@ fn started(
     );
     if let Some(redis) = redis {
         let _ = writeln!(text, "  redis  {}://{redis}", schemes.redis);
+    }
+    if let Some(sentinel) = sentinel {
+        let _ = writeln!(text, "  sentinel {sentinel}");
     }
     text
 }

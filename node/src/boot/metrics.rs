@@ -54,10 +54,11 @@ pub(super) fn register(
     for alg in Alg::ALL {
         counter!(names::JWT_ISSUED_TOTAL, "alg" => alg.name()).increment(0);
     }
-    let lags_told = Mutex::new(BTreeSet::new());
+    let (lags_told, stores_told) = (Mutex::default(), Mutex::default());
     telemetry.on_scrape(move || {
         raft_and_state(&raft);
         tell_lags(&raft, &lags_told);
+        tell_stores(&raft, &stores_told);
         store(&disk);
         gauge!(names::REVOCATION_CONFIRMS_UNDER_WAY).set(float(raft.confirms_under_way()));
         let hub = feed.stats();
@@ -85,6 +86,27 @@ fn tell_lags(cluster: &Cluster, told: &Mutex<BTreeSet<NodeId>>) {
     for peer in &*told {
         gauge!(names::RAFT_REPLICATION_LAG_ENTRIES, "peer" => peer.to_string())
             .set(float(lags.get(peer).copied().unwrap_or(0)));
+    }
+}
+
+/// Reports the stored sessions of each application that has had some since the start.
+fn tell_stores(cluster: &Cluster, told: &Mutex<BTreeSet<String>>) {
+    let (mut told, state) = (
+        told.lock().unwrap_or_else(PoisonError::into_inner),
+        cluster.view().read(),
+    );
+    told.extend(state.stored_counts().keys().cloned());
+    for application in &*told {
+        let counts = state.stored_in(application);
+        for (name, count) in [
+            (names::STORED_SESSIONS, counts.sessions),
+            (names::STORED_SESSIONS_WITH_USER, counts.with_user),
+            (names::STORED_SESSIONS_UNREADABLE, counts.unreadable),
+        ] {
+            gauge!(name, "application" => application.clone()).set(float(count));
+        }
+        counter!(names::LATE_WRITES_DROPPED_TOTAL, "application" => application.clone())
+            .increment(0);
     }
 }
 

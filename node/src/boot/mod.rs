@@ -99,7 +99,10 @@ impl Node {
         let ports = Ports::bind(&config)?;
         let addresses = ports.addresses()?;
         let shares = Shares::now(workers(&config));
-        let redis = redis_listener(&config, ports.redis, tls.redis.take());
+        let redis = redis_listener(&config, (ports.redis, ports.sentinel), tls.redis.take());
+        for warning in config.field_warnings() {
+            tracing::warn!("{warning}");
+        }
         let (settings, clock, metrics) =
             (api_settings(&config), Clock::system(), telemetry.clone());
         let listeners = Listeners::start(ListenerDeps {
@@ -245,6 +248,7 @@ impl Node {
             self.cluster.drain(),
             wait::sleep(Duration::from_millis(DRAIN_NOTICE_MS))
         );
+        self.listeners.hand_over().await;
         self.listeners.stop().await;
         if wait::timeout(
             Duration::from_secs(AUDIT_SECONDS),

@@ -10,6 +10,7 @@ pub(super) struct Ports {
     pub(super) admin: TcpListener,
     pub(super) peer: TcpListener,
     pub(super) redis: Option<TcpListener>,
+    pub(super) sentinel: Option<TcpListener>,
 }
 
 impl Ports {
@@ -27,6 +28,11 @@ impl Ports {
                 .listen
                 .map(|listen| bind("redis.listen", "CURFEW__REDIS__LISTEN", &listen))
                 .transpose()?,
+            sentinel: config
+                .sentinel
+                .listen
+                .map(|listen| bind("sentinel.listen", "CURFEW__SENTINEL__LISTEN", &listen))
+                .transpose()?,
         })
     }
 
@@ -41,6 +47,7 @@ impl Ports {
             admin: address(&self.admin)?,
             peer: address(&self.peer)?,
             redis: self.redis.as_ref().map(address).transpose()?,
+            sentinel: self.sentinel.as_ref().map(address).transpose()?,
         })
     }
 }
@@ -77,4 +84,6 @@ pub struct ListenAddresses {
     pub peer: SocketAddr,
     /// The Redis listener, if it is on.
     pub redis: Option<SocketAddr>,
+    /// The Sentinel, if it is on.
+    pub sentinel: Option<SocketAddr>,
 }

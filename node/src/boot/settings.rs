@@ -3,8 +3,8 @@
 
 use super::secrets::OwnRootKey;
 use super::{BootError, ListenAddresses};
-use crate::config::{Config, Formed, MemberFile};
-use curfew_api::{ListenerTls, RedisListener, actors};
+use crate::config::{Config, Formed, Listen, MemberFile, NodeAddress};
+use curfew_api::{ListenerTls, RedisListener, SentinelListener, actors};
 use curfew_base::clock::wait;
 use curfew_base::open_files::{Shares, Workers};
 use curfew_consensus::raft::{self, Advertised, Cluster};
@@ -59,22 +59,45 @@ pub(super) fn api_settings(config: &Config) -> curfew_api::HttpSettings {
     }
 }
 
-/// The `redis` listener, if it has a socket.
+/// The `redis` listener with its Sentinel, if they have sockets.
 pub(super) fn redis_listener(
     config: &Config,
-    socket: Option<TcpListener>,
+    (redis, sentinel): (Option<TcpListener>, Option<TcpListener>),
     tls: Option<ListenerTls>,
 ) -> Option<RedisListener> {
-    socket.map(|socket| RedisListener {
+    // For port 0, the system has chosen the port.
+    let advertised = |socket: &TcpListener, address: &Option<NodeAddress>| {
+        let bound = Listen(socket.local_addr().ok()?);
+        Some(
+            config
+                .address_for_clients(bound, address.as_ref())
+                .to_string(),
+        )
+    };
+    let sentinel = sentinel.and_then(|socket| {
+        Some(SentinelListener {
+            advertised: advertised(&socket, &config.sentinel.advertise)?,
+            socket,
+            names: config.sentinel.names.clone(),
+        })
+    });
+    let socket = redis?;
+    Some(RedisListener {
+        advertised: advertised(&socket, &config.redis.advertise)?,
         socket,
         tls,
         workers: count(config.redis.workers),
+        sentinel,
     })
 }
 
 /// The threads that need open files.
 pub(super) fn workers(config: &Config) -> Workers {
-    let redis = config.redis.listen.map(|_| count(config.redis.workers));
+    let sentinel = usize::from(config.sentinel.listen.is_some());
+    let redis = config
+        .redis
+        .listen
+        .map(|_| count(config.redis.workers) + sentinel);
     Workers {
         api: count(config.api.workers),
         redis: redis.unwrap_or(0),

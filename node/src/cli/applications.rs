@@ -1,9 +1,10 @@
-//! `curfew applications add|list|show|remove`.
+//! `curfew applications add|list|show|fields|remove`.
 
 use super::Console;
 use super::api_keys::{KeyOutput, client, hand_over};
 use super::args::{AddApplicationArgs, ApplicationsArgs, ApplicationsVerb, TargetArgs};
 use super::error::CliError;
+use super::fields;
 use super::http::segment;
 use super::show::{self, word};
 use curfew_api::types::{
@@ -16,6 +17,9 @@ pub(super) fn run(console: &mut Console<'_>, args: ApplicationsArgs) -> Result<(
     let ApplicationsArgs { target, verb } = args;
     let answer = match &verb {
         ApplicationsVerb::Add(args) => return add(console, &target, args),
+        ApplicationsVerb::Fields(args) => {
+            return fields::run(console, &target, &path_of(&args.name)?, args);
+        }
         ApplicationsVerb::List => client(&target)?.get(PATH)?,
         ApplicationsVerb::Show { name } => client(&target)?.get(&path_of(name)?)?,
         ApplicationsVerb::Remove { name } => client(&target)?.delete(&path_of(name)?)?,

@@ -765,11 +765,33 @@ pub(super) enum ApplicationsVerb {
         /// Name of the application
         name: String,
     },
+    /// Show the field names in an application's stored sessions, or set which ones name the user and
+    /// the device
+    Fields(FieldsArgs),
     /// Remove an application that has no API keys and no active sessions
     Remove {
         /// Name of the application
         name: String,
     },
+}
+
+#[derive(Debug, ClapArgs)]
+pub(super) struct FieldsArgs {
+    /// Name of the application
+    pub(super) name: String,
+    /// Path of the user's id, such as userId or passport.user.id; repeat it for further ones. Replaces
+    /// the earlier paths, also in the sessions that are stored already
+    #[arg(long, value_name = "PATH")]
+    pub(super) user: Vec<String>,
+    /// Path of the browser's User-Agent
+    #[arg(long, value_name = "PATH")]
+    pub(super) browser: Vec<String>,
+    /// Path of the browser's IP address
+    #[arg(long, value_name = "PATH")]
+    pub(super) address: Vec<String>,
+    /// Remove the paths that this command does not set
+    #[arg(long)]
+    pub(super) clear: bool,
 }
 
 #[derive(Debug, ClapArgs)]

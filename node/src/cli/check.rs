@@ -44,7 +44,7 @@ pub(super) fn run(console: &mut Console<'_>, args: ConfigArgs) -> Result<(), Cli
             ));
         }
     }
-    if let Some(warning) = config.issuer_warning_here() {
+    for warning in config.field_warnings().chain(config.issuer_warning_here()) {
         console.note(&format!("warning: {warning}"));
     }
     if let Err(why) = check_backup_directory(&config.backup) {
@@ -120,6 +120,10 @@ fn facts(
     if let Some(listen) = config.redis.listen {
         let tls = certificates.redis.as_ref().map_or("", |_| ", TLS");
         facts.push(("redis", format!("{listen}{tls}")));
+    }
+    if let Some(listen) = config.sentinel.listen {
+        let advertised = config.address_for_clients(listen, config.sentinel.advertise.as_ref());
+        facts.push(("sentinel", format!("{listen} (advertised as {advertised})")));
     }
     facts.push(("cluster secret", secret));
     facts.push(("root API key", root_key.to_owned()));

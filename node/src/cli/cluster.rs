@@ -2,6 +2,7 @@
 
 use super::args::{ClusterArgs, ClusterVerb, InvitationsVerb, InviteArgs};
 use super::error::{CliError, ErrorFormat};
+use super::fields::report_lines;
 use super::http::{NodeClient, segment};
 use super::show::{self, word};
 use super::{Console, ask};
@@ -141,7 +142,9 @@ fn status(client: &NodeClient, json: bool) -> Result<String, CliError> {
         return Ok(answer.text);
     }
     let status = answer.read()?;
-    Ok(format!("{}\n{}", headline(&status), members(&status)))
+    let mut parts = vec![headline(&status), members(&status)];
+    parts.extend(status.stored_sessions.iter().flat_map(report_lines));
+    Ok(parts.join("\n"))
 }
 
 fn headline(status: &ClusterShape) -> String {

@@ -19,6 +19,7 @@ mod confirmed;
 mod console;
 mod demo;
 mod error;
+mod fields;
 mod health;
 mod help_files;
 mod http;

@@ -4,6 +4,7 @@ use super::args::{
     CredentialArgs, ListArgs, RevokeArgs, SessionArgs, SessionVerb, StartArgs, WhyArgs,
 };
 use super::error::CliError;
+use super::fields::report_lines;
 use super::http::{NodeAnswer, NodeClient, is_dot_segment, segment};
 use super::show::{self, word};
 use super::target::{SESSION_JWT, SESSION_TOKEN, read_credential};
@@ -123,6 +124,15 @@ fn show_why(console: &mut Console<'_>, answer: &Explained<'_>) -> Result<(), Cli
         ("rule", Some(word(&answer.rule))),
         ("at", answer.at.as_ref().map(word)),
         ("why", Some(word(&answer.detail))),
+        (
+            "late saves",
+            answer.dropped_writes.map(|count| {
+                format!(
+                    "{count} dropped, the last at {}",
+                    word(&answer.last_dropped_at)
+                )
+            }),
+        ),
         ("clock", answer.clock.stepped.then(|| stepped.to_owned())),
     ]))
 }
@@ -244,7 +254,7 @@ fn show_revoked(
     confirmed::show(console, ended.confirmed.as_ref())
 }
 
-/// Says in which applications the sessions of a user were.
+/// Says in which applications the sessions of a user were, and where Curfew may not see some.
 fn show_applications(console: &mut Console<'_>, ended: &SessionsEnded) -> Result<(), CliError> {
     let Some(applications) = &ended.applications else {
         return Ok(());
@@ -253,9 +263,11 @@ fn show_applications(console: &mut Console<'_>, ended: &SessionsEnded) -> Result
         console.print(&format!("  {count} in {}", show::clean(name)))?;
     }
     match ended.revoked.saturating_sub(applications.values().sum()) {
-        0 => Ok(()),
-        rest => console.print(&format!("  {rest} not counted by application")),
+        0 => {}
+        rest => console.print(&format!("  {rest} not counted by application"))?,
     }
+    let mut unseen = ended.stored_sessions.iter().flat_map(report_lines);
+    unseen.try_for_each(|line| console.print(&line))
 }
 
 fn sessions(ended: &SessionsEnded) -> String {

@@ -3,7 +3,8 @@
 use super::address::{Listen, NodeAddress, PEER_PORT};
 use super::parts::{
     ActorsSettings, AdminSettings, ApiSettings, BackupSettings, ClusterSettings, FeedSettings,
-    ISSUER, NodeSettings, PeerSettings, RaftSettings, RedisSettings, StoreSettings,
+    ISSUER, NodeSettings, PeerSettings, RaftSettings, RedisSettings, SentinelSettings,
+    StoreSettings,
 };
 use super::policy::PolicySettings;
 use curfew_base::telemetry::LogSettings;
@@ -23,6 +24,8 @@ pub struct Config {
     pub admin: AdminSettings,
     /// The listener for applications that keep their sessions in Redis.
     pub redis: RedisSettings,
+    /// The listener that tells these applications which node to use.
+    pub sentinel: SentinelSettings,
     /// The listener for the other nodes.
     pub peer: PeerSettings,
     /// The cluster that this node is part of.
@@ -123,6 +126,36 @@ impl Config {
             }
         };
         self.cluster.issuer.clone().unwrap_or_else(of_address)
+    }
+
+    /// The address at which clients reach the `redis` listener or the Sentinel: its `advertise`, else
+    /// `listen`. For all interfaces, the host is that of the `api` listener or of the peer listener.
+    #[must_use]
+    pub fn address_for_clients(
+        &self,
+        listen: Listen,
+        advertise: Option<&NodeAddress>,
+    ) -> NodeAddress {
+        let of_machine = || {
+            let api = Some(self.api_address()).filter(|it| !it.is_loopback());
+            api.unwrap_or_else(|| self.peer_address())
+                .with_port(listen.0.port())
+        };
+        let default = || listen.0.ip().is_unspecified().then(of_machine);
+        advertise
+            .cloned()
+            .or_else(default)
+            .unwrap_or_else(|| listen.into())
+    }
+
+    /// A warning for each path in `redis.user_fields` that can find no user.
+    pub fn field_warnings(&self) -> impl Iterator<Item = String> {
+        self.redis.user_fields.iter().filter_map(|path| {
+            let error = curfew_values::check_path(path).err()?;
+            Some(format!(
+                "redis.user_fields: {path:?} is not likely to find a user: {error}"
+            ))
+        })
     }
 
     /// The timing of this node, which limits the policies that it can follow.

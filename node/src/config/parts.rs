@@ -356,6 +356,9 @@ impl Default for AdminSettings {
 pub struct RedisSettings {
     /// The address to listen on. `None`: the listener is off.
     pub listen: Option<Listen>,
+    /// The address that clients get for this listener; see
+    /// [`Config::address_for_clients`](super::Config::address_for_clients) for the default.
+    pub advertise: Option<NodeAddress>,
     /// The certificate with its chain (PEM). With a certificate and a private key, clients must use
     /// TLS.
     pub certificate_file: Option<PathBuf>,
@@ -375,11 +378,35 @@ impl Default for RedisSettings {
     fn default() -> Self {
         Self {
             listen: None,
+            advertise: None,
             certificate_file: None,
             private_key_file: None,
             behind_tls_proxy: false,
             workers: default_workers(),
             user_fields: Vec::new(),
+        }
+    }
+}
+
+/// `[sentinel]`: the listener that tells Redis clients which node to use. It has the certificate of
+/// `[redis]`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct SentinelSettings {
+    /// The address to listen on. `None`: the listener is off.
+    pub listen: Option<Listen>,
+    /// The address that clients get for this listener, like `redis.advertise`.
+    pub advertise: Option<NodeAddress>,
+    /// The names under which the Sentinel lists the cluster.
+    pub names: Vec<String>,
+}
+
+impl Default for SentinelSettings {
+    fn default() -> Self {
+        Self {
+            listen: None,
+            advertise: None,
+            names: vec!["curfew".to_owned(), "mymaster".to_owned()],
         }
     }
 }

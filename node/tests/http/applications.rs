@@ -367,18 +367,18 @@ fn stored_login_cannot_change_its_user_over_http() {
 #[test]
 fn import_leaves_out_the_applications_revoked_user() {
     let (shop, forum) = (App::named("shop-8"), App::named("forum-8"));
-    let read_after = shop.get("/v1/revocations?limit=1").text_of("/position");
+    let import = |sessions: &[Value]| {
+        let body = json!({"application": "shop-8", "source": "old", "sessions": sessions});
+        let imported = node().post("/admin/v1/sessions/import", &body);
+        imported.expect(200, "").body["sessions"].take()
+    };
+    import(&[]);
     for (app, user) in [(&shop, "u8"), (&forum, "v8")] {
-        app.start(user);
         app.post("/v1/sessions/revoke", &json!({"user_id": user}))
             .expect(200, "");
     }
     let sessions = ["u8", "v8"].map(|user| {
         json!({"key": STANDARD.encode(format!("sess:{user}")), "value": STANDARD.encode(login(user))})
     });
-    let body = json!({"application": "shop-8", "read_after": read_after, "sessions": sessions});
-    let imported = node()
-        .post("/admin/v1/sessions/import", &body)
-        .expect(200, "");
-    assert_eq!(imported.body["sessions"], json!(["revoked", "stored"]));
+    assert_eq!(import(&sessions), json!(["revoked", "stored"]));
 }

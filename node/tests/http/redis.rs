@@ -38,8 +38,12 @@ pub(crate) fn new_key() -> String {
 pub(crate) struct RedisClient(BufReader<TcpStream>);
 
 impl RedisClient {
-    fn connect(node: &HttpNode) -> Self {
-        let stream = TcpStream::connect(address(node)).unwrap();
+    pub(crate) fn connect(node: &HttpNode) -> Self {
+        Self::at(address(node))
+    }
+
+    pub(crate) fn at(address: SocketAddr) -> Self {
+        let stream = TcpStream::connect(address).unwrap();
         stream
             .set_read_timeout(Some(Duration::from_secs(20)))
             .unwrap();

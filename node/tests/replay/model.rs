@@ -726,7 +726,7 @@ impl Model {
             Selector::Token(token) => it.record.token == *token,
             Selector::Version(shown) => it.record.id == shown.session_id,
             Selector::IssuedBefore(moment) => it.record.started_at < *moment,
-            Selector::Listed(revs) | Selector::ListedOfUser(revs) => revs.contains(&it.record.rev),
+            Selector::Listed(revs) => revs.contains(&it.record.rev),
             Selector::User(user) => {
                 it.record.user_id.as_ref() == Some(&user.user_id)
                     && Some(it.record.id) != user.except_session_id
@@ -770,8 +770,7 @@ impl Model {
                 Selector::SessionId(_)
                 | Selector::Version(_)
                 | Selector::Token(_)
-                | Selector::Listed(_)
-                | Selector::ListedOfUser(_) => false,
+                | Selector::Listed(_) => false,
             };
             let unwritten = self
                 .sessions

@@ -1,10 +1,14 @@
 //! The kinds of compression that stores use. Each function returns `None` if the data is damaged,
-//! or if its content is too long.
+//! or if its content is too long. The scan records the second case.
 
-use miniz_oxide::inflate::decompress_to_vec_zlib_with_limit;
+use lz4_flex::block::{DecompressError, decompress_into, decompress_into_with_dict};
+use miniz_oxide::inflate::{self, TINFLStatus};
+use ruzstd::decoding::errors::FrameDecoderError;
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 
+use crate::formats::php;
 use crate::reader::Reader;
+use crate::scan::Scan;
 
 /// Twice as much as PHP accepts in a request by default.
 const CONTENT_MAX_BYTES: usize = 16 << 20;
@@ -12,32 +16,95 @@ const CONTENT_MAX_BYTES: usize = 16 << 20;
 /// A byte of LZ4 stands for at most this many.
 const LZ4_RATIO_MAX: usize = 255;
 
+const LZ4_BLOCK_MAX_BYTES: usize = 4 << 20;
+
 /// RFC 1950. What follows the compressed data is ignored.
-pub(crate) fn zlib(compressed: &[u8]) -> Option<Vec<u8>> {
-    decompress_to_vec_zlib_with_limit(compressed, CONTENT_MAX_BYTES).ok()
+pub(crate) fn zlib(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
+    let result = inflate::decompress_to_vec_zlib_with_limit(compressed, CONTENT_MAX_BYTES);
+    inflated(result, scan)
+}
+
+/// RFC 1952 after the signature, as Python writes it: the only optional part is a file name.
+pub(crate) fn gzip(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
+    let mut reader = Reader::new(compressed);
+    match reader.take(7)? {
+        [0, ..] => {}
+        [8, ..] => reader.until(0).map(|_| ())?,
+        _ => return None,
+    }
+    let (stream, length) = reader.rest().split_last_chunk()?;
+    let result = inflate::decompress_to_vec_with_limit(stream, CONTENT_MAX_BYTES);
+    inflated(result, scan).filter(|it| u32::try_from(it.len()) == Ok(u32::from_le_bytes(*length)))
+}
+
+fn inflated(result: Result<Vec<u8>, inflate::DecompressError>, scan: &Scan) -> Option<Vec<u8>> {
+    match result {
+        Err(error) if error.status == TINFLStatus::HasMoreOutput => scan.refuse_as_too_large(),
+        result => result.ok(),
+    }
 }
 
 /// One frame of RFC 8878.
-pub(crate) fn zstandard(mut compressed: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn zstandard(mut compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
     let mut decoder = FrameDecoder::new();
-    decoder.init(&mut compressed).ok()?;
-    let limit = BlockDecodingStrategy::UptoBytes(CONTENT_MAX_BYTES);
+    match decoder.init(&mut compressed) {
+        Err(FrameDecoderError::WindowSizeTooBig { .. }) => return scan.refuse_as_too_large(),
+        result => result.ok()?,
+    }
+    let limit = BlockDecodingStrategy::UptoBytes(CONTENT_MAX_BYTES + 1);
     let is_complete = decoder.decode_blocks(&mut compressed, limit).ok()?;
-    let fits = decoder.can_collect() <= CONTENT_MAX_BYTES;
-    (is_complete && fits && compressed.is_empty()).then(|| decoder.collect())?
+    if !is_complete || decoder.can_collect() > CONTENT_MAX_BYTES {
+        return scan.refuse_as_too_large();
+    }
+    compressed.is_empty().then(|| decoder.collect())?
 }
 
 /// LZ4 as phpredis writes it: a checksum of the content's length, that length, and one block.
-pub(crate) fn lz4(compressed: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn lz4(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
     let (checksum, rest) = compressed.split_first()?;
     let (length, block) = rest.split_first_chunk()?;
-    let length_max = CONTENT_MAX_BYTES.min(block.len().saturating_mul(LZ4_RATIO_MAX));
+    let length_max = block.len().saturating_mul(LZ4_RATIO_MAX);
     let length = usize::try_from(u32::from_le_bytes(*length))
         .ok()
         .filter(|it| *it <= length_max && crc8(length) == *checksum)?;
-    let mut content = vec![0; length];
-    let written = lz4_flex::block::decompress_into(block, &mut content).ok()?;
-    (written == length).then_some(content)
+    // Random bytes can have the right checksum, so only the block shows that the content is long.
+    let mut content = vec![0; length.min(CONTENT_MAX_BYTES)];
+    match decompress_into(block, &mut content) {
+        Err(DecompressError::OutputTooSmall { .. }) if length > CONTENT_MAX_BYTES => {
+            scan.refuse_as_too_large()
+        }
+        written => (written.ok()? == length).then_some(content),
+    }
+}
+
+/// One LZ4 frame after its signature. The checksums are skipped.
+pub(crate) fn lz4_frame(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
+    let mut reader = Reader::new(compressed);
+    // Version 1, without a dictionary.
+    let flags = reader.byte().filter(|it| it & 0xc1 == 0x40)?;
+    let optional = |flag: u8, length: usize| if flags & flag == 0 { 0 } else { length };
+    // The size of a block, the length of the content, and the checksum of the header.
+    reader.take(1 + optional(0x08, 8) + 1)?;
+    let mut content = Vec::new();
+    while let header @ 1.. = reader.little_endian(4)? {
+        let block = reader.take(usize::try_from(header & 0x7fff_ffff).ok()?)?;
+        reader.take(optional(0x10, 4))?;
+        let start = content.len();
+        if header >> 31 == 1 {
+            content.extend_from_slice(block);
+        } else {
+            let room = LZ4_BLOCK_MAX_BYTES.min(block.len().saturating_mul(LZ4_RATIO_MAX));
+            content.resize(start + room, 0);
+            let (earlier, output) = content.split_at_mut(start);
+            let written = decompress_into_with_dict(block, output, earlier).ok()?;
+            content.truncate(start + written);
+        }
+        if content.len() > CONTENT_MAX_BYTES {
+            return scan.refuse_as_too_large();
+        }
+    }
+    reader.take(optional(0x04, 4))?;
+    reader.is_empty().then_some(content)
 }
 
 /// CRC-8/NRSC-5.
@@ -47,7 +114,7 @@ fn crc8(bytes: &[u8]) -> u8 {
 }
 
 /// LZF has no maintained crate. Each piece is either new bytes, or a copy of earlier ones.
-pub(crate) fn lzf(compressed: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn lzf(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
     let mut reader = Reader::new(compressed);
     let mut content = Vec::new();
     while let Some(first) = reader.byte() {
@@ -66,7 +133,7 @@ pub(crate) fn lzf(compressed: &[u8]) -> Option<Vec<u8>> {
             }
         }
         if content.len() > CONTENT_MAX_BYTES {
-            return None;
+            return php::has_known_start(&content).then(|| scan.refuse_as_too_large())?;
         }
     }
     Some(content)

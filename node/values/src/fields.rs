@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use crate::escapes::{unescape_json, unescape_pickle};
-use crate::names::Names;
+use crate::scan::Scan;
 use crate::work;
 
 /// A value with more parts is not read. A part is a name, a value or an instruction, and takes at
@@ -30,6 +30,8 @@ pub(crate) enum Value<'a> {
     Unsigned(u64),
     /// A map, a list or an object with fields of its own.
     Group(GroupId),
+    /// Null or false, as frameworks write them at a logout.
+    Null,
     Other,
 }
 
@@ -54,7 +56,7 @@ impl<'a> Value<'a> {
             Value::EscapedPickle(text) => unescape_pickle(text)?,
             Value::Integer(number) => number.to_string(),
             Value::Unsigned(number) => number.to_string(),
-            Value::Group(_) | Value::Other => return None,
+            Value::Group(_) | Value::Null | Value::Other => return None,
         };
         Some(Cow::Owned(text.into_bytes()))
     }
@@ -70,12 +72,15 @@ impl<'a> Value<'a> {
 
 /// The fields that matter, with the groups that they are in.
 pub(crate) struct Fields<'a, 'n> {
-    names: Names<'n>,
+    scan: &'n Scan<'n>,
     /// The group with the session's own fields.
     top: GroupId,
     kept: BTreeMap<(GroupId, Cow<'a, [u8]>), Field<'a>>,
     /// The number of fields in the outermost group, also of those that do not matter.
     root_count: usize,
+    /// For each group, whether it has a field. That field need not matter.
+    is_filled: Vec<bool>,
+    is_incomplete: bool,
     parts_left: usize,
 }
 
@@ -86,28 +91,32 @@ struct Field<'a> {
 }
 
 impl<'a, 'n> Fields<'a, 'n> {
-    pub(crate) fn new(names: Names<'n>) -> Self {
+    pub(crate) fn new(scan: &'n Scan<'n>) -> Self {
         Self {
-            names,
+            scan,
             top: ROOT,
             kept: BTreeMap::new(),
             root_count: 0,
+            is_filled: Vec::new(),
+            is_incomplete: false,
             parts_left: PARTS_MAX,
         }
     }
 
     /// `None` if the value has too many parts.
     pub(crate) fn count_part(&mut self) -> Option<()> {
-        self.parts_left = self.parts_left.checked_sub(1)?;
+        let left = self.parts_left.checked_sub(1);
+        self.parts_left = left.or_else(|| self.scan.refuse_as_too_large())?;
         Some(())
     }
 
     /// Keeps a field if it matters. Returns whether it does.
     pub(crate) fn keep(&mut self, group: GroupId, name: Value<'a>, value: Value<'a>) -> bool {
         self.root_count += usize::from(group == ROOT);
-        if !self.has_room(group) {
-            return false;
+        if self.is_filled.len() <= group {
+            self.is_filled.resize(group + 1, false);
         }
+        self.is_filled[group] = true;
         let name = match name {
             // In a list, only the first places matter. All names that matter are ASCII.
             Value::Integer(..0 | 3..) | Value::Unsigned(3..) | Value::EscapedPickle(_) => None,
@@ -115,7 +124,7 @@ impl<'a, 'n> Fields<'a, 'n> {
         };
         name.is_some_and(|name| {
             work::count(name.len());
-            self.names.contain(&name) && self.insert(group, name, value)
+            self.scan.keeps(&name) && self.insert(group, name, value)
         })
     }
 
@@ -132,7 +141,7 @@ impl<'a, 'n> Fields<'a, 'n> {
                 work::count(whole.len());
                 let short = whole.rsplit(|byte| *byte == 0).next().unwrap_or(whole);
                 let matters = self.keep(group, Value::Text(short), value);
-                if self.has_room(group) && self.names.contain(short) {
+                if self.scan.keeps(short) {
                     self.insert(group, Cow::Borrowed(whole), value);
                 }
                 matters
@@ -145,6 +154,27 @@ impl<'a, 'n> Fields<'a, 'n> {
     pub(crate) fn enter(&mut self, name: &str) -> Option<()> {
         self.top = self.group(self.top, name)?;
         Some(())
+    }
+
+    /// Records that a part of the value was not read. That part can have the login.
+    pub(crate) fn mark_incomplete(&mut self) {
+        self.is_incomplete = true;
+    }
+
+    pub(crate) fn is_incomplete(&self) -> bool {
+        self.is_incomplete
+    }
+
+    /// Whether a value is null, false, or an empty text or group.
+    pub(crate) fn is_blank(&self, value: Value) -> bool {
+        match value {
+            Value::Group(group) => self.is_filled.get(group) != Some(&true),
+            value => matches!(value, Value::Null | Value::Text([])),
+        }
+    }
+
+    pub(crate) fn scan(&self) -> &'n Scan<'n> {
+        self.scan
     }
 
     pub(crate) fn top(&self) -> GroupId {
@@ -183,12 +213,12 @@ impl<'a, 'n> Fields<'a, 'n> {
 
     /// The fields of a group whose names have this beginning and this end, each with what is
     /// between the two.
-    pub(crate) fn between(
-        &self,
+    pub(crate) fn between<'s>(
+        &'s self,
         group: GroupId,
-        start: &'static str,
-        end: &'static str,
-    ) -> impl Iterator<Item = (&str, Value<'a>)> {
+        start: &'s str,
+        end: &'s str,
+    ) -> impl Iterator<Item = (&'s str, Value<'a>)> {
         let fields = self.with_prefix(group, start);
         fields.filter_map(move |(name, field)| {
             let middle = str::from_utf8(&name[start.len()..]).ok()?;
@@ -196,12 +226,13 @@ impl<'a, 'n> Fields<'a, 'n> {
         })
     }
 
-    fn with_prefix(
-        &self,
+    fn with_prefix<'s>(
+        &'s self,
         group: GroupId,
-        prefix: &'static str,
-    ) -> impl Iterator<Item = (&[u8], &Field<'a>)> {
-        let fields = self.kept.range((group, Cow::Borrowed(prefix.as_bytes()))..);
+        prefix: &'s str,
+    ) -> impl Iterator<Item = (&'s [u8], &'s Field<'a>)> {
+        let kept: &'s BTreeMap<(GroupId, Cow<'s, [u8]>), Field<'a>> = &self.kept;
+        let fields = kept.range((group, Cow::Borrowed(prefix.as_bytes()))..);
         fields.map_while(move |((in_group, name), field)| {
             work::count(1);
             let has_prefix = *in_group == group && name.starts_with(prefix.as_bytes());
@@ -209,14 +240,14 @@ impl<'a, 'n> Fields<'a, 'n> {
         })
     }
 
-    fn has_room(&self, group: GroupId) -> bool {
-        group == ROOT || self.kept.len() < FIELDS_MAX
-    }
-
     /// Returns whether the name is new in its group. A field that is there twice has no value: no
     /// framework writes that, and they do not agree on which one to read.
     fn insert(&mut self, group: GroupId, name: Cow<'a, [u8]>, value: Value<'a>) -> bool {
         let order = self.kept.len();
+        if group != ROOT && order >= FIELDS_MAX {
+            self.mark_incomplete();
+            return false;
+        }
         let field = self.kept.entry((group, name));
         field
             .and_modify(|field| field.value = Value::Other)

@@ -2,7 +2,7 @@
 //!
 //! A session can contain text that a visitor typed, also text that looks like a login. So nothing
 //! here searches for patterns. Each format is walked by its lengths and quotes, and a field counts
-//! only at its exact place. Damaged data has no user.
+//! only at its exact place. Damaged data is unreadable.
 //!
 //! The work and the memory grow with the length of the value, and with nothing else. Compressed
 //! values count with their content, of at most 16 MiB and two million parts.
@@ -16,7 +16,10 @@ mod formats;
 mod frameworks;
 mod names;
 mod packing;
+mod paths;
 mod reader;
+mod scan;
+mod survey;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -24,7 +27,9 @@ mod work;
 
 use fields::Fields;
 use formats::Format;
-use names::Names;
+pub use paths::{PathError, check_path};
+use scan::Scan;
+pub use survey::{Survey, Surveyed, SurveyedField};
 
 /// What a value says about the framework that wrote it, and about its user.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +38,19 @@ pub struct Inspected {
     pub writer: Writer,
     /// The id of the user who is logged in: 1 to 255 bytes without control characters.
     pub user: Option<String>,
+    /// Whether the value was understood. Only such a value has a user.
+    pub reading: Reading,
+}
+
+/// Whether a value was understood.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reading {
+    /// The value has a user, or certainly has none.
+    Read,
+    /// The value is damaged or in no known format, or its login cannot be read with certainty.
+    Unreadable,
+    /// The value has a known format, but more than 16 MiB of compressed content or 2^21 parts.
+    TooLarge,
 }
 
 /// How the writer of a value treats the key. This decides which late writes are dropped.
@@ -50,21 +68,50 @@ pub enum Writer {
 
 /// Finds out who is logged in according to a session's value, and which kind of framework wrote it.
 ///
-/// `fields` names the fields in which the application itself keeps the id of the user, such as
-/// `userId`, or a path of any depth such as `passport.user.id`. The first of them that has an id
-/// decides. Without one, the login of the framework does.
-pub fn inspect(value: &[u8], fields: &[String]) -> Inspected {
-    let names = Names::new(fields);
-    let judge = |(format, found): (Format, Fields)| frameworks::inspect(format, found, fields);
-    let read_php = |content: Vec<u8>| formats::read_php(&content, names).map(judge);
-    // The LZ4 and LZF of phpredis have no signature. LZ4 comes first: it begins with a length, which
-    // a visitor can choose so that it looks like the beginning of another format.
-    let found = compression::lz4(value)
-        .and_then(read_php)
-        .or_else(|| formats::read(&packing::unpack(value), names).map(judge))
-        .or_else(|| compression::lzf(value).and_then(read_php));
-    found.unwrap_or(Inspected {
+/// `paths` names the fields in which the application itself keeps the id of the user, such as
+/// `userId` or `passport.user.id`. The first of them that has an id decides. Without one, the login
+/// of the framework does.
+///
+/// `admin:*=account.id` applies only to keys that begin with `admin:`. The name `login_admin_*`
+/// matches each field whose name begins with `login_admin_`.
+pub fn inspect(key: &[u8], value: &[u8], paths: &[String]) -> Inspected {
+    let without_user = |reading| Inspected {
         writer: Writer::Unknown,
         user: None,
-    })
+        reading,
+    };
+    if value.is_empty() {
+        return without_user(Reading::Read);
+    }
+    let scan = Scan::new(key, paths);
+    match decode(value, &scan, frameworks::inspect) {
+        _ if scan.is_too_large() => without_user(Reading::TooLarge),
+        inspected => inspected.unwrap_or(without_user(Reading::Unreadable)),
+    }
+}
+
+/// The text at the first path that has one, cut at 512 bytes. The paths are those of [`inspect`].
+/// A text that is empty, is not UTF-8 or has a control character does not count.
+pub fn text_at(key: &[u8], value: &[u8], paths: &[String]) -> Option<String> {
+    let scan = Scan::new(key, paths);
+    if scan.paths.is_empty() {
+        return None;
+    }
+    decode(value, &scan, frameworks::text_at)?
+}
+
+/// Unpacks and reads a value, and calls `then` with its fields.
+fn decode<T>(value: &[u8], scan: &Scan, then: impl Fn(Format, Fields) -> T) -> Option<T> {
+    // xz, which django-redis calls `lzma`, has no reader here.
+    if value.starts_with(b"\xfd7zXZ\0") {
+        return None;
+    }
+    let then = |(format, fields): (Format, Fields)| then(format, fields);
+    let read_php = |content: Vec<u8>| formats::read_php(&content, scan).map(then);
+    // The LZ4 and LZF of phpredis have no signature. LZ4 comes first: it begins with a length, which
+    // a visitor can choose so that it looks like the beginning of another format.
+    compression::lz4(value, scan)
+        .and_then(read_php)
+        .or_else(|| formats::read(&packing::unpack(value, scan), scan).map(then))
+        .or_else(|| compression::lzf(value, scan).and_then(read_php))
 }

@@ -1,26 +1,10 @@
 //! The names of the fields that can tell the user or the writer of a session.
 
-/// The names that frameworks use, and those in the configured paths.
-#[derive(Clone, Copy)]
-pub(crate) struct Names<'n> {
-    paths: &'n [String],
-}
-
-impl<'n> Names<'n> {
-    pub(crate) fn new(paths: &'n [String]) -> Self {
-        Self { paths }
-    }
-
-    pub(crate) fn contain(self, name: &[u8]) -> bool {
-        is_framework_name(name) || self.paths.iter().any(|path| is_in_path(name, path))
-    }
-}
-
 /// Beginnings of names that contain the name of a guard, a firewall or a scope.
 const FRAMEWORK_PREFIXES: &[&[u8]] = &[b"login_", b"_security_", b"warden.user."];
 
 /// Whether a framework uses this name, at any depth.
-fn is_framework_name(name: &[u8]) -> bool {
+pub(crate) fn is_framework_name(name: &[u8]) -> bool {
     matches!(
         name,
         b"__authKey"
@@ -93,7 +77,7 @@ fn is_framework_name(name: &[u8]) -> bool {
 }
 
 /// A name can have dots of its own, so `a.b.c` also has the names `a.b` and `b.c`.
-fn is_in_path(name: &[u8], path: &str) -> bool {
+pub(crate) fn is_in_path(name: &[u8], path: &str) -> bool {
     let mut rest = path.as_bytes();
     while !matches!(rest.strip_prefix(name), Some([] | [b'.', ..])) {
         let Some(dot) = rest.iter().position(|byte| *byte == b'.') else {

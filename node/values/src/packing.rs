@@ -7,37 +7,42 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use crate::compression;
 use crate::reader::{Reader, signed};
+use crate::scan::Scan;
 
 /// The beginning of a compressed entry of Rails 6.1: an object with five fields.
 const RAILS_6_COMPRESSED: &[u8] = b"\x04\x08o:\x20ActiveSupport::Cache::Entry\x0a:\x0b@value\"";
 
 /// Takes the session out of its packing. A value that has none, or is damaged, stays as it is.
-pub(crate) fn unpack(value: &[u8]) -> Cow<'_, [u8]> {
-    unpacked(value).unwrap_or(Cow::Borrowed(value))
+pub(crate) fn unpack<'a>(value: &'a [u8], scan: &Scan) -> Cow<'a, [u8]> {
+    unpacked(value, scan).unwrap_or(Cow::Borrowed(value))
 }
 
-fn unpacked(value: &[u8]) -> Option<Cow<'_, [u8]>> {
+fn unpacked<'a>(value: &'a [u8], scan: &Scan) -> Option<Cow<'a, [u8]>> {
     match value {
-        [b'x', ..] => inflate(value),
-        [0x28, 0xb5, 0x2f, 0xfd, ..] => compression::zstandard(value).map(Cow::Owned),
-        [b'.', signed @ ..] => inflate(&signed_content(signed)?),
-        // `{"` in base64.
-        [b'e', b'y', b'J', ..] => signed_content(value).map(Cow::Owned),
-        [0, 0x11, entry @ ..] => rails_7_1_content(entry),
+        [b'x', ..] => inflate(value, scan),
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => compression::zstandard(value, scan).map(Cow::Owned),
+        [0x1f, 0x8b, 8, rest @ ..] => compression::gzip(rest, scan).map(Cow::Owned),
+        [4, 0x22, 0x4d, 0x18, rest @ ..] => compression::lz4_frame(rest, scan).map(Cow::Owned),
+        [b'.', signed @ ..] => inflate(&signed_content(signed)?, scan),
+        // `{"` and `{}` in base64.
+        [b'e', b'y', b'I' | b'J', ..] | [b'e', b'3', b'0', b':', ..] => {
+            signed_content(value).map(Cow::Owned)
+        }
+        [0, 0x11, entry @ ..] => rails_7_1_content(entry, scan),
         // Rails 7.0.
         [0, entry @ ..] if entry.starts_with(&[4, 8]) => Some(Cow::Borrowed(entry)),
-        [1, entry @ ..] => inflate(entry),
+        [1, entry @ ..] => inflate(entry, scan),
         _ => match value.strip_prefix(RAILS_6_COMPRESSED)? {
             // The length of the content, as one byte or with its own length before it.
-            [size @ 1..=4, entry @ ..] => inflate(entry.get(usize::from(*size)..)?),
-            [_, entry @ ..] => inflate(entry),
+            [size @ 1..=4, entry @ ..] => inflate(entry.get(usize::from(*size)..)?, scan),
+            [_, entry @ ..] => inflate(entry, scan),
             [] => None,
         },
     }
 }
 
-fn inflate<'a>(compressed: &[u8]) -> Option<Cow<'a, [u8]>> {
-    compression::zlib(compressed).map(Cow::Owned)
+fn inflate<'a>(compressed: &[u8], scan: &Scan) -> Option<Cow<'a, [u8]>> {
+    compression::zlib(compressed, scan).map(Cow::Owned)
 }
 
 /// The content of a text that Django signed. A time and the signature follow it.
@@ -50,7 +55,7 @@ fn signed_content(value: &[u8]) -> Option<Vec<u8>> {
 
 /// The content of an entry since Rails 7.1, after its signature: the kind of content, the expiry,
 /// and a version of the given length, or none.
-fn rails_7_1_content(entry: &[u8]) -> Option<Cow<'_, [u8]>> {
+fn rails_7_1_content<'a>(entry: &'a [u8], scan: &Scan) -> Option<Cow<'a, [u8]>> {
     let mut reader = Reader::new(entry);
     let kind = reader.byte()?;
     reader.take(8)?;
@@ -58,7 +63,7 @@ fn rails_7_1_content(entry: &[u8]) -> Option<Cow<'_, [u8]>> {
     reader.take(usize::try_from(version).unwrap_or(0))?;
     match kind {
         1 => Some(Cow::Borrowed(reader.rest())),
-        0x81 => inflate(reader.rest()),
+        0x81 => inflate(reader.rest(), scan),
         _ => None,
     }
 }

@@ -3,7 +3,8 @@
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-use crate::{inspect, work};
+use crate::scan::Scan;
+use crate::{Reading, Survey, inspect, text_at, work};
 
 /// Writes a value with a text of the given length, and the given number of further parts.
 type Writer = fn(&str, usize) -> Vec<u8>;
@@ -49,6 +50,20 @@ const EXPENSIVE: &[Writer] = &[
         let fields = numbered(count, |it| format!("login_{it}_{it:040}|i:1;"));
         [b"_token|N;_flash|N;", &fields[..]].concat()
     },
+    // Pickle: many fields share one long text, or the group that they are in.
+    |text, count| {
+        let fields = numbered(count, |it| format!("Vlogin_{it:04}\ng1\ns"));
+        [
+            format!("(dp0\nVa\nV\t{text}\np1\ns").as_bytes(),
+            &fields,
+            b".",
+        ]
+        .concat()
+    },
+    |_, count| {
+        let fields = numbered(count, |it| format!("Vlogin_{it:04}\ng0\ns"));
+        [b"(dp0\n", &fields[..], b"."].concat()
+    },
     // msgpack: deep groups whose names matter.
     |_, count| [b"\x81\xa4user".repeat(count), vec![1]].concat(),
     // gob: many fields whose names matter.
@@ -78,36 +93,72 @@ proptest! {
 
     #[test]
     fn work_and_memory_are_linear(length in 300..20_000_usize, count in 1..2000_usize) {
-        let paths = ["user.user.id".to_owned(), "_security_a.id".to_owned()];
+        let paths = ["user.user.id", "_security_*.id", "k*=login_*.login_*"].map(String::from);
         for (number, write) in EXPENSIVE.iter().enumerate() {
             let value = write(&"n".repeat(length), count);
-            let is_read = crate::formats::read(&value, crate::Names::new(&[])).is_some();
+            let is_read = crate::formats::read(&value, &Scan::new(b"", &[])).is_some();
             prop_assert!(is_read, "value {number} is damaged");
 
-            work::STEPS.set(0);
-            let memory = allocation_counter::measure(|| drop(inspect(&value, &paths)));
-            let (steps, bytes) = (work::STEPS.get(), memory.bytes_total as usize);
-            prop_assert!(steps <= 8 * value.len() + 200, "value {number}: {steps} steps");
-            prop_assert!(bytes <= 64 * value.len() + 4096, "value {number}: {bytes} bytes");
+            let survey = || {
+                let mut survey = Survey::default();
+                survey.add(&value);
+                survey.finish();
+            };
+            // The survey also makes a bounded number of paths.
+            let calls: [(&dyn Fn(), usize); 3] = [
+                (&|| drop(inspect(b"key", &value, &paths)), 0),
+                (&|| drop(text_at(b"key", &value, &paths)), 0),
+                (&survey, 4000),
+            ];
+            for (call, extra) in calls {
+                work::STEPS.set(0);
+                let memory = allocation_counter::measure(call);
+                let (steps, bytes) = (work::STEPS.get(), memory.bytes_total as usize);
+                let steps_max = 8 * value.len() + 200 + 2 * extra;
+                let bytes_max = 64 * value.len() + 4096 + 1024 * extra;
+                prop_assert!(steps <= steps_max, "value {number}: {steps} steps");
+                prop_assert!(bytes <= bytes_max, "value {number}: {bytes} bytes");
+            }
         }
     }
 }
 
-/// Each of these is ten times as long as the bound, or says so.
 #[test]
 fn compressed_content_has_a_bound() {
     let zstandard = [b"\x28\xb5\x2f\xfd\0\x38", &b"\x02\0\x10x".repeat(1280)[..]].concat();
-    let lzf = [b"\0x", &b"\xe0\xff\0".repeat(640_000)[..]].concat();
-    let lz4 = (0..=255).map(|checksum| vec![checksum, 0, 0, 0, 10, 0x10, b'x']);
-    for value in lz4.chain([zstandard, lzf]) {
-        let memory = allocation_counter::measure(|| assert_eq!(inspect(&value, &[]).user, None));
-        assert!(memory.bytes_max < 80 << 20, "{}", memory.bytes_max);
+    let lzf = |start: &[u8]| [start, &b"\xe0\xff\0".repeat(640_000)[..]].concat();
+    let block = |length: usize| [b"\x1fx\x01\0", &vec![0xff; length][..], b"\0\x10x"].concat();
+    let framed = [&1007_u32.to_le_bytes()[..], &block(1000)].concat();
+    let frame = [b"\x04\x22\x4d\x18\x40\x70\0", &framed.repeat(100)[..]].concat();
+    let deflate = miniz_oxide::deflate::compress_to_vec(&vec![0; 17 << 20], 1);
+    let gzip = [b"\x1f\x8b\x08\0\0\0\0\0\0\0", &deflate[..], &[0; 8]].concat();
+    for value in [zstandard, lzf(b"\x02s:9"), frame, gzip] {
+        assert_eq!(
+            bounded_reading(&value),
+            Reading::TooLarge,
+            "{:?}",
+            &value[..4]
+        );
+    }
+    assert_eq!(bounded_reading(&lzf(b"\0x")), Reading::Unreadable);
+
+    // One of the checksums is right.
+    for (block, expected) in [(block(140_000), 1), (vec![0x19; 140_000], 0)] {
+        let values = (0..=255).map(|checksum| [&[checksum, 0, 0, 0, 2], &block[..]].concat());
+        let refused = values.filter(|it| bounded_reading(it) == Reading::TooLarge);
+        assert_eq!(refused.count(), expected);
     }
 }
 
 #[test]
 fn number_of_parts_has_a_bound() {
     let pickle = [b"\x80\x04}", &b"N".repeat(12 << 20)[..]].concat();
-    let memory = allocation_counter::measure(|| assert_eq!(inspect(&pickle, &[]).user, None));
+    assert_eq!(bounded_reading(&pickle), Reading::TooLarge);
+}
+
+fn bounded_reading(value: &[u8]) -> Reading {
+    let mut reading = Reading::Read;
+    let memory = allocation_counter::measure(|| reading = inspect(b"", value, &[]).reading);
     assert!(memory.bytes_max < 80 << 20, "{}", memory.bytes_max);
+    reading
 }

@@ -4,10 +4,8 @@
 //! in calls, so a deeply nested value cannot overflow the stack.
 
 use crate::fields::{Fields, GroupId, ROOT, Value};
-use crate::names::Names;
-
-/// No field matters at a greater depth: a configured path has fewer names.
-const FOLLOWED_MAX: usize = 128;
+use crate::paths::NAMES_MAX;
+use crate::scan::Scan;
 
 pub(crate) struct Tree<'a, 'n> {
     fields: Fields<'a, 'n>,
@@ -51,9 +49,9 @@ pub(crate) enum Kind {
 }
 
 impl<'a, 'n> Tree<'a, 'n> {
-    pub(crate) fn new(names: Names<'n>) -> Self {
+    pub(crate) fn new(scan: &'n Scan<'n>) -> Self {
         Self {
-            fields: Fields::new(names),
+            fields: Fields::new(scan),
             open: Vec::new(),
             followed: Vec::new(),
             root: None,
@@ -70,7 +68,7 @@ impl<'a, 'n> Tree<'a, 'n> {
     pub(crate) fn open(&mut self, kind: Kind, left: Option<usize>) -> Option<()> {
         let id = self.next;
         self.next += 1;
-        if self.place(Value::Group(id))? && self.followed.len() < FOLLOWED_MAX {
+        if self.place(Value::Group(id))? && self.followed.len() < NAMES_MAX {
             let position = match kind {
                 Kind::List => Position::Index(0),
                 Kind::Map | Kind::Object => Position::Name,

@@ -53,6 +53,8 @@ fn covered_by(way: Way) -> &'static [&'static str] {
 const NO_WAY_IN: &[&str] = &[
     // Only nodes connect here.
     "[peer]",
+    // It shows only addresses.
+    "[sentinel]",
     // Public keys, health and metrics.
     "RouteAccess::Open",
     "RouteAccess::Metrics",
@@ -60,6 +62,7 @@ const NO_WAY_IN: &[&str] = &[
     "openapi.rs",
     // What all routes share.
     "lib.rs",
+    "listeners.rs",
     "request/",
     "routes.rs",
     // Operators manage the cluster here. The rows use these routes.
@@ -68,6 +71,7 @@ const NO_WAY_IN: &[&str] = &[
     "admin/backup.rs",
     "admin/cluster.rs",
     "admin/export.rs",
+    "admin/fields.rs",
     "admin/invitations.rs",
     "admin/keyring.rs",
     "admin/policy/",

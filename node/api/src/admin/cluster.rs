@@ -8,6 +8,7 @@ use crate::request::freshness::strict_if_asked;
 use crate::request::handler::{Unwritten, WriteRequest};
 use crate::request::position;
 use crate::service::write::AppliedWrite;
+use crate::sessions::store_report::StoreReport;
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use curfew_base::as_text::AsText;
 use curfew_base::secret::hex;
@@ -25,9 +26,9 @@ const ADDRESS_MAX_BYTES: usize = 255;
 /// the node answers even if there is no leader or no cluster.
 pub(crate) async fn cluster(call: Call) -> HandlerResult {
     strict_if_asked(&call).await?;
-    Ok(HttpResponse::Ok().json(ClusterShape::from_status(
-        &call.shared.cluster.status().await,
-    )))
+    let mut shape = ClusterShape::from_status(&call.shared.cluster.status().await);
+    shape.stored_sessions = StoreReport::all(&call.service().state()).collect();
+    Ok(HttpResponse::Ok().json(shape))
 }
 
 /// `POST /admin/v1/cluster/init`
@@ -408,6 +409,9 @@ pub struct ClusterShape {
     pub node: NodeShape,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<String>,
+    /// The applications that keep sessions by the Redis protocol.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stored_sessions: Vec<StoreReport>,
 }
 
 impl ClusterShape {
@@ -447,6 +451,7 @@ impl ClusterShape {
                 .collect(),
             node: NodeShape::from_status(&status.node),
             waiting_for: status.waiting_for.clone(),
+            stored_sessions: Vec::new(),
         }
     }
 }

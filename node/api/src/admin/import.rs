@@ -5,7 +5,7 @@ use crate::error::{Kind, Problem};
 use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::{Unwritten, WriteRequest};
 use crate::request::position;
-use crate::service::stored::{Imported, ImportedValue};
+use crate::service::stored::{ImportRun, Imported, ImportedValue};
 use crate::service::write::AppliedWrite;
 use actix_web::HttpResponse;
 use base64::Engine as _;
@@ -27,6 +27,12 @@ const SHOWN_MAX: usize = 10;
 pub struct ImportRequest {
     pub application: Option<String>,
     pub read_after: Option<String>,
+    /// The name of the old store. A later run asks for the sessions of this source.
+    pub source: Option<String>,
+    /// The number of the Redis database, as the label of the sessions.
+    pub database: Option<u16>,
+    /// `true`: the logouts since an earlier import do not count.
+    pub anew: Option<bool>,
     #[serde(default)]
     pub sessions: Vec<SessionToImport>,
     #[serde(default)]
@@ -67,8 +73,7 @@ pub enum ImportResult {
 
 /// The route.
 pub(crate) struct ImportSessions {
-    application: String,
-    read_after: Option<LogIndex>,
+    run: ImportRun,
     sessions: Vec<ImportedValue>,
     removed: Vec<TokenHash>,
     results: Vec<ImportResult>,
@@ -97,8 +102,13 @@ impl WriteRequest for ImportSessions {
                 .map_err(|_| Problem::field("removed must have SHA-256 hashes of keys, in Base64"))
         });
         Ok(Self {
-            application: application(call, request.application)?,
-            read_after: read_after(call, request.read_after.as_deref())?,
+            run: ImportRun {
+                application: application(call, request.application)?,
+                read_after: read_after(call, request.read_after.as_deref())?,
+                source: request.source,
+                database: request.database.unwrap_or(0),
+                anew: request.anew.unwrap_or(false),
+            },
             sessions: sessions.collect::<Result<_, _>>()?,
             removed: removed.collect::<Result<_, _>>()?,
             results: Vec::new(),
@@ -108,12 +118,9 @@ impl WriteRequest for ImportSessions {
     }
 
     async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        let import = call.service().import(
-            &self.application,
-            self.read_after,
-            &self.sessions,
-            &self.removed,
-        );
+        let import = call
+            .service()
+            .import(&self.run, &self.sessions, &self.removed);
         let (imported, ended) = import.await.map_err(|problem| match problem.kind() {
             // The API key has its scope; the request names a session of another application.
             Kind::InsufficientScope => Problem::field(problem.detail()),
@@ -133,6 +140,41 @@ impl WriteRequest for ImportSessions {
             position: position::at(&call.shared, written.index)?.to_string(),
         }))
     }
+}
+
+/// Imported sessions that no application has changed here.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ImportedPage {
+    /// The SHA-256 hashes of the keys that the source must still have, in Base64.
+    pub keys: Vec<String>,
+    /// How many sessions on this page come from another source.
+    pub of_other_sources: u64,
+    /// Continues the list. A page before the last may be empty.
+    pub next_cursor: Option<String>,
+}
+
+/// `GET /admin/v1/applications/{application}/imported`
+pub(crate) async fn imported(call: Call) -> HandlerResult {
+    let application = call.part("application")?;
+    let source = call.query.get("source");
+    let source =
+        source.ok_or_else(|| Problem::field("source must name the old store, as in the import"))?;
+    let cursor = call.query.get("cursor").map_or(Ok(0), str::parse);
+    let cursor =
+        cursor.map_err(|_| Problem::field("cursor must be the next_cursor of the page before"))?;
+    let found = call
+        .service()
+        .imported_keys(&application, source, cursor)
+        .await?;
+    Ok(HttpResponse::Ok().json(ImportedPage {
+        keys: found
+            .tokens
+            .iter()
+            .map(|it| STANDARD.encode(it.0))
+            .collect(),
+        of_other_sources: found.of_other_sources,
+        next_cursor: found.next.map(|next| next.to_string()),
+    }))
 }
 
 impl From<Result<Imported, Problem>> for ImportResult {

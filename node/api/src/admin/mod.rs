@@ -11,6 +11,7 @@ pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod cluster;
 pub(crate) mod export;
+pub(crate) mod fields;
 pub(crate) mod import;
 pub(crate) mod invitations;
 pub(crate) mod keyring;

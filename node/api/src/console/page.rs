@@ -64,6 +64,7 @@ files! {
     "sessions.js" SCRIPT;
     "settings.js" SCRIPT;
     "status.js" SCRIPT;
+    "stored.js" SCRIPT;
     "values.js" SCRIPT;
     "verdict.js" SCRIPT;
 }

@@ -333,6 +333,12 @@ fn described(refusal: Refusal) -> Problem {
             "there is no such session, or its record has been deleted",
         ),
         Refusal::SessionEnded(session) => ended(session.id),
+        Refusal::ImportForgotten(ran_at) => Problem::new(
+            Kind::Conflict,
+            format!(
+                "the last import of this application ran at {ran_at}, and the cluster has forgotten the logouts since then, so another run could bring logins back; to accept that, run `curfew import --anew`"
+            ),
+        ),
         Refusal::VersionConflict(version) => Problem::new(
             Kind::VersionMismatch,
             format!("the session has version {version}; read it again, then retry"),

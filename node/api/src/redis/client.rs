@@ -1,12 +1,14 @@
 //! The state of one connection: its API key, its version of the protocol, and its transaction.
 
-use super::commands::call::{CommandCall, CommandReply, TOGETHER_MAX};
+use super::availability::Availability;
+use super::commands::call::{CommandCall, CommandReply, ConnectionFacts, TOGETHER_MAX};
 use super::commands::table::{Command, is_for_others};
 use super::error::{CommandError, CommandResult};
 use super::limits::RequestLimits;
 use super::login::Login;
 use super::reply::{ProtocolVersion, Reply};
-use super::request::Words;
+use super::request::{TooLarge, Words};
+use super::socket::Accepted;
 use super::together::WaitingCommand;
 use super::transaction::Transaction;
 use crate::service::arrival::Arrival;
@@ -16,9 +18,9 @@ use crate::service::caller::Caller;
 use crate::service::node::Service;
 use crate::service::stored::{KeysRead, StoredSessions, WatchedKeys};
 use bytes::Bytes;
-use curfew_base::clock::{BootTime, Clock};
+use curfew_base::clock::Clock;
 use futures::future::join_all;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -26,8 +28,8 @@ use std::sync::Arc;
 const NAME_MAX_BYTES: usize = 24;
 /// One connection.
 pub(crate) struct Client {
-    pub(super) id: i64,
-    pub(crate) address: Option<IpAddr>,
+    pub(super) accepted: Accepted,
+    pub(super) facts: ConnectionFacts,
     pub(super) name: Bytes,
     pub(crate) version: ProtocolVersion,
     pub(super) login: Option<Login>,
@@ -56,19 +58,27 @@ impl Answered {
 }
 
 impl Client {
-    pub(crate) fn new(id: i64, address: Option<IpAddr>, since: BootTime) -> Self {
+    pub(super) fn new(accepted: Accepted, availability: Arc<Availability>) -> Self {
         Self {
-            id,
-            address,
+            accepted,
+            facts: ConnectionFacts {
+                database: Cell::new(0),
+                availability,
+            },
             name: Bytes::new(),
             version: ProtocolVersion::default(),
             login: None,
             read: RefCell::default(),
-            arrival: Arrival::new(since),
+            arrival: Arrival::new(accepted.since),
             transaction: None,
             watched: WatchedKeys::default(),
             has_quit: false,
         }
+    }
+
+    /// The IP address of the client.
+    pub(crate) fn address(&self) -> Option<IpAddr> {
+        self.accepted.address.map(|it| it.ip().to_canonical())
     }
 
     /// Whether the client has sent a valid API key.
@@ -116,7 +126,9 @@ impl Client {
                 // The order of reads and writes says nothing about a connection that many users share.
                 store.read.take_if(|_| waiting.len() > 1);
                 let words = one.words.words();
-                one.command.run(CommandCall { store, words }).await
+                one.command
+                    .run(CommandCall::new(store, &self.facts, words))
+                    .await
             };
             Answered {
                 command: one.command.name,
@@ -141,6 +153,18 @@ impl Client {
         let mut capitals = [0; NAME_MAX_BYTES];
         let name = in_capitals(words.name(), &mut capitals);
         let (command, reply) = match name {
+            _ if let Some(exceeded) = words.refused() => {
+                let command = Command::find(name).map_or("other", |command| command.name);
+                (command, Err(self.too_large(node.is_some(), name, exceeded)))
+            }
+            "EXEC" if words.len() > 1 => {
+                (self.transaction, self.watched) = (None, WatchedKeys::default());
+                let error = "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command";
+                ("EXEC", Err(CommandError::new(error)))
+            }
+            "RESET" | "MULTI" | "DISCARD" if words.len() > 1 => {
+                ("other", Err(self.refuse(CommandError::wrong_number(name))))
+            }
             "QUIT" => ("QUIT", self.quit()),
             "AUTH" => ("AUTH", self.auth(node.map(Arc::as_ref), words).await),
             "HELLO" => ("HELLO", self.hello(node.map(Arc::as_ref), words).await),
@@ -150,7 +174,7 @@ impl Client {
             "EXEC" => ("EXEC", self.exec(node, &audit).await),
             "WATCH" => ("WATCH", self.watch(node, &audit, words).await),
             "UNWATCH" if self.transaction.is_none() => ("UNWATCH", self.unwatch()),
-            "CLIENT" => ("CLIENT", self.client(words)),
+            "CLIENT" => ("CLIENT", self.client(clock, words)),
             _ => {
                 let command = Command::find(name);
                 let reply = self.run(node, &audit, command, name, words).await;
@@ -178,21 +202,40 @@ impl Client {
         let node = node.ok_or(CommandError::STARTING)?;
         let login = self.login.as_ref().ok_or(CommandError::NO_AUTH)?;
         let value_max_bytes = login.value_max_bytes;
-        let checked = match (command, words.refused()) {
-            (_, Some(exceeded)) => Err(CommandError::too_large(exceeded, value_max_bytes)),
-            (None, None) => Err(unknown(name, words.name())),
-            (Some(command), None) if !command.takes(words.len()) => {
-                Err(CommandError::wrong_number(name))
-            }
-            (Some(command), None) => Ok(command),
+        let checked = match command {
+            None => Err(unknown(name, words.name())),
+            Some(command) if !command.takes(words.len()) => Err(CommandError::wrong_number(name)),
+            Some(command) => Ok(command),
         };
         let Some(transaction) = &mut self.transaction else {
             let store = self.store(node, audit)?;
-            return checked?.run(CommandCall { store, words }).await;
+            return checked?
+                .run(CommandCall::new(store, &self.facts, words))
+                .await;
         };
         let queued = checked.and_then(|command| transaction.add(command, words, value_max_bytes));
         transaction.is_broken |= queued.is_err();
         queued.map(|()| Reply::Status("QUEUED"))
+    }
+
+    /// The error for a request that exceeds a limit.
+    fn too_large(&mut self, has_started: bool, name: &str, exceeded: TooLarge) -> CommandError {
+        match &self.login {
+            Some(login) => self.refuse(CommandError::too_large(exceeded, login.value_max_bytes)),
+            None if matches!(name, "" | "AUTH" | "HELLO") => CommandError::new(
+                "ERR the command is too large for a client that has not sent its API key",
+            ),
+            None if has_started => CommandError::NO_AUTH,
+            None => CommandError::STARTING,
+        }
+    }
+
+    /// A command that is refused also fails its transaction.
+    fn refuse(&mut self, error: CommandError) -> CommandError {
+        if let Some(transaction) = &mut self.transaction {
+            transaction.is_broken = true;
+        }
+        error
     }
 
     /// The sessions, as this connection sees them.
@@ -218,7 +261,9 @@ impl Client {
 
     /// `RESET`: the connection is as if it were new.
     fn reset(&mut self) -> CommandReply {
-        *self = Self::new(self.id, self.address, self.arrival.since());
+        let since = self.arrival.since();
+        *self = Self::new(self.accepted, self.facts.availability.clone());
+        self.arrival.not_before(since);
         Ok(Reply::Status("RESET"))
     }
 
@@ -234,10 +279,11 @@ impl Client {
     }
 
     fn discard(&mut self) -> CommandReply {
-        let discarded = self.transaction.take();
+        self.transaction
+            .take()
+            .ok_or(CommandError::new("ERR DISCARD without MULTI"))?;
         self.watched = WatchedKeys::default();
-        let without = CommandError::new("ERR DISCARD without MULTI");
-        discarded.map(|_| Reply::OK).ok_or(without)
+        Ok(Reply::OK)
     }
 
     async fn exec(&mut self, node: Option<&Arc<Service>>, audit: &AuditNote) -> CommandReply {
@@ -252,7 +298,9 @@ impl Client {
                 "EXECABORT Transaction discarded because of previous errors.",
             ));
         }
-        transaction.run(self.store(node, audit)?, &watched).await
+        transaction
+            .run(self.store(node, audit)?, &self.facts, &watched)
+            .await
     }
 
     /// `WATCH key ..`: the next transaction runs only if these sessions have not changed.
@@ -269,7 +317,7 @@ impl Client {
         if words.len() < 2 {
             return Err(CommandError::wrong_number("watch"));
         }
-        if words.refused().is_some() || self.watched.len() + words.len() > TOGETHER_MAX {
+        if self.watched.len() + words.len() > TOGETHER_MAX {
             return Err(CommandError::new(format!(
                 "ERR WATCH takes fewer than {TOGETHER_MAX} keys of sessions"
             )));

@@ -1,14 +1,16 @@
 //! Serves one connection: reads its commands, runs them in order, and writes the answers.
 
+use super::availability::Availability;
 use super::client::{Answered, Client};
 use super::error::CommandError;
 use super::metrics;
 use super::reply::Reply;
 use super::request::{ProtocolError, RequestReader};
+use super::socket::{Accepted, RespService};
 use super::together::Together;
 use crate::connection::awake::earliest_arrival;
 use crate::connection::connections::InRequest;
-use crate::connection::refusal::{http_refusal, refuse};
+use crate::connection::refusal::refuse;
 use crate::service::audit::EndedCall;
 use crate::service::node::Service;
 use bytes::BytesMut;
@@ -40,28 +42,35 @@ enum ConnectionEnd {
 }
 
 /// What all connections of the listener share.
-pub(crate) struct RedisService {
+pub(super) struct RedisService {
     /// Empty until the node is complete.
-    pub(crate) node: OnceLock<Arc<Service>>,
-    pub(crate) clock: Clock,
+    pub(super) node: OnceLock<Arc<Service>>,
+    pub(super) clock: Clock,
+    pub(super) availability: Arc<Availability>,
 }
 
-impl RedisService {
-    /// Serves a connection until the client leaves or the node stops. Commands that have arrived are
-    /// answered before.
-    pub(crate) async fn serve<IO>(
+impl RespService for RedisService {
+    const NAME: &'static str = "redis";
+
+    /// Commands that have arrived are answered before the connection ends.
+    async fn serve(
         &self,
-        mut stream: IO,
-        mut client: Client,
+        mut stream: impl AsyncRead + AsyncWrite + Unpin,
+        accepted: Accepted,
         stopped: impl Future<Output = ()>,
-    ) -> io::Result<()>
-    where
-        IO: AsyncRead + AsyncWrite + Unpin,
-    {
+    ) -> io::Result<()> {
+        let mut client = Client::new(accepted, self.availability.clone());
+        let mut dismissal = self.availability.connect();
+        let stopped = async {
+            tokio::select! {
+                () = stopped => {}
+                _ = dismissal.changed() => {}
+            }
+        };
         let mut stopped = pin!(stopped.fuse());
         let mut requests = RequestReader::default();
         let mut answers = BytesMut::new();
-        let (connection, address) = (client.id, client.address.map(display));
+        let (connection, address) = (accepted.id, client.address().map(display));
         let span = tracing::debug_span!(target: WRITES, "redis", connection, client = address);
         loop {
             let mut has_waited = false;
@@ -100,7 +109,7 @@ impl RedisService {
             match answered {
                 Ok(()) => {}
                 Err(ConnectionEnd::Protocol(error)) => {
-                    return refuse(stream, &answers, &refusal(error)).await;
+                    return refuse(stream, &answers, &error.last_answer()).await;
                 }
                 Err(ConnectionEnd::OutcomeUnknown) => return refuse(stream, &answers, "").await,
             }
@@ -120,7 +129,9 @@ impl RedisService {
         }
         stream.shutdown().await
     }
+}
 
+impl RedisService {
     /// Reads all that has waited during a delay. Returns the time from which on later bytes are new;
     /// `None` if more waits. Without this, a connection that is always busy would stay late.
     fn drain<IO: AsyncRead + Unpin>(
@@ -221,7 +232,7 @@ fn report(answered: &Answered, node: Option<&Arc<Service>>, client: &Client) {
             method: "REDIS",
             path: command,
             full_path: None,
-            client: client.address,
+            client: client.address(),
             request_id: "-",
             caller: client.caller(),
             status: problem
@@ -247,20 +258,4 @@ fn report(answered: &Answered, node: Option<&Arc<Service>>, client: &Client) {
 fn write(answered: Answered, client: &Client, answers: &mut BytesMut) {
     let reply = answered.reply.unwrap_or_else(Reply::Error);
     reply.write(client.version, answers);
-}
-
-/// The last answer to a client that does not speak the protocol.
-fn refusal(error: ProtocolError) -> String {
-    match error {
-        ProtocolError::Http => http_refusal(
-            "this port speaks the Redis protocol; the HTTP API is at the address in api.listen",
-        ),
-        ProtocolError::Tls => {
-            "-ERR this port speaks Redis without TLS; use an address that begins with redis://\r\n"
-                .to_owned()
-        }
-        ProtocolError::Length => "-ERR Protocol error: invalid length\r\n".to_owned(),
-        ProtocolError::BulkString => "-ERR Protocol error: expected a bulk string\r\n".to_owned(),
-        ProtocolError::Line => "-ERR Protocol error: too big inline request\r\n".to_owned(),
-    }
 }

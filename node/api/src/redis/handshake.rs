@@ -6,10 +6,11 @@ use super::commands::call::{CommandReply, is_option};
 use super::commands::server::REDIS_VERSION;
 use super::error::{CommandError, CommandResult};
 use super::login::{DEFAULT_USER, Login};
-use super::reply::{ProtocolVersion, Reply};
+use super::reply::Reply;
 use super::request::Words;
 use crate::service::node::Service;
 use bytes::Bytes;
+use curfew_base::clock::Clock;
 
 /// The longest name of a connection, bytes.
 const CLIENT_NAME_MAX_BYTES: usize = 256;
@@ -28,12 +29,7 @@ impl Client {
 
     /// `HELLO [version [AUTH user password] [SETNAME name]]`
     pub(super) async fn hello(&mut self, node: Option<&Service>, words: Words<'_>) -> CommandReply {
-        let version = match words.get(1) {
-            None => self.version,
-            Some(b"2") => ProtocolVersion::Resp2,
-            Some(b"3") => ProtocolVersion::Resp3,
-            Some(_) => return Err(CommandError::new("NOPROTO unsupported protocol version")),
-        };
+        let version = self.version.asked(words.get(1))?;
         let (mut rest, mut name) = (words.from(2), None);
         while let Some(option) = rest.next() {
             if is_option(option, "AUTH") {
@@ -58,7 +54,7 @@ impl Client {
             ("server", Reply::text("redis")),
             ("version", Reply::text(REDIS_VERSION)),
             ("proto", Reply::Integer(self.version.number())),
-            ("id", Reply::Integer(self.id)),
+            ("id", Reply::Integer(self.accepted.id)),
             ("mode", Reply::text("standalone")),
             ("role", Reply::text("master")),
             ("modules", Reply::Array(Vec::new())),
@@ -78,7 +74,7 @@ impl Client {
 
     /// `CLIENT subcommand`. An unknown one must give an error: some clients would expect messages
     /// that they did not ask for after `OK`.
-    pub(super) fn client(&mut self, words: Words<'_>) -> CommandReply {
+    pub(super) fn client(&mut self, clock: &Clock, words: Words<'_>) -> CommandReply {
         if !self.is_known() {
             return Err(CommandError::NO_AUTH);
         }
@@ -91,12 +87,31 @@ impl Client {
                 let name = Some(self.name.clone());
                 Ok(Reply::value(name.filter(|name| !name.is_empty())))
             }
-            None if is("ID") => Ok(Reply::Integer(self.id)),
+            None if is("INFO") => Ok(Reply::text(self.info(clock))),
+            None if is("ID") => Ok(Reply::Integer(self.accepted.id)),
             _ => Err(CommandError::new(format!(
-                "ERR unknown subcommand '{}'. This listener knows CLIENT SETNAME, GETNAME, SETINFO and ID",
+                "ERR unknown subcommand '{}'. This listener knows CLIENT SETNAME, GETNAME, SETINFO, INFO and ID",
                 shown(subcommand)
             ))),
         }
+    }
+
+    /// The line of `CLIENT INFO`. Clients expect the counters of Redis too.
+    fn info(&self, clock: &Clock) -> String {
+        format!(
+            "id={} addr={} name={} age={} idle=0 flags=N db={} sub=0 psub=0 ssub=0 multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 \
+             multi-mem=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd=client|info user={} redir=-1 resp={}\n",
+            self.accepted.id,
+            self.accepted
+                .address
+                .map(|it| it.to_string())
+                .unwrap_or_default(),
+            String::from_utf8_lossy(&self.name),
+            clock.boot().ms_since(self.accepted.since) / 1000,
+            self.facts.database.get(),
+            shown(self.caller().map_or("", |it| it.name()).as_bytes()),
+            self.version.number(),
+        )
     }
 
     fn set_name(&mut self, name: &[u8]) -> CommandResult<()> {

@@ -1,91 +1,93 @@
-//! The threads and connections of the `redis` listener.
+//! Starts and stops the `redis` listener and its Sentinel.
 
-use super::client::Client;
+use super::availability::Availability;
 use super::connection::RedisService;
-use crate::connection::awake::earliest_arrival;
-use crate::connection::connections::IdleRule;
-use crate::connection::server::{RunningServer, ServerSocket};
+use super::sentinel::{self, Sentinel};
+use super::socket::{RespServer, RespService as _};
+use crate::connection::server::RunningServer;
 use crate::connection::tls::{ListenerTls, PlainClients, TlsServer};
 use crate::service::node::Service;
-use actix_web::dev::{fn_factory, fn_service};
-use curfew_base::clock::Clock;
-use std::future::ready;
+use curfew_base::clock::{Clock, wait};
+use curfew_core::domain::NodeTiming;
 use std::io;
 use std::net::TcpListener;
-use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::net::TcpStream;
-use tracing::field::display;
 
-const NAME: &str = "redis";
-/// After how long the kernel asks the machine of an idle client whether it still runs, and how long
-/// it waits for each answer. Pools keep idle connections for hours.
-const KEEPALIVE: Duration = Duration::from_secs(60);
+/// How long a node that stops waits for its clients to leave. A PHP request reads and writes its
+/// session on one connection.
+const HANDOVER_MAX: Duration = Duration::from_secs(1);
+/// The Sentinel gets one of this many connections.
+const SENTINEL_PART: usize = 3;
 
 /// The socket of the listener, and its settings.
 pub struct RedisListener {
     /// The socket. It is already bound, so that a port in use is reported before the node writes to
     /// disk.
     pub socket: TcpListener,
-    /// The certificate, if clients use TLS.
+    /// The address at which clients reach it.
+    pub advertised: String,
+    /// The certificate, if clients use TLS. The Sentinel has it too.
     pub tls: Option<ListenerTls>,
     /// The number of threads.
     pub workers: usize,
+    /// The Sentinel, if it is on.
+    pub sentinel: Option<SentinelListener>,
+}
+
+/// The socket of the Sentinel, and its settings.
+pub struct SentinelListener {
+    /// The socket, already bound.
+    pub socket: TcpListener,
+    /// The address at which clients reach it.
+    pub advertised: String,
+    /// The names under which it lists the cluster.
+    pub names: Vec<String>,
 }
 
 /// A listener that runs.
 #[derive(Clone)]
 pub(crate) struct RunningRedis {
-    pub(crate) server: RunningServer,
+    pub(crate) servers: Vec<RunningServer>,
     service: Arc<RedisService>,
+    sentinel: Option<Arc<Sentinel>>,
 }
 
 impl RedisListener {
     /// Starts the listener on threads of its own. Until [`RunningRedis::open`], clients are asked to
     /// retry. Must be called on an actix system.
-    pub(crate) fn start(self, connections_max: usize, clock: Clock) -> io::Result<RunningRedis> {
+    pub(crate) fn start(
+        self,
+        mut connections_max: usize,
+        clock: Clock,
+        timing: NodeTiming,
+    ) -> io::Result<RunningRedis> {
         let service = Arc::new(RedisService {
             node: OnceLock::new(),
-            clock,
+            clock: clock.clone(),
+            availability: Arc::new(Availability::new(self.advertised, timing)),
         });
-        keep_alive(&self.socket)?;
-        let tls = self
-            .tls
-            .map(|tls| TlsServer::start(NAME, tls, PlainClients::Redis))
-            .transpose()?;
-        let socket = ServerSocket {
-            name: NAME,
-            socket: self.socket,
-            workers: self.workers,
-            connections_max,
-            idle_rule: IdleRule::CloseSilent,
-        };
-        let (shared, last_id) = (service.clone(), Arc::new(AtomicI64::new(0)));
-        let server = socket.serve(|connections, stopping| {
-            move || {
-                let (service, connections) = (shared.clone(), connections.clone());
-                let (tls, stopping) = (tls.clone(), stopping.clone());
-                let last_id = last_id.clone();
-                fn_factory(move || {
-                    let (service, connections) = (service.clone(), connections.clone());
-                    let (tls, stopping) = (tls.clone(), stopping.clone());
-                    let last_id = last_id.clone();
-                    ready(Ok::<_, ()>(fn_service(move |stream: TcpStream| {
-                        let (service, connections) = (service.clone(), connections.clone());
-                        let (tls, stopping) = (tls.clone(), stopping.clone());
-                        let id = last_id.fetch_add(1, Ordering::Relaxed) + 1;
-                        async move {
-                            connections
-                                .serve(serve(&service, stream, tls, id, || stopping.stopped()))
-                                .await;
-                            Ok::<_, ()>(())
-                        }
-                    })))
-                })
-            }
-        })?;
-        Ok(RunningRedis { server, service })
+        let start_tls = |tls| TlsServer::start(RedisService::NAME, tls, PlainClients::Redis);
+        let tls = self.tls.map(start_tls).transpose()?;
+        let (mut servers, mut sentinel) = (Vec::new(), None);
+        if let Some(listener) = self.sentinel {
+            let shared = Arc::new(Sentinel::new(
+                service.clone(),
+                listener.advertised,
+                listener.names,
+            ));
+            let server = RespServer::new(shared.clone(), tls.clone(), clock.clone());
+            servers.push(server.start(listener.socket, 1, connections_max / SENTINEL_PART)?);
+            connections_max -= connections_max / SENTINEL_PART;
+            sentinel = Some(shared);
+        }
+        let server = RespServer::new(service.clone(), tls, clock);
+        servers.push(server.start(self.socket, self.workers, connections_max)?);
+        Ok(RunningRedis {
+            servers,
+            service,
+            sentinel,
+        })
     }
 }
 
@@ -94,46 +96,24 @@ impl RunningRedis {
     pub(crate) fn open(&self, node: &Arc<Service>) {
         let opened = self.service.node.set(node.clone());
         debug_assert!(opened.is_ok(), "a node starts once");
+        if let Some(shared) = &self.sentinel {
+            actix_web::rt::spawn(sentinel::watch(
+                Arc::downgrade(shared),
+                node.cluster.clone(),
+            ));
+        }
     }
-}
 
-async fn serve<Stopped: Future<Output = ()>>(
-    service: &RedisService,
-    stream: TcpStream,
-    tls: Option<Arc<TlsServer>>,
-    id: i64,
-    stopped: impl Fn() -> Stopped,
-) {
-    // Nagle's algorithm would hold back an answer until the client's kernel has acknowledged the
-    // previous one.
-    let _ = stream.set_nodelay(true);
-    let address = stream.peer_addr().ok().map(|address| address.ip());
-    tracing::debug!(
-        id,
-        client = address.map(display),
-        "a Redis client has connected"
-    );
-    let client = Client::new(
-        id,
-        address.map(|address| address.to_canonical()),
-        earliest_arrival(&service.clock),
-    );
-    let served = match tls {
-        None => service.serve(stream, client, stopped()).await,
-        Some(tls) => match tls.accept_until(stream, stopped()).await {
-            Some(stream) => service.serve(stream, client, stopped()).await,
-            None => return,
-        },
-    };
-    let error = served.err().map(display);
-    tracing::debug!(id, error, "the connection of a Redis client has ended");
-}
+    /// Tells clients and balancers to use another node. Commands still work.
+    pub(crate) fn drain(&self) {
+        self.service.availability.begin_to_stop();
+    }
 
-/// Has the kernel close connections to machines that have lost power. Accepted connections inherit
-/// the settings.
-fn keep_alive(socket: &TcpListener) -> io::Result<()> {
-    rustix::net::sockopt::set_socket_keepalive(socket, true)?;
-    rustix::net::sockopt::set_tcp_keepidle(socket, KEEPALIVE)?;
-    rustix::net::sockopt::set_tcp_keepintvl(socket, KEEPALIVE)?;
-    Ok(())
+    /// Gives the clients time to go to another node, if there is one.
+    pub(crate) async fn hand_over(&self) {
+        let node = self.service.node.get();
+        if node.is_some_and(|node| node.cluster.has_other_members() == Some(true)) {
+            let _ = wait::timeout(HANDOVER_MAX, self.service.availability.deserted()).await;
+        }
+    }
 }

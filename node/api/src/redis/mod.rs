@@ -4,6 +4,7 @@
 //! are translated to calls of the [`service`](crate::service), which knows what a session is. The answers are
 //! exactly those of Redis, because clients compare them.
 
+mod availability;
 mod client;
 mod commands;
 mod connection;
@@ -15,5 +16,7 @@ mod login;
 mod metrics;
 mod reply;
 mod request;
+mod sentinel;
+mod socket;
 mod together;
 mod transaction;

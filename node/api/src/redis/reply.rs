@@ -1,6 +1,6 @@
-//! Writes answers in both versions of the protocol. They differ only in maps and in "nothing".
+//! Writes answers in both versions of the protocol. They differ in maps, events and "nothing".
 
-use super::error::CommandError;
+use super::error::{CommandError, CommandResult};
 use bytes::{BufMut as _, Bytes, BytesMut};
 use std::fmt::Write as _;
 
@@ -13,6 +13,16 @@ pub(crate) enum ProtocolVersion {
 }
 
 impl ProtocolVersion {
+    /// The version after a `HELLO` with this word.
+    pub(crate) fn asked(self, word: Option<&[u8]>) -> CommandResult<Self> {
+        match word {
+            None => Ok(self),
+            Some(b"2") => Ok(Self::Resp2),
+            Some(b"3") => Ok(Self::Resp3),
+            Some(_) => Err(CommandError::new("NOPROTO unsupported protocol version")),
+        }
+    }
+
     pub(crate) fn number(self) -> i64 {
         match self {
             Self::Resp2 => 2,
@@ -32,6 +42,8 @@ pub(crate) enum Reply {
     /// Instead of an array.
     NilArray,
     Array(Vec<Reply>),
+    /// A message for a subscriber.
+    Push(Vec<Reply>),
     Map(Vec<(&'static str, Reply)>),
     Error(CommandError),
 }
@@ -71,8 +83,9 @@ impl Reply {
                 ProtocolVersion::Resp2 => b"*-1\r\n",
                 ProtocolVersion::Resp3 => b"_\r\n",
             }),
-            Self::Array(items) => {
-                line(out, '*', items.len());
+            Self::Array(items) | Self::Push(items) => {
+                let is_push = matches!((self, version), (Self::Push(_), ProtocolVersion::Resp3));
+                line(out, if is_push { '>' } else { '*' }, items.len());
                 items.iter().for_each(|item| item.write(version, out));
             }
             Self::Map(members) => {

@@ -1,9 +1,10 @@
 //! Reads requests: arrays of bulk strings, and lines that a person types.
 //!
-//! The words stay in the buffer of the connection. What exceeds a limit is skipped as it arrives, so
-//! the connection can go on after the error.
+//! The words stay in the buffer of the connection. A request that exceeds a limit is refused at the
+//! header that shows it. Its rest is skipped as it arrives, so the connection can go on.
 
 use super::limits::RequestLimits;
+use crate::connection::refusal::http_refusal;
 use bytes::{Buf as _, BytesMut};
 use std::ops::Range;
 
@@ -16,6 +17,8 @@ const READ_MAX_BYTES: usize = 64 * 1024;
 const KEPT_BYTES: usize = 16 * 1024;
 /// The longest line with a length, such as `$1048576`, bytes.
 const LENGTH_LINE_MAX_BYTES: usize = 32;
+/// A longer word is not even skipped, bytes. Redis has the same limit.
+const SKIPPED_MAX_BYTES: usize = 512 * 1024 * 1024;
 /// The longest inline command, bytes.
 const INLINE_MAX_BYTES: usize = 16 * 1024;
 /// The first byte of a TLS connection.
@@ -33,6 +36,8 @@ pub(crate) struct RequestReader {
     at: usize,
     /// How many bytes of a refused word are still to come.
     skip: usize,
+    /// How many words of a refused request follow after them.
+    skip_words: usize,
     /// The limit that the current request exceeds.
     refused: Option<TooLarge>,
     /// How many bytes the request had that was returned last.
@@ -65,6 +70,24 @@ pub(crate) enum ProtocolError {
     BulkString,
     /// An inline command is too long.
     Line,
+}
+
+impl ProtocolError {
+    /// The last answer to a client that does not speak the protocol.
+    pub(crate) fn last_answer(self) -> String {
+        match self {
+        Self::Http => http_refusal(
+            "this port speaks the Redis protocol; the HTTP API is at the address in api.listen",
+        ),
+        Self::Tls => {
+            "-ERR this port speaks Redis without TLS; use an address that begins with redis://\r\n"
+                .to_owned()
+        }
+        Self::Length => "-ERR Protocol error: invalid length\r\n".to_owned(),
+        Self::BulkString => "-ERR Protocol error: expected a bulk string\r\n".to_owned(),
+        Self::Line => "-ERR Protocol error: too big inline request\r\n".to_owned(),
+    }
+    }
 }
 
 /// The words of a request. The first one is the name of the command.
@@ -109,7 +132,6 @@ impl RequestReader {
     ) -> Result<Option<Words<'_>>, ProtocolError> {
         self.drop_finished();
         if !self.read_request(limits)? {
-            self.drop_refused();
             return Ok(None);
         }
         self.finished = self.at;
@@ -133,17 +155,32 @@ impl RequestReader {
         }
     }
 
-    /// Frees the memory of words that were refused. Words before them stay: they name the command.
-    fn drop_refused(&mut self) {
-        if self.refused.is_some() {
-            let kept = self.words.last().map_or(0, |word| word.end as usize);
-            self.buffer.copy_within(self.at.., kept);
-            self.buffer.truncate(self.buffer.len() - (self.at - kept));
-            self.at = kept;
+    /// Skips as much of a refused request as has arrived. Returns whether that was all.
+    fn skip_refused(&mut self) -> Result<bool, ProtocolError> {
+        loop {
+            let skipped = self.skip.min(self.buffer.len());
+            self.buffer.advance(skipped);
+            self.skip -= skipped;
+            if self.skip > 0 || self.skip_words == 0 {
+                return Ok(self.skip == 0);
+            }
+            let Some((length, start)) = self.word_header()? else {
+                return Ok(false);
+            };
+            (self.skip, self.skip_words) = (start + length + 2, self.skip_words - 1);
         }
     }
 
+    /// Ends the current request here. Its missing words are skipped.
+    fn refuse(&mut self, exceeded: TooLarge) {
+        self.refused = Some(exceeded);
+        self.skip_words = std::mem::take(&mut self.missing);
+    }
+
     fn read_request(&mut self, limits: &RequestLimits) -> Result<bool, ProtocolError> {
+        if !self.skip_refused()? {
+            return Ok(false);
+        }
         while self.missing == 0 {
             match self.buffer.first() {
                 None => return Ok(false),
@@ -160,7 +197,8 @@ impl RequestReader {
                         self.at = end;
                     }
                     if self.missing > limits.words_max {
-                        self.refused = Some(TooLarge::Words(self.missing));
+                        self.refuse(TooLarge::Words(self.missing));
+                        return Ok(true);
                     }
                 }
                 Some(_) => match self.read_line()? {
@@ -174,39 +212,36 @@ impl RequestReader {
             if !self.read_word(limits)? {
                 return Ok(false);
             }
-            self.missing -= 1;
         }
         Ok(true)
     }
 
-    /// Reads one bulk string. Returns whether it is complete.
-    fn read_word(&mut self, limits: &RequestLimits) -> Result<bool, ProtocolError> {
-        if self.skip > 0 {
-            return Ok(self.skip_word());
-        }
+    /// The length of the next word, and where its bytes begin; `None` while that is incomplete.
+    fn word_header(&self) -> Result<Option<(usize, usize)>, ProtocolError> {
         match self.buffer.get(self.at) {
-            None => return Ok(false),
+            None => return Ok(None),
             Some(b'$') => {}
             Some(_) => return Err(ProtocolError::BulkString),
         }
-        let Some((length, start)) = self.length_at(self.at)? else {
+        match self.length_at(self.at)? {
+            None => Ok(None),
+            Some((Some(length @ ..=SKIPPED_MAX_BYTES), start)) => Ok(Some((length, start))),
+            Some(_) => Err(ProtocolError::Length),
+        }
+    }
+
+    /// Reads one bulk string, or refuses the request. Returns `false` if more bytes must come first.
+    fn read_word(&mut self, limits: &RequestLimits) -> Result<bool, ProtocolError> {
+        let Some((length, start)) = self.word_header()? else {
             return Ok(false);
         };
-        let length = length.ok_or(ProtocolError::Length)?;
-        let is_too_large = if length > limits.word_max_bytes {
-            Some(TooLarge::Word(length))
-        } else if start + length > limits.request_max_bytes {
-            Some(TooLarge::Request)
-        } else {
-            None
-        };
-        self.refused = self.refused.or(is_too_large);
-        // The name of a refused command is kept: the error and the metrics need it.
-        let is_name = self.words.is_empty();
-        if is_too_large.is_some() || (self.refused.is_some() && !is_name) {
-            self.at = start;
-            self.skip = length.checked_add(2).ok_or(ProtocolError::Length)?;
-            return Ok(self.skip_word());
+        if length > limits.word_max_bytes {
+            self.refuse(TooLarge::Word(length));
+            return Ok(true);
+        }
+        if start + length > limits.request_max_bytes {
+            self.refuse(TooLarge::Request);
+            return Ok(true);
         }
         let end = start + length;
         let Some(ending) = self.buffer.get(end..end + 2) else {
@@ -217,16 +252,8 @@ impl RequestReader {
             return Err(ProtocolError::BulkString);
         }
         self.words.push(place(start..end));
-        self.at = end + 2;
+        (self.at, self.missing) = (end + 2, self.missing - 1);
         Ok(true)
-    }
-
-    /// Skips as much of a refused word as has arrived. Returns whether that was all.
-    fn skip_word(&mut self) -> bool {
-        let skipped = self.skip.min(self.buffer.len() - self.at);
-        self.at += skipped;
-        self.skip -= skipped;
-        self.skip == 0
     }
 
     /// The number in a line such as `$12`, and where the next line begins; `None` while the line is

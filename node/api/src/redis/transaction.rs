@@ -3,7 +3,7 @@
 //! They run one after the other, and commands of other clients may run between them. After `WATCH`,
 //! they take effect together, or not at all.
 
-use super::commands::call::{CommandCall, CommandReply};
+use super::commands::call::{CommandCall, CommandReply, ConnectionFacts};
 use super::commands::lifetime::TimeUnit;
 use super::commands::table::Command;
 use super::commands::values;
@@ -56,21 +56,36 @@ impl Transaction {
     pub(crate) async fn run(
         &self,
         store: StoredSessions<'_>,
+        connection: &ConnectionFacts,
         watched: &WatchedKeys,
     ) -> CommandReply {
         if watched.is_empty() {
-            return self.run_each(store, false).await;
+            return self.run_each(store, connection, false).await;
         }
-        let replies = store.if_unchanged(watched, async |store| self.run_each(store, true).await);
-        Ok(replies.await?.unwrap_or(Reply::NilArray))
+        // A `SELECT` counts only if its transaction does.
+        let database = connection.database.get();
+        let replies = store.if_unchanged(watched, async |store| {
+            connection.database.set(database);
+            self.run_each(store, connection, true).await
+        });
+        let replies = replies.await;
+        if !matches!(replies, Ok(Some(_))) {
+            connection.database.set(database);
+        }
+        Ok(replies?.unwrap_or(Reply::NilArray))
     }
 
-    async fn run_each(&self, store: StoredSessions<'_>, is_atomic: bool) -> CommandReply {
+    async fn run_each(
+        &self,
+        store: StoredSessions<'_>,
+        connection: &ConnectionFacts,
+        is_atomic: bool,
+    ) -> CommandReply {
         let clock = &store.call.service.clock;
         let (mut replies, mut rest) = (Vec::new(), self.commands.as_slice());
         while let [first, others @ ..] = rest {
             let (started, words) = (clock.boot(), first.words.words());
-            let call = CommandCall { store, words };
+            let call = CommandCall::new(store, connection, words);
             let lifetime = others
                 .first()
                 .and_then(|second| lifetime_of_both(first, second, call.now()));
@@ -88,6 +103,8 @@ impl Transaction {
             // The answer to the second command. If the first one failed, there is no key.
             replies.extend(lifetime.map(|_| Reply::from(is_done)));
             rest = &others[usize::from(lifetime.is_some())..];
+            // Commands that need no log entry must not keep the thread from other connections.
+            tokio::task::coop::consume_budget().await;
             if !is_atomic {
                 store.call.arrival.note_progress(started, clock.boot());
             }
@@ -109,5 +126,7 @@ fn lifetime_of_both(
         return None;
     }
     let unit = TimeUnit::of_command(second.command.name)?;
-    unit.read(expiry.get(2)?, now).ok()?.lifetime()
+    unit.read(expiry.get(2)?, now, second.command.name)
+        .ok()?
+        .lifetime()
 }

@@ -12,8 +12,8 @@ use curfew_consensus::feed::Hub;
 use curfew_consensus::raft::Cluster;
 use curfew_core::domain::{NodeTiming, SecretHash};
 use std::ops::Deref;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use tokio::sync::Semaphore;
 
 /// How many requests with an unknown API key may wait for a barrier. Further ones are refused.
@@ -109,6 +109,7 @@ impl ApiContext {
                 own_root: deps.own_root,
                 user_fields: deps.settings.user_fields.clone(),
                 unknown_keys: Semaphore::new(UNKNOWN_KEYS_MAX),
+                reported_cuts: Mutex::default(),
             }),
             hub: deps.hub,
             log_key: deps.log_key,

@@ -153,9 +153,18 @@ impl Caller {
     /// users log a user out together.
     pub(crate) fn has_user_of(&self, state: &State, session: &Session) -> bool {
         self.may_act_on(Access::Sessions, session)
-            || self
-                .added_application()
-                .is_some_and(|own| state.share_users(own, &session.client_id))
+            || self.shares_users_with(state, &session.client_id)
+    }
+
+    /// Whether the caller's revocation of a user counts in this application.
+    pub(crate) fn has_users_of(&self, state: &State, application: &str) -> bool {
+        self.reaches(Access::Sessions, application, &[])
+            || self.shares_users_with(state, application)
+    }
+
+    fn shares_users_with(&self, state: &State, application: &str) -> bool {
+        self.added_application()
+            .is_some_and(|own| state.share_users(own, application))
     }
 
     /// The API key; `None` for the root key, and on a route that takes none.

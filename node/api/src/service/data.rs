@@ -46,13 +46,7 @@ impl ServiceCall<'_> {
         let found = self.own_by_id(&self.state(), id, now)?;
         must_be_changeable(&found.status, id)?;
         // A revocation of the user in the value would miss this session.
-        if found.session.own_key.is_some()
-            && self
-                .service
-                .inspect(data)
-                .user
-                .is_some_and(|user| user != found.session.user())
-        {
+        if found.session.own_key.is_some() && self.service.has_other_user(&found.session, data)? {
             let detail = "the data names another user than the session has; nothing was done. \
                           Store a new login under its key, through the redis listener";
             return Err(Problem::new(Kind::Conflict, detail));

@@ -7,9 +7,9 @@ use curfew_base::clock::Clock;
 use curfew_base::secret::SecretRing;
 use curfew_base::tokens::SigningKeys;
 use curfew_consensus::raft::Cluster;
-use curfew_core::domain::{SecretHash, check_user_id};
-use curfew_values::Inspected;
-use std::sync::Arc;
+use curfew_core::domain::SecretHash;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
 use tokio::sync::Semaphore;
 
 /// The keys that this node signs and verifies with. Empty until the cluster has formed; replaced
@@ -25,20 +25,15 @@ pub(crate) struct Service {
     pub(crate) secrets: Arc<SecretRing>,
     /// The hash of the root key in this node's settings. It is valid until the cluster has formed.
     pub(crate) own_root: Option<SecretHash>,
-    /// The names of the fields in which applications keep the id of the user.
+    /// Where the values of an application without fields of its own have the user.
     pub(crate) user_fields: Arc<[String]>,
     /// Limits the calls with an unknown API key that wait for a barrier.
     pub(crate) unknown_keys: Semaphore,
+    /// The applications whose lifetimes the log has reported as cut, with the setting that cuts them.
+    pub(crate) reported_cuts: Mutex<BTreeSet<(String, &'static str)>>,
 }
 
 impl Service {
-    /// Finds the user in the value of a stored session.
-    pub(super) fn inspect(&self, value: &[u8]) -> Inspected {
-        let mut found = curfew_values::inspect(value, &self.user_fields);
-        found.user.take_if(|user| check_user_id(user).is_err());
-        found
-    }
-
     /// Refuses while this node may be further behind than `max_staleness` (G3).
     ///
     /// # Errors

@@ -5,8 +5,9 @@ use super::call::ServiceCall;
 use super::scope::ApiScope;
 use super::write::{AppliedWrite, in_part};
 use crate::error::{Problem, problems};
-use curfew_core::codec::APPLICATIONS_LEVEL;
-use curfew_core::command::{LISTED_MAX, Refusal, Selector, UserSelector};
+use curfew_core::command::{
+    Command, Exclude, Excluded, LISTED_MAX, Refusal, Selector, UserSelector,
+};
 use curfew_core::domain::{LogIndex, Moment, Session, SessionStatus};
 use curfew_core::state::State;
 use std::collections::BTreeMap;
@@ -26,9 +27,13 @@ pub(crate) struct UserFilter {
 
 impl UserFilter {
     fn allows(&self, state: &State, session: &Session) -> bool {
-        let is_of = |name| state.share_users(name, &session.client_id);
         self.before.is_none_or(|moment| session.started_at < moment)
-            && self.application.as_deref().is_none_or(is_of)
+            && self.allows_application(state, &session.client_id)
+    }
+
+    pub(crate) fn allows_application(&self, state: &State, application: &str) -> bool {
+        let is_of = |name| state.share_users(name, application);
+        self.application.as_deref().is_none_or(is_of)
     }
 }
 
@@ -50,18 +55,20 @@ impl Search<'_> {
         reason: Option<&str>,
     ) -> Result<AppliedWrite, Problem> {
         let mut within = self.begin(call).await?;
+        if let Some(exclude) = self.exclusion(call) {
+            // First this, so that no session can be found between the list and the exclusion.
+            call.without_idempotency()
+                .write(Command::Exclude(exclude), None)
+                .await?;
+            within = self.begin(call).await?;
+        }
         let (mut index, mut first_index, mut revoked) = (within.end - 1, None, 0);
         while !within.is_empty() {
             let found = self.page(call, &mut within).await;
             if found.is_empty() {
                 continue;
             }
-            let selector = match self {
-                Self::User(..) if call.state().has_level(APPLICATIONS_LEVEL) => {
-                    Selector::ListedOfUser(found)
-                }
-                _ => Selector::Listed(found),
-            };
+            let selector = Selector::Listed(found);
             if within.is_empty() && first_index.is_none() {
                 // One entry does it all, so it can record the result for a retry too.
                 return call.revoke(selector, reason).await;
@@ -83,6 +90,30 @@ impl Search<'_> {
             count: Some(revoked),
             first_index,
             ..AppliedWrite::at(index)
+        })
+    }
+
+    /// Lets the revocation count for sessions that the cluster may still find; `None` if it looks for
+    /// none.
+    fn exclusion(self, call: ServiceCall<'_>) -> Option<Exclude> {
+        let state = call.state();
+        let mut applications = state.incomplete_applications();
+        let (subject, before) = match self {
+            Self::Application(name) => {
+                applications.retain(|it| *it == name);
+                (Excluded::All(()), None)
+            }
+            Self::User(user, only) => {
+                applications.retain(|it| {
+                    only.allows_application(&state, it) && call.caller.has_users_of(&state, it)
+                });
+                (Excluded::User(user.user_id.clone()), only.before)
+            }
+        };
+        (!applications.is_empty()).then(|| Exclude {
+            applications: applications.into_iter().map(str::to_owned).collect(),
+            subjects: vec![subject],
+            before,
         })
     }
 

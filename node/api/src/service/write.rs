@@ -99,14 +99,7 @@ impl ServiceCall<'_> {
                 begin_ms: PUT_AGE_MAX_MS,
                 ..usual
             },
-            Command::Revoke(revoke)
-                if !matches!(
-                    revoke.selector,
-                    Selector::Listed(_) | Selector::ListedOfUser(_)
-                ) =>
-            {
-                usual
-            }
+            Command::Revoke(revoke) if !matches!(revoke.selector, Selector::Listed(_)) => usual,
             Command::Start(_) | Command::Extend(_) => usual,
             _ => WriteDeadline::usual(self.service.clock.boot()),
         }

@@ -156,7 +156,7 @@ impl WriteRequest for EndDevices {
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
         let counted = EndedSessions {
             revoked: written.count.unwrap_or(0),
-            applications: None,
+            ..EndedSessions::default()
         };
         ended(
             call,

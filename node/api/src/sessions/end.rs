@@ -3,6 +3,7 @@
 use super::ended::{EndedSessions, answer, ended};
 use super::input;
 use super::keep_receipt::{Subject, Target};
+use super::store_report::StoreReport;
 use crate::error::Problem;
 use crate::format::etag::Expected;
 use crate::format::json::{DateTime, JsonObject, is_jwt};
@@ -136,17 +137,33 @@ impl CheckedRevoke {
         revoked: u64,
         written: Option<&AppliedWrite>,
     ) -> EndedSessions {
-        let applications = match &self.target {
-            RevokeTarget::User(user, only) => Some(
-                call.service()
-                    .count_by_application((user, only), revoked, written)
-                    .await,
-            ),
-            _ => None,
+        let RevokeTarget::User(user, only) = &self.target else {
+            return EndedSessions {
+                revoked,
+                ..EndedSessions::default()
+            };
         };
+        let service = call.service();
+        let applications = service
+            .count_by_application((user, only), revoked, written)
+            .await;
+        let state = service.state();
+        let reached = (state.stored_counts().keys()).filter(|it| {
+            only.allows_application(&state, it) && call.caller.has_users_of(&state, it)
+        });
+        let may_hide_the_user = |report: &StoreReport| {
+            let sees_none =
+                report.with_user == 0 && !applications.contains_key(&report.application);
+            sees_none
+                || report.reading_again
+                || report.unreadable > 0
+                || revoked == 0 && report.with_user < report.sessions
+        };
+        let reports = reached.map(|it| StoreReport::new(&state, it));
         EndedSessions {
             revoked,
-            applications,
+            stored_sessions: reports.filter(may_hide_the_user).collect(),
+            applications: Some(applications),
         }
     }
 }

@@ -2,6 +2,7 @@
 //! confirmation.
 
 use super::keep_receipt::{ReceiptDraft, Subject};
+use super::store_report::StoreReport;
 use crate::error::{Kind, Problem};
 use crate::request::call::{Call, HandlerResult, about};
 use crate::request::confirm::{
@@ -33,6 +34,9 @@ pub struct SessionsEnded {
     /// How many of them each application had; only for the sessions of a user.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub applications: Option<BTreeMap<String, u64>>,
+    /// The applications whose stored sessions may have logins of the user that Curfew does not see.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stored_sessions: Vec<StoreReport>,
     pub index: LogIndex,
     pub position: String,
     /// Which nodes and verifiers have acknowledged the revocation; only with `confirm=everywhere`.
@@ -69,10 +73,11 @@ struct UnconfirmedEvent<'a> {
 }
 
 /// How many sessions a revocation has ended.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct EndedSessions {
     pub(super) revoked: u64,
     pub(super) applications: Option<BTreeMap<String, u64>>,
+    pub(super) stored_sessions: Vec<StoreReport>,
 }
 
 /// A confirmation that has ended, and the position of its receipt if the cluster will keep one.
@@ -83,6 +88,7 @@ impl SessionsEnded {
         Self {
             revoked: counted.revoked,
             applications: counted.applications,
+            stored_sessions: counted.stored_sessions,
             index: at.index,
             position: at.to_string(),
             confirmed: None,

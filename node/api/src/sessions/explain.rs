@@ -267,6 +267,12 @@ pub struct Explained<'a> {
     pub detail: Cow<'a, str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revoked: Option<RevokedShape<'a>>,
+    /// How many saves were dropped because they came after the end of the session.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dropped_writes: Option<u32>,
+    /// When the last of them came.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_dropped_at: Option<AsText<Moment>>,
     pub clock: ClockShape,
 }
 
@@ -285,7 +291,13 @@ impl<'a> Explained<'a> {
             wall_offset_ms: shared.cluster.clock_offset_ms(),
             stepped: shared.cluster.clock_disbelief().is_some(),
         };
+        let key = found
+            .session
+            .own_key
+            .filter(|key| key.notes.dropped_writes > 0);
         Self {
+            dropped_writes: key.map(|key| key.notes.dropped_writes),
+            last_dropped_at: key.and_then(|key| key.refused_at).map(AsText),
             session_id: AsText(found.session.id),
             user_id: found.session.user_id.as_deref().map(Cow::from),
             status: status_name(&found.status).into(),

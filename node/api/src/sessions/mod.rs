@@ -23,6 +23,7 @@ mod receipt;
 pub(crate) mod revocations;
 pub(crate) mod shape;
 mod start;
+pub(crate) mod store_report;
 
 pub(crate) use authenticate::{AuthenticateRequest, authenticate};
 pub(crate) use change::{ChangeRequest, ChangeSession};

@@ -65,9 +65,19 @@ names! {
         "Commands answered by the `redis` listener; labels `command`, `result`: OK, or the code of the error.";
     Histogram Seconds REDIS_COMMAND_DURATION_SECONDS = "curfew_redis_command_duration_seconds" {command}:
         "Seconds that a command of the `redis` listener took; label `command`.";
+    Gauge Count STORED_SESSIONS = "curfew_stored_sessions" {application}:
+        "Sessions that an application keeps by the Redis protocol; label `application`.";
+    Gauge Count STORED_SESSIONS_WITH_USER = "curfew_stored_sessions_with_user" {application}:
+        "Those of them in which Curfew sees a user; label `application`.";
+    Gauge Count STORED_SESSIONS_UNREADABLE = "curfew_stored_sessions_unreadable" {application}:
+        "Those of them whose value Curfew cannot read; label `application`.";
+    Counter Count LATE_WRITES_DROPPED_TOTAL = "curfew_late_writes_dropped_total" {application}:
+        "Saves that were dropped because their session had ended; label `application`.";
+    Counter Count LIFETIMES_CUT_TOTAL = "curfew_lifetimes_cut_total" {application, setting}:
+        "Writes that asked for a longer lifetime than the policy allows; labels `application`, `setting`: the one to raise.";
 
     Gauge Count CONNECTIONS = "curfew_connections" {listener}:
-        "Open connections; label `listener`: api, admin, peer, redis, or verifier (the process `curfew verifier`).";
+        "Open connections; label `listener`: api, admin, peer, redis, sentinel, or verifier (the process `curfew verifier`).";
     Gauge Count CONNECTIONS_MAX = "curfew_connections_max" {listener}:
         "Maximum number of open connections, from the limit of open files; further connections wait; label `listener`.";
     Counter Count CONNECTIONS_CLOSED_TOTAL = "curfew_connections_closed_total" {listener, reason}:

@@ -41,4 +41,4 @@ pub use peers::invitation_code::{InvalidInvitation, InvitationCode, PREFIX as IN
 pub use peers::join::{Admitted, JoinError, NewNode, join};
 pub use peers::local::{Advertised, ConsensusSettings, Peer};
 pub use peers::tls::NodeKey;
-pub use peers::wire::BackupStatus;
+pub use peers::wire::{BackupStatus, RedisEndpoint};

@@ -11,7 +11,7 @@
 //!
 //! 1. If the newest level in [`LEVELS`] is released, add a level.
 //! 2. Add the member to `Session` (`core/src/domain/session.rs`) and `Start`
-//!    (`core/src/command.rs`), both with `#[serde(with = "Since::<LEVEL>")]`. Its default stands for
+//!    (`core/src/command/mod.rs`), both with `#[serde(with = "Since::<LEVEL>")]`. Its default stands for
 //!    old records, so it must never change. The leader checks entries, not rows: a row may need only
 //!    the level of the entry that writes it.
 //! 3. Copy it in `core/src/state/apply/session.rs`. If it can change later, also extend `Patch` and
@@ -42,7 +42,7 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
     (RECEIPTS_LEVEL, "receipts of confirmed revocations"),
     (
         APPLICATIONS_LEVEL,
-        "applications, conditions on writes under a key, keys under another cluster secret",
+        "applications and their fields, conditions on writes under a key, keys under another cluster secret",
     ),
 ];
 

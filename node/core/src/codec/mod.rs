@@ -66,11 +66,15 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
 /// # Panics
 /// As [`encode`].
 pub fn encode_with_level<T: Serialize + ?Sized>(value: &T) -> (Vec<u8>, u32) {
-    let (bytes, needed) = encode_at(OLDEST_LEVEL, value);
-    if needed < FIRST_NAMED_LEVEL {
-        return (bytes, needed);
+    let mut at = OLDEST_LEVEL;
+    loop {
+        // A member that needs a level may be inside one that only this level shows.
+        let (bytes, needed) = encode_at(at, value);
+        if needed < FIRST_NAMED_LEVEL || needed <= at {
+            return (bytes, needed);
+        }
+        at = needed;
     }
-    (encode_at(needed, value).0, needed)
 }
 
 /// The format level that an encoded record names. `None`: every release since
@@ -83,7 +87,7 @@ pub fn named_level(record: &[u8]) -> Option<u32> {
 
 /// The lowest format level whose releases can read this value.
 pub fn level_of<T: Serialize + ?Sized>(value: &T) -> u32 {
-    encode_at(OLDEST_LEVEL, value).1
+    encode_at(NEWEST_LEVEL, value).1
 }
 
 /// Also returns the level that the value needs.

@@ -16,30 +16,71 @@ pub struct StoredLifetime {
     pub asked_ms: u64,
     /// After how many milliseconds the session expires without a renewal.
     pub stored_ms: u64,
+    /// Whether the application has asked for more than the policy allows.
+    pub is_cut: bool,
 }
 
 impl StoredLifetime {
     /// The lifetime of a session under a policy. `asked_ms` is `None` if the application names none.
+    /// The margin gets only what the limit of the policy leaves.
     #[must_use]
     pub fn new(policy: &Policy, asked_ms: Option<u64>, has_user: bool) -> Self {
-        let (default_ms, max_ms) = if has_user {
-            (policy.session_ttl_ms, policy.session_ttl_max_ms)
-        } else {
-            (policy.visitor_ttl_ms, policy.visitor_ttl_ms)
-        };
-        let asked_ms = asked_ms.unwrap_or(default_ms);
-        if asked_ms < EXACT_BELOW_MS {
-            let stored_ms = asked_ms.min(max_ms);
-            return Self {
-                asked_ms: stored_ms,
-                stored_ms,
-            };
+        let (_, max_ms) = limits(policy, has_user);
+        match asked_ms {
+            Some(asked_ms) => Self {
+                is_cut: asked_ms > max_ms,
+                ..Self::with_margin(asked_ms.min(max_ms), max_ms)
+            },
+            None => Self::with_whole_margin(policy, None, has_user),
         }
-        // The limit of the policy includes the margin.
-        let asked_ms = asked_ms.min(max_ms - max_ms / (MARGIN_PART + 1));
+    }
+
+    /// Shortens the lifetime so that the whole margin fits into the limit. Below level 21, every
+    /// lifetime is made like this (G9).
+    pub(crate) fn with_whole_margin(
+        policy: &Policy,
+        asked_ms: Option<u64>,
+        has_user: bool,
+    ) -> Self {
+        let (default_ms, max_ms) = limits(policy, has_user);
+        match asked_ms.unwrap_or(default_ms) {
+            asked_ms @ ..EXACT_BELOW_MS => Self::exact(asked_ms.min(max_ms)),
+            asked_ms => {
+                let asked_ms = asked_ms.min(max_ms - max_ms / (MARGIN_PART + 1));
+                Self {
+                    stored_ms: asked_ms.saturating_add(asked_ms / MARGIN_PART).min(max_ms),
+                    ..Self::exact(asked_ms)
+                }
+            }
+        }
+    }
+
+    /// The setting of the policy that limits a lifetime.
+    #[must_use]
+    pub fn limit_setting(has_user: bool) -> &'static str {
+        if has_user {
+            "session_ttl_max_seconds"
+        } else {
+            "visitor_ttl_seconds"
+        }
+    }
+
+    fn with_margin(asked_ms: u64, max_ms: u64) -> Self {
+        let margin_ms = match asked_ms {
+            ..EXACT_BELOW_MS => 0,
+            _ => (asked_ms / MARGIN_PART).min(max_ms - asked_ms),
+        };
         Self {
-            asked_ms,
-            stored_ms: asked_ms.saturating_add(asked_ms / MARGIN_PART).min(max_ms),
+            stored_ms: asked_ms + margin_ms,
+            ..Self::exact(asked_ms)
+        }
+    }
+
+    fn exact(ms: u64) -> Self {
+        Self {
+            asked_ms: ms,
+            stored_ms: ms,
+            is_cut: false,
         }
     }
 
@@ -61,6 +102,15 @@ impl StoredLifetime {
     }
 }
 
+/// The default lifetime and the longest one, milliseconds.
+fn limits(policy: &Policy, has_user: bool) -> (u64, u64) {
+    if has_user {
+        (policy.session_ttl_ms, policy.session_ttl_max_ms)
+    } else {
+        (policy.visitor_ttl_ms, policy.visitor_ttl_ms)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -70,20 +120,18 @@ mod tests {
         /// No session ends before the time that its application asked for, and most renewals need no
         /// entry.
         #[test]
-        fn session_lives_as_long_as_asked(asked_ms in 1u64..20 * 86_400_000, has_user: bool, later_ms: u64) {
+        fn session_lives_as_long_as_asked(asked_ms in 1u64..40 * 86_400_000, has_user: bool, later_ms: u64) {
             let policy = Policy::default();
             let lifetime = StoredLifetime::new(&policy, Some(asked_ms), has_user);
             prop_assert!(lifetime.stored_ms >= lifetime.asked_ms);
             let most = if has_user { policy.session_ttl_max_ms } else { policy.visitor_ttl_ms };
             prop_assert!(lifetime.stored_ms <= most);
-            if has_user {
-                prop_assert_eq!(lifetime.asked_ms, asked_ms);
-            }
+            prop_assert_eq!((lifetime.asked_ms, lifetime.is_cut), (asked_ms.min(most), asked_ms > most));
             let (start, now) = (Moment(1_000), Moment(1_000 + later_ms % asked_ms));
             let expires_at = start.plus_ms(lifetime.stored_ms);
             if lifetime.is_kept_by(expires_at, now) {
                 prop_assert!(expires_at >= now.plus_ms(lifetime.asked_ms));
-            } else {
+            } else if asked_ms + asked_ms / MARGIN_PART <= most {
                 prop_assert!(asked_ms < EXACT_BELOW_MS || now.ms_since(start) > lifetime.asked_ms / MARGIN_PART - 1);
             }
         }

@@ -52,7 +52,9 @@ pub use invitation::{Invitation, InvitationId, InvitationRefusal};
 pub use key_lifetime::StoredLifetime;
 pub use keyring::{Alg, JwtTyp, Keyring, SigningKeyRecord, SigningKeyState, WrappedSigningKey};
 pub use moment::{Moment, Stamp};
-pub use own_key::{OwnSessionKey, SESSION_KEY_MAX_BYTES, SessionWriter};
+pub use own_key::{
+    ImportOrigin, KeyNotes, OwnSessionKey, SESSION_KEY_MAX_BYTES, SessionFields, SessionWriter,
+};
 pub use policy::{Acr, AcrTable, LimitMode, Policy, Preset, RefreshByExpiredJwt, SessionLimit};
 pub use policy_rules::{ACR_SETS_MAX, BrokenRule, METHOD_MAX_CHARS, NodeTiming, is_method};
 pub use receipt::{Receipt, ReceiptDevice, ReceiptScope};

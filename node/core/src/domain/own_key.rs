@@ -2,6 +2,7 @@
 //! write under a key after a session has ended there.
 
 use super::Moment;
+use crate::codec::Since;
 use crate::tagged;
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +19,45 @@ pub struct OwnSessionKey {
     pub was_read: bool,
     /// When a late write under the key was last refused, accurate to ten minutes.
     pub refused_at: Option<Moment>,
+    /// What else is known of the session.
+    #[serde(with = "Since::<21>")]
+    pub notes: KeyNotes,
+}
+
+/// What the writes under a key have shown about its session.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct KeyNotes {
+    /// The number of the Redis database in which the value was last written. It is only a label.
+    pub database: u16,
+    /// Whether the node could not tell the user of the value.
+    pub is_unreadable: bool,
+    /// Whether the application has asked for a longer lifetime than the policy allows.
+    pub is_cut: bool,
+    /// Whether the application has deleted the session while it had no user.
+    pub was_deleted: bool,
+    /// How many late writes were dropped after the session had ended.
+    pub dropped_writes: u32,
+}
+
+/// Where the values of an application have the user and the device. Each is a list of paths, of which
+/// the first with a value counts.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct SessionFields {
+    /// The id of the user. If empty, the setting of the node counts.
+    pub user: Vec<String>,
+    /// The `User-Agent` of the browser.
+    pub browser: Vec<String>,
+    /// The IP address.
+    pub address: Vec<String>,
+}
+
+/// Where an imported value comes from.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ImportOrigin {
+    /// A hash of the name of the old store.
+    pub source: u64,
+    /// When the value expires there; `None`: never.
+    pub expires_at: Option<Moment>,
 }
 
 tagged! {

@@ -76,10 +76,6 @@ pub struct Revocation {
     /// Empty in a cluster without applications, and for more sessions than one entry may list.
     #[serde(with = "Since::<21>")]
     pub sessions: Vec<RevokedSession>,
-    /// Whether the session ends because its user was revoked. An import must then leave out the other
-    /// sessions of that user.
-    #[serde(with = "Since::<21>")]
-    pub is_of_user: bool,
 }
 
 impl Revocation {
@@ -90,7 +86,6 @@ impl Revocation {
             scope,
             reason,
             sessions: Vec::new(),
-            is_of_user: false,
         }
     }
 }
@@ -122,20 +117,6 @@ pub struct RevocationEntry {
 pub const OTHER_USER: &str = "(another application)";
 
 impl Revocation {
-    /// The user that was revoked in the applications with these users, if one was.
-    #[must_use]
-    pub fn revoked_user(&self, users: UserGroup) -> Option<&str> {
-        let own = self
-            .sessions
-            .first()
-            .map_or(UserGroup::COMMON, |it| it.users);
-        match &self.scope {
-            RevocationScope::User(it) => Some(&it.user_id),
-            RevocationScope::Session(it) if self.is_of_user && own == users => Some(&it.user_id),
-            _ => None,
-        }
-    }
-
     /// What the applications with these users may know of the revocation. It ends the same JWTs.
     fn seen_by(&self, users: UserGroup) -> Vec<Self> {
         let is_own = |session: &RevokedSession| session.users == users;

@@ -5,6 +5,7 @@
 //! them. Sessions of the console never count.
 
 use super::State;
+use super::keys_read::was_deleted;
 use super::live::UserHash;
 use super::rows::{Cutoff, Reach};
 use crate::domain::{Cause, Ending, LogIndex, Moment, Session};
@@ -96,7 +97,8 @@ impl Activity {
     }
 
     pub(super) fn ended(&mut self, session: &Session, ending: &Ending) {
-        if !session.is_of_console() && !matches!(ending.cause, Cause::Expired(_)) {
+        let is_logout = !matches!(ending.cause, Cause::Expired(_)) && !was_deleted(session);
+        if is_logout && !session.is_of_console() {
             self.add_logout(Logout {
                 scope: LogoutScope::Session(session.rev),
                 user_id: session.user_id.clone(),

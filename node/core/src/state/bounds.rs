@@ -40,6 +40,10 @@ pub const TOMBSTONE_LIFE_MIN_MS: u64 = 60_000;
 pub(crate) const KEY_TOMBSTONE_LIFE_MIN_MS: u64 = 3_600_000;
 /// The most applications.
 pub(crate) const APPLICATIONS_MAX: usize = 1_000;
+/// For how long after its last run an import is open, milliseconds.
+pub const IMPORT_OPEN_MS: u64 = 7 * 24 * 3_600_000;
+/// The most exclusions. At this number, all imports are closed, and refuse to go on unasked.
+pub(crate) const EXCLUSIONS_MAX: usize = if cfg!(test) { 20 } else { 1_000_000 };
 /// The most ended sessions that are kept under one key of an application.
 pub(crate) const ENDED_PER_KEY_MAX: usize = 8;
 /// The oldest write under a key that is still done, milliseconds. The caller gives up after two

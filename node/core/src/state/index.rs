@@ -8,6 +8,7 @@ use super::load::LoadError;
 use super::receipts::ReceiptShares;
 use super::revs_by_key::{PrefixEntry, RevsByPrefix, first_bytes};
 use super::rows::{Cutoff, Reach, Remembered, StateTables};
+use super::stores::StoredIndex;
 use crate::domain::{CommandId, Ending, LogIndex, Moment, OwnSessionKey, Session};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasherDefault, Hasher};
@@ -31,6 +32,9 @@ pub(super) struct Indexes {
     pub(super) api_keys: ApiKeyIndex,
     /// Applications by name.
     pub(super) applications: HashMap<String, LogIndex>,
+    /// The stores of applications by name.
+    pub(super) stores: HashMap<String, LogIndex>,
+    pub(super) stored: StoredIndex,
     /// API keys whose verifiers accept while stale, by name.
     pub(super) accepting: HashMap<String, LogIndex>,
     /// The deadlines of the sessions without an ending in their record.
@@ -107,6 +111,10 @@ impl Indexes {
                 ));
             }
         }
+        let stores = tables.stores.values();
+        indexes.stores = stores
+            .map(|it| (it.application.clone(), it.index))
+            .collect();
         for receipt in tables.receipts.values() {
             indexes.receipts.add(receipt);
         }
@@ -145,6 +153,7 @@ impl Indexes {
             consoles,
             bytes,
             data_bytes,
+            stored,
         } = found;
         live.iter().for_each(|(_, rev)| self.live.insert(*rev));
         (self.by_id, self.by_token, self.bytes) = (
@@ -159,7 +168,7 @@ impl Indexes {
         );
         self.acting = acting.into_iter().collect();
         self.consoles = consoles.into_iter().collect();
-        self.data_bytes = data_bytes;
+        (self.data_bytes, self.stored) = (data_bytes, stored);
         self.users.found(live, ended);
         let twins = |rev: LogIndex, index: &RevsByPrefix, key: fn(&Session) -> &[u8]| {
             let Some(session) = tables.sessions.get(rev) else {
@@ -324,6 +333,7 @@ impl Indexes {
         self.visitors.extend(visitor_place(session));
         self.acting.extend(acting_place(session));
         self.consoles.extend(console_place(session));
+        self.stored.add(session);
     }
 
     fn unset_times(&mut self, session: &Session) {
@@ -334,6 +344,7 @@ impl Indexes {
             (None, _) => self.deadlines.remove(&(session.deadline().at, rev)),
         };
         assert!(was_there, "the indexes have another time of session {rev}");
+        self.stored.remove(session);
         if let Some(place) = visitor_place(session) {
             self.visitors.remove(&place);
         }
@@ -363,6 +374,7 @@ pub(super) struct FoundSessions {
     consoles: Vec<(UserHash, LogIndex)>,
     bytes: SessionBytes,
     data_bytes: u64,
+    stored: StoredIndex,
 }
 
 impl FoundSessions {
@@ -385,6 +397,7 @@ impl FoundSessions {
             self.deadlines.push((session.deadline().at, rev));
         }
         self.bytes.add(session, bytes);
+        self.stored.add(session);
     }
 
     /// Adds the data beside a session. `bytes` is the length of its row.

@@ -2,12 +2,17 @@
 
 use super::State;
 use super::rows::SessionData;
-use crate::command::StoredVersion;
-use crate::domain::{LogIndex, Moment, Session, SessionStatus, SessionWriter, TokenHash};
+use crate::codec::APPLICATIONS_LEVEL;
+use crate::command::{PutCondition, StoreSession, StoredVersion};
+use crate::domain::{
+    LogIndex, Moment, Session, SessionStatus, SessionWriter, StoredLifetime, TokenHash,
+};
 use std::sync::Arc;
 
 /// How many sessions one search visits at most, because writers wait meanwhile.
-const VISITED_MAX: usize = 5_000;
+const VISITED_MAX: usize = 2_000;
+/// A page ends when its values have this many bytes.
+const PAGE_MAX_BYTES: usize = 4 << 20;
 
 impl State {
     /// The data beside the session that started at `rev`.
@@ -56,6 +61,56 @@ impl State {
         self.sessions_under(token, client_id).next().is_some()
     }
 
+    /// The newest session with a user under a key, active or ended.
+    #[must_use]
+    pub fn last_login(&self, token: &TokenHash, client_id: &str) -> Option<Arc<Session>> {
+        self.sessions_under(token, client_id)
+            .find(|it| it.user_id.is_some())
+    }
+
+    /// The lifetime that a stored session gets.
+    #[must_use]
+    pub fn stored_lifetime(&self, asked_ms: Option<u64>, has_user: bool) -> StoredLifetime {
+        if self.has_level(APPLICATIONS_LEVEL) {
+            StoredLifetime::new(self.policy(), asked_ms, has_user)
+        } else {
+            StoredLifetime::with_whole_margin(self.policy(), asked_ms, has_user)
+        }
+    }
+
+    /// The ended session that makes a write late: it has the same user, and the writer has not read the
+    /// key since. `present` is the active session under the key.
+    #[must_use]
+    pub fn ended_before(
+        &self,
+        present: Option<&Session>,
+        put: &StoreSession,
+    ) -> Option<Arc<Session>> {
+        if matches!(put.condition, PutCondition::Moved(())) {
+            return None;
+        }
+        let is_update = present.is_some_and(|present| present.user_id == put.user_id);
+        // A client that has connected again has read nothing. Its update brings no login back.
+        let has_reconnected = put.read == 0 && self.has_level(APPLICATIONS_LEVEL);
+        let mut ended = self
+            .sessions_under(&put.token, &put.client_id)
+            .filter(|session| session.ended.is_some() && session.user_id == put.user_id)
+            // Caches delete and store again, so a deleted key is closed only to its own framework.
+            .filter(|it| !was_deleted(it) || it.own_key.is_some_and(|it| it.writer == put.writer));
+        ended.find(|login| match put.writer {
+            SessionWriter::ReadsOnItsConnection(()) if has_reconnected => {
+                !is_update && !was_deleted(login)
+            }
+            SessionWriter::ReadsOnItsConnection(()) => put.read <= login.rev,
+            _ if is_update => false,
+            SessionWriter::NewKeyAtLogin(()) => true,
+            SessionWriter::NewKeyIfEmpty(()) if present.is_none() => true,
+            SessionWriter::NewKeyIfEmpty(()) | SessionWriter::Unknown(()) => {
+                !was_deleted(login) && !login.own_key.is_some_and(|key| key.was_read)
+            }
+        })
+    }
+
     /// Whether a read of this key must be recorded before it is answered. It then decides whether a
     /// later write under the key is late.
     #[must_use]
@@ -84,6 +139,7 @@ impl State {
             && self
                 .sessions_under(token, client_id)
                 .filter(|session| session.user_id.is_some() || session.ended.is_some())
+                .filter(|session| !was_deleted(session))
                 .any(|session| session.user_id.as_deref() == user_id)
     }
 
@@ -97,15 +153,17 @@ impl State {
         from: LogIndex,
         most: usize,
     ) -> (Vec<(Arc<Session>, SessionData)>, Option<LogIndex>) {
-        let mut found = Vec::new();
-        for (visited, data) in self.tables.data.range(from..).enumerate() {
-            if found.len() == most || visited == VISITED_MAX {
-                return (found, Some(data.rev));
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        for (visited, rev) in self.tables.data.keys_from(from).enumerate() {
+            if found.len() == most || visited == VISITED_MAX || bytes >= PAGE_MAX_BYTES {
+                return (found, Some(rev));
             }
-            let session = self.session_by_rev(data.rev).filter(|session| {
+            let session = self.session_by_rev(rev).filter(|session| {
                 is_wanted(session) && self.session_status(session, now) == SessionStatus::Active
             });
-            if let Some(session) = session.filter(|_| data.name.is_some()) {
+            let stored = session.and_then(|session| Some((session, self.data(rev)?)));
+            if let Some((session, data)) = stored.filter(|(_, data)| data.name.is_some()) {
+                bytes += data.data.0.len();
                 found.push((session, data));
             }
         }
@@ -135,5 +193,10 @@ pub(super) fn needs_note(session: &Session, is_empty: bool) -> bool {
         SessionWriter::NewKeyIfEmpty(()) => !is_empty,
         SessionWriter::Unknown(()) => true,
     };
-    counts && !session.own_key.is_some_and(|key| key.was_read)
+    counts && !was_deleted(session) && !session.own_key.is_some_and(|key| key.was_read)
+}
+
+/// Whether the application has deleted the session while it had no user.
+pub(super) fn was_deleted(session: &Session) -> bool {
+    session.own_key.is_some_and(|key| key.notes.was_deleted)
 }

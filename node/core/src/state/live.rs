@@ -318,6 +318,20 @@ impl UserIndex {
         }
     }
 
+    /// Gives a session another user. No cutoff of either user may cover it, unless it has ended.
+    pub(super) fn moved(&mut self, old: &Session, new: &Session) {
+        if old.ended.is_some() {
+            let user = UserHash::for_user(new.user_id.as_deref());
+            self.ended.insert((user, new.rev));
+        } else {
+            let is_covered = self.covering(old).or(self.covering(new)).is_some();
+            assert!(!is_covered, "revoked session {} gets another user", old.rev);
+            self.ended(old);
+            self.started(new);
+        }
+        self.forgotten(old);
+    }
+
     /// Removes a tombstone.
     pub(super) fn forgotten(&mut self, session: &Session) {
         let user = UserHash::for_user(session.user_id.as_deref());

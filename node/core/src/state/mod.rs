@@ -12,6 +12,7 @@ mod apply;
 mod bounds;
 mod chunks;
 mod encrypted;
+mod exclusions;
 mod export;
 mod index;
 mod invariants;
@@ -24,6 +25,7 @@ mod receipts;
 mod revs_by_key;
 mod rows;
 mod search;
+mod stores;
 mod table;
 
 #[cfg(test)]
@@ -35,8 +37,9 @@ pub use apply::{IdempotentEnding, NewCluster, OldSessions};
 pub use bounds::{
     ACCEPT_SECONDS_MAX, ACCEPTING_KEYS_MAX, API_KEY_NOTE_INTERVAL_MS, API_KEY_OVERLAP_MAX_MS,
     API_KEYS_NOTED_MAX, AUDIT_BATCH_MAX, AUDIT_ENTRIES_MAX, EVICTIONS_MAX, EXPIRED_API_KEY_LIFE_MS,
-    EXPIRED_INVITATION_LIFE_MS, FACTORS_MAX, INVITATION_LIFE_MAX_MS, INVITATION_USES_MAX,
-    KEYED_LIFE_MIN_MS, KEYS_ENDED_MAX, PUT_AGE_MAX_MS, RECEIPT_MAX_BYTES, TOMBSTONE_LIFE_MIN_MS,
+    EXPIRED_INVITATION_LIFE_MS, FACTORS_MAX, IMPORT_OPEN_MS, INVITATION_LIFE_MAX_MS,
+    INVITATION_USES_MAX, KEYED_LIFE_MIN_MS, KEYS_ENDED_MAX, PUT_AGE_MAX_MS, RECEIPT_MAX_BYTES,
+    TOMBSTONE_LIFE_MIN_MS,
 };
 pub(crate) use bounds::{
     API_KEYS_MAX, AUDIT_ENTRIES_DEFAULT, COUNTED_EXACTLY_MAX, EARLIER_ISSUERS_MAX, INVITATIONS_MAX,
@@ -45,8 +48,11 @@ pub(crate) use bounds::{
 pub use encrypted::{Encrypted, EncryptedSlice};
 pub use ledger::{Row, digest_of};
 pub use load::{LoadError, Loader};
-pub use rows::{AuditChain, ClusterFacts, SessionData, Stolen, StolenEnded};
+pub use rows::{
+    ApplicationStore, AuditChain, ClusterFacts, SessionData, Stolen, StolenEnded, Walk,
+};
 pub use search::{SessionCounts, StoredSession};
+pub use stores::StoredCounts;
 pub use table::SessionRow;
 
 use crate::command::{Event, Outcome};

@@ -448,7 +448,7 @@ impl State {
             Selector::IssuedBefore(moment) => {
                 self.count_active_below(self.first_rev_from(*moment), now)
             }
-            Selector::Listed(revs) | Selector::ListedOfUser(revs) => revs
+            Selector::Listed(revs) => revs
                 .iter()
                 .map(|rev| self.count_active(self.session_by_rev(*rev), now))
                 .sum(),
@@ -577,6 +577,8 @@ impl State {
             || is_stolen
             || self.old_invitation(now).is_some()
             || self.audit_surplus() > 0
+            || self.idle_import(now).is_some()
+            || self.tables.exclusions.len() > 0 && !self.needs_exclusions()
     }
 
     /// How many entries the audit log has above its limit.

@@ -221,6 +221,11 @@ impl<R: Record<Key = LogIndex>> PackedTable<R> {
         self.rows.len()
     }
 
+    /// The keys from one on, without decoding their rows.
+    pub(super) fn keys_from(&self, from: LogIndex) -> impl Iterator<Item = LogIndex> {
+        self.rows.range(from..).map(|(key, _)| *key)
+    }
+
     /// Whether the row of this record's key is exactly this record. Encoding it takes less time than
     /// decoding the row.
     pub(super) fn has_record(&self, record: &R) -> bool {

@@ -121,6 +121,9 @@ impl Sender {
         removed: Vec<String>,
     ) -> Result<ImportAnswer, CliError> {
         let request = ImportRequest {
+            source: None,
+            database: None,
+            anew: None,
             application: self.application.clone(),
             read_after: read_after.map(str::to_owned),
             sessions,

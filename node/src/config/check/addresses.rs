@@ -11,6 +11,8 @@ use std::collections::BTreeSet;
 const USER_FIELDS_MAX: usize = 16;
 /// The longest name in `redis.user_fields`, bytes.
 const USER_FIELD_MAX_BYTES: usize = 128;
+/// The most names in `sentinel.names`.
+const SENTINEL_NAMES_MAX: usize = 16;
 
 impl Check<'_> {
     pub(super) fn listeners(&mut self, config: &Config) {
@@ -32,6 +34,7 @@ impl Check<'_> {
             has_certificate || admin.behind_tls_proxy,
         );
         self.redis(config);
+        self.sentinel(config);
         if config.api.listen.0.ip().is_unspecified()
             && config.api_address() == config.api.listen.into()
         {
@@ -51,6 +54,12 @@ impl Check<'_> {
         ]
         .into_iter()
         .chain(redis)
+        .chain(
+            config
+                .sentinel
+                .listen
+                .map(|listen| ("sentinel.listen", listen)),
+        )
         .collect();
         for (at, (key, listen)) in listeners.iter().enumerate() {
             let twin = listeners[..at]
@@ -92,6 +101,48 @@ impl Check<'_> {
             self.refuse(
                 "redis.user_fields",
                 format!("must be at most {USER_FIELDS_MAX} names, each of 1 to {USER_FIELD_MAX_BYTES} visible ASCII characters"),
+            );
+        }
+    }
+
+    fn sentinel(&mut self, config: &Config) {
+        let (redis, sentinel) = (&config.redis, &config.sentinel);
+        let Some(listen) = sentinel.listen else {
+            return;
+        };
+        let Some(redis_listen) = redis.listen else {
+            return self.refuse(
+                "redis.listen",
+                "must be set together with sentinel.listen: the Sentinel sends clients there"
+                    .to_owned(),
+            );
+        };
+        if !listen.is_loopback() && redis.certificate_file.is_none() && !redis.behind_tls_proxy {
+            let remedy = "set redis.certificate_file and redis.private_key_file, or put a TLS proxy in front and set redis.behind_tls_proxy = true";
+            self.refuse(
+                "sentinel.listen",
+                format!("{listen} is not loopback, and its traffic is not encrypted: {remedy}"),
+            );
+        }
+        for (key, bound, advertise) in [
+            ("redis.advertise", redis_listen, &redis.advertise),
+            ("sentinel.advertise", listen, &sentinel.advertise),
+        ] {
+            let address = config.address_for_clients(bound, advertise.as_ref());
+            if address.is_unspecified()
+                || advertise.is_none() && address.is_loopback() && !listen.is_loopback()
+            {
+                self.refuse(key, format!("must be an address of this machine for clients: the Sentinel would send them to {address}"));
+            }
+        }
+        let is_name =
+            |name: &String| !name.is_empty() && name.bytes().all(|b| b.is_ascii_graphic());
+        if !(1..=SENTINEL_NAMES_MAX).contains(&sentinel.names.len())
+            || !sentinel.names.iter().all(is_name)
+        {
+            self.refuse(
+                "sentinel.names",
+                format!("must be 1 to {SENTINEL_NAMES_MAX} names of visible ASCII characters"),
             );
         }
     }

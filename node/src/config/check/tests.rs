@@ -95,6 +95,30 @@ fn certificate_and_key_open_a_listener_together() {
 }
 
 #[test]
+fn sentinel_needs_addresses_that_clients_reach() {
+    let refused = |text, listen: &str, change: fn(&mut Config)| {
+        assert_refused(text, |config| {
+            config.redis.listen = Some(Listen::loopback(7406));
+            config.sentinel.listen = Some(Listen(listen.parse().unwrap()));
+            change(config);
+        });
+    };
+    refused("redis.listen: must be set", "127.0.0.1:7407", |it| {
+        it.redis.listen = None
+    });
+    refused("sentinel.names", "127.0.0.1:7407", |it| {
+        it.sentinel.names.clear()
+    });
+    refused("its own port", "127.0.0.1:7406", |_| {});
+    refused("is not encrypted", "10.0.0.1:7407", |it| {
+        it.redis.advertise = "a:1".parse().ok()
+    });
+    refused("send them to 127.0.0.1:7406", "10.0.0.1:7407", |it| {
+        it.redis.behind_tls_proxy = true
+    });
+}
+
+#[test]
 fn redis_listener_follows_the_same_rules() {
     let everywhere = Some(Listen("0.0.0.0:7406".parse().unwrap()));
     assert_refused("set redis.behind_tls_proxy = true", |config| {

@@ -1,10 +1,11 @@
 //! Go's gob, as gorilla and scs write it.
 
 use crate::fields::{Fields, GroupId, ROOT, Value};
-use crate::names::Names;
 use crate::reader::Reader;
+use crate::scan::Scan;
 
 /// Ids of built-in types.
+const BOOL: i64 = 1;
 const INT: i64 = 2;
 const UINT: i64 = 3;
 const STRING: i64 = 6;
@@ -17,13 +18,13 @@ const MAP: u64 = 4;
 /// The group with scs's session data, which is in the field `Values`.
 const SCS_VALUES: GroupId = 1;
 
-pub(super) fn read<'a, 'n>(value: &'a [u8], names: Names<'n>) -> Option<Fields<'a, 'n>> {
+pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields<'a, 'n>> {
     let mut parts = Parts {
         reader: Reader::new(value),
         left_after: value.len(),
     };
     let session = read_definitions(&mut parts)?;
-    let mut fields = Fields::new(names);
+    let mut fields = Fields::new(scan);
     if session.is_map_of_anything() {
         // A zero is before each value that is no struct.
         parts.reader.expect(&[0])?;
@@ -160,7 +161,7 @@ fn read_map<'a>(
 /// Reads a value of any type: the name of the type, definitions, its id, and the content.
 fn read_any<'a>(parts: &mut Parts<'a>) -> Option<Value<'a>> {
     if counted(&mut parts.reader)?.is_empty() {
-        return Some(Value::Other);
+        return Some(Value::Null);
     }
     let mut kind = integer(&mut parts.reader)?;
     while kind < 0 {
@@ -178,6 +179,7 @@ fn read_any<'a>(parts: &mut Parts<'a>) -> Option<Value<'a>> {
                 _ => Value::Text(counted(&mut content)?),
             }
         }
+        BOOL if content.rest() == [0, 0] => return Some(Value::Null),
         _ => return Some(Value::Other),
     };
     content.is_empty().then_some(value)

@@ -1,18 +1,18 @@
 //! igbinary, a compact format for PHP, which phpredis can use instead of `serialize`.
 
 use crate::fields::{Fields, Value};
-use crate::names::Names;
 use crate::reader::Reader;
+use crate::scan::Scan;
 use crate::tree::{Kind, Tree};
 
 pub(super) fn read<'a, 'n>(
     value: &'a [u8],
-    names: Names<'n>,
+    scan: &'n Scan<'n>,
 ) -> Option<(Value<'a>, Fields<'a, 'n>)> {
     let mut reader = Reader::new(value);
     // The version.
     reader.take(4)?;
-    let mut tree = Tree::new(names);
+    let mut tree = Tree::new(scan);
     let mut texts = Vec::new();
     loop {
         next(&mut reader, &mut tree, &mut texts)?;
@@ -35,8 +35,9 @@ fn next<'a>(
         kind = reader.byte()?;
     }
     let value = match kind {
-        // Nothing, false and true.
-        0x00 | 0x04 | 0x05 => Value::Other,
+        0x00 | 0x04 => Value::Null,
+        // True.
+        0x05 => Value::Other,
         // References to earlier arrays and objects.
         0x01..=0x03 => skip(reader.take(1 << (kind - 0x01)))?,
         0x22..=0x24 => skip(reader.take(1 << (kind - 0x22)))?,

@@ -2,16 +2,16 @@
 
 use crate::escapes::read_escape;
 use crate::fields::{Fields, Value};
-use crate::names::Names;
 use crate::reader::Reader;
+use crate::scan::Scan;
 use crate::tree::{Kind, Tree};
 
-const WORDS: &[&str] = &["true", "false", "null", "NaN", "Infinity", "-Infinity"];
+const WORDS: &[&str] = &["true", "NaN", "Infinity", "-Infinity"];
 
-pub(crate) fn read<'a, 'n>(value: &'a [u8], names: Names<'n>) -> Option<Fields<'a, 'n>> {
+pub(crate) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields<'a, 'n>> {
     str::from_utf8(value).ok()?;
     let mut reader = Reader::new(value);
-    let mut tree = Tree::new(names);
+    let mut tree = Tree::new(scan);
     loop {
         let opened = value_or_start(&mut reader, &mut tree)?;
         if !next_place(&mut reader, &mut tree, opened)? {
@@ -111,6 +111,9 @@ fn number_or_word<'a>(reader: &mut Reader<'a>) -> Option<Value<'a>> {
     let digits = word.strip_prefix(b"-").unwrap_or(word);
     if is_whole_number(digits) {
         return Some(Value::from_digits(word));
+    }
+    if matches!(word, b"null" | b"false") {
+        return Some(Value::Null);
     }
     let word = str::from_utf8(word).ok()?;
     (WORDS.contains(&word) || is_fraction(digits)).then_some(Value::Other)

@@ -1,14 +1,14 @@
 //! Ruby's Marshal 4.8, as Rack and Rails write it.
 
 use crate::fields::{Fields, Value};
-use crate::names::Names;
 use crate::reader::Reader;
+use crate::scan::Scan;
 use crate::tree::{Kind, Tree};
 
-pub(super) fn read<'a, 'n>(value: &'a [u8], names: Names<'n>) -> Option<Fields<'a, 'n>> {
+pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields<'a, 'n>> {
     let mut marshal = Marshal {
         reader: Reader::new(value),
-        tree: Tree::new(names),
+        tree: Tree::new(scan),
         symbols: Vec::new(),
         objects: Vec::new(),
         late_objects: Vec::new(),
@@ -21,11 +21,13 @@ pub(super) fn read<'a, 'n>(value: &'a [u8], names: Names<'n>) -> Option<Fields<'
             break;
         }
     }
-    let (_, mut fields) = marshal
+    let (root, mut fields) = marshal
         .tree
         .finish()
         .filter(|_| marshal.reader.is_empty())?;
-    if value.starts_with(CACHE_ENTRY) {
+    if !matches!(root, Value::Group(_)) && !fields.is_blank(root) {
+        fields.mark_incomplete();
+    } else if value.starts_with(CACHE_ENTRY) {
         fields.enter("@value")?;
     } else if value.starts_with(b"\x04\x08[") {
         // The cache of Rails 7.0 writes a list: the session, its expiry and a version.
@@ -62,7 +64,8 @@ impl<'a> Marshal<'a, '_> {
             kind = self.reader.byte()?;
         }
         let value = match kind {
-            b'0' | b'T' | b'F' => Value::Other,
+            b'0' | b'F' => Value::Null,
+            b'T' => Value::Other,
             b'i' => Value::Integer(self.number()?),
             b':' => Value::Text(self.new_symbol()?),
             b';' => Value::Text(self.earlier_symbol()?),

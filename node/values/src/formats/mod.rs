@@ -10,7 +10,7 @@ pub(crate) mod php;
 mod pickle;
 
 use crate::fields::Fields;
-use crate::names::Names;
+use crate::scan::Scan;
 
 /// The format of a value.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -30,15 +30,18 @@ pub(crate) enum Format {
 }
 
 /// Finds the fields that matter. `None` if the value is damaged or in no known format.
-pub(crate) fn read<'a, 'n>(value: &'a [u8], names: Names<'n>) -> Option<(Format, Fields<'a, 'n>)> {
+pub(crate) fn read<'a, 'n>(
+    value: &'a [u8],
+    scan: &'n Scan<'n>,
+) -> Option<(Format, Fields<'a, 'n>)> {
     let format = Format::detect(value);
     let fields = match format {
-        Format::Gob => gob::read(value, names),
-        Format::Json => json::read(value, names),
-        Format::Marshal => marshal::read(value, names),
-        Format::Msgpack => msgpack::read(value, names),
-        Format::Php | Format::PhpInText => return read_php(value, names),
-        Format::Pickle => pickle::read(value, names),
+        Format::Gob => gob::read(value, scan),
+        Format::Json => json::read(value, scan),
+        Format::Marshal => marshal::read(value, scan),
+        Format::Msgpack => msgpack::read(value, scan),
+        Format::Php | Format::PhpInText => return read_php(value, scan),
+        Format::Pickle => pickle::read(value, scan),
     };
     Some((format, fields?))
 }
@@ -46,9 +49,9 @@ pub(crate) fn read<'a, 'n>(value: &'a [u8], names: Names<'n>) -> Option<(Format,
 /// Like [`read`], for a value that PHP wrote.
 pub(crate) fn read_php<'a, 'n>(
     value: &'a [u8],
-    names: Names<'n>,
+    scan: &'n Scan<'n>,
 ) -> Option<(Format, Fields<'a, 'n>)> {
-    Some(match php::read(value, names)? {
+    Some(match php::read(value, scan)? {
         (true, fields) => (Format::PhpInText, fields),
         (false, fields) => (Format::Php, fields),
     })

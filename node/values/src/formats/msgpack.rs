@@ -1,13 +1,13 @@
 //! MessagePack, as Flask-Session and django-redis write it.
 
 use crate::fields::{Fields, Value};
-use crate::names::Names;
 use crate::reader::{Reader, signed};
+use crate::scan::Scan;
 use crate::tree::{Kind, Tree};
 
-pub(super) fn read<'a, 'n>(value: &'a [u8], names: Names<'n>) -> Option<Fields<'a, 'n>> {
+pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields<'a, 'n>> {
     let mut reader = Reader::new(value);
-    let mut tree = Tree::new(names);
+    let mut tree = Tree::new(scan);
     loop {
         next(&mut reader, &mut tree)?;
         tree.close_full();
@@ -25,8 +25,9 @@ fn next<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<()> {
         byte @ 0x80..=0x8f => return open(tree, map_kind(reader), u64::from(byte & 0xf)),
         byte @ 0x90..=0x9f => return open(tree, Kind::List, u64::from(byte & 0xf)),
         byte @ 0xa0..=0xbf => Value::Text(reader.take(usize::from(byte & 0x1f))?),
-        // Nothing, false and true.
-        0xc0 | 0xc2 | 0xc3 => Value::Other,
+        0xc0 | 0xc2 => Value::Null,
+        // True.
+        0xc3 => Value::Other,
         byte @ 0xc4..=0xc6 => skip(reader.counted(1 << (byte - 0xc4)))?,
         // A type of the application's own, with its number before the content.
         byte @ 0xc7..=0xc9 => {

@@ -2,47 +2,64 @@
 
 use super::{igbinary, json, msgpack};
 use crate::fields::{Fields, Value};
-use crate::names::Names;
 use crate::reader::Reader;
+use crate::scan::Scan;
 use crate::tree::{Kind, Tree};
 
 /// How many texts may contain each other. Laravel's cache serializes a session that is a text
 /// already, and phpredis can do it once more.
 const LAYERS_MAX: usize = 3;
 
-/// Reads a session, and tells whether it is inside a text. An encrypted one has no fields.
-pub(super) fn read<'a, 'n>(value: &'a [u8], names: Names<'n>) -> Option<(bool, Fields<'a, 'n>)> {
-    let (mut root, mut fields) = read_layer(value, names)?;
+/// Reads a session, and tells whether it is inside a text. An encrypted one is incomplete.
+pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<(bool, Fields<'a, 'n>)> {
+    let (mut root, mut fields) = read_layer(value, scan)?;
     let is_in_text = matches!(root, Value::Text(_));
     for _ in 0..LAYERS_MAX {
         let Value::Text(text) = root else { break };
-        let Some(inner) = read_layer(text, names) else {
+        let Some(inner) = read_layer(text, scan) else {
             break;
         };
         (root, fields) = inner;
     }
+    if matches!(root, Value::Text(_)) {
+        fields.mark_incomplete();
+    }
     Some((is_in_text, fields))
 }
 
-fn read_layer<'a, 'n>(value: &'a [u8], names: Names<'n>) -> Option<(Value<'a>, Fields<'a, 'n>)> {
+/// Whether the first bytes are those of a value that PHP wrote.
+pub(crate) fn has_known_start(value: &[u8]) -> bool {
+    let is_variable = |it: &[u8]| matches!(it, [b'|', b'N', b';'] | [b'|', b'A'..=b'z', b':']);
+    match value {
+        [b'a' | b's' | b'O', b':', b'0'..=b'9', ..] | [0, 0, 0, 1 | 2, ..] | [b'{', b'"', ..] => {
+            true
+        }
+        [0x80..=0x8f, 0xc0, 1, ..] | [0xde, _, _, 0xc0, 1, ..] => true,
+        // `php_binary`: a name with its length before it, and the kind of its value.
+        [length, rest @ ..] if rest.get(usize::from(*length) + 1) == Some(&b':') => true,
+        _ => value.windows(3).take(256).any(is_variable),
+    }
+}
+
+fn read_layer<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<(Value<'a>, Fields<'a, 'n>)> {
     match value {
         // PHP stores a session without data like this.
-        [] => Some((Value::Other, Fields::new(names))),
-        [0, 0, 0, 1 | 2, ..] => igbinary::read(value, names),
-        [0x80..=0x8f | 0xde, ..] => msgpack::read(value, names).map(|it| (Value::Other, it)),
-        [b'{', ..] => json::read(value, names).map(|it| (Value::Other, it)),
-        [b'a' | b's' | b'O', b':', ..] => read_serialized(value, names),
-        _ => read_variables(value, names),
+        [] => Some((Value::Other, Fields::new(scan))),
+        [0, 0, 0, 1 | 2, ..] => igbinary::read(value, scan),
+        [0x80..=0x8f | 0xde, ..] => msgpack::read(value, scan).map(|it| (Value::Other, it)),
+        [b'{', ..] => json::read(value, scan).map(|it| (Value::Other, it)),
+        [b'a' | b's' | b'O', b':', ..] => read_serialized(value, scan),
+        _ => read_variables(value, scan),
     }
 }
 
 /// Reads one value in the format of `serialize`.
 pub(crate) fn read_serialized<'a, 'n>(
     value: &'a [u8],
-    names: Names<'n>,
+    scan: &'n Scan<'n>,
 ) -> Option<(Value<'a>, Fields<'a, 'n>)> {
     let mut reader = Reader::new(value);
-    let mut tree = Tree::new(names);
+    let mut tree = Tree::new(scan);
     read_value(&mut reader, &mut tree)?;
     reader.is_empty().then(|| tree.finish())?
 }
@@ -50,10 +67,10 @@ pub(crate) fn read_serialized<'a, 'n>(
 /// Reads names, each with a value in the format of `serialize`.
 fn read_variables<'a, 'n>(
     value: &'a [u8],
-    names: Names<'n>,
+    scan: &'n Scan<'n>,
 ) -> Option<(Value<'a>, Fields<'a, 'n>)> {
     let mut reader = Reader::new(value);
-    let mut tree = Tree::new(names);
+    let mut tree = Tree::new(scan);
     tree.open(Kind::Map, None)?;
     let has_bars = has_bars(value);
     while !reader.is_empty() {
@@ -96,12 +113,13 @@ fn read_part<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<()>
     let kind = reader.byte()?;
     if kind == b'N' {
         reader.expect(b";")?;
-        return tree.add(Value::Other);
+        return tree.add(Value::Null);
     }
     reader.expect(b":")?;
     match kind {
         b'i' => tree.add(Value::Text(whole_number(reader.until(b';')?)?)),
-        // A truth value, a fraction, or a reference to an earlier value.
+        b'b' if reader.expect(b"0;").is_some() => tree.add(Value::Null),
+        // True, a fraction, or a reference to an earlier value.
         b'b' | b'd' | b'r' | b'R' => {
             reader.until(b';')?;
             tree.add(Value::Other)

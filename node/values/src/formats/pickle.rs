@@ -4,13 +4,13 @@
 //! has texts, numbers and the ids of dictionaries and objects.
 
 use crate::fields::{Fields, GroupId, ROOT, Value};
-use crate::names::Names;
 use crate::reader::{Reader, signed};
+use crate::scan::Scan;
 
-pub(super) fn read<'a, 'n>(value: &'a [u8], names: Names<'n>) -> Option<Fields<'a, 'n>> {
+pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields<'a, 'n>> {
     let mut machine = Machine {
         reader: Reader::new(value),
-        fields: Fields::new(names),
+        fields: Fields::new(scan),
         stack: Vec::new(),
         memo: Vec::new(),
         next: ROOT,
@@ -44,10 +44,14 @@ impl<'a> Machine<'a, '_> {
             0x95 => self.skip(8)?,
             b'(' => self.stack.push(None),
             b'0' => self.stack.pop().map(|_| ())?,
-            b'a' | b'b' => self.drop_values(1)?,
-            b'1' | b'e' | 0x90 => self.drop_to_mark()?,
+            b'1' => self.drop_to_mark()?,
+            b'a' | b'b' => self.drop_values(1).and_then(|()| self.fill())?,
+            b'e' | 0x90 => self.drop_to_mark().and_then(|()| self.fill())?,
             b'2' => self.push(self.top()?),
-            b'N' | b']' | b')' | 0x88 | 0x89 | 0x8f => self.push(Value::Other),
+            // None, False, and an empty list, tuple or set.
+            b'N' | 0x89 | b']' | b')' | 0x8f => self.push(Value::Null),
+            // True.
+            0x88 => self.push(Value::Other),
             b'}' => self.push_group(),
             // Python starts with an empty dictionary, and sets the fields afterwards.
             b'd' => {
@@ -82,8 +86,9 @@ impl<'a> Machine<'a, '_> {
             0x8e | 0x96 => self.push_bytes(8)?,
             // Lists, tuples and sets of what lies above a mark.
             b'l' | b't' | 0x91 => {
+                let is_empty = self.top().is_none();
                 self.drop_to_mark()?;
-                self.push(Value::Other);
+                self.push(if is_empty { Value::Null } else { Value::Other });
             }
             0x85..=0x87 => self.replace(usize::from(code - 0x84))?,
             b's' => {
@@ -147,6 +152,15 @@ impl<'a> Machine<'a, '_> {
     fn replace(&mut self, count: usize) -> Option<()> {
         self.drop_values(count)?;
         self.push(Value::Other);
+        Some(())
+    }
+
+    /// Records that the topmost list, set or object has content that is not followed.
+    fn fill(&mut self) -> Option<()> {
+        match self.top()? {
+            Value::Null => self.replace(1)?,
+            object => self.set(object, Value::Other, Value::Other),
+        }
         Some(())
     }
 
@@ -237,7 +251,8 @@ fn line_value(code: u8, line: &[u8]) -> Value<'_> {
     let is_plain = line.is_ascii() && !line.contains(&b'\\');
     match (code, line) {
         // False and true.
-        (b'I', b"00" | b"01") => Value::Other,
+        (b'I', b"00") => Value::Null,
+        (b'I', b"01") => Value::Other,
         (b'I', digits) | (b'L', [digits @ .., b'L']) => Value::from_digits(digits),
         (b'S', [b'\'', text @ .., b'\'']) | (b'V', text) if is_plain => Value::Text(text),
         (b'V', text) => Value::EscapedPickle(text),

@@ -3,6 +3,7 @@
 //! An application can keep typed text under a name that another framework uses. So the format counts
 //! first, then what a framework writes before any data of the application, then its other fields.
 
+use super::lookup::Lookup;
 use super::{better_auth, warden};
 use crate::fields::{Fields, ROOT, Value};
 use crate::formats::Format;
@@ -58,6 +59,47 @@ impl Framework {
     }
 }
 
+/// Whether the value begins as its framework begins each value.
+pub(super) fn has_framework_start(format: Format, fields: &Fields) -> bool {
+    match format {
+        Format::Php | Format::PhpInText => fields.begins_with(ROOT, "_token"),
+        Format::Marshal | Format::Gob => true,
+        Format::Json | Format::Msgpack | Format::Pickle => {
+            detect_by_start(format, fields).is_some()
+        }
+    }
+}
+
+/// All frameworks that can have written the value, if typed fields misled the detection.
+pub(super) fn candidates(format: Format, fields: &Fields) -> Vec<Framework> {
+    let has = |name| fields.has(fields.top(), name);
+    let is_open = !has_framework_start(format, fields);
+    let rows = match format {
+        Format::Marshal | Format::Gob => vec![],
+        Format::Php | Format::PhpInText => vec![
+            (
+                has("_token") || format == Format::PhpInText,
+                Framework::Laravel,
+            ),
+            (has("__authKey"), Framework::Yii),
+            (has("_sf2_meta"), Framework::Symfony),
+        ],
+        Format::Json | Format::Msgpack | Format::Pickle => {
+            let is_node = format != Format::Pickle && (has("cookie") || is_koa(fields));
+            let is_rack = format == Format::Json && (is_open || has("_csrf_token"));
+            let others = [
+                (is_node, Framework::Node),
+                (is_rack, Framework::Rack),
+                (is_open, Framework::Other),
+            ];
+            let marked = MARKS.iter().map(|&(mark, it)| (has(mark), it));
+            marked.chain(others).collect()
+        }
+    };
+    let rows = rows.into_iter();
+    rows.filter_map(|(fits, it)| fits.then_some(it)).collect()
+}
+
 fn detect_by_start(format: Format, fields: &Fields) -> Option<Framework> {
     let top = fields.top();
     let starts_with = |name, member| {
@@ -81,17 +123,20 @@ fn detect_by_mark(fields: &Fields) -> Option<Framework> {
 
 fn detect_json(fields: &Fields) -> Option<Framework> {
     let top = fields.top();
-    // koa writes the time at which the session ends, or `true` if it ends with the browser.
-    let is_koa = fields.get(top, "_expire").is_some_and(Value::is_time)
-        || fields.get(top, "_session") == Some(Value::Other);
     let has_csrf_token = fields.has(top, "_csrf_token");
-    if is_koa || fields.group(top, "cookie").is_some() && !has_csrf_token {
+    if is_koa(fields) || fields.group(top, "cookie").is_some() && !has_csrf_token {
         Some(Framework::Node)
-    } else if has_csrf_token || warden::user(fields).is_some() {
+    } else if has_csrf_token || warden::user(fields) != Lookup::Absent {
         Some(Framework::Rack)
     } else {
         better_auth::user(fields).map(|_| Framework::BetterAuth)
     }
+}
+
+/// koa writes the time at which the session ends, or `true` if it ends with the browser.
+fn is_koa(fields: &Fields) -> bool {
+    let get = |name| fields.get(fields.top(), name);
+    get("_expire").is_some_and(Value::is_time) || get("_session") == Some(Value::Other)
 }
 
 fn detect_by_login(fields: &Fields) -> Framework {

@@ -31,7 +31,7 @@ const ENVELOPES: &[Envelope] = &[
     Envelope {
         session: KEYV,
         formats: NODE,
-        mark: ("expires", |it| it.is_time() || it == Value::Other),
+        mark: ("expires", |it| it.is_time() || it == Value::Null),
         others: &[],
     },
     // The cache of hapi, where yar keeps sessions.

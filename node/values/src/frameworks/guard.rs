@@ -1,5 +1,6 @@
 //! Sessions with several logins, such as of a customer and of an administrator.
 
+use super::lookup::Lookup;
 use super::user_id::user_id;
 use crate::fields::Value;
 
@@ -7,18 +8,29 @@ use crate::fields::Value;
 ///
 /// Each guard can have users of its own: customer 7 and administrator 7 are two persons. So the
 /// second one is `admin:7`.
-pub(super) fn choose_login<'n, 'a>(
-    logins: impl Iterator<Item = (&'n str, Value<'a>)>,
+pub(super) fn choose_login<'n, T: Copy>(
+    logins: impl Iterator<Item = (&'n str, T)>,
     usual: &[&str],
-) -> Option<String> {
+    mut read: impl FnMut(T) -> Lookup,
+) -> Lookup {
     let mut logins: Vec<_> = logins.collect();
     logins.sort_by_key(|(guard, _)| (!usual.contains(guard), *guard));
-    let (guard, id) = *logins.first()?;
-    let is_twice = logins.get(1).is_some_and(|(next, _)| *next == guard);
-    // A colon would let the user choose an id that looks like that of an administrator.
-    let id = user_id(id).filter(|id| !is_twice && !id.contains(':'))?;
-    if usual.contains(&guard) {
-        return Some(id);
-    }
-    user_id(Value::Text(format!("{guard}:{id}").as_bytes()))
+    Lookup::first(logins.chunk_by(|a, b| a.0 == b.0).map(|same_guard| {
+        let ids = same_guard
+            .iter()
+            .map(|&(guard, login)| (guard, read(login)));
+        let mut ids = ids.filter(|(_, id)| *id != Lookup::Absent);
+        match (ids.next(), ids.next()) {
+            (None, _) => Lookup::Absent,
+            // A colon would let the user choose an id that looks like that of an administrator.
+            (Some((guard, Lookup::Found(id))), None) if !id.contains(':') => {
+                if usual.contains(&guard) {
+                    return Lookup::Found(id);
+                }
+                let id = user_id(Value::Text(format!("{guard}:{id}").as_bytes()));
+                id.map_or(Lookup::Unreadable, Lookup::Found)
+            }
+            _ => Lookup::Unreadable,
+        }
+    }))
 }

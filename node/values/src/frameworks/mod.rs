@@ -4,6 +4,7 @@ mod better_auth;
 mod detect;
 mod envelope;
 mod guard;
+mod lookup;
 mod openid;
 mod passport;
 mod path;
@@ -12,27 +13,53 @@ mod user_id;
 mod warden;
 
 use detect::Framework;
-use user_id::user_id;
+use lookup::Lookup;
+pub(crate) use user_id::user_id;
 
-use crate::fields::Fields;
+use crate::fields::{Fields, GroupId};
 use crate::formats::Format;
-use crate::{Inspected, Writer};
+use crate::{Inspected, Reading, Writer};
 
-/// Finds the user and the writer. `paths` names the fields of the application itself. A path starts
-/// at the top of the value, or where the framework keeps the data of the application.
-pub(crate) fn inspect(format: Format, mut fields: Fields, paths: &[String]) -> Inspected {
-    let outer_user = path::user(&fields, paths);
-    let framework = enter_session(format, &mut fields);
+const TEXT_MAX_BYTES: usize = 512;
+
+/// Finds the user and the writer.
+pub(crate) fn inspect(format: Format, mut fields: Fields) -> Inspected {
+    let (framework, starts) = enter_session(format, &mut fields);
+    let user = path::find(&fields, &starts, Lookup::id)
+        .or_else(|| certain_login(framework, format, &fields));
+    let reading = match user {
+        Lookup::Unreadable => Reading::Unreadable,
+        Lookup::Absent if fields.is_incomplete() => Reading::Unreadable,
+        _ => Reading::Read,
+    };
     Inspected {
         writer: writer(framework, format),
-        user: outer_user
-            .or_else(|| path::user(&fields, paths))
-            .or_else(|| login(framework, &fields)),
+        user: user.found(),
+        reading,
     }
 }
 
-/// Continues where the data of the application is, and returns the framework.
-fn enter_session(format: Format, fields: &mut Fields) -> Framework {
+pub(crate) fn text_at(format: Format, mut fields: Fields) -> Option<String> {
+    let (_, starts) = enter_session(format, &mut fields);
+    let mut text = path::find(&fields, &starts, |_, value| {
+        user_id::printable(value).map_or(Lookup::Absent, Lookup::Found)
+    })
+    .found()?;
+    text.truncate(text.floor_char_boundary(TEXT_MAX_BYTES));
+    text.shrink_to_fit();
+    Some(text)
+}
+
+/// The group in which the framework keeps the data of the application.
+pub(crate) fn application_data(format: Format, fields: &mut Fields) -> GroupId {
+    let (_, starts) = enter_session(format, fields);
+    starts.last().copied().unwrap_or(fields.top())
+}
+
+/// Opens the envelope. Returns the framework, and the groups at which a path can start: the top of
+/// the value, and the data of the application.
+fn enter_session(format: Format, fields: &mut Fields) -> (Framework, Vec<GroupId>) {
+    let outer = fields.top();
     let framework = match envelope::open(format, fields) {
         None => Framework::detect(format, fields),
         Some(envelope::ADONIS) => Framework::Adonis,
@@ -43,12 +70,34 @@ fn enter_session(format: Format, fields: &mut Fields) -> Framework {
         },
         Some(_) => Framework::Other,
     };
-    match framework {
-        Framework::ExpressOpenId => fields.enter("data"),
-        Framework::Symfony => fields.enter("_sf2_attributes"),
+    let data = match framework {
+        Framework::ExpressOpenId => fields.group(fields.top(), "data"),
+        Framework::Symfony => fields.group(fields.top(), "_sf2_attributes"),
         _ => None,
     };
-    framework
+    let mut starts = vec![outer, data.unwrap_or(fields.top())];
+    starts.dedup();
+    (framework, starts)
+}
+
+/// A user can type the marks of another framework. So the login is unreadable if a second framework
+/// fits and has another login, unless the value has both the start and a user of the first.
+fn certain_login(framework: Framework, format: Format, fields: &Fields) -> Lookup {
+    let own = login(framework, fields);
+    let is_found = matches!(own, Lookup::Found(_));
+    if framework == Framework::Adonis || is_found && detect::has_framework_start(format, fields) {
+        return own;
+    }
+    let mut others = detect::candidates(format, fields);
+    // Django and Flask use the login of Authlib only if they have none of their own.
+    let uses_authlib = matches!(framework, Framework::Django | Framework::Flask);
+    others.retain(|it| *it != framework && !(uses_authlib && *it == Framework::Other));
+    let is_disputed = others.into_iter().any(|it| match login(it, fields) {
+        Lookup::Absent => false,
+        Lookup::Unreadable => !is_found,
+        found => found != own,
+    });
+    if is_disputed { Lookup::Unreadable } else { own }
 }
 
 fn writer(framework: Framework, format: Format) -> Writer {
@@ -63,12 +112,12 @@ fn writer(framework: Framework, format: Format) -> Writer {
 }
 
 /// The user according to the framework's own login.
-fn login(framework: Framework, fields: &Fields) -> Option<String> {
-    let field = |name| user_id(fields.get(fields.top(), name)?);
+fn login(framework: Framework, fields: &Fields) -> Lookup {
+    let field = |name| Lookup::id_at(fields, fields.top(), name);
     let authlib = || openid::authlib_user(fields);
     match framework {
         Framework::Adonis => field("auth_web"),
-        Framework::BetterAuth => better_auth::user(fields),
+        Framework::BetterAuth => better_auth::user(fields).map_or(Lookup::Absent, Lookup::Found),
         Framework::Django => field("_auth_user_id").or_else(authlib),
         Framework::ExpressOpenId => openid::express_user(fields),
         Framework::Flask => field("_user_id").or_else(authlib),
@@ -79,6 +128,6 @@ fn login(framework: Framework, fields: &Fields) -> Option<String> {
         Framework::Starlette | Framework::Other => authlib(),
         Framework::Symfony => php::symfony_user(fields),
         Framework::Yii => field("__id"),
-        Framework::Php | Framework::Scs => None,
+        Framework::Php | Framework::Scs => Lookup::Absent,
     }
 }

@@ -3,26 +3,37 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
+use super::lookup::Lookup;
 use super::user_id::user_id;
-use crate::fields::{Fields, ROOT};
+use crate::fields::{Fields, ROOT, Value};
 use crate::formats::json;
-use crate::names::Names;
 
 /// express-openid-connect keeps the ID token itself. It has checked the signature.
-pub(super) fn express_user(fields: &Fields) -> Option<String> {
-    let token = fields.get(fields.top(), "id_token")?.text()?;
+pub(super) fn express_user(fields: &Fields) -> Lookup {
+    Lookup::inside(fields.get(fields.top(), "data"), |data| {
+        let token = fields
+            .get(data, "id_token")
+            .filter(|it| !fields.is_blank(*it));
+        token.map_or(Lookup::Absent, |token| {
+            subject(fields, token).map_or(Lookup::Unreadable, Lookup::Found)
+        })
+    })
+}
+
+fn subject(fields: &Fields, token: Value) -> Option<String> {
+    let token = token.text()?;
     let claims = token.split(|byte| *byte == b'.').nth(1)?;
     let claims = URL_SAFE_NO_PAD.decode(claims).ok()?;
-    user_id(json::read(&claims, Names::new(&[]))?.get(ROOT, "sub")?)
+    user_id(json::read(&claims, fields.scan())?.get(ROOT, "sub")?)
 }
 
 /// Authlib leaves the session to the application. The guides store the claims, or the token response
 /// that has them as `userinfo`. An issuer and an expiry tell the claims from the data of a form.
-pub(super) fn authlib_user(fields: &Fields) -> Option<String> {
-    ["user", "userinfo", "token"].iter().find_map(|name| {
+pub(super) fn authlib_user(fields: &Fields) -> Lookup {
+    Lookup::first(["user", "userinfo", "token"].iter().filter_map(|name| {
         let stored = fields.group(fields.top(), name)?;
         let claims = fields.group(stored, "userinfo").unwrap_or(stored);
         let are_claims = fields.has(claims, "iss") && fields.get(claims, "exp")?.is_time();
-        user_id(fields.get(claims, "sub").filter(|_| are_claims)?)
-    })
+        are_claims.then(|| Lookup::id_at(fields, claims, "sub"))
+    }))
 }

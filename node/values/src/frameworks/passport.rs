@@ -1,5 +1,6 @@
 //! Passport, the login of Express, Fastify and koa.
 
+use super::lookup::Lookup;
 use super::user_id::user_id;
 use crate::fields::{Fields, Value};
 
@@ -11,15 +12,28 @@ const ID_NAMES: &[&str] = &[
 ];
 
 /// Express and koa have the user in `passport.user`, Fastify has it in `passport`.
-pub(super) fn user(fields: &Fields) -> Option<String> {
-    let top = fields.top();
-    let passport = fields.group(top, "passport");
-    let user = passport.and_then(|passport| fields.get(passport, "user"));
-    let fastify_user = fields.get(top, "passport").filter(|_| is_fastify(fields));
-    [fastify_user, user].into_iter().find_map(|it| match it? {
-        Value::Group(user) => (ID_NAMES.iter()).find_map(|name| user_id(fields.get(user, name)?)),
-        id => user_id(id),
-    })
+pub(super) fn user(fields: &Fields) -> Lookup {
+    let passport = fields.get(fields.top(), "passport");
+    let user = |passport| fields.get(passport, "user");
+    let express = Lookup::inside(passport, |it| id(fields, user(it)));
+    if !is_fastify(fields) {
+        return express;
+    }
+    match (id(fields, passport), passport) {
+        (Lookup::Unreadable, Some(Value::Group(it))) if user(it).is_some() => express,
+        (fastify, _) => fastify,
+    }
+}
+
+fn id(fields: &Fields, user: Option<Value>) -> Lookup {
+    let member = match user {
+        Some(Value::Group(user)) => ID_NAMES
+            .iter()
+            .find_map(|it| user_id(fields.get(user, it)?)),
+        _ => None,
+    };
+    let whole = || user.map_or(Lookup::Absent, |it| Lookup::id(fields, it));
+    member.map_or_else(whole, Lookup::Found)
 }
 
 /// Fastify always writes both members. Express can have them too, but begins with another one.

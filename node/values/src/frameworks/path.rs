@@ -1,33 +1,97 @@
-//! The fields in which an application itself keeps the id of the user.
+//! Follows the configured paths.
 
-use super::php::{SYMFONY_PREFIX, read_token};
-use super::user_id::user_id;
+use std::collections::BTreeSet;
+
+use super::lookup::Lookup;
+use super::php::{SYMFONY_PREFIX, is_token, read_token};
 use crate::fields::{Fields, GroupId, Value};
 
-/// The id at the first path that has one.
-pub(super) fn user(fields: &Fields, paths: &[String]) -> Option<String> {
-    (paths.iter()).find_map(|path| user_at(fields, fields.top(), path))
+/// Reads the value at the end of a path.
+type ReadLeaf = fn(&Fields, Value) -> Lookup;
+
+/// What the first path finds. All paths are tried in one group before the next group.
+pub(super) fn find(fields: &Fields, starts: &[GroupId], read: ReadLeaf) -> Lookup {
+    Lookup::first(starts.iter().flat_map(|&start| {
+        let paths = fields.scan().paths.iter();
+        paths.map(move |path| Walk::new(fields, read).in_group(start, path))
+    }))
 }
 
-/// A dot separates two names, or belongs to a name. The shortest name that exists is taken.
-fn user_at(fields: &Fields, group: GroupId, path: &str) -> Option<String> {
-    let mut splits = path.match_indices('.').map(|(at, _)| path.split_at(at));
-    let inner = splits.find_map(|(name, rest)| match fields.get(group, name)? {
-        Value::Group(inner) => Some(user_at(fields, inner, &rest[1..])),
-        Value::Text(token) if name.starts_with(SYMFONY_PREFIX) => {
-            Some(user_in_token(token, &rest[1..]))
+struct Walk<'f> {
+    fields: &'f Fields<'f, 'f>,
+    read: ReadLeaf,
+    /// Many fields can share a group or a text. Each is visited once for each rest of the path.
+    visited: BTreeSet<(Identity, Option<usize>)>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Identity {
+    Group(GroupId),
+    Text(*const u8, usize),
+}
+
+impl<'f> Walk<'f> {
+    fn new(fields: &'f Fields<'f, 'f>, read: ReadLeaf) -> Self {
+        Self {
+            fields,
+            read,
+            visited: BTreeSet::new(),
         }
-        _ => None,
-    });
-    inner
-        .flatten()
-        .or_else(|| user_id(fields.get(group, path)?))
-}
+    }
 
-/// The path continues in the user object of a Symfony login.
-fn user_in_token(token: &[u8], path: &str) -> Option<String> {
-    match read_token(token, &[path.to_owned()])? {
-        (fields, Value::Group(user)) => user_at(&fields, user, path),
-        _ => None,
+    /// A dot separates two names, or belongs to a name. Shorter names are tried first.
+    fn in_group(&mut self, group: GroupId, path: &str) -> Lookup {
+        let dots = path.match_indices('.');
+        let splits = dots.map(|(at, _)| (&path[..at], Some(&path[at + 1..])));
+        Lookup::first(splits.chain([(path, None)]).map(|(name, rest)| {
+            let fields = self.fields;
+            let exact = fields.get(group, name).map(|value| (name, "", value));
+            let matching = name.strip_suffix('*').into_iter().flat_map(|prefix| {
+                let matching = fields.between(group, prefix, "");
+                matching.map(move |(end, value)| (prefix, end, value))
+            });
+            Lookup::first(
+                exact
+                    .into_iter()
+                    .chain(matching)
+                    .map(|(start, end, value)| {
+                        let name = start.bytes().chain(end.bytes());
+                        let is_firewall =
+                            name.take(SYMFONY_PREFIX.len()).eq(SYMFONY_PREFIX.bytes());
+                        self.in_value(value, rest, is_firewall)
+                    }),
+            )
+        }))
+    }
+
+    fn in_value(&mut self, value: Value, rest: Option<&str>, is_firewall: bool) -> Lookup {
+        match (value, rest) {
+            (Value::Text(text), Some(_)) if !is_firewall || !is_token(text) => Lookup::Absent,
+            _ if !self.is_new(value, rest) => Lookup::Absent,
+            (_, None) => (self.read)(self.fields, value),
+            (Value::Text(token), Some(rest)) => self.in_token(token, rest),
+            (_, Some(rest)) => Lookup::inside(Some(value), |group| self.in_group(group, rest)),
+        }
+    }
+
+    /// The path continues in the user object of a Symfony login.
+    fn in_token(&self, token: &[u8], path: &str) -> Lookup {
+        let Some((fields, user)) = read_token(token, self.fields.scan()) else {
+            return Lookup::Unreadable;
+        };
+        let mut walk = Walk::new(&fields, self.read);
+        match Lookup::inside(Some(user), |user| walk.in_group(user, path)) {
+            Lookup::Absent if fields.is_incomplete() => Lookup::Unreadable,
+            lookup => lookup,
+        }
+    }
+
+    fn is_new(&mut self, value: Value, rest: Option<&str>) -> bool {
+        let identity = match value {
+            Value::Group(group) => Identity::Group(group),
+            Value::Text(it) | Value::EscapedPickle(it) => Identity::Text(it.as_ptr(), it.len()),
+            _ => return true,
+        };
+        self.visited.insert((identity, rest.map(str::len)))
     }
 }

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use super::guard::choose_login;
+use super::lookup::Lookup;
+use super::user_id::user_id;
 use crate::fields::{Fields, ROOT, Value};
 use crate::formats::php::read_serialized;
-use crate::names::Names;
+use crate::scan::Scan;
 
 pub(super) const SYMFONY_PREFIX: &str = "_security_";
 
@@ -15,24 +17,35 @@ const IN_MEMORY_USER: &[&str] = &[
     "\0Symfony\\Component\\Security\\Core\\User\\User\0username",
 ];
 
-pub(super) fn laravel_user(fields: &Fields) -> Option<String> {
+pub(super) fn laravel_user(fields: &Fields) -> Lookup {
     let logins = fields.between(fields.top(), "login_", "");
     let logins = logins.filter_map(|(name, id)| Some((laravel_guard(name)?, id)));
-    choose_login(logins, &["web"])
+    choose_login(logins, &["web"], |id| Lookup::id(fields, id))
 }
 
-pub(super) fn symfony_user(fields: &Fields) -> Option<String> {
+pub(super) fn symfony_user(fields: &Fields) -> Lookup {
     // igbinary repeats a text with two bytes, so each text is read only once.
     let mut ids = BTreeMap::new();
-    let logins = fields.between(fields.top(), SYMFONY_PREFIX, "");
-    let logins = logins.filter_map(|(firewall, token)| {
-        let Value::Text(token) = token else {
-            return None;
-        };
-        let id = ids.entry(token.as_ptr()).or_insert_with(|| token_id(token));
-        Some((firewall, (*id)?))
-    });
-    choose_login(logins, &["main"])
+    let read = |login| match login {
+        Value::Text(token) if is_token(token) => {
+            let read = || token_id(token, fields.scan()).unwrap_or(Lookup::Unreadable);
+            ids.entry(token.as_ptr()).or_insert_with(read).clone()
+        }
+        Value::Other => Lookup::Unreadable,
+        _ => Lookup::Absent,
+    };
+    Lookup::inside(fields.get(fields.top(), "_sf2_attributes"), |attributes| {
+        choose_login(
+            fields.between(attributes, SYMFONY_PREFIX, ""),
+            &["main"],
+            read,
+        )
+    })
+}
+
+/// Whether a text is a serialized object. An application can keep other texts under such a name.
+pub(super) fn is_token(text: &[u8]) -> bool {
+    matches!(text, [b'O' | b'C' | b'a', b':', ..])
 }
 
 /// The guard in `web_59ba36addc2b2f9401580f014c7f58ea4e30989d`. After it is the SHA-1 of its class.
@@ -43,31 +56,27 @@ fn laravel_guard(name: &str) -> Option<&str> {
 }
 
 /// The user's id in the database, or the name of a user from the configuration.
-fn token_id(token: &[u8]) -> Option<Value<'_>> {
-    let (fields, user) = read_token(token, &[])?;
+fn token_id(token: &[u8], scan: &Scan) -> Option<Lookup> {
+    let (fields, user) = read_token(token, scan)?;
     let Value::Group(user) = user else {
-        return Some(user);
+        return Some(Lookup::id(&fields, user));
     };
-    if let Some(name) = IN_MEMORY_USER
-        .iter()
-        .find_map(|name| fields.get(user, name))
-    {
-        return Some(name);
-    }
-    match fields.get(user, "id")? {
+    let name = IN_MEMORY_USER.iter().find_map(|it| fields.get(user, it));
+    let id = match name.or_else(|| fields.get(user, "id"))? {
         // Symfony's UUIDs and ULIDs are objects with one field.
-        Value::Group(id) => fields.get(id, "uid"),
-        id => Some(id),
-    }
+        Value::Group(id) => fields.get(id, "uid")?,
+        id => id,
+    };
+    user_id(id).map(Lookup::Found)
 }
 
 /// Reads a serialized login. It ends with a list of what is common to all logins of a wider kind.
 /// The last such list begins with the user, and has no other list in these places.
 pub(super) fn read_token<'a, 'n>(
     token: &'a [u8],
-    configured: &'n [String],
+    scan: &'n Scan<'n>,
 ) -> Option<(Fields<'a, 'n>, Value<'a>)> {
-    let (_, fields) = read_serialized(token, Names::new(configured))?;
+    let (_, fields) = read_serialized(token, scan)?;
     let wider = |login| ["2", "1"].iter().find_map(|name| fields.group(login, name));
     let mut login = wider(ROOT)?;
     while let Some(next) = wider(login) {

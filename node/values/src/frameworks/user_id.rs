@@ -6,9 +6,17 @@ use crate::work;
 const MAX_BYTES: usize = 255;
 
 /// The id of a user, if the value can be one.
-pub(super) fn user_id(value: Value) -> Option<String> {
-    let id = String::from_utf8(value.text()?.into_owned()).ok()?;
-    work::count(id.len());
-    let fits = (1..=MAX_BYTES).contains(&id.len()) && !id.chars().any(char::is_control);
-    fits.then_some(id)
+pub(crate) fn user_id(value: Value) -> Option<String> {
+    // Some formats repeat a text of any length with two bytes. An escape has up to ten bytes.
+    if matches!(value, Value::Text(it) | Value::EscapedPickle(it) if it.len() > 10 * MAX_BYTES) {
+        return None;
+    }
+    printable(value).filter(|id| id.len() <= MAX_BYTES)
+}
+
+/// The text of a value, if it is UTF-8, not empty, and without control characters.
+pub(super) fn printable(value: Value) -> Option<String> {
+    let text = String::from_utf8(value.text()?.into_owned()).ok()?;
+    work::count(text.len());
+    (!text.is_empty() && !text.chars().any(char::is_control)).then_some(text)
 }

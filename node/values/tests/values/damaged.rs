@@ -1,5 +1,6 @@
 //! Damaged, ambiguous and hostile values have no user.
 
+use curfew_values::{Survey, check_path, text_at};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
@@ -132,7 +133,7 @@ proptest! {
 
     #[test]
     fn no_bytes_panic(start in prop::sample::select(STARTS), bytes: Vec<u8>) {
-        user_in(&[start, &bytes].concat(), FIELDS);
+        read_in_each_way(&[start, &bytes].concat());
     }
 
     #[test]
@@ -145,8 +146,22 @@ proptest! {
             let place = place.index(value.len());
             value[place] = byte;
         }
-        user_in(&value, FIELDS);
+        read_in_each_way(&value);
     }
+
+    #[test]
+    fn no_path_panics(path in "([a*=.0é]|passport|user){0,8}") {
+        let _ = check_path(&path);
+        user_in(&sample("express-guide"), &[&path]);
+    }
+}
+
+fn read_in_each_way(value: &[u8]) {
+    user_in(value, FIELDS);
+    text_at(b"", value, &["n*.u*".to_owned()]);
+    let mut survey = Survey::default();
+    survey.add(value);
+    survey.finish();
 }
 
 /// The first bytes of each format.
@@ -161,6 +176,8 @@ const STARTS: &[&[u8]] = &[
     b"\x0d\x7f\x04\x01\x02\xff\x80\0\x01\x10\x01\x10\0\0",
     b"\x80\x04",
     b"\x82",
+    b"\x1f\x8b\x08\0",
+    b"\x04\x22\x4d\x18\x40",
     b"(dp0\n",
     b"}q\0",
     b"\x28\xb5\x2f\xfd",

@@ -3,7 +3,10 @@
 mod damaged;
 mod encode;
 mod hidden;
+mod paths;
+mod readings;
 mod samples;
+mod survey;
 mod typed;
 
 use std::path::Path;
@@ -18,7 +21,7 @@ fn sample(name: &str) -> Vec<u8> {
 
 fn inspect_with(value: &[u8], fields: &[&str]) -> Inspected {
     let fields: Vec<String> = fields.iter().map(|&name| name.to_owned()).collect();
-    inspect(value, &fields)
+    inspect(b"sess:1", value, &fields)
 }
 
 fn user_in(value: &[u8], fields: &[&str]) -> Option<String> {

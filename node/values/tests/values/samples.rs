@@ -1,5 +1,6 @@
 //! The user and the writer of each stored session.
 
+use curfew_values::Reading;
 use curfew_values::Writer::{self, *};
 
 use super::{inspect_with, sample, user_in};
@@ -16,6 +17,9 @@ pub(super) const SAMPLES: &[(&str, Writer, Option<&str>)] = &[
         Some("mUQLcwN0pseaQPILvGSBWpLfI0otGaLU"),
     ),
     ("django", NewKeyIfEmpty, Some("4711")),
+    ("django-gzip", NewKeyIfEmpty, Some("4711")),
+    ("django-lz4", NewKeyIfEmpty, Some("4711")),
+    ("django-lzma", Unknown, None),
     ("django-json", NewKeyIfEmpty, Some("4711")),
     ("django-msgpack", NewKeyIfEmpty, Some("4711")),
     ("django-protocol-0", NewKeyIfEmpty, Some("4711")),
@@ -95,6 +99,8 @@ pub(super) const SAMPLES: &[(&str, Writer, Option<&str>)] = &[
 fn each_framework_is_understood() {
     for &(name, writer, user) in SAMPLES {
         let found = inspect_with(&sample(name), &[]);
+        let is_unreadable = matches!(name, "django-lzma" | "laravel-encrypted");
+        assert_eq!(found.reading != Reading::Read, is_unreadable, "{name}");
         assert_eq!(found.writer, writer, "{name}");
         assert_eq!(found.user.as_deref(), user, "{name}");
     }

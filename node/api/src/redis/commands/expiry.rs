@@ -42,41 +42,51 @@ pub(crate) async fn persist(call: CommandCall<'_>) -> CommandReply {
 
 /// `TTL key`
 pub(crate) async fn seconds_left(call: CommandCall<'_>) -> CommandReply {
-    Ok(Reply::Integer(match left(call).await? {
-        // Redis rounds to the nearest second.
-        ms if ms > 0 => ms.saturating_add(500) / 1000,
-        none => none,
-    }))
+    expiry(call, TimeUnit::Seconds).await
 }
 
 /// `PTTL key`
 pub(crate) async fn ms_left(call: CommandCall<'_>) -> CommandReply {
-    Ok(Reply::Integer(left(call).await?))
+    expiry(call, TimeUnit::Milliseconds).await
 }
 
-async fn left(call: CommandCall<'_>) -> CommandResult<i64> {
-    let found = call.store.get(call.key()).await?;
-    Ok(match found {
-        None => NO_KEY,
-        Some(found) => found
-            .ttl_ms
-            .map_or(NO_EXPIRY, |ms| i64::try_from(ms).unwrap_or(i64::MAX).max(1)),
-    })
+/// `EXPIRETIME key`
+pub(crate) async fn end_in_seconds(call: CommandCall<'_>) -> CommandReply {
+    expiry(call, TimeUnit::UnixSeconds).await
+}
+
+/// `PEXPIRETIME key`
+pub(crate) async fn end_in_ms(call: CommandCall<'_>) -> CommandReply {
+    expiry(call, TimeUnit::UnixMilliseconds).await
+}
+
+async fn expiry(call: CommandCall<'_>, unit: TimeUnit) -> CommandReply {
+    let Some(found) = call.store.get(call.key()).await? else {
+        return Ok(Reply::Integer(NO_KEY));
+    };
+    let Some(left_ms) = found.ttl_ms else {
+        return Ok(Reply::Integer(NO_EXPIRY));
+    };
+    // Redis rounds to the nearest second.
+    let seconds = |ms: u64| ms.saturating_add(500) / 1000;
+    let time = match unit {
+        TimeUnit::Seconds => seconds(left_ms),
+        TimeUnit::Milliseconds => left_ms.max(1),
+        TimeUnit::UnixSeconds => seconds(found.at.plus_ms(left_ms).0),
+        TimeUnit::UnixMilliseconds => found.at.plus_ms(left_ms).0,
+    };
+    Ok(Reply::Integer(i64::try_from(time).unwrap_or(i64::MAX)))
 }
 
 async fn change(call: CommandCall<'_>, unit: TimeUnit) -> CommandReply {
-    let now = call.now();
-    let time = unit.read(call.words.get(2).unwrap_or_default(), now)?;
     let rules = call
         .words
         .from(3)
         .map(ExpiryRule::read)
         .collect::<CommandResult<Vec<_>>>()?;
-    if !ExpiryRule::fit(&rules) {
-        return Err(CommandError::new(
-            "ERR NX and XX, GT or LT options at the same time are not compatible",
-        ));
-    }
+    ExpiryRule::must_fit(&rules)?;
+    let (now, command) = (call.now(), String::from_utf8_lossy(call.words.name()));
+    let time = unit.read(call.words.get(2).unwrap_or_default(), now, &command)?;
     let change = async |store: StoredSessions<'_>| match time.lifetime() {
         Some(lifetime) => store.expire(call.key(), lifetime).await,
         None => Ok(store.remove(&[call.key()]).await? > 0),
@@ -130,10 +140,19 @@ impl ExpiryRule {
         })
     }
 
-    fn fit(rules: &[Self]) -> bool {
+    fn must_fit(rules: &[Self]) -> CommandResult<()> {
         let has = |rule| rules.contains(&rule);
-        !(has(Self::WithoutExpiry) && rules.iter().any(|rule| *rule != Self::WithoutExpiry)
-            || has(Self::Later) && has(Self::Earlier))
+        let options =
+            if has(Self::WithoutExpiry) && rules.iter().any(|it| *it != Self::WithoutExpiry) {
+                "NX and XX, GT or LT"
+            } else if has(Self::Later) && has(Self::Earlier) {
+                "GT and LT"
+            } else {
+                return Ok(());
+            };
+        Err(CommandError::new(format!(
+            "ERR {options} options at the same time are not compatible"
+        )))
     }
 
     /// `current` is `None` for a session that lasts as long as the policy allows.

@@ -5,10 +5,15 @@ use super::pattern::matches;
 use crate::redis::error::{CommandError, CommandResult};
 use crate::redis::reply::Reply;
 use bytes::Bytes;
+use curfew_core::domain::SESSION_KEY_MAX_BYTES;
 use futures::TryStreamExt as _;
 
 /// How many keys the store is asked for at once.
 const PAGE_KEYS: usize = 1_000;
+/// The longest pattern, bytes. Matching takes its length times that of the key.
+const PATTERN_MAX_BYTES: usize = 2 * SESSION_KEY_MAX_BYTES;
+/// After this many steps of matching at worst, other connections get their turn.
+const STEPS_MAX: usize = 2_000_000;
 /// The most keys in the answer to `KEYS`.
 const ANSWER_MAX_KEYS: usize = 100_000;
 
@@ -36,6 +41,21 @@ pub(crate) async fn exists(call: CommandCall<'_>) -> CommandReply {
     Ok(Reply::count(found))
 }
 
+/// `RENAME key new` and `RENAMENX key new`
+pub(crate) async fn rename(call: CommandCall<'_>) -> CommandReply {
+    let (to, replaces) = (
+        call.words.get(2).unwrap_or_default(),
+        is_option(call.words.name(), "RENAME"),
+    );
+    let has_moved = call.store.rename(call.key(), to, replaces).await?;
+    let has_moved = has_moved.ok_or(CommandError::new("ERR no such key"))?;
+    Ok(if replaces {
+        Reply::OK
+    } else {
+        has_moved.into()
+    })
+}
+
 /// `TYPE key`
 pub(crate) async fn kind(call: CommandCall<'_>) -> CommandReply {
     let found = call.store.get(call.key()).await?;
@@ -54,10 +74,11 @@ pub(crate) async fn scan(call: CommandCall<'_>) -> CommandReply {
         .ok_or(CommandError::new("ERR invalid cursor"))?;
     let options = ScanOptions::read(&call)?;
     let (keys, next) = call.store.keys(cursor, options.count).await?;
-    let keys = keys.into_iter().filter(|key| options.accepts(key));
+    let mut keys = matching(options.pattern, keys).await?;
+    keys.retain(|_| !options.is_other_type);
     Ok(Reply::Array(vec![
         Reply::text(next.to_string()),
-        Reply::Array(keys.map(key_reply).collect()),
+        Reply::Array(keys),
     ]))
 }
 
@@ -66,8 +87,7 @@ pub(crate) async fn keys(call: CommandCall<'_>) -> CommandReply {
     let (mut found, mut cursor) = (Vec::new(), 0);
     loop {
         let (keys, next) = call.store.keys(cursor, PAGE_KEYS).await?;
-        let keys = keys.into_iter().filter(|key| matches(call.key(), key));
-        found.extend(keys.map(key_reply));
+        found.extend(matching(call.key(), keys).await?);
         if found.len() > ANSWER_MAX_KEYS {
             return Err(CommandError::new(format!(
                 "ERR more than {ANSWER_MAX_KEYS} keys match; use SCAN"
@@ -92,7 +112,9 @@ pub(crate) async fn clear(call: CommandCall<'_>) -> CommandReply {
     if !call.words.from(1).all(is_known) {
         return Err(CommandError::SYNTAX);
     }
-    call.store.clear().await?;
+    call.store
+        .clear(is_option(call.words.name(), "FLUSHDB"))
+        .await?;
     Ok(Reply::OK)
 }
 
@@ -110,12 +132,28 @@ pub(crate) async fn memory(call: CommandCall<'_>) -> CommandReply {
     }))
 }
 
-fn key_reply(key: Vec<u8>) -> Reply {
-    Reply::Bytes(Bytes::from(key))
+async fn matching(pattern: &[u8], keys: Vec<Vec<u8>>) -> CommandResult<Vec<Reply>> {
+    if pattern.len() > PATTERN_MAX_BYTES {
+        return Err(CommandError::new(format!(
+            "ERR a pattern may have at most {PATTERN_MAX_BYTES} bytes"
+        )));
+    }
+    let (mut found, mut steps) = (Vec::new(), 0);
+    for key in keys {
+        steps += pattern.len() * key.len();
+        if matches(pattern, &key) {
+            found.push(Reply::Bytes(Bytes::from(key)));
+        }
+        if steps > STEPS_MAX {
+            steps = 0;
+            tokio::task::yield_now().await;
+        }
+    }
+    Ok(found)
 }
 
 struct ScanOptions<'a> {
-    pattern: Option<&'a [u8]>,
+    pattern: &'a [u8],
     count: usize,
     /// Whether the client asks for a type that sessions do not have.
     is_other_type: bool,
@@ -124,7 +162,7 @@ struct ScanOptions<'a> {
 impl<'a> ScanOptions<'a> {
     fn read(call: &CommandCall<'a>) -> CommandResult<Self> {
         let mut options = Self {
-            pattern: None,
+            pattern: b"*",
             count: 10,
             is_other_type: false,
         };
@@ -132,7 +170,7 @@ impl<'a> ScanOptions<'a> {
         while let Some(option) = rest.next() {
             let value = rest.next().ok_or(CommandError::SYNTAX)?;
             if is_option(option, "MATCH") {
-                options.pattern = Some(value);
+                options.pattern = value;
             } else if is_option(option, "COUNT") {
                 let count = usize::try_from(integer(value)?).map_err(|_| CommandError::SYNTAX)?;
                 options.count = count.clamp(1, PAGE_KEYS);
@@ -143,9 +181,5 @@ impl<'a> ScanOptions<'a> {
             }
         }
         Ok(options)
-    }
-
-    fn accepts(&self, key: &[u8]) -> bool {
-        !self.is_other_type && self.pattern.is_none_or(|pattern| matches(pattern, key))
     }
 }

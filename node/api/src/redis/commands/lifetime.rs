@@ -55,13 +55,20 @@ impl TimeUnit {
     ///
     /// # Errors
     /// When the word is no number, or has too many milliseconds.
-    pub(crate) fn read(self, word: &[u8], now: Moment) -> CommandResult<ExpiryTime> {
+    pub(crate) fn read(self, word: &[u8], now: Moment, command: &str) -> CommandResult<ExpiryTime> {
         let number = integer(word)?;
         let factor = match self {
             Self::Seconds | Self::UnixSeconds => 1000,
             Self::Milliseconds | Self::UnixMilliseconds => 1,
         };
-        let ms = number.checked_mul(factor).ok_or(CommandError::NO_INTEGER)?;
+        let base = match self {
+            Self::Seconds | Self::Milliseconds => now.0,
+            Self::UnixSeconds | Self::UnixMilliseconds => 0,
+        };
+        let ms = number
+            .checked_mul(factor)
+            .filter(|ms| ms.checked_add_unsigned(base).is_some());
+        let ms = ms.ok_or_else(|| invalid_time(command))?;
         let Some(ms) = u64::try_from(ms).ok().filter(|ms| *ms > 0) else {
             return Ok(ExpiryTime::Past);
         };
@@ -93,6 +100,11 @@ impl ExpiryTime {
     }
 }
 
+pub(crate) fn invalid_time(command: &str) -> CommandError {
+    let command = command.to_ascii_lowercase();
+    CommandError::new(format!("ERR invalid expire time in '{command}' command"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -111,11 +123,15 @@ mod tests {
             (
                 TimeUnit::Seconds,
                 "9223372036854775807",
-                Err(CommandError::NO_INTEGER),
+                Err(invalid_time("expire")),
             ),
             (TimeUnit::Seconds, "1.5", Err(CommandError::NO_INTEGER)),
         ] {
-            assert_eq!(unit.read(word.as_bytes(), now), expected, "{unit:?} {word}");
+            assert_eq!(
+                unit.read(word.as_bytes(), now, "EXPIRE"),
+                expected,
+                "{unit:?} {word}"
+            );
         }
     }
 }

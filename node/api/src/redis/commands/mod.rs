@@ -4,7 +4,7 @@ pub(crate) mod call;
 mod expiry;
 mod keys;
 pub(crate) mod lifetime;
-mod pattern;
+pub(crate) mod pattern;
 mod script;
 pub(crate) mod server;
 pub(crate) mod table;

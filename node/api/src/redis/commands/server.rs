@@ -2,6 +2,7 @@
 
 use super::call::{CommandCall, CommandReply, integer, is_option};
 use super::pattern::matches;
+use crate::redis::availability::{host_and_port, run_id};
 use crate::redis::error::CommandError;
 use crate::redis::reply::Reply;
 use crate::service::scope::ApiScope;
@@ -10,6 +11,9 @@ use bytes::Bytes;
 /// The release of Redis whose commands and answers this listener follows. Clients choose commands by
 /// it.
 pub(crate) const REDIS_VERSION: &str = "7.2.0";
+
+/// The highest slot of a Redis Cluster.
+const LAST_SLOT: i64 = 16_383;
 
 /// What `CONFIG GET` knows. Clients and tools ask for these before they start.
 const PARAMETERS: [(&str, &str); 7] = [
@@ -22,8 +26,9 @@ const PARAMETERS: [(&str, &str); 7] = [
     ("timeout", "0"),
 ];
 
-/// `PING [text]`
+/// `PING [text]`. Balancers and pools ask with it whether to use this node.
 pub(crate) async fn ping(call: CommandCall<'_>) -> CommandReply {
+    call.check_availability()?;
     match call.words.get(1) {
         None => Ok(Reply::Status("PONG")),
         Some(text) if call.words.len() == 2 => Ok(Reply::Bytes(Bytes::copy_from_slice(text))),
@@ -36,13 +41,52 @@ pub(crate) async fn echo(call: CommandCall<'_>) -> CommandReply {
     Ok(Reply::Bytes(Bytes::copy_from_slice(call.key())))
 }
 
-/// `SELECT n`: all numbers stand for the same sessions.
+/// `SELECT n`: all numbers show the same sessions. The number is the label of later writes.
 pub(crate) async fn select(call: CommandCall<'_>) -> CommandReply {
-    if (0..=i64::from(u16::MAX)).contains(&integer(call.key())?) {
-        Ok(Reply::OK)
-    } else {
-        Err(CommandError::new("ERR DB index is out of range"))
+    let number = u16::try_from(integer(call.key())?);
+    let number = number.map_err(|_| CommandError::new("ERR DB index is out of range"))?;
+    call.connection.database.set(number);
+    Ok(Reply::OK)
+}
+
+/// `ROLE`. A client checks with it what a Sentinel has said.
+pub(crate) async fn role(call: CommandCall<'_>) -> CommandReply {
+    // A node that stops was named a moment ago, and still serves.
+    if !call
+        .connection
+        .availability
+        .has_leader(call.store.call.service)
+    {
+        call.check_availability()?;
     }
+    Ok(Reply::Array(vec![
+        Reply::text("master"),
+        Reply::Integer(0),
+        Reply::Array(Vec::new()),
+    ]))
+}
+
+/// `CLUSTER SLOTS`: this node has all slots. So a client that knows no Sentinel can have several seeds.
+pub(crate) async fn cluster(call: CommandCall<'_>) -> CommandReply {
+    if !is_option(call.key(), "SLOTS") {
+        return Err(CommandError::new(
+            "ERR This instance has cluster support disabled. It answers only CLUSTER SLOTS",
+        ));
+    }
+    call.check_availability()?;
+    let address = &call.connection.availability.address;
+    let (host, port) = host_and_port(address);
+    let node = vec![
+        Reply::text(host),
+        Reply::Integer(integer(port.as_bytes())?),
+        Reply::text(run_id(address)),
+    ];
+    let range = vec![
+        Reply::Integer(0),
+        Reply::Integer(LAST_SLOT),
+        Reply::Array(node),
+    ];
+    Ok(Reply::Array(vec![Reply::Array(range)]))
 }
 
 /// `READONLY` and `READWRITE`, which clients send to replicas.
@@ -60,13 +104,26 @@ pub(crate) async fn time(call: CommandCall<'_>) -> CommandReply {
 }
 
 /// `INFO [section ..]`. The number of sessions needs the section `keyspace` or `all`, so that clients
-/// can connect while the cluster has no leader.
+/// get an answer while the cluster has no leader.
 pub(crate) async fn info(call: CommandCall<'_>) -> CommandReply {
     let names = |section: &str| call.words.from(1).any(|word| is_option(word, section));
+    let loading = match call
+        .connection
+        .availability
+        .has_leader(call.store.call.service)
+    {
+        true => "0",
+        false => "1\r\nloading_eta_seconds:1",
+    };
+    // Clients and balancers that look for the master then choose another node.
+    let role = match call.check_availability() {
+        Ok(()) => "master",
+        Err(_) => "slave\r\nmaster_link_status:down",
+    };
     let mut text = format!(
         "# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\narch_bits:{}\r\n\
          curfew_version:{}\r\n\
-         \r\n# Persistence\r\nloading:0\r\n\r\n# Replication\r\nrole:master\r\n\
+         \r\n# Persistence\r\nloading:{loading}\r\n\r\n# Replication\r\nrole:{role}\r\n\
          connected_slaves:0\r\n\r\n# Cluster\r\ncluster_enabled:0\r\n",
         usize::BITS,
         env!("CARGO_PKG_VERSION")

@@ -34,6 +34,7 @@ macro_rules! commands {
 
 commands! {
     "ACL" (2, ANY), false => server::acl;
+    "CLUSTER" (2, ANY), false => server::cluster;
     "COMMAND" (1, ANY), false => list;
     "CONFIG" (2, ANY), false => server::config;
     "DBSIZE" (1, 1), true => keys::count;
@@ -44,6 +45,7 @@ commands! {
     "EXISTS" (2, ANY), true => keys::exists;
     "EXPIRE" (3, ANY), true => expiry::expire;
     "EXPIREAT" (3, ANY), true => expiry::expire_at;
+    "EXPIRETIME" (2, 2), true => expiry::end_in_seconds;
     "FLUSHALL" (1, 2), true => keys::clear;
     "FLUSHDB" (1, 2), true => keys::clear;
     "GET" (2, 2), true => values::get;
@@ -57,11 +59,15 @@ commands! {
     "PERSIST" (2, 2), true => expiry::persist;
     "PEXPIRE" (3, ANY), true => expiry::expire_ms;
     "PEXPIREAT" (3, ANY), true => expiry::expire_at_ms;
+    "PEXPIRETIME" (2, 2), true => expiry::end_in_ms;
     "PING" (1, 2), false => server::ping;
     "PSETEX" (4, 4), true => values::set_for_milliseconds;
     "PTTL" (2, 2), true => expiry::ms_left;
     "READONLY" (1, 1), false => server::accept;
     "READWRITE" (1, 1), false => server::accept;
+    "RENAME" (3, 3), true => keys::rename;
+    "RENAMENX" (3, 3), true => keys::rename;
+    "ROLE" (1, 1), false => server::role;
     "SCAN" (2, ANY), true => keys::scan;
     "SELECT" (2, 2), false => server::select;
     "SET" (3, ANY), true => values::set;
@@ -155,8 +161,6 @@ const OTHERS: &[&str] = &[
     "PUBSUB",
     "PUNSUBSCRIBE",
     "RANDOMKEY",
-    "RENAME",
-    "RENAMENX",
     "RESTORE",
     "RPOP",
     "RPOPLPUSH",
@@ -242,7 +246,8 @@ impl Command {
     /// Whether the command with so many words reads or changes only the session of its second word.
     pub(crate) fn is_for_one_session(&self, words: usize) -> bool {
         let is_for_others = [
-            "DBSIZE", "EVAL", "EVALSHA", "FLUSHALL", "FLUSHDB", "KEYS", "MEMORY", "SCAN",
+            "DBSIZE", "EVAL", "EVALSHA", "FLUSHALL", "FLUSHDB", "KEYS", "MEMORY", "RENAME",
+            "RENAMENX", "SCAN",
         ]
         .contains(&self.name);
         let takes_keys = self.words == (2, ANY) && self.name != "GETEX";

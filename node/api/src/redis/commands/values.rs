@@ -1,7 +1,7 @@
 //! Commands that read and store values: `GET`, `SET` and their relatives.
 
 use super::call::{CommandCall, CommandReply, integer, is_option};
-use super::lifetime::TimeUnit;
+use super::lifetime::{TimeUnit, invalid_time};
 use crate::redis::error::{CommandError, CommandResult};
 use crate::redis::reply::Reply;
 use crate::redis::request::Words;
@@ -53,23 +53,19 @@ pub(crate) async fn get_and_delete(call: CommandCall<'_>) -> CommandReply {
 
 /// `GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]`
 pub(crate) async fn get_and_expire(call: CommandCall<'_>) -> CommandReply {
-    let options: Vec<_> = call.words.from(2).collect();
-    let lifetime = match options[..] {
-        [] => Some(Lifetime::Keep),
-        [option] if is_option(option, "PERSIST") => Some(Lifetime::Policy),
-        [option, time] => {
-            let unit = TimeUnit::of_option(option).ok_or(CommandError::SYNTAX)?;
-            positive_time(unit, time, call.now(), "getex")?
-        }
-        _ => return Err(CommandError::SYNTAX),
-    };
+    let (mut expiry, mut rest) = (None, call.words.from(2));
+    while let Some(option) = rest.next() {
+        repeatable(&mut expiry, read_expiry(option, &mut rest, "PERSIST")?)?;
+    }
     let renewed = call.store.atomically(async |store| {
         let found = store.get(call.key()).await?;
-        match lifetime {
-            _ if found.is_none() => {}
-            Some(Lifetime::Keep) => {}
-            Some(lifetime) => drop(store.expire(call.key(), lifetime).await?),
-            None => drop(store.remove(&[call.key()]).await?),
+        match expiry.filter(|_| found.is_some()) {
+            None => {}
+            Some((None, _)) => drop(store.expire(call.key(), Lifetime::Policy).await?),
+            Some((Some(unit), time)) => match positive_time(unit, time, call.now(), "getex")? {
+                Some(lifetime) => drop(store.expire(call.key(), lifetime).await?),
+                None => drop(store.remove(&[call.key()]).await?),
+            },
         }
         Ok(Reply::value(found.map(|found| found.value)))
     });
@@ -125,7 +121,7 @@ pub(crate) async fn set_for_milliseconds(call: CommandCall<'_>) -> CommandReply 
 }
 
 async fn set_for(call: CommandCall<'_>, unit: TimeUnit, command: &str) -> CommandReply {
-    let time = unit.read(call.words.get(2).unwrap_or_default(), call.now())?;
+    let time = unit.read(call.words.get(2).unwrap_or_default(), call.now(), command)?;
     let lifetime = time.lifetime().ok_or_else(|| invalid_time(command))?;
     call.store
         .put(
@@ -165,37 +161,53 @@ struct SetOptions {
 
 impl SetOptions {
     fn read(words: Words<'_>, now: Moment) -> CommandResult<Self> {
-        let (mut condition, mut lifetime, mut answers_earlier) = (None, None, false);
+        let (mut condition, mut expiry, mut answers_earlier) = (None, None, false);
         let mut rest = words.from(3);
         while let Some(option) = rest.next() {
-            if let Some(unit) = TimeUnit::of_option(option) {
-                let time = rest.next().ok_or(CommandError::SYNTAX)?;
-                once(&mut lifetime, positive_time(unit, time, now, "set")?)?;
-            } else if is_option(option, "KEEPTTL") {
-                once(&mut lifetime, Some(Lifetime::Keep))?;
-            } else if is_option(option, "NX") {
-                once(&mut condition, Condition::IfAbsent)?;
+            if is_option(option, "NX") {
+                repeatable(&mut condition, (Condition::IfAbsent, ()))?;
             } else if is_option(option, "XX") {
-                once(&mut condition, Condition::IfPresent)?;
+                repeatable(&mut condition, (Condition::IfPresent, ()))?;
             } else if is_option(option, "GET") {
                 answers_earlier = true;
             } else {
-                return Err(CommandError::SYNTAX);
+                repeatable(&mut expiry, read_expiry(option, &mut rest, "KEEPTTL")?)?;
             }
         }
         Ok(Self {
-            condition: condition.unwrap_or(Condition::Always),
-            lifetime: lifetime.unwrap_or(Some(Lifetime::Policy)),
+            condition: condition.map_or(Condition::Always, |(condition, ())| condition),
+            lifetime: match expiry {
+                None => Some(Lifetime::Policy),
+                Some((None, _)) => Some(Lifetime::Keep),
+                Some((Some(unit), time)) => positive_time(unit, time, now, "set")?,
+            },
             answers_earlier,
         })
     }
 }
 
-/// Sets an option that contradicts itself if it is there twice.
-fn once<T>(option: &mut Option<T>, value: T) -> CommandResult<()> {
-    match option.replace(value) {
-        None => Ok(()),
-        Some(_) => Err(CommandError::SYNTAX),
+/// Reads an option such as `EX` with its time, or the option `without_time`, which has no unit.
+fn read_expiry<'a>(
+    option: &[u8],
+    rest: &mut impl Iterator<Item = &'a [u8]>,
+    without_time: &str,
+) -> CommandResult<(Option<TimeUnit>, &'a [u8])> {
+    if is_option(option, without_time) {
+        return Ok((None, b""));
+    }
+    let unit = TimeUnit::of_option(option).ok_or(CommandError::SYNTAX)?;
+    Ok((Some(unit), rest.next().ok_or(CommandError::SYNTAX)?))
+}
+
+/// Sets one of several options that exclude each other. The same one may come again.
+fn repeatable<Kind: Copy + PartialEq, T>(
+    option: &mut Option<(Kind, T)>,
+    new: (Kind, T),
+) -> CommandResult<()> {
+    let kind = new.0;
+    match option.replace(new) {
+        Some((earlier, _)) if earlier != kind => Err(CommandError::SYNTAX),
+        _ => Ok(()),
     }
 }
 
@@ -209,9 +221,5 @@ fn positive_time(
     if integer(word)? <= 0 {
         return Err(invalid_time(command));
     }
-    Ok(unit.read(word, now)?.lifetime())
-}
-
-fn invalid_time(command: &str) -> CommandError {
-    CommandError::new(format!("ERR invalid expire time in '{command}' command"))
+    Ok(unit.read(word, now, command)?.lifetime())
 }

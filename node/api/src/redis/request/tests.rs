@@ -68,7 +68,14 @@ fn request_after_a_refused_one_is_read() {
         for piece in [1, 7, 100, sent.len()] {
             let found = read(&sent, piece).unwrap();
             let (refused, next) = (&found[0], &found[1]);
-            assert_eq!(refused.0[0], words[0].as_bytes());
+            assert_eq!(found.len(), 2);
+            assert!(
+                refused
+                    .0
+                    .iter()
+                    .zip(&words)
+                    .all(|(read, sent)| read == sent.as_bytes())
+            );
             assert_eq!(refused.1, Some(exceeded));
             assert_eq!(next, &accepted(&["GET", "key"]));
         }
@@ -76,11 +83,25 @@ fn request_after_a_refused_one_is_read() {
 }
 
 #[test]
+fn word_after_a_long_name_is_no_command() {
+    let sent = encode(&["x".repeat(101), "FLUSHALL".to_owned()]);
+    assert_eq!(
+        read(&sent, 7),
+        Ok(vec![(Vec::new(), Some(TooLarge::Word(101)))])
+    );
+}
+
+#[test]
 fn refused_word_takes_no_memory() {
     let mut reader = RequestReader::default();
     reader
         .space()
-        .extend_from_slice(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1000000000\r\n");
+        .extend_from_slice(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$500000000\r\n");
+    let refused = reader
+        .next(&LIMITS)
+        .unwrap()
+        .and_then(|words| words.refused());
+    assert_eq!(refused, Some(TooLarge::Word(500_000_000)));
     for _ in 0..10_000 {
         assert!(reader.next(&LIMITS).unwrap().is_none());
         reader.space().extend_from_slice(&[b'x'; 1000]);
@@ -99,6 +120,7 @@ fn other_protocols_are_recognised() {
         (b"*1\r\n:3\r\n", ProtocolError::BulkString),
         (b"*1\r\n$-1\r\n", ProtocolError::Length),
         (b"*1\r\n$3\r\nabcde", ProtocolError::BulkString),
+        (b"*1\r\n$600000000\r\n", ProtocolError::Length),
         (b"*x\r\n", ProtocolError::Length),
         (b"*1\n", ProtocolError::Length),
         (

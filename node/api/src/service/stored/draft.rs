@@ -3,7 +3,7 @@
 use crate::error::Problem;
 use bytes::Bytes;
 use curfew_core::command::{AskedLifetime, StoredVersion};
-use curfew_core::domain::{Session, TokenHash};
+use curfew_core::domain::{ImportOrigin, Moment, Session, TokenHash};
 use curfew_core::state::SessionData;
 use std::sync::Arc;
 
@@ -16,6 +16,8 @@ pub(crate) struct StoredValue {
     pub(crate) value: Bytes,
     /// How much longer it lives, milliseconds. `None`: as long as the policy allows.
     pub(crate) ttl_ms: Option<u64>,
+    /// When it was read.
+    pub(crate) at: Moment,
 }
 
 /// An active session under a key.
@@ -29,6 +31,8 @@ pub(super) struct Present {
     pub(super) asked_ms: Option<u64>,
     /// As [`SessionData::is_imported`].
     pub(super) is_imported: bool,
+    /// As [`SessionData::origin`].
+    pub(super) origin: Option<ImportOrigin>,
 }
 
 impl Present {
@@ -36,6 +40,7 @@ impl Present {
     pub(super) fn new(
         session: Arc<Session>,
         data: Option<SessionData>,
+        now: Moment,
         left_ms: impl FnOnce(u64) -> u64,
     ) -> Self {
         let asked_ms = data.as_ref().and_then(|data| data.ttl_ms);
@@ -44,9 +49,11 @@ impl Present {
             session,
             asked_ms,
             is_imported: data.as_ref().is_some_and(|data| data.is_imported),
+            origin: data.as_ref().and_then(|data| data.origin),
             value: data.map(|data| StoredValue {
                 value: Bytes::from(data.data.0),
                 ttl_ms: asked_ms.map(left_ms),
+                at: now,
             }),
         }
     }
@@ -71,9 +78,20 @@ pub(super) struct DraftKey {
     pub(super) found: Option<Present>,
     /// Whether that session is to end.
     pub(super) is_ended: bool,
-    /// The key and its new value.
-    pub(super) new: Option<(Vec<u8>, Bytes)>,
+    pub(super) new: Option<NewValue>,
     pub(super) lifetime: AskedLifetime,
+    /// When the transaction first used the key.
+    at: Moment,
+}
+
+/// What a transaction stores under a key.
+pub(super) struct NewValue {
+    pub(super) key: Vec<u8>,
+    pub(super) value: Bytes,
+    pub(super) database: u16,
+    /// The user that the session had under another key, if it comes from one.
+    #[allow(clippy::option_option, reason = "a moved session may have no user")]
+    pub(super) moved: Option<Option<String>>,
 }
 
 impl Draft {
@@ -81,6 +99,7 @@ impl Draft {
     pub(super) fn key(
         &mut self,
         token: TokenHash,
+        at: Moment,
         find: impl FnOnce() -> Result<Option<Present>, Problem>,
     ) -> Result<&mut DraftKey, Problem> {
         if let Some(at) = self.keys.iter().position(|key| key.token == token) {
@@ -97,6 +116,7 @@ impl Draft {
             is_ended: false,
             new: None,
             lifetime: AskedLifetime::Keep(()),
+            at,
         }))
     }
 
@@ -121,13 +141,14 @@ impl DraftKey {
     /// The value after the writes so far.
     pub(super) fn value(&self) -> Option<StoredValue> {
         let kept = self.kept().and_then(|present| present.value.as_ref());
-        let new = self.new.as_ref().map(|(_, value)| value);
+        let new = self.new.as_ref().map(|new| &new.value);
         Some(StoredValue {
             value: new.or(kept.map(|kept| &kept.value))?.clone(),
             ttl_ms: match self.lifetime {
                 AskedLifetime::Keep(()) => kept.and_then(|kept| kept.ttl_ms),
                 asked => asked.ms(),
             },
+            at: self.at,
         })
     }
 

@@ -3,12 +3,16 @@
 use super::draft::{Draft, DraftKey, Present};
 use super::keys_read::KeysRead;
 use crate::error::{Kind, Problem, problems};
+use crate::service::arrival::Arrival;
 use crate::service::call::ServiceCall;
 use crate::service::caller::Access;
 use crate::service::consistency::ReadConsistency;
+use crate::service::node::Service;
 use curfew_base::tokens::hash_of_key;
+use curfew_core::codec::APPLICATIONS_LEVEL;
 use curfew_core::command::{AskedLifetime, Command};
-use curfew_core::domain::{Moment, SESSION_KEY_MAX_BYTES, StoredLifetime, TokenHash};
+use curfew_core::domain::{Moment, SESSION_KEY_MAX_BYTES, Session, StoredLifetime, TokenHash};
+use curfew_core::state::SessionData;
 use std::cell::RefCell;
 
 /// The stored sessions, as one call sees them.
@@ -17,6 +21,8 @@ pub(crate) struct StoredSessions<'a> {
     pub(crate) call: ServiceCall<'a>,
     /// What the connection has read, if the order of its reads and writes means something.
     pub(crate) read: Option<&'a RefCell<KeysRead>>,
+    /// The number of the Redis database. Writes set it as a label, and reads ignore it.
+    pub(crate) database: u16,
     /// The application for which an operator imports; `None`: that of the caller.
     pub(super) imported_for: Option<&'a str>,
     /// Inside a transaction, writes go here, and reads see them.
@@ -42,6 +48,7 @@ impl<'a> ServiceCall<'a> {
         StoredSessions {
             call: self.without_idempotency(),
             read,
+            database: 0,
             imported_for: None,
             draft: None,
         }
@@ -70,6 +77,23 @@ impl<'a> StoredSessions<'a> {
         written.count.ok_or_else(|| problems::surprise("store"))
     }
 
+    /// Proposes a command that prepares a read. The read takes place now, however long it has waited.
+    /// It may be repeated, whatever became of the command.
+    pub(super) async fn write_for_a_read(self, command: Command) -> Result<(), Problem> {
+        let arrival = &Arrival::new(self.call.service.clock.boot());
+        let call = ServiceCall {
+            arrival,
+            ..self.call
+        };
+        match call.write(command, None).await {
+            Err(problem) if problem.kind() == Kind::OutcomeUnknown => Err(Problem::new(
+                Kind::NoLeader,
+                format!("{}; retry", problems::cause_in(&problem)),
+            )),
+            written => written.map(drop),
+        }
+    }
+
     /// The active session under a key, as this node knows it.
     pub(super) fn present(self, token: &TokenHash) -> Result<Option<Present>, Problem> {
         let (now, state) = (self.call.now(), self.call.state());
@@ -89,9 +113,11 @@ impl<'a> StoredSessions<'a> {
             session.expires_at,
         );
         let left_ms = |asked_ms| {
-            StoredLifetime::new(state.policy(), Some(asked_ms), has_user).left_ms(expires_at, now)
+            state
+                .stored_lifetime(Some(asked_ms), has_user)
+                .left_ms(expires_at, now)
         };
-        Ok(Some(Present::new(session, data, left_ms)))
+        Ok(Some(Present::new(session, data, now, left_ms)))
     }
 
     /// Runs `work` on a key of the transaction; `None` outside a transaction.
@@ -103,17 +129,24 @@ impl<'a> StoredSessions<'a> {
         let Some(draft) = self.draft else {
             return Ok(None);
         };
-        Ok(Some(work(
-            draft.borrow_mut().key(token, || self.present(&token))?,
-        )))
+        Ok(Some(work(draft.borrow_mut().key(
+            token,
+            self.call.now(),
+            || self.present(&token),
+        )?)))
     }
 
     pub(super) fn lifetime(self, present: &Present, asked_ms: Option<u64>) -> StoredLifetime {
-        StoredLifetime::new(
-            self.call.state().policy(),
-            asked_ms,
-            present.session.user_id.is_some(),
-        )
+        let has_user = present.session.user_id.is_some();
+        self.call.state().stored_lifetime(asked_ms, has_user)
+    }
+
+    /// The label that a write gets. Earlier releases cannot store one.
+    pub(super) fn label(self) -> u16 {
+        match self.call.state().has_level(APPLICATIONS_LEVEL) {
+            true => self.database,
+            false => 0,
+        }
     }
 
     pub(super) fn asked(self, lifetime: Lifetime) -> AskedLifetime {
@@ -123,6 +156,14 @@ impl<'a> StoredSessions<'a> {
             Lifetime::Ms(ms) => AskedLifetime::Ms(ms),
             Lifetime::Until(moment) => AskedLifetime::Ms(Moment(moment).ms_since(self.call.now())),
         }
+    }
+}
+
+impl Service {
+    /// The key of a stored session; `None` if this node lacks the secret that encrypts it.
+    pub(super) fn key_of(&self, session: &Session, data: &SessionData) -> Option<Vec<u8>> {
+        self.secrets
+            .unseal_key(&session.token.0, data.name.as_ref()?)
     }
 }
 

@@ -9,8 +9,9 @@ use crate::service::audit::open;
 use crate::service::call::ServiceCall;
 use crate::service::scope::ApiScope;
 use curfew_base::tokens::hash_of_key;
-use curfew_core::command::{AskedLifetime, Command, PutCondition, RemoveCondition};
-use curfew_core::domain::{LogIndex, RevocationScope, TokenHash};
+use curfew_core::codec::APPLICATIONS_LEVEL;
+use curfew_core::command::{AskedLifetime, Command, OpenImport, PutCondition, RemoveCondition};
+use curfew_core::domain::{ImportOrigin, LogIndex, Moment, RevocationScope, TokenHash};
 use futures::{StreamExt as _, stream};
 use std::collections::HashSet;
 
@@ -20,6 +21,33 @@ const REVOCATIONS_MAX: usize = 100_000;
 const TOLERANCE_MS: u64 = 1_000;
 /// How many sessions of a batch are written at once.
 const AT_ONCE: usize = 256;
+
+/// The most keys on a page of imported sessions.
+const PAGE_MAX: usize = 1_000;
+
+/// What the requests of one run have in common.
+pub(crate) struct ImportRun {
+    pub(crate) application: String,
+    /// The values were read after this log index.
+    pub(crate) read_after: Option<LogIndex>,
+    /// The name of the old store.
+    pub(crate) source: Option<String>,
+    /// The label of the sessions.
+    pub(crate) database: u16,
+    /// Whether the logouts since an earlier import do not count.
+    pub(crate) anew: bool,
+}
+
+/// Sessions that an import has brought, and that no application has changed since.
+#[derive(Default)]
+pub(crate) struct ImportedKeys {
+    /// Those that their source must still have, unless they were logged out there.
+    pub(crate) tokens: Vec<TokenHash>,
+    /// How many come from another source.
+    pub(crate) of_other_sources: u64,
+    /// Where the next page begins.
+    pub(crate) next: Option<LogIndex>,
+}
 
 /// A session as the old store has it.
 pub(crate) struct ImportedValue {
@@ -40,7 +68,7 @@ pub(crate) enum Imported {
     Ended,
     /// An application has written here under this key.
     Changed,
-    /// The sessions of its user were revoked after the value was read.
+    /// The sessions of its user were revoked since the import began.
     Revoked,
 }
 
@@ -52,32 +80,34 @@ struct RevokedUsers {
 }
 
 impl<'a> ServiceCall<'a> {
-    /// Takes over sessions for an application, and ends the imported ones under `removed`. The values
-    /// were read after the index `read_after`. Returns what became of each, and how many were ended.
+    /// Takes over sessions for an application, and ends the imported ones under `removed`. Returns
+    /// what became of each, and how many were ended.
     ///
     /// # Errors
-    /// When no majority answers, or the revocations since that index are forgotten.
+    /// When no majority answers, or the cluster has forgotten logouts that would count.
     pub(crate) async fn import(
         self,
-        application: &'a str,
-        read_after: Option<LogIndex>,
+        run: &'a ImportRun,
         sessions: &[ImportedValue],
         removed: &[TokenHash],
     ) -> Result<(Vec<Result<Imported, Problem>>, u64), Problem> {
+        let (application, read_after) = (run.application.as_str(), run.read_after);
         self.audit
             .selects(Some(format!("application {}", open(application))), None);
         self.caller.need(ApiScope::AdminWrite)?;
         let store = StoredSessions {
             imported_for: Some(application),
+            database: run.database,
             ..self.stored(None)
         };
+        store.open_import(run.anew).await?;
         let revoked = store.revoked_after(read_after).await?;
-        let imports = sessions.iter().map(|new| store.import(&revoked, new));
+        let imports = sessions.iter().map(|new| store.import(&revoked, run, new));
         let mut imported: Vec<_> = stream::iter(imports).buffered(AT_ONCE).collect().await;
         // A revocation may have come between the first look and the write.
         let revoked = store.revoked_after(read_after).await?;
         for (new, result) in sessions.iter().zip(&mut imported) {
-            if matches!(result, Ok(Imported::Stored)) && store.is_covered(&revoked, &new.value) {
+            if matches!(result, Ok(Imported::Stored)) && store.is_covered(&revoked, new) {
                 let ended = store.remove_imported(hash_of_key(&new.key)).await;
                 *result = ended.map(|_| Imported::Revoked);
             }
@@ -92,9 +122,61 @@ impl<'a> ServiceCall<'a> {
         }
         Ok((imported, ended))
     }
+
+    /// A page of the imported sessions of an application. A later run looks for them in their source.
+    ///
+    /// # Errors
+    /// When the caller may not import, or no majority answers.
+    pub(crate) async fn imported_keys(
+        self,
+        application: &str,
+        source: &str,
+        from: LogIndex,
+    ) -> Result<ImportedKeys, Problem> {
+        self.caller.need(ApiScope::AdminWrite)?;
+        self.catch_up().await?;
+        let (source, now) = (source_hash(source), self.now());
+        let (page, next) =
+            self.state()
+                .stored_page(|it| it.client_id == application, now, from, PAGE_MAX);
+        let mut keys = ImportedKeys {
+            next,
+            ..ImportedKeys::default()
+        };
+        for (session, data) in page.iter().filter(|(_, data)| data.is_imported) {
+            match data.origin.filter(|origin| origin.source == source) {
+                // The application has renewed it here, and the source has let it expire.
+                Some(origin) if origin.expires_at.is_some_and(|at| at <= now) => {}
+                Some(_) => keys.tokens.push(session.token),
+                None => keys.of_other_sources += 1,
+            }
+        }
+        Ok(keys)
+    }
+}
+
+fn source_hash(source: &str) -> u64 {
+    let TokenHash(hash) = hash_of_key(source.as_bytes());
+    u64::from_be_bytes(*hash.first_chunk().expect("a hash has 32 bytes"))
 }
 
 impl StoredSessions<'_> {
+    /// Has the cluster remember logouts from now on. A cluster with an earlier release cannot.
+    async fn open_import(self, anew: bool) -> Result<(), Problem> {
+        let (application, now) = (self.application().to_owned(), self.call.now());
+        let must_open = {
+            let state = self.call.state();
+            state.has_level(APPLICATIONS_LEVEL)
+                && (anew || state.must_open_import(&application, now))
+        };
+        if must_open {
+            self.call
+                .write(Command::OpenImport(OpenImport { application, anew }), None)
+                .await?;
+        }
+        Ok(())
+    }
+
     /// Waits until this node knows every acknowledged revocation.
     async fn revoked_after(self, after: Option<LogIndex>) -> Result<RevokedUsers, Problem> {
         let mut revoked = RevokedUsers::default();
@@ -108,19 +190,19 @@ impl StoredSessions<'_> {
             let what = "the cluster has forgotten some revocations after read_after; read the sessions again, with a new position";
             return Err(Problem::new(Kind::Conflict, what));
         }
-        let users = state.user_group(self.application());
         for revocation in entries.iter().flat_map(|entry| &entry.revocations) {
-            revoked
-                .users
-                .extend(revocation.revoked_user(users).map(str::to_owned));
-            revoked.everybody |= matches!(revocation.scope, RevocationScope::All(_));
+            match &revocation.scope {
+                RevocationScope::User(it) => drop(revoked.users.insert(it.user_id.clone())),
+                RevocationScope::All(_) => revoked.everybody = true,
+                _ => {}
+            }
         }
         Ok(revoked)
     }
 
     /// Whether the sessions of the user in a value were revoked.
-    fn is_covered(self, revoked: &RevokedUsers, value: &[u8]) -> bool {
-        let user = || self.call.service.inspect(value).user;
+    fn is_covered(self, revoked: &RevokedUsers, new: &ImportedValue) -> bool {
+        let user = || self.reader().inspect(&new.key, &new.value).ok()?.user;
         revoked.everybody
             || !revoked.users.is_empty() && user().is_some_and(|user| revoked.users.contains(&user))
     }
@@ -139,49 +221,72 @@ impl StoredSessions<'_> {
     async fn import(
         self,
         revoked: &RevokedUsers,
+        run: &ImportRun,
         new: &ImportedValue,
     ) -> Result<Imported, Problem> {
         let token = token_of(&new.key)?;
         self.must_fit(&new.value)?;
-        if self.is_covered(revoked, &new.value) {
+        if self.is_covered(revoked, new) {
             return Ok(Imported::Revoked);
         }
-        let lifetime = new.ttl_ms.map_or(AskedLifetime::Any(()), AskedLifetime::Ms);
+        let mut lifetime = new.ttl_ms.map_or(AskedLifetime::Any(()), AskedLifetime::Ms);
+        let has_level = self.call.state().has_level(APPLICATIONS_LEVEL);
+        let origin = run
+            .source
+            .as_deref()
+            .filter(|_| has_level)
+            .map(|source| ImportOrigin {
+                source: source_hash(source),
+                expires_at: new.ttl_ms.map(|ms| self.call.now().plus_ms(ms)),
+            });
+        let mut result = Imported::Stored;
         match self.present(&token)? {
             Some(present) if !present.is_imported => return Ok(Imported::Changed),
             Some(present) if present.has_value(&new.value) => {
-                if new
+                result = Imported::Unchanged;
+                if !new
                     .ttl_ms
                     .is_some_and(|ttl_ms| self.ends_early(&present, ttl_ms))
                 {
-                    self.anew(async |store| store.renew(&present, lifetime).await)
-                        .await?;
+                    if !is_outdated(present.origin, origin, self.call.now()) {
+                        return Ok(result);
+                    }
+                    lifetime = AskedLifetime::Keep(());
                 }
-                return Ok(Imported::Unchanged);
             }
-            None if self
-                .call
-                .state()
-                .has_had_session(&token, self.application()) =>
-            {
-                return Ok(Imported::Ended);
-            }
+            None if self.has_ended_here(token) => return Ok(Imported::Ended),
             _ => {}
         }
-        let put = self.store_command(
-            token,
-            &new.key,
-            &new.value,
-            lifetime,
-            PutCondition::Import(()),
-        );
+        let command = || {
+            let mut put = self.store_command(
+                token,
+                &new.key,
+                &new.value,
+                lifetime,
+                PutCondition::Import(()),
+            )?;
+            put.facts.origin = origin;
+            // A caller without a source decides itself which revocations count.
+            if has_level && origin.is_none() {
+                put.facts.read_after = run.read_after.unwrap_or(LogIndex::MAX);
+            }
+            Ok(put)
+        };
         Ok(
-            match self.anew(async |store| store.store(put).await).await? {
-                0 if self.present(&token)?.is_some() => Imported::Changed,
-                0 => Imported::Ended,
-                _ => Imported::Stored,
+            match self.anew(async |store| store.store(command).await).await? {
+                1.. => result,
+                0 => match self.present(&token)? {
+                    Some(present) if !present.is_imported => Imported::Changed,
+                    _ if self.has_ended_here(token) => Imported::Ended,
+                    _ => Imported::Revoked,
+                },
             },
         )
+    }
+
+    fn has_ended_here(self, token: TokenHash) -> bool {
+        let (state, application) = (self.call.state(), self.application());
+        state.has_had_session(&token, application) || state.is_key_excluded(application, token)
     }
 
     /// Ends an imported session again, unless an application has changed it here. Returns how many
@@ -202,4 +307,18 @@ impl StoredSessions<'_> {
         let expires_at = present.session.expires_at.plus_ms(TOLERANCE_MS);
         expires_at < self.call.now().plus_ms(lifetime.asked_ms)
     }
+}
+
+/// Whether a session must learn its origin anew: it has another source, or the source has renewed it
+/// by more than a tenth.
+fn is_outdated(known: Option<ImportOrigin>, new: Option<ImportOrigin>, now: Moment) -> bool {
+    let (Some(known), Some(new)) = (known, new) else {
+        return new.is_some();
+    };
+    let is_renewed =
+        |old: Moment, new: Moment| new.ms_since(old) > TOLERANCE_MS.max(new.ms_since(now) / 10);
+    known.source != new.source
+        || known
+            .expires_at
+            .is_some_and(|old| new.expires_at.is_none_or(|new| is_renewed(old, new)))
 }

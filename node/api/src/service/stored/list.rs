@@ -28,12 +28,13 @@ impl StoredSessions<'_> {
         if cursor == 0 {
             self.catch_up().await?;
         } else {
+            // Other requests of this thread get their turn.
+            tokio::task::yield_now().await;
             self.call.service.must_be_fresh()?;
         }
-        let (found, next) = self.page(cursor, count);
+        let (found, next) = self.page(cursor, count, None);
         let keys = found.iter().map(|(session, data)| {
-            let secrets = &self.call.service.secrets;
-            let key = data.name.as_ref().and_then(|name| secrets.unseal_key(&session.token.0, name));
+            let key = self.call.service.key_of(session, data);
             key.ok_or_else(|| {
                 Problem::new(Kind::SecretLacking, format!(
                     "the key of session {} is encrypted under a cluster secret that this node lacks, so the list would be \
@@ -52,24 +53,21 @@ impl StoredSessions<'_> {
     pub(crate) async fn count(self) -> Result<u64, Problem> {
         self.call.caller.need(ApiScope::SessionsRead)?;
         self.catch_up().await?;
-        let (mut count, mut from) = (0, 0);
-        loop {
-            let (found, next) = self.page(from, usize::MAX);
-            count += found.len() as u64;
-            let Some(next) = next else {
-                return Ok(count);
-            };
-            from = next;
-            // Other requests of this thread get their turn.
-            tokio::task::yield_now().await;
-        }
+        let is_own = |application: &str| {
+            self.call
+                .caller
+                .reaches(Access::StoredKeys, application, &[])
+        };
+        let now = self.call.now();
+        Ok(self.call.state().count_stored(is_own, now))
     }
 
     /// Deletes the sessions of visitors. Logins end only if the caller may end those of everybody.
+    /// With `is_labelled`, only those that were last written in the selected database.
     ///
     /// # Errors
     /// When no leader answers.
-    pub(crate) async fn clear(self) -> Result<(), Problem> {
+    pub(crate) async fn clear(self, is_labelled: bool) -> Result<(), Problem> {
         let call = self.call;
         call.caller.need(ApiScope::SessionsRevoke)?;
         if let Some(draft) = self.draft {
@@ -87,7 +85,8 @@ impl StoredSessions<'_> {
             return Err(NotDone::TooOld.into());
         }
         let mut ended = 0;
-        self.clear_upto(call.service.cluster.applied(), &mut ended)
+        let label = is_labelled.then(|| self.label());
+        self.clear_upto(call.service.cluster.applied(), label, &mut ended)
             .await
             .map_err(|problem| match ended {
                 0 => problem,
@@ -95,10 +94,15 @@ impl StoredSessions<'_> {
             })
     }
 
-    async fn clear_upto(self, last: LogIndex, ended: &mut u64) -> Result<(), Problem> {
+    async fn clear_upto(
+        self,
+        last: LogIndex,
+        label: Option<u16>,
+        ended: &mut u64,
+    ) -> Result<(), Problem> {
         let mut cursor = 0;
         while cursor <= last {
-            let (found, next) = self.page(cursor, LISTED_MAX);
+            let (found, next) = self.page(cursor, LISTED_MAX, label);
             let revs = |has_user: bool| -> Vec<LogIndex> {
                 let sessions = found.iter().map(|(session, _)| session);
                 let wanted =
@@ -117,6 +121,7 @@ impl StoredSessions<'_> {
                 *ended += written.count.unwrap_or(0);
             }
             cursor = next.unwrap_or(LogIndex::MAX);
+            tokio::task::yield_now().await;
         }
         Ok(())
     }
@@ -126,8 +131,16 @@ impl StoredSessions<'_> {
         self,
         from: LogIndex,
         count: usize,
+        label: Option<u16>,
     ) -> (Vec<(Arc<Session>, SessionData)>, Option<LogIndex>) {
-        let is_own = |session: &Session| self.call.caller.may_act_on(Access::StoredKeys, session);
+        let is_own = |session: &Session| {
+            let has = |label| {
+                session
+                    .own_key
+                    .is_some_and(|key| key.notes.database == label)
+            };
+            self.call.caller.may_act_on(Access::StoredKeys, session) && label.is_none_or(has)
+        };
         let now = self.call.now();
         self.call.state().stored_page(is_own, now, from, count)
     }

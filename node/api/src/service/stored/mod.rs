@@ -5,17 +5,24 @@
 //! everything else (`core/src/state/apply/own_key.rs`).
 
 mod draft;
+mod expiry;
 mod handle;
 mod import;
 mod keys_read;
 mod list;
 mod read;
+mod remove;
+mod rename;
+mod reread;
+mod survey;
 mod transaction;
+mod value;
 mod write;
 
 pub(crate) use draft::StoredValue;
 pub(crate) use handle::{Lifetime, StoredSessions};
-pub(crate) use import::{Imported, ImportedValue};
+pub(crate) use import::{ImportRun, Imported, ImportedValue};
 pub(crate) use keys_read::KeysRead;
+pub(crate) use reread::walk_while_leading;
 pub(crate) use transaction::WatchedKeys;
 pub(crate) use write::Condition;

@@ -2,9 +2,7 @@
 
 use super::draft::StoredValue;
 use super::handle::{StoredSessions, token_of};
-use crate::error::{Kind, Problem, problems};
-use crate::service::arrival::Arrival;
-use crate::service::call::ServiceCall;
+use crate::error::Problem;
 use crate::service::scope::ApiScope;
 use curfew_core::command::{ApplicationRead, Command};
 use curfew_core::domain::TokenHash;
@@ -34,6 +32,9 @@ impl StoredSessions<'_> {
     pub(super) async fn find(self, key: &[u8]) -> Result<Option<StoredValue>, Problem> {
         let token = token_of(key)?;
         self.catch_up().await?;
+        // A command with many keys must not keep the thread from other connections.
+        tokio::task::coop::consume_budget().await;
+        self.reread_if_due(key, &token).await?;
         self.note_read(token).await?;
         // Before the state is read: a login that starts in between has not been read.
         let next_index = self.call.service.cluster.applied() + 1;
@@ -76,21 +77,6 @@ impl StoredSessions<'_> {
                 false => Command::NoteSessionRead(token),
             }
         };
-        // The read takes place now, however long it has waited. It may be repeated, whatever became
-        // of the note.
-        let arrival = &Arrival::new(self.call.service.clock.boot());
-        match (ServiceCall {
-            arrival,
-            ..self.call
-        })
-        .write(command, None)
-        .await
-        {
-            Err(problem) if problem.kind() == Kind::OutcomeUnknown => Err(Problem::new(
-                Kind::NoLeader,
-                format!("{}; retry", problems::cause_in(&problem)),
-            )),
-            noted => noted.map(drop),
-        }
+        self.write_for_a_read(command).await
     }
 }

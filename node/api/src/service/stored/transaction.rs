@@ -142,8 +142,9 @@ impl StoredSessions<'_> {
             .sort_by_key(|key| watched.0.iter().all(|(token, _)| *token != key.token));
         let (mut writes, mut starts) = (Vec::new(), Vec::new());
         for key in &draft.keys {
-            self.add_writes(key, &mut writes, &mut starts);
+            self.add_writes(key, &mut writes, &mut starts)?;
         }
+        let late = self.count_late(&writes, &starts);
         let started = u64::from(!starts.is_empty());
         let mut starts = starts.into_iter().map(StoredWrite::Store);
         writes.extend(starts.next());
@@ -181,6 +182,7 @@ impl StoredSessions<'_> {
         };
         if is_done {
             self.write_rest(starts).await?;
+            (0..late).for_each(|_| self.count_late_write());
         } else {
             self.call.audit.forget();
         }
@@ -192,25 +194,33 @@ impl StoredSessions<'_> {
         key: &DraftKey,
         writes: &mut Vec<StoredWrite>,
         starts: &mut Vec<StoreSession>,
-    ) {
+    ) -> Result<(), Problem> {
         if let Some(found) = key.found.as_ref().filter(|_| key.is_ended) {
             writes.push(StoredWrite::End(
                 self.end_command(&found.session, RemoveCondition::Always(())),
             ));
         }
-        let Some((name, value)) = &key.new else {
+        let Some(new) = &key.new else {
             let renew = key
                 .kept()
                 .and_then(|kept| self.renew_command(kept, key.lifetime));
-            return writes.extend(renew.map(StoredWrite::Renew));
+            writes.extend(renew.map(StoredWrite::Renew));
+            return Ok(());
         };
-        let put = self.store_command(
-            key.token,
-            name,
-            value,
-            key.lifetime,
-            PutCondition::Always(()),
-        );
+        let store = StoredSessions {
+            database: new.database,
+            ..self
+        };
+        let always = PutCondition::Always(());
+        let mut put = store.store_command(key.token, &new.key, &new.value, key.lifetime, always)?;
+        if let Some(user) = &new.moved
+            && self.call.state().has_level(APPLICATIONS_LEVEL)
+        {
+            put.condition = PutCondition::Moved(());
+            if put.facts.is_unreadable {
+                put.user_id.clone_from(user);
+            }
+        }
         if key
             .kept()
             .is_some_and(|kept| kept.session.user_id == put.user_id)
@@ -219,6 +229,21 @@ impl StoredSessions<'_> {
         } else {
             starts.push(put);
         }
+        Ok(())
+    }
+
+    /// How many of the values `apply` is going to drop. Its outcome does not tell.
+    fn count_late(self, writes: &[StoredWrite], starts: &[StoreSession]) -> usize {
+        let (now, state) = (self.call.now(), self.call.state());
+        let updates = writes.iter().filter_map(|write| match write {
+            StoredWrite::Store(put) => Some(put),
+            StoredWrite::End(_) | StoredWrite::Renew(_) => None,
+        });
+        let is_late = |put: &&StoreSession| {
+            let present = state.active_by_token(&put.token, now);
+            state.ended_before(present.as_deref(), put).is_some()
+        };
+        updates.chain(starts).filter(is_late).count()
     }
 
     async fn write_together(self, transaction: Transaction) -> Result<bool, Problem> {

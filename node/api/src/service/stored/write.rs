@@ -1,24 +1,17 @@
-//! Stores, renews and ends the session under a key.
+//! Stores the value under a key.
 
-use super::draft::Present;
+use super::draft::{NewValue, Present};
 use super::handle::{Lifetime, StoredSessions, other_application, token_of};
-use crate::actors::Audited;
+use super::value::ValueReader;
 use crate::error::{Kind, Problem};
 use crate::service::scope::ApiScope;
-use crate::service::write::in_part;
 use bytes::Bytes;
 use curfew_base::dice;
-use curfew_core::command::{
-    AskedLifetime, Command, EndStoredSession, PutCondition, RemoveCondition, RenewStoredSession,
-    StoreSession,
-};
-use curfew_core::domain::{Blob, Session, SessionWriter, TokenHash};
-use curfew_values::Writer;
-use futures::future::join_all;
-use std::sync::Arc;
-
-/// How many sessions of one call are ended at the same time. They share batches of the log.
-const TOGETHER_MAX: usize = 256;
+use curfew_base::telemetry::names;
+use curfew_core::codec::APPLICATIONS_LEVEL;
+use curfew_core::command::{AskedLifetime, Command, PutCondition, StoreSession, WriteFacts};
+use curfew_core::domain::{Blob, SessionWriter, TokenHash};
+use curfew_values::{Reading, Writer};
 
 /// When a value is stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -54,36 +47,51 @@ impl StoredSessions<'_> {
         self.call.caller.need(ApiScope::SessionsWrite)?;
         let (token, lifetime) = (token_of(key)?, self.asked(lifetime));
         self.must_fit(value)?;
+        self.reread_if_due(key, &token).await?;
         let drafted = self.drafted(token, |draft| {
             let holds = condition.holds(draft.has_session());
             if holds {
-                draft.new = Some((key.to_vec(), Bytes::copy_from_slice(value)));
+                draft.new = Some(NewValue {
+                    key: key.to_vec(),
+                    value: Bytes::copy_from_slice(value),
+                    database: self.database,
+                    moved: None,
+                });
                 draft.renew(lifetime);
             }
             holds
         })?;
-        let is_stored = match drafted {
-            Some(is_stored) => is_stored,
-            None => match self
-                .put_without_value(token, value, lifetime, condition)
-                .await?
-            {
-                Some(is_stored) => is_stored,
-                None => {
-                    let condition = match condition {
-                        Condition::Always => PutCondition::Always(()),
-                        Condition::IfAbsent => PutCondition::IfAbsent(()),
-                        Condition::IfPresent => PutCondition::IfPresent(()),
-                    };
-                    self.store(self.store_command(token, key, value, lifetime, condition))
-                        .await?
-                        > 0
-                }
-            },
+        let without_value = match drafted {
+            Some(is_stored) => Some(is_stored),
+            None => {
+                self.put_without_value(token, value, lifetime, condition)
+                    .await?
+            }
         };
-        Ok(is_stored
-            || condition == Condition::Always
-            || condition == Condition::IfPresent && self.login_has_ended(&token, value))
+        let command = || {
+            let condition = match condition {
+                Condition::Always => PutCondition::Always(()),
+                Condition::IfAbsent => PutCondition::IfAbsent(()),
+                Condition::IfPresent => PutCondition::IfPresent(()),
+            };
+            self.store_command(token, key, value, lifetime, condition)
+        };
+        let is_stored = match without_value {
+            Some(is_stored) => is_stored,
+            None => self.store(command).await? > 0,
+        };
+        let is_late = !is_stored
+            && (condition == Condition::Always || self.login_has_ended(key, &token, value)?);
+        if is_late {
+            self.count_late_write();
+        }
+        Ok(is_stored || is_late && condition != Condition::IfAbsent)
+    }
+
+    pub(super) fn count_late_write(self) {
+        let application = self.application().to_owned();
+        metrics::counter!(names::LATE_WRITES_DROPPED_TOTAL, "application" => application)
+            .increment(1);
     }
 
     /// Does a write that needs at most a renewal, and returns whether its condition held; `None` for
@@ -95,8 +103,12 @@ impl StoredSessions<'_> {
         lifetime: AskedLifetime,
         condition: Condition,
     ) -> Result<Option<bool>, Problem> {
+        let is_same = |present: &Present| {
+            let label = present.session.own_key.map_or(0, |key| key.notes.database);
+            present.has_value(value) && label == self.label()
+        };
         let is_needless = |present: Option<&Present>| {
-            !condition.holds(present.is_some()) || present.is_some_and(|it| it.has_value(value))
+            !condition.holds(present.is_some()) || present.is_some_and(is_same)
         };
         if !is_needless(self.present(&token)?.as_ref()) {
             return Ok(None);
@@ -105,25 +117,50 @@ impl StoredSessions<'_> {
         self.catch_up().await?;
         Ok(match self.present(&token)? {
             present if !condition.holds(present.is_some()) => Some(false),
-            Some(present) if present.has_value(value) => {
+            Some(present) if is_same(&present) => {
                 self.renew(&present, lifetime).await?.then_some(true)
             }
             _ => None,
         })
     }
 
-    fn login_has_ended(self, token: &TokenHash, value: &[u8]) -> bool {
-        let (user, now) = (self.call.service.inspect(value).user, self.call.now());
-        self.call
+    fn login_has_ended(self, key: &[u8], token: &TokenHash, value: &[u8]) -> Result<bool, Problem> {
+        let (application, now) = (self.application(), self.call.now());
+        if !self.call.state().has_had_session(token, application) {
+            return Ok(false);
+        }
+        let user = self.reader().inspect(key, value)?.user;
+        Ok(self
+            .call
             .state()
-            .login_has_ended(token, self.application(), user.as_deref(), now)
+            .login_has_ended(token, application, user.as_deref(), now))
     }
 
-    /// Returns the version of the stored value; 0 if it was not stored.
-    pub(super) async fn store(self, put: StoreSession) -> Result<u64, Problem> {
-        self.write(Command::StoreSession(put))
-            .await
-            .map_err(as_other_application)
+    /// The user that a value without one counts for. `apply` decides that again, by its own state.
+    fn last_user(self, token: &TokenHash, reading: Reading) -> Option<String> {
+        let is_unreadable = reading == Reading::Unreadable;
+        let login = is_unreadable.then(|| self.call.state().last_login(token, self.application()));
+        login.flatten()?.user_id.clone()
+    }
+
+    pub(super) fn reader(self) -> ValueReader {
+        self.call
+            .service
+            .value_reader(&self.call.state(), self.application())
+    }
+
+    /// Returns the version of the stored value; 0 if it was not stored. Makes the command again if the
+    /// fields of the application have changed meanwhile.
+    pub(super) async fn store(
+        self,
+        command: impl Fn() -> Result<StoreSession, Problem>,
+    ) -> Result<u64, Problem> {
+        loop {
+            match self.write(Command::StoreSession(command()?)).await {
+                Err(problem) if problem.kind() == Kind::VersionMismatch => self.catch_up().await?,
+                stored => return stored.map_err(as_other_application),
+            }
+        }
     }
 
     pub(super) fn store_command(
@@ -133,12 +170,27 @@ impl StoredSessions<'_> {
         value: &[u8],
         lifetime: AskedLifetime,
         condition: PutCondition,
-    ) -> StoreSession {
-        let found = self.call.service.inspect(value);
-        StoreSession {
+    ) -> Result<StoreSession, Problem> {
+        let reader = self.reader();
+        let found = reader.inspect(key, value)?;
+        let user_id = found.user.or_else(|| self.last_user(&token, found.reading));
+        let facts = WriteFacts {
+            database: self.database,
+            is_unreadable: found.reading == Reading::Unreadable,
+            fields_version: reader.version(),
+            device: user_id.as_ref().and_then(|_| reader.device(key, value)),
+            ..WriteFacts::default()
+        };
+        let has_facts = self.call.state().has_level(APPLICATIONS_LEVEL);
+        let given = self
+            .call
+            .state()
+            .stored_lifetime(lifetime.ms(), user_id.is_some());
+        self.report_cut(given, user_id.is_some());
+        let has_new_key = self.call.caller.gets_new_key_at_login();
+        Ok(StoreSession {
             session_id: dice::session_id(),
             token,
-            user_id: found.user,
             client_id: self.application().to_owned(),
             lifetime,
             data: Blob(value.into()),
@@ -151,13 +203,21 @@ impl StoredSessions<'_> {
             ),
             condition,
             writer: match found.writer {
-                _ if self.call.caller.gets_new_key_at_login() => SessionWriter::NewKeyAtLogin(()),
+                writer if has_new_key && (user_id.is_some() || writer == Writer::Unknown) => {
+                    SessionWriter::NewKeyAtLogin(())
+                }
                 Writer::ReadsOnItsConnection => SessionWriter::ReadsOnItsConnection(()),
                 Writer::NewKeyIfEmpty => SessionWriter::NewKeyIfEmpty(()),
                 Writer::Unknown => SessionWriter::Unknown(()),
             },
+            user_id,
             read: self.read.map_or(0, |read| read.borrow().under(&token)),
-        }
+            facts: if has_facts {
+                facts
+            } else {
+                WriteFacts::default()
+            },
+        })
     }
 
     pub(super) fn must_fit(self, value: &[u8]) -> Result<(), Problem> {
@@ -171,140 +231,6 @@ impl StoredSessions<'_> {
             )));
         }
         Ok(())
-    }
-
-    /// Gives a session another lifetime. Returns whether the key has a session.
-    ///
-    /// # Errors
-    /// As [`Self::put`].
-    pub(crate) async fn expire(self, key: &[u8], lifetime: Lifetime) -> Result<bool, Problem> {
-        self.call.caller.need(ApiScope::SessionsWrite)?;
-        let (token, lifetime) = (token_of(key)?, self.asked(lifetime));
-        let drafted = self.drafted(token, |draft| {
-            draft.has_session().then(|| draft.renew(lifetime)).is_some()
-        })?;
-        if let Some(has_session) = drafted {
-            return Ok(has_session);
-        }
-        self.catch_up().await?;
-        match self.present(&token)? {
-            Some(present) => self.renew(&present, lifetime).await,
-            None => Ok(false),
-        }
-    }
-
-    /// Returns whether the session is still active.
-    pub(super) async fn renew(
-        self,
-        present: &Present,
-        lifetime: AskedLifetime,
-    ) -> Result<bool, Problem> {
-        match self.renew_command(present, lifetime) {
-            Some(renew) => Ok(self.write(Command::RenewStoredSession(renew)).await? > 0),
-            None => Ok(true),
-        }
-    }
-
-    /// `None` if the present expiry will do.
-    pub(super) fn renew_command(
-        self,
-        present: &Present,
-        asked: AskedLifetime,
-    ) -> Option<RenewStoredSession> {
-        let ttl_ms = asked.ms();
-        let lifetime = self.lifetime(present, ttl_ms);
-        let will_do = asked == AskedLifetime::Keep(())
-            || present.asked_ms == ttl_ms.map(|_| lifetime.asked_ms)
-                && lifetime.is_kept_by(present.session.expires_at, self.call.now());
-        (!will_do).then_some(RenewStoredSession {
-            rev: present.session.rev,
-            ttl_ms,
-        })
-    }
-
-    /// Ends the sessions under these keys. Returns how many there were.
-    ///
-    /// # Errors
-    /// As [`Self::put`].
-    pub(crate) async fn remove(self, keys: &[&[u8]]) -> Result<u64, Problem> {
-        self.call.caller.need(ApiScope::SessionsRevoke)?;
-        let tokens = keys
-            .iter()
-            .map(|key| token_of(key))
-            .collect::<Result<Vec<_>, _>>()?;
-        if self.draft.is_some() {
-            let ended = tokens
-                .iter()
-                .map(|token| self.drafted(*token, |draft| u64::from(draft.end())));
-            return ended.map(|ended| Ok(ended?.unwrap_or(0))).sum();
-        }
-        let mut sessions = self.sessions_under(&tokens).await?;
-        if sessions.len() < tokens.len() {
-            // Another node may have started one a moment ago.
-            self.catch_up().await?;
-            sessions = self.sessions_under(&tokens).await?;
-        }
-        self.audit_ends(sessions.iter());
-        let (clock, mut ended) = (&self.call.service.clock, 0);
-        for some in sessions.chunks(TOGETHER_MAX) {
-            let started = clock.boot();
-            let results = join_all(some.iter().map(|session| {
-                self.write(Command::EndStoredSession(
-                    self.end_command(session, RemoveCondition::Always(())),
-                ))
-            }))
-            .await;
-            ended += results.iter().flatten().sum::<u64>();
-            let problems = results.into_iter().filter_map(Result::err);
-            match problems.max_by_key(|problem| problem.kind() == Kind::OutcomeUnknown) {
-                Some(problem) if ended == 0 => return Err(problem),
-                Some(problem) => return Err(in_part("only some sessions have ended", &problem)),
-                None => self.call.arrival.note_progress(started, clock.boot()),
-            }
-        }
-        Ok(ended)
-    }
-
-    /// Refuses a key of another application before anything has ended.
-    async fn sessions_under(self, tokens: &[TokenHash]) -> Result<Vec<Arc<Session>>, Problem> {
-        let (clock, mut sessions) = (&self.call.service.clock, Vec::new());
-        for (at, some) in tokens.chunks(TOGETHER_MAX).enumerate() {
-            let started = clock.boot();
-            for token in some {
-                sessions.extend(self.present(token)?.map(|present| present.session));
-            }
-            if at > 0 {
-                // Other requests of this thread get their turn.
-                tokio::task::yield_now().await;
-                self.call.arrival.note_progress(started, clock.boot());
-            }
-        }
-        Ok(sessions)
-    }
-
-    pub(super) fn end_command(
-        self,
-        session: &Session,
-        condition: RemoveCondition,
-    ) -> EndStoredSession {
-        EndStoredSession {
-            token: session.token,
-            condition,
-            client_id: session.client_id.clone(),
-            by: self.call.caller.name().to_owned(),
-        }
-    }
-
-    /// Notes for the audit log that these sessions are to end. Those of visitors are no revocations.
-    pub(super) fn audit_ends<'s>(self, sessions: impl Iterator<Item = &'s Arc<Session>>) {
-        let mut logins = sessions.filter(|session| session.user_id.is_some());
-        let Some(first) = logins.next() else { return };
-        let target = match logins.count() {
-            0 => format!("session_id {}", first.id),
-            more => format!("session_id {} and {more} more", first.id),
-        };
-        self.call.audit.begin(Audited::Revocation, self.call.caller);
-        self.call.audit.selects(Some(target), Some("logout"));
     }
 }
 

@@ -18,6 +18,8 @@ use crate::raft::engine::member_history::MemberHistory;
 use crate::raft::engine::state_machine::AppliedIndex;
 use crate::raft::peers::calls::Calls;
 use crate::raft::peers::local::Local;
+use crate::raft::peers::wire::RedisEndpoint;
+use arc_swap::ArcSwapOption;
 use curfew_core::command::Init;
 use curfew_core::domain::{ClusterId, Moment};
 use std::sync::{Arc, Mutex};
@@ -41,6 +43,8 @@ pub(crate) struct ClusterCore {
     pub(crate) forming: Arc<Forming>,
     pub(crate) status: Arc<StatusReporter>,
     pub(crate) member_history: Arc<Mutex<MemberHistory>>,
+    /// Where this node serves Redis clients.
+    pub(crate) redis: ArcSwapOption<RedisEndpoint>,
 }
 
 impl ClusterCore {
@@ -136,6 +140,7 @@ impl ClusterCore {
             forming,
             status: Arc::new(status),
             member_history,
+            redis: ArcSwapOption::empty(),
         }
     }
 }

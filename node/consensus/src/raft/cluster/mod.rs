@@ -22,6 +22,7 @@ pub(crate) mod monitor;
 pub(crate) mod purge;
 pub(crate) mod read_index;
 pub(crate) mod reads;
+mod redis_endpoints;
 pub(crate) mod rejoin;
 pub(crate) mod requests;
 pub(crate) mod rewrap;

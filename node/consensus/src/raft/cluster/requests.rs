@@ -39,6 +39,7 @@ impl Handler for ClusterCore {
             PeerRequest::OlderVerifiers(()) => {
                 Answered::OlderVerifiers(self.acks.hub.without_changes())
             }
+            PeerRequest::Redis(()) => Answered::Redis(self.redis.load().as_deref().cloned()),
             PeerRequest::Announce(addresses) => {
                 self.changes.announcer.respond(from, addresses).await
             }

@@ -35,6 +35,8 @@ pub(crate) const ANNOUNCE_SINCE: u32 = 14;
 const CLOCK_SINCE: u32 = 14;
 /// The first version whose releases know [`PeerRequest::OlderVerifiers`].
 const OLDER_VERIFIERS_SINCE: u32 = 17;
+/// The first version whose releases know [`PeerRequest::Redis`].
+const REDIS_SINCE: u32 = 21;
 /// The longest frame, bytes. Appends are cut so that they fit.
 pub(crate) const FRAME_MAX_BYTES: usize = 12 * 1024 * 1024;
 /// The longest frame before the peer has proven itself, bytes.
@@ -333,6 +335,17 @@ pub(crate) struct NodeFacts {
     pub(crate) backups: BackupStatus,
 }
 
+/// Where a node serves Redis clients.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RedisEndpoint {
+    /// The advertised address of its `redis` listener.
+    pub redis: String,
+    /// That of its Sentinel, if it has one.
+    pub sentinel: Option<String>,
+    /// Whether clients should use the node now.
+    pub is_serving: bool,
+}
+
 /// The backups of a node.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct BackupStatus {
@@ -507,6 +520,8 @@ tagged! {
         24 => Clock(()),
         /// Asks how many verifiers of the receiver do not know changes. Since protocol 17.
         25 => OlderVerifiers(()),
+        /// Asks where the receiver serves Redis clients.
+        26 => Redis(()),
     }
 }
 
@@ -529,6 +544,7 @@ impl PeerRequest {
             Self::Announce(_) => Some(ANNOUNCE_SINCE),
             Self::Clock(()) => Some(CLOCK_SINCE),
             Self::OlderVerifiers(()) => Some(OLDER_VERIFIERS_SINCE),
+            Self::Redis(()) => Some(REDIS_SINCE),
             _ => None,
         }
     }
@@ -564,6 +580,8 @@ tagged! {
         24 => Clock(MemberClock),
         /// The number of verifiers that do not know changes.
         25 => OlderVerifiers(u64),
+        /// `None` if the `redis` listener is off.
+        26 => Redis(Option<RedisEndpoint>),
     }
 }
 

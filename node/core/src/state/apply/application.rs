@@ -60,6 +60,9 @@ impl State {
         if has_key {
             return Err(Refusal::ApplicationHasApiKeys(()));
         }
+        if let Some(store) = self.indexes.stores.remove(name) {
+            self.tables.stores.remove(store, &mut self.ledger);
+        }
         self.indexes.applications.remove(name);
         self.tables.applications.remove(index, &mut self.ledger);
         Ok(CommandResult::once(StoredOutcome::Done(())))

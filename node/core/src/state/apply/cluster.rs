@@ -3,6 +3,7 @@
 use super::Entry;
 use super::keys::begun;
 use super::remember::CommandResult;
+use crate::codec::APPLICATIONS_LEVEL;
 use crate::command::{Event, Init, Outcome, Refusal, ResetRoot, RetireNode};
 use crate::domain::{PolicyInForce, StateLimit};
 use crate::state::rows::{BytesBound, ClusterFacts, RetiredNode, RootKey, StoredOutcome};
@@ -72,6 +73,10 @@ impl State {
     pub(super) fn raise_level(&mut self, level: u32) -> Outcome {
         let present = self.tables.cluster.only().cloned();
         if let Some(facts) = present.filter(|facts| facts.format_level < level) {
+            if (facts.format_level + 1..=level).contains(&APPLICATIONS_LEVEL) {
+                // Releases from this level on find more users.
+                self.begin_walk();
+            }
             let facts = ClusterFacts {
                 format_level: level,
                 ..ClusterFacts::clone(&facts)

@@ -105,7 +105,11 @@ impl State {
         if ending.index == self.last_applied {
             self.activity.ended(session, &ending);
         }
-        let is_useless = session.user_id.is_none() && matches!(ending.cause, Cause::Expired(_));
+        let has_expired = matches!(ending.cause, Cause::Expired(_));
+        if !has_expired {
+            self.exclude_key(session);
+        }
+        let is_useless = session.user_id.is_none() && has_expired;
         self.put_session(
             session,
             Session {

@@ -7,6 +7,8 @@ mod application;
 mod audit;
 mod cluster;
 mod ending;
+mod fields;
+mod import;
 mod invitation;
 mod keys;
 mod own_key;
@@ -240,6 +242,14 @@ impl State {
             Command::RemoveApplication(name) => {
                 self.once(entry, drawn, |state| state.remove_application(&name))
             }
+            Command::SetFields(set) => {
+                self.once(entry, drawn, |state| state.set_fields(entry, set))
+            }
+            Command::Reread(reread) => here(self.reread(entry, reread)),
+            Command::OpenImport(open) => {
+                self.once(entry, drawn, |state| state.open_import(entry, &open))
+            }
+            Command::Exclude(exclude) => here(self.exclude_listed(entry, &exclude)),
             Command::DropVisitors(revs) => here(self.drop_visitors(entry, &revs)),
             Command::PutData(put) => self.once(entry, drawn, |state| {
                 state.must_be_recent(entry, drawn)?;

@@ -11,8 +11,8 @@ use crate::command::{
     Refusal, RemoveCondition, RenewStoredSession, Start, StoreSession,
 };
 use crate::domain::{
-    Cause, Ending, Expired, LogIndex, Moment, OwnSessionKey, Revoked, Session, SessionId,
-    SessionWriter, StateLimit, StoredLifetime, TokenHash,
+    Cause, Ending, Expired, KeyNotes, LogIndex, OwnSessionKey, Revoked, Session, SessionId,
+    SessionWriter, StateLimit, TokenHash,
 };
 use crate::state::bounds::DATA_WRITES_REMEMBERED;
 use crate::state::keys_read::needs_note;
@@ -69,9 +69,10 @@ impl State {
     pub(super) fn store(
         &mut self,
         entry: Entry,
-        put: StoreSession,
+        mut put: StoreSession,
         may_start: bool,
     ) -> Result<u64, Refusal> {
+        self.must_have_current_fields(&put)?;
         let present = self.active_under(entry, &put.token);
         if present
             .as_ref()
@@ -82,8 +83,15 @@ impl State {
         if !self.is_allowed(present.as_deref(), &put) {
             return Ok(0);
         }
-        if self.is_late(present.as_deref(), &put) {
-            self.note_refused(entry, &put);
+        self.count_as_last_user(&mut put);
+        if let Some(present) = &present
+            && self.hides_revoked_login(present, &put)
+        {
+            self.has_room_for_a_revocation()?;
+            self.assign_user(entry, present, put.user_id);
+            return Ok(0);
+        }
+        if self.drops_as_late(entry, present.as_deref(), &put)? {
             return Ok(0);
         }
         match present {
@@ -93,6 +101,38 @@ impl State {
             _ if !may_start => Ok(0),
             present => self.start_under_key(entry, present.as_ref(), put),
         }
+    }
+
+    /// A node that reads values by other fields would hide a login behind the walk.
+    pub(super) fn must_have_current_fields(&self, put: &StoreSession) -> Result<(), Refusal> {
+        match self.fields_version(&put.client_id) {
+            current if current == put.facts.fields_version => Ok(()),
+            current => Err(Refusal::VersionConflict(current)),
+        }
+    }
+
+    /// An unreadable value must neither hide a login, nor pass as the write of a visitor.
+    fn count_as_last_user(&self, put: &mut StoreSession) {
+        if put.facts.is_unreadable
+            && put.condition != PutCondition::Moved(())
+            && let Some(login) = self.last_login(&put.token, &put.client_id)
+        {
+            put.user_id.clone_from(&login.user_id);
+            if put.writer == SessionWriter::Unknown(()) {
+                put.writer = own_key(&login).writer;
+            }
+        }
+    }
+
+    /// Whether the walk has yet to read a session, and the write shows that its user was revoked.
+    fn hides_revoked_login(&self, present: &Session, put: &StoreSession) -> bool {
+        let as_written = || Session {
+            user_id: put.user_id.clone(),
+            ..present.clone()
+        };
+        self.walk_before(present.rev).is_some()
+            && present.user_id != put.user_id
+            && self.was_user_revoked(&as_written())
     }
 
     /// The version of the data after this write, if another entry has done it.
@@ -108,7 +148,7 @@ impl State {
 
     fn is_allowed(&self, present: Option<&Session>, put: &StoreSession) -> bool {
         match put.condition {
-            PutCondition::Always(()) => true,
+            PutCondition::Always(()) | PutCondition::Moved(()) => true,
             PutCondition::IfAbsent(()) => present.is_none(),
             PutCondition::IfPresent(()) => present.is_some(),
             PutCondition::Import(()) => present.is_none_or(|present| self.is_imported(present)),
@@ -119,46 +159,52 @@ impl State {
         self.data(session.rev).is_some_and(|data| data.is_imported)
     }
 
-    /// Whether a login of the same user has ended under the key, and the writer has not read the key
-    /// since. `present` is the active session under the key.
-    fn is_late(&self, present: Option<&Session>, put: &StoreSession) -> bool {
-        if matches!(put.condition, PutCondition::Import(())) {
-            // Nothing that ended here comes back from the old store, whoever the user is.
-            return present.is_none() && self.has_had_session(&put.token, &put.client_id);
-        }
-        let is_update = present.is_some_and(|present| present.user_id == put.user_id);
-        let mut ended = self
-            .sessions_under(&put.token, &put.client_id)
-            .filter(|session| session.ended.is_some() && session.user_id == put.user_id);
-        ended.any(|login| match put.writer {
-            SessionWriter::ReadsOnItsConnection(()) => put.read <= login.rev,
-            _ if is_update => false,
-            SessionWriter::NewKeyAtLogin(()) => true,
-            SessionWriter::NewKeyIfEmpty(()) if present.is_none() => true,
-            SessionWriter::NewKeyIfEmpty(()) | SessionWriter::Unknown(()) => {
-                !login.own_key.is_some_and(|key| key.was_read)
+    /// Whether the write would bring back a session that has ended. Notes that in its tombstone.
+    fn drops_as_late(
+        &mut self,
+        entry: Entry,
+        present: Option<&Session>,
+        put: &StoreSession,
+    ) -> Result<bool, Refusal> {
+        if put.condition == PutCondition::Import(()) {
+            if let Some(closed) = self.import_of(&put.client_id).filter(|it| !it.is_open) {
+                return Err(Refusal::ImportForgotten(closed.ran_at));
             }
-        })
+            // Nothing that ended here comes back from the old store, whoever the user is.
+            let has_ended = present.is_none() && self.has_had_session(&put.token, &put.client_id);
+            if has_ended {
+                self.keep_newest_tombstone(entry, put);
+            }
+            let starts = present.is_none_or(|present| present.user_id != put.user_id);
+            return Ok(has_ended || starts && self.is_import_excluded(put));
+        }
+        let Some(ended) = self.ended_before(present, put) else {
+            return Ok(false);
+        };
+        if self.has_level(APPLICATIONS_LEVEL) {
+            let mut key = own_key(&ended);
+            key.refused_at = Some(entry.at);
+            key.notes.dropped_writes = key.notes.dropped_writes.saturating_add(1);
+            self.put_own_key(&ended, key);
+        } else {
+            self.keep_newest_tombstone(entry, put);
+        }
+        Ok(true)
     }
 
     /// Keeps the newest tombstone under a key for longer, because late writes still come.
-    fn note_refused(&mut self, entry: Entry, put: &StoreSession) {
+    fn keep_newest_tombstone(&mut self, entry: Entry, put: &StoreSession) {
         let newest = self
             .sessions_under(&put.token, &put.client_id)
             .find(|session| session.ended.is_some());
         let Some(session) = newest else { return };
-        let key = own_key(&session);
+        let mut key = own_key(&session);
         let noted = key
             .refused_at
             .or(session.ended.as_ref().map(|ending| ending.at));
         if noted.is_none_or(|noted| entry.at.ms_since(noted) >= REFUSED_ACCURACY_MS) {
-            self.put_own_key(
-                &session,
-                OwnSessionKey {
-                    refused_at: Some(entry.at),
-                    ..key
-                },
-            );
+            key.refused_at = Some(entry.at);
+            self.put_own_key(&session, key);
         }
     }
 
@@ -179,7 +225,7 @@ impl State {
         put: StoreSession,
     ) -> Result<u64, Refusal> {
         let asked_ms = put.lifetime.ms();
-        let lifetime = StoredLifetime::new(self.policy(), asked_ms, put.user_id.is_some());
+        let lifetime = self.stored_lifetime(asked_ms, put.user_id.is_some());
         self.make_room_for_data(entry, put.data.0.len(), replaced.map(|session| session.rev))?;
         let carried = replaced.and_then(|session| self.data(session.rev));
         let audience = match self.application(&put.client_id) {
@@ -193,7 +239,7 @@ impl State {
             client_id: put.client_id,
             ttl_ms: Some(lifetime.stored_ms),
             idle_timeout_ms: None,
-            attributes: "{}".to_owned(),
+            attributes: put.facts.device.unwrap_or_else(|| "{}".to_owned()),
             claims: "{}".to_owned(),
             factors: Vec::new(),
             audience: audience.into_iter().collect(),
@@ -206,6 +252,12 @@ impl State {
             writer: put.writer,
             was_read: false,
             refused_at: None,
+            notes: KeyNotes {
+                database: put.facts.database,
+                is_unreadable: put.facts.is_unreadable,
+                is_cut: lifetime.is_cut,
+                ..KeyNotes::default()
+            },
         };
         let session = self.begin(entry, start, replaced, Some(key))?;
         if !matches!(put.condition, PutCondition::Import(())) {
@@ -219,6 +271,7 @@ impl State {
             is_imported: matches!(put.condition, PutCondition::Import(())),
             writes: Vec::new(),
             data: put.data,
+            origin: put.facts.origin,
         });
         self.forget_old_logins(&session);
         Ok(1)
@@ -245,28 +298,20 @@ impl State {
         writes.push(write_id(put.session_id));
         let too_many = writes.len().saturating_sub(DATA_WRITES_REMEMBERED);
         writes.drain(..too_many);
-        let (expires_at, ttl_ms) = match put.lifetime {
-            AskedLifetime::Keep(()) => (present.expires_at, old_ttl_ms),
-            AskedLifetime::Ms(ms) => self.renewed(entry, present, Some(ms)),
-            AskedLifetime::Any(()) => self.renewed(entry, present, None),
+        let (mut new, ttl_ms) = match put.lifetime {
+            AskedLifetime::Keep(()) => (present.clone(), old_ttl_ms),
+            asked => self.renewed(entry, present, asked.ms()),
         };
-        let key = OwnSessionKey {
-            writer: put.writer,
-            ..own_key(present)
-        };
-        let version_of_session = version_after_data(present);
-        if (expires_at, Some(key), version_of_session)
-            != (present.expires_at, present.own_key, present.version)
-        {
-            self.put_session(
-                present,
-                Session {
-                    expires_at,
-                    own_key: Some(key),
-                    version: version_of_session,
-                    ..present.clone()
-                },
-            );
+        let mut key = own_key(&new);
+        key.writer = put.writer;
+        key.notes.database = put.facts.database;
+        key.notes.is_unreadable = put.facts.is_unreadable;
+        (new.own_key, new.version) = (Some(key), version_after_data(present));
+        if let Some(device) = put.facts.device.filter(|_| present.attributes == "{}") {
+            (new.attributes, new.version) = (device, new.version.saturating_add(1));
+        }
+        if new != *present {
+            self.put_session(present, new);
         }
         self.write_data(SessionData {
             rev: present.rev,
@@ -276,25 +321,28 @@ impl State {
             is_imported: matches!(put.condition, PutCondition::Import(())),
             writes,
             data: put.data,
+            origin: put.facts.origin,
         });
         Ok(version.saturating_add(1))
     }
 
-    /// The expiry of a session after a renewal, and the lifetime that the application asked for.
+    /// The record of a session after a renewal, and the lifetime that the application asked for.
     fn renewed(
         &self,
         entry: Entry,
         session: &Session,
         asked_ms: Option<u64>,
-    ) -> (Moment, Option<u64>) {
-        let lifetime = StoredLifetime::new(self.policy(), asked_ms, session.user_id.is_some());
-        let expires_at = if lifetime.is_kept_by(session.expires_at, entry.at) {
-            session.expires_at
-        } else {
-            entry.at.plus_ms(lifetime.stored_ms)
-        };
-        let expires_at = expires_at.min(self.latest_expiry(session));
-        (expires_at, asked_ms.map(|_| lifetime.asked_ms))
+    ) -> (Session, Option<u64>) {
+        let lifetime = self.stored_lifetime(asked_ms, session.user_id.is_some());
+        let mut new = session.clone();
+        if self.has_level(APPLICATIONS_LEVEL) || !lifetime.is_kept_by(new.expires_at, entry.at) {
+            new.expires_at = entry.at.plus_ms(lifetime.stored_ms);
+        }
+        new.expires_at = new.expires_at.min(self.latest_expiry(session));
+        if let Some(key) = &mut new.own_key {
+            key.notes.is_cut = lifetime.is_cut;
+        }
+        (new, asked_ms.map(|_| lifetime.asked_ms))
     }
 
     pub(super) fn renew_key(&mut self, entry: Entry, renew: RenewStoredSession) -> Outcome {
@@ -304,15 +352,9 @@ impl State {
         else {
             return Outcome::Count(0);
         };
-        let (expires_at, ttl_ms) = self.renewed(entry, &session, renew.ttl_ms);
-        if expires_at != session.expires_at {
-            self.put_session(
-                &session,
-                Session {
-                    expires_at,
-                    ..Session::clone(&session)
-                },
-            );
+        let (new, ttl_ms) = self.renewed(entry, &session, renew.ttl_ms);
+        if new != *session {
+            self.put_session(&session, new);
         }
         if let Some(data) = self.data(session.rev).filter(|data| data.ttl_ms != ttl_ms) {
             self.write_data(SessionData { ttl_ms, ..data });
@@ -365,15 +407,43 @@ impl State {
         let Some(session) = session else {
             return Ok(CommandResult::nothing());
         };
+        let revoked = Revoked {
+            by: remove.by,
+            reason: Some("logout".to_owned()),
+        };
         if session.user_id.is_some() {
-            let revoked = Revoked {
-                by: remove.by,
-                reason: Some("logout".to_owned()),
-            };
             return self.revoke_one(entry, Some(session), revoked);
         }
-        self.drop_visitor(entry, &session);
+        match remove.condition {
+            RemoveCondition::Imported(()) => self.drop_visitor(entry, &session),
+            _ => self.delete_visitor(entry, &session, revoked),
+        }
         Ok(CommandResult::once(StoredOutcome::Count(1)))
+    }
+
+    /// The session may be a login whose user Curfew does not see. So it leaves a tombstone, if that
+    /// can tell the late writes of its framework.
+    fn delete_visitor(&mut self, entry: Entry, session: &Session, revoked: Revoked) {
+        let mut key = own_key(session);
+        let is_known = matches!(
+            key.writer,
+            SessionWriter::ReadsOnItsConnection(()) | SessionWriter::NewKeyIfEmpty(())
+        );
+        if !is_known || !self.has_level(APPLICATIONS_LEVEL) {
+            self.exclude_key(session);
+            return self.drop_visitor(entry, session);
+        }
+        key.notes.was_deleted = true;
+        self.put_own_key(session, key);
+        let deleted = Session {
+            own_key: Some(key),
+            ..session.clone()
+        };
+        let ending = Ending {
+            cause: Cause::Revoked(revoked),
+            ..given_way(entry)
+        };
+        self.end(&deleted, ending);
     }
 
     /// The active session that has this token. If the newest one has ended without an ending in its
@@ -422,6 +492,7 @@ impl State {
             Some(old) => self.write_data(SessionData {
                 version: version.saturating_add(1),
                 is_imported: false,
+                origin: None,
                 data: put.data,
                 ..old
             }),
@@ -435,11 +506,12 @@ impl State {
 
 /// What decides about late writes under the key of a session. Nothing is known of a session that was
 /// started without such a key.
-fn own_key(session: &Session) -> OwnSessionKey {
+pub(super) fn own_key(session: &Session) -> OwnSessionKey {
     session.own_key.unwrap_or(OwnSessionKey {
         writer: SessionWriter::Unknown(()),
         was_read: false,
         refused_at: None,
+        notes: KeyNotes::default(),
     })
 }
 

@@ -98,6 +98,7 @@ impl State {
             is_imported: false,
             writes: Vec::new(),
             data,
+            origin: None,
         });
     }
 

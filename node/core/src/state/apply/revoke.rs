@@ -3,7 +3,9 @@
 use super::Entry;
 use super::remember::CommandResult;
 use super::session::of_session;
-use crate::command::{LISTED_MAX, Refusal, Revoke, Selector, SessionVersion, UserSelector};
+use crate::command::{
+    Excluded, LISTED_MAX, Refusal, Revoke, Selector, SessionVersion, UserSelector,
+};
 use crate::domain::{
     AllScope, Cause, Ending, LogIndex, Moment, Revocation, RevocationScope, Revoked, Session,
     SessionId, SessionStatus, UserScope,
@@ -44,8 +46,7 @@ impl State {
             }
             Selector::User(user) => self.revoke_user(entry, user, revoked),
             Selector::IssuedBefore(moment) => self.revoke_issued_before(entry, moment, revoked),
-            Selector::Listed(revs) => self.revoke_listed(entry, &revs, revoked, false),
-            Selector::ListedOfUser(revs) => self.revoke_listed(entry, &revs, revoked, true),
+            Selector::Listed(revs) => self.revoke_listed(entry, &revs, revoked),
         }
     }
 
@@ -85,7 +86,6 @@ impl State {
         entry: Entry,
         revs: &[LogIndex],
         revoked: Revoked,
-        is_of_user: bool,
     ) -> Result<CommandResult, Refusal> {
         let listed: BTreeSet<LogIndex> = revs.iter().take(LISTED_MAX).copied().collect();
         let sessions = listed
@@ -103,10 +103,6 @@ impl State {
             active
                 .iter()
                 .filter_map(|session| of_session(session, revoked.reason.clone()))
-                .map(|revocation| Revocation {
-                    is_of_user,
-                    ..revocation
-                })
                 .collect(),
         );
         for session in &active {
@@ -136,12 +132,15 @@ impl State {
             .except_session_id
             .and_then(|id| self.excepted(entry, &user.user_id, &id));
         let count = self.count_revocable(&Selector::User(user.clone()), entry.at);
+        if count > 0 {
+            self.has_room_for_a_revocation()?;
+        }
+        self.exclude(None, &Excluded::User(user.user_id.clone()), entry.index);
         if count == 0 {
             // This is remembered too, because a repetition must not end sessions that start in
             // between.
             return Ok(CommandResult::once(StoredOutcome::Count(0)));
         }
-        self.has_room_for_a_revocation()?;
         let (except, except_session_id) = excepted.unzip();
         let scope = RevocationScope::User(UserScope {
             user_id: user.user_id.clone(),
@@ -203,6 +202,7 @@ impl State {
             self.tables.cutoffs.put(cutoff, &mut self.ledger);
             self.end_acting_of_covered(entry);
         }
+        self.exclude(None, &Excluded::All(()), rev_below);
         Ok(CommandResult::once(StoredOutcome::Count(count)))
     }
 

@@ -285,7 +285,7 @@ pub(super) fn of_session(session: &Session, reason: Option<String>) -> Option<Re
 }
 
 /// The revocation of a session's older JWTs, as the feed reports it.
-fn of_change(session: &Session) -> Revocation {
+pub(super) fn of_change(session: &Session) -> Revocation {
     let scope = RevocationScope::Change(ChangeScope {
         session_id: session.id,
         user_id: session.user().to_owned(),

@@ -76,6 +76,7 @@ impl State {
                 + keyed
                 + keys_and_invitations
                 + self.forget_tombstones(entry.at, max)
+                + self.forget_exclusions(entry.at, max)
                 + self.forget_revocations(entry.at, max),
         )
     }

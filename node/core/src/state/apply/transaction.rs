@@ -19,6 +19,11 @@ impl State {
         if !self.has_versions(&transaction.read, entry.at) {
             return Err(Refusal::VersionConflict(0));
         }
+        for write in &transaction.writes {
+            if let StoredWrite::Store(put) = write {
+                self.must_have_current_fields(put)?;
+            }
+        }
         let (all, mut done) = (transaction.writes.len(), 0);
         for write in transaction.writes {
             let result = match write {

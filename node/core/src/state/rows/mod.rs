@@ -13,6 +13,7 @@ mod outcomes;
     reason = "the macro declares what crosses the log, which is public"
 )]
 mod sessions;
+mod stores;
 
 pub use access::{AuditChain, Stolen, StolenEnded};
 pub(super) use access::{AuditShares, RootKey};
@@ -21,6 +22,8 @@ pub(super) use cluster::{BytesBound, ClusterTime, Issuers, RetiredNode};
 pub(super) use outcomes::{IdempotentWrite, Remembered, StoredOutcome};
 pub use sessions::SessionData;
 pub(super) use sessions::{Cutoff, Floor, Reach, UserReach};
+pub use stores::{ApplicationStore, Walk};
+pub(super) use stores::{Exclusion, Import};
 
 use super::accepting::Accepting;
 use super::index::FoundSessions;
@@ -60,6 +63,9 @@ pub(super) struct StateTables {
     pub(super) data: PackedTable<SessionData>,
     pub(super) receipts: Table<Receipt>,
     pub(super) applications: Table<Application>,
+    pub(super) stores: Table<ApplicationStore>,
+    pub(super) exclusions: Table<Exclusion>,
+    pub(super) walk: Table<Walk>,
 }
 
 impl StateTables {
@@ -90,6 +96,9 @@ impl StateTables {
             .chain(self.data.rows())
             .chain(self.receipts.rows())
             .chain(self.applications.rows())
+            .chain(self.stores.rows())
+            .chain(self.exclusions.rows())
+            .chain(self.walk.rows())
     }
 
     /// Replaces a row by that of an earlier state, if both are equal. Only for the kinds that need much
@@ -142,6 +151,9 @@ impl StateTables {
                 .map(|_| found.add_data(value.len())),
             Receipt::TAG => self.receipts.load(key, value, digest),
             Application::TAG => self.applications.load(key, value, digest),
+            ApplicationStore::TAG => self.stores.load(key, value, digest),
+            Exclusion::TAG => self.exclusions.load(key, value, digest),
+            Walk::TAG => self.walk.load(key, value, digest),
             unknown => Err(LoadError::UnknownTag(unknown)),
         }
     }

@@ -2,7 +2,8 @@
 
 use crate::codec::Since;
 use crate::domain::{
-    Blob, Cause, Ending, LogIndex, Moment, RevocationEntry, Revoked, SealedSecret, Session,
+    Blob, Cause, Ending, ImportOrigin, LogIndex, Moment, RevocationEntry, Revoked, SealedSecret,
+    Session,
 };
 use crate::state::table::Record;
 use crate::tagged;
@@ -155,6 +156,9 @@ pub struct SessionData {
     pub(in crate::state) writes: Vec<u64>,
     /// The data.
     pub data: Blob,
+    /// Where the data comes from, while it is imported.
+    #[serde(with = "Since::<21>")]
+    pub origin: Option<ImportOrigin>,
 }
 
 impl Record for SessionData {

@@ -1,12 +1,14 @@
 //! No sequence of commands breaks an invariant, however tight the limits are. The logs of
 //! `tests/replay.rs` have neither stored sessions nor a user who acts as another.
 
+use super::found_later::{open_import, set_fields};
+use super::own_keys::{EXPRESS, GORILLA, PHP};
 use super::*;
 use crate::command::{
     AskedLifetime, EndStoredSession, PutCondition, PutData, RemoveCondition, RenewStoredSession,
-    StartActor, StoreSession,
+    Reread, RereadSession, StartActor, StoreSession, WriteFacts,
 };
-use crate::domain::{Blob, LimitMode, SessionLimit, SessionWriter};
+use crate::domain::{Blob, LimitMode, SessionLimit};
 use proptest::prelude::*;
 
 const USERS: [Option<&str>; 3] = [None, Some("ann"), Some("bob")];
@@ -101,8 +103,14 @@ fn command(world: &World, n: u8, kind: u8, pick: u8) -> Command {
             data,
             name: None,
             condition: PutCondition::Always(()),
-            writer: SessionWriter::Unknown(()),
+            writer: [PHP, EXPRESS, GORILLA][usize::from(kind - 5)],
             read: 0,
+            facts: WriteFacts {
+                database: u16::from(pick % 2),
+                is_unreadable: pick.is_multiple_of(5),
+                fields_version: world.state.fields_version("shop"),
+                ..WriteFacts::default()
+            },
         }),
         8 => Command::EndStoredSession(EndStoredSession {
             token: key,
@@ -132,6 +140,23 @@ fn command(world: &World, n: u8, kind: u8, pick: u8) -> Command {
         17 => Command::Expire(Expire {
             due: world.state.due(world.now, 3),
         }),
+        18 => set_fields(),
+        19 => open_import(pick.is_multiple_of(2)),
+        20..=22 => Command::Reread(Reread {
+            walk: world.state.walk().map_or(0, |walk| walk.index),
+            sessions: vec![RereadSession {
+                rev,
+                versions: (
+                    other.map_or(0, |it| it.version),
+                    world.state.data(rev).map_or(0, |it| it.version),
+                ),
+                user_id: start.user_id,
+                is_unreadable: false,
+                attributes: "{}".to_owned(),
+            }],
+            next: Some(rev * u64::from(pick % 3)),
+        }),
+        23 => Command::RaiseLevel(crate::codec::NEWEST_LEVEL),
         _ => Command::DeleteExpired(DeleteExpired { max: 3 }),
     }
 }
@@ -140,7 +165,7 @@ proptest! {
     #[test]
     fn tight_limits_break_no_invariant(
         limits in (2u64..12, 1u64..4, 1u64..4, 200u64..2_000),
-        steps in prop::collection::vec((0u8..19, any::<u8>(), 0u64..8), 1..100),
+        steps in prop::collection::vec((0u8..25, any::<u8>(), 0u64..8), 1..100),
     ) {
         let mut world = World::with(|policy| {
             let max;
@@ -152,5 +177,8 @@ proptest! {
             world.run(command(&world, n, kind, pick));
         }
         world.state.assert_consistent();
+        let keyed = world.state.tables.sessions.range(..).filter(|it| it.own_key.is_some());
+        let active = keyed.filter(|it| world.state.session_status(it, world.now) == SessionStatus::Active);
+        prop_assert_eq!(world.state.count_stored(|_| true, world.now), active.count() as u64);
     }
 }

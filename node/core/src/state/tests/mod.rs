@@ -8,10 +8,12 @@ mod api_keys;
 mod audit;
 mod change;
 mod encrypted;
+mod found_later;
 mod invariants;
 mod invitations;
 mod keyed;
 mod keys;
+mod late_writes;
 mod load;
 mod memory;
 mod own_keys;
@@ -63,6 +65,13 @@ impl World {
         change(&mut policy);
         let mut world = Self::unformed();
         assert_eq!(world.run(init(policy)), Outcome::Done(()));
+        world
+    }
+
+    /// A cluster whose members all run this release.
+    fn newest() -> Self {
+        let mut world = Self::new();
+        world.run(Command::RaiseLevel(crate::codec::NEWEST_LEVEL));
         world
     }
 

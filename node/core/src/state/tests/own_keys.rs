@@ -4,13 +4,13 @@
 use super::*;
 use crate::command::{
     AskedLifetime, EndStoredSession, PutCondition, PutData, RemoveCondition, RenewStoredSession,
-    StoreSession,
+    StoreSession, WriteFacts,
 };
 use crate::domain::{Blob, LimitMode, SessionLimit, SessionWriter};
 
-const PHP: SessionWriter = SessionWriter::ReadsOnItsConnection(());
-const EXPRESS: SessionWriter = SessionWriter::NewKeyIfEmpty(());
-const GORILLA: SessionWriter = SessionWriter::Unknown(());
+pub(super) const PHP: SessionWriter = SessionWriter::ReadsOnItsConnection(());
+pub(super) const EXPRESS: SessionWriter = SessionWriter::NewKeyIfEmpty(());
+pub(super) const GORILLA: SessionWriter = SessionWriter::Unknown(());
 
 /// What a request has read, as the node remembers it for its connection.
 #[derive(Clone, Copy, Default, Debug)]
@@ -18,7 +18,7 @@ pub(super) struct Read(LogIndex);
 
 impl World {
     /// Reads a key as a node does.
-    fn read_key(&mut self, key: u8) -> Read {
+    pub(super) fn read_key(&mut self, key: u8) -> Read {
         if self.state.must_note_read(&token(key), "shop", self.now) {
             self.run(Command::NoteSessionRead(token(key)));
         }
@@ -26,7 +26,14 @@ impl World {
         Read(session.map_or(self.index + 1, |session| session.rev))
     }
 
-    fn put(&mut self, writer: SessionWriter, read: Read, key: u8, user: &str, data: &str) -> u64 {
+    pub(super) fn put(
+        &mut self,
+        writer: SessionWriter,
+        read: Read,
+        key: u8,
+        user: &str,
+        data: &str,
+    ) -> u64 {
         let put = self.put_of(writer, read, key, user, data);
         self.stored(put)
     }
@@ -51,10 +58,11 @@ impl World {
             condition: PutCondition::Always(()),
             writer,
             read,
+            facts: WriteFacts::default(),
         }
     }
 
-    fn stored(&mut self, put: StoreSession) -> u64 {
+    pub(super) fn stored(&mut self, put: StoreSession) -> u64 {
         match self.run(Command::StoreSession(put)) {
             Outcome::Count(version) => version,
             other => panic!("the write came to {other:?}"),
@@ -62,7 +70,7 @@ impl World {
     }
 
     /// The user and the data of the active session under a key.
-    fn under(&self, key: u8) -> Option<(String, String)> {
+    pub(super) fn under(&self, key: u8) -> Option<(String, String)> {
         let session = self.state.active_by_token(&token(key), self.now)?;
         let data = self.state.data(session.rev)?.data;
         Some((
@@ -71,12 +79,12 @@ impl World {
         ))
     }
 
-    fn revoke_key(&mut self, key: u8) {
+    pub(super) fn revoke_key(&mut self, key: u8) {
         self.run(revoke(Selector::Token(token(key))));
     }
 }
 
-fn found(user: &str, data: &str) -> Option<(String, String)> {
+pub(super) fn found(user: &str, data: &str) -> Option<(String, String)> {
     Some((user.to_owned(), data.to_owned()))
 }
 

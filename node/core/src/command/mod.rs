@@ -4,12 +4,16 @@
 //! The explicit tags define the persisted format; the order of the variants does not matter. A tag
 //! is never reused. A new variant gets a new tag.
 
+mod stored;
+
+pub use stored::*;
+
 use crate::codec::{Since, TextSince};
 use crate::domain::{
     ApiKey, ApiKeyId, AuditRecord, Blob, ClusterId, CommandId, EncryptedKind, Factor, Idempotency,
     InvitationId, JwtTyp, Keyring, LogIndex, Moment, NodeId, OF_APPLICATION, OWN_SESSIONS, Policy,
     PreviousApiKey, Receipt, RevocationEntry, SealedSecret, SecretHash, Session, SessionId,
-    SessionWriter, SigningKeyRecord, StateLimit, StoreUuid, TokenHash, WrappedSigningKey,
+    SigningKeyRecord, StateLimit, StoreUuid, TokenHash, WrappedSigningKey,
 };
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -134,8 +138,26 @@ tagged! {
         45 => NoteApplicationRead(ApplicationRead) since 21,
         /// Writes under keys of an application, if what the writer has read is unchanged.
         46 => Transaction(Transaction) since 21,
+        /// Sets where the values of an application have the user and the device.
+        47 => SetFields(SetFields) since 21,
+        /// Corrects stored sessions whose values were read again.
+        48 => Reread(Reread) since 21,
+        /// Begins or continues an import.
+        49 => OpenImport(OpenImport) since 21,
         /// Replaces encrypted values by the same under another cluster secret.
         50 => Reseal(Reseal) since 21,
+        /// Lets a logout count for sessions that the cluster finds later.
+        51 => Exclude(Exclude) since 21,
+    }
+}
+
+impl From<StoredWrite> for Command {
+    fn from(write: StoredWrite) -> Self {
+        match write {
+            StoredWrite::Store(put) => Self::StoreSession(put),
+            StoredWrite::End(end) => Self::EndStoredSession(end),
+            StoredWrite::Renew(renew) => Self::RenewStoredSession(renew),
+        }
     }
 }
 
@@ -148,71 +170,6 @@ pub struct AddApplication {
     pub audience: String,
     /// The application whose users it has too; `None`: it has its own.
     pub shares_users_with: Option<String>,
-}
-
-/// An application has read a key.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ApplicationRead {
-    /// The hash of the key.
-    pub token: TokenHash,
-    /// The application name of the API key.
-    pub client_id: String,
-}
-
-/// Writes that depend on what the writer has read. `apply` refuses them all with
-/// [`Refusal::VersionConflict`] if one of the keys has another version.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Transaction {
-    /// The hashes of the keys that were read, with their versions. `None`: the key was empty.
-    pub read: Vec<(TokenHash, Option<StoredVersion>)>,
-    /// The writes, in order. Only the last one can start a session.
-    pub writes: Vec<StoredWrite>,
-}
-
-/// Differs after each write under a key.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct StoredVersion {
-    /// The start index of the session.
-    pub rev: LogIndex,
-    /// The version of its data; 0 if it has none.
-    pub data: u64,
-    /// Its absolute expiry.
-    pub expires_at: Moment,
-}
-
-impl StoredVersion {
-    /// The version of a session whose data has the version `data`.
-    #[must_use]
-    pub fn new(session: &Session, data: u64) -> Self {
-        Self {
-            rev: session.rev,
-            data,
-            expires_at: session.expires_at,
-        }
-    }
-}
-
-tagged! {
-    /// One write of a [`Transaction`].
-    #[derive(Clone, PartialEq, Eq, Debug)]
-    pub enum StoredWrite {
-        /// Stores a value.
-        1 => Store(StoreSession),
-        /// Ends a session.
-        2 => End(EndStoredSession),
-        /// Gives a session a new lifetime.
-        3 => Renew(RenewStoredSession),
-    }
-}
-
-impl From<StoredWrite> for Command {
-    fn from(write: StoredWrite) -> Self {
-        match write {
-            StoredWrite::Store(put) => Self::StoreSession(put),
-            StoredWrite::End(end) => Self::EndStoredSession(end),
-            StoredWrite::Renew(renew) => Self::RenewStoredSession(renew),
-        }
-    }
 }
 
 /// The first command of a cluster: its identity, its keys and its policy.
@@ -284,110 +241,6 @@ pub struct StartActor {
     pub session_id: SessionId,
     /// Why the actor does it.
     pub reason: String,
-}
-
-/// Stores the data of a session under a key of the application, and starts the session if the key
-/// has none. If the user in the data has changed, one session ends and another starts.
-///
-/// The outcome is the version of the data; 0 if nothing was stored.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct StoreSession {
-    /// The id of the session that this write may start. It also identifies the write.
-    pub session_id: SessionId,
-    /// The hash of the key.
-    pub token: TokenHash,
-    /// The user that the node has found in the data.
-    pub user_id: Option<String>,
-    /// The application name of the API key.
-    pub client_id: String,
-    /// The lifetime that the application asks for.
-    pub lifetime: AskedLifetime,
-    /// The data.
-    pub data: Blob,
-    /// The key, encrypted. It may be absent if the session under the key already has it.
-    pub name: Option<SealedSecret>,
-    /// When to store the data.
-    pub condition: PutCondition,
-    /// How the application treats its keys.
-    pub writer: SessionWriter,
-    /// What the connection of the writer last read under the key: the start index of the session, or
-    /// the index after the last applied entry if there was none. 0: nothing.
-    pub read: LogIndex,
-}
-
-tagged! {
-    /// The lifetime that an application asks for.
-    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub enum AskedLifetime {
-        /// None: the policy decides.
-        1 => Any(()),
-        /// This many milliseconds.
-        2 => Ms(u64),
-        /// The expiry stays as it is.
-        3 => Keep(()),
-    }
-}
-
-impl AskedLifetime {
-    /// The milliseconds, if the application names some.
-    #[must_use]
-    pub fn ms(self) -> Option<u64> {
-        match self {
-            Self::Ms(ms) => Some(ms),
-            Self::Any(()) | Self::Keep(()) => None,
-        }
-    }
-}
-
-tagged! {
-    /// When to store data under a key.
-    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub enum PutCondition {
-        /// Always, unless the write is late.
-        1 => Always(()),
-        /// Only if the key has no session.
-        2 => IfAbsent(()),
-        /// Only if the key has a session.
-        3 => IfPresent(()),
-        /// The data comes from an import. Store it only if no session has ended under the key, and no
-        /// application has written there.
-        4 => Import(()),
-    }
-}
-
-/// Ends the session under a key of the application. The record of a visitor's session is deleted.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct EndStoredSession {
-    /// The hash of the key.
-    pub token: TokenHash,
-    /// When to end it.
-    pub condition: RemoveCondition,
-    /// The application name of the API key.
-    pub client_id: String,
-    /// The name of the API key.
-    pub by: String,
-}
-
-tagged! {
-    /// When to end the session under a key.
-    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub enum RemoveCondition {
-        /// Always.
-        1 => Always(()),
-        /// Only if the data has this version.
-        2 => Version(u64),
-        /// Only if the data comes from an import, and no application has changed it.
-        3 => Imported(()),
-    }
-}
-
-/// Gives a session under a key of the application a new lifetime, from the entry's time on.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct RenewStoredSession {
-    /// The start index of the session.
-    pub rev: LogIndex,
-    /// The lifetime in milliseconds. `None`: the policy decides.
-    pub ttl_ms: Option<u64>,
 }
 
 /// Replaces the data beside a session. The outcome is the new version of the data.
@@ -473,8 +326,6 @@ tagged! {
         5 => Listed(Vec<LogIndex>),
         /// The session with this id, if it has this version.
         6 => Version(SessionVersion),
-        /// As [`Selector::Listed`], for sessions that end because their user was revoked.
-        7 => ListedOfUser(Vec<LogIndex>) since 21,
     }
 }
 
@@ -943,6 +794,8 @@ tagged! {
         32 => AudienceTaken(()),
         /// The application still has API keys.
         33 => ApplicationHasApiKeys(()),
+        /// The cluster has forgotten the logouts since the import that last ran at this moment.
+        34 => ImportForgotten(Moment),
     }
 }
 

@@ -1,0 +1,102 @@
+//! New fields apply to the sessions that are stored already, also if the leader dies meanwhile.
+//!
+//! 1. An application has sessions in which Curfew sees no user.
+//! 2. The operator names the field. While the leader reads the sessions again, the user of the last one is
+//!    revoked, and the leader is killed.
+//! 3. That user is logged out with the next page. The new leader finds all other users.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
+use cluster_tests::facts::{self, wait_until};
+use cluster_tests::redis_client::RedisClient;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const SESSIONS: u64 = 4_000;
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Repeats a request while the cluster has no leader.
+fn post(cluster: &TestCluster, node: u64, path: &str, body: &Value) -> Value {
+    let client = cluster.client("t73").patience(PATIENCE);
+    wait_until(path, PATIENCE, || {
+        match client.ask_admin(node, "POST", path, Some(body)) {
+            Ok(answer) if answer.status < 300 && !answer.text.contains("\"retry\"") => {
+                Ok(serde_json::from_str(&answer.text).expect("JSON"))
+            }
+            other => Err(format!("{other:?}")),
+        }
+    })
+}
+
+fn report(cluster: &TestCluster, node: u64) -> Value {
+    let status =
+        cluster
+            .client("t73")
+            .patience(PATIENCE)
+            .ask_admin(node, "GET", "/admin/v1/cluster", None);
+    let mut status: Value = serde_json::from_str(&status.expect("the status").text).expect("JSON");
+    status["stored_sessions"][0].take()
+}
+
+#[test]
+fn t73_new_leader_goes_on_reading_sessions() {
+    let cluster = TestCluster::formed_as(ClusterPlan::new("t73", 3).redis(&[]));
+    let shop = post(
+        &cluster,
+        1,
+        "/admin/v1/applications",
+        &json!({"name": "shop"}),
+    );
+    for first in (0..SESSIONS).step_by(500) {
+        let sessions = (first..first + 500).map(|n| {
+            let value = json!({"account": {"number": format!("u{n}")}}).to_string();
+            json!({"key": STANDARD.encode(format!("sess:{n}")), "value": STANDARD.encode(value)})
+        });
+        let body = json!({"application": "shop", "sessions": sessions.collect::<Vec<_>>()});
+        post(&cluster, 1, "/admin/v1/sessions/import", &body);
+    }
+    let (leader, last) = (cluster.wait_leader(), SESSIONS - 1);
+    let node = leader % 3 + 1;
+    assert_eq!(report(&cluster, leader)["with_user"], 0);
+
+    std::thread::scope(|scope| {
+        let fields = json!({"user": ["account.number"]});
+        let cluster = &cluster;
+        scope.spawn(move || post(cluster, node, "/admin/v1/applications/shop/fields", &fields));
+        wait_until("the walk has begun", PATIENCE, || {
+            match report(cluster, node) {
+                it if it["reading_again"] == true || it["with_user"] != 0 => Ok(()),
+                it => Err(it.to_string()),
+            }
+        });
+        post(
+            cluster,
+            node,
+            "/v1/sessions/revoke",
+            &json!({"user_id": format!("u{last}")}),
+        );
+        cluster.kill(leader);
+    });
+
+    let key = shop["key"].as_str().expect("a key");
+    let page = wait_until("a page", PATIENCE, || {
+        let page = RedisClient::connect(cluster.redis(node), key)
+            .and_then(|mut it| it.get(&format!("sess:{last}")));
+        page.map_err(|error| error.to_string())
+    });
+    assert_eq!(page, None);
+    wait_until("all users are found", PATIENCE, || {
+        match report(&cluster, node) {
+            it if it["reading_again"] == false
+                && it["with_user"] == last
+                && it["sessions"] == last =>
+            {
+                Ok(())
+            }
+            it => Err(it.to_string()),
+        }
+    });
+    cluster.start(leader);
+    facts::happy_end(&cluster);
+}

@@ -1,0 +1,28 @@
+// What Curfew sees in the sessions that applications keep by the Redis protocol.
+
+import { h } from './dom.js';
+import { sentence } from './format.js';
+import { sign } from './icons.js';
+import { named } from './parts.js';
+
+/** A warning, with its commands set as code. */
+const warning = (text) =>
+  h(
+    'p',
+    { class: 'quiet' },
+    sentence(text)
+      .split('`')
+      .map((part, at) => (at % 2 ? h('code', {}, part) : part)),
+  );
+
+const report = ({ summary, warnings }) =>
+  h(
+    'li',
+    {},
+    sign(warnings.length > 0 ? 'warn' : 'good'),
+    h('div', {}, h('strong', {}, named(summary)), warnings.map(warning)),
+  );
+
+/** The counts of each application, with what to do; nothing if there are none. */
+export const storedSessions = (reports) =>
+  reports?.length > 0 && h('div', { class: 'card row' }, h('ul', { class: 'checks' }, reports.map(report)));

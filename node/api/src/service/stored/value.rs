@@ -1,0 +1,145 @@
+//! Reads the user and the device in the value of a stored session.
+
+use crate::error::Problem;
+use crate::service::node::Service;
+use curfew_core::command::RereadSession;
+use curfew_core::domain::{LogIndex, Session, SessionFields, check_user_id};
+use curfew_core::state::{ApplicationStore, SessionData, State};
+use curfew_values::{Inspected, Reading, inspect, text_at};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The attributes that name the browser and the address of a device.
+const DEVICE_ATTRIBUTES: [&str; 2] = ["user_agent", "ip_address"];
+
+/// The fields of one application at one moment. Reading takes time, so it holds no lock.
+pub(super) struct ValueReader {
+    store: Option<Arc<ApplicationStore>>,
+    default_user: Arc<[String]>,
+}
+
+impl Service {
+    pub(super) fn value_reader(&self, state: &State, application: &str) -> ValueReader {
+        ValueReader {
+            store: state.store_of(application).cloned(),
+            default_user: self.user_fields.clone(),
+        }
+    }
+
+    /// Whether a new value of a stored session names a user that the session does not have.
+    pub(in crate::service) fn has_other_user(
+        &self,
+        session: &Session,
+        value: &[u8],
+    ) -> Result<bool, Problem> {
+        let state = self.cluster.view().read();
+        let (reader, data) = (
+            self.value_reader(&state, &session.client_id),
+            state.data(session.rev),
+        );
+        drop(state);
+        let key = data
+            .and_then(|data| self.key_of(session, &data))
+            .unwrap_or_default();
+        Ok(reader
+            .inspect(&key, value)?
+            .user
+            .is_some_and(|user| user != session.user()))
+    }
+}
+
+impl ValueReader {
+    pub(super) fn version(&self) -> LogIndex {
+        self.store.as_ref().map_or(0, |store| store.fields_version)
+    }
+
+    fn fields(&self) -> Option<&SessionFields> {
+        self.store.as_ref().map(|store| &store.fields)
+    }
+
+    fn own_user_fields(&self) -> Option<&[String]> {
+        self.fields()
+            .map(|it| &*it.user)
+            .filter(|it| !it.is_empty())
+    }
+
+    /// Finds the user and the writer. Refuses a value that is too large for that.
+    pub(super) fn inspect(&self, key: &[u8], value: &[u8]) -> Result<Inspected, Problem> {
+        let mut found = inspect(
+            key,
+            value,
+            self.own_user_fields().unwrap_or(&self.default_user),
+        );
+        if found.reading == Reading::TooLarge {
+            return Err(Problem::field(
+                "the content of the compressed value has more than 16 MiB or two million parts, so Curfew cannot find its user; store less in the session",
+            ));
+        }
+        if found
+            .user
+            .take_if(|user| check_user_id(user).is_err())
+            .is_some()
+        {
+            found.reading = Reading::Unreadable;
+        }
+        Ok(found)
+    }
+
+    /// The browser and the address as attributes, in canonical JSON; `None` if the value has neither.
+    pub(super) fn device(&self, key: &[u8], value: &[u8]) -> Option<String> {
+        let fields = self.fields()?;
+        let named = DEVICE_ATTRIBUTES
+            .into_iter()
+            .zip([&fields.browser, &fields.address]);
+        let found: BTreeMap<_, _> = named
+            .filter(|(_, paths)| !paths.is_empty())
+            .filter_map(|(name, paths)| Some((name, text_at(key, value, paths)?)))
+            .collect();
+        serde_json::to_string(&found)
+            .ok()
+            .filter(|_| !found.is_empty())
+    }
+
+    /// What a session should be by its value; `None` if it is that already.
+    pub(super) fn reread(
+        &self,
+        key: &[u8],
+        session: &Session,
+        data: &SessionData,
+    ) -> Option<RereadSession> {
+        let found = self.inspect(key, &data.data.0).ok();
+        let found = found.filter(|it| it.reading == Reading::Read);
+        let was_unreadable = session
+            .own_key
+            .filter(|_| session.actor.is_none())?
+            .notes
+            .is_unreadable;
+        // The defaults of the nodes may differ, so they never take a user away.
+        let keeps_user = session.user_id.is_some() && self.own_user_fields().is_none();
+        let is_unreadable = found.is_none();
+        let user_id = found
+            .filter(|_| !keeps_user)
+            .map_or_else(|| session.user_id.clone(), |it| it.user);
+        let has_device = user_id.is_some() && has_only_a_device(&session.attributes);
+        let device = has_device.then(|| self.device(key, &data.data.0)).flatten();
+        let attributes = device.unwrap_or_else(|| session.attributes.clone());
+        let is_same = (&user_id, is_unreadable, &attributes)
+            == (&session.user_id, was_unreadable, &session.attributes);
+        (!is_same).then_some(RereadSession {
+            rev: session.rev,
+            versions: (session.version, data.version),
+            user_id,
+            is_unreadable,
+            attributes,
+        })
+    }
+}
+
+/// Whether replacing these attributes loses nothing that an application has set.
+fn has_only_a_device(attributes: &str) -> bool {
+    let members = serde_json::from_str::<BTreeMap<String, String>>(attributes);
+    members.is_ok_and(|it| {
+        it.keys()
+            .all(|name| DEVICE_ATTRIBUTES.contains(&name.as_str()))
+    })
+}

@@ -1,0 +1,23 @@
+//! Members tell each other where they serve Redis clients, so that each can be a Sentinel.
+
+use super::handle::Cluster;
+use crate::raft::peers::wire::{Answered, PeerRequest, RedisEndpoint};
+use curfew_core::domain::NodeId;
+use std::sync::Arc;
+
+impl Cluster {
+    /// Sets what this node answers when a member asks for its endpoint.
+    pub fn offer_redis(&self, endpoint: RedisEndpoint) {
+        self.0.redis.store(Some(Arc::new(endpoint)));
+    }
+
+    /// Asks a member for its endpoint. `None` if it has none, or does not answer in time.
+    pub async fn redis_of(&self, member: NodeId, within_ms: u64) -> Option<RedisEndpoint> {
+        let calls = self.0.calls.clone();
+        let asked = async move { calls.ask(member, PeerRequest::Redis(()), within_ms).await };
+        match self.0.runtime.spawn(asked).await {
+            Ok(Ok(Answered::Redis(endpoint))) => endpoint,
+            _ => None,
+        }
+    }
+}

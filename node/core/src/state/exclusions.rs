@@ -1,0 +1,128 @@
+//! Queries about logouts that count for sessions which the cluster finds later: by an import, or when
+//! it reads the stored sessions again.
+
+use super::rows::{ApplicationStore, Exclusion, Import};
+use super::{IMPORT_OPEN_MS, State};
+use crate::command::{Excluded, StoreSession};
+use crate::domain::{LogIndex, Moment, Session, TokenHash};
+use aws_lc_rs::digest::{Context, SHA256};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// How accurately [`Import::ran_at`] is kept, milliseconds.
+const RAN_AT_ACCURACY_MS: u64 = 3_600_000;
+
+impl State {
+    pub(super) fn import_of(&self, application: &str) -> Option<Import> {
+        self.store_of(application)?.import
+    }
+
+    /// Whether the cluster records the logouts of an application for an import.
+    #[must_use]
+    pub fn has_open_import(&self, application: &str) -> bool {
+        self.import_of(application).is_some_and(|it| it.is_open)
+    }
+
+    /// Whether an import must propose `OpenImport` before it goes on.
+    #[must_use]
+    pub fn must_open_import(&self, application: &str, now: Moment) -> bool {
+        self.import_of(application)
+            .is_none_or(|it| !it.is_open || now.ms_since(it.ran_at) >= RAN_AT_ACCURACY_MS)
+    }
+
+    /// The applications in which the cluster may still find sessions of any user.
+    #[must_use]
+    pub fn incomplete_applications(&self) -> BTreeSet<&str> {
+        let imported = self.open_imports().map(|(it, _)| it.application.as_str());
+        let read_again = (self.walk().into_iter()).flat_map(|_| self.stored_counts().keys());
+        imported.chain(read_again.map(String::as_str)).collect()
+    }
+
+    pub(super) fn open_imports(&self) -> impl Iterator<Item = (&Arc<ApplicationStore>, Import)> {
+        let stores = self.tables.stores.values();
+        stores.filter_map(|store| Some((store, store.import.filter(|it| it.is_open)?)))
+    }
+
+    /// The store of an import that is open, but has not run for long.
+    pub(super) fn idle_import(&self, now: Moment) -> Option<Arc<ApplicationStore>> {
+        let mut open = self.open_imports();
+        let idle = open.find(|(_, import)| now.ms_since(import.ran_at) > IMPORT_OPEN_MS);
+        idle.map(|(store, _)| store.clone())
+    }
+
+    pub(super) fn needs_exclusions(&self) -> bool {
+        self.walk().is_some() || self.open_imports().next().is_some()
+    }
+
+    /// Whether the session under a key was ended since the import was opened.
+    #[must_use]
+    pub fn is_key_excluded(&self, application: &str, token: TokenHash) -> bool {
+        self.is_excluded_after(application, &Excluded::Key(token), 0)
+    }
+
+    /// Whether a logout covers the session that an import would start.
+    pub(super) fn is_import_excluded(&self, put: &StoreSession) -> bool {
+        let mut revoked = put
+            .user_id
+            .clone()
+            .map(Excluded::User)
+            .into_iter()
+            .chain([Excluded::All(())]);
+        self.is_key_excluded(&put.client_id, put.token)
+            || revoked.any(|subject| {
+                self.is_excluded_after(&put.client_id, &subject, put.facts.read_after)
+            })
+    }
+
+    fn is_excluded_after(&self, application: &str, subject: &Excluded, after: LogIndex) -> bool {
+        self.import_of(application).is_some_and(|import| {
+            let mut found = self.exclusions(application, subject);
+            found.any(|exclusion| exclusion.index > import.opened.max(after))
+        })
+    }
+
+    /// Whether a session would have been revoked, had the cluster known its user.
+    pub(super) fn was_user_revoked(&self, session: &Session) -> bool {
+        session.user_id.clone().is_some_and(|user| {
+            let mut found = self.exclusions(&session.client_id, &Excluded::User(user));
+            found.any(|it| session.rev < it.rev_below)
+                || self.indexes.users.covering(session).is_some()
+        })
+    }
+
+    fn exclusions(
+        &self,
+        application: &str,
+        subject: &Excluded,
+    ) -> impl Iterator<Item = Exclusion> + use<> {
+        let find = |application| {
+            self.tables
+                .exclusions
+                .get(exclusion_hash(application, subject))
+        };
+        [Some(application), None]
+            .map(|it| find(it).map(|it| **it))
+            .into_iter()
+            .flatten()
+    }
+}
+
+/// The key of an exclusion. `application` is `None` for one that counts in all applications.
+pub(super) fn exclusion_hash(application: Option<&str>, subject: &Excluded) -> u64 {
+    let (kind, bytes): (u8, &[u8]) = match subject {
+        Excluded::User(user) => (1, user.as_bytes()),
+        Excluded::Key(token) => (2, &token.0),
+        Excluded::All(()) => (3, &[]),
+    };
+    let mut hash = Context::new(&SHA256);
+    // No name is empty, or has a zero byte.
+    for part in [
+        application.unwrap_or_default().as_bytes(),
+        &[0, kind],
+        bytes,
+    ] {
+        hash.update(part);
+    }
+    let hash = hash.finish();
+    u64::from_be_bytes(*hash.as_ref().first_chunk().expect("a hash has 32 bytes"))
+}

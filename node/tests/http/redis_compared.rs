@@ -1,0 +1,233 @@
+//! Sends the same seeded random commands to a node and to a real `redis-server`, and compares the answers.
+//!
+//! The values have no user, and the lifetimes are long or past, so neither late writes nor the clock
+//! decide an answer.
+
+use crate::node::{fresh_dir, start_with, wait_until};
+use crate::redis::{RedisClient, with_redis};
+use serde_json::json;
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::process::{Child, Command, Stdio};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+const SEEDS: u64 = 4;
+const COMMANDS_PER_SEED: usize = 1_000;
+/// How far two answers about a time may differ, seconds.
+const TOLERANCE_SECONDS: i64 = 300;
+
+/// Each command with its words: `k` a key, `v` a value, `s` and `m` a lifetime in seconds or
+/// milliseconds, `S` and `M` the same since the epoch, `o` options.
+const COMMANDS: &[&str] = &[
+    "SET k v",
+    "SET k v o",
+    "SET k v o o",
+    "SET k v o o o",
+    "SETEX k s v",
+    "PSETEX k m v",
+    "SETNX k v",
+    "GET k",
+    "GET k",
+    "MGET k k k",
+    "GETDEL k",
+    "GETEX k",
+    "GETEX k o",
+    "GETEX k o o",
+    "STRLEN k",
+    "TYPE k",
+    "EXISTS k k",
+    "TOUCH k k",
+    "DEL k",
+    "UNLINK k k",
+    "RENAME k k",
+    "RENAMENX k k",
+    "EXPIRE k s",
+    "EXPIRE k s r",
+    "PEXPIRE k m r r",
+    "EXPIREAT k S r",
+    "PEXPIREAT k M",
+    "PERSIST k",
+    "TTL k",
+    "PTTL k",
+    "EXPIRETIME k",
+    "PEXPIRETIME k",
+    "DBSIZE",
+    "KEYS k",
+    "PING",
+    "ECHO v",
+    "MULTI",
+    "EXEC",
+    "EXEC",
+    "EXEC v",
+    "DISCARD",
+    "UNWATCH",
+    "GET",
+    "FLUSHDB v",
+];
+const ODD_NUMBERS: &[&str] = &[
+    "0",
+    "-1",
+    "1.5",
+    "+0",
+    "-0",
+    "00",
+    "+7200",
+    "",
+    "9223372036854775807",
+    "9223372036854775808",
+];
+
+struct RedisServer(Child, SocketAddr);
+
+impl RedisServer {
+    fn start() -> Option<Self> {
+        let address = TcpListener::bind("127.0.0.1:0")
+            .unwrap()
+            .local_addr()
+            .unwrap();
+        let folder = fresh_dir("redis-server");
+        std::fs::create_dir_all(&folder).unwrap();
+        let started = Command::new("redis-server")
+            .args([
+                "--bind",
+                "127.0.0.1",
+                "--save",
+                "",
+                "--port",
+                &address.port().to_string(),
+            ])
+            .current_dir(folder)
+            .stdout(Stdio::null())
+            .spawn();
+        let server = Self(started.ok()?, address);
+        wait_until("redis-server listens", || {
+            TcpStream::connect(address).is_ok()
+        });
+        Some(server)
+    }
+}
+
+impl Drop for RedisServer {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+struct RandomCommands {
+    state: u64,
+    /// Counts the lifetimes. Two equal ones would differ by the time between their commands.
+    lifetimes: u64,
+    now_seconds: u64,
+}
+
+impl RandomCommands {
+    fn below(&mut self, bound: usize) -> usize {
+        self.state = self
+            .state
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
+        usize::try_from(self.state >> 33).unwrap() % bound
+    }
+
+    fn one_of(&mut self, words: &[&'static str]) -> &'static str {
+        words[self.below(words.len())]
+    }
+
+    fn time(&mut self, unit: &str) -> String {
+        if self.below(5) == 0 {
+            // Redis takes the highest number as a moment, and the policy would cut that lifetime.
+            let odd = self.one_of(ODD_NUMBERS);
+            return odd.replace("807", if unit == "M" { "809" } else { "807" });
+        }
+        self.lifetimes += 1;
+        let seconds = 3_600 + self.lifetimes * 37 % 1_009 * 1_000;
+        let base = if matches!(unit, "S" | "M") {
+            self.now_seconds
+        } else {
+            0
+        };
+        ((base + seconds) * if matches!(unit, "m" | "M") { 1_000 } else { 1 }).to_string()
+    }
+
+    fn words(&mut self, template: &str) -> Vec<String> {
+        let mut words = Vec::new();
+        for part in template.split(' ') {
+            match part {
+                "k" => words.push(self.one_of(&["a", "b", "c"]).to_owned()),
+                "v" => words.push(self.one_of(&["one", "two", "", "t h r e e"]).to_owned()),
+                "r" => words.push(
+                    self.one_of(&["NX", "XX", "gt", "LT", "GT", "lt", "EX"])
+                        .to_owned(),
+                ),
+                "s" | "m" | "S" | "M" => words.push(self.time(part)),
+                "o" => {
+                    let option = self.one_of(&[
+                        "NX", "xx", "GET", "KEEPTTL", "PERSIST", "EX s", "px m", "EXAT S", "PXAT M",
+                    ]);
+                    words.extend(self.words(option));
+                }
+                word => words.push(word.to_owned()),
+            }
+        }
+        words
+    }
+}
+
+/// Whether two answers are the same, apart from the time that has passed between them.
+fn are_alike(ours: &str, theirs: &str) -> bool {
+    let number = |line: &str| {
+        line.strip_prefix(':')?
+            .parse::<i64>()
+            .ok()
+            .filter(|it| *it > 1_000)
+    };
+    let is_near = |(ours, theirs): (i64, i64)| {
+        let is_in_ms = (2_000_000..1_500_000_000).contains(&theirs) || theirs > 100_000_000_000;
+        (ours - theirs).abs() <= TOLERANCE_SECONDS * if is_in_ms { 1_000 } else { 1 }
+    };
+    let is_alike =
+        |(ours, theirs)| ours == theirs || number(ours).zip(number(theirs)).is_some_and(is_near);
+    ours.lines().count() == theirs.lines().count() && ours.lines().zip(theirs.lines()).all(is_alike)
+}
+
+#[test]
+fn random_commands_get_the_answers_of_redis() {
+    let Some(redis) = RedisServer::start() else {
+        return test_skip::skip("redis-server is missing");
+    };
+    let (node, stopper) = start_with("compared", with_redis);
+    let added = node.post("/admin/v1/applications", &json!({"name": "shop"}));
+    let key = added.expect(201, "").text_of("/key");
+    for seed in 0..SEEDS {
+        let mut clients = [RedisClient::of_key(&node, &key), RedisClient::at(redis.1)];
+        assert_eq!(
+            clients.each_mut().map(|it| it.say("FLUSHALL")),
+            ["+OK\r\n"; 2]
+        );
+        let now_seconds = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap()
+            .as_secs();
+        let (mut random, mut sent) = (
+            RandomCommands {
+                state: seed,
+                lifetimes: 0,
+                now_seconds,
+            },
+            Vec::new(),
+        );
+        for _ in 0..COMMANDS_PER_SEED {
+            let template = random.one_of(COMMANDS);
+            let words = random.words(template);
+            let words: Vec<&str> = words.iter().map(String::as_str).collect();
+            let [ours, theirs] = clients.each_mut().map(|it| it.ask(&words));
+            sent.push(words.join(" "));
+            let last = &sent[sent.len().saturating_sub(30)..];
+            assert!(
+                are_alike(&ours, &theirs),
+                "seed {seed}: {ours:?}, but Redis {theirs:?}, after {last:#?}"
+            );
+        }
+    }
+    stopper.stop().unwrap();
+}

@@ -1,0 +1,64 @@
+//! The result of looking at a place that can have a login.
+
+use super::user_id::user_id;
+use crate::fields::{Fields, GroupId, Value};
+
+#[derive(Clone, PartialEq)]
+pub(super) enum Lookup {
+    Found(String),
+    /// The place is missing or blank.
+    Absent,
+    /// The place has content that cannot be read with certainty.
+    Unreadable,
+}
+
+impl Lookup {
+    /// The id of a user in a value.
+    pub(super) fn id(fields: &Fields, value: Value) -> Self {
+        if fields.is_blank(value) {
+            return Self::Absent;
+        }
+        user_id(value).map_or(Self::Unreadable, Self::Found)
+    }
+
+    pub(super) fn id_at(fields: &Fields, group: GroupId, name: &str) -> Self {
+        (fields.get(group, name)).map_or(Self::Absent, |value| Self::id(fields, value))
+    }
+
+    /// Continues in the group that a value is.
+    pub(super) fn inside(value: Option<Value>, look: impl FnOnce(GroupId) -> Self) -> Self {
+        match value {
+            Some(Value::Group(group)) => look(group),
+            // A reference, or a field that is there twice, can stand for a group.
+            Some(Value::Other) => Self::Unreadable,
+            _ => Self::Absent,
+        }
+    }
+
+    /// The first that is found. Without one, an unreadable place decides.
+    pub(super) fn first(lookups: impl IntoIterator<Item = Self>) -> Self {
+        let mut result = Self::Absent;
+        for lookup in lookups {
+            match lookup {
+                Self::Found(_) => return lookup,
+                Self::Unreadable => result = lookup,
+                Self::Absent => {}
+            }
+        }
+        result
+    }
+
+    pub(super) fn or_else(self, next: impl FnOnce() -> Self) -> Self {
+        match self {
+            Self::Found(_) => self,
+            _ => Self::first([self, next()]),
+        }
+    }
+
+    pub(super) fn found(self) -> Option<String> {
+        match self {
+            Self::Found(text) => Some(text),
+            _ => None,
+        }
+    }
+}

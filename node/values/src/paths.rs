@@ -1,0 +1,131 @@
+//! The syntax of a path: `[KEYPREFIX*=]NAME[.NAME]...`. A name can end in `*`.
+
+use std::fmt;
+
+const PATH_MAX_BYTES: usize = 255;
+
+/// The readers keep no deeper field. A path of `PATH_MAX_BYTES` has no more names.
+pub(crate) const NAMES_MAX: usize = 128;
+
+/// How programs name the session itself.
+const SESSION_VARIABLES: &[&str] = &[
+    "$.",
+    "$_SESSION",
+    "ctx.session.",
+    "req.session.",
+    "request.session.",
+];
+
+/// Why a path is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PathError {
+    /// The path has no name.
+    Empty,
+    /// The path has more than 255 bytes.
+    TooLong,
+    /// The path has a space, a control character or a character outside of ASCII.
+    NotVisibleAscii,
+    /// A dot is at the start, at the end, or after another dot.
+    EmptyName,
+    /// A `*` is a whole name, or inside a name or a key prefix.
+    MisplacedStar,
+    /// An `=` does not follow the `*` of a key prefix.
+    MisplacedEquals,
+    /// A name is a number other than 0, 1 and 2.
+    ListIndex,
+    /// The path begins with a variable for the session, such as `req.session`.
+    SessionVariable,
+    /// The path has brackets, quotes or arrows, or begins with a slash.
+    ForeignSyntax,
+    /// The path has a comma.
+    SeveralPaths,
+}
+
+impl fmt::Display for PathError {
+    fn fmt(&self, formatter: &mut fmt::Formatter) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::Empty => "the path is empty; name a field, for example `userId` or `user.id`",
+            Self::TooLong => "the path has more than 255 bytes; shorten a long name with `*`",
+            Self::NotVisibleAscii => {
+                "the path has a space or a character that is not visible ASCII; remove it, or end \
+                 the name with `*` before it"
+            }
+            Self::EmptyName => "the path has an empty name; put each dot between two names",
+            Self::MisplacedStar => {
+                "`*` stands alone or inside a name; put it after the beginning of a name, as in \
+                 `login_admin_*`, or of a key, as in `admin:*=account.id`"
+            }
+            Self::MisplacedEquals => {
+                "`=` does not follow a key prefix; write one prefix with `*=`, as in \
+                 `admin:*=account.id`"
+            }
+            Self::ListIndex => {
+                "only the places 0, 1 and 2 of a list are read; use one of them, or a named field"
+            }
+            Self::SessionVariable => {
+                "the path begins with the session itself; write only the fields in it: `user.id` \
+                 for `req.session.user.id`, `$.user.id` or `$_SESSION['user']['id']`"
+            }
+            Self::ForeignSyntax => {
+                "the path has the syntax of another language; join the names with dots: `user.id` \
+                 for `user['id']`, `user->id` or `/user/id`, and `user.0` for `user[0]`"
+            }
+            Self::SeveralPaths => "the path has a comma; give each path as an entry of its own",
+        })
+    }
+}
+
+impl std::error::Error for PathError {}
+
+/// Refuses a path that can never match, or that is surely a mistake.
+pub fn check_path(path: &str) -> Result<(), PathError> {
+    use PathError::*;
+    let (key_prefix, names) = split(path);
+    let any_name = |is_wrong: fn(&str) -> bool| names.split('.').any(is_wrong);
+    let has_variable = SESSION_VARIABLES.iter().any(|it| names.starts_with(it));
+    let is_foreign =
+        names.contains(['[', ']', '"', '\'']) || names.contains("->") || names.starts_with('/');
+    let has_inner_star = |it: &str| it == "*" || it.strip_suffix('*').unwrap_or(it).contains('*');
+    let is_late_index = |it: &str| it.parse::<i64>().is_ok_and(|it| !(0..3).contains(&it));
+    let checks = [
+        (names.is_empty(), Empty),
+        (path.len() > PATH_MAX_BYTES, TooLong),
+        (
+            !path.bytes().all(|it| it.is_ascii_graphic()),
+            NotVisibleAscii,
+        ),
+        (has_variable, SessionVariable),
+        (is_foreign, ForeignSyntax),
+        (names.contains(','), SeveralPaths),
+        (names.contains('='), MisplacedEquals),
+        (any_name(str::is_empty), EmptyName),
+        (
+            key_prefix.contains('*') || any_name(has_inner_star),
+            MisplacedStar,
+        ),
+        (any_name(is_late_index), ListIndex),
+    ];
+    let failed = checks.into_iter().find(|(is_wrong, _)| *is_wrong);
+    failed.map_or(Ok(()), |(_, error)| Err(error))
+}
+
+/// The path without its key prefix. `None` if it does not apply to this key.
+pub(crate) fn for_key<'n>(key: &[u8], path: &'n str) -> Option<&'n str> {
+    let (key_prefix, names) = split(path);
+    let applies = key.starts_with(key_prefix.as_bytes()) && names.split('.').count() <= NAMES_MAX;
+    applies.then_some(names)
+}
+
+/// What a `*` can follow. A name can have dots of its own, so `a.b*` has `a.b` and `b`.
+pub(crate) fn prefixes(path: &str) -> impl Iterator<Item = &str> {
+    let parts = path.split_inclusive("*.");
+    let parts = parts.filter_map(|it| it.strip_suffix("*.").or(it.strip_suffix('*')));
+    parts.flat_map(|part| {
+        let ends = part.match_indices('.').map(|(at, _)| &part[at + 1..]);
+        ends.chain([part])
+    })
+}
+
+fn split(path: &str) -> (&str, &str) {
+    path.split_once("*=").unwrap_or(("", path))
+}

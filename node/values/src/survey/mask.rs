@@ -1,0 +1,40 @@
+//! Hides the names that look like data: addresses, ids, tokens and typed text.
+
+use super::usual;
+
+const NAME_MAX_BYTES: usize = 40;
+const WORD_MAX_BYTES: usize = 24;
+
+/// The name itself, or a beginning and `*`, or only `*`.
+pub(super) fn mask(name: &str) -> String {
+    if is_identifier(name) {
+        return name.to_owned();
+    }
+    let is_hash = |it: &str| it.len() >= 16 && it.bytes().all(|it| it.is_ascii_hexdigit());
+    match name.rsplit_once('_') {
+        Some((start, end)) if is_hash(end) && is_identifier(start) => format!("{start}_*"),
+        _ => "*".to_owned(),
+    }
+}
+
+/// Whether a programmer can have chosen this name.
+fn is_identifier(name: &str) -> bool {
+    // Other names with dots can be hosts, files or persons.
+    let has_usual_dots = name.starts_with("_security.")
+        || name.starts_with("warden.")
+        || (name.rsplit_once('.')).is_none_or(|(_, last)| usual::is_usual(last));
+    name.len() <= NAME_MAX_BYTES
+        && name.starts_with(|it: char| it.is_ascii_alphabetic() || it == '_')
+        && name.bytes().filter(u8::is_ascii_digit).count() <= 2
+        && has_usual_dots
+        && name.split(['_', '-', '.']).all(is_word)
+}
+
+/// Random letters have more capitals than camel case has, and digits between them.
+fn is_word(word: &str) -> bool {
+    let letters = word.trim_end_matches(|it: char| it.is_ascii_digit());
+    let capitals = letters.bytes().filter(u8::is_ascii_uppercase).count();
+    word.len() <= WORD_MAX_BYTES
+        && letters.bytes().all(|it| it.is_ascii_alphabetic())
+        && (capitals == letters.len() || capitals <= 2 + letters.len() / 12)
+}

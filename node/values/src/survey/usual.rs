@@ -1,0 +1,84 @@
+//! The names that applications usually give to the user, the browser and its address.
+//!
+//! The lists have the names in lowercase, without `_`, `-` and `.`.
+
+use std::net::IpAddr;
+
+use crate::fields::Value;
+
+/// What can come before the path of a user.
+const QUALIFIERS: &str = "auth authenticated current logged loggedin passport session";
+
+/// Whole paths, the best first. So no field inside a form or a flash message fits.
+const USER_IDS: &str = "userid iduser useruserid uid useruid useruuid userpk usersub sub \
+    accountid memberid customerid identityid authid loginid adminid user account member";
+const USER_NAMES: &str = "userusername userlogin useremail username accountusername accountemail";
+
+const BROWSERS: &str = "ua agent browser device";
+const ADDRESSES: &str = "ip ipaddr ipaddress addr address clientip remoteip userip lastip \
+    loginip remoteaddr remoteaddress";
+
+/// Groups with what a visitor typed.
+const FORMS: &str = "form formdata flash flashes old oldinput input";
+
+const OTHERS: &str = "id name email role roles path secure maxage";
+
+/// Whether the path has a name instead of an id, and its place in the list. Lower is better.
+pub(super) fn user_rank(path: &[String]) -> Option<(bool, usize)> {
+    let whole = plain(&path.concat());
+    let rests = (QUALIFIERS.split(' ')).filter_map(|it| whole.strip_prefix(it));
+    let ranks = rests.chain([whole.as_str()]).filter_map(|rest| {
+        let id = place(USER_IDS, rest).map(|it| (false, it));
+        id.or_else(|| place(USER_NAMES, rest).map(|it| (true, it)))
+    });
+    ranks.min()
+}
+
+pub(super) fn is_browser(path: &[String], value: Value) -> bool {
+    // RFC 9110: a user agent begins with a product and its version.
+    let has_product = |text: String| {
+        text.split_once('/').is_some_and(|(product, version)| {
+            product.starts_with(char::is_alphabetic) && version.starts_with(char::is_numeric)
+        })
+    };
+    last_name(path).is_some_and(|it| is_browser_name(&it)) && text(value).is_some_and(has_product)
+}
+
+pub(super) fn is_address(path: &[String], value: Value) -> bool {
+    last_name(path).is_some_and(|it| place(ADDRESSES, &it).is_some())
+        && text(value).is_some_and(|it| it.parse::<IpAddr>().is_ok())
+}
+
+/// Whether a name is too common to be data.
+pub(super) fn is_usual(name: &str) -> bool {
+    let name = plain(name);
+    let lists = [USER_IDS, USER_NAMES, ADDRESSES, OTHERS];
+    is_browser_name(&name) || lists.iter().any(|it| place(it, &name).is_some())
+}
+
+fn is_browser_name(name: &str) -> bool {
+    name.ends_with("useragent") || place(BROWSERS, name).is_some()
+}
+
+/// `None` inside a form.
+fn last_name(path: &[String]) -> Option<String> {
+    let (last, parents) = path.split_last()?;
+    let is_typed = parents.iter().any(|it| place(FORMS, &plain(it)).is_some());
+    (!is_typed).then(|| plain(last))
+}
+
+/// Many fields can share one text, so a long one is not read.
+fn text(value: Value) -> Option<String> {
+    match value {
+        Value::Text(it) | Value::EscapedPickle(it) if it.len() > 1024 => None,
+        value => String::from_utf8(value.text()?.into_owned()).ok(),
+    }
+}
+
+fn place(list: &str, name: &str) -> Option<usize> {
+    list.split(' ').position(|it| it == name)
+}
+
+fn plain(name: &str) -> String {
+    name.replace(['_', '-', '.'], "").to_ascii_lowercase()
+}
