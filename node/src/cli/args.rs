@@ -233,7 +233,9 @@ impl TargetArgs {
 pub(super) struct ImportArgs {
     #[command(flatten)]
     pub(super) target: TargetArgs,
-    /// Address of the Redis, such as redis://old-server:6379/0; rediss:// uses TLS
+    /// Address of the Redis or of any node of a Redis Cluster, such as redis://user@old-server:6379/0,
+    /// or of Sentinels, such as redis+sentinel://host-1,host-2/mymaster/0; rediss:// and
+    /// rediss+sentinel:// use TLS
     #[arg(value_name = "REDIS_URL")]
     pub(super) redis: String,
     /// Which keys are sessions, such as 'sess:*'
@@ -251,6 +253,25 @@ pub(super) struct ImportArgs {
     /// system trusts]
     #[arg(long, value_name = "FILE")]
     pub(super) redis_ca_file: Option<PathBuf>,
+    /// PEM file with a client certificate, for a Redis that asks for one
+    #[arg(long, value_name = "FILE", requires = "redis_private_key_file")]
+    pub(super) redis_certificate_file: Option<PathBuf>,
+    /// PEM file with the private key of the client certificate
+    #[arg(long, value_name = "FILE", requires = "redis_certificate_file")]
+    pub(super) redis_private_key_file: Option<PathBuf>,
+    /// User name for the Sentinels
+    #[arg(long, value_name = "NAME")]
+    pub(super) sentinel_user: Option<String>,
+    /// File with the password of the Sentinels; - reads standard input [default:
+    /// CURFEW_IMPORT_SENTINEL_PASSWORD]
+    #[arg(long, value_name = "FILE")]
+    pub(super) sentinel_password_file: Option<PathBuf>,
+    /// Start afresh: sessions that were logged out here since an earlier import may come back
+    #[arg(long)]
+    pub(super) anew: bool,
+    /// What to do if most sessions of an earlier run have vanished from the Redis [default: stop]
+    #[arg(long, value_enum, value_name = "ACTION")]
+    pub(super) vanished: Option<Vanished>,
     /// Continue while the servers of the application change over to Curfew, until no session has
     /// changed at the Redis for a while
     #[arg(long)]
@@ -258,6 +279,14 @@ pub(super) struct ImportArgs {
     /// With --follow: how many minutes that is
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=10_080))]
     pub(super) quiet_minutes: u64,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub(super) enum Vanished {
+    /// The users were logged out there: end their sessions here
+    End,
+    /// The Redis has lost its data: keep the sessions here
+    Keep,
 }
 
 /// The settings of `curfew verifier`.

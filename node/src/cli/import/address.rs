@@ -1,66 +1,129 @@
-//! The address of a Redis, as applications write it in `REDIS_URL`.
+//! The address of a Redis, as applications write it in `REDIS_URL`, or of its Sentinels.
 
 use super::super::error::CliError;
+use super::super::show::clean;
 use reqwest::Url;
+use std::fmt;
 
 const PORT: u16 = 6379;
+const SENTINEL_PORT: u16 = 26379;
+pub(super) const SENTINEL_EXAMPLE: &str = "redis+sentinel://host-1:26379,host-2:26379/mymaster/0";
 
 /// Where a Redis listens, and how to log in.
-#[derive(Clone, PartialEq, Eq)]
 pub(super) struct RedisAddress {
+    /// One server, or at least one Sentinel.
+    pub(super) endpoints: Vec<Endpoint>,
+    /// The name of the master, if the endpoints are Sentinels.
+    pub(super) master_name: Option<String>,
+    pub(super) has_tls: bool,
+    pub(super) login: Login,
+    pub(super) database: u16,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub(super) struct Endpoint {
+    /// An IPv6 address has no brackets.
     pub(super) host: String,
     pub(super) port: u16,
-    pub(super) has_tls: bool,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Login {
     pub(super) user: Option<String>,
     pub(super) password: Option<String>,
-    pub(super) database: u32,
 }
 
 impl RedisAddress {
     /// # Errors
     /// What is wrong. The text never has the URL, which may have a password.
     pub(super) fn parse(text: &str) -> Result<Self, CliError> {
-        let wrong = |what: &str| {
+        Self::read(text.trim()).map_err(|what| {
             CliError::Usage(format!(
-                "the address of the Redis {what}: write it like redis://old-server:6379/0"
+                "the address of the Redis {what}: write it like redis://old-server:6379/0 or {SENTINEL_EXAMPLE}"
             ))
-        };
-        let url = Url::parse(text).map_err(|_| wrong("is not a URL"))?;
-        let has_tls = match url.scheme() {
-            "redis" => false,
-            "rediss" => true,
-            _ => return Err(wrong("must begin with redis:// or rediss://")),
-        };
-        let host = url.host_str().filter(|host| !host.is_empty());
-        let host = host.ok_or_else(|| wrong("has no host"))?;
-        let database = match url.path().trim_matches('/') {
-            "" => 0,
-            number => number
-                .parse()
-                .map_err(|_| wrong("must end with the number of a database"))?,
-        };
-        let word = |text: &str| {
-            let decoded = decoded(text).ok_or_else(|| wrong("is not percent-encoded UTF-8"))?;
-            Ok::<_, CliError>(Some(decoded).filter(|word| !word.is_empty()))
-        };
-        Ok(Self {
-            host: host.trim_matches(['[', ']']).to_owned(),
-            port: url.port().unwrap_or(PORT),
-            has_tls,
-            user: word(url.username())?,
-            password: word(url.password().unwrap_or_default())?,
-            database,
         })
     }
 
-    /// The address without the user and the password.
-    pub(super) fn shown(&self) -> String {
-        let host = if self.host.contains(':') {
-            format!("[{}]", self.host)
-        } else {
-            self.host.clone()
+    fn read(text: &str) -> Result<Self, &'static str> {
+        let (scheme, rest) = text.split_once("://").ok_or("is not a URL")?;
+        let (has_tls, has_sentinels) = match scheme.to_ascii_lowercase().as_str() {
+            "redis" => (false, false),
+            "rediss" => (true, false),
+            "redis+sentinel" => (false, true),
+            "rediss+sentinel" => (true, true),
+            _ => return Err("has an unknown scheme"),
         };
-        format!("{host}:{}", self.port)
+        // A URL has one host, so the list of hosts is cut out.
+        let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+        let (login, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
+        let url = Url::parse(&format!("redis://{login}@host{path}")).map_err(|_| "is not a URL")?;
+        let port = if has_sentinels { SENTINEL_PORT } else { PORT };
+        let endpoints = hosts.split(',').map(|host| Endpoint::in_url(host, port));
+        let endpoints: Option<Vec<_>> = endpoints.collect();
+        let endpoints = endpoints.ok_or("has no valid host and port")?;
+        let word = |text: &str| {
+            let decoded = decoded(text).ok_or("is not percent-encoded UTF-8")?;
+            Ok::<_, &str>(Some(decoded).filter(|word| !word.is_empty()))
+        };
+        let path = url.path().trim_matches('/');
+        let (master_name, database) = if has_sentinels {
+            let (name, database) = path.split_once('/').unwrap_or((path, ""));
+            (Some(word(name)?.ok_or("names no master")?), database)
+        } else if endpoints.len() > 1 {
+            return Err("has several hosts, but one node of a Redis Cluster is enough");
+        } else {
+            (None, path)
+        };
+        Ok(Self {
+            endpoints,
+            master_name,
+            has_tls,
+            login: Login {
+                user: word(url.username())?,
+                password: word(url.password().unwrap_or_default())?,
+            },
+            database: match database {
+                "" => 0,
+                number => number
+                    .parse()
+                    .map_err(|_| "must end with the number of a database")?,
+            },
+        })
+    }
+}
+
+impl Endpoint {
+    /// Reads `host:port` as the server `by` announces it. An empty host means the host of that server.
+    pub(super) fn announced(text: &str, by: &Self) -> Option<Self> {
+        let (host, port) = text.rsplit_once(':')?;
+        let host = match host.trim_matches(['[', ']']) {
+            "" => &by.host,
+            host => host,
+        };
+        Some(Self {
+            host: host.to_owned(),
+            port: port.parse().ok()?,
+        })
+    }
+
+    fn in_url(text: &str, default_port: u16) -> Option<Self> {
+        let url = Url::parse(&format!("redis://{text}")).ok()?;
+        let host = url.host_str().filter(|host| !host.is_empty())?;
+        Some(Self {
+            host: host.trim_matches(['[', ']']).to_ascii_lowercase(),
+            port: url.port().unwrap_or(default_port),
+        })
+    }
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (host, port) = (clean(&self.host), self.port);
+        if host.contains(':') {
+            write!(out, "[{host}]:{port}")
+        } else {
+            write!(out, "{host}:{port}")
+        }
     }
 }
 
@@ -83,19 +146,30 @@ fn decoded(text: &str) -> Option<String> {
 mod tests {
     use super::*;
 
+    fn parsed(text: &str) -> (RedisAddress, Vec<String>) {
+        let address = RedisAddress::parse(text).unwrap_or_else(|error| panic!("{error}"));
+        let endpoints = address.endpoints.iter().map(Endpoint::to_string).collect();
+        (address, endpoints)
+    }
+
     #[test]
     fn address_has_user_password_and_database() {
-        let address = RedisAddress::parse("rediss://app:p%40ss%3a@old-server:6380/3");
-        let address = address.unwrap_or_else(|error| panic!("{error}"));
-        assert_eq!(
-            (address.shown(), address.database),
-            ("old-server:6380".into(), 3)
-        );
-        assert!(address.has_tls && address.user.as_deref() == Some("app"));
-        assert_eq!(address.password.as_deref(), Some("p@ss:"));
-        let plain = RedisAddress::parse("redis://[::1]").unwrap_or_else(|error| panic!("{error}"));
-        assert_eq!(plain.shown(), "[::1]:6379");
-        assert!(plain.user.is_none() && plain.password.is_none() && !plain.has_tls);
+        let (address, endpoints) = parsed("rediss://app:p%40ss%3a,@old-server:6380/3");
+        assert_eq!(endpoints, ["old-server:6380"]);
+        assert!(address.has_tls && address.database == 3);
+        assert_eq!(address.login.user.as_deref(), Some("app"));
+        assert_eq!(address.login.password.as_deref(), Some("p@ss:,"));
+        let (plain, endpoints) = parsed("redis://[::1]");
+        assert_eq!(endpoints, ["[::1]:6379"]);
+        assert!(plain.login.user.is_none() && plain.login.password.is_none() && !plain.has_tls);
+    }
+
+    #[test]
+    fn sentinel_address_has_hosts_and_master() {
+        let (address, endpoints) = parsed("rediss+sentinel://app@one,[::1]:5000/shop/2");
+        assert_eq!(endpoints, ["one:26379", "[::1]:5000"]);
+        assert_eq!(address.master_name.as_deref(), Some("shop"));
+        assert!(address.has_tls && address.database == 2);
     }
 
     #[test]
@@ -106,6 +180,9 @@ mod tests {
             "redis://:hush@/0",
             "redis://:hush@x/sessions",
             "redis://:hush%f@x",
+            "redis://:hush@x,y",
+            "redis+sentinel://:hush@x",
+            "redis+sentinel://:hush@x,/shop",
         ] {
             let Err(error) = RedisAddress::parse(wrong) else {
                 panic!("{wrong} was accepted");

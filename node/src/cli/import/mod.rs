@@ -4,50 +4,59 @@
 //! passes follow each other while the servers of the application change over.
 
 mod address;
+mod cluster;
+mod counts;
+mod layout;
 mod pass;
 mod redis;
+mod reply;
 mod send;
+mod sentinel;
+mod servers;
+mod store;
+mod tls;
+mod values;
 
+use super::Console;
 use super::args::ImportArgs;
 use super::error::CliError;
 use super::meter::Meter;
 use super::target::read_text;
-use super::trust::ServerTrust;
-use super::{Console, show};
-use address::RedisAddress;
+use address::{Login, RedisAddress, SENTINEL_EXAMPLE};
+use counts::show_counts;
 use curfew_base::clock::{Clock, wait};
-use pass::{Counts, Import};
-use redis::Redis;
+use pass::Import;
 use send::NodeAccess;
-use serde_json::json;
+use std::path::Path;
 use std::time::Duration;
+use store::Store;
+use tls::Tls;
 
 /// The environment variable with the password of the Redis.
 const PASSWORD_VARIABLE: &str = "CURFEW_IMPORT_PASSWORD";
+/// The environment variable with the password of the Sentinels.
+const SENTINEL_PASSWORD_VARIABLE: &str = "CURFEW_IMPORT_SENTINEL_PASSWORD";
 /// The shortest time between two passes, milliseconds.
 const PAUSE_MIN_MS: u64 = 1_000;
 
 pub(super) fn run(console: &mut Console<'_>, args: &ImportArgs) -> Result<(), CliError> {
-    let address = with_password(console, args)?;
-    let trust = ServerTrust::in_cas("--redis-ca-file", args.redis_ca_file.as_deref())?;
-    let node = NodeAccess {
+    let store = connect(console, args)?;
+    let mut node = NodeAccess {
         server: args.target.admin()?,
         api_key: args.target.api_key()?,
         application: args.application.clone(),
+        origin: Some(store.origin()),
     };
     // A wrong application or API key must be known before anything is read.
-    let mut position = node.position()?;
-    let mut import = Import::new(
-        Redis::connect(&address, &trust)?,
-        node.clone(),
-        args.pattern.clone(),
-    );
+    let mut position = node.open(args.anew)?;
+    warn_of_limits(console, &node);
+    let mut import = Import::new(store, node.clone(), args.vanished);
     let (clock, meter) = (Clock::system(), Meter::counting("importing sessions"));
     let mut changed_at = clock.boot();
     loop {
         let began = clock.boot();
         let next = node.position()?;
-        let activity = import.pass(&position, &meter)?;
+        let activity = import.pass(console, &position, &meter)?;
         // The next pass must know of revocations since this one began: a login at an old server may
         // be older than they are.
         position = next;
@@ -59,8 +68,7 @@ pub(super) fn run(console: &mut Console<'_>, args: &ImportArgs) -> Result<(), Cl
             changed_at = now;
         } else if now.ms_since(changed_at) >= args.quiet_minutes * 60_000 {
             console.note(&format!(
-                "no session has changed at {} for {} minutes: the import ends",
-                address.shown(),
+                "no session has changed at the Redis for {} minutes: the import ends",
                 args.quiet_minutes
             ));
             break;
@@ -72,70 +80,55 @@ pub(super) fn run(console: &mut Console<'_>, args: &ImportArgs) -> Result<(), Cl
     show_counts(console, &import.finish(), args.target.json)
 }
 
-fn with_password(console: &mut Console<'_>, args: &ImportArgs) -> Result<RedisAddress, CliError> {
+fn connect(console: &mut Console<'_>, args: &ImportArgs) -> Result<Store, CliError> {
     let mut address = RedisAddress::parse(&args.redis)?;
-    if address.password.is_some() {
+    if address.login.password.is_some() {
         console.note(&format!(
-            "warning: other users of this machine can read the password in the arguments; use --password-file or {PASSWORD_VARIABLE}"
+            "warning: other users of this machine can read the password in the arguments; use --password-file \
+             or {PASSWORD_VARIABLE}"
         ));
     }
-    let password = match &args.password_file {
-        Some(file) => Some(read_text(console, file)?),
-        None => std::env::var(PASSWORD_VARIABLE).ok(),
-    };
-    let password = password.map(|text| text.trim_end_matches(['\r', '\n']).to_owned());
-    if let Some(password) = password.filter(|password| !password.is_empty()) {
-        address.password = Some(password);
+    let given = password(console, args.password_file.as_deref(), PASSWORD_VARIABLE)?;
+    address.login.password = given.or(address.login.password);
+    let file = args.sentinel_password_file.as_deref();
+    if address.master_name.is_none() && (file.is_some() || args.sentinel_user.is_some()) {
+        return Err(CliError::Usage(format!(
+            "--sentinel-user and --sentinel-password-file need an address like {SENTINEL_EXAMPLE}"
+        )));
     }
-    Ok(address)
+    let sentinel_login = Login {
+        user: args.sentinel_user.clone(),
+        password: password(console, file, SENTINEL_PASSWORD_VARIABLE)?,
+    };
+    let tls = Tls::for_address(&address, args)?;
+    Store::connect(address, sentinel_login, tls, args.pattern.clone())
 }
 
-fn show_counts(console: &mut Console<'_>, counts: &Counts, is_json: bool) -> Result<(), CliError> {
-    let Counts {
-        stored,
-        unchanged,
-        ended_here,
-        changed_here,
-        revoked,
-        refused,
-        too_long,
-        removed,
-        other_types,
-        error,
-    } = counts;
-    let others = other_types.iter();
-    let others: Vec<_> = others
-        .map(|(name, count)| format!("{count} of type {name}"))
-        .collect();
-    if is_json {
-        let shown = json!({
-            "stored": stored, "unchanged": unchanged, "ended_here": ended_here,
-            "changed_here": changed_here, "revoked": revoked, "refused": refused,
-            "too_long": too_long, "removed": removed, "other_types": other_types,
-        });
-        console.print(&shown.to_string())?;
-    } else {
-        let rows = [
-            ("stored", *stored),
-            ("stored already", *unchanged),
-            ("ended here before", *ended_here),
-            ("changed here since", *changed_here),
-            ("user revoked meanwhile", *revoked),
-            ("logged out at the Redis", *removed),
-            ("refused", *refused),
-            ("longer than a megabyte", *too_long),
-        ];
-        let rows = rows
-            .into_iter()
-            .filter(|(what, count)| *count > 0 || *what == "stored");
-        let rows = rows.map(|(what, count)| (what, count.to_string()));
-        let others = (!others.is_empty()).then(|| ("no sessions", others.join(", ")));
-        console.print(&show::text(&show::facts(rows.chain(others))))?;
-    }
-    match error {
-        None => Ok(()),
-        Some(error) => Err(CliError::Refused(format!(
-            "{refused} sessions were refused, the first one because {error}; remove the cause and run the command again"
-        ))),
+fn password(
+    console: &mut Console<'_>,
+    file: Option<&Path>,
+    variable: &str,
+) -> Result<Option<String>, CliError> {
+    let password = match file {
+        Some(file) => Some(read_text(console, file)?),
+        None => std::env::var(variable).ok(),
+    };
+    let password = password.map(|text| text.trim_end_matches(['\r', '\n']).to_owned());
+    Ok(password.filter(|password| !password.is_empty()))
+}
+
+/// Says what this run cannot do.
+fn warn_of_limits(console: &mut Console<'_>, node: &NodeAccess) {
+    if node.origin.is_none() {
+        console.note(
+            "warning: the node has an earlier release. The import does not see logouts and revocations between two runs, \
+             may miss the revocation of a user who has no session here yet, and ignores --anew and the number of the \
+             database; upgrade all nodes first to have these",
+        );
+    } else if node.application.is_none() {
+        console.note(
+            "warning: this run does not see logouts at the Redis since an earlier run; name the application \
+             with --application",
+        );
     }
 }

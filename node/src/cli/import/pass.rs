@@ -1,39 +1,39 @@
 //! One pass over the keys of the Redis.
 
+use super::super::Console;
+use super::super::args::Vanished;
 use super::super::error::CliError;
 use super::super::meter::Meter;
-use super::super::show::clean;
-use super::redis::{Redis, Reply};
+use super::counts::Counts;
 use super::send::{Item, NodeAccess};
+use super::store::Store;
+use super::values::Value;
 use curfew_api::types::ImportResult;
 use curfew_base::clock::{BootTime, Clock};
 use curfew_base::tokens::hash_of_key;
 use curfew_core::domain::TokenHash;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::sync::{Mutex, PoisonError};
 use std::{mem, thread};
 
-/// How many keys the Redis looks at for one reply.
-const SCAN_COUNT: &[u8] = b"1000";
 /// The most sessions of a batch, and the most bytes of their values.
 const BATCH_MAX: usize = 500;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 /// How many batches are under way at once.
 const SENDERS: usize = 4;
-/// If more keys than this vanish in one pass, and more than half of all, the Redis has probably lost
-/// its data.
+/// If more keys than this vanish in one pass, and more than half of a master's share, the Redis has
+/// probably lost its data.
 const VANISHED_MAX: usize = 100;
+/// The same for a pass in which the Redis has failed.
+const VANISHED_AFTER_FAILURE_MAX: usize = 10;
 /// A new expiry is sent if it is later by more than this part of the lifetime. A session here lives
 /// longer by a tenth.
 const RENEWED_PART: u64 = 20;
 /// How much later it must be in any case, milliseconds.
 const RENEWED_MIN_MS: u64 = 1_000;
-
-/// How many values are asked for at once. They may have a megabyte each.
-const VALUES_AT_ONCE: usize = 200;
 
 /// What was last read under a key, and what has become of it.
 struct Known {
@@ -46,12 +46,15 @@ struct Known {
 
 /// The import of one command.
 pub(super) struct Import {
-    redis: Redis,
+    store: Store,
     node: NodeAccess,
-    pattern: String,
+    /// What the operator has decided about a mass of vanished keys. It holds for the first pass.
+    decision: Option<Vanished>,
     clock: Clock,
     began: BootTime,
     known: HashMap<TokenHash, Known>,
+    /// The keys of this pass that hold no session.
+    skipped: HashSet<TokenHash>,
     passes: u32,
     /// The keys that are not in `known`.
     counts: Counts,
@@ -60,12 +63,13 @@ pub(super) struct Import {
 type Sent = Result<(Vec<Item>, Vec<ImportResult>, Option<String>), CliError>;
 
 impl Import {
-    pub(super) fn new(redis: Redis, node: NodeAccess, pattern: String) -> Self {
+    pub(super) fn new(store: Store, node: NodeAccess, decision: Option<Vanished>) -> Self {
         let clock = Clock::system();
         Self {
-            redis,
+            store,
             node,
-            pattern,
+            decision,
+            skipped: HashSet::new(),
             began: clock.boot(),
             clock,
             known: HashMap::new(),
@@ -76,13 +80,48 @@ impl Import {
 
     /// Reads all keys, and sends what is new. A login that the node does not know yet may be older
     /// than the revocations after `read_after`. Returns how many sessions have changed at the Redis.
-    pub(super) fn pass(&mut self, read_after: &str, meter: &Meter) -> Result<u64, CliError> {
+    pub(super) fn pass(
+        &mut self,
+        console: &mut Console<'_>,
+        read_after: &str,
+        meter: &Meter,
+    ) -> Result<u64, CliError> {
+        let earlier = match self.passes {
+            0 => self.node.imported()?.tokens,
+            _ => HashSet::new(),
+        };
+        let expected = self.known.len() + earlier.len();
         self.passes += 1;
+        self.skipped.clear();
         self.counts.other_types.clear();
+        self.counts.too_long = 0;
+        let activity = self.copy(console, read_after, meter)?;
+        let mut deleted = self.forget_vanished();
+        if self.passes == 1 {
+            deleted.extend(self.deleted_between_runs(console, &earlier)?);
+        }
+        self.end_sessions(console, &deleted, expected)?;
+        Ok(activity + deleted.len() as u64)
+    }
+
+    /// What has become of all keys.
+    pub(super) fn finish(mut self) -> Counts {
+        for known in self.known.values() {
+            self.counts.add(known.became);
+        }
+        self.counts
+    }
+
+    fn copy(
+        &mut self,
+        console: &mut Console<'_>,
+        read_after: &str,
+        meter: &Meter,
+    ) -> Result<u64, CliError> {
         let (batches, waiting) = mpsc::sync_channel::<Vec<Item>>(SENDERS);
         let (waiting, has_failed) = (Mutex::new(waiting), AtomicBool::new(false));
         let node = self.node.clone();
-        let activity = thread::scope(|scope| {
+        thread::scope(|scope| {
             let (report, reports) = mpsc::channel();
             for _ in 0..SENDERS {
                 let (sender, report) = (node.sender(), report.clone());
@@ -100,121 +139,75 @@ impl Import {
                 });
             }
             drop(report);
-            let read = self.read(&batches, &reports, meter);
+            let read = self.read(console, &batches, &reports, meter);
             drop(batches);
             reports.iter().try_for_each(|sent| self.note(sent, meter))?;
             read
-        })?;
-        Ok(activity + self.vanished()?)
-    }
-
-    /// What has become of all keys.
-    pub(super) fn finish(mut self) -> Counts {
-        for known in self.known.values() {
-            self.counts.add(known.became);
-        }
-        self.counts
+        })
     }
 
     fn read(
         &mut self,
+        console: &mut Console<'_>,
         batches: &SyncSender<Vec<Item>>,
         reports: &Receiver<Sent>,
         meter: &Meter,
     ) -> Result<u64, CliError> {
-        let (mut cursor, mut activity) = (b"0".to_vec(), 0);
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let (mut batch, mut bytes, mut activity) = (Vec::new(), 0, 0);
+        self.store.begin_pass();
         loop {
-            let (next, keys) = self.scan(&cursor)?;
-            for keys in keys.chunks(VALUES_AT_ONCE) {
-                for item in self.values(keys)? {
-                    if !self.is_news(&item) {
-                        continue;
-                    }
-                    activity += 1;
-                    bytes += item.value.len();
-                    batch.push(item);
-                    if batch.len() >= BATCH_MAX || bytes >= BATCH_BYTES_MAX {
-                        bytes = 0;
-                        let _ = batches.send(mem::take(&mut batch));
-                    }
-                }
-                reports
-                    .try_iter()
-                    .try_for_each(|sent| self.note(sent, meter))?;
-            }
-            if next == b"0" {
+            let Some(page) = self.store.next_page(console)? else {
                 let _ = batches.send(batch);
                 return Ok(activity);
+            };
+            for (key, value) in page {
+                let Some(item) = self.session(key, value).filter(|it| self.is_news(it)) else {
+                    continue;
+                };
+                activity += 1;
+                bytes += item.value.len();
+                batch.push(item);
+                if batch.len() >= BATCH_MAX || bytes >= BATCH_BYTES_MAX {
+                    bytes = 0;
+                    let _ = batches.send(mem::take(&mut batch));
+                }
             }
-            cursor = next;
+            reports
+                .try_iter()
+                .try_for_each(|sent| self.note(sent, meter))?;
         }
     }
 
-    fn scan(&mut self, cursor: &[u8]) -> Result<(Vec<u8>, Vec<Vec<u8>>), CliError> {
-        let pattern = self.pattern.as_bytes();
-        let words: [&[u8]; 6] = [b"SCAN", cursor, b"MATCH", pattern, b"COUNT", SCAN_COUNT];
-        let text = |reply: Reply| {
-            let Reply::Text(text) = reply else {
-                return None;
-            };
-            Some(text)
-        };
-        let page = match self.redis.ask(&words)? {
-            Reply::List(mut page) if page.len() == 2 => match (page.pop(), page.pop()) {
-                (Some(Reply::List(keys)), Some(Reply::Text(next))) => Some((next, keys)),
-                _ => None,
-            },
-            _ => None,
-        };
-        let (next, keys) = page.ok_or_else(|| {
-            CliError::Failed("the Redis does not answer SCAN as expected".to_owned())
-        })?;
-        Ok((next, keys.into_iter().filter_map(text).collect()))
-    }
-
-    /// The values under these keys, with their lifetimes. Counts what is no session.
-    fn values(&mut self, keys: &[Vec<u8>]) -> Result<Vec<Item>, CliError> {
-        let words: Vec<[&[u8]; 2]> = keys
-            .iter()
-            .flat_map(|key| [[&b"GET"[..], key], [b"PTTL", key]])
-            .collect();
-        let commands: Vec<&[&[u8]]> = words.iter().map(|words| &words[..]).collect();
-        let read_at = self.clock.boot();
-        let mut replies = self.redis.ask_all(&commands)?.into_iter();
-        let (mut items, mut others) = (Vec::new(), Vec::new());
-        for key in keys {
-            let ttl_ms = |reply| match reply {
-                Some(Reply::Number(ms)) => u64::try_from(ms).ok(),
-                _ => None,
-            };
-            match (replies.next(), ttl_ms(replies.next())) {
-                (Some(Reply::Text(value)), ttl_ms) => items.push(Item {
-                    token: hash_of_key(key),
-                    key: key.clone(),
+    /// The session under a key. Counts what is no session.
+    fn session(&mut self, key: Vec<u8>, value: Value) -> Option<Item> {
+        let token = hash_of_key(&key);
+        // A pass may find a key twice. Two values in concurrent batches could arrive in the wrong order.
+        if self
+            .known
+            .get(&token)
+            .is_some_and(|it| it.pass == self.passes)
+        {
+            return None;
+        }
+        match value {
+            Value::Text {
+                value,
+                ttl_ms,
+                read_at,
+            } => {
+                return Some(Item {
+                    token,
+                    key,
                     value,
                     ttl_ms,
                     read_at,
-                }),
-                (Some(Reply::Error(said)), _) if said.starts_with("WRONGTYPE") => others.push(key),
-                (Some(Reply::Error(said)), _) => {
-                    return Err(CliError::Refused(format!(
-                        "the Redis refuses GET: {}",
-                        clean(&said)
-                    )));
-                }
-                (Some(Reply::Long(_)), _) => self.counts.too_long += u64::from(self.passes == 1),
-                // It has expired since.
-                _ => {}
+                });
             }
+            _ if !self.skipped.insert(token) => {}
+            Value::TooLong => self.counts.too_long += 1,
+            Value::OfType(name) => *self.counts.other_types.entry(name).or_default() += 1,
         }
-        for key in others {
-            if let Reply::Text(name) = self.redis.ask(&[b"TYPE", key])? {
-                let name = String::from_utf8_lossy(&name).into_owned();
-                *self.counts.other_types.entry(name).or_default() += 1;
-            }
-        }
-        Ok(items)
+        None
     }
 
     /// Whether a node must hear of this. Notes what was read.
@@ -258,10 +251,9 @@ impl Import {
         Ok(())
     }
 
-    /// Ends the sessions whose keys were deleted at the Redis. Returns how many keys that are.
-    fn vanished(&mut self) -> Result<u64, CliError> {
+    /// Forgets the keys that this pass has not found. Returns those that have not expired.
+    fn forget_vanished(&mut self) -> Vec<TokenHash> {
         let now_ms = self.clock.boot().ms_since(self.began);
-        let all = self.known.len();
         let (pass, counts) = (self.passes, &mut self.counts);
         let mut deleted = Vec::new();
         self.known.retain(|token, known| {
@@ -275,53 +267,73 @@ impl Import {
             counts.add(known.became);
             false
         });
-        if deleted.len() > VANISHED_MAX && deleted.len() > all / 2 {
-            return Err(CliError::Failed(format!(
-                "{} of {all} sessions have vanished from the Redis at once. If it has lost its data, the sessions here are all there is: none of \
-                 them was ended. If everybody was logged out there, do the same here with `curfew session revoke`",
-                deleted.len()
-            )));
+        deleted
+    }
+
+    /// The keys of `earlier` runs that the first pass has not found. The node lists them once more,
+    /// without those that have expired during the pass.
+    fn deleted_between_runs(
+        &mut self,
+        console: &mut Console<'_>,
+        earlier: &HashSet<TokenHash>,
+    ) -> Result<Vec<TokenHash>, CliError> {
+        let imported = self.node.imported()?;
+        self.counts.not_checked = imported.of_other_sources;
+        if imported.of_other_sources > 0 {
+            console.note(&format!(
+                "warning: {} imported sessions are not checked for a logout: they came from another address, database or \
+                 pattern, or while a node had an earlier release. To check them, repeat the command that imported them",
+                imported.of_other_sources
+            ));
+        }
+        let expected = earlier.intersection(&imported.tokens);
+        Ok(expected
+            .filter(|it| !self.known.contains_key(it))
+            .copied()
+            .collect())
+    }
+
+    /// Ends the sessions under deleted keys, unless the Redis seems to have lost its data.
+    fn end_sessions(
+        &mut self,
+        console: &mut Console<'_>,
+        deleted: &[TokenHash],
+        expected: usize,
+    ) -> Result<(), CliError> {
+        let (count, decision) = (deleted.len(), self.decision.take());
+        let most = if self.store.has_failed() {
+            VANISHED_AFTER_FAILURE_MAX
+        } else {
+            VANISHED_MAX
+        };
+        if count > most.max(expected / self.store.masters() / 2) {
+            let fact =
+                format!("{count} of {expected} sessions have vanished from the Redis at once");
+            match decision {
+                Some(Vanished::End) => {}
+                Some(Vanished::Keep) => {
+                    console.note(&format!("warning: {fact}; they stay here"));
+                    self.counts.not_checked += count as u64;
+                    return Ok(());
+                }
+                None => {
+                    return Err(CliError::Failed(format!(
+                        "{fact}, and none of them was ended here. If the Redis has lost its data, run the \
+                         command again with \
+                         --vanished keep. If the users were logged out there, run it with --vanished end"
+                    )));
+                }
+            }
         }
         let sender = self.node.sender();
         for keys in deleted.chunks(BATCH_MAX) {
             self.counts.removed += sender.removed(keys)?;
         }
-        Ok(deleted.len() as u64)
-    }
-}
-
-impl Counts {
-    fn add(&mut self, became: ImportResult) {
-        let count = match became {
-            ImportResult::Stored => &mut self.stored,
-            ImportResult::Unchanged => &mut self.unchanged,
-            ImportResult::EndedHere => &mut self.ended_here,
-            ImportResult::ChangedHere => &mut self.changed_here,
-            ImportResult::Revoked => &mut self.revoked,
-            ImportResult::Refused | ImportResult::Retry => &mut self.refused,
-        };
-        *count += 1;
+        Ok(())
     }
 }
 
 fn next(waiting: &Mutex<Receiver<Vec<Item>>>) -> Option<Vec<Item>> {
     let waiting = waiting.lock().unwrap_or_else(PoisonError::into_inner);
     waiting.recv().ok()
-}
-
-/// What has become of the keys so far.
-#[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(super) struct Counts {
-    pub(super) stored: u64,
-    pub(super) unchanged: u64,
-    pub(super) ended_here: u64,
-    pub(super) changed_here: u64,
-    pub(super) revoked: u64,
-    pub(super) refused: u64,
-    pub(super) too_long: u64,
-    pub(super) removed: u64,
-    /// Keys that hold no text, by their type.
-    pub(super) other_types: BTreeMap<String, u64>,
-    /// Why the first session was refused.
-    pub(super) error: Option<String>,
 }

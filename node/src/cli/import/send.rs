@@ -1,14 +1,15 @@
 //! Sends sessions to a node, in batches.
 
 use super::super::error::CliError;
-use super::super::http::NodeClient;
+use super::super::http::{NodeClient, segment};
 use super::super::target::ListenerUrl;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use curfew_api::types::{ImportAnswer, ImportRequest, ImportResult, SessionToImport};
+use curfew_api::types::{ImportAnswer, ImportRequest, ImportResult, ImportedPage, SessionToImport};
 use curfew_base::clock::wait::{self, Deadline};
 use curfew_base::clock::{BootTime, Clock};
 use curfew_core::domain::TokenHash;
+use std::collections::HashSet;
 use std::time::Duration;
 
 const PATH: &str = "/admin/v1/sessions/import";
@@ -22,6 +23,24 @@ pub(super) struct NodeAccess {
     pub(super) server: ListenerUrl,
     pub(super) api_key: String,
     pub(super) application: Option<String>,
+    /// `None` for a node of an earlier release, which refuses these members.
+    pub(super) origin: Option<Origin>,
+}
+
+/// Where the sessions come from.
+#[derive(Clone)]
+pub(super) struct Origin {
+    /// The names that an earlier run may have given to the store. This run uses the first.
+    pub(super) sources: Vec<String>,
+    pub(super) database: u16,
+}
+
+/// The imported sessions that no application has changed here.
+#[derive(Default)]
+pub(super) struct ImportedKeys {
+    /// The keys that the store must still have.
+    pub(super) tokens: HashSet<TokenHash>,
+    pub(super) of_other_sources: u64,
 }
 
 /// A session to send.
@@ -51,7 +70,7 @@ impl Item {
 /// A client of one thread.
 pub(super) struct Sender {
     client: NodeClient,
-    application: Option<String>,
+    access: NodeAccess,
     clock: Clock,
 }
 
@@ -59,8 +78,57 @@ impl NodeAccess {
     pub(super) fn sender(&self) -> Sender {
         Sender {
             client: NodeClient::new(self.server.clone(), self.api_key.clone()),
-            application: self.application.clone(),
+            access: self.clone(),
             clock: Clock::system(),
+        }
+    }
+
+    /// Opens the import, and finds out whether the node knows origins. Returns the present position.
+    pub(super) fn open(&mut self, anew: bool) -> Result<String, CliError> {
+        let request = ImportRequest {
+            anew: anew.then_some(true),
+            ..self.request()
+        };
+        match self.sender().send(&request) {
+            // If the request is wrong for another reason, the node refuses the second one too.
+            Err(error) if error.problem().is_some_and(|it| it.status == 400) => {
+                self.origin = None;
+                self.position()
+            }
+            answer => Ok(answer?.position),
+        }
+    }
+
+    /// What earlier runs have imported.
+    pub(super) fn imported(&self) -> Result<ImportedKeys, CliError> {
+        let mut all = ImportedKeys::default();
+        let (Some(application), Some(origin)) = (&self.application, &self.origin) else {
+            return Ok(all);
+        };
+        let sender = self.sender();
+        for (at, source) in origin.sources.iter().enumerate() {
+            let found = sender.imported(application, source)?;
+            all.of_other_sources = match at {
+                0 => found.of_other_sources,
+                _ => all
+                    .of_other_sources
+                    .saturating_sub(found.tokens.len() as u64),
+            };
+            all.tokens.extend(found.tokens);
+            if all.of_other_sources == 0 {
+                break;
+            }
+        }
+        Ok(all)
+    }
+
+    fn request(&self) -> ImportRequest {
+        let origin = self.origin.as_ref();
+        ImportRequest {
+            application: self.application.clone(),
+            source: origin.and_then(|origin| origin.sources.first().cloned()),
+            database: origin.map(|origin| origin.database),
+            ..ImportRequest::default()
         }
     }
 
@@ -100,7 +168,8 @@ impl Sender {
             }
             if deadline.has_passed() {
                 return Err(CliError::Failed(
-                    "the cluster does not take more sessions: see `curfew cluster status`, then run the command again to continue".to_owned(),
+                    "the cluster does not take more sessions: see `curfew cluster status`, then run the command \
+                     again to continue".to_owned(),
                 ));
             }
             wait::sleep_thread(PAUSE);
@@ -113,30 +182,53 @@ impl Sender {
         Ok(self.post(None, vec![], keys)?.removed)
     }
 
-    /// A repeated request does no harm, so it is sent again while the cluster cannot answer.
+    fn imported(&self, application: &str, source: &str) -> Result<ImportedKeys, CliError> {
+        let (application, source) = (segment(application), segment(source));
+        let first = format!("/admin/v1/applications/{application}/imported?source={source}");
+        let (mut path, mut found) = (first.clone(), ImportedKeys::default());
+        loop {
+            let page: ImportedPage = with_retries(|| self.client.get(&path)?.read())?;
+            for key in page.keys {
+                let hash = STANDARD.decode(key).ok().and_then(|it| it.try_into().ok());
+                let wrong = || CliError::Unreadable("a key is no SHA-256 hash".to_owned());
+                found.tokens.insert(TokenHash(hash.ok_or_else(wrong)?));
+            }
+            found.of_other_sources += page.of_other_sources;
+            match page.next_cursor {
+                Some(cursor) => path = format!("{first}&cursor={}", segment(&cursor)),
+                None => return Ok(found),
+            }
+        }
+    }
+
     fn post(
         &self,
         read_after: Option<&str>,
         sessions: Vec<SessionToImport>,
         removed: Vec<String>,
     ) -> Result<ImportAnswer, CliError> {
-        let request = ImportRequest {
-            source: None,
-            database: None,
-            anew: None,
-            application: self.application.clone(),
+        self.send(&ImportRequest {
             read_after: read_after.map(str::to_owned),
             sessions,
             removed,
-        };
-        let deadline = Deadline::after(PATIENCE);
-        loop {
-            match self.client.post(PATH, &request) {
-                Err(error) if is_temporary(&error) && !deadline.has_passed() => {
-                    wait::sleep_thread(PAUSE);
-                }
-                answer => return answer?.read(),
+            ..self.access.request()
+        })
+    }
+
+    fn send(&self, request: &ImportRequest) -> Result<ImportAnswer, CliError> {
+        with_retries(|| self.client.post(PATH, request)?.read())
+    }
+}
+
+/// A repeated request does no harm, so it is sent again while the cluster cannot answer.
+fn with_retries<T>(send: impl Fn() -> Result<T, CliError>) -> Result<T, CliError> {
+    let deadline = Deadline::after(PATIENCE);
+    loop {
+        match send() {
+            Err(error) if is_temporary(&error) && !deadline.has_passed() => {
+                wait::sleep_thread(PAUSE)
             }
+            answer => return answer,
         }
     }
 }

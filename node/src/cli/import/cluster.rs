@@ -1,0 +1,208 @@
+//! Finds the masters of a Redis Cluster. Gossip lags, so only a master's own line in `CLUSTER NODES`
+//! says which slots it has.
+
+use super::super::error::CliError;
+use super::address::Endpoint;
+use super::layout::Holder;
+use super::redis::unexpected;
+use super::servers::Servers;
+use curfew_base::clock::wait::{self, Deadline};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::rc::Rc;
+use std::time::Duration;
+
+const SLOTS: usize = 16_384;
+/// The masters answer one after the other, so a moving slot may seem to have no owner, or two. They
+/// are asked again for this long.
+const PATIENCE: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_millis(20);
+
+pub(super) struct Cluster {
+    seed: Endpoint,
+    /// All nodes that were ever listed, by their ids.
+    nodes: BTreeMap<String, Endpoint>,
+}
+
+/// A line of `CLUSTER NODES`.
+struct Node {
+    id: String,
+    endpoint: Endpoint,
+    hostname: Option<String>,
+    flags: Vec<String>,
+    epoch: u64,
+    slots: Vec<RangeInclusive<usize>>,
+    /// Slots, and the ids of the nodes to which they move.
+    migrating: Vec<(usize, String)>,
+}
+
+impl Cluster {
+    pub(super) fn new(seed: Endpoint) -> Self {
+        Self {
+            seed,
+            nodes: BTreeMap::new(),
+        }
+    }
+
+    /// A Redis Cluster has no id of its own. The id of a node outlasts restarts and failovers.
+    pub(super) fn node_ids(&self) -> impl Iterator<Item = &String> {
+        self.nodes.keys()
+    }
+
+    pub(super) fn slots(&mut self, servers: &mut Servers) -> Result<Vec<Rc<Holder>>, CliError> {
+        let deadline = Deadline::after(PATIENCE);
+        loop {
+            let (masters, failures) = self.masters(servers)?;
+            match holders(&masters) {
+                Ok(slots) => return Ok(slots),
+                Err(what) if deadline.has_passed() => {
+                    let causes: String = failures.iter().map(|it| format!("; {it}")).collect();
+                    return Err(CliError::Failed(format!(
+                        "in the Redis Cluster, {what}{causes}; see `redis-cli --cluster check`"
+                    )));
+                }
+                Err(_) => wait::sleep_thread(PAUSE),
+            }
+        }
+    }
+
+    /// The own lines of all masters that answer, and why other nodes do not.
+    fn masters(&mut self, servers: &mut Servers) -> Result<(Vec<Node>, Vec<String>), CliError> {
+        let (mut masters, mut failures) = (Vec::new(), Vec::new());
+        let mut seeds: Vec<_> = self.nodes.values().chain([&self.seed]).cloned().collect();
+        let (mut waiting, mut listed) = (Vec::new(), BTreeSet::new());
+        while let Some(endpoint) = waiting.pop().or_else(|| seeds.pop()) {
+            let nodes = match ask(servers, &endpoint) {
+                Ok(nodes) => nodes,
+                Err(error @ CliError::Refused(_)) => return Err(error),
+                Err(error) => {
+                    failures.push(error.to_string());
+                    continue;
+                }
+            };
+            seeds.clear();
+            for mut node in nodes
+                .into_iter()
+                .filter(|it| !it.is("handshake") && !it.is("noaddr"))
+            {
+                if node.is("myself") {
+                    node.endpoint = endpoint.clone();
+                } else if let Some(hostname) = node.hostname.take() {
+                    servers.hostnames.insert(node.endpoint.clone(), hostname);
+                }
+                self.nodes.insert(node.id.clone(), node.endpoint.clone());
+                let is_new = node.is("master") && listed.insert(node.id.clone());
+                if node.is("master") && node.is("myself") {
+                    masters.retain(|it: &Node| it.id != node.id);
+                    masters.push(node);
+                } else if is_new && node.is("fail") && node.slots.is_empty() {
+                    failures.push(format!("{} has failed", node.endpoint));
+                } else if is_new {
+                    waiting.push(node.endpoint);
+                }
+            }
+        }
+        Ok((masters, failures))
+    }
+}
+
+impl Node {
+    /// `by` is the server that has sent the line.
+    fn parse(line: &str, by: &Endpoint) -> Option<Self> {
+        let words: Vec<_> = line.split_whitespace().collect();
+        let [id, address, flags, _, _, _, epoch, _, slots @ ..] = &words[..] else {
+            return None;
+        };
+        let hostname = address.split(',').nth(1).filter(|name| !name.is_empty());
+        let mut node = Self {
+            id: (*id).to_owned(),
+            endpoint: Endpoint::announced(address.split('@').next()?, by)?,
+            hostname: hostname.map(str::to_owned),
+            flags: flags.split(',').map(str::to_owned).collect(),
+            epoch: epoch.parse().ok()?,
+            slots: Vec::new(),
+            migrating: Vec::new(),
+        };
+        let slot = |text: &str| text.parse().ok().filter(|slot| *slot < SLOTS);
+        for word in slots {
+            if let Some((from, target)) = word.trim_matches(['[', ']']).split_once("->-") {
+                node.migrating.push((slot(from)?, target.to_owned()));
+            } else if !word.starts_with('[') {
+                let (first, last) = word.split_once('-').unwrap_or((word, word));
+                node.slots.push(slot(first)?..=slot(last)?);
+            }
+        }
+        Some(node)
+    }
+
+    fn is(&self, flag: &str) -> bool {
+        self.flags.iter().any(|it| it == flag)
+    }
+}
+
+fn ask(servers: &mut Servers, endpoint: &Endpoint) -> Result<Vec<Node>, CliError> {
+    let reply = servers.with(endpoint, |redis| redis.ask("CLUSTER NODES", &[]))?;
+    let nodes = reply.text().and_then(|text| {
+        text.lines()
+            .map(|line| Node::parse(line, endpoint))
+            .collect()
+    });
+    nodes.ok_or_else(|| unexpected(endpoint, "CLUSTER NODES"))
+}
+
+/// # Errors
+/// Which slot has not exactly one master.
+fn holders(masters: &[Node]) -> Result<Vec<Rc<Holder>>, String> {
+    let mut slots = vec![None; SLOTS];
+    for master in masters {
+        let holder = Rc::new(Holder {
+            owner: master.endpoint.clone(),
+            epoch: master.epoch,
+            target: None,
+        });
+        for slot in master.slots.iter().cloned().flatten() {
+            if slots[slot].replace(holder.clone()).is_some() {
+                return Err(format!("slot {slot} has two masters"));
+            }
+        }
+        for (slot, id) in &master.migrating {
+            let target = masters.iter().find(|it| it.id == *id);
+            let target =
+                target.ok_or_else(|| format!("slot {slot} moves to no reachable master"))?;
+            if master.slots.iter().any(|range| range.contains(slot)) {
+                let target = Some(target.endpoint.clone());
+                slots[*slot] = Some(Rc::new(Holder {
+                    target,
+                    ..Holder::clone(&holder)
+                }));
+            }
+        }
+    }
+    let slots = slots.into_iter().enumerate();
+    slots
+        .map(|(slot, holder)| holder.ok_or_else(|| format!("slot {slot} has no reachable master")))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn line_has_address_slots_and_migrations() {
+        let by = Endpoint {
+            host: "seed".to_owned(),
+            port: 1,
+        };
+        let line =
+            "a ::1:7000@17000,one.example myself,master - 0 0 4 connected 0-9 12 [12->-b] [13-<-c]";
+        let node = Node::parse(line, &by).expect("a line");
+        assert_eq!(node.endpoint.to_string(), "[::1]:7000");
+        assert_eq!(node.hostname.as_deref(), Some("one.example"));
+        assert_eq!((node.epoch, node.slots), (4, vec![0..=9, 12..=12]));
+        assert_eq!(node.migrating, [(12, "b".to_owned())]);
+        let alone = Node::parse("a :7000@17000 myself,master - 0 0 0 connected", &by);
+        assert_eq!(alone.expect("a line").endpoint.to_string(), "seed:7000");
+        assert!(Node::parse("a :1@2 master - 0 0 0 connected 16384", &by).is_none());
+    }
+}

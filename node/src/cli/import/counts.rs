@@ -1,0 +1,97 @@
+//! What has become of the keys, and its output.
+
+use super::super::error::CliError;
+use super::super::{Console, show};
+use curfew_api::types::ImportResult;
+use serde_json::json;
+use std::collections::BTreeMap;
+
+/// What has become of the keys so far.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(super) struct Counts {
+    pub(super) stored: u64,
+    pub(super) unchanged: u64,
+    pub(super) ended_here: u64,
+    pub(super) changed_here: u64,
+    pub(super) revoked: u64,
+    pub(super) refused: u64,
+    pub(super) too_long: u64,
+    pub(super) removed: u64,
+    /// Imported sessions of which this run cannot tell whether they were logged out.
+    pub(super) not_checked: u64,
+    /// Keys that hold no text, by their type.
+    pub(super) other_types: BTreeMap<String, u64>,
+    /// Why the first session was refused.
+    pub(super) error: Option<String>,
+}
+
+impl Counts {
+    pub(super) fn add(&mut self, became: ImportResult) {
+        let count = match became {
+            ImportResult::Stored => &mut self.stored,
+            ImportResult::Unchanged => &mut self.unchanged,
+            ImportResult::EndedHere => &mut self.ended_here,
+            ImportResult::ChangedHere => &mut self.changed_here,
+            ImportResult::Revoked => &mut self.revoked,
+            ImportResult::Refused | ImportResult::Retry => &mut self.refused,
+        };
+        *count += 1;
+    }
+}
+
+pub(super) fn show_counts(
+    console: &mut Console<'_>,
+    counts: &Counts,
+    is_json: bool,
+) -> Result<(), CliError> {
+    let Counts {
+        stored,
+        unchanged,
+        ended_here,
+        changed_here,
+        revoked,
+        refused,
+        too_long,
+        removed,
+        not_checked,
+        other_types,
+        error,
+    } = counts;
+    let others = other_types.iter();
+    let others: Vec<_> = others
+        .map(|(name, count)| format!("{count} of type {name}"))
+        .collect();
+    if is_json {
+        let shown = json!({
+            "stored": stored, "unchanged": unchanged, "ended_here": ended_here,
+            "changed_here": changed_here, "revoked": revoked, "refused": refused,
+            "too_long": too_long, "removed": removed, "other_types": other_types,
+            "not_checked": not_checked,
+        });
+        console.print(&shown.to_string())?;
+    } else {
+        let rows = [
+            ("stored", *stored),
+            ("stored already", *unchanged),
+            ("ended here before", *ended_here),
+            ("changed here since", *changed_here),
+            ("user revoked meanwhile", *revoked),
+            ("logged out at the Redis", *removed),
+            ("not checked for a logout", *not_checked),
+            ("refused", *refused),
+            ("longer than a megabyte", *too_long),
+        ];
+        let rows = rows
+            .into_iter()
+            .filter(|(what, count)| *count > 0 || *what == "stored");
+        let rows = rows.map(|(what, count)| (what, count.to_string()));
+        let others = (!others.is_empty()).then(|| ("no sessions", others.join(", ")));
+        console.print(&show::text(&show::facts(rows.chain(others))))?;
+    }
+    match error {
+        None => Ok(()),
+        Some(error) => Err(CliError::Refused(format!(
+            "{refused} sessions were refused, the first one because {error}; remove the cause and run the command again"
+        ))),
+    }
+}

@@ -1,0 +1,106 @@
+//! Which server holds which keys.
+
+use super::super::error::CliError;
+use super::super::show::clean;
+use super::address::Endpoint;
+use super::cluster::Cluster;
+use super::redis::{Redis, info_field};
+use super::sentinel::Sentinels;
+use super::servers::Servers;
+use std::rc::Rc;
+
+/// How the servers of a store are found.
+pub(super) enum Topology {
+    Single(Endpoint),
+    Sentinels(Sentinels),
+    Cluster(Cluster),
+}
+
+/// The servers at one moment.
+pub(super) struct Layout {
+    /// The holder of each hash slot. A Redis that is no Cluster has one slot.
+    pub(super) slots: Vec<Rc<Holder>>,
+    /// What the operator must know about these servers.
+    pub(super) warning: Option<String>,
+}
+
+/// Where the keys of a slot are.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Holder {
+    pub(super) owner: Endpoint,
+    /// It grows if the slot leaves the owner and returns.
+    pub(super) epoch: u64,
+    /// The server to which the keys are migrating.
+    pub(super) target: Option<Endpoint>,
+}
+
+impl Topology {
+    /// # Errors
+    /// When some keys have no reachable server.
+    pub(super) fn layout(&mut self, servers: &mut Servers) -> Result<Layout, CliError> {
+        let (owner, epoch, warning) = match self {
+            Self::Cluster(cluster) => {
+                return Ok(Layout {
+                    slots: cluster.slots(servers)?,
+                    warning: None,
+                });
+            }
+            Self::Single(endpoint) => {
+                let warning = servers.with(endpoint, |redis| replica_warning(redis, endpoint))?;
+                (endpoint.clone(), 0, warning)
+            }
+            Self::Sentinels(sentinels) => {
+                let (epoch, master) = sentinels.master()?;
+                if !servers.with(&master, Redis::role)?.is_master {
+                    return Err(CliError::Failed(format!(
+                        "the Sentinels name {master} as the master, but it is a replica; wait for the end of the failover"
+                    )));
+                }
+                (master, epoch, None)
+            }
+        };
+        let slots = vec![Rc::new(Holder {
+            owner,
+            epoch,
+            target: None,
+        })];
+        Ok(Layout { slots, warning })
+    }
+
+    /// Names of the store, sorted. A later run that finds one of them reads the same store. The name
+    /// of a master alone would not do: many stores have the name `mymaster`.
+    pub(super) fn names(&self) -> Vec<String> {
+        let mut names: Vec<_> = match self {
+            Self::Single(endpoint) => vec![format!("redis {endpoint}")],
+            Self::Sentinels(it) => (it.endpoints.iter())
+                .map(|endpoint| format!("sentinel {endpoint} {}", it.master_name))
+                .collect(),
+            Self::Cluster(cluster) => cluster
+                .node_ids()
+                .map(|id| format!("cluster {id}"))
+                .collect(),
+        };
+        names.sort();
+        names
+    }
+}
+
+/// A replica cannot tell how far it lags.
+fn replica_warning(redis: &mut Redis, endpoint: &Endpoint) -> Result<Option<String>, CliError> {
+    if redis.role()?.is_master {
+        return Ok(None);
+    }
+    let info = redis.ask("INFO", &["replication"])?;
+    let field = |name| clean(info_field(&info, name).unwrap_or("unknown"));
+    let master = format!("{} port {}", field("master_host"), field("master_port"));
+    if field("master_link_status") != "up" {
+        return Err(CliError::Failed(format!(
+            "{endpoint} is a replica that has lost its master, so its sessions are out of date; import from the \
+             master, {master}"
+        )));
+    }
+    Ok(Some(format!(
+        "{endpoint} is a replica and may lack the latest logins and logouts; to have them, import from the \
+         master, {master}"
+    )))
+}

@@ -1,0 +1,61 @@
+//! Asks Sentinels for the master.
+
+use super::super::error::CliError;
+use super::address::{Endpoint, Login};
+use super::redis::{Redis, unexpected};
+use super::tls::Tls;
+use std::time::Duration;
+
+/// How long to wait for a Sentinel. A dead one costs this time twice in each pass.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(super) struct Sentinels {
+    pub(super) endpoints: Vec<Endpoint>,
+    pub(super) master_name: String,
+    pub(super) login: Login,
+    pub(super) tls: Option<Tls>,
+    /// The highest configuration epoch so far. A Sentinel with a lower one names a former master.
+    pub(super) epoch: u64,
+}
+
+impl Sentinels {
+    /// The master in the newest configuration that any Sentinel has, and its epoch.
+    pub(super) fn master(&mut self) -> Result<(u64, Endpoint), CliError> {
+        let (mut masters, mut failures) = (Vec::new(), Vec::new());
+        for endpoint in &self.endpoints {
+            match self.ask(endpoint) {
+                Ok(master) if master.0 >= self.epoch => masters.push(master),
+                Ok(_) => failures.push(format!("{endpoint} has missed a failover")),
+                Err(error) => failures.push(error.to_string()),
+            }
+        }
+        let master = masters.into_iter().max().ok_or_else(|| {
+            CliError::Failed(format!(
+                "no Sentinel names the master {:?}: {}",
+                self.master_name,
+                failures.join("; ")
+            ))
+        })?;
+        self.epoch = master.0;
+        Ok(master)
+    }
+
+    fn ask(&self, endpoint: &Endpoint) -> Result<(u64, Endpoint), CliError> {
+        let mut sentinel = Redis::connect(endpoint, None, self.tls.as_ref(), TIMEOUT)?;
+        sentinel.log_in(&self.login)?;
+        // During a failover, `MASTER` shows the new epoch with the old address.
+        let state = sentinel.ask("SENTINEL MASTER", &[&self.master_name])?;
+        let address = sentinel.ask("SENTINEL GET-MASTER-ADDR-BY-NAME", &[&self.master_name])?;
+        let master = || {
+            let [host, port] = address.items() else {
+                return None;
+            };
+            let master = Endpoint {
+                host: host.text()?.to_owned(),
+                port: port.text()?.parse().ok()?,
+            };
+            Some((state.field("config-epoch")?.parse().ok()?, master))
+        };
+        master().ok_or_else(|| unexpected(endpoint, "SENTINEL"))
+    }
+}

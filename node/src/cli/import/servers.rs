@@ -1,0 +1,95 @@
+//! The connections to the servers that hold the keys.
+
+use super::super::error::CliError;
+use super::address::{Endpoint, Login, SENTINEL_EXAMPLE};
+use super::redis::Redis;
+use super::tls::Tls;
+use std::collections::HashMap;
+use std::time::Duration;
+
+/// How long to wait for a connection, and for each piece of a reply.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) struct Servers {
+    login: Login,
+    database: u16,
+    tls: Option<Tls>,
+    /// The hostnames that the nodes of a Redis Cluster announce beside their IP addresses.
+    pub(super) hostnames: HashMap<Endpoint, String>,
+    open: HashMap<Endpoint, Redis>,
+}
+
+impl Servers {
+    pub(super) fn new(login: Login, database: u16, tls: Option<Tls>) -> Self {
+        Self {
+            login,
+            database,
+            tls,
+            hostnames: HashMap::new(),
+            open: HashMap::new(),
+        }
+    }
+
+    /// Runs `work` on the connection to a server. A failure closes it: replies may still be under way.
+    pub(super) fn with<T>(
+        &mut self,
+        endpoint: &Endpoint,
+        work: impl FnOnce(&mut Redis) -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
+        let mut redis = match self.open.remove(endpoint) {
+            Some(redis) => redis,
+            None => self.prepare(self.connect(endpoint)?, endpoint)?,
+        };
+        let result = work(&mut redis)?;
+        self.open.insert(endpoint.clone(), redis);
+        Ok(result)
+    }
+
+    fn connect(&self, endpoint: &Endpoint) -> Result<Redis, CliError> {
+        let hostname = self.hostnames.get(endpoint).map(String::as_str);
+        let connect =
+            |endpoint: &Endpoint| Redis::connect(endpoint, hostname, self.tls.as_ref(), TIMEOUT);
+        connect(endpoint).or_else(|error| match hostname {
+            Some(host) => connect(&Endpoint {
+                host: host.to_owned(),
+                port: endpoint.port,
+            })
+            .map_err(|_| error),
+            None => Err(error),
+        })
+    }
+
+    /// Logs in and chooses the database.
+    fn prepare(&self, mut redis: Redis, endpoint: &Endpoint) -> Result<Redis, CliError> {
+        let logged_in = redis.log_in(&self.login);
+        // A Sentinel may refuse the password of the Redis, and still say what it is.
+        let role = match logged_in {
+            Ok(()) | Err(CliError::Refused(_)) => redis.role(),
+            Err(error) => return Err(self.with_tls_advice(error)),
+        };
+        if role.as_ref().is_ok_and(|role| role.mode == "sentinel") {
+            return Err(CliError::Usage(format!(
+                "{endpoint} is a Sentinel; write the address with the name of the master, like {SENTINEL_EXAMPLE}"
+            )));
+        }
+        logged_in
+            .and(role)
+            .map_err(|error| self.with_tls_advice(error))?;
+        if self.database > 0 {
+            redis.ask("SELECT", &[&self.database.to_string()])?;
+        }
+        Ok(redis)
+    }
+
+    /// In TLS 1.3, a client learns only with the first reply that its certificate was refused.
+    fn with_tls_advice(&self, error: CliError) -> CliError {
+        let advice = match self.tls {
+            Some(_) => "if it asks for a client certificate, check --redis-certificate-file",
+            None => "if it uses TLS, begin the address with rediss",
+        };
+        match error {
+            CliError::Failed(what) => CliError::Failed(format!("{what}; {advice}")),
+            other => other,
+        }
+    }
+}

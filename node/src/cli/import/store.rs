@@ -1,0 +1,271 @@
+//! Lists all keys of the old store, while its slots move and its servers fail over.
+//!
+//! `SCAN` returns every key that stays on a server. A key that moves may escape it. So a pass has
+//! rounds: a slot is complete if it has the same holder before and after a round, and the next round
+//! scans the holders of the other slots.
+
+use super::super::Console;
+use super::super::error::CliError;
+use super::address::{Endpoint, Login, RedisAddress};
+use super::cluster::Cluster;
+use super::layout::{Holder, Topology};
+use super::redis::{Redis, unexpected};
+use super::reply::Reply;
+use super::send::Origin;
+use super::sentinel::Sentinels;
+use super::servers::Servers;
+use super::tls::Tls;
+use super::values::{self, Page};
+use curfew_base::clock::wait::{self, Deadline};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How many keys the Redis looks at for one reply.
+const SCAN_COUNT: &str = "1000";
+/// How many values are asked for at once. They may have a megabyte each.
+const VALUES_AT_ONCE: usize = 200;
+/// A pass begins again after a failure of the Redis: for this long, and at least this often.
+const PATIENCE: Duration = Duration::from_secs(120);
+const RETRIES_MIN: u32 = 3;
+const PAUSE: Duration = Duration::from_millis(250);
+/// The most rounds of one attempt.
+const ROUNDS_MAX: u32 = 50;
+
+pub(super) struct Store {
+    topology: Topology,
+    servers: Servers,
+    database: u16,
+    pattern: String,
+    masters: usize,
+    /// The last warning about the servers.
+    warning: Option<String>,
+    progress: Progress,
+    /// The failures in this pass, and when to give up.
+    failures: Option<(u32, Deadline)>,
+}
+
+/// How far an attempt has come.
+#[derive(Default)]
+struct Progress {
+    rounds: u32,
+    /// The slots that are not complete, with their holders at the start of the round.
+    open_slots: Vec<(usize, Rc<Holder>)>,
+    /// The servers of this round that are left, last one first.
+    waiting: Vec<Endpoint>,
+    scan: Option<Scan>,
+}
+
+/// The scan of one server.
+struct Scan {
+    endpoint: Endpoint,
+    /// `None` at the end.
+    cursor: Option<String>,
+    /// Listed, and not read yet.
+    keys: Vec<Vec<u8>>,
+}
+
+impl Store {
+    /// # Errors
+    /// When some keys have no reachable server.
+    pub(super) fn connect(
+        address: RedisAddress,
+        sentinel_login: Login,
+        tls: Option<Tls>,
+        pattern: String,
+    ) -> Result<Self, CliError> {
+        let mut servers = Servers::new(address.login, address.database, tls.clone());
+        let first = address.endpoints[0].clone();
+        let mut topology = match address.master_name {
+            Some(master_name) => Topology::Sentinels(Sentinels {
+                endpoints: address.endpoints,
+                master_name,
+                login: sentinel_login,
+                tls,
+                epoch: 0,
+            }),
+            None if servers.with(&first, Redis::role)?.mode == "cluster" => {
+                Topology::Cluster(Cluster::new(first))
+            }
+            None => Topology::Single(first),
+        };
+        topology.layout(&mut servers)?;
+        Ok(Self {
+            topology,
+            servers,
+            database: address.database,
+            pattern,
+            masters: 1,
+            warning: None,
+            progress: Progress::default(),
+            failures: None,
+        })
+    }
+
+    pub(super) fn origin(&self) -> Origin {
+        let (database, names) = (self.database, self.topology.names());
+        let sources = names
+            .iter()
+            .map(|name| format!("{name} {database} {}", self.pattern));
+        Origin {
+            sources: sources.collect(),
+            database,
+        }
+    }
+
+    /// How many masters share the keys.
+    pub(super) fn masters(&self) -> usize {
+        self.masters
+    }
+
+    /// Whether a server has failed during this pass.
+    pub(super) fn has_failed(&self) -> bool {
+        self.failures.is_some()
+    }
+
+    pub(super) fn begin_pass(&mut self) {
+        (self.progress, self.failures) = (Progress::default(), None);
+    }
+
+    /// The next keys of the pass, or `None` when it is complete. A key may come more than once.
+    pub(super) fn next_page(
+        &mut self,
+        console: &mut Console<'_>,
+    ) -> Result<Option<Page>, CliError> {
+        loop {
+            let what = match self.advance(console) {
+                Err(CliError::Failed(what) | CliError::NotSent(what)) => what,
+                page => return page,
+            };
+            let (count, deadline) = self.failures.get_or_insert_with(|| {
+                console.note(&format!("warning: {what}; trying again"));
+                (0, Deadline::after(PATIENCE))
+            });
+            *count += 1;
+            if *count > RETRIES_MIN && deadline.has_passed() {
+                return Err(CliError::Failed(format!(
+                    "{what}; run the command again to continue"
+                )));
+            }
+            self.progress = Progress::default();
+            wait::sleep_thread(PAUSE);
+        }
+    }
+
+    fn advance(&mut self, console: &mut Console<'_>) -> Result<Option<Page>, CliError> {
+        loop {
+            if let Some(scan) = &mut self.progress.scan
+                && let Some(page) = scan.next_page(&mut self.servers, &self.pattern)?
+            {
+                return Ok(Some(page));
+            }
+            if self.progress.waiting.is_empty() {
+                self.plan_round(console)?;
+            }
+            let Some(endpoint) = self.progress.waiting.pop() else {
+                return Ok(None);
+            };
+            self.progress.scan = Some(Scan {
+                endpoint,
+                cursor: Some("0".to_owned()),
+                keys: Vec::new(),
+            });
+        }
+    }
+
+    fn plan_round(&mut self, console: &mut Console<'_>) -> Result<(), CliError> {
+        let layout = self.topology.layout(&mut self.servers)?;
+        if let Some(warning) = layout
+            .warning
+            .filter(|it| self.warning.as_ref() != Some(it))
+        {
+            console.note(&format!("warning: {}", self.warning.insert(warning)));
+        }
+        self.progress.begin_round(layout.slots)?;
+        if self.progress.rounds == 1 {
+            self.masters = self.progress.waiting.iter().collect::<BTreeSet<_>>().len();
+        }
+        Ok(())
+    }
+}
+
+impl Progress {
+    fn begin_round(&mut self, slots: Vec<Rc<Holder>>) -> Result<(), CliError> {
+        if self.rounds == 0 {
+            self.open_slots = slots.into_iter().enumerate().collect();
+        } else {
+            self.open_slots.retain_mut(|(slot, holder)| {
+                std::mem::replace(holder, slots[*slot].clone()) != slots[*slot]
+            });
+        }
+        self.rounds += 1;
+        if self.rounds > ROUNDS_MAX {
+            return Err(CliError::Failed(
+                "the slots of the Redis Cluster move faster than they can be read".to_owned(),
+            ));
+        }
+        // The target of a migration is scanned after the owner, so a moving key meets one of the scans.
+        let holders = || self.open_slots.iter().map(|(_, holder)| holder);
+        let owners: BTreeSet<_> = holders().map(|it| &it.owner).collect();
+        let targets: BTreeSet<_> = holders().filter_map(|it| it.target.as_ref()).collect();
+        self.waiting = targets.into_iter().chain(owners).cloned().collect();
+        Ok(())
+    }
+}
+
+impl Scan {
+    fn next_page(
+        &mut self,
+        servers: &mut Servers,
+        pattern: &str,
+    ) -> Result<Option<Page>, CliError> {
+        while self.keys.is_empty() {
+            let Some(cursor) = self.cursor.take() else {
+                return Ok(None);
+            };
+            let arguments = [&cursor, "MATCH", pattern, "COUNT", SCAN_COUNT];
+            let reply = servers.with(&self.endpoint, |redis| redis.ask("SCAN", &arguments))?;
+            let [Reply::Text(next), Reply::List(keys)] = reply.items() else {
+                return Err(unexpected(&self.endpoint, "SCAN"));
+            };
+            self.cursor = (next != b"0").then(|| String::from_utf8_lossy(next).into_owned());
+            self.keys.extend(keys.iter().filter_map(|key| match key {
+                Reply::Text(key) => Some(key.clone()),
+                _ => None,
+            }));
+        }
+        let keys = self.keys.drain(..self.keys.len().min(VALUES_AT_ONCE));
+        values::read(servers, &self.endpoint, keys.collect()).map(Some)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Begins a round with slots of an owner and a target. Returns the servers in the order of the scans.
+    fn round(progress: &mut Progress, slots: [(u16, Option<u16>); 2]) -> Vec<u16> {
+        let at = |port| Endpoint {
+            host: "old".to_owned(),
+            port,
+        };
+        let slots = slots.map(|(owner, target)| {
+            Rc::new(Holder {
+                owner: at(owner),
+                epoch: 0,
+                target: target.map(at),
+            })
+        });
+        progress.begin_round(slots.into()).expect("few rounds");
+        progress.waiting.iter().rev().map(|it| it.port).collect()
+    }
+
+    #[test]
+    fn moved_slot_is_scanned_again() {
+        let progress = &mut Progress::default();
+        assert_eq!(round(progress, [(1, None), (2, None)]), [2, 1]);
+        assert_eq!(round(progress, [(1, Some(2)), (2, None)]), [1, 2]);
+        assert_eq!(round(progress, [(2, None), (2, Some(3))]), [2]);
+        assert!(round(progress, [(2, None), (3, None)]).is_empty());
+    }
+}

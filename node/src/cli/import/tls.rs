@@ -1,0 +1,136 @@
+//! TLS to a Redis: which certificate the server must show, and which one the import shows.
+
+use super::super::args::ImportArgs;
+use super::super::error::CliError;
+use super::super::trust::ServerTrust;
+use super::address::RedisAddress;
+use crate::config::read_public_file;
+use curfew_api::crypto_provider;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls_platform_verifier::BuilderVerifierExt as _;
+use std::io;
+use std::net::TcpStream;
+use std::path::Path;
+use std::sync::Arc;
+
+#[derive(Clone)]
+pub(super) struct Tls {
+    config: Arc<ClientConfig>,
+    /// The hosts that the operator has named. Redis announces IP addresses, which certificates often
+    /// lack, so a certificate for one of these hosts is valid for every server.
+    given_hosts: Vec<String>,
+}
+
+impl Tls {
+    /// `None` for an address without TLS.
+    pub(super) fn for_address(
+        address: &RedisAddress,
+        args: &ImportArgs,
+    ) -> Result<Option<Self>, CliError> {
+        if address.has_tls {
+            return Ok(Some(Self {
+                config: Arc::new(config(args)?),
+                given_hosts: address.endpoints.iter().map(|it| it.host.clone()).collect(),
+            }));
+        }
+        if args.redis_ca_file.is_some() || args.redis_certificate_file.is_some() {
+            return Err(CliError::Usage(
+                "--redis-ca-file and --redis-certificate-file need TLS; begin the address with rediss".to_owned(),
+            ));
+        }
+        Ok(None)
+    }
+
+    /// Tries each name that the certificate may have, on a connection of its own.
+    pub(super) fn connect(
+        &self,
+        host: &str,
+        hostname: Option<&str>,
+        open: impl Fn() -> io::Result<TcpStream>,
+    ) -> io::Result<StreamOwned<ClientConnection, TcpStream>> {
+        let given = self.given_hosts.iter().map(String::as_str);
+        let others = hostname
+            .into_iter()
+            .chain(given)
+            .filter(|name| *name != host);
+        let error = match self.handshake(open()?, host) {
+            Ok(stream) => return Ok(stream),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => error,
+            Err(error) => return Err(error),
+        };
+        for name in others {
+            if let Ok(stream) = self.handshake(open()?, name) {
+                return Ok(stream);
+            }
+        }
+        Err(io::Error::other(format!(
+            "{error}; check the host in the address, and --redis-ca-file"
+        )))
+    }
+
+    fn handshake(
+        &self,
+        mut stream: TcpStream,
+        name: &str,
+    ) -> io::Result<StreamOwned<ClientConnection, TcpStream>> {
+        let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
+        let mut connection =
+            ClientConnection::new(self.config.clone(), name).map_err(io::Error::other)?;
+        connection.complete_io(&mut stream)?;
+        Ok(StreamOwned::new(connection, stream))
+    }
+}
+
+fn config(args: &ImportArgs) -> Result<ClientConfig, CliError> {
+    let builder = ClientConfig::builder_with_provider(crypto_provider())
+        .with_safe_default_protocol_versions()
+        .expect("the provider has the default versions");
+    let trust = ServerTrust::in_cas("--redis-ca-file", args.redis_ca_file.as_deref())?;
+    let builder = match trust.ca_pem() {
+        None => builder.with_platform_verifier().map_err(|error| {
+            CliError::Usage(format!(
+                "the CAs of this system cannot be used: {error}; set --redis-ca-file"
+            ))
+        })?,
+        Some(pem) => {
+            let mut roots = RootCertStore::empty();
+            let certificates = CertificateDer::pem_slice_iter(pem.as_bytes());
+            roots.add_parsable_certificates(certificates.filter_map(Result::ok));
+            builder.with_root_certificates(roots)
+        }
+    };
+    let (Some(chain), Some(key)) = (&args.redis_certificate_file, &args.redis_private_key_file)
+    else {
+        return Ok(builder.with_no_client_auth());
+    };
+    let chain = from_pem("--redis-certificate-file", chain, "certificate", |pem| {
+        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+        chain.ok().filter(|chain| !chain.is_empty())
+    })?;
+    let key = from_pem(
+        "--redis-private-key-file",
+        key,
+        "unencrypted private key",
+        |pem| PrivateKeyDer::from_pem_slice(pem).ok(),
+    )?;
+    builder.with_client_auth_cert(chain, key).map_err(|error| {
+        CliError::Usage(format!(
+            "the client certificate cannot be used: {error}; it must be of X.509 version 3, and belong to \
+             --redis-private-key-file"
+        ))
+    })
+}
+
+/// The error never quotes the file, which may hold a private key.
+fn from_pem<T>(
+    flag: &str,
+    file: &Path,
+    what: &str,
+    read: impl FnOnce(&[u8]) -> Option<T>,
+) -> Result<T, CliError> {
+    read_public_file(file)
+        .and_then(|pem| read(&pem).ok_or_else(|| format!("has no {what} in PEM format")))
+        .map_err(|why| CliError::Usage(format!("{flag} {} {why}", file.display())))
+}

@@ -1,0 +1,138 @@
+//! Reads the values under keys, and follows keys that have moved.
+
+use super::super::error::CliError;
+use super::address::Endpoint;
+use super::redis::{refusal, unexpected};
+use super::reply::Reply;
+use super::servers::Servers;
+use curfew_base::clock::{BootTime, Clock};
+use std::collections::BTreeMap;
+
+/// How often a key may be redirected.
+const REDIRECTS_MAX: usize = 16;
+
+/// Keys, and what they hold.
+pub(super) type Page = Vec<(Vec<u8>, Value)>;
+
+pub(super) enum Value {
+    Text {
+        value: Vec<u8>,
+        /// `None`: the key does not expire.
+        ttl_ms: Option<u64>,
+        read_at: BootTime,
+    },
+    TooLong,
+    OfType(String),
+}
+
+/// Where to ask for a key.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Route {
+    endpoint: Endpoint,
+    /// Whether the server imports the slot. Then each command needs `ASKING` before it.
+    is_asking: bool,
+}
+
+/// Reads keys that a server has listed. Leaves out those that have expired or were deleted since.
+pub(super) fn read(
+    servers: &mut Servers,
+    endpoint: &Endpoint,
+    keys: Vec<Vec<u8>>,
+) -> Result<Page, CliError> {
+    let first = Route {
+        endpoint: endpoint.clone(),
+        is_asking: false,
+    };
+    let (mut page, mut open) = (Page::new(), BTreeMap::from([(first, keys)]));
+    for _ in 0..REDIRECTS_MAX {
+        for (route, keys) in std::mem::take(&mut open) {
+            let read_at = Clock::system().boot();
+            let values = route.ask(servers, "GET", &keys)?;
+            let lifetimes = route.ask(servers, "PTTL", &keys)?;
+            for (key, (value, ttl)) in keys.into_iter().zip(values.into_iter().zip(lifetimes)) {
+                if let Some(next) = route.redirect(&value).or_else(|| route.redirect(&ttl)) {
+                    open.entry(next).or_default().push(key);
+                } else if let Some(value) = route.value(servers, &key, (value, ttl), read_at)? {
+                    page.push((key, value));
+                }
+            }
+        }
+        if open.is_empty() {
+            return Ok(page);
+        }
+    }
+    Err(CliError::Failed(
+        "the masters of the Redis Cluster redirect in a circle; see `redis-cli --cluster check`"
+            .to_owned(),
+    ))
+}
+
+impl Route {
+    /// Sends a command for each key.
+    fn ask(
+        &self,
+        servers: &mut Servers,
+        command: &str,
+        keys: &[Vec<u8>],
+    ) -> Result<Vec<Reply>, CliError> {
+        let mut commands = Vec::new();
+        for key in keys {
+            commands.extend(self.is_asking.then(|| vec![&b"ASKING"[..]]));
+            commands.push(vec![command.as_bytes(), key]);
+        }
+        let replies = servers.with(&self.endpoint, |redis| redis.ask_all(&commands))?;
+        match replies.first() {
+            _ if !self.is_asking => Ok(replies),
+            Some(Reply::Error(said)) => Err(refusal(&self.endpoint, "ASKING", said)),
+            _ => Ok(replies.into_iter().skip(1).step_by(2).collect()),
+        }
+    }
+
+    fn redirect(&self, reply: &Reply) -> Option<Self> {
+        let Reply::Error(said) = reply else {
+            return None;
+        };
+        let [kind @ ("MOVED" | "ASK"), _, to] = said.split(' ').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        Some(Self {
+            endpoint: Endpoint::announced(to, &self.endpoint)?,
+            is_asking: kind == "ASK",
+        })
+    }
+
+    /// What the replies to `GET` and `PTTL` say about a key.
+    fn value(
+        &self,
+        servers: &mut Servers,
+        key: &[u8],
+        replies: (Reply, Reply),
+        read_at: BootTime,
+    ) -> Result<Option<Value>, CliError> {
+        match replies {
+            (Reply::Error(said), _) if said.starts_with("WRONGTYPE") => self.type_of(servers, key),
+            (Reply::Error(said), _) => Err(refusal(&self.endpoint, "GET", &said)),
+            (_, Reply::Error(said)) => Err(refusal(&self.endpoint, "PTTL", &said)),
+            (Reply::Nothing, _) | (_, Reply::Number(-2)) => Ok(None),
+            (Reply::Long(_), _) => Ok(Some(Value::TooLong)),
+            (Reply::Text(value), Reply::Number(ms @ -1..)) => Ok(Some(Value::Text {
+                value,
+                ttl_ms: u64::try_from(ms).ok(),
+                read_at,
+            })),
+            _ => Err(unexpected(&self.endpoint, "GET and PTTL")),
+        }
+    }
+
+    fn type_of(&self, servers: &mut Servers, key: &[u8]) -> Result<Option<Value>, CliError> {
+        let reply = self.ask(servers, "TYPE", &[key.to_vec()])?.remove(0);
+        match &reply {
+            Reply::Error(said) if self.redirect(&reply).is_none() => {
+                Err(refusal(&self.endpoint, "TYPE", said))
+            }
+            _ => Ok(Some(Value::OfType(
+                reply.text().unwrap_or("unknown").to_owned(),
+            ))),
+        }
+    }
+}
