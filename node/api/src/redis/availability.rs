@@ -2,8 +2,10 @@
 
 use super::error::{CommandError, CommandResult};
 use crate::service::node::Service;
+use curfew_base::clock::wait;
 use curfew_core::domain::NodeTiming;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 use tokio::sync::watch;
 
 /// For how long a node may have heard no leader before clients should leave it, milliseconds. A
@@ -11,6 +13,9 @@ use tokio::sync::watch;
 const LEADERLESS_MAX_MS: u64 = 1_500;
 /// How much longer than a change of leader that time is at least, milliseconds.
 const MARGIN_MS: u64 = 500;
+/// For how long no connection must come before a node counts as deserted. A balancer sends new ones
+/// until its next health check.
+const QUIET: Duration = Duration::from_millis(300);
 
 /// What the `redis` listener and the Sentinel share.
 pub(super) struct Availability {
@@ -18,6 +23,8 @@ pub(super) struct Availability {
     pub(super) address: String,
     leaderless_max_ms: u64,
     is_stopping: AtomicBool,
+    /// How many connections there have been.
+    connections: AtomicU64,
     /// Each open connection has a receiver.
     dismissals: watch::Sender<()>,
 }
@@ -29,6 +36,7 @@ impl Availability {
             address,
             leaderless_max_ms: LEADERLESS_MAX_MS.max(change_ms),
             is_stopping: AtomicBool::new(false),
+            connections: AtomicU64::new(0),
             dismissals: watch::Sender::new(()),
         }
     }
@@ -62,6 +70,7 @@ impl Availability {
 
     /// Registers a connection. It must end when the receiver sees a change.
     pub(super) fn connect(&self) -> watch::Receiver<()> {
+        self.connections.fetch_add(1, Ordering::Relaxed);
         self.dismissals.subscribe()
     }
 
@@ -70,9 +79,16 @@ impl Availability {
         self.dismissals.send_replace(());
     }
 
-    /// Waits until no connection is open.
+    /// Waits until no connection is open, and none has come for a moment.
     pub(super) async fn deserted(&self) {
-        self.dismissals.closed().await;
+        loop {
+            self.dismissals.closed().await;
+            let before = self.connections.load(Ordering::Relaxed);
+            wait::sleep(QUIET).await;
+            if self.connections.load(Ordering::Relaxed) == before {
+                return;
+            }
+        }
     }
 }
 
