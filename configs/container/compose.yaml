@@ -6,6 +6,9 @@
 # The nodes form their cluster by themselves. node-1 then has the root API key, so commands run there:
 #
 #   podman-compose exec node-1 curfew cluster status
+#
+# Applications on this machine find their session store by the Sentinels at 127.0.0.1:7417, :7427 and :7437. If they run
+# in the network of these containers, advertise node-N:7406 and node-N:7407 instead.
 
 name: curfew
 
@@ -19,6 +22,10 @@ x-settings: &settings
   # proxy in front, and set its URL as the issuer before the first start.
   CURFEW__API__LISTEN: 0.0.0.0:7400
   CURFEW__API__BEHIND_TLS_PROXY: "true"
+  # The same holds for the Redis protocol.
+  CURFEW__REDIS__LISTEN: 0.0.0.0:7406
+  CURFEW__REDIS__BEHIND_TLS_PROXY: "true"
+  CURFEW__SENTINEL__LISTEN: 0.0.0.0:7407
 
 x-node: &node
   image: localhost/curfew
@@ -32,18 +39,30 @@ x-node: &node
 services:
   node-1:
     <<: *node
-    environment: { <<: *settings, CURFEW__NODE__ID: "1" }
-    ports: ["127.0.0.1:7410:7400"]
+    environment:
+      <<: *settings
+      CURFEW__NODE__ID: "1"
+      CURFEW__REDIS__ADVERTISE: 127.0.0.1:7416
+      CURFEW__SENTINEL__ADVERTISE: 127.0.0.1:7417
+    ports: ["127.0.0.1:7410:7400", "127.0.0.1:7416:7406", "127.0.0.1:7417:7407"]
     volumes: ["node-1:/data"]
   node-2:
     <<: *node
-    environment: { <<: *settings, CURFEW__NODE__ID: "2" }
-    ports: ["127.0.0.1:7420:7400"]
+    environment:
+      <<: *settings
+      CURFEW__NODE__ID: "2"
+      CURFEW__REDIS__ADVERTISE: 127.0.0.1:7426
+      CURFEW__SENTINEL__ADVERTISE: 127.0.0.1:7427
+    ports: ["127.0.0.1:7420:7400", "127.0.0.1:7426:7406", "127.0.0.1:7427:7407"]
     volumes: ["node-2:/data"]
   node-3:
     <<: *node
-    environment: { <<: *settings, CURFEW__NODE__ID: "3" }
-    ports: ["127.0.0.1:7430:7400"]
+    environment:
+      <<: *settings
+      CURFEW__NODE__ID: "3"
+      CURFEW__REDIS__ADVERTISE: 127.0.0.1:7436
+      CURFEW__SENTINEL__ADVERTISE: 127.0.0.1:7437
+    ports: ["127.0.0.1:7430:7400", "127.0.0.1:7436:7406", "127.0.0.1:7437:7407"]
     volumes: ["node-3:/data"]
 
 volumes:

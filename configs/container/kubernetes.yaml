@@ -3,14 +3,18 @@
 #
 #   curfew secret new --out cluster.secret
 #   kubectl create secret generic curfew-cluster --from-file=cluster.secret
-#   kubectl create secret tls curfew-tls --cert=server.pem --key=server.key    # for curfew.default.svc
+#   kubectl create secret tls curfew-tls --cert=server.pem --key=server.key
 #   kubectl apply -f kubernetes.yaml
 #
 # The nodes form their cluster by themselves. curfew-1 then has the root API key, so commands run there:
 #
 #   kubectl exec curfew-1 -- curfew cluster status
 #
-# Clients use https://curfew.default.svc. In another namespace, change that name here and in the certificate.
+# Clients use https://curfew.default.svc. Applications find their session store by the Sentinels at
+# curfew-N.curfew-nodes.default.svc:7407, with TLS. A client that knows no Sentinel uses rediss://curfew.default.svc:7406.
+#
+# The certificate must be for curfew.default.svc and *.curfew-nodes.default.svc. In another namespace, change these names
+# here and in the certificate.
 #
 # If a pod has lost its volume, it waits with an empty one. Let it join again from another pod. For curfew-3:
 #
@@ -60,6 +64,15 @@ data:
     listen = "0.0.0.0:7401"
     certificate_file = "/run/secrets/tls/tls.crt"
     private_key_file = "/run/secrets/tls/tls.key"
+
+    [redis]
+    listen = "0.0.0.0:7406"
+    certificate_file = "/run/secrets/tls/tls.crt"
+    private_key_file = "/run/secrets/tls/tls.key"
+
+    # It has the certificate of [redis].
+    [sentinel]
+    listen = "0.0.0.0:7407"
 ---
 # For clients: the nodes that are ready.
 apiVersion: v1
@@ -68,9 +81,10 @@ metadata:
   name: curfew
 spec:
   selector: { app: curfew }
-  ports: [{ name: api, port: 443, targetPort: api }]
+  ports: [{ name: api, port: 443, targetPort: api }, { name: redis, port: 7406, targetPort: redis }]
 ---
-# For the nodes and Prometheus: a name for each node. The nodes must find each other before they are ready.
+# For the nodes, Prometheus and the clients of Sentinels: a name for each node. The nodes must find each other before
+# they are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -79,7 +93,11 @@ spec:
   clusterIP: None
   publishNotReadyAddresses: true
   selector: { app: curfew }
-  ports: [{ name: peer, port: 7402 }, { name: admin, port: 7401 }]
+  ports:
+    - { name: peer, port: 7402 }
+    - { name: admin, port: 7401 }
+    - { name: redis, port: 7406 }
+    - { name: sentinel, port: 7407 }
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -132,10 +150,17 @@ spec:
             - name: CURFEW__NODE__ID
               valueFrom:
                 fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
+            - name: POD
+              valueFrom:
+                fieldRef: { fieldPath: metadata.name }
+            - { name: CURFEW__REDIS__ADVERTISE, value: "$(POD).curfew-nodes.default.svc:7406" }
+            - { name: CURFEW__SENTINEL__ADVERTISE, value: "$(POD).curfew-nodes.default.svc:7407" }
           ports:
             - { name: api, containerPort: 7400 }
             - { name: admin, containerPort: 7401 }
             - { name: peer, containerPort: 7402 }
+            - { name: redis, containerPort: 7406 }
+            - { name: sentinel, containerPort: 7407 }
           livenessProbe:
             httpGet: { path: /livez, port: api, scheme: HTTPS }
             timeoutSeconds: 5
