@@ -8,6 +8,18 @@ from django.conf import settings
 from django.http import HttpResponse
 from django.urls import path
 
+# store: begin
+CACHES = {
+    "default": {"BACKEND": "django.core.cache.backends.locmem.LocMemCache"},
+    "sessions": {
+        "BACKEND": "django.core.cache.backends.redis.RedisCache",
+        "LOCATION": os.environ["REDIS_URL"],
+    },
+}
+SESSION_CACHE_ALIAS = "sessions"
+SESSION_ENGINE = "django.contrib.sessions.backends.cache"
+# store: end
+
 settings.configure(
     ALLOWED_HOSTS=["127.0.0.1"],
     DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "users.sqlite3"}},
@@ -19,15 +31,9 @@ settings.configure(
     ],
     ROOT_URLCONF=__name__,
     SECRET_KEY="a secret of the application",
-    CACHES={
-        "default": {"BACKEND": "django.core.cache.backends.locmem.LocMemCache"},
-        "sessions": {
-            "BACKEND": "django.core.cache.backends.redis.RedisCache",
-            "LOCATION": os.environ["REDIS_URL"],
-        },
-    },
-    SESSION_CACHE_ALIAS="sessions",
-    SESSION_ENGINE="django.contrib.sessions.backends.cache",
+    CACHES=CACHES,
+    SESSION_CACHE_ALIAS=SESSION_CACHE_ALIAS,
+    SESSION_ENGINE=SESSION_ENGINE,
 )
 django.setup()
 

@@ -2,9 +2,13 @@
 import { RedisStore } from "connect-redis";
 import express from "express";
 import session from "express-session";
+
+// store: begin
 import { Redis } from "ioredis";
 
-const store = new RedisStore({ client: new Redis(process.env.REDIS_URL) });
+const client = new Redis(process.env.REDIS_URL);
+// store: end
+const store = new RedisStore({ client });
 
 const app = express();
 app.use(session({ store, secret: "a secret of the application", resave: false, saveUninitialized: true }));

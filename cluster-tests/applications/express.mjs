@@ -3,11 +3,14 @@ import { RedisStore } from "connect-redis";
 import express from "express";
 import session from "express-session";
 import passport from "passport";
+
+// store: begin
 import { createClient } from "redis";
 
 const client = createClient({ url: process.env.REDIS_URL });
 client.on("error", console.error);
 await client.connect();
+// store: end
 const store = new RedisStore({ client });
 
 const app = express();

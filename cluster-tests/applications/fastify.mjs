@@ -4,11 +4,14 @@ import session from "@fastify/session";
 import { RedisStore } from "connect-redis";
 import Fastify from "fastify";
 import { setTimeout as wait } from "node:timers/promises";
+
+// store: begin
 import { createClient } from "redis";
 
 const client = createClient({ url: process.env.REDIS_URL });
 client.on("error", console.error);
 await client.connect();
+// store: end
 const store = new RedisStore({ client });
 
 const app = Fastify();

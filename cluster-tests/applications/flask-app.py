@@ -10,8 +10,10 @@ from redis import Redis
 
 app = Flask(__name__)
 app.config["SECRET_KEY"] = "a secret of the application"
+# store: begin
 app.config["SESSION_TYPE"] = "redis"
 app.config["SESSION_REDIS"] = Redis.from_url(os.environ["REDIS_URL"])
+# store: end
 Session(app)
 accounts = LoginManager(app)
 

@@ -16,7 +16,13 @@ import (
 func main() {
 	pool := &redis.Pool{
 		MaxIdle: 10,
-		Dial:    func() (redis.Conn, error) { return redis.DialURL(os.Getenv("REDIS_URL")) },
+		Dial: func() (redis.Conn, error) {
+			return redis.DialURL(os.Getenv("REDIS_URL"), redis.DialReadTimeout(2*time.Second))
+		},
+		TestOnBorrow: func(connection redis.Conn, _ time.Time) error {
+			_, err := connection.Do("PING")
+			return err
+		},
 	}
 	store, err := redistore.NewRediStoreWithPool(pool, []byte("a secret of the application"))
 	if err != nil {

@@ -4,7 +4,9 @@ import redisStore from "koa-redis";
 import { createSession } from "koa-session";
 import { setTimeout as wait } from "node:timers/promises";
 
+// store: begin
 const store = redisStore({ url: process.env.REDIS_URL });
+// store: end
 
 const app = new Koa();
 app.keys = ["a secret of the application"];

@@ -1,6 +1,9 @@
 <?php
 // Laravel. `sessions` is a connection of its own in config/database.php, with the address of the store.
 require '/usr/share/php/Illuminate/autoload.php';
+if (stream_resolve_include_path('Predis/autoload.php')) {
+    require_once 'Predis/autoload.php';
+}
 
 use Illuminate\Auth\GenericUser;
 use Illuminate\Config\Repository;
@@ -27,9 +30,11 @@ $app->instance('config', new Repository([
     ],
     'cache' => ['stores' => ['redis' => ['driver' => 'redis']], 'prefix' => 'shop_cache'],
     'database' => ['redis' => [
-        'client' => 'phpredis',
         'options' => ['prefix' => 'shop_database_'],
-        'sessions' => ['url' => getenv('REDIS_URL')],
+        // store: begin
+        'client' => 'phpredis',
+        'sessions' => ['url' => env('REDIS_URL')],
+        // store: end
     ]],
     'session' => [
         'driver' => 'redis',

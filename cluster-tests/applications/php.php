@@ -1,5 +1,10 @@
 <?php
 // PHP with phpredis. php.ini has the address of the store: session.save_handler and session.save_path.
+if (stream_resolve_include_path('Predis/autoload.php')) {
+    require_once 'Predis/autoload.php';
+}
+// store: begin
+// store: end
 parse_str(parse_url($_SERVER['REQUEST_URI'], PHP_URL_QUERY) ?? '', $query);
 session_start();
 

@@ -1,7 +1,10 @@
 # Rack with redis-rack, as Sinatra and Hanami use it. Its sessions are in the store at REDIS_URL.
 require "rack/session/redis"
 
-use Rack::Session::Redis, redis_server: "#{ENV["REDIS_URL"]}/0/rack:session", expire_after: 86_400
+# store: begin
+store = "#{ENV["REDIS_URL"]}/0/rack:session"
+# store: end
+use Rack::Session::Redis, redis_server: store, expire_after: 86_400
 
 show = lambda do |session|
   session["visits"] = session["visits"].to_i + 1

@@ -10,9 +10,10 @@ class Shop < Rails::Application
   config.hosts.clear
   config.logger = Logger.new(File::NULL)
   config.secret_key_base = "a secret of the application"
-  config.session_store :redis_store,
-    servers: ["#{ENV["REDIS_URL"]}/0/session"],
-    expire_after: 86_400
+  # store: begin
+  store = "#{ENV["REDIS_URL"]}/0/session"
+  # store: end
+  config.session_store :redis_store, servers: [store], expire_after: 86_400
   config.middleware.use Warden::Manager do |manager|
     manager.default_scope = :user
     # Devise stores the key of the record, and a part of the password's hash.

@@ -14,11 +14,18 @@ import (
 )
 
 func main() {
-	sessions := scs.New()
-	sessions.Store = redisstore.New(&redis.Pool{
+	pool := &redis.Pool{
 		MaxIdle: 10,
-		Dial:    func() (redis.Conn, error) { return redis.DialURL(os.Getenv("REDIS_URL")) },
-	})
+		Dial: func() (redis.Conn, error) {
+			return redis.DialURL(os.Getenv("REDIS_URL"), redis.DialReadTimeout(2*time.Second))
+		},
+		TestOnBorrow: func(connection redis.Conn, _ time.Time) error {
+			_, err := connection.Do("PING")
+			return err
+		},
+	}
+	sessions := scs.New()
+	sessions.Store = redisstore.New(pool)
 
 	show := func(w http.ResponseWriter, r *http.Request) {
 		visits := sessions.GetInt(r.Context(), "visits") + 1

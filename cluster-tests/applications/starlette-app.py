@@ -11,7 +11,9 @@ from starlette.routing import Route
 from starsessions import SessionAutoloadMiddleware, SessionMiddleware, regenerate_session_id
 from starsessions.stores.redis import RedisStore
 
+# store: begin
 store = RedisStore(os.environ["REDIS_URL"])
+# store: end
 
 
 async def show(request):

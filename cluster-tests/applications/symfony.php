@@ -1,9 +1,16 @@
 <?php
-// Symfony's sessions and security token. `handler_id` of framework.yaml is the address of the store.
+// Symfony's sessions and security token. The store is the service in sessions.yaml, or else at REDIS_URL.
 require '/usr/share/php/Symfony/Component/HttpFoundation/autoload.php';
 require '/usr/share/php/Symfony/Component/Cache/autoload.php';
 require '/usr/share/php/Symfony/Component/Security/Core/autoload.php';
+if (stream_resolve_include_path('Predis/autoload.php')) {
+    require_once 'Predis/autoload.php';
+}
 
+use Symfony\Component\Config\FileLocator;
+use Symfony\Component\DependencyInjection\ContainerBuilder;
+use Symfony\Component\DependencyInjection\Extension\Extension;
+use Symfony\Component\DependencyInjection\Loader\YamlFileLoader;
 use Symfony\Component\HttpFoundation\Request;
 use Symfony\Component\HttpFoundation\Session\Session;
 use Symfony\Component\HttpFoundation\Session\Storage\Handler\SessionHandlerFactory;
@@ -11,8 +18,30 @@ use Symfony\Component\HttpFoundation\Session\Storage\NativeSessionStorage;
 use Symfony\Component\Security\Core\Authentication\Token\UsernamePasswordToken;
 use Symfony\Component\Security\Core\User\InMemoryUser;
 
+function handler(): SessionHandlerInterface
+{
+    if (!is_file(__DIR__ . '/sessions.yaml')) {
+        return SessionHandlerFactory::createHandler(getenv('REDIS_URL'));
+    }
+    foreach (['Config', 'DependencyInjection', 'Yaml'] as $component) {
+        require_once "/usr/share/php/Symfony/Component/$component/autoload.php";
+    }
+    $container = new ContainerBuilder();
+    // What the FrameworkBundle does with `handler_id`.
+    $container->registerExtension(new class extends Extension {
+        public function getAlias(): string { return 'framework'; }
+        public function load(array $configs, ContainerBuilder $container): void
+        {
+            $container->setAlias('session.handler', $configs[0]['session']['handler_id'])->setPublic(true);
+        }
+    });
+    (new YamlFileLoader($container, new FileLocator(__DIR__)))->load('sessions.yaml');
+    $container->compile(true);
+    return $container->get('session.handler');
+}
+
 $request = Request::createFromGlobals();
-$session = new Session(new NativeSessionStorage([], SessionHandlerFactory::createHandler(getenv('REDIS_URL'))));
+$session = new Session(new NativeSessionStorage([], handler()));
 $session->start();
 
 switch ($request->getPathInfo()) {

@@ -59,13 +59,13 @@ impl Drop for FaultyNode<'_> {
 
 /// An address whose packets are dropped: Linux ignores a new connection while the queue of the
 /// listener is full.
-struct Silence {
+pub(super) struct Silence {
     _listener: TcpListener,
     _queue: Vec<TcpStream>,
 }
 
 impl Silence {
-    fn at(address: SocketAddr) -> Self {
+    pub(super) fn at(address: SocketAddr) -> Self {
         let listener = TcpListener::bind(address).expect("the node has ended");
         rustix::net::listen(&listener, 0).expect("the queue can be shorter");
         let queue =

@@ -9,7 +9,7 @@ mod page;
 mod proxies;
 mod sidecar;
 
-use crate::cluster::{ClusterPlan, TestCluster};
+use crate::cluster::TestCluster;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::net::{SocketAddr, TcpListener};
@@ -35,19 +35,22 @@ pub fn run(only: Option<&str>, mut tell: impl FnMut(&str, &ExampleResult)) {
     let is_wanted =
         |name: &str| only.is_none_or(|only| name.to_lowercase().contains(&only.to_lowercase()));
     let folder = tempfile::tempdir().expect("there is room for files");
-    let plan = ClusterPlan::new("interop", 3).redis(applications::USER_FIELDS);
-    let cluster = TestCluster::formed_as(plan);
-    // The balancer examples kill leaders, which would disturb the other examples. So they run last.
-    for (name, run) in languages::ALL
+    let cluster = TestCluster::formed_as(applications::cluster_plan("interop"));
+    let run_example = |(name, run): &(&'static str, ExampleRun)| {
+        let ran = is_wanted(name).then(|| run(&cluster, &folder.path().join(name)))?;
+        Some((*name, ran.err().unwrap_or(ExampleResult::Works)))
+    };
+    let without_faults = languages::ALL
         .iter()
         .chain(proxies::ALL)
-        .chain(sidecar::ALL)
-        .chain(applications::ALL)
-        .chain(balancer::ALL)
-        .filter(|(name, _)| is_wanted(name))
-    {
-        let ran = run(&cluster, &folder.path().join(name));
-        tell(name, &ran.err().unwrap_or(ExampleResult::Works));
+        .chain(sidecar::ALL);
+    for (name, result) in without_faults.filter_map(run_example) {
+        tell(name, &result);
+    }
+    // These kill nodes, which would disturb the other examples. So they run last.
+    applications::run_all(&cluster, folder.path(), is_wanted, &mut tell);
+    for (name, result) in balancer::ALL.iter().filter_map(run_example) {
+        tell(name, &result);
     }
 }
 

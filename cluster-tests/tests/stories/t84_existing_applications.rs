@@ -7,17 +7,16 @@
 //! 2. An administrator revokes the sessions of the user at another node. The next page shows nobody.
 //!    The same browser can log in again at once.
 //! 3. A request reads its session. The session is revoked. The request saves it, and the login does
-//!    not come back, also if another page was opened in between.
+//!    not come back, also if another page was opened in between. The same holds after a logout.
 //! 4. The user logs out. A copy of the old cookie is worth nothing.
 
-use cluster_tests::cluster::{ClusterPlan, TestCluster};
+use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts;
 use cluster_tests::interop::{ExampleResult, applications};
 
 #[test]
 fn t84_existing_applications_get_log_out_everywhere() {
-    let plan = ClusterPlan::new("t84", 3).redis(applications::USER_FIELDS);
-    let cluster = TestCluster::formed_as(plan);
+    let cluster = TestCluster::formed_as(applications::cluster_plan("t84"));
     for name in ["Express", "Django"] {
         match applications::run(name, &cluster) {
             ExampleResult::Works => {}

@@ -1,10 +1,11 @@
 //! What a user, an administrator and a late request do to the sessions of an application.
 
+use super::Application;
 use super::browser::CookieBrowser;
 use crate::binary::{self, without_settings};
 use crate::cluster::{PATIENCE, TestCluster};
 use crate::facts::wait_until;
-use crate::interop::{ExampleResult, printed_by};
+use crate::interop::printed_by;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::Value;
@@ -16,27 +17,25 @@ use std::thread;
 /// revocation may take longer than the first of these times, so the next one follows.
 const LATE_MS: [u64; 3] = [1_000, 4_000, 16_000];
 
+/// What ends a session.
+#[derive(Clone, Copy, Debug)]
+enum Ending {
+    Revocation,
+    Logout,
+}
+
 /// An application that runs, and one of its users.
 pub(super) struct Journey<'a> {
     pub(super) cluster: &'a TestCluster,
-    pub(super) application: SocketAddr,
+    pub(super) application: &'a Application,
+    pub(super) listen: SocketAddr,
     pub(super) user: &'a str,
-    /// Is added to the path of the login.
-    pub(super) login_option: &'a str,
-    /// Whether another page is opened between the revocation and the late save.
-    pub(super) reads_between: bool,
-    /// Whether the application has the page `/jwt`.
-    pub(super) gives_jwts: bool,
 }
 
 impl Journey<'_> {
-    /// Checks each promise of `docs/existing-application.md`.
-    pub(super) fn run(&self) -> Result<(), ExampleResult> {
-        self.visits().map_err(ExampleResult::Failed)
-    }
-
-    fn visits(&self) -> Result<(), String> {
-        let mut browser = CookieBrowser::new(self.application);
+    /// Checks each promise of `docs/existing-application.md` about the end of a session.
+    pub(super) fn run(&self) -> Result<(), String> {
+        let mut browser = CookieBrowser::new(self.listen);
         wait_until("the application answers", PATIENCE, || browser.open("/"));
         expect(&browser.open("/")?, "visits=2 user=", "a second visit")?;
         self.log_in(&mut browser)?;
@@ -53,14 +52,19 @@ impl Journey<'_> {
         // This window goes to the login at once, still with the cookie of the first session.
         self.log_in(&mut returning)?;
 
-        self.revoke_during_request(&mut returning, false)?;
+        self.end_during_request(&mut returning, Ending::Revocation, false)?;
         self.log_in(&mut returning)?;
-        if self.reads_between {
-            self.revoke_during_request(&mut returning, true)?;
-            self.log_in(&mut returning)?;
+        if self.application.reads_between {
+            for ending in [Ending::Revocation, Ending::Logout] {
+                self.end_during_request(&mut returning, ending, true)?;
+                self.log_in(&mut returning)?;
+            }
+            if self.application.keeps_visitors_out {
+                self.visitor_stays_deleted()?;
+            }
         }
 
-        if self.gives_jwts {
+        if self.application.gives_jwts {
             self.has_jwt(&mut returning)?;
         }
 
@@ -72,7 +76,8 @@ impl Journey<'_> {
     }
 
     fn log_in(&self, browser: &mut CookieBrowser) -> Result<(), String> {
-        browser.open(&format!("/login?user={}{}", self.user, self.login_option))?;
+        let option = self.application.login_option;
+        browser.open(&format!("/login?user={}{option}", self.user))?;
         let page = browser.open("/")?;
         expect(&page, &format!("user={}", self.user), "after the login")?;
         self.has_sessions(1)
@@ -82,29 +87,63 @@ impl Journey<'_> {
         expect(&browser.open("/")?, "user=", when)
     }
 
-    /// Revokes the session while a request is under way that saves it afterwards.
-    fn revoke_during_request(
+    /// Ends the session while a request is under way that saves it afterwards.
+    fn end_during_request(
         &self,
         browser: &mut CookieBrowser,
+        ending: Ending,
         another_reads: bool,
     ) -> Result<(), String> {
         for late_ms in LATE_MS {
-            if self.revoke_before_save(browser, late_ms, another_reads)? {
+            let (mut other, listed) = (browser.clone(), self.curfew(1, &["list", self.user])?);
+            let (mut late, is_in_time) = self.during_slow_page(browser, late_ms, || {
+                match ending {
+                    Ending::Revocation => self.revoke()?,
+                    Ending::Logout => drop(other.open("/logout")?),
+                }
+                match another_reads {
+                    true => self.is_nobody(&mut other, "before the late save"),
+                    false => Ok(()),
+                }
+            })?;
+            self.is_nobody(browser, &format!("after a {ending:?} and a late save"))?;
+            self.is_nobody(&mut late, "with the cookies of the late response")?;
+            if is_in_time {
+                // Express always saves, and has a new key for each session.
+                if self.application.file == "express.mjs" {
+                    self.shows_dropped_save(&listed)?;
+                }
                 return self.has_sessions(0);
             }
             self.log_in(browser)?;
         }
-        Err(format!("no revocation in {LATE_MS:?} ms"))
+        Err(format!("no {ending:?} in {LATE_MS:?} ms"))
     }
 
-    /// Returns whether the session was revoked before the late request saved it.
-    fn revoke_before_save(
+    /// Deletes a session without a user while a request is under way that saves it afterwards.
+    fn visitor_stays_deleted(&self) -> Result<(), String> {
+        for late_ms in LATE_MS {
+            let mut visitor = CookieBrowser::new(self.listen);
+            visitor.open("/")?;
+            let delete = || visitor.clone().open("/logout").map(drop);
+            let (_, is_in_time) = self.during_slow_page(&visitor, late_ms, delete)?;
+            if is_in_time {
+                return expect(&visitor.open("/")?, "visits=1", "a deleted visitor");
+            }
+        }
+        Err(format!("no deletion in {LATE_MS:?} ms"))
+    }
+
+    /// Runs `meanwhile` after another window has read the session for a slow page. Returns that window,
+    /// and whether `meanwhile` was done before the page.
+    fn during_slow_page(
         &self,
-        browser: &mut CookieBrowser,
+        browser: &CookieBrowser,
         late_ms: u64,
-        another_reads: bool,
-    ) -> Result<bool, String> {
-        let (mut late, mut other, reads) = (browser.clone(), browser.clone(), self.reads());
+        meanwhile: impl FnOnce() -> Result<(), String>,
+    ) -> Result<(CookieBrowser, bool), String> {
+        let all_reads = || (1..=3).map(|node| reads(self.cluster, node)).sum::<u64>();
+        let (mut late, before) = (browser.clone(), all_reads());
         thread::scope(|scope| {
             let saved = scope.spawn(|| {
                 // Django answers 400, because the session ended during the request.
@@ -112,18 +151,24 @@ impl Journey<'_> {
                 late
             });
             wait_until("the late request has read its session", PATIENCE, || {
-                (self.reads() > reads).then_some(()).ok_or_else(String::new)
+                (all_reads() > before).then_some(()).ok_or_else(String::new)
             });
-            self.revoke()?;
-            if another_reads {
-                self.is_nobody(&mut other, "before the late save")?;
-            }
+            meanwhile()?;
             let is_in_time = !saved.is_finished();
-            let mut late = saved.join().map_err(|_| "the late request failed")?;
-            self.is_nobody(browser, "after a late save")?;
-            self.is_nobody(&mut late, "with the cookies of the late response")?;
-            Ok(is_in_time)
+            let late = saved.join().map_err(|_| "the late request failed")?;
+            Ok((late, is_in_time))
         })
+    }
+
+    /// Checks that `curfew session why` shows the dropped save of the session in this list.
+    fn shows_dropped_save(&self, listed: &str) -> Result<(), String> {
+        let id = listed.split_whitespace().find(|it| it.starts_with("ses_"));
+        let id = id.ok_or_else(|| format!("no session in {listed}"))?;
+        wait_until("the dropped save is shown", PATIENCE, || {
+            let said = self.curfew(1, &["why", id]).unwrap_or_else(|said| said);
+            said.contains("dropped, the last").then_some(()).ok_or(said)
+        });
+        Ok(())
     }
 
     /// Checks that the browser gets a JWT of its user, which other services can verify.
@@ -137,21 +182,6 @@ impl Journey<'_> {
         } else {
             Err(format!("/jwt gives {jwt:?} with {claims}"))
         }
-    }
-
-    /// How many values the node has read for applications.
-    fn reads(&self) -> u64 {
-        let metrics = self
-            .cluster
-            .client("interop")
-            .ask_admin(1, "GET", "/metrics", None);
-        let text = metrics.map(|answer| answer.text).unwrap_or_default();
-        let reads = text.lines().filter(|line| {
-            line.starts_with("curfew_redis_commands_total{") && line.contains("command=\"GET\"")
-        });
-        reads
-            .filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok())
-            .sum()
     }
 
     /// Revokes the one session of the user, as an administrator does: at another node than the one
@@ -171,20 +201,42 @@ impl Journey<'_> {
         }
     }
 
-    /// Runs `curfew session` against a node.
     fn curfew(&self, node: u64, arguments: &[&str]) -> Result<String, String> {
-        let mut command = Command::new(binary::with_faults());
-        without_settings(&mut command)
-            .arg("session")
-            .args(arguments)
-            .args(["--url", &format!("http://{}", self.cluster.api(node))])
-            .env("CURFEW_API_KEY", self.cluster.root_key());
-        printed_by(&mut command)
-            .map_err(|result| format!("curfew session {arguments:?}: {result:?}"))
+        curfew(self.cluster, node, arguments)
     }
 }
 
-fn count(page: &str) -> u64 {
+/// Runs `curfew session` against a node.
+pub(super) fn curfew(
+    cluster: &TestCluster,
+    node: u64,
+    arguments: &[&str],
+) -> Result<String, String> {
+    let mut command = Command::new(binary::with_faults());
+    without_settings(&mut command)
+        .arg("session")
+        .args(arguments)
+        .args(["--url", &format!("http://{}", cluster.api(node))])
+        .env("CURFEW_API_KEY", cluster.root_key());
+    printed_by(&mut command).map_err(|result| format!("curfew session {arguments:?}: {result:?}"))
+}
+
+/// How many values a node has read for applications.
+pub(super) fn reads(cluster: &TestCluster, node: u64) -> u64 {
+    let metrics = cluster
+        .client("interop")
+        .ask_admin(node, "GET", "/metrics", None);
+    let text = metrics.map(|answer| answer.text).unwrap_or_default();
+    let reads = text.lines().filter(|line| {
+        line.starts_with("curfew_redis_commands_total{") && line.contains("command=\"GET\"")
+    });
+    reads
+        .filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok())
+        .sum()
+}
+
+/// The number of visits on a page.
+pub(super) fn count(page: &str) -> u64 {
     let number = page.split(['=', ' ']).nth(1);
     number.and_then(|it| it.parse().ok()).unwrap_or_default()
 }

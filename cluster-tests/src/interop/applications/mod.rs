@@ -2,275 +2,200 @@
 //! framework write theirs, and keeps its sessions in Curfew.
 
 mod browser;
+mod catalog;
+mod failover;
 mod journey;
 mod programs;
+mod server;
 mod way_back;
 
-use super::{ExampleResult, ExampleRun, create_api_key, free_port, write};
-use crate::binary;
-use crate::cluster::TestCluster;
+use super::ExampleResult;
+use crate::cluster::{ClusterPlan, TestCluster};
+use failover::Demands;
 use journey::Journey;
-use programs::{go, node, php, php_ini, python, ruby};
-use rustix::process::{Pid, Signal, kill_process_group};
-use serde_json::json;
-use std::fs::File;
-use std::net::SocketAddr;
-use std::os::unix::process::CommandExt as _;
+use programs::Runtime;
+use server::{ApplicationServer, ApplicationStart};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::sync::LazyLock;
 
 const PAGE: &str = "existing-application.md";
 
 /// The fields in which applications without a login library keep the user.
-pub const USER_FIELDS: &[&str] = &["userId", "user_id"];
+const USER_FIELDS: &[&str] = &["userId", "user_id"];
 
-// The packages of the two applications that a story runs. `scripts/install-tools` installs them.
-static EXPRESS: LazyLock<Vec<&str>> = LazyLock::new(|| {
-    let list = include_str!("../../../applications/express.mjs.packages");
-    list.lines().collect()
-});
-static DJANGO: LazyLock<Vec<&str>> = LazyLock::new(|| {
-    let list = include_str!("../../../applications/django-app.py.packages");
-    list.lines().collect()
-});
+// The set-ups of the page that ask the Sentinels.
+const NODE_REDIS: Route = Route::Sentinels(&[("Express", "js")]);
+const IOREDIS: Route = Route::Sentinels(&[("With ioredis", "js")]);
+const KOA: Route = Route::Sentinels(&[("With ioredis", "js"), ("Koa", "js")]);
+const REDIS_PY: (&str, &str) = ("Python", "python");
+const DJANGO: Route = Route::Sentinels(&[REDIS_PY, ("Django", "python")]);
+const DJANGO_REDIS: Route = Route::Sentinels(&[REDIS_PY, ("With django-redis", "python")]);
+const FLASK: Route = Route::Sentinels(&[REDIS_PY, ("Flask", "python")]);
+const STARLETTE: Route = Route::Sentinels(&[("Starlette and FastAPI", "python")]);
+const PREDIS: Route = Route::Sentinels(&[("PHP", "php")]);
+const SYMFONY: Route = Route::Sentinels(&[("Symfony", "yaml")]);
+const LARAVEL: Route = Route::Sentinels(&[("Laravel", "php")]);
+const RUBY: Route = Route::Sentinels(&[("Rails and Rack", "ruby")]);
 
-pub(super) const ALL: &[(&str, ExampleRun)] = &[
-    ("Express", |cluster, folder| {
-        let example = Example {
-            gives_jwts: true,
-            ..Example::new("4701")
-        };
-        example.run(cluster, folder, |it| node("express.mjs", &EXPRESS, it))
-    }),
-    ("Express with ioredis", |cluster, folder| {
-        let packages = [
-            "express@5",
-            "express-session@1",
-            "connect-redis@8",
-            "ioredis@6",
-        ];
-        Example::new("4702").run(cluster, folder, |it| {
-            node("express-ioredis.mjs", &packages, it)
-        })
-    }),
-    ("Fastify", |cluster, folder| {
-        let packages = [
-            "fastify@5",
-            "@fastify/cookie@11",
-            "@fastify/session@11",
-            "connect-redis@9",
-            "redis@6",
-        ];
-        Example::new("4703").run(cluster, folder, |it| node("fastify.mjs", &packages, it))
-    }),
-    ("Koa", |cluster, folder| {
-        let packages = ["koa@3", "koa-session@7", "koa-redis@4"];
-        Example::new("4704").run(cluster, folder, |it| node("koa.mjs", &packages, it))
-    }),
-    ("Django", |cluster, folder| {
-        Example::new("4711").run(cluster, folder, |it| python("django-app.py", &DJANGO, it))
-    }),
-    ("Django with django-redis", |cluster, folder| {
-        Example::new("4712").run(cluster, folder, |it| {
-            let command = python(
-                "django-app.py",
-                &[&DJANGO[..], &["django-redis==7.*"]].concat(),
-                it,
-            )?;
-            let (built_in, other) = (
-                "django.core.cache.backends.redis.RedisCache",
-                "django_redis.cache.RedisCache",
-            );
-            let program = read(&programs::source("django-app.py"));
-            write(
-                it.folder,
-                "django-app.py",
-                &program.replace(built_in, other),
-            );
-            Ok(command)
-        })
-    }),
-    ("Flask", |cluster, folder| {
-        let packages = ["flask-session[redis]==0.8.*", "flask-login==0.6.*"];
-        Example::new("4713").run(cluster, folder, |it| python("flask-app.py", &packages, it))
-    }),
-    ("Starlette", |cluster, folder| {
-        let packages = ["starsessions[redis]==2.*", "starlette", "uvicorn"];
-        let example = Example {
-            new_key_at_login: true,
-            ..Example::new("4714")
-        };
-        example.run(cluster, folder, |it| {
-            python("starlette-app.py", &packages, it)
-        })
-    }),
-    ("PHP", |cluster, folder| {
-        Example::new("4721").run(cluster, folder, |it| php("php.php", &[], &php_ini(it), it))
-    }),
-    ("PHP that keeps its id", |cluster, folder| {
-        let example = Example {
-            login_option: "&keep_id",
-            ..Example::new("4722")
-        };
-        example.run(cluster, folder, |it| php("php.php", &[], &php_ini(it), it))
-    }),
-    ("PHP with locking", |cluster, folder| {
-        // The second page would wait for the lock of the first one.
-        let example = Example {
-            reads_between: false,
-            ..Example::new("4723")
-        };
-        example.run(cluster, folder, |it| {
-            let settings = php_ini(it) + "redis.session.locking_enabled = 1\n";
-            php("php.php", &[], &settings, it)
-        })
-    }),
-    ("Symfony", |cluster, folder| {
-        let library = "/usr/share/php/Symfony/Component/Cache";
-        Example::new("4724").run(cluster, folder, |it| php("symfony.php", &[library], "", it))
-    }),
-    ("Laravel", |cluster, folder| {
-        let library = "/usr/share/php/Illuminate/Foundation";
-        Example::new("4725").run(cluster, folder, |it| php("laravel.php", &[library], "", it))
-    }),
-    ("Rails", |cluster, folder| {
-        let libraries = ["action_controller/railtie", "redis-actionpack", "warden"];
-        Example::new("4731").run(cluster, folder, |it| ruby("rails.ru", &libraries, it))
-    }),
-    ("Rack", |cluster, folder| {
-        Example::new("4732").run(cluster, folder, |it| ruby("rack.ru", &["redis-rack"], it))
-    }),
-    ("Go with scs", |cluster, folder| {
-        let packages = [
-            "github.com/alexedwards/scs/v2",
-            "github.com/alexedwards/scs/redisstore",
-        ];
-        Example::new("4741").run(cluster, folder, |it| go("scs.go", &packages, it))
-    }),
-    ("Go with gorilla", |cluster, folder| {
-        let packages = ["github.com/boj/redistore", "github.com/gorilla/sessions"];
-        let example = Example {
-            new_key_at_login: true,
-            ..Example::new("4742")
-        };
-        example.run(cluster, folder, |it| go("gorilla.go", &packages, it))
-    }),
-    ("The way back", way_back::way_back),
-];
+/// A cluster of three for the applications.
+#[must_use]
+pub fn cluster_plan(story: &str) -> ClusterPlan {
+    ClusterPlan::new(story, 3).redis(USER_FIELDS).sentinels()
+}
 
-/// Runs Express or Django on a cluster whose plan has [`USER_FIELDS`]. Installs nothing: without its
-/// packages the application is skipped.
+/// Runs the journey of Express or Django with one address. Installs nothing: without its packages the
+/// application is skipped.
 ///
 /// # Panics
-/// When the name is another one.
+/// When there is no such application.
 #[must_use]
 pub fn run(name: &str, cluster: &TestCluster) -> ExampleResult {
-    let is_installed = match name {
-        "Express" => programs::has_packages("express.mjs", &EXPRESS),
-        "Django" => programs::has_packages("django-app.py", &DJANGO),
-        _ => panic!("scripts/install-tools does not install {name}"),
-    };
-    if !is_installed {
-        return ExampleResult::Skipped(
-            "its packages are missing: run scripts/install-tools".to_owned(),
-        );
-    }
-    let (_, example) = ALL
-        .iter()
-        .find(|(known, _)| *known == name)
-        .unwrap_or_else(|| panic!("there is no application {name}"));
     let folder = tempfile::tempdir().expect("there is room for files");
-    example(cluster, folder.path())
+    installed(name, |route| route == Route::OneNode)
+        .and_then(|application| application.journey(cluster, folder.path()))
         .err()
         .unwrap_or(ExampleResult::Works)
 }
 
-/// What an application needs to start.
-struct ApplicationStart<'a> {
-    /// Where its own files may be.
-    folder: &'a Path,
-    listen: SocketAddr,
-    /// The `redis` listener of a node.
-    store: SocketAddr,
-    api_key: &'a str,
-    /// The `api` listener of the same node.
-    url: String,
-}
-
-impl<'a> ApplicationStart<'a> {
-    fn new(cluster: &TestCluster, folder: &'a Path, api_key: &'a str) -> Self {
-        Self {
-            folder,
-            listen: free_port(),
-            store: cluster.redis(1),
-            api_key,
-            url: format!("http://{}", cluster.api(1)),
+/// Lets the node of these applications fail in each way, and passes each result to `tell`. It does not
+/// judge how long a page takes. Installs nothing.
+///
+/// # Panics
+/// When there is no such application.
+pub fn run_failover(
+    names: &[&str],
+    cluster: &TestCluster,
+    tell: &mut impl FnMut(&str, &ExampleResult),
+) {
+    let folder = tempfile::tempdir().expect("there is room for files");
+    let mut applications = Vec::new();
+    for name in names {
+        match installed(name, |route| route != Route::OneNode) {
+            Ok(application) => applications.push(application),
+            Err(result) => tell(name, &result),
         }
     }
+    failover::run(cluster, folder.path(), &applications, Demands::STORY, tell);
+}
 
-    fn redis_url(&self) -> String {
-        format!("redis://:{}@{}", self.api_key, self.store)
+/// Runs each wanted journey, and then the failover of all wanted applications together.
+pub(super) fn run_all(
+    cluster: &TestCluster,
+    folder: &Path,
+    is_wanted: impl Fn(&str) -> bool,
+    tell: &mut impl FnMut(&str, &ExampleResult),
+) {
+    let mut report = |name: &str, run: &dyn Fn(&Path) -> Result<(), ExampleResult>| {
+        if is_wanted(name) {
+            let ran = run(&folder.join(name));
+            tell(
+                &format!("{name:46}"),
+                &ran.err().unwrap_or(ExampleResult::Works),
+            );
+        }
+    };
+    for application in catalog::ALL.iter().filter(|it| it.route != Route::HaProxy) {
+        report(&format!("Journey {}", application.title()), &|folder| {
+            application.journey(cluster, folder)
+        });
     }
+    report("The way back", &|folder| {
+        way_back::way_back(cluster, folder)
+    });
+    let surviving: Vec<_> = catalog::ALL
+        .iter()
+        .filter(|it| it.route != Route::OneNode && it.login_option.is_empty())
+        .filter(|it| is_wanted(&failover::title(it)))
+        .collect();
+    failover::run(cluster, folder, &surviving, Demands::PAGE, tell);
 }
 
-/// Adds an application as the page does, and returns its API key.
-fn application_key(cluster: &TestCluster, name: &str, new_key_at_login: bool) -> String {
-    let body = json!({"name": name, "new_key_at_login": new_key_at_login});
-    create_api_key(cluster, "/admin/v1/applications", &body)
+fn installed(
+    name: &str,
+    has_route: impl Fn(Route) -> bool,
+) -> Result<&'static Application, ExampleResult> {
+    let found = catalog::ALL
+        .iter()
+        .find(|it| it.name == name && has_route(it.route));
+    let application = found.unwrap_or_else(|| panic!("there is no application {name}"));
+    let missing = "its packages are missing: run scripts/install-tools";
+    programs::has_packages(application)
+        .then_some(application)
+        .ok_or_else(|| ExampleResult::Skipped(missing.to_owned()))
 }
 
-/// How an application is used. No two examples share a user.
+/// How an application reaches the cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Route {
+    /// It has the address of one node.
+    OneNode,
+    /// It has the address of HAProxy, which runs `configs/haproxy-redis.cfg`.
+    HaProxy,
+    /// It has these blocks of the page, each named by its heading and its language.
+    Sentinels(&'static [(&'static str, &'static str)]),
+}
+
+/// A program in `cluster-tests/applications`, and how it is used.
 #[derive(Clone, Copy)]
-struct Example {
-    user: &'static str,
+struct Application {
+    name: &'static str,
+    file: &'static str,
+    runtime: Runtime,
+    /// The folder of its packages, in `target/applications`.
+    packages_folder: &'static str,
+    /// A text in the file, and the text that this application has in its place.
+    replaces: Option<(&'static str, &'static str)>,
+    route: Route,
+    /// Is added to the path of the login.
     login_option: &'static str,
+    /// Whether another page can be opened while a slow one runs.
     reads_between: bool,
+    /// Whether it has the page `/jwt`.
     gives_jwts: bool,
+    /// Whether a deleted session without a user stays deleted after a late save.
+    keeps_visitors_out: bool,
     /// Whether the API key says that each login gets a new key.
     new_key_at_login: bool,
 }
 
-impl Example {
-    fn new(user: &'static str) -> Self {
+impl Application {
+    const fn new(name: &'static str, file: &'static str, runtime: Runtime) -> Self {
         Self {
-            user,
+            name,
+            file,
+            runtime,
+            packages_folder: file,
+            replaces: None,
+            route: Route::OneNode,
             login_option: "",
             reads_between: true,
             gives_jwts: false,
+            keeps_visitors_out: false,
             new_key_at_login: false,
         }
     }
 
-    fn run(
-        self,
-        cluster: &TestCluster,
-        folder: &Path,
-        command: impl Fn(&ApplicationStart<'_>) -> Result<Command, ExampleResult>,
-    ) -> Result<(), ExampleResult> {
-        std::fs::create_dir_all(folder).expect("there is room for a folder");
-        let api_key = application_key(
-            cluster,
-            &format!("application-{}", self.user),
-            self.new_key_at_login,
-        );
-        let start = ApplicationStart::new(cluster, folder, &api_key);
-        let _server = ApplicationServer::start(command(&start)?, &start)?;
+    const fn by(self, route: Route) -> Self {
+        Self { route, ..self }
+    }
+
+    fn title(&self) -> String {
+        match self.route {
+            Route::OneNode => self.name.to_owned(),
+            Route::HaProxy => format!("{}, HAProxy", self.name),
+            Route::Sentinels(_) => format!("{}, Sentinel", self.name),
+        }
+    }
+
+    fn journey(&self, cluster: &TestCluster, folder: &Path) -> Result<(), ExampleResult> {
+        let start = ApplicationStart::new(cluster, folder, self);
+        let server = ApplicationServer::start(&start)?;
         let journey = Journey {
             cluster,
-            application: start.listen,
-            user: self.user,
-            login_option: self.login_option,
-            reads_between: self.reads_between,
-            gives_jwts: self.gives_jwts,
+            application: self,
+            listen: server.listen,
+            user: &start.user,
         };
-        journey.run().map_err(|result| match result {
-            ExampleResult::Failed(why) => {
-                let log = read(&folder.join("log"));
-                ExampleResult::Failed(format!("{why}\n{log}"))
-            }
-            other => other,
-        })
+        journey.run().map_err(|why| start.failure(&why))
     }
 }
 
@@ -278,69 +203,42 @@ fn read(file: &Path) -> String {
     std::fs::read_to_string(file).expect("the file is there")
 }
 
-/// A running application. Dropping this value ends its processes.
-struct ApplicationServer(Child);
-
-impl ApplicationServer {
-    fn start(mut command: Command, start: &ApplicationStart<'_>) -> Result<Self, ExampleResult> {
-        let log = File::create(start.folder.join("log")).expect("there is room for a file");
-        command
-            .env("PORT", start.listen.port().to_string())
-            .env("REDIS_URL", start.redis_url())
-            .env("CURFEW_URL", &start.url)
-            .env("CURFEW_API_KEY", start.api_key)
-            .stdin(Stdio::null())
-            .stderr(log.try_clone().expect("a descriptor"))
-            .stdout(log)
-            // The workers of PHP do not end with their parent.
-            .process_group(0);
-        let started = binary::start(&mut command);
-        started
-            .map(Self)
-            .map_err(|error| ExampleResult::Failed(error.to_string()))
-    }
-}
-
-impl Drop for ApplicationServer {
-    fn drop(&mut self) {
-        if let Some(pid) = i32::try_from(self.0.id()).ok().and_then(Pid::from_raw) {
-            let _ = kill_process_group(pid, Signal::TERM);
-        }
-        let _ = self.0.wait();
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{PAGE, programs, read};
+    use super::{PAGE, Route, catalog, programs, read};
     use crate::interop::page::code;
 
-    /// The sections of the page, and the applications that have their lines.
-    const SHOWN: &[(&str, &str, &str)] = &[
-        ("Express", "js", "express.mjs"),
-        ("Fastify", "js", "fastify.mjs"),
-        ("Koa", "js", "koa.mjs"),
-        ("Django", "python", "django-app.py"),
-        ("Flask", "python", "flask-app.py"),
-        ("Starlette and FastAPI", "python", "starlette-app.py"),
-        ("Laravel", "php", "laravel.php"),
-        ("Rails", "ruby", "rails.ru"),
-        ("Go", "go", "scs.go"),
-        ("JWTs for other services", "js", "express.mjs"),
-        ("The way back", "python", "to-redis.py"),
+    /// The sections of the pages, and the applications that have their lines.
+    const SHOWN: &[(&str, &str, &str, &str)] = &[
+        (PAGE, "Fastify", "js", "fastify.mjs"),
+        (PAGE, "Go", "go", "scs.go"),
+        (PAGE, "JWTs for other services", "js", "express.mjs"),
+        ("import.md", "The way back", "python", "to-redis.py"),
     ];
 
     #[test]
     fn page_shows_lines_of_applications() {
-        for (heading, language, file) in SHOWN {
+        for (page, heading, language, file) in SHOWN {
             let application = read(&programs::source(file));
             let lines: Vec<_> = application.lines().map(str::trim).collect();
-            let block = code(PAGE, heading, language);
+            let block = code(page, heading, language);
             let shown: Vec<_> = block.lines().map(str::trim).collect();
             assert!(
                 lines.windows(shown.len()).any(|lines| lines == shown),
                 "{file} does not have the lines under {heading}:\n{block}"
             );
+        }
+    }
+
+    #[test]
+    fn each_set_up_names_three_sentinels() {
+        for application in catalog::ALL {
+            if let Route::Sentinels(blocks) = application.route {
+                let set_up = programs::set_up(blocks);
+                for node in ["node-1", "node-2", "node-3"] {
+                    assert!(set_up.contains(node), "{node} is not in:\n{set_up}");
+                }
+            }
         }
     }
 }

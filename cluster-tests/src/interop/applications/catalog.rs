@@ -1,0 +1,163 @@
+//! The applications, and the ways in which they reach the cluster.
+
+use super::programs::Runtime;
+use super::{Application, Route};
+
+/// Each application with one address, then with the set-up that survives the loss of a node.
+pub(super) const ALL: &[Application] = &[
+    EXPRESS,
+    EXPRESS.by(super::NODE_REDIS),
+    IOREDIS,
+    IOREDIS.by(super::IOREDIS),
+    FASTIFY,
+    FASTIFY.by(super::NODE_REDIS),
+    KOA,
+    KOA.by(super::KOA),
+    DJANGO,
+    DJANGO.by(super::DJANGO),
+    DJANGO_REDIS,
+    DJANGO_REDIS.by(super::DJANGO_REDIS),
+    FLASK,
+    FLASK.by(super::FLASK),
+    STARLETTE,
+    STARLETTE.by(super::STARLETTE),
+    PHP,
+    PHP.by(Route::HaProxy),
+    PHP.by(super::PREDIS),
+    PHP_THAT_KEEPS_ITS_ID,
+    PHP_THAT_KEEPS_ITS_ID.by(super::PREDIS),
+    PHP_WITH_LOCKING,
+    SYMFONY,
+    SYMFONY.by(super::SYMFONY),
+    LARAVEL,
+    LARAVEL.by(super::LARAVEL),
+    RAILS,
+    RAILS.by(super::RUBY),
+    RACK,
+    RACK.by(super::RUBY),
+    SCS,
+    SCS.by(Route::HaProxy),
+    GORILLA,
+    GORILLA.by(Route::HaProxy),
+];
+
+// `scripts/install-tools` installs the packages of these two, because stories run them.
+pub(super) const EXPRESS: Application = Application {
+    gives_jwts: true,
+    keeps_visitors_out: true,
+    ..Application::new(
+        "Express",
+        "express.mjs",
+        Runtime::Node(include_str!("../../../applications/express.mjs.packages")),
+    )
+};
+const DJANGO: Application = Application::new(
+    "Django",
+    "django-app.py",
+    Runtime::Python(include_str!("../../../applications/django-app.py.packages")),
+);
+
+const IOREDIS: Application = Application {
+    keeps_visitors_out: true,
+    ..Application::new(
+        "Express with ioredis",
+        "express-ioredis.mjs",
+        Runtime::Node("express@5 express-session@1 connect-redis@8 ioredis@6"),
+    )
+};
+const FASTIFY: Application = Application {
+    keeps_visitors_out: true,
+    ..Application::new(
+        "Fastify",
+        "fastify.mjs",
+        Runtime::Node("fastify@5 @fastify/cookie@11 @fastify/session@11 connect-redis@9 redis@6"),
+    )
+};
+const KOA: Application = Application {
+    keeps_visitors_out: true,
+    ..Application::new(
+        "Koa",
+        "koa.mjs",
+        Runtime::Node("koa@3 koa-session@7 koa-redis@4 ioredis@6"),
+    )
+};
+
+const DJANGO_REDIS: Application = Application {
+    name: "Django with django-redis",
+    packages_folder: "django-redis-app.py",
+    runtime: Runtime::Python("django==5.2.* redis==8.* django-redis==7.*"),
+    replaces: Some((
+        "django.core.cache.backends.redis.RedisCache",
+        "django_redis.cache.RedisCache",
+    )),
+    ..DJANGO
+};
+const FLASK: Application = Application::new(
+    "Flask",
+    "flask-app.py",
+    Runtime::Python("flask-session[redis]==0.8.* flask-login==0.6.*"),
+);
+const STARLETTE: Application = Application {
+    new_key_at_login: true,
+    ..Application::new(
+        "Starlette",
+        "starlette-app.py",
+        Runtime::Python("starsessions[redis]==2.* starlette uvicorn"),
+    )
+};
+
+const PHP: Application = Application {
+    keeps_visitors_out: true,
+    ..Application::new("PHP", "php.php", php("", ""))
+};
+const PHP_THAT_KEEPS_ITS_ID: Application = Application {
+    name: "PHP that keeps its id",
+    login_option: "&keep_id",
+    ..PHP
+};
+const PHP_WITH_LOCKING: Application = Application {
+    name: "PHP with locking",
+    runtime: php("", "redis.session.locking_enabled = 1"),
+    // The second page would wait for the lock of the first one.
+    reads_between: false,
+    ..PHP
+};
+const SYMFONY: Application = Application::new(
+    "Symfony",
+    "symfony.php",
+    php(
+        "Symfony/Component/Cache Symfony/Component/Config Symfony/Component/DependencyInjection \
+         Symfony/Component/Security/Core Symfony/Component/Yaml",
+        "",
+    ),
+);
+const LARAVEL: Application =
+    Application::new("Laravel", "laravel.php", php("Illuminate/Foundation", ""));
+
+const RAILS: Application = Application::new(
+    "Rails",
+    "rails.ru",
+    Runtime::Ruby("action_controller/railtie redis-actionpack warden"),
+);
+const RACK: Application = Application::new("Rack", "rack.ru", Runtime::Ruby("redis-rack"));
+
+const SCS: Application = Application::new(
+    "Go with scs",
+    "scs.go",
+    Runtime::Go("github.com/alexedwards/scs/v2 github.com/alexedwards/scs/redisstore"),
+);
+const GORILLA: Application = Application {
+    new_key_at_login: true,
+    ..Application::new(
+        "Go with gorilla",
+        "gorilla.go",
+        Runtime::Go("github.com/boj/redistore github.com/gorilla/sessions"),
+    )
+};
+
+const fn php(libraries: &'static str, settings: &'static str) -> Runtime {
+    Runtime::Php {
+        libraries,
+        settings,
+    }
+}
