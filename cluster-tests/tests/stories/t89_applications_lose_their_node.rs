@@ -1,10 +1,10 @@
-//! An application loses its node. No user is logged out, and no page fails.
+//! An application loses its node. No user is logged out, and the pages go on.
 //!
 //! Express and Django have the set-ups of `docs/existing-application.md`, which ask the Sentinels.
 //!
 //! 1. A user logs in to each. The browser reloads and saves every 100 ms.
 //! 2. The node that serves both is the leader. It is restarted, killed, paused, and cut off.
-//! 3. During each fault the pages go on. Each shows the user, and has the save of the page before.
+//! 3. Each page shows the user, and has the save of the page before. Only at the cut may a page fail.
 //! 4. A revocation logs both users out, so the test would have noticed a logout.
 //!
 //! `scripts/interop failover` also measures the time, and runs the other frameworks.

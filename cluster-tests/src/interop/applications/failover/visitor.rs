@@ -143,10 +143,11 @@ impl<'a> Visitor<'a> {
     }
 
     /// The clients behind HAProxy do not repeat a command, so they lose the pages that are under way.
+    /// A node that is cut off answers `LOADING` to a client that has not left in time.
     fn failed_pages_max(&self, fault: Fault) -> usize {
         match (self.start.application.route, fault) {
             (Route::HaProxy, Fault::Kill | Fault::Gone) => 1,
-            (Route::HaProxy, Fault::Pause | Fault::Cut) => usize::MAX,
+            (Route::HaProxy, Fault::Pause) | (_, Fault::Cut) => usize::MAX,
             _ => 0,
         }
     }
