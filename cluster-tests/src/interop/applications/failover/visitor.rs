@@ -146,8 +146,8 @@ impl<'a> Visitor<'a> {
     /// A node that is cut off answers `LOADING` to a client that has not left in time.
     fn failed_pages_max(&self, fault: Fault) -> usize {
         match (self.start.application.route, fault) {
-            (Route::HaProxy, Fault::Kill | Fault::Gone) => 1,
-            (Route::HaProxy, Fault::Pause) | (_, Fault::Cut) => usize::MAX,
+            (Route::HaProxy, Fault::Kill) => 1,
+            (Route::HaProxy, Fault::Pause | Fault::Gone) | (_, Fault::Cut) => usize::MAX,
             _ => 0,
         }
     }
