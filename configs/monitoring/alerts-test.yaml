@@ -36,6 +36,8 @@ tests:
       - {series: 'curfew_keys_signer_age_seconds{job="curfew", instance="node-1"}', values: "2700000x120"}
       - {series: 'curfew_jwt_rejected_total{job="curfew", instance="node-1", reason="withdrawn_key"}', values: "1x100 2x19"}
       - {series: 'curfew_sessions_active{job="curfew", instance="node-1"}', values: "4600000x120"}
+      - {series: 'curfew_stored_sessions{job="curfew", instance="node-1", application="shop"}', values: "4100x120"}
+      - {series: 'curfew_stored_sessions_with_user{job="curfew", instance="node-1", application="shop"}', values: "0x120"}
       - {series: 'curfew_verifier_fresh{job="curfew-verifier", instance="shop"}', values: "0x120"}
       - {series: 'curfew_verifier_resyncs_total{job="curfew-verifier", instance="shop"}', values: "0x100 1x19"}
     alert_rule_test:
@@ -188,6 +190,14 @@ tests:
               summary: "curfew has 4.6M active sessions, and will soon refuse new ones."
               description: "Raise the limit with `curfew policy set sessions_max=N`, or end sessions."
               runbook: docs/policy.md#sessions
+      - alertname: CurfewUsersNotSeen
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: curfew, application: shop}
+            exp_annotations:
+              summary: "Curfew sees no user in the sessions of shop, so a revocation by user misses them."
+              description: "Run `curfew applications fields shop`."
+              runbook: docs/applications.md#fields
       - alertname: CurfewVerifierStale
         eval_time: 10m
         exp_alerts:
@@ -243,6 +253,8 @@ tests:
       - {series: 'curfew_jwt_rejected_total{job="curfew", instance="node-1", reason="expired"}', values: "0+1x120"}
       - {series: 'curfew_jwt_rejected_total{job="curfew", instance="node-1", reason="withdrawn_key"}', values: "7x120"}
       - {series: 'curfew_sessions_active{job="curfew", instance="node-1"}', values: "4000000x120"}
+      - {series: 'curfew_stored_sessions{job="curfew", instance="node-1", application="shop"}', values: "4100x120"}
+      - {series: 'curfew_stored_sessions_with_user{job="curfew", instance="node-1", application="shop"}', values: "1x120"}
       - {series: 'curfew_verifier_fresh{job="curfew-verifier", instance="shop"}', values: "1x120"}
       - {series: 'curfew_verifier_resyncs_total{job="curfew-verifier", instance="shop"}', values: "1x120"}
     promql_expr_test:

@@ -185,6 +185,15 @@ groups:
           description: "Raise the limit with `curfew policy set sessions_max=N`, or end sessions."
           runbook: docs/policy.md#sessions
 
+      - alert: CurfewUsersNotSeen
+        expr: max by (job, application) (curfew_stored_sessions) >= 100 and max by (job, application) (curfew_stored_sessions_with_user) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Curfew sees no user in the sessions of {{ $labels.application }}, so a revocation by user misses them."
+          description: "Run `curfew applications fields {{ $labels.application }}`."
+          runbook: docs/applications.md#fields
+
   - name: curfew-verifiers
     interval: 5s
     rules:

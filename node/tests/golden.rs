@@ -871,6 +871,8 @@ fn commands_of_stores() -> Vec<Command> {
             is_unreadable: true,
             fields_version: 0,
             read_after: 1,
+            reread: 2,
+            has_new_key_at_login: true,
             device: Some(r#"{"user_agent":"curl"}"#.to_owned()),
             origin: Some(ImportOrigin {
                 source: 5,

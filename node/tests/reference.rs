@@ -152,10 +152,13 @@ fn every_example_of_the_reference_loads() {
         .collect();
     // A certificate and its key are given together or not at all.
     let pair = |key: &str| key.replace("private_key_file", "certificate_file");
+    let needs = |key: &str, other: &str| {
+        pair(key) == pair(other) || (key, other) == ("sentinel.listen", "redis.listen")
+    };
     for entry in &examples {
         let lines: Vec<_> = examples
             .iter()
-            .filter(|other| pair(&other.key) == pair(&entry.key))
+            .filter(|other| needs(&entry.key, &other.key))
             .map(|other| other.line)
             .collect();
         let uncommented = text.lines().enumerate().map(|(line, content)| {

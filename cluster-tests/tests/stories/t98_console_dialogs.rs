@@ -7,10 +7,13 @@
 //! 3. The reader rotates the API key that has opened the console. So the console's session ends.
 //!    The new secret stays on the page until the reader has stored it.
 //! 4. The sessions of all users end after the reader has typed their number.
+//!
+//! Before that, the overview and the dialog for one user say that Curfew sees no user in a stored session.
 
-use super::console::{ENTER, ESCAPE, choose, confirm_number, has_dialog, sign_in, view};
+use super::console::{ENTER, ESCAPE, choose, close, confirm_number, has_dialog, sign_in, view};
 use cluster_tests::browser::Browser;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
+use cluster_tests::redis_client::RedisClient;
 use serde_json::json;
 
 const USERS: usize = 3;
@@ -36,8 +39,11 @@ fn t98_dangerous_dialogs_need_more_than_enter() {
         Ok(browser) => browser,
         Err(why) => return test_skip::skip(&why),
     };
-    let cluster =
-        TestCluster::formed_as(ClusterPlan::new("t98", 1).settings(super::BESIDE_A_BROWSER));
+    let cluster = TestCluster::formed_as(
+        ClusterPlan::new("t98", 1)
+            .redis(&[])
+            .settings(super::BESIDE_A_BROWSER),
+    );
     let client = cluster.client("t98");
     let sessions: Vec<_> = (0..USERS)
         .map(|user| client.start_surely(1, &format!("user-{user}")))
@@ -74,6 +80,17 @@ fn t98_dangerous_dialogs_need_more_than_enter() {
         made.body["key"].as_str().expect("the API key"),
         "Sign out",
     );
+    let mut redis =
+        RedisClient::connect(cluster.redis(1), cluster.root_key()).expect("a connection");
+    redis.ask_surely(&["SET", "sess:unseen", r#"{"userId":"ann"}"#]);
+    view("overview", "root: 1 session, 0 with a user");
+    view(
+        "overview?dialog=end&dialog.user=ann",
+        "Curfew sees no session of this user, but may miss some.",
+    );
+    close(&browser);
+    redis.ask_surely(&["DEL", "sess:unseen"]);
+
     view("sessions", "After a leak");
     press_enter_again_and_again(&browser);
     has_dialog(&browser, true);

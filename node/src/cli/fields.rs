@@ -78,19 +78,22 @@ fn names(shape: &FieldsShape) -> String {
 
 /// The command that sets the proposed fields, if the application lacks one of them.
 fn proposal(application: &str, shape: &FieldsShape) -> Option<String> {
+    let proposed = &shape.proposed;
     let proposed = [
-        ("user", &shape.user, &shape.proposed.user),
-        ("browser", &shape.browser, &shape.proposed.browser),
-        ("address", &shape.address, &shape.proposed.address),
+        ("user", &shape.user, proposed.user.as_slice()),
+        ("browser", &shape.browser, proposed.browser.as_slice()),
+        ("address", &shape.address, proposed.address.as_slice()),
     ];
-    let flags = proposed.into_iter().filter_map(|(flag, set, path)| {
-        let path = path.as_ref().filter(|it| !set.contains(it))?;
-        let is_needed = set.is_empty() || flag == "user" && shape.stored.with_user == 0;
-        is_needed.then(|| format!(" --{flag} {}", quoted(path)))
+    let needed = proposed.into_iter().filter(|(flag, set, paths)| {
+        let finds_nobody = *flag == "user" && shape.stored.with_user == 0;
+        set.is_empty() || finds_nobody && paths.iter().any(|it| !set.contains(it))
+    });
+    let flags = needed.flat_map(|(flag, _, paths)| {
+        (paths.iter()).map(move |path| format!(" --{flag} {}", quoted(path)))
     });
     let flags: String = flags.collect();
     (!flags.is_empty()).then(|| {
-        format!("\nThese fields look right. Check that no visitor can fill them, then run:\n  curfew applications fields {}{flags}", quoted(application))
+        format!("\nThis is a guess from the names. Check that only a login sets the field of the user, then run:\n  curfew applications fields {}{flags}", quoted(application))
     })
 }
 

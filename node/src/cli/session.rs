@@ -232,6 +232,9 @@ fn show_revoked(
     if ended.revoked == 0 && args.which.application.is_some() && args.which.user.is_none() {
         console.note("check the name of the application: `curfew api-keys list` shows those that have an API key");
     }
+    if ended.revoked == 0 && args.which.user.is_some() {
+        console.note("if the user is logged in, Curfew has another id: `curfew session why --token-file FILE` shows it for a session token or a Redis key");
+    }
     let number = sessions(ended);
     if args.dry_run {
         console.print(&format!("{number} would be revoked; nothing was changed"))?;

@@ -130,7 +130,7 @@ fn unseen_users_are_reported_proposed_and_found() {
     let shown = node().get(&shop.fields()).expect(200, "");
     assert_eq!(
         shown.body["proposed"],
-        json!({"user": "userId", "browser": "userAgent", "address": "ip"})
+        json!({"user": ["userId"], "browser": "userAgent", "address": "ip"})
     );
     assert!(!shown.text.contains("ann-4711") && !shown.text.contains("192.0.2.7"));
     let refused = node().post(&shop.fields(), &json!({"user": ["a..b"]}));
@@ -171,6 +171,26 @@ fn unreadable_save_hides_no_login() {
     assert_eq!(shop.explain(&key)["dropped_writes"], 1);
     let metrics = node().get("/metrics").text;
     assert!(metrics.contains("curfew_late_writes_dropped_total{application=\"unreadable\"} 1"));
+}
+
+#[test]
+fn cleared_field_gives_the_login_back() {
+    let mut shop = Shop::new("cleared");
+    shop.store(&json!({"passport": {"user": "ann"}, "cart": {"id": 7}}));
+    shop.set_fields(&json!({"user": ["cart.id"]}));
+    assert_eq!(shop.revoke("ann")["revoked"], 0);
+    shop.set_fields(&json!({"user": []}));
+    assert_eq!(shop.revoke("ann")["revoked"], 1);
+}
+
+#[test]
+fn php_stores_again_after_its_own_delete() {
+    let (mut shop, key) = (Shop::new("php-cache"), new_key());
+    for value in ["page|i:1;", "page|i:2;"] {
+        shop.redis.ask(&["SET", &key, value]);
+        assert_eq!(shop.redis.ask(&["GET", &key]), bulk(value));
+        assert_eq!(shop.number(&["DEL", &key]), 1);
+    }
 }
 
 #[test]

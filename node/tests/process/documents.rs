@@ -127,19 +127,14 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "cluster-tests/src/interop/applications/mod.rs gives such an address to each application",
     ),
     (
-        "docs/existing-application.md",
+        "docs/import.md",
         "CURFEW_IMPORT_PASSWORD",
         "the password of the next command",
     ),
     (
-        "docs/existing-application.md",
+        "docs/import.md",
         "curfew import",
         "it needs a Redis; node/tests/http/import.rs imports sessions",
-    ),
-    (
-        "docs/existing-application.md",
-        "handler_id:",
-        "cluster-tests/applications/symfony.php gives the address to the same factory",
     ),
     (
         "docs/feed-protocol.md",
@@ -183,6 +178,11 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ),
     (
         "docs/redis.md",
+        "[sentinel]",
+        "cluster-tests/tests/stories/t74_sentinels.rs starts nodes with these listeners",
+    ),
+    (
+        "docs/redis.md",
         "redis-cli -p",
         "it needs a program of Redis",
     ),
@@ -222,6 +222,10 @@ const OTHER_TESTS: &[(&str, &str)] = &[
         "cluster-tests/src/interop/applications/programs.rs",
     ),
     ("docs/http-api.md", "node/tests/http/documented.rs"),
+    (
+        "docs/import.md",
+        "cluster-tests/src/interop/applications/mod.rs",
+    ),
     ("docs/proxies.md", "cluster-tests/src/interop/balancer.rs"),
     ("docs/proxies.md", "cluster-tests/src/interop/proxies.rs"),
     ("docs/verifiers.md", "cluster-tests/src/interop/sidecar.rs"),

@@ -126,6 +126,29 @@ fn second_run_sees_logouts_and_guards_masses() {
 }
 
 #[test]
+fn logout_counts_after_a_change_and_expiry_does_not() {
+    let Some(site) = Site::start() else { return };
+    let redis = site.redis("", &[]);
+    let login = |n, views| {
+        let value = json!({"cookie": {}, "passport": {"user": "ann"}, "views": views});
+        format!("SET {} {value}", key(n))
+    };
+    let is_here = |n| site.sessions.ask(&format!("EXISTS {}", key(n))) == "1";
+    (0..4).for_each(|n| redis.must(&login(n, 0)));
+    assert_eq!(site.import(&redis.url(), &[])["stored"], 4);
+
+    (0..3).for_each(|n| site.sessions.must(&login(n, 1)));
+    redis.ask(&format!("DEL {}", key(0)));
+    redis.must(&format!("SET {} {}", key(1), json!({"cookie": {}})));
+    site.sessions.ask(&format!("PEXPIRE {} 1", key(3)));
+    wait_until("the copy expires", || !is_here(3));
+    let counts = site.import(&redis.url(), &[]);
+    assert_eq!([0, 1, 2, 3].map(is_here), [false, false, true, true]);
+    let names = ["removed", "ended_here", "changed_here", "stored"];
+    assert_eq!(names.map(|name| &counts[name]), [1; 4]);
+}
+
+#[test]
 fn missing_right_is_named() {
     let Some(site) = Site::start() else { return };
     let redis = site.redis("", &[]);

@@ -85,7 +85,7 @@ pub(crate) async fn export(call: Call) -> HandlerResult {
         until: AsText(until),
         revocations,
         sessions,
-        stored_sessions_below: read.theft,
+        stored_sessions_below: read.stored_below,
         api_keys: Some(read.api_keys),
         policy: read.policy,
     };
@@ -100,8 +100,8 @@ struct EndedSince {
     position: Position,
     revocations: Vec<Arc<RevocationEntry>>,
     changed: ChangedSessions,
-    /// The index of the answer to a theft, if it is in this part.
-    theft: Option<LogIndex>,
+    /// The index of the last entry in this part that answered a theft, or gave a session another user.
+    stored_below: Option<LogIndex>,
     api_keys: Vec<ExistingApiKey>,
     policy: ExportedPolicy,
 }
@@ -155,10 +155,11 @@ impl EndedSince {
                     ChangedSessions::Known(known.iter().map(|session| changed(session)).collect())
                 },
             ),
-            theft: state
+            stored_below: state
                 .stolen_ended()
                 .map(|ended| ended.index)
-                .filter(|index| *index > after.index),
+                .filter(|index| *index > after.index)
+                .max(state.users_changed_after(after.index)),
             api_keys: state
                 .api_keys_after(None, usize::MAX)
                 .iter()

@@ -67,7 +67,7 @@ pub struct FieldName {
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct ProposedFields {
-    pub user: Option<String>,
+    pub user: Vec<String>,
     pub browser: Option<String>,
     pub address: Option<String>,
 }
@@ -177,7 +177,7 @@ async fn shape(call: &Call, application: &str) -> Result<FieldsShape, Problem> {
         names: names.collect(),
         has_more_names: surveyed.has_more_fields,
         proposed: ProposedFields {
-            user: surveyed.user_field,
+            user: surveyed.user_fields,
             browser: surveyed.browser_field,
             address: surveyed.address_field,
         },

@@ -54,6 +54,10 @@ pub struct ImportAnswer {
     pub removed: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// The application whose logouts the cluster remembers. Only for a request with `source`, and only if
+    /// no member runs an earlier release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remembered_for: Option<String>,
     pub position: String,
 }
 
@@ -133,7 +137,11 @@ impl WriteRequest for ImportSessions {
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        let application = &self.run.application;
+        let remembers =
+            self.run.source.is_some() && call.service().state().has_open_import(application);
         Ok(HttpResponse::Ok().json(ImportAnswer {
+            remembered_for: remembers.then(|| application.clone()),
             sessions: self.results.clone(),
             removed: self.ended,
             error: self.error.as_ref().map(|error| error.detail().to_owned()),

@@ -75,8 +75,9 @@ impl StoreReport {
         }
         if counts.unreadable > 0 {
             warnings.push(format!(
-                "Curfew cannot read the values of {}. If they are encrypted, turn that off. If they belong to a cache, give it a Redis of its own",
-                sessions(counts.unreadable)
+                "Curfew cannot read the values of {}, or their user: run `curfew applications fields {}`. If it shows no fields, they are encrypted, in an unknown format, or from a cache",
+                sessions(counts.unreadable),
+                self.application
             ));
         }
         if self.databases.len() > 1 {

@@ -42,7 +42,8 @@ pub struct ExportPart {
     pub revocations: Vec<ExportedRevocation>,
     /// Sessions whose token or claims may have changed in this part.
     pub sessions: Vec<ChangedSession>,
-    /// The answer to a theft has ended all stored sessions that started before this log index.
+    /// A restore must end all stored sessions that started before this log index: the answer to a theft has
+    /// ended them, or the backup does not know their users.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stored_sessions_below: Option<LogIndex>,
     /// All API keys that exist now. Absent in a line of the file if they are the same as in the

@@ -50,6 +50,10 @@ pub struct WriteFacts {
     /// The version of the application's fields by which the node has read the value. `apply` refuses
     /// any but the current one, with `VersionConflict`.
     pub fields_version: LogIndex,
+    /// During a walk: the start index of the session under the key, if the node has read that again.
+    pub reread: LogIndex,
+    /// Whether each login of the application gets a new key, although `writer` says otherwise.
+    pub has_new_key_at_login: bool,
     /// The browser and the address in the value, as attributes for a session that has none.
     pub device: Option<String>,
     /// Where the value comes from, if it is imported.

@@ -33,6 +33,8 @@ pub struct KeyNotes {
     pub is_unreadable: bool,
     /// Whether the application has asked for a longer lifetime than the policy allows.
     pub is_cut: bool,
+    /// Whether an import has started it.
+    pub was_imported: bool,
     /// Whether the application has deleted the session while it had no user.
     pub was_deleted: bool,
     /// How many late writes were dropped after the session had ended.

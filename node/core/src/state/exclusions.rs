@@ -4,7 +4,7 @@
 use super::rows::{ApplicationStore, Exclusion, Import};
 use super::{IMPORT_OPEN_MS, State};
 use crate::command::{Excluded, StoreSession};
-use crate::domain::{LogIndex, Moment, Session, TokenHash};
+use crate::domain::{Cause, LogIndex, Moment, Session, TokenHash};
 use aws_lc_rs::digest::{Context, SHA256};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -60,6 +60,17 @@ impl State {
         self.is_excluded_after(application, &Excluded::Key(token), 0)
     }
 
+    /// Whether an import must leave an empty key alone. The copy of an earlier run that has only
+    /// expired does not count: the old store may have renewed the session.
+    #[must_use]
+    pub fn has_ended_for_import(&self, token: &TokenHash, application: &str) -> bool {
+        self.sessions_under(token, application).any(|session| {
+            let was_imported = session.own_key.is_some_and(|key| key.notes.was_imported);
+            let cause = session.ended.as_ref().map(|ending| &ending.cause);
+            !was_imported || cause.is_some_and(|it| !matches!(it, Cause::Expired(_)))
+        })
+    }
+
     /// Whether a logout covers the session that an import would start.
     pub(super) fn is_import_excluded(&self, put: &StoreSession) -> bool {
         let mut revoked = put
@@ -83,11 +94,17 @@ impl State {
 
     /// Whether a session would have been revoked, had the cluster known its user.
     pub(super) fn was_user_revoked(&self, session: &Session) -> bool {
-        session.user_id.clone().is_some_and(|user| {
-            let mut found = self.exclusions(&session.client_id, &Excluded::User(user));
-            found.any(|it| session.rev < it.rev_below)
-                || self.indexes.users.covering(session).is_some()
-        })
+        let was_imported = session.own_key.is_some_and(|key| key.notes.was_imported);
+        session
+            .user_id
+            .clone()
+            .map(Excluded::User)
+            .is_some_and(|user| {
+                let mut found = self.exclusions(&session.client_id, &user);
+                found.any(|it| session.rev < it.rev_below)
+                    || was_imported && self.is_excluded_after(&session.client_id, &user, 0)
+                    || self.indexes.users.covering(session).is_some()
+            })
     }
 
     fn exclusions(

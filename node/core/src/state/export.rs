@@ -14,6 +14,13 @@ use std::sync::Arc;
 const CHANGES_KNOWN_MS: u64 = COMMAND_ID_LIFE_MS - 10_000;
 
 impl State {
+    /// The index of the last entry that gave a stored session another user, if it is after `after`. In
+    /// the state at `after`, revocations of that user would miss the session.
+    #[must_use]
+    pub fn users_changed_after(&self, after: LogIndex) -> Option<LogIndex> {
+        Some(self.floor().other_user_at).filter(|index| *index > after)
+    }
+
     /// The sessions whose records an entry after this index has changed, as the remembered outcomes
     /// show it. `since` is the time of that index. `None` if outcomes after it may have been
     /// deleted.

@@ -57,6 +57,15 @@ pub(super) struct Indexes {
     pub(super) data_bytes: u64,
 }
 
+/// The key of a session whose tombstone is kept even if the state is full. A crawler can make many
+/// visitors that the application deletes, so their tombstones give way.
+fn kept_key(session: &Session) -> Option<&OwnSessionKey> {
+    session
+        .own_key
+        .as_ref()
+        .filter(|key| !key.notes.was_deleted)
+}
+
 /// From when on a tombstone under a key of an application is kept.
 fn kept_from(ending: &Ending, key: &OwnSessionKey) -> Moment {
     key.refused_at.map_or(ending.at, |at| at.max(ending.at))
@@ -325,7 +334,7 @@ impl Indexes {
 
     fn set_times(&mut self, session: &Session) {
         let rev = session.rev;
-        match (&session.ended, &session.own_key) {
+        match (&session.ended, kept_key(session)) {
             (Some(ending), Some(key)) => self.key_ends.insert((kept_from(ending, key), rev)),
             (Some(ending), None) => self.ends.insert((ending.at, rev)),
             (None, _) => self.deadlines.insert((session.deadline().at, rev)),
@@ -338,7 +347,7 @@ impl Indexes {
 
     fn unset_times(&mut self, session: &Session) {
         let rev = session.rev;
-        let was_there = match (&session.ended, &session.own_key) {
+        let was_there = match (&session.ended, kept_key(session)) {
             (Some(ending), Some(key)) => self.key_ends.remove(&(kept_from(ending, key), rev)),
             (Some(ending), None) => self.ends.remove(&(ending.at, rev)),
             (None, _) => self.deadlines.remove(&(session.deadline().at, rev)),
@@ -388,7 +397,7 @@ impl FoundSessions {
         self.consoles.extend(console_place(session));
         if let Some(ending) = &session.ended {
             self.ended.push((user, rev));
-            match &session.own_key {
+            match kept_key(session) {
                 Some(key) => self.key_ends.push((kept_from(ending, key), rev)),
                 None => self.ends.push((ending.at, rev)),
             }

@@ -98,6 +98,7 @@ impl State {
             // Caches delete and store again, so a deleted key is closed only to its own framework.
             .filter(|it| !was_deleted(it) || it.own_key.is_some_and(|it| it.writer == put.writer));
         ended.find(|login| match put.writer {
+            _ if put.facts.has_new_key_at_login && !was_deleted(login) => !is_update,
             SessionWriter::ReadsOnItsConnection(()) if has_reconnected => {
                 !is_update && !was_deleted(login)
             }

@@ -3,7 +3,6 @@
 
 use super::super::error::CliError;
 use super::address::Endpoint;
-use super::layout::Holder;
 use super::redis::unexpected;
 use super::servers::Servers;
 use curfew_base::clock::wait::{self, Deadline};
@@ -11,6 +10,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
+
+/// Where the keys of a slot are.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Holder {
+    pub(super) owner: Endpoint,
+    /// It grows if the slot leaves the owner and returns.
+    pub(super) epoch: u64,
+    /// The server to which the keys are migrating.
+    pub(super) target: Option<Endpoint>,
+}
 
 const SLOTS: usize = 16_384;
 /// The masters answer one after the other, so a moving slot may seem to have no owner, or two. They

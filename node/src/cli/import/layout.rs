@@ -3,7 +3,7 @@
 use super::super::error::CliError;
 use super::super::show::clean;
 use super::address::Endpoint;
-use super::cluster::Cluster;
+use super::cluster::{Cluster, Holder};
 use super::redis::{Redis, info_field};
 use super::sentinel::Sentinels;
 use super::servers::Servers;
@@ -22,16 +22,6 @@ pub(super) struct Layout {
     pub(super) slots: Vec<Rc<Holder>>,
     /// What the operator must know about these servers.
     pub(super) warning: Option<String>,
-}
-
-/// Where the keys of a slot are.
-#[derive(Clone, PartialEq, Eq)]
-pub(super) struct Holder {
-    pub(super) owner: Endpoint,
-    /// It grows if the slot leaves the owner and returns.
-    pub(super) epoch: u64,
-    /// The server to which the keys are migrating.
-    pub(super) target: Option<Endpoint>,
 }
 
 impl Topology {

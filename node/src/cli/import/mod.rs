@@ -55,13 +55,16 @@ pub(super) fn run(console: &mut Console<'_>, args: &ImportArgs) -> Result<(), Cl
     let mut changed_at = clock.boot();
     loop {
         let began = clock.boot();
-        let next = node.position()?;
+        let (next, was_refused) = (node.position()?, import.refusal().is_some());
         let activity = import.pass(console, &position, &meter)?;
         // The next pass must know of revocations since this one began: a login at an old server may
         // be older than they are.
         position = next;
         if !args.follow {
             break;
+        }
+        if !was_refused && let Some(why) = import.refusal() {
+            console.note(&format!("warning: a session was refused, because {why}"));
         }
         let now = clock.boot();
         if activity > 0 {
@@ -121,14 +124,9 @@ fn password(
 fn warn_of_limits(console: &mut Console<'_>, node: &NodeAccess) {
     if node.origin.is_none() {
         console.note(
-            "warning: the node has an earlier release. The import does not see logouts and revocations between two runs, \
+            "warning: a node has an earlier release. The import does not see logouts and revocations between two runs, \
              may miss the revocation of a user who has no session here yet, and ignores --anew and the number of the \
              database; upgrade all nodes first to have these",
-        );
-    } else if node.application.is_none() {
-        console.note(
-            "warning: this run does not see logouts at the Redis since an earlier run; name the application \
-             with --application",
         );
     }
 }

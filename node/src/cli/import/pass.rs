@@ -104,6 +104,11 @@ impl Import {
         Ok(activity + deleted.len() as u64)
     }
 
+    /// Why a session was refused, if one was.
+    pub(super) fn refusal(&self) -> Option<&str> {
+        self.counts.error.as_deref()
+    }
+
     /// What has become of all keys.
     pub(super) fn finish(mut self) -> Counts {
         for known in self.known.values() {

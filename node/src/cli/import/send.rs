@@ -23,7 +23,7 @@ pub(super) struct NodeAccess {
     pub(super) server: ListenerUrl,
     pub(super) api_key: String,
     pub(super) application: Option<String>,
-    /// `None` for a node of an earlier release, which refuses these members.
+    /// `None` while a node runs an earlier release, which refuses these members.
     pub(super) origin: Option<Origin>,
 }
 
@@ -95,7 +95,14 @@ impl NodeAccess {
                 self.origin = None;
                 self.position()
             }
-            answer => Ok(answer?.position),
+            answer => {
+                let answer = answer?;
+                match answer.remembered_for {
+                    Some(application) => self.application = Some(application),
+                    None => self.origin = None,
+                }
+                Ok(answer.position)
+            }
         }
     }
 

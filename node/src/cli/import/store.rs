@@ -7,8 +7,8 @@
 use super::super::Console;
 use super::super::error::CliError;
 use super::address::{Endpoint, Login, RedisAddress};
-use super::cluster::Cluster;
-use super::layout::{Holder, Topology};
+use super::cluster::{Cluster, Holder};
+use super::layout::Topology;
 use super::redis::{Redis, unexpected};
 use super::reply::Reply;
 use super::send::Origin;

@@ -22,6 +22,14 @@ pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields
 fn next<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<()> {
     let value = match reader.byte()? {
         byte @ 0x00..=0x7f => Value::Integer(byte.into()),
+        0x82 if is_reference(reader) => {
+            reader.take(3)?;
+            match reader.byte()? {
+                0x00..=0x7f => Value::Other,
+                byte @ 0xcc..=0xcf => skip(reader.take(1 << (byte - 0xcc)))?,
+                _ => return None,
+            }
+        }
         byte @ 0x80..=0x8f => return open(tree, map_kind(reader), u64::from(byte & 0xf)),
         byte @ 0x90..=0x9f => return open(tree, Kind::List, u64::from(byte & 0xf)),
         byte @ 0xa0..=0xbf => Value::Text(reader.take(usize::from(byte & 0x1f))?),
@@ -56,6 +64,12 @@ fn next<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<()> {
         0xc1 => return None,
     };
     tree.add(value)
+}
+
+/// PHP writes a reference as a map of two: its kind under nothing, and the number of the earlier
+/// value under 0.
+fn is_reference(reader: &Reader) -> bool {
+    matches!(reader.rest(), [0xc0, 2 | 4, 0, ..])
 }
 
 /// PHP writes an object as a map that begins with nothing, and the name of the class.

@@ -2,7 +2,8 @@
 
 use super::lookup::Lookup;
 use super::user_id::user_id;
-use crate::fields::{Fields, Value};
+use crate::fields::{Fields, GroupId, Value};
+use crate::formats::json;
 
 /// Where an object has the id of its user: in Passport's guide, in MongoDB, in other databases, in
 /// OpenID Connect, in Microsoft Entra and in SAML. The user can often choose a name or an address,
@@ -26,14 +27,23 @@ pub(super) fn user(fields: &Fields) -> Lookup {
 }
 
 fn id(fields: &Fields, user: Option<Value>) -> Lookup {
-    let member = match user {
-        Some(Value::Group(user)) => ID_NAMES
-            .iter()
-            .find_map(|it| user_id(fields.get(user, it)?)),
+    let found = match user {
+        Some(Value::Group(user)) => member(fields, user).map(Lookup::Found),
+        Some(Value::EscapedJson(_)) => user.and_then(|it| in_text(fields, it)),
         _ => None,
     };
-    let whole = || user.map_or(Lookup::Absent, |it| Lookup::id(fields, it));
-    member.map_or_else(whole, Lookup::Found)
+    found.unwrap_or_else(|| user.map_or(Lookup::Absent, |it| Lookup::id(fields, it)))
+}
+
+fn member(fields: &Fields, user: GroupId) -> Option<String> {
+    (ID_NAMES.iter()).find_map(|it| user_id(fields.get(user, it)?))
+}
+
+/// The id in the result of `JSON.stringify(user)`. The whole text is no id: it can have secrets.
+fn in_text(fields: &Fields, user: Value) -> Option<Lookup> {
+    let text = user.text().filter(|it| it.starts_with(b"{\""))?;
+    let inner = json::read(&text, fields.scan())?;
+    Some(member(&inner, inner.top()).map_or(Lookup::Unreadable, Lookup::Found))
 }
 
 /// Fastify always writes both members. Express can have them too, but begins with another one.

@@ -17,6 +17,7 @@ const FIELDS_PER_GROUP_MAX: usize = 500;
 const FIELDS_PER_VALUE_MAX: usize = 2000;
 const COUNTED_PATHS_MAX: usize = 10_000;
 const SHOWN_PATHS_MAX: usize = 200;
+const PROPOSED_PATHS_MAX: usize = 4;
 
 /// Collects the names of the fields in the sessions of one application.
 #[derive(Default)]
@@ -39,8 +40,8 @@ pub struct Surveyed {
     pub fields: Vec<SurveyedField>,
     /// Whether a bound left fields out.
     pub has_more_fields: bool,
-    /// The proposed path of the user. `None` also if the framework's login finds these users.
-    pub user_field: Option<String>,
+    /// The proposed paths of the user. Empty also if the framework's login finds these users.
+    pub user_fields: Vec<String>,
     /// The proposed path of the browser's user agent.
     pub browser_field: Option<String>,
     /// The proposed path of the browser's IP address.
@@ -64,6 +65,8 @@ struct Counts {
     user: u64,
     /// The field has an id, and the framework's login has none.
     missed_user: u64,
+    /// The framework's login has no id, and this field is the best one that has.
+    best_user: u64,
     browser: u64,
     address: u64,
 }
@@ -91,7 +94,13 @@ impl Survey {
         self.has_more_fields |= has_more;
         let is_missed =
             sightings.values().any(|it| it.is_user) && inspect(b"", value, &[]).user.is_none();
+        let users = sightings.iter().filter(|(_, it)| it.is_user && is_missed);
+        let best = (users
+            .map(|(path, _)| path)
+            .min_by_key(|it| usual::user_rank(it)))
+        .cloned();
         for (path, sighting) in sightings {
+            let is_best = best.as_ref() == Some(&path);
             if self.paths.len() >= COUNTED_PATHS_MAX && !self.paths.contains_key(&path) {
                 self.has_more_fields = true;
                 continue;
@@ -101,6 +110,7 @@ impl Survey {
             counts.leaf += u64::from(sighting.is_leaf);
             counts.user += u64::from(sighting.is_user);
             counts.missed_user += u64::from(sighting.is_user && is_missed);
+            counts.best_user += u64::from(is_best);
             counts.browser += u64::from(sighting.is_browser);
             counts.address += u64::from(sighting.is_address);
         }
@@ -124,7 +134,7 @@ impl Survey {
             unreadable: self.unreadable,
             fields,
             has_more_fields,
-            user_field: self.propose_user(),
+            user_fields: self.propose_users(),
             browser_field: self.most_frequent(|it| it.browser),
             address_field: self.most_frequent(|it| it.address),
         }
@@ -168,6 +178,19 @@ impl Survey {
         let candidates = self.candidates(count);
         let (path, _) = candidates.min_by_key(|(path, it)| (Reverse(count(it)), path.len()))?;
         Some(path.join("."))
+    }
+
+    /// The usual path first, then those that other sessions have in its place.
+    fn propose_users(&self) -> Vec<String> {
+        let Some(first) = self.propose_user() else {
+            return Vec::new();
+        };
+        let others = (self.candidates(|it| it.best_user))
+            .filter(|(path, _)| usual::user_rank(path).is_some_and(|(is_name, _)| !is_name))
+            .map(|(path, _)| path.join("."))
+            .filter(|path| *path != first);
+        let others: Vec<_> = others.take(PROPOSED_PATHS_MAX - 1).collect();
+        [vec![first], others].concat()
     }
 
     fn propose_user(&self) -> Option<String> {

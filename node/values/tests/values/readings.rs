@@ -55,7 +55,10 @@ fn uncertain_login_is_unreadable() {
             br#"{"cookie":{},"passport":{"user":{"name":"alice"}}}"#,
             br#"{"header":{"uat":1},"data":{"id_token":"x"}}"#,
             br#"{"warden.user.user.key":[[1,2],"salt"]}"#,
+            br#"{"cookie":{},"passport":{"user":"{\"token\":\"secret\"}"}}"#,
             b"a|a:0:{}account|R:1;",
+            b"\x82\xa1a\x82\xc0\xa1U\xa2id\x07\xa7account\x82\xc0\x04\0\x02",
+            b"\x82\xa1a\x82\xc0\x01\xa2id\x07\xa7account\x82\xc0\x02\0\xcd\x01\0",
             b"(dp0\nVid\n(lp1\nI7\nas.",
             b"\x04\x08\"\x06x",
             br#"_sf2_attributes|a:1:{s:14:"_security_main";s:4:"O:1:";}_sf2_meta|a:0:{}"#,
@@ -79,4 +82,10 @@ fn typed_marks_make_no_visitor() {
             b"_token|N;_flash|N;__id|i:7;__authKey|N;",
         ],
     );
+}
+
+#[test]
+fn passport_user_can_be_json_in_a_text() {
+    let value = br#"{"cookie":{},"passport":{"user":"{\"token\":\"secret\",\"id\":7}"}}"#;
+    assert_eq!(inspect_with(value, &[]).user.as_deref(), Some("7"));
 }

@@ -25,9 +25,16 @@ fn survey_proposes_paths_and_hides_data() {
                     seen.* username";
     assert_eq!(paths.join(" "), expected);
     assert!(found.fields.iter().all(|it| it.sessions == 2));
-    assert_eq!(found.user_field.as_deref(), Some("account.id"));
+    assert_eq!(found.user_fields, ["account.id"]);
     assert_eq!(found.browser_field.as_deref(), Some("device.userAgent"));
     assert_eq!(found.address_field.as_deref(), Some("device.ip"));
+}
+
+#[test]
+fn proposal_has_each_place_of_a_user() {
+    let (usual, rare) = (r#"{"userId":7,"uid":1}"#, r#"{"user":{"id":8}}"#);
+    let found = survey([usual, usual, usual, rare, r#"{"username":"typed"}"#]);
+    assert_eq!(found.user_fields, ["userId", "user.id"]);
 }
 
 #[test]
@@ -36,8 +43,8 @@ fn proposal_finds_a_missed_user() {
         let value = sample(name);
         let found = survey([&value]);
         let is_needed = ["php", "express-own", "keyv", "gorilla", "scs"].contains(&name);
-        assert!(!is_needed || found.user_field.is_some(), "{name}");
-        if let Some(path) = found.user_field {
+        assert!(!is_needed || !found.user_fields.is_empty(), "{name}");
+        for path in found.user_fields {
             assert!(
                 user.is_none() && user_in(&value, &[&path]).is_some(),
                 "{name}"

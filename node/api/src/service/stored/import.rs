@@ -12,6 +12,7 @@ use curfew_base::tokens::hash_of_key;
 use curfew_core::codec::APPLICATIONS_LEVEL;
 use curfew_core::command::{AskedLifetime, Command, OpenImport, PutCondition, RemoveCondition};
 use curfew_core::domain::{ImportOrigin, LogIndex, Moment, RevocationScope, TokenHash};
+use curfew_values::Reading;
 use futures::{StreamExt as _, stream};
 use std::collections::HashSet;
 
@@ -38,7 +39,7 @@ pub(crate) struct ImportRun {
     pub(crate) anew: bool,
 }
 
-/// Sessions that an import has brought, and that no application has changed since.
+/// Sessions that an import has brought.
 #[derive(Default)]
 pub(crate) struct ImportedKeys {
     /// Those that their source must still have, unless they were logged out there.
@@ -143,7 +144,10 @@ impl<'a> ServiceCall<'a> {
             next,
             ..ImportedKeys::default()
         };
-        for (session, data) in page.iter().filter(|(_, data)| data.is_imported) {
+        for (session, data) in page
+            .iter()
+            .filter(|(_, it)| it.is_imported || it.origin.is_some())
+        {
             match data.origin.filter(|origin| origin.source == source) {
                 // The application has renewed it here, and the source has let it expire.
                 Some(origin) if origin.expires_at.is_some_and(|at| at <= now) => {}
@@ -241,6 +245,10 @@ impl StoredSessions<'_> {
             });
         let mut result = Imported::Stored;
         match self.present(&token)? {
+            Some(present) if !present.is_imported && self.was_logged_out(&present, new) => {
+                self.remove_imported(token).await?;
+                return Ok(Imported::Ended);
+            }
             Some(present) if !present.is_imported => return Ok(Imported::Changed),
             Some(present) if present.has_value(&new.value) => {
                 result = Imported::Unchanged;
@@ -284,15 +292,27 @@ impl StoredSessions<'_> {
         )
     }
 
-    fn has_ended_here(self, token: TokenHash) -> bool {
-        let (state, application) = (self.call.state(), self.application());
-        state.has_had_session(&token, application) || state.is_key_excluded(application, token)
+    /// Whether the old store has lost the user with whom an import has started the session.
+    fn was_logged_out(self, present: &Present, new: &ImportedValue) -> bool {
+        let user = &present.session.user_id;
+        present.origin.is_some()
+            && user.is_some()
+            && (self.reader().inspect(&new.key, &new.value))
+                .is_ok_and(|it| it.reading == Reading::Read && it.user != *user)
     }
 
-    /// Ends an imported session again, unless an application has changed it here. Returns how many
-    /// have ended.
+    fn has_ended_here(self, token: TokenHash) -> bool {
+        let (state, application) = (self.call.state(), self.application());
+        state.has_ended_for_import(&token, application) || state.is_key_excluded(application, token)
+    }
+
+    /// Ends an imported session again, and returns how many have ended. One without a known source
+    /// stays if an application has changed it here.
     async fn remove_imported(self, token: TokenHash) -> Result<u64, Problem> {
-        let Some(present) = self.present(&token)?.filter(|present| present.is_imported) else {
+        let Some(present) = self
+            .present(&token)?
+            .filter(|it| it.is_imported || it.origin.is_some())
+        else {
             return Ok(0);
         };
         let end = self.end_command(&present.session, RemoveCondition::Imported(()));

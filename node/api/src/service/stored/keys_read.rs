@@ -22,6 +22,10 @@ impl KeysRead {
         self.0.push_back((key, found));
     }
 
+    pub(super) fn forget(&mut self, is_meant: impl Fn(&TokenHash) -> bool) {
+        self.0.retain(|(key, _)| !is_meant(key));
+    }
+
     /// What was last read under a key; 0 if nothing.
     pub(super) fn under(&self, key: &TokenHash) -> LogIndex {
         let found = self.0.iter().find(|(known, _)| known == key);

@@ -24,6 +24,7 @@ impl StoredSessions<'_> {
             .iter()
             .map(|key| token_of(key))
             .collect::<Result<Vec<_>, _>>()?;
+        self.forget_reads_of_visitors(&tokens);
         if self.draft.is_some() {
             let ended = tokens
                 .iter()
@@ -59,6 +60,20 @@ impl StoredSessions<'_> {
             }
         }
         Ok(ended)
+    }
+
+    /// What a connection stores after its own `DEL` of a value without a user is not late.
+    fn forget_reads_of_visitors(self, tokens: &[TokenHash]) {
+        let (now, state) = (self.call.now(), self.call.state());
+        let is_visitor = |token: &TokenHash| {
+            state
+                .active_by_token(token, now)
+                .is_some_and(|it| it.user_id.is_none())
+        };
+        if let Some(read) = self.read {
+            read.borrow_mut()
+                .forget(|token| tokens.contains(token) && is_visitor(token));
+        }
     }
 
     /// Keeps an open import from bringing the sessions under these keys. Returns whether one is open.

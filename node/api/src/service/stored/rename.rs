@@ -4,6 +4,7 @@ use super::draft::NewValue;
 use super::handle::{StoredSessions, token_of};
 use crate::error::Problem;
 use crate::service::scope::ApiScope;
+use curfew_core::codec::APPLICATIONS_LEVEL;
 use curfew_core::command::AskedLifetime;
 
 impl StoredSessions<'_> {
@@ -21,6 +22,11 @@ impl StoredSessions<'_> {
     ) -> Result<Option<bool>, Problem> {
         self.call.caller.need(ApiScope::SessionsWrite)?;
         self.call.caller.need(ApiScope::SessionsRevoke)?;
+        if !self.call.state().has_level(APPLICATIONS_LEVEL) {
+            return Err(Problem::field(
+                "a member runs an earlier release, which cannot move a session; finish the upgrade",
+            ));
+        }
         let (old, new) = (token_of(from)?, token_of(to)?);
         self.atomically(async |store| {
             let Some(found) = store.get(from).await? else {

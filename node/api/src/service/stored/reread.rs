@@ -67,9 +67,8 @@ fn read_next(service: &Service, walk: Walk) -> Reread {
             next = Some(session.rev);
             break;
         }
-        // Only paths for a prefix of keys need the key.
-        let key = service.key_of(session, data).unwrap_or_default();
-        sessions.extend(reader.reread(&key, session, data));
+        let key = service.key_of(session, data);
+        sessions.extend(reader.reread(key.as_deref(), session, data));
     }
     Reread {
         walk: walk.index,
@@ -88,6 +87,18 @@ impl StoredSessions<'_> {
         Ok(())
     }
 
+    /// During a walk: the start index of the session under a key, if its record fits its value. Else 0.
+    pub(super) fn checked_rev(self, key: &[u8], token: &TokenHash) -> LogIndex {
+        let rev = {
+            let state = self.call.state();
+            state
+                .walk()
+                .and_then(|_| Some(state.session_by_token(token)?.rev))
+        };
+        rev.filter(|_| self.due_reread(key, token).is_none())
+            .unwrap_or(0)
+    }
+
     fn due_reread(self, key: &[u8], token: &TokenHash) -> Option<Reread> {
         let state = self.call.state();
         state.walk()?;
@@ -97,7 +108,7 @@ impl StoredSessions<'_> {
         drop(state);
         Some(Reread {
             walk: walk.index,
-            sessions: vec![reader.reread(key, &session, &data)?],
+            sessions: vec![reader.reread(Some(key), &session, &data)?],
             next: None,
         })
     }

@@ -144,6 +144,16 @@ impl StoredSessions<'_> {
         for key in &draft.keys {
             self.add_writes(key, &mut writes, &mut starts)?;
         }
+        // A revocation could come between the end of the session and its start in a later entry.
+        if starts
+            .iter()
+            .skip(1)
+            .any(|put| put.condition == PutCondition::Moved(()))
+        {
+            return Err(Problem::field(
+                "a transaction after WATCH that renames a key can start no other session; nothing was done",
+            ));
+        }
         let late = self.count_late(&writes, &starts);
         let started = u64::from(!starts.is_empty());
         let mut starts = starts.into_iter().map(StoredWrite::Store);
@@ -213,9 +223,7 @@ impl StoredSessions<'_> {
         };
         let always = PutCondition::Always(());
         let mut put = store.store_command(key.token, &new.key, &new.value, key.lifetime, always)?;
-        if let Some(user) = &new.moved
-            && self.call.state().has_level(APPLICATIONS_LEVEL)
-        {
+        if let Some(user) = &new.moved {
             put.condition = PutCondition::Moved(());
             if put.facts.is_unreadable {
                 put.user_id.clone_from(user);

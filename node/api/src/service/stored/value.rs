@@ -100,13 +100,15 @@ impl ValueReader {
             .filter(|_| !found.is_empty())
     }
 
-    /// What a session should be by its value; `None` if it is that already.
+    /// What a session should be by its value; `None` if it is that already. Without the key, paths for a
+    /// prefix of keys find nothing.
     pub(super) fn reread(
         &self,
-        key: &[u8],
+        key: Option<&[u8]>,
         session: &Session,
         data: &SessionData,
     ) -> Option<RereadSession> {
+        let (has_key, key) = (key.is_some(), key.unwrap_or_default());
         let found = self.inspect(key, &data.data.0).ok();
         let found = found.filter(|it| it.reading == Reading::Read);
         let was_unreadable = session
@@ -114,12 +116,16 @@ impl ValueReader {
             .filter(|_| session.actor.is_none())?
             .notes
             .is_unreadable;
-        // The defaults of the nodes may differ, so they never take a user away.
-        let keeps_user = session.user_id.is_some() && self.own_user_fields().is_none();
         let is_unreadable = found.is_none();
-        let user_id = found
-            .filter(|_| !keeps_user)
-            .map_or_else(|| session.user_id.clone(), |it| it.user);
+        let known = || session.user_id.clone();
+        let user_id = match found.map(|it| it.user) {
+            None => known(),
+            Some(found) if has_key && self.own_user_fields().is_some() => found,
+            // The defaults of the nodes may differ, so they take no user away. They replace one only
+            // after an operator has removed the application's own fields.
+            Some(found) if has_key && self.version() > 0 => found.or_else(known),
+            Some(found) => known().or(found),
+        };
         let has_device = user_id.is_some() && has_only_a_device(&session.attributes);
         let device = has_device.then(|| self.device(key, &data.data.0)).flatten();
         let attributes = device.unwrap_or_else(|| session.attributes.clone());

@@ -174,7 +174,10 @@ impl StoredSessions<'_> {
         let reader = self.reader();
         let found = reader.inspect(key, value)?;
         let user_id = found.user.or_else(|| self.last_user(&token, found.reading));
+        let has_new_key = self.call.caller.gets_new_key_at_login();
         let facts = WriteFacts {
+            reread: self.checked_rev(key, &token),
+            has_new_key_at_login: has_new_key,
             database: self.database,
             is_unreadable: found.reading == Reading::Unreadable,
             fields_version: reader.version(),
@@ -187,7 +190,6 @@ impl StoredSessions<'_> {
             .state()
             .stored_lifetime(lifetime.ms(), user_id.is_some());
         self.report_cut(given, user_id.is_some());
-        let has_new_key = self.call.caller.gets_new_key_at_login();
         Ok(StoreSession {
             session_id: dice::session_id(),
             token,
@@ -203,9 +205,11 @@ impl StoredSessions<'_> {
             ),
             condition,
             writer: match found.writer {
-                writer if has_new_key && (user_id.is_some() || writer == Writer::Unknown) => {
+                // The framework of a visitor decides about late writes after a `DEL`.
+                _ if has_new_key && (user_id.is_some() || !has_facts) => {
                     SessionWriter::NewKeyAtLogin(())
                 }
+                Writer::Unknown if has_new_key => SessionWriter::NewKeyAtLogin(()),
                 Writer::ReadsOnItsConnection => SessionWriter::ReadsOnItsConnection(()),
                 Writer::NewKeyIfEmpty => SessionWriter::NewKeyIfEmpty(()),
                 Writer::Unknown => SessionWriter::Unknown(()),

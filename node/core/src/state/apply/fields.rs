@@ -10,7 +10,7 @@ use crate::command::{Event, LISTED_MAX, Outcome, Refusal, Reread, RereadSession,
 use crate::domain::{Cause, Ending, LogIndex, Revoked, Session, SessionFields, StateLimit};
 use crate::state::State;
 use crate::state::bounds::APPLICATIONS_MAX;
-use crate::state::rows::{ApplicationStore, StoredOutcome, Walk};
+use crate::state::rows::{ApplicationStore, Floor, StoredOutcome, Walk};
 
 /// The reason in the record of a session that a revocation reaches only now.
 const FOUND_LATER: &str = "the user was revoked before Curfew found the user in this session";
@@ -176,5 +176,10 @@ impl State {
         let bytes = self.tables.sessions.bytes_of(old.rev);
         self.indexes.bytes.remove(old, bytes);
         self.store_session(new);
+        let floor = Floor {
+            other_user_at: self.last_applied,
+            ..self.floor()
+        };
+        self.tables.floor.put(floor, &mut self.ledger);
     }
 }

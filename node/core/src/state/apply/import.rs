@@ -58,8 +58,7 @@ impl State {
         rev_below: LogIndex,
     ) {
         if self.tables.exclusions.len() >= EXCLUSIONS_MAX {
-            let open: Vec<_> = self.open_imports().map(|(it, _)| it.clone()).collect();
-            open.iter().for_each(|store| self.close_import(store));
+            self.close_imports();
         }
         if self.needs_exclusions() {
             let hash = exclusion_hash(application, subject);
@@ -92,6 +91,12 @@ impl State {
             self.tables.exclusions.remove(*hash, &mut self.ledger);
         }
         u64::from(closed.is_some()) + hashes.len() as u64
+    }
+
+    /// Closes all imports, because the state does not have all logouts since they were opened.
+    pub(super) fn close_imports(&mut self) {
+        let open: Vec<_> = self.open_imports().map(|(it, _)| it.clone()).collect();
+        open.iter().for_each(|store| self.close_import(store));
     }
 
     fn close_import(&mut self, store: &ApplicationStore) {

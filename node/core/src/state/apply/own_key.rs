@@ -131,6 +131,7 @@ impl State {
             ..present.clone()
         };
         self.walk_before(present.rev).is_some()
+            && put.facts.reread != present.rev
             && present.user_id != put.user_id
             && self.was_user_revoked(&as_written())
     }
@@ -171,7 +172,8 @@ impl State {
                 return Err(Refusal::ImportForgotten(closed.ran_at));
             }
             // Nothing that ended here comes back from the old store, whoever the user is.
-            let has_ended = present.is_none() && self.has_had_session(&put.token, &put.client_id);
+            let has_ended =
+                present.is_none() && self.has_ended_for_import(&put.token, &put.client_id);
             if has_ended {
                 self.keep_newest_tombstone(entry, put);
             }
@@ -256,10 +258,12 @@ impl State {
                 database: put.facts.database,
                 is_unreadable: put.facts.is_unreadable,
                 is_cut: lifetime.is_cut,
+                was_imported: put.facts.origin.is_some(),
                 ..KeyNotes::default()
             },
         };
-        let session = self.begin(entry, start, replaced, Some(key))?;
+        let is_new_login = put.condition != PutCondition::Moved(());
+        let session = self.begin(entry, start, replaced, Some(key), is_new_login)?;
         if !matches!(put.condition, PutCondition::Import(())) {
             self.activity.started(&session);
         }
@@ -291,6 +295,8 @@ impl State {
         let old_bytes = old.as_ref().map_or(0, |old| old.data.0.len());
         let added = put.data.0.len().saturating_sub(old_bytes);
         self.make_room_for_data(entry, added, Some(present.rev))?;
+        // A logout at the old store counts also after a change here.
+        let origin = put.facts.origin.or(old.as_ref().and_then(|old| old.origin));
         let (version, mut writes, name, old_ttl_ms) = old
             .map_or((0, Vec::new(), None, None), |old| {
                 (old.version, old.writes, old.name, old.ttl_ms)
@@ -321,7 +327,7 @@ impl State {
             is_imported: matches!(put.condition, PutCondition::Import(())),
             writes,
             data: put.data,
-            origin: put.facts.origin,
+            origin,
         });
         Ok(version.saturating_add(1))
     }
@@ -398,7 +404,9 @@ impl State {
         let is_meant = |session: &Arc<Session>| match remove.condition {
             RemoveCondition::Always(()) => true,
             RemoveCondition::Version(wanted) => version(session) == wanted,
-            RemoveCondition::Imported(()) => self.is_imported(session),
+            RemoveCondition::Imported(()) => {
+                (self.data(session.rev)).is_some_and(|it| it.is_imported || it.origin.is_some())
+            }
         };
         let session = self
             .active_by_token(&remove.token, entry.at)
@@ -492,7 +500,6 @@ impl State {
             Some(old) => self.write_data(SessionData {
                 version: version.saturating_add(1),
                 is_imported: false,
-                origin: None,
                 data: put.data,
                 ..old
             }),

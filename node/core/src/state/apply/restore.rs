@@ -85,6 +85,7 @@ impl State {
             self.tables.retired.remove(id, &mut self.ledger);
         }
         self.revoke_every_invitation();
+        self.close_imports();
         let until = entry.at.plus_ms(self.revocation_retention_ms(entry.at));
         match new.sessions {
             OldSessions::End(keyring) => {

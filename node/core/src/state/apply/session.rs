@@ -33,7 +33,7 @@ impl State {
             .as_ref()
             .filter(|visitor| visitor.token == start.token && self.has_level(APPLICATIONS_LEVEL))
             .and_then(|visitor| visitor.own_key);
-        let session = self.begin(entry, start, visitor.as_ref(), own_key)?;
+        let session = self.begin(entry, start, visitor.as_ref(), own_key, true)?;
         self.activity.started(&session);
         if let Some(data) = data {
             self.add_data(session.rev, data);
@@ -41,16 +41,21 @@ impl State {
         Ok(session)
     }
 
-    /// Starts a session. Ends `replaced`, the session that it takes the place of.
+    /// Starts a session. Ends `replaced`, the session that it takes the place of. The limit per user
+    /// applies only to a new login.
     pub(super) fn begin(
         &mut self,
         entry: Entry,
         start: Start,
         replaced: Option<&Arc<Session>>,
         own_key: Option<OwnSessionKey>,
+        is_new_login: bool,
     ) -> Result<Arc<Session>, Refusal> {
         let actor = self.actor(entry, &start)?;
-        let evicted = self.over_the_limit(entry, &start)?;
+        let evicted = match is_new_login {
+            true => self.over_the_limit(entry, &start)?,
+            false => Vec::new(),
+        };
         if replaced.is_some_and(|replaced| replaced.user_id.is_some()) {
             self.has_room_for_a_revocation()?;
         }

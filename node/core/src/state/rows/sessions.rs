@@ -46,6 +46,9 @@ pub(in crate::state) struct Floor {
     /// Above the start index of every session whose token was in a remembered write that was deleted.
     #[serde(with = "Since::<21>")]
     pub(in crate::state) shown_tokens_below: LogIndex,
+    /// The index of the last entry that gave a session another user.
+    #[serde(with = "Since::<21>")]
+    pub(in crate::state) other_user_at: LogIndex,
 }
 
 impl Record for Floor {

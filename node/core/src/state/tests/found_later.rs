@@ -3,7 +3,7 @@
 use super::own_keys::{EXPRESS, Read, found};
 use super::*;
 use crate::command::{OpenImport, PutCondition, Reread, RereadSession, SetFields, StoreSession};
-use crate::domain::{LimitMode, RevocationScope, SessionLimit};
+use crate::domain::{ImportOrigin, LimitMode, RevocationScope, SessionLimit};
 use crate::state::IMPORT_OPEN_MS;
 use crate::state::bounds::EXCLUSIONS_MAX;
 
@@ -103,6 +103,48 @@ fn revocation_during_the_walk_covers_later_finds() {
     world.state.assert_consistent();
     world.trim();
     assert_eq!(world.state.tables.exclusions.len(), 0);
+}
+
+#[test]
+fn new_login_during_the_walk_is_stored() {
+    let mut world = World::with_visitors(1);
+    world.revoke_user("ann", None);
+    let mut login = world.put_of(EXPRESS, Read::default(), 1, "ann", "login");
+    login.facts.fields_version = world.state.fields_version("shop");
+    login.facts.reread = world.state.session_by_token(&token(1)).unwrap().rev;
+    assert_eq!(world.stored(login), 1);
+}
+
+#[test]
+fn revocation_covers_a_login_imported_as_visitor() {
+    let mut world = World::newest();
+    world.run(open_import(false));
+    world.revoke_user("ann", None);
+    let mut hidden = world.put_of(EXPRESS, Read::default(), 1, "", "old");
+    hidden.condition = PutCondition::Import(());
+    hidden.facts.origin = Some(ImportOrigin {
+        source: 1,
+        expires_at: None,
+    });
+    assert_eq!(world.stored(hidden), 1);
+    let backup = world.index;
+    world.run(set_fields());
+    world.run(world.reread(&[(1, "ann")]));
+    assert_eq!(world.under(1), None);
+    let changed = [backup, world.index].map(|after| world.state.users_changed_after(after));
+    assert_eq!(changed, [Some(world.index), None]);
+}
+
+#[test]
+fn moved_session_evicts_nobody() {
+    let mut world = World::with_visitors(2);
+    world.run(world.reread(&[(1, "ann"), (2, "ann")]));
+    world.delete_key(2);
+    let mut moved = world.put_of(EXPRESS, Read::default(), 3, "ann", "data");
+    (moved.condition, moved.facts.fields_version) =
+        (PutCondition::Moved(()), world.state.fields_version("shop"));
+    world.stored(moved);
+    assert_eq!([1, 3].map(|key| world.under(key).is_some()), [true; 2]);
 }
 
 #[test]

@@ -88,3 +88,24 @@ fn new_php_connection_saves_only_an_active_login() {
     world.put(PHP, login, 1, "ann", "second");
     assert_eq!(world.put(PHP, Read::default(), 1, "ann", "basket"), 2);
 }
+
+#[test]
+fn deleted_visitors_give_way_to_logins() {
+    let mut world = World::with(|policy| policy.sessions_max = 1);
+    world.run(Command::RaiseLevel(crate::codec::NEWEST_LEVEL));
+    world.put(EXPRESS, Read::default(), 1, "", "crawler");
+    world.delete_key(1);
+    world.wait(2 * MINUTE);
+    assert_eq!(world.put(EXPRESS, Read::default(), 2, "ann", "login"), 1);
+}
+
+#[test]
+fn new_key_at_login_closes_a_revoked_key() {
+    let mut world = World::newest();
+    world.put(PHP, Read::default(), 1, "", "hidden login");
+    world.revoke_key(1);
+    let read = world.read_key(1);
+    let mut late = world.put_of(PHP, read, 1, "", "late");
+    late.facts.has_new_key_at_login = true;
+    assert_eq!(world.stored(late), 0);
+}

@@ -1,0 +1,56 @@
+//! The commands say when Curfew sees no user in stored sessions, and lead to the setting.
+
+use crate::node::ServeProcess;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::json;
+use std::process::Command;
+
+#[test]
+fn commands_lead_from_unseen_users_to_a_logout() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut node = ServeProcess::start(&folder.path().join("curfew-data"));
+    node.wait_for("is ready");
+    let admin = format!("http://{}", node.admin);
+    let run = |line: &str| {
+        let output = Command::new(env!("CARGO_BIN_EXE_curfew"))
+            .args(line.split(' '))
+            .args([
+                "--admin-url",
+                &admin,
+                "--url",
+                &format!("http://{}", node.api),
+            ])
+            .current_dir(folder.path())
+            .output()
+            .expect("the program runs");
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stdout).expect("text")
+    };
+    run("applications add shop --out shop.key");
+    let session =
+        json!({"key": STANDARD.encode("sess:1"), "value": STANDARD.encode(r#"{"userId":"ann"}"#)});
+    let root =
+        std::fs::read_to_string(folder.path().join("curfew-data/root.key")).expect("the root key");
+    ureq::post(format!("{admin}/admin/v1/sessions/import"))
+        .header("Authorization", format!("Bearer {}", root.trim()))
+        .send_json(json!({"application": "shop", "sessions": [session]}))
+        .expect("the session is imported");
+
+    for line in ["cluster status", "session revoke --user bob"] {
+        let said = run(line);
+        assert!(
+            said.contains("shop: 1 session, 0 with a user")
+                && said.contains("curfew applications fields shop"),
+            "{said}"
+        );
+    }
+    let shown = run("applications fields shop");
+    assert!(!shown.contains("ann"), "{shown}");
+    let proposed = shown
+        .lines()
+        .find_map(|line| line.trim().strip_prefix("curfew "));
+    assert_eq!(proposed, Some("applications fields shop --user userId"));
+    run("applications fields shop --user userId");
+    assert!(run("session revoke --user ann").starts_with("1 session revoked"));
+}
