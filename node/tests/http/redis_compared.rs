@@ -5,10 +5,10 @@
 
 use crate::node::{fresh_dir, start_with, wait_until};
 use crate::redis::{RedisClient, with_redis};
+use curfew_base::clock::Clock;
 use serde_json::json;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 const SEEDS: u64 = 4;
 const COMMANDS_PER_SEED: usize = 1_000;
@@ -204,10 +204,7 @@ fn random_commands_get_the_answers_of_redis() {
             clients.each_mut().map(|it| it.say("FLUSHALL")),
             ["+OK\r\n"; 2]
         );
-        let now_seconds = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap()
-            .as_secs();
+        let now_seconds = Clock::system().wall_ms() / 1000;
         let (mut random, mut sent) = (
             RandomCommands {
                 state: seed,
