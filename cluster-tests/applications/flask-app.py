@@ -3,7 +3,7 @@
 import os
 import time
 
-from flask import Flask, request, session
+from flask import Flask, flash, request, session
 from flask_login import LoginManager, UserMixin, current_user, login_user, logout_user
 from flask_session import Session
 from redis import Redis
@@ -48,8 +48,11 @@ def log_in():
 
 @app.get("/logout")
 def log_out():
+    app.session_interface.regenerate(session)
     logout_user()
     session.clear()
+    # The message keeps the session from being empty, so Flask-Session does not delete it.
+    flash("Bye")
     return "logged out"
 
 

@@ -15,14 +15,33 @@ pub(super) const ALL: &[Application] = &[
     KOA.by(super::KOA),
     DJANGO,
     DJANGO.by(super::DJANGO),
+    DJANGO
+        .with_redis_py("Django with redis-py 4", "django==5.2.* redis==4.*")
+        .by(super::DJANGO),
+    DJANGO
+        .with_redis_py("Django with redis-py 7", "django==5.2.* redis==7.*")
+        .by(super::DJANGO),
     DJANGO_REDIS,
     DJANGO_REDIS.by(super::DJANGO_REDIS),
     FLASK,
     FLASK.by(super::FLASK),
     STARLETTE,
     STARLETTE.by(super::STARLETTE),
+    STARLETTE
+        .with_redis_py(
+            "Starlette with redis-py 4",
+            "starsessions==2.* starlette uvicorn redis==4.*",
+        )
+        .by(super::STARLETTE),
+    STARLETTE
+        .with_redis_py(
+            "Starlette with redis-py 7",
+            "starsessions==2.* starlette uvicorn redis==7.*",
+        )
+        .by(super::STARLETTE),
     PHP,
     PHP.by(Route::HaProxy),
+    PHP.by(Route::Seeds),
     PHP.by(super::PREDIS),
     PHP_THAT_KEEPS_ITS_ID,
     PHP_THAT_KEEPS_ITS_ID.by(super::PREDIS),
@@ -154,6 +173,18 @@ const GORILLA: Application = Application {
         Runtime::Go("github.com/boj/redistore github.com/gorilla/sessions"),
     )
 };
+
+impl Application {
+    /// The same program with an older redis-py, which has other defaults for retries.
+    const fn with_redis_py(self, name: &'static str, packages: &'static str) -> Self {
+        Self {
+            name,
+            packages_folder: name,
+            runtime: Runtime::Python(packages),
+            ..self
+        }
+    }
+}
 
 const fn php(libraries: &'static str, settings: &'static str) -> Runtime {
     Runtime::Php {

@@ -130,6 +130,8 @@ enum Route {
     OneNode,
     /// It has the address of HAProxy, which runs `configs/haproxy-redis.cfg`.
     HaProxy,
+    /// It has the addresses of all nodes, and takes them for a Redis Cluster.
+    Seeds,
     /// It has these blocks of the page, each named by its heading and its language.
     Sentinels(&'static [(&'static str, &'static str)]),
 }
@@ -182,6 +184,7 @@ impl Application {
         match self.route {
             Route::OneNode => self.name.to_owned(),
             Route::HaProxy => format!("{}, HAProxy", self.name),
+            Route::Seeds => format!("{}, seeds", self.name),
             Route::Sentinels(_) => format!("{}, Sentinel", self.name),
         }
     }

@@ -146,9 +146,7 @@ fn php(
     if let Some(library) = libraries.find(|it| !Path::new(PHP_LIBRARIES).join(it).exists()) {
         return Err(missing(&format!("the PHP library {library}")));
     }
-    let shown = code(PAGE, "With phpredis", "ini")
-        .replace("127.0.0.1:7406", &start.store.to_string())
-        .replace("cfk_...", &start.api_key);
+    let shown = session_settings(start).replace("cfk_...", &start.api_key);
     let production = "display_errors = 0\nlog_errors = 1\nerror_reporting = E_ALL & ~E_DEPRECATED";
     let ini = format!("{shown}{production}\n{settings}\n");
     // A server of its own for each request at the same time.
@@ -159,6 +157,19 @@ fn php(
         .args(["-S", &listen.to_string()])
         .env("PHP_CLI_SERVER_WORKERS", "4");
     Ok(command)
+}
+
+/// The lines of php.ini that the page shows for the route, with the addresses of this run.
+fn session_settings(start: &ApplicationStart<'_>) -> String {
+    if start.application.route != Route::Seeds {
+        return code(PAGE, "With phpredis", "ini")
+            .replace("127.0.0.1:7406", &start.store.to_string());
+    }
+    let shown = code(PAGE, "With phpredis and several nodes", "ini");
+    (1..=3).fold(shown, |text, node| {
+        let address = start.cluster.redis(node).to_string();
+        text.replace(&format!("node-{node}:7406"), &address)
+    })
 }
 
 fn puma(listen: SocketAddr, libraries: &str) -> Result<Command, ExampleResult> {

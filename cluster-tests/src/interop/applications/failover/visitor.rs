@@ -13,6 +13,8 @@ use std::time::Duration;
 
 /// The time from the start of one page to the start of the next.
 const RELOAD: Duration = Duration::from_millis(100);
+/// A client with seeds picks a node by chance for each page. Among so many pages, each node has one.
+const PAGES_TO_MEET_SEED: usize = 40;
 
 pub(super) struct Visitor<'a> {
     start: ApplicationStart<'a>,
@@ -73,7 +75,11 @@ impl<'a> Visitor<'a> {
     /// Whether the node serves a page. No other browser may run meanwhile.
     pub(super) fn uses(&mut self, node: u64) -> bool {
         let before = reads(self.start.cluster, node);
-        self.reload().is_ok() && reads(self.start.cluster, node) > before
+        let pages = match self.start.application.route {
+            Route::Seeds => PAGES_TO_MEET_SEED,
+            _ => 1,
+        };
+        (0..pages).any(|_| self.reload().is_ok() && reads(self.start.cluster, node) > before)
     }
 
     /// Starts the application again. The browser keeps its cookies.
@@ -110,7 +116,9 @@ impl<'a> Visitor<'a> {
             let first: String = failures[0].chars().take(200).collect();
             problems.push(format!("{} pages failed; first: {first}", failures.len()));
         }
-        if gap_max.is_some_and(|max| gap > max) {
+        // Any number of pages in a row can pick the seed that hangs.
+        let is_by_chance = (self.start.application.route, fault) == (Route::Seeds, Fault::Pause);
+        if !is_by_chance && gap_max.is_some_and(|max| gap > max) {
             problems.push(format!("no good page for {gap:.1?}"));
         }
         let named = problems
@@ -142,12 +150,15 @@ impl<'a> Visitor<'a> {
         (gap, failures)
     }
 
-    /// The clients behind HAProxy do not repeat a command, so they lose the pages that are under way.
+    /// phpredis and redigo do not repeat a command, so they lose the pages that are under way.
     /// A node that is cut off answers `LOADING` to a client that has not left in time.
     fn failed_pages_max(&self, fault: Fault) -> usize {
         match (self.start.application.route, fault) {
-            (Route::HaProxy, Fault::Kill) => 1,
-            (Route::HaProxy, Fault::Pause | Fault::Gone) | (_, Fault::Cut) => usize::MAX,
+            (Route::HaProxy | Route::Seeds, Fault::Kill) => 1,
+            (Route::Seeds, Fault::Gone) => 1,
+            (Route::HaProxy, Fault::Pause | Fault::Gone)
+            | (Route::Seeds, Fault::Pause)
+            | (_, Fault::Cut) => usize::MAX,
             _ => 0,
         }
     }
