@@ -1,6 +1,6 @@
 //! Applications that an operator has added: their own sessions, users and audience.
 
-use crate::node::{HttpNode, start_with};
+use crate::node::{HttpNode, start_shared, start_with};
 use crate::redis::{RedisClient, with_redis};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 
 fn node() -> HttpNode {
     static NODE: OnceLock<HttpNode> = OnceLock::new();
-    *NODE.get_or_init(|| start_with("applications", with_redis).0)
+    *NODE.get_or_init(|| start_shared("applications", with_redis))
 }
 
 /// The API key of an application.

@@ -10,11 +10,13 @@ use curfew_base::telemetry::Telemetry;
 use curfew_core::state::View;
 use curfew_node::config::{Config, Listen};
 use serde_json::Value;
+use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{OnceLock, mpsc};
 use std::time::Duration;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 /// Longer than a node needs to start.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -37,17 +39,24 @@ pub(crate) struct HttpNode {
 /// The shared node. The first test starts it.
 pub(crate) fn node() -> HttpNode {
     static NODE: OnceLock<HttpNode> = OnceLock::new();
-    *NODE.get_or_init(start)
+    *NODE.get_or_init(|| start_shared("http", |_| {}))
 }
 
-/// The node lives as long as the process.
-fn start() -> HttpNode {
-    start_in("http").0
+/// Starts a node that lives as long as the process.
+pub(crate) fn start_shared(name: &str, change: impl FnOnce(&mut Config)) -> HttpNode {
+    let (node, stopper) = start_with(name, change);
+    std::mem::forget(stopper);
+    node
 }
 
-/// Stops a node and receives the result.
+thread_local! {
+    /// Keeps the nodes of a test running until its thread ends.
+    static RUNNING: RefCell<Vec<UnboundedSender<()>>> = RefCell::default();
+}
+
+/// Stops a node and receives the result. Without it, the node stops after its test.
 pub(crate) struct Stopper {
-    stop: tokio::sync::oneshot::Sender<()>,
+    stop: UnboundedSender<()>,
     stopped: mpsc::Receiver<Result<(), String>>,
 }
 
@@ -84,7 +93,8 @@ pub(crate) fn start_with(name: &str, change: impl FnOnce(&mut Config)) -> (HttpN
 /// Starts a node with these settings, and waits until it is ready.
 pub(crate) fn run(config: Config) -> (HttpNode, View, Stopper) {
     let (tell, addresses) = mpsc::channel();
-    let (stop, told) = tokio::sync::oneshot::channel();
+    let (stop, mut told) = unbounded_channel();
+    RUNNING.with_borrow_mut(|running| running.push(stop.clone()));
     let (ended, stopped) = mpsc::channel();
     std::thread::spawn(move || {
         actix_web::rt::System::new().block_on(async move {
@@ -94,10 +104,7 @@ pub(crate) fn run(config: Config) -> (HttpNode, View, Stopper) {
                 .expect("the node starts");
             tell.send((running.addresses(), running.cluster().view().clone()))
                 .expect("the story waits");
-            if told.await.is_err() {
-                // The test has dropped the `Stopper`, so the node runs until the process ends.
-                std::future::pending::<()>().await;
-            }
+            told.recv().await;
             let _ = ended.send(running.stop().await);
         });
     });

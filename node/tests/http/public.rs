@@ -256,8 +256,11 @@ fn operators_see_cluster_actors_and_metrics() {
         names.sort();
         names
     };
+    // Other tests store sessions in this node, and check the report on them.
+    let mut top = names("");
+    top.retain(|name| name != "stored_sessions");
     assert_eq!(
-        names(""),
+        top,
         sorted(
             "cluster_id position node_id leader term recent_leaders failure_tolerance members node"
         )

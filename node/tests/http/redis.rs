@@ -1,7 +1,7 @@
 //! Applications that keep their sessions in Redis speak to a real node. The client below knows only
 //! enough of the protocol to find the end of an answer, so the tests compare the bytes.
 
-use crate::node::{HttpNode, KEY, Stopper, start_with, wait_until};
+use crate::node::{HttpNode, KEY, Stopper, start_shared, start_with, wait_until};
 use curfew_node::config::{Config, Listen};
 use rcgen::{CertificateParams, KeyPair};
 use rustls::pki_types::ServerName;
@@ -21,7 +21,7 @@ pub(crate) fn with_redis(config: &mut Config) {
 /// The node of all tests that do not stop it.
 pub(crate) fn node() -> HttpNode {
     static NODE: OnceLock<HttpNode> = OnceLock::new();
-    *NODE.get_or_init(|| start_with("redis", with_redis).0)
+    *NODE.get_or_init(|| start_shared("redis", with_redis))
 }
 
 fn address(node: &HttpNode) -> SocketAddr {

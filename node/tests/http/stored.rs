@@ -1,6 +1,6 @@
 //! What Curfew sees in stored sessions, what it says when it sees too little, and where it is not Redis.
 
-use crate::node::{HttpNode, start_with, wait_until};
+use crate::node::{HttpNode, start_shared, wait_until};
 use crate::redis::{RedisClient, bulk, new_key, with_redis};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -13,7 +13,7 @@ const FIREFOX: &str = "Mozilla/5.0 (X11; Linux x86_64; rv:140.0) Gecko/20100101 
 
 fn node() -> HttpNode {
     static NODE: OnceLock<HttpNode> = OnceLock::new();
-    *NODE.get_or_init(|| start_with("stored", with_redis).0)
+    *NODE.get_or_init(|| start_shared("stored", with_redis))
 }
 
 /// An application with a connection to the `redis` listener.
