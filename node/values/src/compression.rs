@@ -8,10 +8,7 @@ use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 
 use crate::formats::php;
 use crate::reader::Reader;
-use crate::scan::Scan;
-
-/// Twice as much as PHP accepts in a request by default.
-const CONTENT_MAX_BYTES: usize = 16 << 20;
+use crate::scan::{QUICK, Scan};
 
 /// A byte of LZ4 stands for at most this many.
 const LZ4_RATIO_MAX: usize = 255;
@@ -20,7 +17,7 @@ const LZ4_BLOCK_MAX_BYTES: usize = 4 << 20;
 
 /// RFC 1950. What follows the compressed data is ignored.
 pub(crate) fn zlib(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
-    let result = inflate::decompress_to_vec_zlib_with_limit(compressed, CONTENT_MAX_BYTES);
+    let result = inflate::decompress_to_vec_zlib_with_limit(compressed, scan.bounds.content_bytes);
     inflated(result, scan)
 }
 
@@ -33,7 +30,7 @@ pub(crate) fn gzip(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
         _ => return None,
     }
     let (stream, length) = reader.rest().split_last_chunk()?;
-    let result = inflate::decompress_to_vec_with_limit(stream, CONTENT_MAX_BYTES);
+    let result = inflate::decompress_to_vec_with_limit(stream, scan.bounds.content_bytes);
     inflated(result, scan).filter(|it| u32::try_from(it.len()) == Ok(u32::from_le_bytes(*length)))
 }
 
@@ -51,9 +48,9 @@ pub(crate) fn zstandard(mut compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
         Err(FrameDecoderError::WindowSizeTooBig { .. }) => return scan.refuse_as_too_large(),
         result => result.ok()?,
     }
-    let limit = BlockDecodingStrategy::UptoBytes(CONTENT_MAX_BYTES + 1);
+    let limit = BlockDecodingStrategy::UptoBytes(scan.bounds.content_bytes + 1);
     let is_complete = decoder.decode_blocks(&mut compressed, limit).ok()?;
-    if !is_complete || decoder.can_collect() > CONTENT_MAX_BYTES {
+    if !is_complete || decoder.can_collect() > scan.bounds.content_bytes {
         return scan.refuse_as_too_large();
     }
     compressed.is_empty().then(|| decoder.collect())?
@@ -68,9 +65,9 @@ pub(crate) fn lz4(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
         .ok()
         .filter(|it| *it <= length_max && crc8(length) == *checksum)?;
     // Random bytes can have the right checksum, so only the block shows that the content is long.
-    let mut content = vec![0; length.min(CONTENT_MAX_BYTES)];
+    let mut content = vec![0; length.min(scan.bounds.content_bytes)];
     match decompress_into(block, &mut content) {
-        Err(DecompressError::OutputTooSmall { .. }) if length > CONTENT_MAX_BYTES => {
+        Err(DecompressError::OutputTooSmall { .. }) if length > scan.bounds.content_bytes => {
             scan.refuse_as_too_large()
         }
         written => (written.ok()? == length).then_some(content),
@@ -99,7 +96,7 @@ pub(crate) fn lz4_frame(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
             let written = decompress_into_with_dict(block, output, earlier).ok()?;
             content.truncate(start + written);
         }
-        if content.len() > CONTENT_MAX_BYTES {
+        if content.len() > scan.bounds.content_bytes {
             return scan.refuse_as_too_large();
         }
     }
@@ -132,8 +129,9 @@ pub(crate) fn lzf(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
                 content.extend_from_within(start..start + length);
             }
         }
-        if content.len() > CONTENT_MAX_BYTES {
-            return php::has_known_start(&content).then(|| scan.refuse_as_too_large())?;
+        if content.len() > scan.bounds.content_bytes {
+            let may_be_php = scan.bounds == QUICK || php::has_known_start(&content);
+            return may_be_php.then(|| scan.refuse_as_too_large())?;
         }
     }
     Some(content)

@@ -7,10 +7,6 @@ use crate::escapes::{unescape_json, unescape_pickle};
 use crate::scan::Scan;
 use crate::work;
 
-/// A value with more parts is not read. A part is a name, a value or an instruction, and takes at
-/// least one byte. So only a compressed value can have as many.
-const PARTS_MAX: usize = 1 << 21;
-
 /// After this many fields, only those of the outermost group are kept.
 const FIELDS_MAX: usize = 1 << 18;
 
@@ -99,7 +95,7 @@ impl<'a, 'n> Fields<'a, 'n> {
             root_count: 0,
             is_filled: Vec::new(),
             is_incomplete: false,
-            parts_left: PARTS_MAX,
+            parts_left: scan.bounds.parts,
         }
     }
 

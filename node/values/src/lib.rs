@@ -75,6 +75,17 @@ pub enum Writer {
 /// `admin:*=account.id` applies only to keys that begin with `admin:`. The name `login_admin_*`
 /// matches each field whose name begins with `login_admin_`.
 pub fn inspect(key: &[u8], value: &[u8], paths: &[String]) -> Inspected {
+    inspect_in(value, &Scan::new(key, paths))
+}
+
+/// Like [`inspect`], but `None` if that would take more than a few milliseconds.
+pub fn inspect_quickly(key: &[u8], value: &[u8], paths: &[String]) -> Option<Inspected> {
+    let mut scan = Scan::new(key, paths);
+    scan.bounds = scan::QUICK;
+    Some(inspect_in(value, &scan)).filter(|it| it.reading != Reading::TooLarge)
+}
+
+fn inspect_in(value: &[u8], scan: &Scan) -> Inspected {
     let without_user = |reading| Inspected {
         writer: Writer::Unknown,
         user: None,
@@ -83,8 +94,7 @@ pub fn inspect(key: &[u8], value: &[u8], paths: &[String]) -> Inspected {
     if value.is_empty() {
         return without_user(Reading::Read);
     }
-    let scan = Scan::new(key, paths);
-    match decode(value, &scan, frameworks::inspect) {
+    match decode(value, scan, frameworks::inspect) {
         _ if scan.is_too_large() => without_user(Reading::TooLarge),
         inspected => inspected.unwrap_or(without_user(Reading::Unreadable)),
     }

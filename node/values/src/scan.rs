@@ -5,7 +5,30 @@ use std::cell::Cell;
 use crate::names::{is_framework_name, is_in_path};
 use crate::paths;
 
+/// How much of a value is read.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) struct Bounds {
+    /// The content of a compressed value.
+    pub(crate) content_bytes: usize,
+    /// Names, values and instructions. Each takes at least one byte.
+    pub(crate) parts: usize,
+}
+
+/// Twice as many bytes as PHP accepts in a request by default. Only a compressed value can have as
+/// many parts.
+const WIDEST: Bounds = Bounds {
+    content_bytes: 16 << 20,
+    parts: 1 << 21,
+};
+
+/// A few milliseconds of work.
+pub(crate) const QUICK: Bounds = Bounds {
+    content_bytes: 1 << 18,
+    parts: 1 << 15,
+};
+
 pub(crate) struct Scan<'n> {
+    pub(crate) bounds: Bounds,
     /// The configured paths that apply to the key.
     pub(crate) paths: Vec<&'n str>,
     /// The beginnings of names that the paths have before a `*`.
@@ -22,6 +45,7 @@ impl<'n> Scan<'n> {
         Self {
             prefixes: paths.iter().flat_map(|it| paths::prefixes(it)).collect(),
             paths,
+            bounds: WIDEST,
             is_too_large: Cell::new(false),
         }
     }

@@ -156,6 +156,19 @@ fn number_of_parts_has_a_bound() {
     assert_eq!(bounded_reading(&pickle), Reading::TooLarge);
 }
 
+#[test]
+fn quick_reading_leaves_large_content() {
+    for (basket, is_quick) in [(100, true), (50_000, false), (200_000, false)] {
+        let value = format!(r#"{{"basket":[{}0],"id":7}}"#, "0,".repeat(basket));
+        let value = miniz_oxide::deflate::compress_to_vec_zlib(value.as_bytes(), 1);
+        let paths = ["id".to_owned()];
+        let whole = inspect(b"", &value, &paths);
+        assert_eq!(whole.user.as_deref(), Some("7"));
+        let quick = crate::inspect_quickly(b"", &value, &paths);
+        assert_eq!(quick, is_quick.then_some(whole));
+    }
+}
+
 fn bounded_reading(value: &[u8]) -> Reading {
     let mut reading = Reading::Read;
     let memory = allocation_counter::measure(|| reading = inspect(b"", value, &[]).reading);

@@ -265,14 +265,16 @@ impl StoredSessions<'_> {
             None if self.has_ended_here(token) => return Ok(Imported::Ended),
             _ => {}
         }
-        let command = || {
-            let mut put = self.store_command(
-                token,
-                &new.key,
-                &new.value,
-                lifetime,
-                PutCondition::Import(()),
-            )?;
+        let command = async || {
+            let mut put = self
+                .store_command(
+                    token,
+                    &new.key,
+                    &new.value,
+                    lifetime,
+                    PutCondition::Import(()),
+                )
+                .await?;
             put.facts.origin = origin;
             // A caller without a source decides itself which revocations count.
             if has_level && origin.is_none() {

@@ -142,7 +142,7 @@ impl StoredSessions<'_> {
             .sort_by_key(|key| watched.0.iter().all(|(token, _)| *token != key.token));
         let (mut writes, mut starts) = (Vec::new(), Vec::new());
         for key in &draft.keys {
-            self.add_writes(key, &mut writes, &mut starts)?;
+            self.add_writes(key, &mut writes, &mut starts).await?;
         }
         // A revocation could come between the end of the session and its start in a later entry.
         if starts
@@ -199,7 +199,7 @@ impl StoredSessions<'_> {
         Ok(is_done)
     }
 
-    fn add_writes(
+    async fn add_writes(
         self,
         key: &DraftKey,
         writes: &mut Vec<StoredWrite>,
@@ -222,7 +222,9 @@ impl StoredSessions<'_> {
             ..self
         };
         let always = PutCondition::Always(());
-        let mut put = store.store_command(key.token, &new.key, &new.value, key.lifetime, always)?;
+        let mut put = store
+            .store_command(key.token, &new.key, &new.value, key.lifetime, always)
+            .await?;
         if let Some(user) = &new.moved {
             put.condition = PutCondition::Moved(());
             if put.facts.is_unreadable {

@@ -2,17 +2,23 @@
 
 use crate::error::Problem;
 use crate::service::node::Service;
+use curfew_consensus::propose::NotDone;
 use curfew_core::command::RereadSession;
 use curfew_core::domain::{LogIndex, Session, SessionFields, check_user_id};
 use curfew_core::state::{ApplicationStore, SessionData, State};
-use curfew_values::{Inspected, Reading, inspect, text_at};
+use curfew_values::{Inspected, Reading, inspect, inspect_quickly, text_at};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 
 /// The attributes that name the browser and the address of a device.
 const DEVICE_ATTRIBUTES: [&str; 2] = ["user_agent", "ip_address"];
 
+/// One large value is read at a time, which bounds the memory.
+static LARGE_READINGS: Semaphore = Semaphore::const_new(1);
+
 /// The fields of one application at one moment. Reading takes time, so it holds no lock.
+#[derive(Clone)]
 pub(super) struct ValueReader {
     store: Option<Arc<ApplicationStore>>,
     default_user: Arc<[String]>,
@@ -63,30 +69,50 @@ impl ValueReader {
             .filter(|it| !it.is_empty())
     }
 
+    fn user_paths(&self) -> &[String] {
+        self.own_user_fields().unwrap_or(&self.default_user)
+    }
+
     /// Finds the user and the writer. Refuses a value that is too large for that.
     pub(super) fn inspect(&self, key: &[u8], value: &[u8]) -> Result<Inspected, Problem> {
-        let mut found = inspect(
-            key,
-            value,
-            self.own_user_fields().unwrap_or(&self.default_user),
-        );
-        if found.reading == Reading::TooLarge {
-            return Err(Problem::field(
-                "the content of the compressed value has more than 16 MiB or two million parts, so Curfew cannot find its user; store less in the session",
-            ));
+        checked(inspect(key, value, self.user_paths()))
+    }
+
+    /// Like [`Self::inspect`], with the device. Another thread reads a large value, so that the other
+    /// clients of this thread do not wait.
+    pub(super) async fn read(
+        &self,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<(Inspected, Option<String>), Problem> {
+        if let Some(found) = inspect_quickly(key, value, self.user_paths()) {
+            return self.with_device(key, value, found);
         }
-        if found
-            .user
-            .take_if(|user| check_user_id(user).is_err())
-            .is_some()
-        {
-            found.reading = Reading::Unreadable;
-        }
-        Ok(found)
+        let turn = LARGE_READINGS.acquire().await;
+        let (reader, key, value) = (self.clone(), key.to_vec(), value.to_vec());
+        let read = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            reader.with_device(&key, &value, inspect(&key, &value, reader.user_paths()))
+        });
+        read.await.map_err(|_| NotDone::Draining)?
+    }
+
+    fn with_device(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        found: Inspected,
+    ) -> Result<(Inspected, Option<String>), Problem> {
+        let found = checked(found)?;
+        let may_have_user = found.user.is_some() || found.reading == Reading::Unreadable;
+        Ok((
+            found,
+            may_have_user.then(|| self.device(key, value)).flatten(),
+        ))
     }
 
     /// The browser and the address as attributes, in canonical JSON; `None` if the value has neither.
-    pub(super) fn device(&self, key: &[u8], value: &[u8]) -> Option<String> {
+    fn device(&self, key: &[u8], value: &[u8]) -> Option<String> {
         let fields = self.fields()?;
         let named = DEVICE_ATTRIBUTES
             .into_iter()
@@ -139,6 +165,23 @@ impl ValueReader {
             attributes,
         })
     }
+}
+
+/// Refuses a value that was too large to read. An id that Curfew does not allow makes it unreadable.
+fn checked(mut found: Inspected) -> Result<Inspected, Problem> {
+    if found.reading == Reading::TooLarge {
+        return Err(Problem::field(
+            "the content of the compressed value has more than 16 MiB or two million parts, so Curfew cannot find its user; store less in the session",
+        ));
+    }
+    if found
+        .user
+        .take_if(|user| check_user_id(user).is_err())
+        .is_some()
+    {
+        found.reading = Reading::Unreadable;
+    }
+    Ok(found)
 }
 
 /// Whether replacing these attributes loses nothing that an application has set.

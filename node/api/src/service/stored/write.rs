@@ -68,20 +68,21 @@ impl StoredSessions<'_> {
                     .await?
             }
         };
-        let command = || {
+        let command = async || {
             let condition = match condition {
                 Condition::Always => PutCondition::Always(()),
                 Condition::IfAbsent => PutCondition::IfAbsent(()),
                 Condition::IfPresent => PutCondition::IfPresent(()),
             };
             self.store_command(token, key, value, lifetime, condition)
+                .await
         };
         let is_stored = match without_value {
             Some(is_stored) => is_stored,
             None => self.store(command).await? > 0,
         };
         let is_late = !is_stored
-            && (condition == Condition::Always || self.login_has_ended(key, &token, value)?);
+            && (condition == Condition::Always || self.login_has_ended(key, &token, value).await?);
         if is_late {
             self.count_late_write();
         }
@@ -124,12 +125,17 @@ impl StoredSessions<'_> {
         })
     }
 
-    fn login_has_ended(self, key: &[u8], token: &TokenHash, value: &[u8]) -> Result<bool, Problem> {
+    async fn login_has_ended(
+        self,
+        key: &[u8],
+        token: &TokenHash,
+        value: &[u8],
+    ) -> Result<bool, Problem> {
         let (application, now) = (self.application(), self.call.now());
         if !self.call.state().has_had_session(token, application) {
             return Ok(false);
         }
-        let user = self.reader().inspect(key, value)?.user;
+        let user = self.reader().read(key, value).await?.0.user;
         Ok(self
             .call
             .state()
@@ -153,17 +159,17 @@ impl StoredSessions<'_> {
     /// fields of the application have changed meanwhile.
     pub(super) async fn store(
         self,
-        command: impl Fn() -> Result<StoreSession, Problem>,
+        command: impl AsyncFn() -> Result<StoreSession, Problem>,
     ) -> Result<u64, Problem> {
         loop {
-            match self.write(Command::StoreSession(command()?)).await {
+            match self.write(Command::StoreSession(command().await?)).await {
                 Err(problem) if problem.kind() == Kind::VersionMismatch => self.catch_up().await?,
                 stored => return stored.map_err(as_other_application),
             }
         }
     }
 
-    pub(super) fn store_command(
+    pub(super) async fn store_command(
         self,
         token: TokenHash,
         key: &[u8],
@@ -172,7 +178,7 @@ impl StoredSessions<'_> {
         condition: PutCondition,
     ) -> Result<StoreSession, Problem> {
         let reader = self.reader();
-        let found = reader.inspect(key, value)?;
+        let (found, device) = reader.read(key, value).await?;
         let user_id = found.user.or_else(|| self.last_user(&token, found.reading));
         let has_new_key = self.call.caller.gets_new_key_at_login();
         let facts = WriteFacts {
@@ -181,7 +187,7 @@ impl StoredSessions<'_> {
             database: self.database,
             is_unreadable: found.reading == Reading::Unreadable,
             fields_version: reader.version(),
-            device: user_id.as_ref().and_then(|_| reader.device(key, value)),
+            device: device.filter(|_| user_id.is_some()),
             ..WriteFacts::default()
         };
         let has_facts = self.call.state().has_level(APPLICATIONS_LEVEL);
