@@ -105,7 +105,13 @@ pub(crate) async fn write<W: WriteRequest>(mut call: Call) -> HandlerResult {
                 Err(problem) if problem.kind() == Kind::OutcomeUnknown => (problem, false),
                 answer => return answer,
             },
-            Err(Unwritten::Answer(response)) => return Ok(*response),
+            // This node may have learned only now that the first request has left nothing to do.
+            Err(Unwritten::Answer(response)) => {
+                return match call.service().done_before()? {
+                    Some(written) => answer_again(&call, &request, written).await,
+                    None => Ok(*response),
+                };
+            }
             Err(Unwritten::Refused(problem)) => {
                 let may_be_behind = !is_certain && problem.may_be_outdated();
                 (problem, may_be_behind)

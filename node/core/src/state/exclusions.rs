@@ -23,11 +23,15 @@ impl State {
         self.import_of(application).is_some_and(|it| it.is_open)
     }
 
-    /// Whether an import must propose `OpenImport` before it goes on.
+    /// Whether an import must propose `OpenImport` before it goes on. One without a source does not
+    /// rely on remembered logouts, so it goes on after they were forgotten.
     #[must_use]
-    pub fn must_open_import(&self, application: &str, now: Moment) -> bool {
+    pub fn must_open_import(&self, application: &str, has_source: bool, now: Moment) -> bool {
         self.import_of(application)
-            .is_none_or(|it| !it.is_open || now.ms_since(it.ran_at) >= RAN_AT_ACCURACY_MS)
+            .is_none_or(|it| match it.is_open {
+                true => now.ms_since(it.ran_at) >= RAN_AT_ACCURACY_MS,
+                false => has_source,
+            })
     }
 
     /// The applications in which the cluster may still find sessions of any user.

@@ -101,7 +101,7 @@ impl<'a> ServiceCall<'a> {
             database: run.database,
             ..self.stored(None)
         };
-        store.open_import(run.anew).await?;
+        store.open_import(run).await?;
         let revoked = store.revoked_after(read_after).await?;
         let imports = sessions.iter().map(|new| store.import(&revoked, run, new));
         let mut imported: Vec<_> = stream::iter(imports).buffered(AT_ONCE).collect().await;
@@ -166,12 +166,13 @@ fn source_hash(source: &str) -> u64 {
 
 impl StoredSessions<'_> {
     /// Has the cluster remember logouts from now on. A cluster with an earlier release cannot.
-    async fn open_import(self, anew: bool) -> Result<(), Problem> {
+    async fn open_import(self, run: &ImportRun) -> Result<(), Problem> {
+        let (anew, has_source) = (run.anew, run.source.is_some());
         let (application, now) = (self.application().to_owned(), self.call.now());
         let must_open = {
             let state = self.call.state();
             state.has_level(APPLICATIONS_LEVEL)
-                && (anew || state.must_open_import(&application, now))
+                && (anew || state.must_open_import(&application, has_source, now))
         };
         if must_open {
             self.call

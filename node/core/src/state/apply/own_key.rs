@@ -168,7 +168,9 @@ impl State {
         put: &StoreSession,
     ) -> Result<bool, Refusal> {
         if put.condition == PutCondition::Import(()) {
-            if let Some(closed) = self.import_of(&put.client_id).filter(|it| !it.is_open) {
+            // A caller without a source decides itself which logouts count.
+            let closed = self.import_of(&put.client_id).filter(|it| !it.is_open);
+            if let Some(closed) = closed.filter(|_| put.facts.origin.is_some()) {
                 return Err(Refusal::ImportForgotten(closed.ran_at));
             }
             // Nothing that ended here comes back from the old store, whoever the user is.

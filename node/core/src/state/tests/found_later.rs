@@ -214,10 +214,20 @@ fn import_refuses_when_logouts_are_forgotten() {
         forget(&mut world);
         world.trim();
         assert_eq!(world.state.tables.exclusions.len(), 0);
-        for outcome in [world.import(1, "bob"), world.run(open_import(false))] {
+        let with_source = |world: &mut World| {
+            let mut put = world.put_of(EXPRESS, Read::default(), 1, "bob", "old");
+            put.condition = PutCondition::Import(());
+            put.facts.origin = Some(crate::domain::ImportOrigin {
+                source: 1,
+                expires_at: None,
+            });
+            world.run(Command::StoreSession(put))
+        };
+        for outcome in [with_source(&mut world), world.run(open_import(false))] {
             assert!(matches!(refused(outcome), Refusal::ImportForgotten(_)));
         }
+        assert_eq!(world.import(2, "bob"), Outcome::Count(1), "no source");
         world.run(open_import(true));
-        assert_eq!(world.import(1, "bob"), Outcome::Count(1));
+        assert_eq!(with_source(&mut world), Outcome::Count(1));
     }
 }
