@@ -57,27 +57,29 @@ pub(in crate::redis) async fn watch(sentinel: Weak<Sentinel>, cluster: Cluster) 
 
 #[derive(Default)]
 struct OwnNode {
-    is_serving: bool,
+    had_leader: bool,
+    was_serving: bool,
     next_dismissal: Option<Deadline>,
 }
 
 impl OwnNode {
     fn look(&mut self, sentinel: &Sentinel, cluster: &Cluster) {
-        let (availability, is_serving) = (&sentinel.redis.availability, sentinel.check().is_ok());
+        let (availability, node) = (&sentinel.redis.availability, sentinel.redis.node.get());
+        let has_leader = node.is_some_and(|node| availability.has_leader(node));
+        let is_serving = sentinel.check().is_ok();
         cluster.offer_redis(RedisEndpoint {
             redis: availability.address.clone(),
             sentinel: Some(sentinel.address.clone()),
             is_serving,
         });
-        if std::mem::replace(&mut self.is_serving, is_serving) && !is_serving {
+        // Between two looks, a node can find its leader, get clients, and begin to stop.
+        let may_have_served = self.was_serving || has_leader && !self.had_leader;
+        (self.had_leader, self.was_serving) = (has_leader, is_serving);
+        if may_have_served && !is_serving {
             sentinel.report_down(&availability.address);
         }
         // Most clients ask a Sentinel again only when their connection has ended.
-        let is_cut_off = sentinel
-            .redis
-            .node
-            .get()
-            .is_some_and(|node| !availability.has_leader(node));
+        let is_cut_off = node.is_some() && !has_leader;
         if is_cut_off
             && cluster.has_other_members() == Some(true)
             && self.next_dismissal.is_none_or(Deadline::has_passed)
