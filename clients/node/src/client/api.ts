@@ -227,6 +227,8 @@ export interface components {
             receipt?: string | null;
             /** Format: uint64 */
             revoked: number;
+            /** @description The applications whose stored sessions may have logins of the user that Curfew does not see. */
+            stored_sessions?: components["schemas"]["StoreReport"][];
         };
         /** @description The session to start. */
         StartRequest: {
@@ -247,6 +249,35 @@ export interface components {
             ttl_seconds?: number | null;
             user_id?: string | null;
             visitor_token?: string | null;
+        };
+        /** @description The sessions that one application keeps by the Redis protocol. */
+        StoreReport: {
+            application: string;
+            /**
+             * Format: uint64
+             * @description How many have a shorter lifetime than the application has asked for.
+             */
+            cut: number;
+            /** @description The numbers of the Redis databases in which they were written. */
+            databases: number[];
+            /** @description Whether the leader reads the sessions again, so that the numbers may change. */
+            reading_again: boolean;
+            /** Format: uint64 */
+            sessions: number;
+            /** @description The counts in one line. */
+            summary: string;
+            /**
+             * Format: uint64
+             * @description How many values Curfew cannot read.
+             */
+            unreadable: number;
+            /** @description What is wrong, and what to do. */
+            warnings: string[];
+            /**
+             * Format: uint64
+             * @description In how many of them Curfew sees a user.
+             */
+            with_user: number;
         };
         Unbounded: {
             /** Format: uint64 */
@@ -330,6 +361,7 @@ export type SessionPage = components['schemas']['SessionPage'];
 export type SessionShape = components['schemas']['SessionShape'];
 export type SessionsEnded = components['schemas']['SessionsEnded'];
 export type StartRequest = components['schemas']['StartRequest'];
+export type StoreReport = components['schemas']['StoreReport'];
 export type Unbounded = components['schemas']['Unbounded'];
 export type VerifierProgress = components['schemas']['VerifierProgress'];
 export type Verifiers = components['schemas']['Verifiers'];

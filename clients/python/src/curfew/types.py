@@ -250,6 +250,27 @@ class NodeProgress(TypedDict):
     """The verifiers that follow the node; `null` before it has applied the revocation."""
 
 
+class StoreReport(TypedDict):
+    """The sessions that one application keeps by the Redis protocol."""
+
+    application: str
+    cut: int
+    """How many have a shorter lifetime than the application has asked for."""
+    databases: list[int]
+    """The numbers of the Redis databases in which they were written."""
+    reading_again: bool
+    """Whether the leader reads the sessions again, so that the numbers may change."""
+    sessions: int
+    summary: str
+    """The counts in one line."""
+    unreadable: int
+    """How many values Curfew cannot read."""
+    warnings: list[str]
+    """What is wrong, and what to do."""
+    with_user: int
+    """In how many of them Curfew sees a user."""
+
+
 class SessionsEnded(TypedDict):
     """The result of a revocation."""
 
@@ -266,6 +287,8 @@ class SessionsEnded(TypedDict):
     receipt: NotRequired[str]
     """The position of the receipt; only if the cluster will keep one."""
     revoked: int
+    stored_sessions: NotRequired[list[StoreReport]]
+    """The applications whose stored sessions may have logins of the user that Curfew does not see."""
 
 
 class SessionPage(TypedDict):
