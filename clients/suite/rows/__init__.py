@@ -1,0 +1,1 @@
+"""The rows, by the sections of docs/web-integration.md."""
