@@ -8,7 +8,7 @@
 
 use crate::clock::{Clock, Reading, Watched};
 use crate::freshness::{DRIFT_DIVISOR, Fresh, Lease};
-use crate::jwt::{Claims, Expect, Jws, JwtError};
+use crate::jwt::{Claims, Expect, Jws, JwsError, JwtError};
 use crate::keys::Keys;
 use crate::memory::{Change, Ending, Found, Full, Memory, Revocation, SWEEPS};
 use crate::seen::{Known, Seen};
@@ -255,7 +255,7 @@ impl Core {
         (epoch, clears): (u64, u64),
     ) -> Result<Arc<Known>, Refused> {
         let keys = self.keys.load();
-        let jws = Jws::parse_jwt_knowing(jwt, |text| keys.header(text)).map_err(refused)?;
+        let jws = parse(jwt, &keys)?;
         if self.memory.is_withdrawn(fresh, jws.kid()) {
             return Err(Refused::KeyWithdrawn);
         }
@@ -296,8 +296,8 @@ impl Core {
             issuer.as_deref().ok_or_else(|| stale.clone())?,
             self.told.load().now_ms(now),
         );
-        let jws = Jws::parse_jwt(jwt).map_err(refused)?;
         let keys = self.keys.load();
+        let jws = parse(jwt, &keys)?;
         let Some(key) = keys.get(jws.kid()) else {
             self.wanted.may_come(now);
             return Err(stale);
@@ -549,6 +549,16 @@ fn must_live(found: Option<Found>) -> Result<(), Refused> {
         Some(Found::Ending(Ending::Session | Ending::User | Ending::All)) => Err(Refused::Revoked),
         Some(Found::Change) => Err(Refused::changed()),
     }
+}
+
+/// Checks the whole form of a JWT. This comes before its key is looked up, so that a malformed JWT
+/// fetches no keys.
+fn parse<'a>(jwt: &'a str, keys: &'a Keys) -> Result<Jws<'a>, Refused> {
+    let jws = Jws::parse_jwt_knowing(jwt, |text| keys.header(text)).map_err(refused)?;
+    if jws.payload().is_empty() {
+        return Err(refused(JwsError::NotCompact.into()));
+    }
+    Ok(jws)
 }
 
 /// Converts an error to a refusal. Expiry has a refusal of its own.

@@ -17,6 +17,10 @@ const DEPTH_MAX: usize = 6;
 const ALGORITHMS: &[&str] = &["ES256", "RS256", "EdDSA"];
 /// The key types of these algorithms.
 const TYPES: &[&str] = &["EC", "RSA", "OKP"];
+/// The members that describe a key. All are texts.
+const PARAMETERS: &[&str] = &["kty", "alg", "crv", "x", "y", "n", "e"];
+/// The members that limit the use of a key.
+const USES: [&str; 2] = ["use", "key_ops"];
 
 /// Why a JWKS is refused as a whole. An ambiguous set is never used in part.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -142,7 +146,7 @@ impl Keys {
 
 impl KnownKey {
     /// Reads a key. Returns `None` if this release does not know its type or its algorithm.
-    fn read(kid: String, jwk: Value) -> Result<Option<Self>, KeysError> {
+    fn read(kid: String, mut jwk: Value) -> Result<Option<Self>, KeysError> {
         let (kty, alg) = (jwk["kty"].as_str(), jwk["alg"].as_str());
         if kty == Some("oct") {
             return Err(KeysError::Shared);
@@ -156,6 +160,17 @@ impl KnownKey {
             kid: kid.clone(),
             source,
         };
+        // `jsonwebtoken` reads null as a missing member, which would allow every use.
+        if USES.iter().any(|name| jwk.get(name) == Some(&Value::Null)) {
+            return Err(refused(JwkError::Use));
+        }
+        // It also checks members that we ignore, and reads `{"EC":null}` as `"EC"`.
+        if let Some(members) = jwk.as_object_mut() {
+            members.retain(|name, value| {
+                let name = name.as_str();
+                USES.contains(&name) || (PARAMETERS.contains(&name) && value.is_string())
+            });
+        }
         let jwk: Jwk = serde_json::from_value(jwk).map_err(|_| refused(JwkError::Parameters))?;
         let verifying = VerifyingKey::from_jwk(&jwk).map_err(refused)?;
         Ok(Some(Self {

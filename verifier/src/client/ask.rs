@@ -8,11 +8,10 @@
 use super::url::url;
 use super::{Shared, wait};
 use crate::common::Common;
-use crate::{Refused, SessionId, Verified};
+use crate::{Refused, SessionId, Verified, jwt};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::Deserialize;
-use serde_json::Value;
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
@@ -226,7 +225,7 @@ fn read(status: u16, body: &[u8], verified: &Verified) -> Said {
             let newest = told.session_jwt.as_deref().map_or(0, last_change);
             if !speaks_of(&told.session, verified) {
                 Said::Nothing
-            } else if newest > last_change_of(verified.claims().get(CHANGE)) {
+            } else if newest > jwt::last_change(&verified.claims().all) {
                 Said::Ended(Refused::changed())
             } else {
                 Said::Active
@@ -240,22 +239,15 @@ fn read(status: u16, body: &[u8], verified: &Verified) -> Said {
     }
 }
 
-/// The claim with the log index of the last change that applied at once.
-const CHANGE: &str = "curfew_change";
-
 /// The last change that a node's own JWT names. The node has just made it, so the signature is not
 /// checked.
 fn last_change(jwt: &str) -> u64 {
     let payload = jwt.split('.').nth(1).unwrap_or_default();
-    let claims: Option<Value> = URL_SAFE_NO_PAD
+    URL_SAFE_NO_PAD
         .decode(payload)
         .ok()
-        .and_then(|claims| serde_json::from_slice(&claims).ok());
-    last_change_of(claims.as_ref().and_then(|claims| claims.get(CHANGE)))
-}
-
-fn last_change_of(claim: Option<&Value>) -> u64 {
-    claim.and_then(Value::as_u64).unwrap_or(0)
+        .and_then(|claims| serde_json::from_slice(&claims).ok())
+        .map_or(0, |claims| jwt::last_change(&claims))
 }
 
 fn speaks_of(session: &SessionCreated, verified: &Verified) -> bool {

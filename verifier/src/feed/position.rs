@@ -1,5 +1,6 @@
 //! Positions in the log of a cluster.
 
+use crate::jwt::INTEGER_MAX;
 use std::fmt;
 use std::str::FromStr;
 
@@ -31,12 +32,15 @@ impl FromStr for Position {
             .rsplit_once('.')
             .filter(|(cluster, _)| !cluster.is_empty())
             .ok_or(NoPosition)?;
-        if !index.bytes().all(|byte| byte.is_ascii_digit()) {
-            return Err(NoPosition);
-        }
+        let is_plain = index == "0" || index.starts_with(|first| matches!(first, '1'..='9'));
+        let index = index
+            .parse()
+            .ok()
+            .filter(|index| is_plain && *index <= INTEGER_MAX)
+            .ok_or(NoPosition)?;
         Ok(Self {
             cluster: cluster.to_owned(),
-            index: index.parse().map_err(|_| NoPosition)?,
+            index,
         })
     }
 }

@@ -1,6 +1,7 @@
 //! A parser for Server-Sent Events (WHATWG HTML, 9.2). Its input may be cut anywhere.
 
-/// The largest event that is read, bytes. No Curfew node sends a larger one.
+/// The largest event that is read, bytes: all its lines, without their ends. No Curfew node sends a
+/// larger one.
 pub const EVENT_MAX_BYTES: usize = 1024 * 1024;
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
@@ -33,6 +34,8 @@ pub enum SseError {
 pub struct Parser {
     /// The line that is still incomplete.
     line: Vec<u8>,
+    /// How many bytes the incomplete event has so far.
+    event_bytes: usize,
     /// Whether the last byte was a carriage return. A line feed after it belongs to the same line
     /// end.
     after_return: bool,
@@ -73,7 +76,8 @@ impl Parser {
     }
 
     fn keep(&mut self, bytes: &[u8]) -> Result<(), SseError> {
-        if self.line.len() + bytes.len() + self.data.len() > EVENT_MAX_BYTES {
+        self.event_bytes = self.event_bytes.saturating_add(bytes.len());
+        if self.event_bytes > EVENT_MAX_BYTES {
             return Err(SseError::TooLong);
         }
         self.line.extend_from_slice(bytes);
@@ -137,6 +141,7 @@ impl Parser {
         };
         self.name.clear();
         self.data.clear();
+        self.event_bytes = 0;
         done
     }
 }
@@ -184,6 +189,15 @@ mod tests {
         assert_eq!(told(&[line.as_bytes(); 5]), Err(SseError::TooLong));
         let no_line = "x".repeat(EVENT_MAX_BYTES / 4);
         assert_eq!(told(&[no_line.as_bytes(); 5]), Err(SseError::TooLong));
+    }
+
+    #[test]
+    fn limit_counts_all_lines_of_one_event() {
+        let text = |bytes: usize| format!(":{}\r\ndata:é\r\n\r\n", "x".repeat(bytes - 8));
+        let longest = text(EVENT_MAX_BYTES);
+        assert_eq!(told(&[longest.as_bytes(); 2]).map(|it| it.len()), Ok(2));
+        let longer = text(EVENT_MAX_BYTES + 1);
+        assert_eq!(told(&[longer.as_bytes()]), Err(SseError::TooLong));
     }
 
     #[test]

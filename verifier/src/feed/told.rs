@@ -3,19 +3,30 @@
 
 use super::position::Position;
 use crate::freshness::Beat;
+use crate::jwt::INTEGER_MAX;
 use crate::memory::{Change, Revocation, Scope};
-use serde::de::Error as _;
+use jiff::civil::DateTime;
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
+use std::fmt;
+use std::time::Duration;
+
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 /// The members of a heartbeat. `hello`, the list and the response to an acknowledgement have them
 /// too.
 #[derive(Deserialize, Debug)]
 pub(super) struct Pulse {
+    #[serde(deserialize_with = "integer")]
     pub(super) index: u64,
     fresh: bool,
+    #[serde(deserialize_with = "integer")]
     staleness_ms: u64,
+    #[serde(deserialize_with = "integer")]
     max_staleness_ms: u64,
     boot: String,
+    #[serde(deserialize_with = "integer")]
     t_ms: u64,
     /// Cluster time, milliseconds since the epoch.
     #[serde(rename = "now", deserialize_with = "moment")]
@@ -67,11 +78,15 @@ macro_rules! with_pulse {
                 #[derive(Deserialize)]
                 struct Flat {
                     $($(#[$of_member])* $member: $type,)*
+                    #[serde(deserialize_with = "integer")]
                     index: u64,
                     fresh: bool,
+                    #[serde(deserialize_with = "integer")]
                     staleness_ms: u64,
+                    #[serde(deserialize_with = "integer")]
                     max_staleness_ms: u64,
                     boot: String,
+                    #[serde(deserialize_with = "integer")]
                     t_ms: u64,
                     #[serde(rename = "now", deserialize_with = "moment")]
                     now_ms: u64,
@@ -87,12 +102,14 @@ with_pulse!(Hello {
     subscriber: String,
     cluster: String,
     nonce: Option<String>,
+    #[serde(deserialize_with = "integer")]
     heartbeat_ms: u64,
 });
 
 /// The revocations of one log entry.
 #[derive(Deserialize, Debug)]
 pub(super) struct Entry {
+    #[serde(deserialize_with = "integer")]
     pub(super) index: u64,
     pub(super) revocations: Vec<Listed>,
 }
@@ -115,6 +132,7 @@ pub(super) struct Resync {
 
 #[derive(Deserialize, Debug)]
 pub(super) struct Confirm {
+    #[serde(deserialize_with = "integer")]
     pub(super) index: u64,
 }
 
@@ -135,10 +153,12 @@ pub(super) enum RevocationOrChange {
 #[derive(Deserialize)]
 struct Flat {
     /// Only a change needs it.
+    #[serde(default, deserialize_with = "optional_integer")]
     index: Option<u64>,
     scope: String,
     session_id: Option<String>,
     user_id: Option<String>,
+    #[serde(default, deserialize_with = "optional_integer")]
     rev_below: Option<u64>,
     except_session_id: Option<String>,
     kid: Option<String>,
@@ -149,9 +169,24 @@ struct Flat {
     until: u64,
 }
 
+/// Reads a [`Flat`] from an object only. The derived code would also take an array of its values.
+struct FlatObject;
+
+impl<'de> Visitor<'de> for FlatObject {
+    type Value = Flat;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a revocation")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Flat, A::Error> {
+        Flat::deserialize(MapAccessDeserializer::new(map))
+    }
+}
+
 impl<'de> Deserialize<'de> for Listed {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let flat = Flat::deserialize(from)?;
+        let flat = from.deserialize_map(FlatObject)?;
         let (at_ms, reason) = (flat.at, flat.reason.clone());
         let keep_ms = flat
             .until
@@ -207,12 +242,34 @@ fn session(text: Option<&str>) -> Option<crate::SessionId> {
     text?.parse().ok()
 }
 
+fn integer<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+    optional_integer(from)?.ok_or_else(|| D::Error::custom("null in place of an integer"))
+}
+
+fn optional_integer<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    match Option::deserialize(from)? {
+        Some(integer) if integer > INTEGER_MAX => Err(D::Error::custom("an integer above 2^53")),
+        integer => Ok(integer),
+    }
+}
+
 fn moment<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
-    let text = String::deserialize(from)?;
-    let moment: jiff::Timestamp = text
-        .parse()
-        .map_err(|_| D::Error::custom("a moment that is not RFC 3339"))?;
-    u64::try_from(moment.as_millisecond()).map_err(|_| D::Error::custom("a moment before 1970"))
+    unix_ms(&String::deserialize(from)?)
+        .ok_or_else(|| D::Error::custom("not a time such as 2026-01-01T10:00:00.000Z"))
+}
+
+/// Reads a time in UTC. The form is checked here, because `jiff` also reads much of ISO 8601, and
+/// leap seconds.
+fn unix_ms(text: &str) -> Option<u64> {
+    const LONGEST: &[u8] = b"0000-00-00T00:00:00.000000000";
+    let text = text.strip_suffix('Z')?;
+    let fits = |(byte, form): (u8, &u8)| byte == *form || (*form == b'0' && byte.is_ascii_digit());
+    let has_form = matches!(text.len(), 19 | 21..=29) && text.bytes().zip(LONGEST).all(fits);
+    if !has_form || &text[17..19] == "60" {
+        return None;
+    }
+    let since = text.parse::<DateTime>().ok()?.duration_since(EPOCH);
+    u64::try_from(Duration::try_from(since).ok()?.as_millis()).ok()
 }
 
 fn position<'de, D: Deserializer<'de>>(from: D) -> Result<Position, D::Error> {

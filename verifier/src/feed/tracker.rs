@@ -16,6 +16,7 @@ use super::told::{Acked, Confirm, Entry, Hello, List, Listed, Pulse, Resync, Rev
 use crate::clock::Reading;
 use crate::core::Core;
 use crate::freshness::Anchors;
+use crate::jwt::{self, JsonError};
 use crate::keys::{Keys, KeysError};
 use crate::memory::{Change, Full, Revocation};
 use serde::de::DeserializeOwned;
@@ -23,6 +24,8 @@ use std::sync::Arc;
 
 /// How many nonces may wait for a response. Beyond that, the oldest becomes invalid.
 const ASKED_MAX: usize = 8;
+/// The deepest nesting of a message, including the object itself.
+const MESSAGE_DEPTH_MAX: usize = 16;
 /// The largest page of the list to read, bytes: 1,000 revocations, or those of one log entry.
 pub const LIST_BODY_MAX_BYTES: usize = 16 * 1024 * 1024;
 
@@ -44,6 +47,14 @@ pub enum FeedError {
         what: &'static str,
         /// The column of the error.
         column: usize,
+    },
+    /// A message is JSON that two parsers could read differently.
+    #[error("{what} cannot be read: {why}")]
+    Ambiguous {
+        /// Which message.
+        what: &'static str,
+        /// The broken rule.
+        why: JsonError,
     },
     /// The id of an event is not a position.
     #[error("the id of an event is not a position")]
@@ -718,8 +729,10 @@ fn apart(listed: Vec<Listed>) -> (Vec<Revocation>, Vec<Change>) {
 }
 
 fn read<T: DeserializeOwned>(what: &'static str, body: &[u8]) -> Result<T, FeedError> {
-    serde_json::from_slice(body).map_err(|error| FeedError::Unreadable {
+    let message = serde_json::from_slice(body).map_err(|error| FeedError::Unreadable {
         what,
         column: error.column(),
-    })
+    })?;
+    jwt::check_object(body, MESSAGE_DEPTH_MAX).map_err(|why| FeedError::Ambiguous { what, why })?;
+    Ok(message)
 }

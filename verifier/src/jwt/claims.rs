@@ -1,6 +1,6 @@
 //! The claims of a JWT.
 
-use super::{Audience, Text, json};
+use super::{Audience, INTEGER_MAX, Text, json};
 use crate::SessionId;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
@@ -40,6 +40,13 @@ impl Claims {
     pub fn get(&self, name: &str) -> Option<&Value> {
         self.all.get(name)
     }
+}
+
+/// The log index of the last change that a JWT with these claims knows. Anything but an integer
+/// counts as no change.
+pub(crate) fn last_change(claims: &Map<String, Value>) -> u64 {
+    let index = claims.get("curfew_change").and_then(Value::as_u64);
+    index.filter(|index| *index <= INTEGER_MAX).unwrap_or(0)
 }
 
 /// Every claim of a JWT, used like a map. Their text was checked strictly before. The map is built

@@ -102,6 +102,9 @@ impl<'a> Jws<'a> {
         known: impl FnOnce(&str) -> Option<&'a Header>,
     ) -> Result<Self, JwtError> {
         let jws = Self::parse_knowing(text, known)?;
+        if !ends_canonically(jws.signature) {
+            return Err(JwsError::Encoding.into());
+        }
         if !jws.header.typ.as_deref().is_some_and(is_access_token) {
             return Err(JwtError::Typ);
         }
@@ -199,6 +202,12 @@ fn is_base64url(part: &str) -> bool {
     part.bytes().fold(true, |all, byte| {
         all & (byte.is_ascii_alphanumeric() | (byte == b'-') | (byte == b'_'))
     })
+}
+
+/// Whether the incomplete group of base64url characters at the end, if any, has no unused bits set.
+fn ends_canonically(part: &str) -> bool {
+    let rest = &part.as_bytes()[part.len() / 4 * 4..];
+    URL_SAFE_NO_PAD.decode_slice(rest, &mut [0; 3]).is_ok()
 }
 
 /// The decoder refuses padding, and unused bits that are not zero.

@@ -18,11 +18,13 @@ mod verifying_key;
 #[cfg(test)]
 mod wycheproof;
 
+pub(crate) use claims::last_change;
 pub use claims::{AllClaims, CLAIMS_DEPTH_MAX, Claims};
 pub use error::{JWT_MAX_BYTES, JwsError, JwtError};
 pub use expect::{Expect, INTEGER_MAX};
 pub use json::{JsonError, object};
 pub(crate) use jws::is_kid;
 pub use jws::{Header, Jws, KID_MAX_BYTES};
+pub(crate) use read::check_object;
 pub use text::{Audience, Text};
 pub use verifying_key::{JwkError, VerifyingKey};

@@ -78,6 +78,12 @@ impl<'a> Raw<'a> {
     }
 }
 
+/// Checks any object by the rules of [`json::object`], and keeps nothing of it.
+pub(crate) fn check_object(bytes: &[u8], depth_max: usize) -> Result<(), JsonError> {
+    let text = std::str::from_utf8(bytes).map_err(|_| JsonError::Malformed)?;
+    Raw::read(text, depth_max).map(drop)
+}
+
 /// Parses the outer object. Returns `None` for any other value.
 #[derive(Clone, Copy)]
 struct Top<'f> {

@@ -24,6 +24,8 @@ use std::fmt;
 const SIGNATURE_MAX_BYTES: usize = 1024;
 /// The length of the modulus of the smallest accepted RSA key, bytes: 2048 bits.
 const MODULUS_MIN_BYTES: usize = 256;
+/// The longest exponent of an RSA key, bytes. Libraries differ in how much more they take.
+const EXPONENT_MAX_BYTES: usize = 4;
 
 /// Why a JWK cannot verify signatures here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -149,11 +151,11 @@ impl PublicKey {
             (EdDSA, AlgorithmParameters::OctetKeyPair(key))
                 if key.curve == EllipticCurve::Ed25519 =>
             {
-                parsed(
-                    &signature::ED25519,
-                    &decode(&key.x)?,
-                    DecodingKey::from_ed_der,
-                )
+                // The library would also read longer bytes as a key in DER.
+                let x: [u8; 32] = decode(&key.x)?
+                    .try_into()
+                    .map_err(|_| JwkError::Parameters)?;
+                parsed(&signature::ED25519, &x, DecodingKey::from_ed_der)
             }
             (RS256, AlgorithmParameters::RSA(key)) => {
                 modulus(&signature::RSA_PKCS1_2048_8192_SHA256, key)
@@ -222,14 +224,20 @@ fn point(
     parsed(alg, &[&[4][..], &x, &y].concat(), DecodingKey::from_ec_der)
 }
 
-/// Reads an RSA key: at least 2048 bits, an odd exponent above 1, and no leading zeros (RFC 7518
-/// section 6.3.1).
+/// Reads an RSA key: an odd modulus of 2048 to 8192 bits, an odd exponent above 1, and no leading
+/// zeros (RFC 7518 section 6.3.1).
 fn modulus(alg: &'static RsaParameters, key: &RSAKeyParameters) -> Result<PublicKey, JwkError> {
     let (n, e) = (decode(&key.n)?, decode(&key.e)?);
     let long_enough = n.len() > MODULUS_MIN_BYTES || (n.len() == MODULUS_MIN_BYTES && n[0] >= 0x80);
-    let exponent =
-        !matches!(e.as_slice(), [] | [0, ..] | [1]) && e.last().is_some_and(|last| last % 2 == 1);
-    if !long_enough || n[0] == 0 || !exponent {
+    let is_odd_within = |number: &[u8], bytes_max| {
+        !matches!(number, [] | [0, ..] | [1])
+            && number.len() <= bytes_max
+            && number[number.len() - 1] % 2 == 1
+    };
+    if !long_enough
+        || !is_odd_within(&n, SIGNATURE_MAX_BYTES)
+        || !is_odd_within(&e, EXPONENT_MAX_BYTES)
+    {
         return Err(JwkError::Parameters);
     }
     RsaPublicKeyComponents { n, e }

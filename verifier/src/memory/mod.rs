@@ -23,7 +23,6 @@ use crate::jwt::Claims;
 use kids::Kids;
 pub use room::Full;
 use room::{Room, Until};
-use serde_json::Value;
 use sessions::{LastChange, Sessions};
 pub(crate) use shards::Spread;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering, fence};
@@ -217,10 +216,9 @@ impl Memory {
     /// mean that the JWT is good.
     #[must_use]
     pub fn has_changed(&self, claims: &Claims) -> bool {
-        let known = || claims.get("curfew_change").and_then(Value::as_u64);
         self.changes
             .get(&claims.session_id)
-            .is_some_and(|last| known().unwrap_or(0) < last.index)
+            .is_some_and(|last| crate::jwt::last_change(&claims.all) < last.index)
     }
 
     /// What ended a JWT, if anything did. The proof of freshness must be older than this call.

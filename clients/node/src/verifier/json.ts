@@ -4,27 +4,40 @@
  */
 import { isUtf8 } from "node:buffer";
 
-/** A JSON object, with what its text says beyond its values. */
+type Members = Readonly<Record<string, unknown>>;
+
+/** A JSON object, read in two ways. */
 export interface StrictObject {
-  readonly members: Readonly<Record<string, unknown>>;
-  /** The names of the members whose value is an integer up to 2^53, written without sign, fraction and exponent. */
-  readonly integers: ReadonlySet<string>;
+  readonly members: Members;
+  /** The same, with -1 for each number that is not an integer by {@link isIntegerText}. `members` cannot tell 1.0 from 1. */
+  readonly integral: Members;
 }
 
-const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\]:]|-?\d[\d.eE+-]*/g;
-const DIGITS = /^\d+$/;
-/** The largest integer that every JSON parser reads alike. */
-const INTEGER_MAX = 2n ** 53n;
+const DIGITS = /^(?:0|[1-9]\d{0,15})$/;
+/** 2^53, the largest integer that every JSON parser reads alike. */
+const INTEGER_MAX = "9007199254740992";
 const HALF_A_PAIR = /\p{Surrogate}/u;
+const NUMBER = /[\d.eE+-]+/y;
+
+/** Whether a text is an integer up to 2^53, written without sign, fraction and exponent. */
+export function isIntegerText(text: string): boolean {
+  return DIGITS.test(text) && (text.length < INTEGER_MAX.length || text <= INTEGER_MAX);
+}
+
+/** Whether a value of {@link StrictObject.integral} is an integer. */
+export function isInteger(value: unknown): value is number {
+  return typeof value === "number" && value >= 0;
+}
 
 /** Reads one object that is nested at most `depthMax` deep, or returns `null` if anything about it is ambiguous. */
-export function strictObject(bytes: Uint8Array, depthMax: number): StrictObject | null {
-  if (!isUtf8(bytes)) return null;
-  const text = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("utf8");
+export function strictObject(json: Uint8Array | string, depthMax: number): StrictObject | null {
+  if (typeof json !== "string" && !isUtf8(json)) return null;
+  const text = typeof json === "string" ? json : Buffer.from(json.buffer, json.byteOffset, json.length).toString("utf8");
   const value = parse(text);
   if (typeof value !== "object" || value === null || Array.isArray(value)) return null;
-  const integers = check(text, depthMax);
-  return integers === null ? null : { members: value as Record<string, unknown>, integers };
+  const pieces = check(text, depthMax);
+  if (pieces === null) return null;
+  return { members: value as Members, integral: (pieces.length === 1 ? value : JSON.parse(pieces.join("-1"))) as Members };
 }
 
 function parse(text: string): unknown {
@@ -37,39 +50,52 @@ function parse(text: string): unknown {
 
 /**
  * Checks what `JSON.parse` lets pass: names that occur twice, depth, halves of surrogate pairs, and numbers beyond a
- * double. The text is valid JSON already.
+ * double. The text is valid JSON already. Returns its pieces around the numbers that are not integers.
  */
-function check(text: string, depthMax: number): Set<string> | null {
-  const integers = new Set<string>();
+function check(text: string, depthMax: number): string[] | null {
+  const pieces: string[] = [];
   const open: (Set<string> | null)[] = [];
   let names: Set<string> | null = null;
   let last = "";
-  let name = "";
-  for (const [token] of text.matchAll(TOKEN)) {
-    switch (token[0]) {
-      case "{":
-      case "[":
-        if (open.length === depthMax) return null;
-        open.push(names);
-        names = token === "{" ? new Set() : null;
-        break;
-      case "}":
-      case "]":
-        names = open.pop() ?? null;
-        break;
-      case ":":
-        if (names === null || names.has(last)) return null;
-        names.add(last);
-        if (open.length === 1) name = last;
-        break;
-      case '"':
-        last = token.includes("\\") ? (JSON.parse(token) as string) : token.slice(1, -1);
-        if (token.includes("\\u") && HALF_A_PAIR.test(last)) return null;
-        break;
-      default:
-        if (!Number.isFinite(Number(token))) return null;
-        if (open.length === 1 && DIGITS.test(token) && BigInt(token) <= INTEGER_MAX) integers.add(name);
+  let pieceStart = 0;
+  for (let at = 0; at < text.length; at++) {
+    const char = text.charAt(at);
+    if (char === '"') {
+      const end = closingQuote(text, at);
+      last = text.slice(at + 1, end);
+      if (last.includes("\\")) {
+        last = JSON.parse(`"${last}"`) as string;
+        if (HALF_A_PAIR.test(last)) return null;
+      }
+      at = end;
+    } else if (char === ":") {
+      if (names === null || names.has(last)) return null;
+      names.add(last);
+    } else if (char === "{" || char === "[") {
+      if (open.push(names) > depthMax) return null;
+      names = char === "{" ? new Set() : null;
+    } else if (char === "}" || char === "]") {
+      names = open.pop() ?? null;
+    } else if (char === "-" || (char >= "0" && char <= "9")) {
+      NUMBER.lastIndex = at;
+      const number = NUMBER.exec(text)?.[0] ?? char;
+      if (!isIntegerText(number)) {
+        if (!Number.isFinite(Number(number))) return null;
+        pieces.push(text.slice(pieceStart, at));
+        pieceStart = at + number.length;
+      }
+      at += number.length - 1;
     }
   }
-  return integers;
+  pieces.push(text.slice(pieceStart));
+  return pieces;
+}
+
+/** Where the string that begins at `start` ends: at the first quote after an even number of backslashes. */
+function closingQuote(text: string, start: number): number {
+  for (let end = text.indexOf('"', start + 1); ; end = text.indexOf('"', end + 1)) {
+    let backslashes = 0;
+    while (text[end - backslashes - 1] === "\\") backslashes++;
+    if (backslashes % 2 === 0) return end;
+  }
 }

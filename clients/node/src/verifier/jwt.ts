@@ -1,5 +1,5 @@
 /** Reads a JWT and checks what does not change: its form, its header, its signature and the types of its claims. */
-import { strictObject } from "./json.js";
+import { isInteger, strictObject } from "./json.js";
 import { isKid, type PublicKey } from "./keys.js";
 
 const JWT_MAX_LENGTH = 8192;
@@ -83,7 +83,7 @@ export function checkSignature(jwt: ParsedJwt, key: PublicKey): void {
 export function readClaims(payload: Uint8Array, issuers: readonly string[], audience: string): Claims {
   const object = strictObject(payload, CLAIMS_DEPTH_MAX);
   if (object === null) throw new InvalidJwt("its claims cannot be read");
-  const { members, integers } = object;
+  const { members, integral } = object;
   if (typeof members.iss !== "string" || !issuers.includes(members.iss)) {
     throw new InvalidJwt(`it is from another issuer than ${issuers.join(" or ")}`);
   }
@@ -94,8 +94,10 @@ export function readClaims(payload: Uint8Array, issuers: readonly string[], audi
   if (text !== undefined) throw new InvalidJwt(`its claim ${text} is not a text`);
   if (!isSessionId(members.sid)) throw new InvalidJwt("its claim sid is not a session id");
   const optional = Object.hasOwn(members, "nbf") ? ["nbf"] : [];
-  const integer = ["exp", "iat", "rev", ...optional].find((name) => !integers.has(name));
+  const integer = ["exp", "iat", "rev", ...optional].find((name) => !isInteger(integral[name]));
   if (integer !== undefined) throw new InvalidJwt(`its claim ${integer} is not an integer`);
+  // Anything but an integer counts as no change.
+  if (!isInteger(integral.curfew_change)) Reflect.deleteProperty(members, "curfew_change");
   const claims = members as unknown as Claims;
   if (claims.exp <= claims.iat || claims.exp - claims.iat > LIFE_MAX_SECONDS) throw new InvalidJwt("exp must be after iat, by at most an hour");
   return claims;

@@ -9,12 +9,20 @@ const DEPTH_MAX = 6;
 const KID = /^[A-Za-z0-9_-]{1,64}$/;
 const RSA_MIN_BITS = 2048;
 const RSA_MAX_BITS = 8192;
+const RSA_EXPONENT_MAX = 2n ** 32n - 1n;
+
+interface Algorithm {
+  readonly kty: string;
+  readonly crv?: string;
+  /** The members in base64url. No others are read, so a private key does not become one here. */
+  readonly parameters: readonly string[];
+}
 
 /** The algorithms of Curfew, each with the only type of key that it has. */
-const ALGORITHMS: Readonly<Record<string, { kty: string; crv?: string }>> = {
-  ES256: { kty: "EC", crv: "P-256" },
-  EdDSA: { kty: "OKP", crv: "Ed25519" },
-  RS256: { kty: "RSA" },
+const ALGORITHMS: Readonly<Record<string, Algorithm>> = {
+  ES256: { kty: "EC", crv: "P-256", parameters: ["x", "y"] },
+  EdDSA: { kty: "OKP", crv: "Ed25519", parameters: ["x"] },
+  RS256: { kty: "RSA", parameters: ["n", "e"] },
 };
 const TYPES = ["EC", "OKP", "RSA"];
 
@@ -75,27 +83,32 @@ export function readKeys(body: Uint8Array): Keys {
 function readKey(kid: string, jwk: JsonWebKey): PublicKey {
   const algorithm = typeof jwk.alg === "string" ? ALGORITHMS[jwk.alg] : undefined;
   const isForSignatures = (jwk.use === undefined || jwk.use === "sig") && (jwk.key_ops === undefined || allowsVerify(jwk.key_ops));
-  const key = algorithm?.kty === jwk.kty && algorithm?.crv === jwk.crv && isForSignatures ? importKey(jwk) : null;
+  const key = algorithm !== undefined && isForSignatures ? importKey(jwk, algorithm) : null;
   if (key === null || typeof jwk.alg !== "string") throw new UnusableKeys(`the key ${kid} cannot be used`);
   return new PublicKey(jwk.alg, key);
 }
 
 function allowsVerify(operations: unknown): boolean {
-  return Array.isArray(operations) && operations.includes("verify");
+  return Array.isArray(operations) && operations.every((it) => typeof it === "string") && operations.includes("verify");
 }
 
-/** Returns `null` unless the parameters are a valid key in its canonical form. */
-function importKey(jwk: JsonWebKey): KeyObject | null {
-  const { kty, crv, x, y, n, e } = jwk;
-  const parameters = { kty, crv, x, y, n, e };
+/** Returns `null` unless the parameters are a valid key of this algorithm in its canonical form. */
+function importKey(jwk: JsonWebKey, { kty, crv, parameters }: Algorithm): KeyObject | null {
+  if (jwk.kty !== kty || (crv !== undefined && jwk.crv !== crv)) return null;
+  const members: JsonWebKey = Object.fromEntries(["kty", "crv", ...parameters].map((name) => [name, jwk[name]]));
   try {
-    // Only the public members, so that a private key does not become one here.
-    const key = createPublicKey({ key: Object.fromEntries(Object.entries(parameters).filter(([, value]) => value !== undefined)), format: "jwk" });
+    const key = createPublicKey({ key: members, format: "jwk" });
     const written = key.export({ format: "jwk" });
-    const isCanonical = (["x", "y", "n", "e"] as const).every((name) => written[name] === jwk[name]);
-    const bits = key.asymmetricKeyDetails?.modulusLength ?? RSA_MIN_BITS;
-    return isCanonical && bits >= RSA_MIN_BITS && bits <= RSA_MAX_BITS ? key : null;
+    const isCanonical = parameters.every((name) => written[name] === jwk[name]);
+    return isCanonical && (kty !== "RSA" || isUsableRsa(key, written.n ?? "")) ? key : null;
   } catch {
     return null;
   }
+}
+
+/** OpenSSL imports any two numbers, even the exponent 1, with which anyone can sign. */
+function isUsableRsa(key: KeyObject, modulus: string): boolean {
+  const { modulusLength: bits = 0, publicExponent: e = 0n } = key.asymmetricKeyDetails ?? {};
+  const areOdd = e % 2n === 1n && (Buffer.from(modulus, "base64url").at(-1) ?? 0) % 2 === 1;
+  return areOdd && bits >= RSA_MIN_BITS && bits <= RSA_MAX_BITS && e > 1n && e <= RSA_EXPONENT_MAX;
 }

@@ -103,9 +103,7 @@ export class Memory {
     const cutoff = this.#users.get(claims.sub);
     if (cutoff !== undefined && claims.rev < cutoff.revBelow && (claims.sid !== cutoff.except || claims.rev < cutoff.floor)) return "session_revoked";
     const change = this.#changes.get(claims.sid);
-    // Anything but an integer counts as no change.
-    const known = Number.isSafeInteger(claims.curfew_change) ? Number(claims.curfew_change) : 0;
-    return change !== undefined && known < change.below ? "session_changed" : null;
+    return change !== undefined && (claims.curfew_change ?? 0) < change.below ? "session_changed" : null;
   }
 
   /**

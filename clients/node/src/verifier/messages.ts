@@ -3,6 +3,7 @@
  * one, is refused as a whole.
  */
 import type { Beat } from "./freshness.js";
+import { isInteger, isIntegerText, strictObject } from "./json.js";
 import { isSessionId } from "./jwt.js";
 import type { Revocation } from "./memory.js";
 
@@ -22,25 +23,24 @@ export interface Position {
   readonly index: number;
 }
 
-const POSITION = /^([!-~]{1,108})\.(\d{1,19})$/;
-const TIME = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)$/i;
+const DEPTH_MAX = 16;
+const POSITION = /^(?=.{3,128}$)([!-~]+)\.(\d+)$/;
+const TIME = /^(\d{4}-\d\d-(\d\d)T(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d)(?:\.(\d{1,3})\d{0,6})?Z$/;
 
 /** The members of a JSON object, each read as the type that it must have. */
 export class Message {
   readonly #members: Readonly<Record<string, unknown>>;
 
-  constructor(value: unknown) {
+  private constructor(value: unknown) {
     if (typeof value !== "object" || value === null) throw new UnreadableMessage("a message is not a JSON object");
     this.#members = value as Record<string, unknown>;
   }
 
-  /** Reads a text in JSON. */
-  static parse(text: string): Message {
-    try {
-      return new Message(JSON.parse(text));
-    } catch (error) {
-      throw error instanceof UnreadableMessage ? error : new UnreadableMessage("a message is not JSON");
-    }
+  /** Reads a text in JSON, as strictly as the payload of a JWT. */
+  static parse(json: Uint8Array | string): Message {
+    const object = strictObject(json, DEPTH_MAX);
+    if (object === null) throw new UnreadableMessage("a message is not one unambiguous JSON object");
+    return new Message(object.integral);
   }
 
   text(name: string): string {
@@ -53,15 +53,21 @@ export class Message {
   }
 
   integer(name: string): number {
-    const value = this.#members[name];
-    return Number.isSafeInteger(value) && Number(value) >= 0 ? Number(value) : this.#refuse(name, "an integer");
+    return this.#optionalInteger(name) ?? this.#refuse(name, "an integer");
+  }
+
+  #optionalInteger(name: string): number | null {
+    const value = this.#members[name] ?? null;
+    return value === null || isInteger(value) ? value : this.#refuse(name, "an integer");
   }
 
   /** A time, milliseconds since the Unix epoch. */
   time(name: string): number {
-    const text = this.text(name);
-    const ms = TIME.test(text) ? Date.parse(text) : Number.NaN;
-    return ms >= 0 ? ms : this.#refuse(name, "a time");
+    const [, seconds = "", day, fraction = ""] = TIME.exec(this.text(name)) ?? [];
+    const date = new Date(`${seconds}Z`);
+    // `Date` reads 30 February as a day in March.
+    if (date.getUTCDate() !== Number(day) || date.getTime() < 0) return this.#refuse(name, "a time");
+    return date.getTime() + Number(fraction.padEnd(3, "0"));
   }
 
   position(name: string): Position {
@@ -91,6 +97,9 @@ export class Message {
   #revocation(): Revocation {
     const keepMs = this.time("until") - this.time("at");
     if (keepMs < 0) return this.#refuse("until", "a time after `at`");
+    // These have their types even if the scope does not need them.
+    for (const name of ["session_id", "user_id", "except_session_id", "kid", "reason"]) this.optionalText(name);
+    for (const name of ["index", "rev_below"]) this.#optionalInteger(name);
     const scope = this.text("scope");
     switch (scope) {
       case "session":
@@ -120,8 +129,8 @@ export class Message {
 
 /** Reads a position, such as `7f3ac210.4711`. */
 export function readPosition(text: string): Position {
-  const [, cluster, index] = POSITION.exec(text) ?? [];
-  if (cluster === undefined) throw new UnreadableMessage("a position is not a cluster id, a dot and a log index");
+  const [, cluster, index = ""] = POSITION.exec(text) ?? [];
+  if (cluster === undefined || !isIntegerText(index)) throw new UnreadableMessage("a position is not a cluster id, a dot and a log index");
   return { cluster, index: Number(index) };
 }
 

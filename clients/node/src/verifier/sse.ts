@@ -1,7 +1,7 @@
 /** A parser for Server-Sent Events, as the HTML standard defines them. Its input may be cut anywhere. */
 import { isUtf8 } from "node:buffer";
 
-/** The largest event that is read, bytes. No node sends a larger one. */
+/** The largest event that is read, bytes: all its lines, without their ends. No node sends a larger one. */
 const EVENT_MAX_BYTES = 1024 * 1024;
 const LF = 0x0a;
 const CR = 0x0d;

@@ -15,6 +15,8 @@ import { OpenStream, type AckDue } from "./stream.js";
 
 /** How many nonces may wait for a response. Beyond that, the oldest becomes invalid. */
 const ASKED_MAX = 8;
+/** A longer heartbeat interval counts as this one, milliseconds. Timers are derived from it, and overflow at 2^31. */
+const HEARTBEAT_MAX_MS = 20_000;
 
 /** What those who watch sessions must know. */
 export interface News {
@@ -148,7 +150,7 @@ export class Tracker {
   #hello(message: Message, hasPosition: boolean, now: Reading): void {
     const pulse = message.pulse();
     const [cluster, subscriber, nonce] = [message.text("cluster"), message.text("subscriber"), message.optionalText("nonce")];
-    const heartbeatMs = message.integer("heartbeat_ms");
+    const heartbeatMs = Math.min(message.integer("heartbeat_ms"), HEARTBEAT_MAX_MS);
     this.#enter(cluster);
     const anchored = this.#redeem(nonce, pulse);
     // Without a position, a `resync` follows, and the entries up to the index have not arrived.
@@ -205,7 +207,7 @@ export class Tracker {
   list(body: Buffer): string | null {
     const listing = this.#listing;
     this.#listing = null;
-    const message = Message.parse(body.toString("utf8"));
+    const message = Message.parse(body);
     const [pulse, position, revocations] = [message.pulse(), message.position("position"), message.revocations()];
     const [nonce, cursor] = [message.optionalText("nonce"), message.optionalText("next_cursor")];
     if (this.#redeem(nonce, pulse) === null) throw new UnreadableMessage("the list does not repeat its nonce, so it may come from a cache");
@@ -238,7 +240,7 @@ export class Tracker {
   acknowledged(body: Buffer | null): boolean {
     const index = this.#stream?.endAck() ?? null;
     if (body === null) return false;
-    const message = Message.parse(body.toString("utf8"));
+    const message = Message.parse(body);
     const pulse = message.pulse();
     const asked = this.#redeem(message.optionalText("nonce"), pulse);
     if (asked === null || index === null) return false;

@@ -14,6 +14,11 @@ pub(crate) const STORIES: &[(&str, &str, Tell)] = &[
         session,
     ),
     (
+        "changed-claim",
+        "curfew_change counts as 0 unless it is an integer up to 2^53 without sign, fraction and exponent.",
+        claim,
+    ),
+    (
         "changed-before-the-start",
         "A change in the list counts like one from the stream.",
         listed,
@@ -66,6 +71,33 @@ fn session(t: &mut Teller) {
     t.verify("bob", SessionChanged)
         .verify("after 101", SessionChanged)
         .verify("after 103", Accepted);
+}
+
+fn claim(t: &mut Teller) {
+    t.begun(&A).at(200);
+    changed(t, 110, 2);
+    let odd = [
+        "110.0",
+        "11e1",
+        "110.5",
+        "-110",
+        "9007199254740993",
+        "18446744073709551616",
+        "1e30",
+        "true",
+        "null",
+        "[110]",
+    ];
+    for json in odd {
+        let unchanged = format!("{json} without a change");
+        let ada = Jwt::valid("ada", 1, 10).claim("curfew_change", Some(json));
+        t.jwts(&[(json, newer(json)), (&unchanged, ada)])
+            .verify(json, SessionChanged)
+            .verify(&unchanged, Accepted);
+    }
+    for json in ["110", "9007199254740992"] {
+        t.jwts(&[(json, newer(json))]).verify(json, Accepted);
+    }
 }
 
 fn listed(t: &mut Teller) {

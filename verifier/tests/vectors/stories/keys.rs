@@ -1,7 +1,7 @@
 //! Keys: unknown keys, new keys, other algorithms, and refused sets.
 
 use super::Tell;
-use crate::forge::{Jwt, Key};
+use crate::forge::{Jwt, Key, encode};
 use crate::node::A;
 use crate::story::Teller;
 use crate::story::Verdict::{Accepted, TokenInvalid, VerifierStale};
@@ -32,6 +32,11 @@ pub(crate) const STORIES: &[(&str, &str, Tell)] = &[
         "keys-refused-set",
         "A key of a kind that is not known yet is left out; a set with one that cannot be meant is refused, and the one before stays.",
         refused,
+    ),
+    (
+        "keys-parameters",
+        "A key has one canonical form and bounded numbers, a set has at most 64 keys, and other members are ignored.",
+        parameters,
     ),
 ];
 
@@ -192,6 +197,81 @@ fn refused(t: &mut Teller) {
     t.jwks("no-json", "{\"keys\":[".to_owned())
         .jwks("no-set", "[]".to_owned())
         .verify("ada", Accepted);
+}
+
+/// A set with one key, of which one member is replaced or added.
+fn set_with(t: &Teller, key: Key, member: &str, value: Value) -> String {
+    let mut jwk = t.forge.jwk(key);
+    jwk[member] = value;
+    json!({"keys": [jwk]}).to_string()
+}
+
+/// A set with the second key, and keys to be skipped.
+fn set_of(t: &Teller, count: usize) -> String {
+    let mut keys = vec![t.forge.jwk(Key::Second)];
+    keys.extend((1..count).map(|nth| json!({"kty": "AKP", "kid": format!("later{nth}")})));
+    json!({ "keys": keys }).to_string()
+}
+
+fn parameters(t: &mut Teller) {
+    use Key::{Ed, Rsa, Second};
+    t.begun(&A);
+    let x = |key| t.forge.jwk(key)["x"].as_str().expect("a text").to_owned();
+    let (x, ed_x) = (x(Second), x(Ed));
+    let number = |parts: &[&[u8]]| json!(encode(&parts.concat()));
+    let ones = [0xff; 1024];
+    // The 12 bytes that make an Ed25519 key a SubjectPublicKeyInfo.
+    let der = "MCowBQYDK2VwAyEA";
+    // None of these sets has the first key, so a verifier that takes one refuses ada's JWT.
+    let refused = [
+        ("use-null", Second, "use", Value::Null),
+        ("key-ops-null", Second, "key_ops", Value::Null),
+        ("key-ops-text", Second, "key_ops", json!("verify")),
+        ("key-ops-number", Second, "key_ops", json!(["verify", 5])),
+        ("kty-object", Second, "kty", json!({"EC": null})),
+        ("alg-object", Second, "alg", json!({"ES256": null})),
+        ("crv-object", Second, "crv", json!({"P-256": null})),
+        ("x-padded", Second, "x", json!(format!("{x}="))),
+        ("x-spaces", Second, "x", json!(format!("    {x}"))),
+        ("x-list", Second, "x", json!([x])),
+        ("not-on-the-curve", Second, "y", number(&[&[1; 32]])),
+        ("ed-der", Ed, "x", json!(format!("{der}{ed_x}"))),
+        ("ed-padded", Ed, "x", json!(format!("{ed_x}="))),
+        ("ed-short", Ed, "x", number(&[&[1; 31]])),
+        ("n-2047-bits", Rsa, "n", number(&[&[0x7f], &ones[..255]])),
+        ("n-8193-bits", Rsa, "n", number(&[&[1], &ones])),
+        ("n-leading-zero", Rsa, "n", number(&[&[0], &ones[..256]])),
+        ("n-even", Rsa, "n", number(&[&ones[..255], &[2]])),
+        ("n-not-base64url", Rsa, "n", json!("/".repeat(344))),
+        ("e-empty", Rsa, "e", json!("")),
+        ("e-one", Rsa, "e", number(&[&[1]])),
+        ("e-even", Rsa, "e", number(&[&[1, 0, 0]])),
+        ("e-leading-zero", Rsa, "e", number(&[&[0, 1, 0, 1]])),
+        ("e-33-bits", Rsa, "e", number(&[&[1, 0, 0, 0, 1]])),
+    ];
+    for (name, key, member, value) in refused {
+        let set = set_with(t, key, member, value);
+        t.jwks(name, set).verify("ada", Accepted);
+    }
+    let set = set_of(t, 65);
+    t.jwks("65-keys", set).verify("ada", Accepted);
+    // Each of these sets has another key than the one before it.
+    let taken = [
+        ("ec-with-n", Second, "n", json!("AQAB")),
+        ("rsa-with-crv", Rsa, "crv", json!("P-256")),
+        ("ed-with-y", Ed, "y", json!(5)),
+        ("x5c-number", Second, "x5c", json!(5)),
+        ("rsa-with-d", Rsa, "d", json!("AQAB")),
+        ("more-key-ops", Ed, "key_ops", json!(["later", "verify"])),
+    ];
+    for (name, key, member, value) in taken {
+        let set = set_with(t, key, member, value);
+        t.jwts(&[(key.kid(), Jwt::by(key, "ada", 1, 10))])
+            .jwks(name, set)
+            .verify(key.kid(), Accepted);
+    }
+    let set = set_of(t, 64);
+    t.jwks("64-keys", set).verify(Second.kid(), Accepted);
 }
 
 /// A modulus of half the length.

@@ -5,6 +5,7 @@ mod clocks;
 mod ended;
 mod fresh;
 mod keys;
+mod messages;
 mod start;
 mod text;
 mod tokens;
@@ -24,6 +25,7 @@ pub(crate) fn all(forge: &Forge) -> Vec<Story> {
         ended::STORIES,
         changed::STORIES,
         text::STORIES,
+        messages::STORIES,
         keys::STORIES,
         tokens::STORIES,
     ];

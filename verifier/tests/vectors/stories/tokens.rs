@@ -1,10 +1,10 @@
 //! JWTs that must be refused. Each breaks one rule only, so no other rule can refuse it.
 
 use super::Tell;
-use crate::forge::{AUDIENCE, Jwt, Key, encode, message};
+use crate::forge::{AUDIENCE, Jwt, Key, NOW, encode, message};
 use crate::node::A;
 use crate::story::Teller;
-use crate::story::Verdict::{Accepted, TokenInvalid};
+use crate::story::Verdict::{Accepted, TokenExpired, TokenInvalid, VerifierStale};
 
 pub(crate) const STORIES: &[(&str, &str, Tell)] = &[
     (
@@ -31,6 +31,16 @@ pub(crate) const STORIES: &[(&str, &str, Tell)] = &[
         "token-claims",
         "Claims that are absent, of the wrong type, or somebody else's.",
         claims,
+    ),
+    (
+        "token-edges",
+        "Numbers, escapes and names at the limits of what is allowed.",
+        edges,
+    ),
+    (
+        "token-two-faults",
+        "A JWT is expired only if nothing else is wrong, and its key is looked up only if its form is right.",
+        two_faults,
     ),
 ];
 
@@ -375,7 +385,7 @@ fn claims(t: &mut Teller) {
         let value = if name == "rev" {
             10
         } else {
-            crate::forge::NOW + if name == "exp" { 290 } else { 0 }
+            NOW + if name == "exp" { 290 } else { 0 }
         };
         let shapes = [
             ("text", format!("\"{value}\"")),
@@ -415,4 +425,103 @@ fn claims(t: &mut Teller) {
         t.jwts(&[(name, ada().claim(claim, Some(json)))]);
     }
     all_refused(t);
+}
+
+fn edges(t: &mut Teller) {
+    let (fits, too_large) = ("9".repeat(308), "9".repeat(309));
+    let long_fraction = format!("0.{}1", "0".repeat(5_000));
+    let names: Vec<String> = (0..40).map(|nth| format!("\"n{nth}\":0")).collect();
+    let many = format!("{{{}}}", names.join(","));
+    let many_twice = format!("{{{},\"n39\":0}}", names.join(","));
+    for (name, claim, json) in [
+        ("good-largest-double", "x", "1.7976931348623158e308"),
+        ("above-largest-double", "x", "1.7976931348623159e308"),
+        ("below-smallest-double", "x", "-1E+309"),
+        ("good-308-digits", "x", fits.as_str()),
+        ("309-digits", "x", too_large.as_str()),
+        ("good-long-fraction", "x", long_fraction.as_str()),
+        ("good-huge-exponent", "x", "0e99999999999999999999"),
+        ("good-many-names", "x", many.as_str()),
+        ("many-names-one-twice", "x", many_twice.as_str()),
+        (
+            "good-name-in-two-objects",
+            "x",
+            r#"[{"a":{"a":1}},{"a":1}]"#,
+        ),
+        ("name-twice-around-an-object", "x", r#"{"a":{},"a":1}"#),
+        (
+            "name-twice-as-a-pair",
+            "x",
+            "{\"\\ud83d\\udd11\":1,\"\u{1f511}\":1}",
+        ),
+        ("proto-twice", "x", r#"{"__proto__":1,"__proto__":2}"#),
+        ("good-escaped-backslash", "x", r#"["\\ud800","\\","\":{["]"#),
+        ("pair-in-the-wrong-order", "x", r#""\udd11\ud83d""#),
+        ("good-no-character", "x", "\"\\uffff\u{7f}\u{2028}\""),
+        ("good-nul-in-sub", "sub", r#""a\u0000b""#),
+        ("good-integer-within", "x", r#"{"rev":1.5}"#),
+        ("rev-within-only", "rev", r#"{"rev":10}"#),
+        ("rev-in-a-list", "rev", "[10]"),
+        ("aud-nested", "aud", r#"[["billing"]]"#),
+        ("good-aud-twice", "aud", r#"["billing","billing"]"#),
+    ] {
+        t.jwts(&[(name, ada().claim(claim, Some(json)))]);
+    }
+    let no_sub = ada().claim("sub", None);
+    let dotless = "\"appl\u{131}cation/at+jwt\"";
+    t.jwts(&[
+        (
+            "sub-in-proto",
+            no_sub.clone().claim("__proto__", Some(r#"{"sub":"ada"}"#)),
+        ),
+        (
+            "good-escaped-name",
+            no_sub.claim("s\\u0075b", Some("\"ada\"")),
+        ),
+        ("escaped-crit", ada().header("cr\\u0069t", Some("null"))),
+        ("typ-dotless-i", ada().header("typ", Some(dotless))),
+        ("typ-line-feed", ada().header("typ", Some(r#""at+jwt\n""#))),
+    ]);
+    all_refused(t);
+}
+
+fn two_faults(t: &mut Teller) {
+    t.begun(&A);
+    let expired = ada().lives(-900, -600);
+    t.jwts(&[("expired", expired.clone())])
+        .verify("expired", TokenExpired);
+    let later = (NOW + 900).to_string();
+    let by_another_key = Jwt {
+        key: Key::Second,
+        ..expired.clone()
+    };
+    for (name, jwt) in [
+        (
+            "expired-not-valid-yet",
+            expired.clone().claim("nbf", Some(&later)),
+        ),
+        (
+            "expired-other-aud",
+            expired.clone().claim("aud", Some("\"x\"")),
+        ),
+        ("expired-bound", expired.claim("cnf", Some("{}"))),
+        ("expired-long-life", ada().lives(-9_000, -600)),
+        ("expired-wrong-signature", by_another_key),
+    ] {
+        t.jwts(&[(name, jwt)]).verify(name, TokenInvalid);
+    }
+    let stranger = t.forge.sign(&Jwt::by(Key::Second, "ada", 1, 10));
+    let parts: Vec<&str> = stranger.split('.').collect();
+    let (header, payload, signature) = (parts[0], parts[1], parts[2]);
+    for (name, payload, signature) in [
+        ("unknown-kid-no-payload", "", signature),
+        ("unknown-kid-payload-unused-bits", "e31", signature),
+        ("unknown-kid-signature-unused-bits", payload, "AAAAAB"),
+        ("unknown-kid-signature-one-more", payload, "AAAAA"),
+    ] {
+        t.token(name, format!("{header}.{payload}.{signature}"))
+            .verify(name, TokenInvalid);
+    }
+    t.token("unknown-kid", stranger.clone())
+        .verify("unknown-kid", VerifierStale);
 }

@@ -149,8 +149,9 @@ class Core:
         return seen
 
     def _out_of_time(self, claims: Claims, now_ms: int) -> Refused:
+        has_expired = now_ms >= max(claims.not_before_ms, claims.not_after_ms)
         # Nothing that a withdrawn key has signed can be trusted, not even the expiry.
-        if now_ms >= claims.not_after_ms and not self.revocations.is_withdrawn(claims.kid):
+        if has_expired and not self.revocations.is_withdrawn(claims.kid):
             return _refused("token_expired")
         return _refused("token_invalid", "the JWT is not valid yet, or its key was withdrawn")
 

@@ -7,15 +7,15 @@ import re
 from typing import Any, NamedTuple
 
 from .messages import SESSION_ID
-from .strict_json import NotStrictError, read_object
+from .strict_json import INTEGER_MAX, NotStrictError, read_object
 
 JWT_MAX = 8192
 HEADER_DEPTH_MAX = 4
 PAYLOAD_DEPTH_MAX = 16
 LIFE_MAX_SECONDS = 3600
-INTEGER_MAX = 1 << 53
 KID = re.compile("[A-Za-z0-9_-]{1,64}")
-_FORM = re.compile(r"([A-Za-z0-9_-]+)\.([A-Za-z0-9_-]+)\.([A-Za-z0-9_-]+)")
+BASE64URL = re.compile("[A-Za-z0-9_-]+")
+_FORM = re.compile(r"\.".join([f"({BASE64URL.pattern})"] * 3))
 _TYPES = frozenset({"at+jwt", "application/at+jwt", "jwt"})
 _FORBIDDEN = frozenset({"crit", "b64", "jwk", "jku", "x5u", "x5c", "zip", "enc", "cty", "p2c"})
 _LAST_OF_TWO = frozenset("AQgw")
@@ -59,14 +59,20 @@ def parse(jwt: str) -> ParsedJwt:
     match = _FORM.fullmatch(jwt) if isinstance(jwt, str) and len(jwt) <= JWT_MAX else None
     if match is None:
         raise InvalidJwtError("it has not the form of a JWT")
-    return ParsedJwt(*match.groups())
+    header, payload, signature = match.groups()
+    if not (is_canonical(header) and is_canonical(payload) and is_canonical(signature)):
+        raise InvalidJwtError("a part is not canonical base64url")
+    return ParsedJwt(header, payload, signature)
+
+
+def is_canonical(text: str) -> bool:
+    """Whether these characters of base64url end with a whole byte, and their unused bits are zero."""
+    rest = len(text) % 4
+    return rest == 0 or (rest > 1 and text[-1] in (_LAST_OF_TWO if rest == 2 else _LAST_OF_THREE))
 
 
 def decode(text: str) -> bytes:
-    """The bytes of canonical base64url: no padding, and unused bits are zero."""
-    rest = len(text) % 4
-    if rest and (rest == 1 or text[-1] not in (_LAST_OF_TWO if rest == 2 else _LAST_OF_THREE)):
-        raise InvalidJwtError("a part is not canonical base64url")
+    """The bytes of base64url whose form is checked."""
     return binascii.a2b_base64(text.replace("-", "+").replace("_", "/") + "==")
 
 

@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 from cryptography.hazmat.primitives.asymmetric.utils import encode_dss_signature
 from cryptography.hazmat.primitives.hashes import SHA256
 
-from .jwt import KID, InvalidJwtError, ParsedJwt, decode, read_header
+from .jwt import BASE64URL, KID, InvalidJwtError, ParsedJwt, decode, is_canonical, read_header
 from .strict_json import NotStrictError, read_object
 
 if TYPE_CHECKING:
@@ -18,9 +18,12 @@ if TYPE_CHECKING:
     Check = Callable[[bytes, bytes], object]
     """Raises if this signature is not that of this message."""
 
+JWKS_MAX_BYTES = 256 * 1024
 JWKS_DEPTH_MAX = 6
+KEYS_MAX = 64
 RSA_BITS_MIN = 2048
 RSA_BITS_MAX = 8192
+RSA_EXPONENT_MAX = 2**32 - 1
 HEADERS_MAX = 64
 _TYPES = ("EC", "RSA", "OKP")
 _ECDSA = ec.ECDSA(SHA256())
@@ -50,12 +53,14 @@ class Keys:
     @classmethod
     def read(cls, jwks: bytes) -> Keys:
         """Reads a JWKS. Keys with a type or an algorithm that this release does not know are left out."""
+        if len(jwks) > JWKS_MAX_BYTES:
+            raise KeysError(f"it is longer than {JWKS_MAX_BYTES} bytes")
         try:
             listed = read_object(jwks, JWKS_DEPTH_MAX).get("keys")
         except NotStrictError:
             raise KeysError("it is not strict JSON") from None
-        if not isinstance(listed, list):
-            raise KeysError("it has no list of keys")
+        if not isinstance(listed, list) or len(listed) > KEYS_MAX:
+            raise KeysError(f"it has no list of at most {KEYS_MAX} keys")
         keys: dict[str, Key | None] = {}
         for jwk in listed:
             kid = jwk.get("kid") if isinstance(jwk, dict) else None
@@ -94,18 +99,33 @@ def _read_key(kid: str, jwk: dict[str, Any]) -> Key | None:
     if (isinstance(kty, str) and kty not in _TYPES) or (isinstance(alg, str) and alg not in _ALGORITHMS):
         return None
     uses = jwk.get("key_ops", ["verify"])
-    if jwk.get("use", "sig") != "sig" or not isinstance(uses, list) or "verify" not in uses:
+    may_verify = isinstance(uses, list) and all(isinstance(it, str) for it in uses) and "verify" in uses
+    if jwk.get("use", "sig") != "sig" or not may_verify:
         raise KeysError(f"the key {kid} is not for signatures")
-    if not isinstance(alg, str) or _ALGORITHMS[alg][:2] != (kty, jwk.get("crv")):
+    if not isinstance(alg, str) or _ALGORITHMS[alg][:2] != (kty, None if kty == "RSA" else jwk.get("crv")):
         raise KeysError(f"the key {kid} has no `alg`, or one that does not fit it")
     try:
         return Key(alg, _ALGORITHMS[alg][2](jwk))
-    except (ValueError, TypeError, KeyError, AttributeError, UnsupportedAlgorithm):
+    except (ValueError, UnsupportedAlgorithm):
         raise KeysError(f"the key {kid} cannot be read") from None
 
 
+def _parameter(jwk: dict[str, Any], name: str) -> bytes:
+    text = jwk.get(name)
+    if not isinstance(text, str) or not BASE64URL.fullmatch(text) or not is_canonical(text):
+        raise ValueError
+    return decode(text)
+
+
+def _odd_number(jwk: dict[str, Any], name: str) -> int:
+    digits = _parameter(jwk, name)
+    if digits[0] == 0 or digits[-1] % 2 == 0:
+        raise ValueError
+    return int.from_bytes(digits, "big")
+
+
 def _es256(jwk: dict[str, Any]) -> Check:
-    x, y = decode(jwk["x"]), decode(jwk["y"])
+    x, y = _parameter(jwk, "x"), _parameter(jwk, "y")
     if len(x) != 32 or len(y) != 32:
         raise ValueError
     key = ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), b"\4" + x + y)
@@ -120,15 +140,15 @@ def _es256(jwk: dict[str, Any]) -> Check:
 
 
 def _rs256(jwk: dict[str, Any]) -> Check:
-    n, e = int.from_bytes(decode(jwk["n"]), "big"), int.from_bytes(decode(jwk["e"]), "big")
-    if not RSA_BITS_MIN <= n.bit_length() <= RSA_BITS_MAX:
+    n, e = _odd_number(jwk, "n"), _odd_number(jwk, "e")
+    if not RSA_BITS_MIN <= n.bit_length() <= RSA_BITS_MAX or not 1 < e <= RSA_EXPONENT_MAX:
         raise ValueError
     key, scheme, hashed = rsa.RSAPublicNumbers(e, n).public_key(), padding.PKCS1v15(), SHA256()
     return lambda signature, message: key.verify(signature, message, scheme, hashed)
 
 
 def _eddsa(jwk: dict[str, Any]) -> Check:
-    return ed25519.Ed25519PublicKey.from_public_bytes(decode(jwk["x"])).verify
+    return ed25519.Ed25519PublicKey.from_public_bytes(_parameter(jwk, "x")).verify
 
 
 _ALGORITHMS: dict[str, tuple[str, str | None, Callable[[dict[str, Any]], Check]]] = {

@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-import json
 import re
 from dataclasses import dataclass
-from datetime import date
-from typing import Any, NamedTuple, NoReturn
+from datetime import datetime, timedelta, timezone
+from typing import Any, NamedTuple
 
 from ..errors import CurfewError
+from .strict_json import INTEGER_MAX, NotStrictError, read_object
 
 SESSION_ID = re.compile("ses_[A-Za-z0-9_-]{21}[AQgw]")
 """``ses_`` and 16 bytes in canonical base64url."""
-_POSITION = re.compile(r"([!-~]+)\.([0-9]{1,20})")
-_TIME = re.compile(
-    r"(\d{4}-\d\d-\d\d)[Tt ]([01]\d|2[0-3]):([0-5]\d):([0-5]\d|60)(?:\.(\d+))?(?:[Zz]|([+-])(\d\d):(\d\d))", re.ASCII
-)
-_EPOCH_DAY = date(1970, 1, 1).toordinal()
+DEPTH_MAX = 16
+_POSITION = re.compile(r"(?=.{3,128}\Z)([!-~]+)\.(0|[1-9][0-9]*)")
+_TIME = re.compile(r"(\d{4}-\d\d-\d\dT(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d)(?:\.(\d{1,3})\d{0,6})?Z", re.ASCII)
+_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+_MILLISECOND = timedelta(milliseconds=1)
 
 
 class FeedError(CurfewError):
@@ -37,7 +37,7 @@ class Position:
     def read(cls, text: object) -> Position:
         """Reads ``<cluster>.<index>``."""
         match = _POSITION.fullmatch(text) if isinstance(text, str) else None
-        if match is None:
+        if match is None or int(match[2]) > INTEGER_MAX:
             raise FeedError("a position must be <cluster>.<index>")
         return cls(match[1], int(match[2]))
 
@@ -74,19 +74,12 @@ class Message:
 
     def __init__(self, text: str | bytes) -> None:
         try:
-            value = json.loads(text, parse_constant=_refuse_constant)
-        except (ValueError, RecursionError):
-            value = None
-        self.members: dict[str, Any] = self._object(value)
-
-    @staticmethod
-    def _object(value: object) -> dict[str, Any]:
-        if not isinstance(value, dict):
-            raise FeedError("a message of a node is no JSON object")
-        return value
+            self.members = read_object(text, DEPTH_MAX)
+        except NotStrictError:
+            raise FeedError("a message of a node is not one unambiguous JSON object") from None
 
     def integer(self, name: str) -> int:
-        """A whole number from 0 on."""
+        """A whole number from 0 to 2^53."""
         return _integer(self.members, name)
 
     def text(self, name: str) -> str:
@@ -119,26 +112,21 @@ class Message:
     def revocations(self) -> list[Revocation]:
         """The member ``revocations``."""
         revocations = self.members.get("revocations")
-        if not isinstance(revocations, list):
-            raise FeedError("`revocations` must be a list")
-        return [_revocation(self._object(it)) for it in revocations]
+        if not isinstance(revocations, list) or not all(isinstance(it, dict) for it in revocations):
+            raise FeedError("`revocations` must be a list of objects")
+        return [_revocation(it) for it in revocations]
 
 
 def read_time(text: object) -> int:
-    """Milliseconds since the epoch of a time in RFC 3339."""
+    """Milliseconds since the epoch of a time in UTC."""
     match = _TIME.fullmatch(text) if isinstance(text, str) else None
     if match is None:
-        raise FeedError("a time must be as in RFC 3339")
-    day, hours, minutes, seconds, fraction, sign, zone_hours, zone_minutes = match.groups()
+        raise FeedError("a time must have the form 2026-01-01T10:00:00.000Z")
+    seconds, fraction = match.groups("")
     try:
-        days = date.fromisoformat(day).toordinal() - _EPOCH_DAY
+        time_ms = (datetime.fromisoformat(f"{seconds}.{fraction:0<3}+00:00") - _EPOCH) // _MILLISECOND
     except ValueError:
         raise FeedError("there is no such day") from None
-    minute = (days * 24 + int(hours)) * 60 + int(minutes)
-    if sign:
-        zone = int(zone_hours) * 60 + int(zone_minutes)
-        minute += zone if sign == "-" else -zone
-    time_ms = (minute * 60 + int(seconds)) * 1000 + int((fraction or "0")[:3].ljust(3, "0"))
     if time_ms < 0:
         raise FeedError("a time is before 1970")
     return time_ms
@@ -148,6 +136,9 @@ def _revocation(it: dict[str, Any]) -> Revocation:
     keep_ms = read_time(it.get("until")) - read_time(it.get("at"))
     if keep_ms < 0:
         raise FeedError("a revocation ends before it was made")
+    for name, value in it.items():
+        if value is not None and name in _TYPED:
+            _TYPED[name](it, name)
     scope = it.get("scope")
     if scope == "session":
         return Revocation(scope, _session(it, "session_id"), 0, None, keep_ms)
@@ -165,8 +156,8 @@ def _revocation(it: dict[str, Any]) -> Revocation:
 
 def _integer(it: dict[str, Any], name: str) -> int:
     value = it.get(name)
-    if type(value) is not int or value < 0:  # a bool is an int too
-        raise FeedError(f"`{name}` must be a whole number from 0 on")
+    if type(value) is not int or not 0 <= value <= INTEGER_MAX:  # a bool is an int too
+        raise FeedError(f"`{name}` must be a whole number from 0 to 2^53")
     return value
 
 
@@ -184,5 +175,13 @@ def _session(it: dict[str, Any], name: str) -> str:
     return value
 
 
-def _refuse_constant(name: str) -> NoReturn:
-    raise ValueError(f"{name} is no JSON")
+_TYPED = {
+    "index": _integer,
+    "rev_below": _integer,
+    "session_id": _text,
+    "user_id": _text,
+    "except_session_id": _text,
+    "kid": _text,
+    "reason": _text,
+}
+"""The members of a revocation that have their types even if its scope does not need them."""

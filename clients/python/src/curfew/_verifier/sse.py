@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import codecs
-import io
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from .messages import FeedError
 
-EVENT_MAX = 1024 * 1024
-"""The longest event, in characters."""
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+EVENT_MAX_BYTES = 1024 * 1024
+"""The largest event that is read: all its lines, without their ends. No node sends a larger one."""
 
 
 class Event(NamedTuple):
@@ -24,31 +26,48 @@ class EventParser:
     """Gets the bytes of one stream, cut anywhere."""
 
     def __init__(self) -> None:
-        utf8 = codecs.getincrementaldecoder("utf-8-sig")()
-        self._decoder = io.IncrementalNewlineDecoder(utf8, translate=True)
-        self._rest = ""
+        self._line = bytearray()
+        self._lines: list[str] = []
+        self._event_bytes = 0
+        self._is_first_line = True
+        self._is_after_return = False
 
-    def feed(self, data: bytes) -> list[Event]:
-        """The events that these bytes complete."""
+    def feed(self, data: bytes) -> Iterator[Event]:
+        """The events that these bytes complete, one by one: those before a fault still count."""
+        for piece in data.splitlines(keepends=True):
+            # A line feed after a carriage return belongs to the same line end.
+            is_rest, self._is_after_return = self._is_after_return and piece == b"\n", piece.endswith(b"\r")
+            text = piece.rstrip(b"\r\n")
+            self._event_bytes += len(text)
+            if self._event_bytes > EVENT_MAX_BYTES:
+                raise FeedError(f"an event is longer than {EVENT_MAX_BYTES} bytes")
+            self._line += text
+            if text != piece and not is_rest and (event := self._end_line()) is not None:
+                yield event
+
+    def _end_line(self) -> Event | None:
+        line = self._line.removeprefix(codecs.BOM_UTF8) if self._is_first_line else self._line
+        self._line, self._is_first_line = bytearray(), False
+        if not line:
+            lines, self._lines, self._event_bytes = self._lines, [], 0
+            return _event(lines)
         try:
-            text = self._decoder.decode(data)
+            self._lines.append(line.decode())
         except UnicodeDecodeError:
             raise FeedError("the stream is not UTF-8") from None
-        *complete, self._rest = (self._rest + text).split("\n\n")
-        if len(self._rest) > EVENT_MAX or any(len(it) > EVENT_MAX for it in complete):
-            raise FeedError(f"an event is longer than {EVENT_MAX} characters")
-        return [event for it in complete if (event := _event(it)) is not None]
+        return None
 
 
-def _event(text: str) -> Event | None:
-    name, data, event_id = "message", None, None
-    for line in text.split("\n"):
+def _event(lines: list[str]) -> Event | None:
+    name, event_id = "message", None
+    data: list[str] = []
+    for line in lines:
         field, _, value = line.partition(":")
         value = value.removeprefix(" ")
         if field == "data":
-            data = value if data is None else f"{data}\n{value}"
+            data.append(value)
         elif field == "event":
             name = value
         elif field == "id" and "\0" not in value:
             event_id = value
-    return None if data is None else Event(name, data, event_id)
+    return Event(name, "\n".join(data), event_id) if data else None

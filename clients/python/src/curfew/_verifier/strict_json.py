@@ -1,10 +1,12 @@
-"""Reads the JSON of JWTs and key sets: what one reader could understand in another way than the next is refused."""
+"""Reads the JSON of JWTs, key sets and messages. A text that two parsers could read differently is refused."""
 
 from __future__ import annotations
 
 import json
 from typing import Any
 
+INTEGER_MAX = 1 << 53
+"""The largest integer that every JSON parser reads alike."""
 _DIGITS_MAX = 20
 
 
@@ -12,7 +14,7 @@ class NotStrictError(ValueError):
     """The text is not one strict JSON object."""
 
 
-def read_object(text: bytes, depth_max: int) -> dict[str, Any]:
+def read_object(text: bytes | str, depth_max: int) -> dict[str, Any]:
     """The object in this text.
 
     Refuses a member that is there twice, NaN and Infinity, a number beyond a double, half of a surrogate pair, and
@@ -20,7 +22,7 @@ def read_object(text: bytes, depth_max: int) -> dict[str, Any]:
     ``float``: ``-0``, ``1.0``, ``1e3``, and one with more than 20 digits.
     """
     try:
-        decoded = text.decode()
+        decoded = text if isinstance(text, str) else text.decode()
         value = _DECODER.decode(decoded)
         if "\\u" in decoded:
             json.dumps(value, ensure_ascii=False).encode()

@@ -16,8 +16,8 @@ if TYPE_CHECKING:
     from .messages import Pulse, Revocation
     from .watches import Watches
 
-EVENTS = frozenset({"hello", "heartbeat", "revocation", "keys", "confirm", "resync"})
-"""Other events are those of a later release."""
+EVENTS = frozenset({"hello", "heartbeat", "revocation", "confirm", "resync"})
+"""The events whose data is read."""
 ASKED_MAX = 8
 """How many nonces may wait for a response."""
 
@@ -132,7 +132,7 @@ class Tracker:
         message = Message(body)
         pulse, position, cursor = message.pulse(), message.position(), message.optional_text("next_cursor")
         revocations = message.revocations()
-        if self._redeem(message, pulse, now) is None:
+        if self._redeem(message.optional_text("nonce"), pulse, now) is None:
             raise FeedError("a response does not repeat the nonce of the request, so it may come from a cache")
         if {self.stream.cluster if self.stream else None, listing} - {None, position.cluster}:
             raise FeedError("the list comes from two clusters")
@@ -157,7 +157,7 @@ class Tracker:
         """Processes the response to an acknowledgement, which is an anchor too."""
         message = Message(body)
         pulse = message.pulse()
-        asked, stream = self._redeem(message, pulse, now), self.stream
+        asked, stream = self._redeem(message.optional_text("nonce"), pulse, now), self.stream
         if asked is None:
             raise FeedError("a response does not repeat the nonce of the request, so it may come from a cache")
         if stream and pulse.boot == stream.boot:
@@ -188,6 +188,9 @@ class Tracker:
             raise FeedError("a stream must have one hello, as its first event")
         if event.name in EVENTS:
             self._known_event(event, Message(event.data), now, due)
+        elif event.name == "keys":
+            due.keys = True
+            self.core.keys_changed()
         if event.id is not None:
             self._move_to(Position.read(event.id))
 
@@ -211,21 +214,18 @@ class Tracker:
             if self.stream:
                 self.stream.confirm = max(index, self.stream.confirm)
             due.confirm = index if self.is_listed else None
-        elif event.name == "resync":
+        else:
             due.resync = True
             self._resync(message.position())
-        else:
-            due.keys = True
-            self.core.keys_changed()
 
     def _hello(self, message: Message, follows: bool, now: Reading) -> None:
-        pulse, cluster = message.pulse(), message.text("cluster")
+        pulse, cluster, nonce = message.pulse(), message.text("cluster"), message.optional_text("nonce")
         subscriber, heartbeat_ms = message.text("subscriber"), message.integer("heartbeat_ms")
         self._enter(cluster)
         # Without an id, a resync follows: what came before this log index has not arrived here.
         index = pulse.index if follows else 0
         self.stream = Stream(subscriber, cluster, pulse.boot, heartbeat_ms, index, now.boot_us)
-        self.stream.anchored = self._redeem(message, pulse, now)
+        self.stream.anchored = self._redeem(nonce, pulse, now)
         self._beat(pulse, now)
 
     def _beat(self, pulse: Pulse, now: Reading) -> bool:
@@ -283,9 +283,9 @@ class Tracker:
         self.is_listed, self.is_full, self._must_reach = False, False, 0
         self.watches.end_all("session_revoked")
 
-    def _redeem(self, message: Message, pulse: Pulse, now: Reading) -> Reading | None:
+    def _redeem(self, nonce: str | None, pulse: Pulse, now: Reading) -> Reading | None:
         """Stores an anchor if the response echoes an open nonce. Returns when the request left."""
-        asked = self._asked.pop(message.optional_text("nonce") or "", None)
+        asked = self._asked.pop(nonce or "", None)
         if asked is None or asked.jumps != now.jumps:
             return None
         self._anchors.add(Anchor(asked, pulse.boot, pulse.t_ms))
