@@ -1,12 +1,14 @@
 """Django. Its sessions are in the store at REDIS_URL, its users in a file."""
 
 import os
+import secrets
 import time
 
 import django
 from django.conf import settings
-from django.http import HttpResponse
+from django.http import HttpRequest, HttpResponse
 from django.urls import path
+from redis import Redis
 
 # store: begin
 CACHES = {
@@ -39,6 +41,8 @@ django.setup()
 
 from django.contrib.auth import login, logout  # noqa: E402
 from django.contrib.auth.models import User  # noqa: E402
+from django.contrib.sessions.backends.cache import SessionStore  # noqa: E402
+from django.core.cache import caches  # noqa: E402
 from django.core.management import call_command  # noqa: E402
 
 
@@ -64,7 +68,32 @@ def log_out(request):
     return HttpResponse("logged out")
 
 
-urlpatterns = [path("", show), path("slow", slow), path("login", log_in), path("logout", log_out)]
+def new_id(request: HttpRequest) -> HttpResponse:
+    request.session.get("visits")
+    time.sleep(int(request.GET["ms"]) / 1000)
+    request.session.cycle_key()
+    return HttpResponse("new id")
+
+
+def rename(request: HttpRequest) -> HttpResponse:
+    request.session.get("visits")
+    time.sleep(int(request.GET["before"]) / 1000)
+    renamed, key = SessionStore(secrets.token_hex(16)), caches["sessions"].make_key
+    Redis.from_url(os.environ["REDIS_URL"]).rename(key(request.session.cache_key), key(renamed.cache_key))
+    time.sleep(int(request.GET["after"]) / 1000)
+    request.session = renamed
+    request.session.modified = True
+    return HttpResponse("new id")
+
+
+urlpatterns = [
+    path("", show),
+    path("slow", slow),
+    path("login", log_in),
+    path("logout", log_out),
+    path("new-id", new_id),
+    path("rename", rename),
+]
 
 if __name__ == "__main__":
     call_command("migrate", verbosity=0)

@@ -2,6 +2,8 @@
 import { RedisStore } from "connect-redis";
 import express from "express";
 import session from "express-session";
+import { randomUUID } from "node:crypto";
+import { setTimeout as wait } from "node:timers/promises";
 
 // store: begin
 import { Redis } from "ioredis";
@@ -11,7 +13,8 @@ const client = new Redis(process.env.REDIS_URL);
 const store = new RedisStore({ client });
 
 const app = express();
-app.use(session({ store, secret: "a secret of the application", resave: false, saveUninitialized: true }));
+const genid = (request) => request.renamedTo ?? randomUUID();
+app.use(session({ store, genid, secret: "a secret of the application", resave: false, saveUninitialized: true }));
 
 const show = ({ session }, response) => {
   session.visits = (session.visits ?? 0) + 1;
@@ -28,5 +31,23 @@ app.get("/login", (request, response, next) => {
 });
 app.get("/logout", (request, response, next) => {
   request.session.destroy((error) => (error ? next(error) : response.send("logged out")));
+});
+
+const regenerate = (request, response, next) => {
+  const { userId, visits } = request.session;
+  request.session.regenerate((error) => {
+    if (error) return next(error);
+    Object.assign(request.session, { userId, visits });
+    response.send("new id");
+  });
+};
+app.get("/new-id", (request, response, next) => setTimeout(regenerate, request.query.ms, request, response, next));
+app.get("/rename", async (request, response, next) => {
+  await wait(Number(request.query.before));
+  const id = randomUUID();
+  await client.rename(store.prefix + request.sessionID, store.prefix + id);
+  await wait(Number(request.query.after));
+  request.renamedTo = id;
+  regenerate(request, response, next);
 });
 app.listen(process.env.PORT, "127.0.0.1");

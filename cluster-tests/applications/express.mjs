@@ -2,6 +2,8 @@
 import { RedisStore } from "connect-redis";
 import express from "express";
 import session from "express-session";
+import { randomUUID } from "node:crypto";
+import { setTimeout as wait } from "node:timers/promises";
 import passport from "passport";
 
 // store: begin
@@ -14,7 +16,8 @@ await client.connect();
 const store = new RedisStore({ client });
 
 const app = express();
-app.use(session({ store, secret: "a secret of the application", resave: false, saveUninitialized: false }));
+const genid = (request) => request.renamedTo ?? randomUUID();
+app.use(session({ store, genid, secret: "a secret of the application", resave: false, saveUninitialized: false }));
 app.use(passport.session());
 passport.serializeUser((user, done) => done(null, user.id));
 passport.deserializeUser((id, done) => done(null, { id }));
@@ -31,6 +34,19 @@ app.get("/login", (request, response, next) => {
 });
 app.get("/logout", (request, response, next) => {
   request.logout((error) => (error ? next(error) : response.send("logged out")));
+});
+
+const regenerate = (request, response, next) => {
+  request.login(request.user, { keepSessionInfo: true }, (error) => (error ? next(error) : response.send("new id")));
+};
+app.get("/new-id", (request, response, next) => setTimeout(regenerate, request.query.ms, request, response, next));
+app.get("/rename", async (request, response, next) => {
+  await wait(Number(request.query.before));
+  const id = randomUUID();
+  await client.rename(store.prefix + request.sessionID, store.prefix + id);
+  await wait(Number(request.query.after));
+  request.renamedTo = id;
+  regenerate(request, response, next);
 });
 
 // The JWT with which the browser calls other services.

@@ -3,7 +3,9 @@ import cookie from "@fastify/cookie";
 import session from "@fastify/session";
 import { RedisStore } from "connect-redis";
 import Fastify from "fastify";
+import { randomUUID } from "node:crypto";
 import { setTimeout as wait } from "node:timers/promises";
+import { promisify } from "node:util";
 
 // store: begin
 import { createClient } from "redis";
@@ -39,5 +41,20 @@ app.get("/login", async (request) => {
 app.get("/logout", async (request) => {
   await request.session.destroy();
   return "logged out";
+});
+app.get("/new-id", async (request) => {
+  await wait(Number(request.query.ms));
+  await request.session.regenerate(["userId", "visits"]);
+  return "new id";
+});
+app.get("/rename", async (request) => {
+  await wait(Number(request.query.before));
+  const id = randomUUID();
+  await client.rename(store.prefix + request.session.sessionId, store.prefix + id);
+  await wait(Number(request.query.after));
+  const signed = cookie.sign(id, "a secret of the application, 32 characters or more");
+  await promisify(app.decryptSession)(signed, request);
+  request.session.renamedAt = Date.now();
+  return "new id";
 });
 await app.listen({ port: Number(process.env.PORT), host: "127.0.0.1" });

@@ -1,6 +1,7 @@
 """Flask with Flask-Session and Flask-Login. Its sessions are in the store at REDIS_URL."""
 
 import os
+import secrets
 import time
 
 from flask import Flask, flash, request, session
@@ -54,6 +55,24 @@ def log_out():
     # The message keeps the session from being empty, so Flask-Session does not delete it.
     flash("Bye")
     return "logged out"
+
+
+@app.get("/new-id")
+def new_id() -> str:
+    time.sleep(int(request.args["ms"]) / 1000)
+    app.session_interface.regenerate(session)
+    return "new id"
+
+
+@app.get("/rename")
+def rename() -> str:
+    time.sleep(int(request.args["before"]) / 1000)
+    sid, store = secrets.token_urlsafe(32), app.session_interface
+    store.client.rename(store.key_prefix + session.sid, store.key_prefix + sid)
+    time.sleep(int(request.args["after"]) / 1000)
+    session.sid = sid
+    session.modified = True
+    return "new id"
 
 
 if __name__ == "__main__":

@@ -2,6 +2,8 @@
 package main
 
 import (
+	"crypto/rand"
+	"encoding/hex"
 	"fmt"
 	"net/http"
 	"os"
@@ -53,8 +55,7 @@ func main() {
 	}
 	http.HandleFunc("/", page(show))
 	http.HandleFunc("/slow", page(func(r *http.Request, session *sessions.Session) string {
-		ms, _ := strconv.Atoi(r.FormValue("ms"))
-		time.Sleep(time.Duration(ms) * time.Millisecond)
+		wait(r, "ms")
 		return show(r, session)
 	}))
 	http.HandleFunc("/login", page(func(r *http.Request, session *sessions.Session) string {
@@ -66,5 +67,36 @@ func main() {
 		session.Options.MaxAge = -1
 		return "logged out"
 	}))
+	http.HandleFunc("/new-id", page(func(r *http.Request, session *sessions.Session) string {
+		wait(r, "ms")
+		session.ID = ""
+		return "new id"
+	}))
+	http.HandleFunc("/rename", page(func(r *http.Request, session *sessions.Session) string {
+		session.ID = rename(r, pool, "session_", session.ID)
+		return "new id"
+	}))
 	panic(http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), nil))
+}
+
+// Waits for as many milliseconds as a parameter of the request says.
+func wait(r *http.Request, parameter string) {
+	ms, _ := strconv.Atoi(r.FormValue(parameter))
+	time.Sleep(time.Duration(ms) * time.Millisecond)
+}
+
+// Moves a session to a new id, and returns that id. Panics if the session has ended.
+func rename(r *http.Request, pool *redis.Pool, prefix, old string) string {
+	wait(r, "before")
+	random := make([]byte, 32)
+	if _, err := rand.Read(random); err != nil {
+		panic(err)
+	}
+	id, connection := hex.EncodeToString(random), pool.Get()
+	defer connection.Close()
+	if _, err := connection.Do("RENAME", prefix+old, prefix+id); err != nil {
+		panic(err)
+	}
+	wait(r, "after")
+	return id
 }

@@ -2,6 +2,7 @@
 import Koa from "koa";
 import redisStore from "koa-redis";
 import { createSession } from "koa-session";
+import { randomUUID } from "node:crypto";
 import { setTimeout as wait } from "node:timers/promises";
 
 // store: begin
@@ -10,7 +11,8 @@ const store = redisStore({ url: process.env.REDIS_URL });
 
 const app = new Koa();
 app.keys = ["a secret of the application"];
-app.use(createSession({ store }, app));
+const genid = (context) => context.state.renamedTo ?? randomUUID();
+app.use(createSession({ store, genid }, app));
 
 const show = (context) => {
   context.session.visits = (context.session.visits ?? 0) + 1;
@@ -30,6 +32,20 @@ const routes = {
   "/logout": (context) => {
     context.session = null;
     context.body = "logged out";
+  },
+  "/new-id": async (context) => {
+    await wait(Number(context.query.ms));
+    await context.session.regenerate();
+    context.body = "new id";
+  },
+  "/rename": async (context) => {
+    await wait(Number(context.query.before));
+    const id = randomUUID();
+    await store.client.rename(context.session.externalKey, id);
+    await wait(Number(context.query.after));
+    context.state.renamedTo = id;
+    await context.session.regenerate();
+    context.body = "new id";
   },
 };
 app.use((context) => routes[context.path]?.(context));

@@ -10,6 +10,7 @@ use Illuminate\Config\Repository;
 use Illuminate\Contracts\Auth\Authenticatable;
 use Illuminate\Contracts\Auth\UserProvider;
 use Illuminate\Http\Request;
+use Illuminate\Support\Str;
 
 class Accounts implements UserProvider
 {
@@ -79,6 +80,21 @@ $router->middleware('web')->group(function () use ($router, $app, $show) {
         $app['auth']->logout();
         $request->session()->invalidate();
         return 'logged out';
+    });
+    $router->get('/new-id', function (Request $request) {
+        usleep($request->query('ms') * 1000);
+        $request->session()->regenerate(true);
+        return 'new id';
+    });
+    $router->get('/rename', function (Request $request) {
+        usleep($request->query('before') * 1000);
+        [$session, $id] = [$request->session(), Str::random(40)];
+        $store = $session->getHandler()->getCache()->getStore();
+        $store->connection()->rename($store->getPrefix() . $session->getId(), $store->getPrefix() . $id)
+            or throw new RuntimeException('not renamed');
+        usleep($request->query('after') * 1000);
+        $session->setId($id);
+        return 'new id';
     });
 });
 $request = Request::capture();

@@ -2,7 +2,7 @@
 require "rack/session/redis"
 
 # store: begin
-store = "#{ENV["REDIS_URL"]}/0/rack:session"
+store = "#{ENV["REDIS_URL"]}/0/session"
 # store: end
 use Rack::Session::Redis, redis_server: store, expire_after: 86_400
 
@@ -14,6 +14,7 @@ end
 run(lambda do |env|
   request = Rack::Request.new(env)
   session = request.session
+  headers = { "Content-Type" => "text/plain" }
   body =
     case request.path
     when "/login"
@@ -23,6 +24,20 @@ run(lambda do |env|
     when "/logout"
       session.destroy
       "logged out"
+    when "/new-id"
+      session["visits"]
+      sleep request.params["ms"].to_i / 1000.0
+      session.options[:renew] = true
+      "new id"
+    when "/rename"
+      session["visits"]
+      sleep request.params["before"].to_i / 1000.0
+      id = Rack::Session::SessionId.new(SecureRandom.hex(32))
+      Redis.new(url: ENV["REDIS_URL"]).rename("session:#{session.id.private_id}", "session:#{id.private_id}")
+      sleep request.params["after"].to_i / 1000.0
+      session.options[:skip] = true
+      Rack::Utils.set_cookie_header!(headers, "rack.session", value: id.public_id, path: "/", httponly: true)
+      "new id"
     when "/slow"
       session["visits"]
       sleep request.params["ms"].to_i / 1000.0
@@ -30,5 +45,5 @@ run(lambda do |env|
     else
       show.call(session)
     end
-  [200, { "Content-Type" => "text/plain" }, [body]]
+  [200, headers, [body]]
 end)

@@ -45,6 +45,23 @@ class PagesController < ActionController::Base
     reset_session
     render plain: "logged out"
   end
+
+  def new_id
+    session[:visits]
+    sleep params[:ms].to_i / 1000.0
+    request.session_options[:renew] = true
+    render plain: "new id"
+  end
+
+  def rename
+    session[:visits]
+    sleep params[:before].to_i / 1000.0
+    id = Rack::Session::SessionId.new(SecureRandom.hex(16))
+    Redis.new(url: ENV["REDIS_URL"]).rename("session:#{session.id.private_id}", "session:#{id.private_id}")
+    sleep params[:after].to_i / 1000.0
+    request.session_options[:id] = id
+    render plain: "new id"
+  end
 end
 
 Shop.initialize!
@@ -53,5 +70,7 @@ Shop.routes.draw do
   get "slow", to: "pages#slow"
   get "login", to: "pages#log_in"
   get "logout", to: "pages#log_out"
+  get "new-id", to: "pages#new_id"
+  get "rename", to: "pages#rename"
 end
 run Shop

@@ -2,6 +2,8 @@
 package main
 
 import (
+	"crypto/rand"
+	"encoding/hex"
 	"fmt"
 	"net/http"
 	"os"
@@ -34,8 +36,7 @@ func main() {
 	}
 	http.HandleFunc("/", show)
 	http.HandleFunc("/slow", func(w http.ResponseWriter, r *http.Request) {
-		ms, _ := strconv.Atoi(r.FormValue("ms"))
-		time.Sleep(time.Duration(ms) * time.Millisecond)
+		wait(r, "ms")
 		show(w, r)
 	})
 	http.HandleFunc("/login", func(w http.ResponseWriter, r *http.Request) {
@@ -53,5 +54,51 @@ func main() {
 		}
 		fmt.Fprint(w, "logged out")
 	})
-	panic(http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), sessions.LoadAndSave(http.DefaultServeMux)))
+	http.HandleFunc("/new-id", func(w http.ResponseWriter, r *http.Request) {
+		wait(r, "ms")
+		if err := sessions.RenewToken(r.Context()); err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+			return
+		}
+		fmt.Fprint(w, "new id")
+	})
+
+	routes := http.NewServeMux()
+	routes.Handle("/", sessions.LoadAndSave(http.DefaultServeMux))
+	// LoadAndSave could send the cookie of the old token again.
+	routes.HandleFunc("/rename", func(w http.ResponseWriter, r *http.Request) {
+		cookie, err := r.Cookie(sessions.Cookie.Name)
+		if err != nil {
+			panic(err)
+		}
+		loaded, err := sessions.Load(r.Context(), cookie.Value)
+		if err != nil {
+			panic(err)
+		}
+		sessions.WriteSessionCookie(loaded, w, rename(r, pool, "scs:session:", cookie.Value), sessions.Deadline(loaded))
+		fmt.Fprint(w, "new id")
+	})
+	panic(http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), routes))
+}
+
+// Waits for as many milliseconds as a parameter of the request says.
+func wait(r *http.Request, parameter string) {
+	ms, _ := strconv.Atoi(r.FormValue(parameter))
+	time.Sleep(time.Duration(ms) * time.Millisecond)
+}
+
+// Moves a session to a new id, and returns that id. Panics if the session has ended.
+func rename(r *http.Request, pool *redis.Pool, prefix, old string) string {
+	wait(r, "before")
+	random := make([]byte, 32)
+	if _, err := rand.Read(random); err != nil {
+		panic(err)
+	}
+	id, connection := hex.EncodeToString(random), pool.Get()
+	defer connection.Close()
+	if _, err := connection.Do("RENAME", prefix+old, prefix+id); err != nil {
+		panic(err)
+	}
+	wait(r, "after")
+	return id
 }

@@ -4,11 +4,19 @@ import asyncio
 import os
 
 import uvicorn
+from redis.asyncio import Redis
 from starlette.applications import Starlette
 from starlette.middleware import Middleware
+from starlette.requests import Request
 from starlette.responses import PlainTextResponse
 from starlette.routing import Route
-from starsessions import SessionAutoloadMiddleware, SessionMiddleware, regenerate_session_id
+from starsessions import (
+    SessionAutoloadMiddleware,
+    SessionMiddleware,
+    generate_session_id,
+    get_session_handler,
+    regenerate_session_id,
+)
 from starsessions.stores.redis import RedisStore
 
 # store: begin
@@ -38,8 +46,31 @@ async def log_out(request):
     return PlainTextResponse("logged out")
 
 
+async def new_id(request: Request) -> PlainTextResponse:
+    await asyncio.sleep(int(request.query_params["ms"]) / 1000)
+    regenerate_session_id(request)
+    return PlainTextResponse("new id")
+
+
+async def rename(request: Request) -> PlainTextResponse:
+    await asyncio.sleep(int(request.query_params["before"]) / 1000)
+    session_id, handler = generate_session_id(), get_session_handler(request)
+    async with Redis.from_url(os.environ["REDIS_URL"]) as plain:
+        await plain.rename(store.prefix(handler.session_id), store.prefix(session_id))
+    await asyncio.sleep(int(request.query_params["after"]) / 1000)
+    handler.session_id = session_id
+    return PlainTextResponse("new id")
+
+
 app = Starlette(
-    routes=[Route("/", show), Route("/slow", slow), Route("/login", log_in), Route("/logout", log_out)],
+    routes=[
+        Route("/", show),
+        Route("/slow", slow),
+        Route("/login", log_in),
+        Route("/logout", log_out),
+        Route("/new-id", new_id),
+        Route("/rename", rename),
+    ],
     middleware=[
         Middleware(SessionMiddleware, store=store, lifetime=86_400, cookie_https_only=False),
         Middleware(SessionAutoloadMiddleware),

@@ -40,6 +40,13 @@ function handler(): SessionHandlerInterface
     return $container->get('session.handler');
 }
 
+// Symfony's kernel saves the session before it sends the page.
+function answer(Session $session, string $page): never
+{
+    $session->save();
+    exit($page);
+}
+
 $request = Request::createFromGlobals();
 $session = new Session(new NativeSessionStorage([], handler()));
 $session->start();
@@ -49,13 +56,30 @@ switch ($request->getPathInfo()) {
         $user = new InMemoryUser($request->query->get('user'), null, ['ROLE_USER']);
         $session->migrate(true);
         $session->set('_security_main', serialize(new UsernamePasswordToken($user, 'main', $user->getRoles())));
-        exit('logged in');
+        answer($session, 'logged in');
     case '/logout':
         $session->invalidate();
-        exit('logged out');
+        answer($session, 'logged out');
+    case '/new-id':
+        usleep($request->query->get('ms') * 1000);
+        $session->migrate(true);
+        answer($session, 'new id');
+    case '/rename':
+        usleep($request->query->get('before') * 1000);
+        $address = parse_url(getenv('REDIS_URL'));
+        $redis = new Redis();
+        $redis->connect($address['host'], $address['port']);
+        $redis->auth($address['pass']);
+        [$old, $id] = [$session->getId(), bin2hex(random_bytes(16))];
+        $session->save();
+        $redis->rename("sf_s$old", "sf_s$id") or throw new RuntimeException('not renamed');
+        usleep($request->query->get('after') * 1000);
+        $session->setId($id);
+        $session->start();
+        answer($session, 'new id');
     case '/slow':
         usleep($request->query->get('ms') * 1000);
 }
 $session->set('visits', $session->get('visits', 0) + 1);
 $token = unserialize($session->get('_security_main', 'N;'));
-exit("visits={$session->get('visits')} user={$token?->getUserIdentifier()}");
+answer($session, "visits={$session->get('visits')} user={$token?->getUserIdentifier()}");

@@ -3,6 +3,7 @@
 use super::Application;
 use super::browser::CookieBrowser;
 use crate::binary::{self, without_settings};
+use crate::clock;
 use crate::cluster::{PATIENCE, TestCluster};
 use crate::facts::wait_until;
 use crate::interop::printed_by;
@@ -16,6 +17,34 @@ use std::thread;
 /// How long a late request works between reading and saving its session. On a busy machine, the
 /// revocation may take longer than the first of these times, so the next one follows.
 const LATE_MS: [u64; 3] = [1_000, 4_000, 16_000];
+
+/// A page that waits after one of its commands.
+#[derive(Clone, Copy, Debug)]
+struct SlowPage {
+    /// Ends with the name of the parameter that says for how many milliseconds.
+    path: &'static str,
+    waits_after: &'static str,
+}
+
+/// Saves the session under its id.
+const SLOW: SlowPage = SlowPage {
+    path: "/slow?ms",
+    waits_after: "GET",
+};
+/// Lets the framework give the session a new id.
+const NEW_ID: SlowPage = SlowPage {
+    path: "/new-id?ms",
+    waits_after: "GET",
+};
+/// These two give the session a new id as the page advises.
+const BEFORE_RENAME: SlowPage = SlowPage {
+    path: "/rename?after=0&before",
+    waits_after: "GET",
+};
+const AFTER_RENAME: SlowPage = SlowPage {
+    path: "/rename?before=0&after",
+    waits_after: "RENAME",
+};
 
 /// What ends a session.
 #[derive(Clone, Copy, Debug)]
@@ -64,6 +93,8 @@ impl Journey<'_> {
             }
         }
 
+        self.get_new_ids(&mut returning)?;
+
         if self.application.gives_jwts {
             self.has_jwt(&mut returning)?;
         }
@@ -96,7 +127,7 @@ impl Journey<'_> {
     ) -> Result<(), String> {
         for late_ms in LATE_MS {
             let (mut other, listed) = (browser.clone(), self.curfew(1, &["list", self.user])?);
-            let (mut late, is_in_time) = self.during_slow_page(browser, late_ms, || {
+            let (mut late, is_in_time) = self.during_page(browser, SLOW, late_ms, || {
                 match ending {
                     Ending::Revocation => self.revoke()?,
                     Ending::Logout => drop(other.open("/logout")?),
@@ -126,7 +157,7 @@ impl Journey<'_> {
             let mut visitor = CookieBrowser::new(self.listen);
             visitor.open("/")?;
             let delete = || visitor.clone().open("/logout").map(drop);
-            let (_, is_in_time) = self.during_slow_page(&visitor, late_ms, delete)?;
+            let (_, is_in_time) = self.during_page(&visitor, SLOW, late_ms, delete)?;
             if is_in_time {
                 return expect(&visitor.open("/")?, "visits=1", "a deleted visitor");
             }
@@ -134,27 +165,78 @@ impl Journey<'_> {
         Err(format!("no deletion in {LATE_MS:?} ms"))
     }
 
-    /// Runs `meanwhile` after another window has read the session for a slow page. Returns that window,
-    /// and whether `meanwhile` was done before the page.
-    fn during_slow_page(
+    /// Checks the limit and the remedy for a request that gives the session a new id.
+    fn get_new_ids(&self, browser: &mut CookieBrowser) -> Result<(), String> {
+        let logged_in = format!("user={}", self.user);
+        *browser = self.revoke_during(browser, NEW_ID)?;
+        expect(
+            &browser.open("/")?,
+            &logged_in,
+            "after the framework's own new id",
+        )?;
+
+        let (before, mut old) = (browser.open("/")?, browser.clone());
+        browser.open("/rename?before=0&after=0")?;
+        let kept = format!("visits={} {logged_in}", count(&before) + 1);
+        expect(&browser.open("/")?, &kept, "after a RENAME")?;
+        self.is_nobody(&mut old, "with the cookie from before the RENAME")?;
+        self.has_sessions(1)?;
+
+        for page in [BEFORE_RENAME, AFTER_RENAME] {
+            let mut late = self.revoke_during(browser, page)?;
+            self.is_nobody(&mut late, &format!("after a revocation during {page:?}"))?;
+            self.has_sessions(0)?;
+            *browser = late;
+            self.log_in(browser)?;
+        }
+        Ok(())
+    }
+
+    /// Revokes the user while a page waits. Returns the window of that page.
+    fn revoke_during(
         &self,
         browser: &CookieBrowser,
+        page: SlowPage,
+    ) -> Result<CookieBrowser, String> {
+        let mut browser = browser.clone();
+        for late_ms in LATE_MS {
+            let revoke = || self.curfew(2, &["revoke", "--user", self.user]);
+            let mut said = String::new();
+            let (late, is_in_time) =
+                self.during_page(&browser, page, late_ms, || revoke().map(|it| said = it))?;
+            if is_in_time {
+                return expect(&said, "1 session revoked", "the revocation").map(|()| late);
+            }
+            revoke()?;
+            browser = late;
+            self.log_in(&mut browser)?;
+        }
+        Err(format!("no revocation in {LATE_MS:?} ms"))
+    }
+
+    /// Runs `meanwhile` while another window waits for a slow page. Returns that window, and whether
+    /// `meanwhile` was done before the page went on.
+    fn during_page(
+        &self,
+        browser: &CookieBrowser,
+        page: SlowPage,
         late_ms: u64,
         meanwhile: impl FnOnce() -> Result<(), String>,
     ) -> Result<(CookieBrowser, bool), String> {
-        let all_reads = || (1..=3).map(|node| reads(self.cluster, node)).sum::<u64>();
-        let (mut late, before) = (browser.clone(), all_reads());
+        let at_node = |node| commands(self.cluster, node, page.waits_after);
+        let sent = || (1..=3).map(at_node).sum::<u64>();
+        let (mut late, before, began_us) = (browser.clone(), sent(), clock::now_us());
         thread::scope(|scope| {
             let saved = scope.spawn(|| {
-                // Django answers 400, because the session ended during the request.
-                let _ = late.open(&format!("/slow?ms={late_ms}"));
+                // The session ends during the request, so Django answers 400, and a RENAME fails.
+                let _ = late.open(&format!("{}={late_ms}", page.path));
                 late
             });
-            wait_until("the late request has read its session", PATIENCE, || {
-                (all_reads() > before).then_some(()).ok_or_else(String::new)
+            wait_until(&format!("{page:?} waits"), PATIENCE, || {
+                (sent() > before).then_some(()).ok_or_else(String::new)
             });
             meanwhile()?;
-            let is_in_time = !saved.is_finished();
+            let is_in_time = clock::now_us() - began_us < late_ms * 1_000;
             let late = saved.join().map_err(|_| "the late request failed")?;
             Ok((late, is_in_time))
         })
@@ -223,14 +305,18 @@ pub(super) fn curfew(
 
 /// How many values a node has read for applications.
 pub(super) fn reads(cluster: &TestCluster, node: u64) -> u64 {
+    commands(cluster, node, "GET")
+}
+
+/// How often a node has answered a Redis command.
+fn commands(cluster: &TestCluster, node: u64, name: &str) -> u64 {
     let metrics = cluster
         .client("interop")
         .ask_admin(node, "GET", "/metrics", None);
     let text = metrics.map(|answer| answer.text).unwrap_or_default();
-    let reads = text.lines().filter(|line| {
-        line.starts_with("curfew_redis_commands_total{") && line.contains("command=\"GET\"")
-    });
-    reads
+    let label = format!("command=\"{name}\"");
+    text.lines()
+        .filter(|line| line.starts_with("curfew_redis_commands_total{") && line.contains(&label))
         .filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok())
         .sum()
 }

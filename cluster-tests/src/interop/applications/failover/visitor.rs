@@ -15,6 +15,7 @@ use std::time::Duration;
 const RELOAD: Duration = Duration::from_millis(100);
 /// A client with seeds picks a node by chance for each page. Among so many pages, each node has one.
 const PAGES_TO_MEET_SEED: usize = 40;
+const NOT_LOGGED_IN: &str = "the user is not logged in";
 
 pub(super) struct Visitor<'a> {
     start: ApplicationStart<'a>,
@@ -62,7 +63,7 @@ impl<'a> Visitor<'a> {
     fn reload(&mut self) -> Result<(), String> {
         let page = self.browser.open("/")?;
         if !page.ends_with(&format!("user={}", self.start.user)) {
-            return Err(format!("the user is not logged in: {page}"));
+            return Err(format!("{NOT_LOGGED_IN}: {page}"));
         }
         let before = std::mem::replace(&mut self.visits, count(&page));
         if self.visits > before {
@@ -107,7 +108,10 @@ impl<'a> Visitor<'a> {
         let mut problems = Vec::new();
         if let Err(why) = self.reload() {
             problems.push(format!("afterwards, {why}"));
-            problems.extend(self.open_login().err());
+            // A login deletes the old session first. If it fails then, it has logged the user out.
+            if why.starts_with(NOT_LOGGED_IN) {
+                problems.extend(self.open_login().err());
+            }
         }
         if progress.is_stuck() {
             problems.push("the pages did not come back".to_owned());
@@ -173,7 +177,7 @@ impl<'a> Visitor<'a> {
         );
         if !self
             .reload()
-            .is_err_and(|why| why.contains("not logged in"))
+            .is_err_and(|why| why.starts_with(NOT_LOGGED_IN))
         {
             let problem = format!("the test does not notice a logout: {revoked:?}");
             self.problems.push(problem);
