@@ -93,14 +93,14 @@ async fn run(mut node: Node, mut signals: StopSignals, schemes: banner::Schemes)
 
 /// The signals that ask this process to stop. Register the handlers first: the kernel drops a
 /// signal to process 1 of a container that has no handler yet.
-pub(super) struct StopSignals {
+pub(crate) struct StopSignals {
     term: Option<Signal>,
     int: Option<Signal>,
 }
 
 impl StopSignals {
     /// Must be called on a runtime.
-    pub(super) fn listen() -> Self {
+    pub(crate) fn listen() -> Self {
         Self {
             term: signal(SignalKind::terminate()).ok(),
             int: signal(SignalKind::interrupt()).ok(),
@@ -108,7 +108,7 @@ impl StopSignals {
     }
 
     /// Waits for the next signal. A signal that came since [`Self::listen`] counts too.
-    pub(super) async fn next(&mut self) -> &'static str {
+    pub(crate) async fn next(&mut self) -> &'static str {
         tokio::select! {
             () = received(&mut self.term) => "SIGTERM",
             () = received(&mut self.int) => "SIGINT",

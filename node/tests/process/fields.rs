@@ -12,7 +12,7 @@ fn commands_lead_from_unseen_users_to_a_logout() {
     let mut node = ServeProcess::start(&folder.path().join("curfew-data"));
     node.wait_for("is ready");
     let admin = format!("http://{}", node.admin);
-    let run = |line: &str| {
+    let output_of = |line: &str| {
         let output = Command::new(env!("CARGO_BIN_EXE_curfew"))
             .args(line.split(' '))
             .args([
@@ -25,7 +25,11 @@ fn commands_lead_from_unseen_users_to_a_logout() {
             .output()
             .expect("the program runs");
         assert!(output.status.success(), "{line}: {output:?}");
-        String::from_utf8(output.stdout).expect("text")
+        [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).expect("text"))
+    };
+    let run = |line: &str| {
+        let [printed, _] = output_of(line);
+        printed
     };
     run("applications add shop --out shop.key");
     let session =
@@ -37,14 +41,21 @@ fn commands_lead_from_unseen_users_to_a_logout() {
         .send_json(json!({"application": "shop", "sessions": [session]}))
         .expect("the session is imported");
 
-    for line in ["cluster status", "session revoke --user bob"] {
-        let said = run(line);
+    let [_, noted] = output_of("session list --user ann");
+    for said in [
+        run("cluster status"),
+        run("session revoke --user bob"),
+        noted,
+    ] {
         assert!(
             said.contains("shop: 1 session, 0 with a user")
                 && said.contains("curfew applications fields shop"),
             "{said}"
         );
     }
+    run("api-keys create reader --scope sessions:read --out reader.key");
+    let [_, noted] = output_of("session list --user ann --key-file reader.key");
+    assert!(noted.contains("`curfew cluster status` shows"), "{noted}");
     let shown = run("applications fields shop");
     assert!(!shown.contains("ann"), "{shown}");
     let proposed = shown

@@ -3,6 +3,7 @@
 use crate::node::{PATIENCE, ServeProcess, free_address};
 use curfew_base::clock::wait::{Deadline, sleep_thread};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::fs;
 use std::io::{BufRead, BufReader, Read as _, Write as _};
@@ -146,6 +147,44 @@ fn logout_counts_after_a_change_and_expiry_does_not() {
     assert_eq!([0, 1, 2, 3].map(is_here), [false, false, true, true]);
     let names = ["removed", "ended_here", "changed_here", "stored"];
     assert_eq!(names.map(|name| &counts[name]), [1; 4]);
+}
+
+#[test]
+fn interrupted_import_prints_its_counts() {
+    let Some(site) = Site::start() else { return };
+    let redis = site.redis("", &[]);
+    redis.fill(3);
+    let mut import = site.follow(&redis.url());
+    wait_until("the sessions arrive", || site.sessions.ask("DBSIZE") == "3");
+    site.log_out(&redis, &key(0));
+
+    import.interrupt();
+    assert_eq!(import.exit_code(), Some(1));
+    let printed = import.0.stdout.take().expect("a pipe");
+    let counts: Value = serde_json::from_reader(printed).expect("the counts");
+    assert_eq!([&counts["stored"], &counts["removed"]], [3, 1]);
+}
+
+#[test]
+fn second_interrupt_ends_an_import_that_waits() {
+    let Some(site) = Site::start() else { return };
+    let redis = site.redis("", &[]);
+    redis.fill(1);
+    let mut command = site.command(&redis.url(), &["--follow"]);
+    let mut import = Process(command.stderr(Stdio::piped()).spawn().expect("it starts"));
+    let mut notes = BufReader::new(import.0.stderr.take().expect("a pipe")).lines();
+    wait_until("the session arrives", || site.sessions.ask("DBSIZE") == "1");
+    redis.ask("SHUTDOWN NOSAVE");
+
+    // The import notes that it tries again, and then the first signal.
+    for note in ["trying again", "ends after this pass"] {
+        assert!(
+            notes.any(|line| line.expect("text").contains(note)),
+            "{note}"
+        );
+        import.interrupt();
+    }
+    assert_eq!(import.exit_code(), Some(130));
 }
 
 #[test]
@@ -379,6 +418,7 @@ impl Site {
     fn follow(&self, url: &str) -> Process {
         Process(
             self.command(url, &["--follow"])
+                .stdout(Stdio::piped())
                 .spawn()
                 .expect("the program starts"),
         )
@@ -435,6 +475,19 @@ impl Server {
         self.ask("INFO replication")
             .contains("master_link_status:up")
             && self.ask("DBSIZE") == master.ask("DBSIZE")
+    }
+}
+
+impl Process {
+    fn interrupt(&self) {
+        kill_process(Pid::from_child(&self.0), Signal::INT).expect("it runs");
+    }
+
+    fn exit_code(&mut self) -> Option<i32> {
+        wait_until("the process ends", || {
+            self.0.try_wait().expect("it is our child").is_some()
+        });
+        self.0.wait().expect("it has ended").code()
     }
 }
 

@@ -6,6 +6,7 @@
 mod address;
 mod cluster;
 mod counts;
+mod interrupt;
 mod layout;
 mod pass;
 mod redis;
@@ -52,17 +53,18 @@ pub(super) fn run(console: &mut Console<'_>, args: &ImportArgs) -> Result<(), Cl
     warn_of_limits(console, &node);
     let mut import = Import::new(store, node.clone(), args.vanished);
     let (clock, meter) = (Clock::system(), Meter::counting("importing sessions"));
+    let interrupts = args.follow.then(interrupt::listen).transpose()?;
     let mut changed_at = clock.boot();
-    loop {
+    let ended = loop {
         let began = clock.boot();
         let (next, was_refused) = (node.position()?, import.refusal().is_some());
         let activity = import.pass(console, &position, &meter)?;
         // The next pass must know of revocations since this one began: a login at an old server may
         // be older than they are.
         position = next;
-        if !args.follow {
-            break;
-        }
+        let Some(interrupts) = &interrupts else {
+            break Ok(());
+        };
         if !was_refused && let Some(why) = import.refusal() {
             console.note(&format!("warning: a session was refused, because {why}"));
         }
@@ -74,13 +76,17 @@ pub(super) fn run(console: &mut Console<'_>, args: &ImportArgs) -> Result<(), Cl
                 "no session has changed at the Redis for {} minutes: the import ends",
                 args.quiet_minutes
             ));
-            break;
+            break Ok(());
         }
         let pause = now.ms_since(began).max(PAUSE_MIN_MS);
-        wait::sleep_thread(Duration::from_millis(pause));
-    }
+        if wait::receive(interrupts, Duration::from_millis(pause)).is_ok() {
+            break Err(CliError::Failed(
+                "the import was interrupted; if a server still uses the Redis, run the command again".to_owned(),
+            ));
+        }
+    };
     drop(meter);
-    show_counts(console, &import.finish(), args.target.json)
+    show_counts(console, &import.finish(), args.target.json).and(ended)
 }
 
 fn connect(console: &mut Console<'_>, args: &ImportArgs) -> Result<Store, CliError> {
