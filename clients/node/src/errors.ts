@@ -30,6 +30,18 @@ export class CurfewError extends Error {
     this.requestId = details.requestId ?? null;
     this.retryAfter = details.retryAfter ?? null;
   }
+
+  /** The status for the user of your application. NestJS reads it. A mistake of the server is 500, whatever the node has said. */
+  get statusCode(): number {
+    if (this instanceof Unavailable) return 503;
+    const isOwnMistake = this instanceof ApiKeyRefused || this.code === "unexpected_response" || [400, 413, 501].includes(this.status);
+    return isOwnMistake ? 500 : this.status;
+  }
+
+  /** Some error handlers write the status into the error. */
+  set statusCode(value: number) {
+    Object.defineProperty(this, "statusCode", { value, writable: true });
+  }
 }
 
 /** A setting is wrong. The message names it, and says what to write instead. */

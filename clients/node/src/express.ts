@@ -1,5 +1,5 @@
 /**
- * Sessions for Express 4 and 5, and for every server that takes the same middleware, such as Connect and NestJS.
+ * Sessions for Express 4 and 5, and for every server that takes the same middleware, such as Connect.
  *
  *     app.use(curfew());
  *     app.get("/account", requireLogin(), (req, res) => res.send(`Hello ${req.curfew.userId}`));
@@ -8,13 +8,13 @@
  */
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { CurfewError, SettingsError } from "./errors.js";
+import { report } from "./problem.js";
 import { devicesPage, type DevicesOptions } from "./web/devices-page.js";
+import { type GuardOptions, makeGuard } from "./web/guard.js";
 import { send } from "./web/handle-node.js";
-import { report } from "./web/problem.js";
 import type { Forwarded } from "./web/request.js";
 import type { RequestSession } from "./web/session.js";
 import { Sessions, type WebSettings } from "./web/sessions.js";
-import type { StepUp } from "./web/step-up.js";
 
 declare global {
   // eslint-disable-next-line @typescript-eslint/no-namespace -- Express takes new members of its request only here.
@@ -34,14 +34,15 @@ export type Next = (error?: unknown) => void;
 export type Middleware = (request: IncomingMessage, response: ServerResponse, next: Next) => void;
 
 /** The settings of `requireLogin`. */
-export interface RequireLoginOptions extends StepUp {
-  /** Where a browser goes if nobody is logged in, such as `/login`. Default: the response is 401. */
-  loginPage?: string | undefined;
-}
+export type RequireLoginOptions = GuardOptions;
 
 /** The middleware that sets `req.curfew`. `sessions` is there for WebSockets and for `close`. */
 export function curfew(settings?: WebSettings): Middleware & { readonly sessions: Sessions } {
-  const sessions = new Sessions(settings);
+  return makeMiddleware(new Sessions(settings));
+}
+
+/** @internal */
+export function makeMiddleware(sessions: Sessions): Middleware & { readonly sessions: Sessions } {
   const middleware: Middleware = (request: IncomingMessage & { curfew?: RequestSession }, response, next) => {
     if (request.curfew !== undefined) {
       next();
@@ -57,21 +58,12 @@ export function curfew(settings?: WebSettings): Middleware & { readonly sessions
 }
 
 /** Lets only logged-in users pass. The others get 401, or the login page. */
-export function requireLogin({ loginPage, ...stepUp }: RequireLoginOptions = {}): Middleware {
+export function requireLogin(options: RequireLoginOptions = {}): Middleware {
+  const guard = makeGuard(options);
   return (request, response, next) => {
-    const session = sessionOf(request);
-    const wantsPage = request.headers.accept?.includes("text/html") === true;
-    if (session.userId === null && loginPage !== undefined && wantsPage) {
-      send(response, { status: 303, headers: { location: loginPage, "cache-control": "no-store" }, body: "" });
-      return;
-    }
-    try {
-      session.require(stepUp);
-    } catch (error) {
-      refuse(error, response, next);
-      return;
-    }
-    next();
+    const refusal = guard(sessionOf(request), request.headers.accept);
+    if (refusal === null) next();
+    else send(response, refusal);
   };
 }
 

@@ -6,15 +6,14 @@
  *
  * @module
  */
-import type { FastifyPluginCallback, FastifyReply, FastifyRequest } from "fastify";
+import type { FastifyInstance, FastifyPluginCallback, FastifyReply, FastifyRequest } from "fastify";
 import { CurfewError } from "./errors.js";
-import { setCookie } from "./web/cookies.js";
+import { type Answer, report } from "./problem.js";
 import { devicesPage, type DevicesOptions } from "./web/devices-page.js";
-import { endWithSession } from "./web/handle-node.js";
-import { type Answer, report } from "./web/problem.js";
+import { type GuardOptions, makeGuard } from "./web/guard.js";
+import { attach } from "./web/handle-node.js";
 import type { RequestSession } from "./web/session.js";
 import { Sessions, type WebSettings } from "./web/sessions.js";
-import type { StepUp } from "./web/step-up.js";
 
 declare module "fastify" {
   interface FastifyRequest {
@@ -28,17 +27,28 @@ declare module "fastify" {
 }
 
 /** The settings of `requireLogin`. */
-export interface RequireLoginOptions extends StepUp {
-  /** Where a browser goes if nobody is logged in, such as `/login`. Default: the response is 401. */
-  loginPage?: string | undefined;
-}
+export type RequireLoginOptions = GuardOptions;
 
 /** A hook of Fastify, for `preHandler`. */
 export type Hook = (request: FastifyRequest, reply: FastifyReply, done: (error?: Error) => void) => void;
 
+/** The options that Fastify takes for each plug-in. */
+const OPTIONS_OF_FASTIFY = ["prefix", "logLevel", "logSerializers"];
+
 /** The plug-in that sets `request.curfew`. */
-export const curfew: FastifyPluginCallback<WebSettings> = (app, settings, done) => {
-  const sessions = new Sessions(settings);
+export const curfew: FastifyPluginCallback<WebSettings> = (app, options, done) => {
+  try {
+    addHooks(app, new Sessions(Object.fromEntries(Object.entries(options).filter(([name]) => !OPTIONS_OF_FASTIFY.includes(name)))));
+  } catch (error) {
+    // Fastify does not catch the errors of a plug-in with a callback.
+    done(error as Error);
+    return;
+  }
+  done();
+};
+
+/** @internal */
+export function addHooks(app: FastifyInstance, sessions: Sessions): void {
   app.decorate("curfew", sessions);
   app.decorateRequest("curfew", null as unknown as RequestSession);
   app.addHook("onClose", (_, closed) => {
@@ -46,45 +56,32 @@ export const curfew: FastifyPluginCallback<WebSettings> = (app, settings, done) 
     closed();
   });
   app.addHook("onRequest", (request, reply, next) => {
-    const facts = { secure: request.protocol === "https", host: request.host, ip: request.ip };
-    sessions
-      .open(request.raw, facts, { hasBegun: () => reply.raw.headersSent })
-      .then((session) => {
+    // The request of `injectWS` has no socket, which the getters of Fastify need.
+    const facts = "socket" in request.raw ? { secure: request.protocol === "https", host: request.host, ip: request.ip } : {};
+    sessions.open(request.raw, facts, { hasBegun: () => reply.raw.headersSent }).then(
+      (session) => {
         request.curfew = session;
-        endWithSession(reply.raw, session);
+        attach(request.raw, reply.raw, session);
         next();
-      })
-      .catch((error: unknown) => {
-        refuse(error, reply);
-      });
+      },
+      (error: unknown) => {
+        if (error instanceof CurfewError) send(reply.headers({ ...sessions.corsHeaders(request.headers.origin), ...reply.getHeaders() }), report(error));
+        else next(error as Error);
+      },
+    );
   });
-  // The cookie is certain only when the response begins.
-  app.addHook("onSend", (request, reply, payload, next) => {
-    const cookie = (request.curfew as RequestSession | null)?.cookieAtBegin(reply.getHeader("cache-control")) ?? null;
-    if (cookie !== null) reply.header("set-cookie", setCookie(cookie));
-    next(null, payload);
-  });
-  done();
-};
+}
 
 // Without it, Fastify would hide the hooks from the routes outside of the plug-in.
 Object.assign(curfew, { [Symbol.for("skip-override")]: true, [Symbol.for("fastify.display-name")]: "curfew" });
 
 /** Lets only logged-in users pass. The others get 401, or the login page. */
-export function requireLogin({ loginPage, ...stepUp }: RequireLoginOptions = {}): Hook {
+export function requireLogin(options: RequireLoginOptions = {}): Hook {
+  const guard = makeGuard(options);
   return (request, reply, done) => {
-    const wantsPage = request.headers.accept?.includes("text/html") === true;
-    if (request.curfew.userId === null && loginPage !== undefined && wantsPage) {
-      send(reply, { status: 303, headers: { location: loginPage, "cache-control": "no-store" }, body: "" });
-      return;
-    }
-    try {
-      request.curfew.require(stepUp);
-    } catch (error) {
-      refuse(error, reply);
-      return;
-    }
-    done();
+    const refusal = guard(request.curfew, request.headers.accept);
+    if (refusal === null) done();
+    else send(reply, refusal);
   };
 }
 

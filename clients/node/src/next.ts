@@ -10,6 +10,7 @@ import { after, type NextRequest, NextResponse } from "next/server.js";
 import { CurfewError } from "./errors.js";
 import type { Cookie } from "./web/cookies.js";
 import { devicesPage, type DevicesOptions } from "./web/devices-page.js";
+import { type GuardOptions, makeGuard } from "./web/guard.js";
 import type { WebRequest } from "./web/request.js";
 import type { RequestSession } from "./web/session.js";
 import { Sessions, type WebSettings } from "./web/sessions.js";
@@ -20,10 +21,7 @@ export type RouteHandler<Context> = (request: NextRequest, context: Context) => 
 export type SessionHandler<Context> = (request: NextRequest, session: RequestSession, context: Context) => Response | Promise<Response>;
 
 /** The settings of `protect`. */
-export interface ProtectOptions {
-  /** Where a browser goes if nobody is logged in, such as `/login`. Default: the response is 401. */
-  loginPage?: string | undefined;
-}
+export type ProtectOptions = GuardOptions;
 
 /** Next.js loads this module several times into one process. All copies share one verifier. */
 const shared = globalThis as unknown as Record<symbol, { settings?: WebSettings; sessions?: Sessions } | undefined>;
@@ -84,14 +82,18 @@ export function route<Context>(handler: SessionHandler<Context>): RouteHandler<C
  * Makes the function for `proxy.ts`: only logged-in users reach the pages behind it. Only here can the response to a page
  * be 503, or delete the cookie of a session that has ended.
  */
-export function protect({ loginPage }: ProtectOptions = {}): (request: NextRequest) => Promise<Response> {
+export function protect(options: ProtectOptions = {}): (request: NextRequest) => Promise<Response> {
+  const guard = makeGuard(options);
   return (request) =>
     sessions().fetch(
       request,
       (session) => {
-        if (session.userId === null && loginPage !== undefined) return NextResponse.redirect(new URL(loginPage, request.url), 303);
-        session.require();
-        return NextResponse.next();
+        // The router of Next.js fetches pages with any `Accept`.
+        const refusal = guard(session, "text/html");
+        // This header takes the place of the page's own, which lets a CDN keep a static page for a year.
+        if (refusal === null) return NextResponse.next({ headers: { "cache-control": "private, no-store" } });
+        const { status, headers, body } = refusal;
+        return headers.location === undefined ? new Response(body, { status, headers }) : NextResponse.redirect(new URL(headers.location, request.url), status);
       },
       forwarded(request.headers),
     );
@@ -107,7 +109,7 @@ export function devices(options?: DevicesOptions): { GET: RouteHandler<unknown>;
 }
 
 /** Next.js sets these headers itself if no proxy has done so. */
-function forwarded(all: Pick<Headers, "get">): Omit<WebRequest, "method" | "header"> {
+function forwarded(all: Pick<Headers, "get">): Pick<WebRequest, "secure" | "host" | "ip"> {
   return {
     secure: all.get("x-forwarded-proto")?.split(",")[0] === "https",
     host: all.get("x-forwarded-host") ?? all.get("host") ?? "",
@@ -116,6 +118,6 @@ function forwarded(all: Pick<Headers, "get">): Omit<WebRequest, "method" | "head
 }
 
 function setNextCookie(store: Awaited<ReturnType<typeof cookies>>, cookie: Cookie): void {
-  const { name, value, maxAgeSeconds, secure, domain } = cookie;
-  store.set({ name, value, maxAge: maxAgeSeconds, secure, httpOnly: true, sameSite: "lax", path: "/", ...(domain === null ? {} : { domain }) });
+  const { name, value, maxAgeSeconds, secure, domain, sameSite = "lax" } = cookie;
+  store.set({ name, value, maxAge: maxAgeSeconds, secure, httpOnly: true, sameSite, path: "/", ...(domain === null ? {} : { domain }) });
 }

@@ -1,5 +1,6 @@
-import { readFileSync } from "node:fs";
+import { readFileSync } from "./builtins.js";
 import { ApiKeyRefused, SettingsError } from "./errors.js";
+import { noteRealUse, standIn } from "./stand-in.js";
 
 /**
  * The settings that the client, the verifier and the web part share. Each has a default, and most can come from the
@@ -18,7 +19,7 @@ export interface Settings {
   leewaySeconds?: number | undefined;
   /** The time for a whole call, over all nodes, in milliseconds. Default: 10,000. */
   timeoutMs?: number | undefined;
-  /** The certificate of a private CA (PEM), besides the CAs that Node.js trusts. */
+  /** The certificate of a private CA (PEM), besides the CAs that Node.js trusts. Default: the file in `CURFEW_CA_FILE`. */
   ca?: string | Uint8Array | undefined;
 }
 
@@ -37,17 +38,42 @@ export interface ResolvedSettings {
 const DEFAULT_NODE = "http://127.0.0.1:7400";
 const NODES_MAX = 64;
 
+/** With those of the web part, so that one object can serve all classes. */
+const NAMES = [
+  ...["nodes", "apiKey", "issuer", "audience", "leewaySeconds", "timeoutMs", "ca"],
+  ...["cookie", "secure", "domain", "sameSite", "trustedOrigins", "crossSitePaths"],
+];
+const checked = new WeakSet<Settings>();
+
 /** Applies the environment and the defaults. Throws an error that says what to correct. */
 export function resolveSettings(settings: Settings = {}, env: NodeJS.ProcessEnv = process.env): ResolvedSettings {
-  return {
+  checkShape(settings);
+  const isReal = standIn() === null;
+  const resolved = {
     nodes: readNodes(settings.nodes ?? clean(env.CURFEW_URL)),
-    apiKey: readApiKey(settings.apiKey, env),
+    apiKey: isReal ? readApiKey(settings.apiKey, env) : "",
     issuer: clean(settings.issuer) ?? clean(env.CURFEW_ISSUER) ?? null,
     audience: clean(settings.audience) ?? clean(env.CURFEW_AUDIENCE) ?? "curfew",
     leewaySeconds: readNumber("leewaySeconds", settings.leewaySeconds ?? 5, 0, 10),
     timeoutMs: readNumber("timeoutMs", settings.timeoutMs ?? 10_000, 1, 86_400_000),
-    ca: settings.ca === undefined ? null : readCa(settings.ca),
+    ca: isReal ? readCa(settings.ca, env) : null,
   };
+  if (isReal) noteRealUse();
+  return resolved;
+}
+
+/** A caller in JavaScript may pass anything. */
+function checkShape(settings: unknown): void {
+  if (typeof settings !== "object" || settings === null || "headers" in settings) {
+    throw new SettingsError("the settings must be an object; as middleware, write `curfew()` with its parentheses");
+  }
+  if (checked.has(settings)) return;
+  for (const [name, value] of Object.entries(settings)) {
+    const texts: unknown[] = name === "nodes" ? [value].flat() : ["apiKey", "issuer", "audience"].includes(name) ? [value] : [];
+    if (texts.some((text) => text != null && typeof text !== "string")) throw new SettingsError(`${name} must be a text`);
+    if (!NAMES.includes(name)) process.emitWarning(`Curfew ignores the unknown setting ${name}; it knows ${NAMES.join(", ")}`);
+  }
+  checked.add(settings);
 }
 
 /** Removes what editors and shells add to a value: a byte-order mark, white space and quotes around it. */
@@ -81,11 +107,13 @@ function readNode(text: string): URL {
 }
 
 function readApiKey(setting: string | undefined, env: NodeJS.ProcessEnv): string {
-  const key = clean(setting) ?? clean(env.CURFEW_API_KEY) ?? readKeyFile(clean(env.CURFEW_KEY_FILE));
+  const key = clean(setting) ?? clean(env.CURFEW_API_KEY) ?? readFile("CURFEW_KEY_FILE", env);
   if (key === undefined) {
+    const isTest = [env.JEST_WORKER_ID, env.VITEST, env.NODE_TEST_CONTEXT].some(Boolean) || env.NODE_ENV === "test";
     const message =
       "no API key; run `curfew applications add NAME --out FILE`, then set CURFEW_KEY_FILE to the file " +
-      "(or CURFEW_API_KEY to its content), and CURFEW_AUDIENCE to the name";
+      "(or CURFEW_API_KEY to its content), and CURFEW_AUDIENCE to the name" +
+      (isTest ? '. A test needs no key if it imports "curfew/testing" before the application' : "");
     throw new ApiKeyRefused(message, { code: "api_key_missing", status: 401 });
   }
   if (!/^[\x21-\x7e]+$/.test(key)) {
@@ -94,15 +122,16 @@ function readApiKey(setting: string | undefined, env: NodeJS.ProcessEnv): string
   return key;
 }
 
-function readKeyFile(path: string | undefined): string | undefined {
+function readFile(variable: string, env: NodeJS.ProcessEnv): string | undefined {
+  const path = clean(env[variable]);
   if (path === undefined) return undefined;
   try {
     const content = readFileSync(path);
     // PowerShell writes UTF-16.
     return clean(content.toString(content[0] === 0xff && content[1] === 0xfe ? "utf16le" : "utf8"));
   } catch (cause) {
-    const reason = cause instanceof Error && "code" in cause ? String(cause.code) : "unknown error";
-    throw new SettingsError(`cannot read the file in CURFEW_KEY_FILE, ${path}: ${reason}`);
+    const reason = (cause as NodeJS.ErrnoException).code ?? "unknown error";
+    throw new SettingsError(`cannot read the file in ${variable}, ${path}: ${reason}`);
   }
 }
 
@@ -111,8 +140,11 @@ function readNumber(name: string, value: number, min: number, max: number): numb
   throw new SettingsError(`${name} must be a number from ${min} to ${max}`);
 }
 
-function readCa(ca: string | Uint8Array): string {
-  const pem = typeof ca === "string" ? ca : Buffer.from(ca).toString("utf8");
-  if (pem.includes("-----BEGIN CERTIFICATE-----")) return pem;
+function readCa(ca: string | Uint8Array | undefined, env: NodeJS.ProcessEnv): string | null {
+  if (ca === undefined && clean(env.CURFEW_CA_FILE) === undefined) return null;
+  const text = ca instanceof Uint8Array || Buffer.isBuffer(ca) ? Buffer.from(ca).toString("utf8") : ca;
+  const pem = text === undefined ? readFile("CURFEW_CA_FILE", env) : typeof text === "string" ? clean(text) : undefined;
+  if (pem?.includes("-----BEGIN CERTIFICATE-----") === true) return pem;
+  if (ca === undefined) throw new SettingsError("the file in CURFEW_CA_FILE has no certificate in PEM");
   throw new SettingsError("`ca` must be the text of a certificate in PEM, not the path of its file");
 }

@@ -5,7 +5,6 @@
  *     npm run types -- http://127.0.0.1:7400
  */
 import { writeFile } from "node:fs/promises";
-import { pathToFileURL } from "node:url";
 import openapiTS, { astToString, type OpenAPI3 } from "openapi-typescript";
 
 /** The schemas that the client names. Those that they refer to come along. */
@@ -32,7 +31,7 @@ export async function apiDocument(node: string): Promise<OpenAPI3> {
   return (await response.json()) as OpenAPI3;
 }
 
-if (import.meta.url === pathToFileURL(process.argv[1] ?? "").href) {
+if (require.main === module) {
   const node = process.argv[2] ?? "http://127.0.0.1:7400";
-  await writeFile("src/client/api.ts", await apiTypes(await apiDocument(node)));
+  void apiDocument(node).then(async (document) => writeFile("src/client/api.ts", await apiTypes(document)));
 }

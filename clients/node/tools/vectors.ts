@@ -5,7 +5,6 @@
  */
 import { readdirSync, readFileSync } from "node:fs";
 import { join, resolve } from "node:path";
-import { pathToFileURL } from "node:url";
 import { Refused } from "../src/errors.js";
 import type { Clock } from "../src/verifier/clock.js";
 import { Core } from "../src/verifier/core.js";
@@ -158,7 +157,7 @@ export function readStories(folder: string): Story[] {
   return files.sort().map((name) => JSON.parse(readFileSync(join(folder, name), "utf8")) as Story);
 }
 
-if (import.meta.url === pathToFileURL(process.argv[1] ?? "").href) {
+if (require.main === module) {
   const folder = process.argv[2];
   // npm runs a script in the folder of the package, and says where the user is.
   const stories = folder === undefined ? [] : readStories(resolve(process.env.INIT_CWD ?? "", folder));

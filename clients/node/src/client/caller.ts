@@ -1,14 +1,17 @@
 /** Sends a call to one node after the other until one has an answer, or the time is over. */
-import { randomUUID } from "node:crypto";
-import { setTimeout as sleep } from "node:timers/promises";
+import { randomUUID, sleep } from "../builtins.js";
 import { LoginRequired, Unavailable, type CurfewError } from "../errors.js";
 import { HttpClient, NodeError } from "../http/http.js";
+import { withResponse } from "../problem.js";
 import type { ResolvedSettings } from "../settings.js";
+import { standIn } from "../stand-in.js";
 import { readAnswer, type Trouble } from "./answer.js";
 import { NodeList } from "./node-list.js";
 
 /** How long one try at one node may take, milliseconds. */
 const TRY_MAX_MS = 3_000;
+/** With many nodes, an equal share would be too short for a healthy one. */
+const SHARES_MAX = 5;
 const PAUSE_MS = { min: 50, max: 1_000 };
 /** The code of an error if no response came. */
 const NO_ANSWER = "no_answer";
@@ -24,7 +27,7 @@ export interface Call {
   readonly bearer?: string | undefined;
   /** A write is repeated with the same `Idempotency-Key`, and done once. */
   readonly isWrite: boolean;
-  /** The node answers late on purpose, so one try may take the whole time. */
+  /** The node answers late on purpose, so one try may take longer. */
   readonly mayWait?: boolean;
   readonly idempotencyKey?: string | undefined;
   readonly signal?: AbortSignal | undefined;
@@ -50,19 +53,26 @@ export class NodeCaller {
   async call(call: Call): Promise<unknown> {
     const deadline = performance.now() + (call.timeoutMs ?? this.#settings.timeoutMs);
     const request = { headers: this.#headers(call), body: call.body && JSON.stringify(call.body) };
+    const inMemory = standIn()?.respond({ ...call, body: request.body });
+    if (inMemory !== undefined) {
+      const answer = readAnswer(inMemory);
+      if ("error" in answer) throw withResponse(answer.error);
+      return answer.value;
+    }
     for (let round = 0; ; round++) {
       const errors: CurfewError[] = [];
-      for (const node of this.#nodes.inOrder(performance.now())) {
+      const nodes = this.#nodes.inOrder;
+      for (const [index, node] of nodes.entries()) {
         const leftMs = deadline - performance.now();
         if (leftMs <= 0) break;
-        const answer = await this.#try(node, call, request, call.mayWait === true ? leftMs : Math.min(leftMs, TRY_MAX_MS));
+        const answer = await this.#try(node, call, request, shareOf(leftMs, nodes.length - index, call));
         if ("value" in answer) return answer.value;
-        if (!answer.mayPass) throw answer.error;
+        if (!answer.mayPass) throw withResponse(answer.error);
         errors.push(answer.error);
       }
       const pauseMs = pauseAfter(errors, round);
       const last = errors.at(-1) ?? unavailable("the time is over");
-      if (performance.now() + pauseMs >= deadline) throw last;
+      if (performance.now() + pauseMs >= deadline) throw withResponse(last);
       await sleep(pauseMs, undefined, { signal: call.signal }).catch(() => call.signal?.throwIfAborted());
     }
   }
@@ -75,12 +85,12 @@ export class NodeCaller {
       const response = await this.#http.send({ node, path, method, headers, body: request.body, timeoutMs, signal }, RESPONSE_MAX_BYTES);
       const answer = readAnswer(response);
       if ("error" in answer && answer.error.code === "position_ahead") this.#nodes.forgetPosition();
-      else if ("error" in answer && answer.mayPass) this.#nodes.failed(node, performance.now());
+      else if ("error" in answer && answer.mayPass) this.#nodes.failed(node);
       else this.#nodes.answered(node, response.headers["curfew-position"]?.toString() ?? null);
       return answer;
     } catch (error) {
       if (!(error instanceof NodeError)) throw error;
-      this.#nodes.failed(node, performance.now());
+      this.#nodes.failed(node);
       return { error: unavailable(error.message), mayPass: true };
     }
   }
@@ -96,6 +106,11 @@ export class NodeCaller {
       ...(isWrite ? { "idempotency-key": idempotencyKey ?? randomUUID() } : {}),
     };
   }
+}
+
+/** The time for one try. It leaves time for the other nodes, because this one may hang. */
+function shareOf(leftMs: number, nodesLeft: number, { mayWait }: Call): number {
+  return mayWait === true ? leftMs / Math.min(nodesLeft, 2) : Math.min(leftMs / Math.min(nodesLeft, SHARES_MAX), TRY_MAX_MS);
 }
 
 /** If each node says when to come back, the earliest of these times counts. */

@@ -1,10 +1,6 @@
-/** For how long a node that has failed is tried last, milliseconds. */
-const LAST_FOR_MS = 5_000;
-
 /** What a client remembers of the nodes. */
 export class NodeList {
-  readonly #nodes: readonly URL[];
-  readonly #failedAt = new Map<URL, number>();
+  #nodes: readonly URL[];
   #position: string | null = null;
 
   constructor(nodes: readonly URL[]) {
@@ -16,18 +12,17 @@ export class NodeList {
     return this.#position;
   }
 
-  /** All nodes in the order in which to try them. */
-  inOrder(now: number): readonly URL[] {
-    const lastUntil = (node: URL): number => Math.max((this.#failedAt.get(node) ?? -Infinity) + LAST_FOR_MS, now);
-    return [...this.#nodes].sort((one, other) => lastUntil(one) - lastUntil(other));
+  /** All nodes in the order in which to try them: first the one that has answered, last the one that has failed. */
+  get inOrder(): readonly URL[] {
+    return this.#nodes;
   }
 
-  failed(node: URL, now: number): void {
-    this.#failedAt.set(node, now);
+  failed(node: URL): void {
+    this.#nodes = [...this.#nodes.filter((other) => other !== node), node];
   }
 
   answered(node: URL, position: string | null): void {
-    this.#failedAt.delete(node);
+    if (this.#nodes[0] !== node) this.#nodes = [node, ...this.#nodes.filter((other) => other !== node)];
     if (position !== null && !isBefore(position, this.#position)) this.#position = position;
   }
 

@@ -1,5 +1,5 @@
-import { readFileSync } from "node:fs";
-import * as tls from "node:tls";
+import type { SecureContext } from "node:tls";
+import { readFileSync, tls } from "../builtins.js";
 
 /** Where Linux distributions and OpenSSL keep the CAs of the system. */
 const SYSTEM_FILES = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem", "/etc/ssl/cert.pem"];
@@ -8,7 +8,7 @@ const SYSTEM_FILES = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/
 type GetCertificates = (type: "default" | "system") => readonly string[];
 
 /** Trusts the CAs of Node.js, those of the system, and `ca`. */
-export function secureContext(ca: string | null): tls.SecureContext {
+export function secureContext(ca: string | null): SecureContext {
   return tls.createSecureContext({ ca: [...new Set([...knownCertificates(), ...(ca === null ? [] : [ca])])] });
 }
 

@@ -1,7 +1,6 @@
 /** HTTP to one node. Redirects are not followed, and no proxy of the environment is used. */
-import * as http from "node:http";
-import * as https from "node:https";
-import { urlToHttpOptions } from "node:url";
+import type { Agent, IncomingHttpHeaders, IncomingMessage } from "node:http";
+import { http, https, urlToHttpOptions } from "../builtins.js";
 import { secureContext } from "./certificates.js";
 
 /** A request to one node. */
@@ -20,7 +19,7 @@ export interface HttpRequest {
 /** A complete response. */
 export interface HttpResponse {
   readonly status: number;
-  readonly headers: http.IncomingHttpHeaders;
+  readonly headers: IncomingHttpHeaders;
   readonly body: Buffer;
 }
 
@@ -29,8 +28,8 @@ export class NodeError extends Error {}
 
 /** Sends requests over kept connections. */
 export class HttpClient {
-  readonly #http: http.Agent;
-  readonly #https: https.Agent | null;
+  readonly #http: Agent;
+  readonly #https: Agent | null;
   readonly #isBackground: boolean;
 
   /** In the background, open connections do not keep the process alive. */
@@ -61,7 +60,7 @@ export class HttpClient {
   }
 
   /** Returns the response as soon as its head has arrived. */
-  async open(request: HttpRequest): Promise<http.IncomingMessage> {
+  async open(request: HttpRequest): Promise<IncomingMessage> {
     const within = deadline(request);
     try {
       return await this.#head(request, within.signal);
@@ -72,7 +71,7 @@ export class HttpClient {
     }
   }
 
-  #head(request: HttpRequest, signal: AbortSignal): Promise<http.IncomingMessage> {
+  #head(request: HttpRequest, signal: AbortSignal): Promise<IncomingMessage> {
     const { node, path, method = "GET", headers, body } = request;
     const isHttps = node.protocol === "https:";
     return new Promise((resolve, reject) => {
@@ -92,7 +91,7 @@ export class HttpClient {
   }
 }
 
-async function readBody(response: http.IncomingMessage, maxBytes: number): Promise<Buffer> {
+async function readBody(response: IncomingMessage, maxBytes: number): Promise<Buffer> {
   const pieces: Buffer[] = [];
   let length = 0;
   for await (const piece of response as AsyncIterable<Buffer>) {
@@ -134,7 +133,7 @@ function deadline({ timeoutMs, signal }: HttpRequest): Deadline {
 
 /** A reason without addresses of other services, headers or bodies. */
 function reasonOf(error: unknown): string {
-  const code = error instanceof Error && "code" in error ? String(error.code) : "";
+  const code = (error as NodeJS.ErrnoException | null)?.code ?? "";
   return REASONS[code] ?? (code === "" ? "the connection failed" : `the connection failed: ${code}`);
 }
 

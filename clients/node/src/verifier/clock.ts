@@ -6,8 +6,7 @@
  * everything that was known before is void. {@link SystemClock.slept} finds a sleep too whose length the wall clock
  * was set back by.
  */
-import { readFileSync } from "node:fs";
-import { uptime } from "node:os";
+import { readFileSync, uptime } from "../builtins.js";
 
 /** The wall clock has jumped if it advances this much further than the other clock, microseconds. */
 const JUMP_US = 100_000;

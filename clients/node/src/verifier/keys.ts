@@ -1,5 +1,6 @@
 /** Reads the public keys of the cluster, its JWKS. */
-import { createPublicKey, verify, type JsonWebKey, type KeyObject } from "node:crypto";
+import type { JsonWebKey, KeyObject } from "node:crypto";
+import { createPublicKey, verify } from "../builtins.js";
 import { strictObject } from "./json.js";
 
 /** The largest JWKS that is read, bytes. */

@@ -1,8 +1,9 @@
 import { ApiKeyRefused, Unavailable, type CurfewError } from "../errors.js";
 import { resolveSettings, type Settings } from "../settings.js";
+import { standIn } from "../stand-in.js";
+import { AskingCore } from "./asking-core.js";
 import { Caller, KeyRefused } from "./caller.js";
 import { SystemClock } from "./clock.js";
-import { Core } from "./core.js";
 import { Follower } from "./follower.js";
 import { KeyKeeper } from "./key-keeper.js";
 import type { VerifiedSession } from "./session.js";
@@ -35,7 +36,7 @@ export interface VerifierStatus {
  * ```
  */
 export class Verifier {
-  readonly #core: Core;
+  readonly #core: AskingCore;
   readonly #watches: Watches;
   readonly #caller: Caller;
   readonly #follower: Follower;
@@ -51,8 +52,9 @@ export class Verifier {
     const resolved = resolveSettings(settings);
     const { issuer, audience, leewaySeconds, timeoutMs, nodes } = resolved;
     const { signal } = this.#closing;
+    const inMemory = standIn();
     this.#timeoutMs = timeoutMs;
-    this.#core = new Core({ issuer, audience, leewayMs: leewaySeconds * 1000 }, new SystemClock());
+    this.#core = new AskingCore({ issuer, audience, leewayMs: leewaySeconds * 1000 }, inMemory?.clock ?? new SystemClock());
     this.#watches = new Watches(this.#core);
     this.#caller = new Caller(resolved, signal);
     const tracker = new Tracker(this.#core, this.#watches);
@@ -72,8 +74,17 @@ export class Verifier {
     };
     this.#follower = new Follower({ core: this.#core, tracker, caller: this.#caller, heard: changed }, nodes, events, signal);
     this.#keeper = new KeyKeeper(this.#core, this.#caller, () => this.#follower.nodes.all, issuer === null, changed);
+    if (inMemory !== null) {
+      inMemory.addVerifier({ core: this.#core, watches: this.#watches, issuer, audience, changed }, signal);
+      return;
+    }
     void this.#follower.run();
     void this.#keeper.run(signal);
+  }
+
+  /** @internal The web part asks a node while the verifier is stale. */
+  get core(): AskingCore {
+    return this.#core;
   }
 
   /** The present state. */

@@ -1,17 +1,17 @@
 import type { AuthenticateRequest } from "../client/api.js";
 import type { AuthenticatedSession, Client } from "../client/client.js";
 import { LoginRequired, Refused, SettingsError, Unavailable } from "../errors.js";
-import type { VerifiedSession } from "../index.js";
-import type { Verifier } from "../verifier/verifier.js";
+import { fromRefused } from "../problem.js";
+import type { VerifiedSession, Verifier } from "../verifier/verifier.js";
 import { JwtMemory, keyOf } from "./jwt-memory.js";
-import { readJwt } from "./jwt.js";
-import { fromRefused } from "./problem.js";
+import { peekClaims, readJwt } from "./jwt.js";
+import { NEW_LOGIN, Refusals } from "./refusals.js";
 
 /** A check needs no leader, so it does not wait for an election. Users would see a page that hangs. */
 const CHECK_MS_MAX = 3000;
 
-/** A late response needs them for some seconds only. */
-const REPLACED_MAX = 10_000;
+/** The reason of a revocation only decides whether a dead cookie stays, so a page does not wait long for it. */
+const EXPLAIN_MS_MAX = 500;
 
 /** A credential of a request. */
 export interface Credential {
@@ -24,6 +24,12 @@ export interface ActiveSession extends VerifiedSession {
   readonly jwt: string;
 }
 
+/** A session, and how the request has shown it. */
+export interface Login {
+  readonly credential: Credential;
+  readonly session: ActiveSession;
+}
+
 /**
  * Finds the session of a credential: in memory if its JWT is known and valid, else with one request to a node. Requests
  * that wait for the same session share it.
@@ -34,7 +40,7 @@ export class SessionChecker {
   readonly #audience: string;
   readonly #timeoutMs: number;
   readonly #jwts = new JwtMemory();
-  readonly #replaced = new Set<string>();
+  readonly #refusals = new Refusals();
   readonly #pending = new Map<string, Promise<ActiveSession | null>>();
 
   constructor(client: Client, verifier: Verifier, settings: { audience: string; timeoutMs: number }) {
@@ -51,6 +57,8 @@ export class SessionChecker {
   async check(credential: Credential): Promise<ActiveSession | null> {
     if (credential.kind === "jwt") return this.#checkJwt(credential.value);
     const key = keyOf(credential.value);
+    const refusal = this.#refusals.get(key);
+    if (refusal !== null) throw new LoginRequired(refusal.message, { code: refusal.code, status: 401 });
     const jwt = this.#jwts.get(key);
     const verdict = jwt === undefined ? null : this.#verify(jwt);
     return verdict === null || verdict instanceof Refused ? this.#renew(key, credential.value) : verdict;
@@ -81,44 +89,81 @@ export class SessionChecker {
     return this.remember(token, session_jwt);
   }
 
-  /** Notes that a login, a logout or a new factor has ended this token in the browser. */
-  replace(token: string): void {
-    const key = keyOf(token);
+  /** Notes that this process has ended a session, or replaced its token. The verifier hears of that later, or never. */
+  noteEnd(tokenOrSessionId: string, how: "logout" | "replaced"): void {
+    const key = keyOf(tokenOrSessionId);
     this.#jwts.delete(key);
-    this.#replaced.add(key);
-    if (this.#replaced.size <= REPLACED_MAX) return;
-    for (const oldest of this.#replaced) {
-      this.#replaced.delete(oldest);
-      break;
-    }
+    this.#refusals.add(key, { code: "session_revoked", message: "the session was revoked", isReplaced: how === "replaced" });
   }
 
-  wasReplaced(token: string): boolean {
-    return this.#replaced.has(keyOf(token));
+  /**
+   * Whether the browser may forget a token that `check` has refused. It must not if a login has replaced the session: it may
+   * have a newer cookie. A token that no node knows may be one that a new factor has replaced.
+   */
+  async isOver(token: string): Promise<boolean> {
+    const refusal = this.#refusals.get(keyOf(token));
+    if (refusal?.code !== "session_revoked") return refusal?.code === "session_expired";
+    refusal.isReplaced ??= this.#isReplaced(token);
+    return !(await refusal.isReplaced);
+  }
+
+  async #isReplaced(token: string): Promise<boolean> {
+    const call = { method: "POST", path: "/v1/sessions/explain", body: { session_token: token }, timeoutMs: EXPLAIN_MS_MAX } as const;
+    // In doubt, the cookie stays.
+    const explained = await this.#client.request<{ revoked?: { reason: string | null } | null }>(call).catch(() => null);
+    return explained?.revoked == null || explained.revoked.reason === NEW_LOGIN;
   }
 
   async #checkJwt(jwt: string): Promise<ActiveSession | null> {
+    if (!this.#isOwn(jwt)) return null;
     const verdict = this.#verify(jwt);
+    if (verdict instanceof Refused && verdict.code !== "verifier_stale") throw fromRefused(verdict);
+    if (this.#refusals.size > 0 && this.#refusals.get(keyOf(readJwt(jwt).sessionId)) !== null) {
+      throw fromRefused(new Refused("session_revoked", "the session was revoked"));
+    }
     if (!(verdict instanceof Refused)) return verdict;
-    if (verdict.code !== "verifier_stale") throw fromRefused(verdict);
-    return this.#share(keyOf(jwt), () => this.#askAboutJwt(jwt));
+    return this.#share(keyOf(jwt), () => this.#askAboutJwt(jwt)).catch((error: unknown) => {
+      // The verifier may have learned the issuer meanwhile.
+      if (this.#isOwn(jwt)) throw error;
+      return null;
+    });
   }
 
-  /** The node also exchanges expired JWTs. Here, such a JWT has expired all the same. */
-  async #askAboutJwt(jwt: string): Promise<ActiveSession | null> {
-    const session = this.#readOwn(jwt);
-    if (session === null) return null;
-    if (session.expiresAt.getTime() < Date.now()) {
-      throw new LoginRequired("the JWT has expired", { code: "token_expired", status: 401 });
+  /** Whether a JWT says that it is from this cluster, and for this application. */
+  #isOwn(jwt: string): boolean {
+    const claims = peekClaims(jwt);
+    return claims !== null && [claims.aud].flat().includes(this.#audience) && this.#verifier.core.mayBeIssuer(claims.iss);
+  }
+
+  /** "Ask a node" of docs/feed-protocol.md. The node also exchanges JWTs that have expired, or are from before a change. */
+  async #askAboutJwt(jwt: string): Promise<ActiveSession> {
+    const { core } = this.#verifier;
+    try {
+      const { sid, sub, curfew_change = 0 } = core.checkWithoutLease(jwt);
+      const { session, session_jwt } = await this.#authenticate({ session_jwt: jwt });
+      if (session.status !== "active" || session.session_id !== sid || session.user_id !== sub) {
+        throw new Refused("token_invalid", "the node knows another session for the JWT");
+      }
+      if ((readJwt(session_jwt).claims.curfew_change ?? 0) > curfew_change) {
+        throw new Refused("session_changed", "the session has changed; get a new JWT with the session token");
+      }
+      core.checkWithoutLease(jwt);
+      return readJwt(jwt);
+    } catch (error) {
+      throw error instanceof Refused ? fromRefused(error) : error;
     }
-    await this.#authenticate({ session_jwt: jwt });
-    return session;
   }
 
   #renew(key: string, token: string): Promise<ActiveSession | null> {
     return this.#share(key, async () => {
       const before = this.#jwts.get(key);
-      const session = await this.#exchange(token);
+      const session = await this.#exchange(token).catch((error: unknown) => {
+        if (error instanceof LoginRequired && this.#refusals.get(key) === null) {
+          this.#jwts.delete(key);
+          this.#refusals.add(key, { code: error.code, message: error.message });
+        }
+        throw error;
+      });
       // A change or a logout in the meantime knows better.
       if (session !== null && this.#jwts.get(key) === before) this.#jwts.set(key, session.jwt);
       return session;

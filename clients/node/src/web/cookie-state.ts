@@ -12,6 +12,10 @@ export interface WebResponse {
   readonly setCookie?: (cookie: Cookie) => void;
 }
 
+/** After these times, a response is late: the browser may have the cookie of a newer login. */
+const HANDLER_MS_MAX = 100;
+const CHECK_MS_MAX = 1000;
+
 /** Decides which cookie a response sets. */
 export class CookieState {
   readonly #cookie: SessionCookie;
@@ -19,13 +23,17 @@ export class CookieState {
   readonly #response: WebResponse;
   readonly #found: readonly FoundCookie[];
   #new: Cookie | null = null;
-  #hasEnded = false;
+  readonly #openedMs = performance.now();
+  readonly #loginsBefore: number;
+  /** When it was certain that the session of the cookies has ended. */
+  #endedMs: number | null = null;
 
   constructor(cookie: SessionCookie, request: WebRequest, response: WebResponse) {
     this.#cookie = cookie;
     this.#request = request;
     this.#response = response;
     this.#found = cookie.find(request);
+    this.#loginsBefore = cookie.logins;
   }
 
   /** The cookies of the request that may hold a session token. */
@@ -33,9 +41,15 @@ export class CookieState {
     return this.#found;
   }
 
+  /** Scripts send many requests at once, so theirs leave a dead cookie to the next page. */
+  get isOfPage(): boolean {
+    const { header } = this.#request;
+    return header("sec-fetch-site") === null || header("sec-fetch-mode") === "navigate";
+  }
+
   /** Notes that the session of the cookies has ended. */
   noteEnd(): void {
-    this.#hasEnded = true;
+    this.#endedMs = performance.now();
   }
 
   /** Throws if the response takes no cookie any more. Call it before the session changes. */
@@ -46,6 +60,7 @@ export class CookieState {
   }
 
   set(token: string, session: SessionShape): void {
+    this.#cookie.logins++;
     this.#change(this.#cookie.make(this.#request, token, session));
   }
 
@@ -54,19 +69,12 @@ export class CookieState {
     if (found !== undefined) this.#change(this.#cookie.remove(this.#request, found.name));
   }
 
-  /**
-   * The cookie that the response must set now, or `null`. If the session of the request has ended, the browser deletes
-   * its cookie. But a late response must not delete the cookie of a newer login. So requests of scripts leave the cookie
-   * to the next page, and `isReplaced` knows the tokens that a login or a new factor has replaced. A public response stays
-   * in caches, which give it to other browsers too.
-   */
-  atBegin(isPublic: boolean, isReplaced: (token: string) => boolean): Cookie | null {
+  /** The cookie that the response must set now, or `null`. A cache gives a public response to other browsers too. */
+  atBegin(isPublic: boolean): Cookie | null {
     const [found] = this.#found;
-    if (this.#new !== null || !this.#hasEnded || isPublic || found === undefined) return this.#new;
-    const { header } = this.#request;
-    const isScript = header("sec-fetch-site") !== null && header("sec-fetch-mode") !== "navigate";
-    const mayBeLate = isScript || this.#found.some(({ token }) => isReplaced(token));
-    return mayBeLate ? null : this.#cookie.remove(this.#request, found.name);
+    if (this.#new !== null || this.#endedMs === null || isPublic || found === undefined) return this.#new;
+    const isPrompt = this.#endedMs - this.#openedMs <= CHECK_MS_MAX && performance.now() - this.#endedMs <= HANDLER_MS_MAX;
+    return isPrompt && this.#cookie.logins === this.#loginsBefore ? this.#cookie.remove(this.#request, found.name) : null;
   }
 
   #change(cookie: Cookie): void {

@@ -1,4 +1,4 @@
-/** A cookie to set. Each is `HttpOnly`, `SameSite=Lax` and has the path `/`. */
+/** A cookie to set. Each is `HttpOnly`, and has the path `/`. */
 export interface Cookie {
   readonly name: string;
   /** Empty, with `maxAgeSeconds` 0: the browser deletes the cookie. */
@@ -6,6 +6,8 @@ export interface Cookie {
   readonly maxAgeSeconds: number;
   readonly secure: boolean;
   readonly domain: string | null;
+  /** Default: `lax`. */
+  readonly sameSite?: "lax" | "none";
 }
 
 /** Returns the values of all cookies of this name, in the order of the header, without quotes around them. */
@@ -25,5 +27,6 @@ export function cookieValues(header: string | null, name: string): string[] {
 export function setCookie(cookie: Cookie): string {
   const domain = cookie.domain === null ? "" : `; Domain=${cookie.domain}`;
   const secure = cookie.secure ? "; Secure" : "";
-  return `${cookie.name}=${cookie.value}; Path=/${domain}; Max-Age=${cookie.maxAgeSeconds}; HttpOnly${secure}; SameSite=Lax`;
+  const sameSite = cookie.sameSite === "none" ? "None" : "Lax";
+  return `${cookie.name}=${cookie.value}; Path=/${domain}; Max-Age=${cookie.maxAgeSeconds}; HttpOnly${secure}; SameSite=${sameSite}`;
 }

@@ -1,21 +1,77 @@
 import { SettingsError } from "../errors.js";
-import type { WebRequest } from "./request.js";
+import { isLoopback } from "./place.js";
+import { hostnameOf, isHandshake, type WebRequest } from "./request.js";
 
 const SAFE_METHODS = new Set(["GET", "HEAD", "OPTIONS"]);
 
-/**
- * Whether a page of another site has made a browser send this request, and the request may change something. A
- * WebSocket handshake counts too, because the browser lets any page open one.
- */
-export function isForged(request: WebRequest, trustedOrigins: ReadonlySet<string>): boolean {
-  const isHandshake = request.header("upgrade")?.toLowerCase() === "websocket";
-  if (SAFE_METHODS.has(request.method.toUpperCase()) && !isHandshake) return false;
-  const origin = request.header("origin");
-  if (origin !== null && trustedOrigins.has(origin.toLowerCase())) return false;
-  const site = request.header("sec-fetch-site");
-  if (site !== null) return site !== "same-origin" && site !== "none";
-  if (origin === null) return false;
-  return !URL.canParse(origin) || new URL(origin).host !== hostOf(request);
+/** What pages of other sites may do. */
+export interface CrossSiteSettings {
+  /** Origins of your own, such as `https://admin.example.com`, whose pages may send requests that change something. */
+  trustedOrigins?: readonly string[] | undefined;
+  /** Paths to which any site may post a login, such as the callback of a provider. A cross-site request has no user there. */
+  crossSitePaths?: readonly string[] | undefined;
+  /** `SameSite` of the cookie. Default: `none` if a trusted origin is on another site, else `lax`. */
+  sameSite?: "lax" | "none" | undefined;
+}
+
+/** Decides about requests that pages of other sites have made a browser send. */
+export class CrossSitePolicy {
+  readonly sameSite: "lax" | "none" | null;
+  readonly #origins: ReadonlySet<string>;
+  readonly #sites: readonly string[];
+  readonly #paths: readonly string[];
+
+  constructor({ trustedOrigins = [], crossSitePaths = [], sameSite }: CrossSiteSettings) {
+    if (![undefined, "lax", "none"].includes(sameSite)) throw new SettingsError('sameSite must be "lax" or "none"');
+    this.sameSite = sameSite ?? null;
+    this.#origins = new Set(readList("trustedOrigins", trustedOrigins).map(readOrigin));
+    this.#sites = [...this.#origins].map((origin) => siteOf(hostnameOf(origin)));
+    this.#paths = readList("crossSitePaths", crossSitePaths);
+    const wrong = this.#paths.find((path) => !/^\/[^?#*]*$/.test(path));
+    if (wrong !== undefined) throw new SettingsError(`crossSitePaths: ${JSON.stringify(wrong)} is no path; write one like /callback`);
+  }
+
+  trusts(origin: string): boolean {
+    return this.#origins.has(origin.toLowerCase());
+  }
+
+  /**
+   * Whether a page of another site has made a browser send this request, and the request may change something. A
+   * WebSocket handshake counts too, because the browser lets any page open one.
+   */
+  isForged(request: WebRequest): boolean {
+    if (SAFE_METHODS.has(request.method.toUpperCase()) && !isHandshake(request)) return false;
+    const origin = request.header("origin");
+    if (origin !== null && this.trusts(origin)) return false;
+    const site = request.header("sec-fetch-site");
+    if (site !== null) return site !== "same-origin" && site !== "none";
+    if (origin === null) return false;
+    return !URL.canParse(origin) || new URL(origin).host !== hostOf(request);
+  }
+
+  isExempt(request: WebRequest): boolean {
+    return request.path !== undefined && this.#paths.includes(request.path) && !isHandshake(request);
+  }
+
+  /** Whether the cookie needs `SameSite=None`. */
+  needsNone(request: WebRequest): boolean {
+    if (this.sameSite !== null) return this.sameSite === "none";
+    if (this.#sites.length === 0) return false;
+    const own = ownSite(request);
+    return this.#sites.some((site) => site !== own);
+  }
+
+  /** Whether a request that changes nothing has the cookie only because of `SameSite=None`, and no trusted origin has sent it. */
+  isBeyondLax(request: WebRequest): boolean {
+    const { header } = request;
+    if (this.sameSite === "lax" || (this.sameSite === null && this.#sites.length === 0)) return false;
+    const [site, origin, referer] = [header("sec-fetch-site"), header("origin"), header("referer")];
+    const isCrossSite = site === null ? origin !== null && siteOf(hostnameOf(origin)) !== ownSite(request) : site === "cross-site";
+    const isLink = header("sec-fetch-mode") === "navigate" && (header("sec-fetch-dest") ?? "document") === "document";
+    if (!isCrossSite || isLink) return false;
+    // Frames and images send no `Origin`.
+    return !this.trusts(origin ?? (referer !== null && URL.canParse(referer) ? new URL(referer).origin : ""));
+  }
 }
 
 /** The host without the port that its scheme has by default, as `URL` writes it. */
@@ -24,13 +80,25 @@ function hostOf(request: WebRequest): string {
   return URL.canParse(url) ? new URL(url).host : request.host;
 }
 
-/** Reads the setting `trustedOrigins`. */
-export function readOrigins(origins: readonly string[]): ReadonlySet<string> {
-  return new Set(
-    origins.map((text) => {
-      const origin = URL.canParse(text) ? new URL(text).origin : "null";
-      if (origin !== "null") return origin;
-      throw new SettingsError(`trustedOrigins: ${JSON.stringify(text)} is no origin; write one like https://shop.example.com`);
-    }),
-  );
+/** Behind a proxy that passes on no `Host`, other headers may name the site. */
+function ownSite({ host, header }: WebRequest): string {
+  if (!isLoopback(host)) return siteOf(hostnameOf(`http://${host}`));
+  const isOwnPage = header("sec-fetch-site")?.startsWith("same-") === true;
+  return siteOf(hostnameOf((isOwnPage ? header("origin") : null) ?? `http://${header("x-forwarded-host") ?? host}`));
+}
+
+/** The last two labels. The package has no list of public suffixes. */
+function siteOf(hostname: string): string {
+  return /^[\d.]+$/.test(hostname) ? hostname : hostname.split(".").slice(-2).join(".");
+}
+
+function readList(name: string, list: unknown): string[] {
+  if (Array.isArray(list) && list.every((item) => typeof item === "string")) return [...list];
+  throw new SettingsError(`${name} must be an array of texts`);
+}
+
+function readOrigin(text: string): string {
+  const origin = URL.canParse(text) && !text.includes("*") ? new URL(text).origin : "null";
+  if (origin !== "null") return origin;
+  throw new SettingsError(`trustedOrigins: ${JSON.stringify(text)} is no origin; write one like https://shop.example.com`);
 }

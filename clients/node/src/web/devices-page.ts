@@ -1,8 +1,10 @@
-import { createHash } from "node:crypto";
 import type { IncomingMessage } from "node:http";
+import { createHash } from "../builtins.js";
 import { type CurfewError, RequestRefused } from "../errors.js";
+import { type Answer, forUser } from "../problem.js";
 import type { Device } from "./devices.js";
-import { type Answer, forUser } from "./problem.js";
+import { redirect } from "./guard.js";
+import { isFetchRequest } from "./request.js";
 import type { RequestSession } from "./session.js";
 
 /** The settings of the page with the user's devices. */
@@ -35,12 +37,8 @@ function badRequest(): CurfewError {
 }
 
 function headerOf(request: IncomingMessage | Request, name: string): string {
-  const value = request instanceof Request ? request.headers.get(name) : request.headers[name];
+  const value = isFetchRequest(request) ? request.headers.get(name) : request.headers[name];
   return String(value ?? "");
-}
-
-function redirect(location: string): Answer {
-  return { status: 303, headers: { location, "cache-control": "no-store" }, body: "" };
 }
 
 function answer(type: string, body: string): Answer {

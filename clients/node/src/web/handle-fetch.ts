@@ -1,12 +1,9 @@
 import { CurfewError } from "../errors.js";
-import { setCookie } from "./cookies.js";
-import { report } from "./problem.js";
+import { report } from "../problem.js";
 import type { Forwarded } from "./request.js";
+import { BODY_HEADERS, FINISH_MS, isEventStream } from "./response-head.js";
 import type { RequestSession } from "./session.js";
 import type { Sessions } from "./sessions.js";
-
-/** The time that a download has to finish after its session has ended. An event stream has none. */
-const FINISH_MS = 1000;
 
 /** See `Sessions.fetch`. */
 export async function handleFetch(
@@ -20,70 +17,76 @@ export async function handleFetch(
     session = await sessions.open(request, forwarded);
     return finish(await handler(session), session);
   } catch (error) {
-    if (!(error instanceof CurfewError)) {
-      session?.close();
-      throw error;
-    }
-    const { status, headers, body } = report(error);
-    const response = new Response(body, { status, headers });
+    session?.close();
+    if (!(error instanceof CurfewError)) throw error;
+    const response = refusal(error, new Headers(sessions.corsHeaders(request.headers.get("origin"))));
     return session === null ? response : finish(response, session);
   }
 }
 
+/** Makes a copy: the headers of a redirect cannot change, and the application may give one response to several users. */
 function finish(response: Response, session: RequestSession): Response {
-  const cookie = session.cookieAtBegin(response.headers.get("cache-control") ?? undefined);
-  const body = session.userId !== null && isStream(response) ? response.body : null;
-  if (body === null) session.close();
-  if (cookie === null && body === null) return response;
-  // The headers of some responses, such as redirects, cannot change.
-  const copy = new Response(body === null ? response.body : untilEnded(body, session, isEventStream(response)), response);
-  if (cookie !== null) copy.headers.append("set-cookie", setCookie(cookie));
-  return copy;
+  const { status, statusText, body } = response;
+  // The upgrade to a WebSocket in Bun and Deno cannot be copied.
+  if (status < 200) return response;
+  const changes = session.changesAtBegin({ status, header: (name) => response.headers.get(name) });
+  const headers = new Headers(response.headers);
+  for (const [name, value] of Object.entries(changes.headers)) {
+    if (value === null) headers.delete(name);
+    else headers.set(name, value);
+  }
+  if (changes.cookie !== null) headers.append("set-cookie", changes.cookie);
+  // A framework may never read the body, so the watch begins again with the first part.
+  session.close();
+  if (changes.error !== null) return refusal(changes.error, headers);
+  const isWatched = body !== null && session.hasUser;
+  return new Response(isWatched ? untilEnded(body, session, isEventStream(headers.get("content-type"))) : body, { status, statusText, headers });
 }
 
-/** Pages and JSON have an end of their own. */
-function isStream({ headers }: Response): boolean {
-  return !headers.has("content-length") && !/^(?:text\/html|application\/(?:\w+\+)?json)\b/.test(headers.get("content-type") ?? "");
-}
-
-function isEventStream({ headers }: Response): boolean {
-  return headers.get("content-type")?.startsWith("text/event-stream") === true;
+function refusal(error: CurfewError, headers: Headers): Response {
+  const answer = report(error);
+  for (const name of BODY_HEADERS) headers.delete(name);
+  for (const [name, value] of Object.entries(answer.headers)) headers.set(name, value);
+  return new Response(answer.body, { status: answer.status, headers });
 }
 
 /** Passes on a body until the session ends. An event stream then ends; a download breaks off, so that nobody takes it for complete. */
-function untilEnded(body: ReadableStream<Uint8Array>, session: RequestSession, isEventStream: boolean): ReadableStream<Uint8Array> {
+function untilEnded(body: ReadableStream<Uint8Array>, session: RequestSession, isEvents: boolean): ReadableStream<Uint8Array> {
   const reader = body.getReader();
+  let state: "unread" | "open" | "over" = "unread";
   let timer: NodeJS.Timeout | undefined;
   const finish = (): void => {
+    state = "over";
     clearTimeout(timer);
     session.close();
   };
-  return new ReadableStream<Uint8Array>({
-    start: (controller) => {
-      session.ended.addEventListener("abort", () => {
-        timer = setTimeout(
-          () => {
-            if (isEventStream) controller.close();
-            else controller.error(session.ended.reason);
-            reader.cancel(session.ended.reason).catch(() => undefined);
-          },
-          isEventStream ? 0 : FINISH_MS,
-        );
-      });
-    },
-    pull: async (controller) => {
-      const { done, value } = await reader.read();
-      if (session.ended.aborted && isEventStream) return;
-      if (!done) {
-        controller.enqueue(value);
-        return;
-      }
+  const watch = (controller: ReadableStreamDefaultController<Uint8Array>): void => {
+    state = "open";
+    session.stayOpen((reason) => {
+      const cut = (): void => {
+        finish();
+        if (isEvents) controller.close();
+        else controller.error(reason);
+        reader.cancel(reason).catch(() => undefined);
+      };
+      if (state === "open") timer = setTimeout(cut, isEvents ? 0 : FINISH_MS);
+    });
+  };
+  const pull = async (controller: ReadableStreamDefaultController<Uint8Array>): Promise<void> => {
+    if (state === "unread") watch(controller);
+    const { done, value } = await reader.read().catch((error: unknown) => {
+      finish();
+      throw error;
+    });
+    if (state === "over") return;
+    if (done) {
       finish();
       controller.close();
-    },
-    cancel: (reason) => {
-      finish();
-      return reader.cancel(reason);
-    },
-  });
+    } else controller.enqueue(value);
+  };
+  const cancel = (reason: unknown): Promise<void> => {
+    finish();
+    return reader.cancel(reason);
+  };
+  return new ReadableStream<Uint8Array>({ pull, cancel }, { highWaterMark: 0 });
 }

@@ -1,13 +1,11 @@
 import type { IncomingMessage, OutgoingHttpHeader, OutgoingHttpHeaders, ServerResponse } from "node:http";
 import { CurfewError } from "../errors.js";
-import { setCookie } from "./cookies.js";
-import { type Answer, report } from "./problem.js";
-import type { Forwarded } from "./request.js";
+import { type Answer, report } from "../problem.js";
+import { closeWithSession } from "./handle-upgrade.js";
+import { type Forwarded, fromNode, isHandshake } from "./request.js";
+import { BODY_HEADERS, FINISH_MS, isEventStream } from "./response-head.js";
 import type { RequestSession } from "./session.js";
 import type { Sessions } from "./sessions.js";
-
-/** The time that a response has to finish after its session has ended. An event stream has none. */
-const FINISH_MS = 1000;
 
 /** See `Sessions.handle`. */
 export async function handleNode<Result>(
@@ -17,14 +15,13 @@ export async function handleNode<Result>(
   next: (session: RequestSession) => Result | Promise<Result>,
   forwarded?: Forwarded,
 ): Promise<Result | undefined> {
-  let session: RequestSession | null = null;
   try {
-    session = await sessions.open(request, forwarded, { hasBegun: () => response.headersSent });
-    setCookieAtBegin(response, session);
-    endWithSession(response, session);
+    const session = await sessions.open(request, forwarded, { hasBegun: () => response.headersSent });
+    attach(request, response, session);
     return await next(session);
   } catch (error) {
     if (!(error instanceof CurfewError) || response.headersSent) throw error;
+    if (!response.hasHeader("access-control-allow-origin")) setHeaders(response, sessions.corsHeaders(request.headers.origin));
     send(response, report(error));
     return undefined;
   }
@@ -32,49 +29,88 @@ export async function handleNode<Result>(
 
 /** Sends a complete response. */
 export function send(response: ServerResponse, { status, headers, body }: Answer): void {
-  response.writeHead(status, headers).end(body);
+  for (const name of BODY_HEADERS) response.removeHeader(name);
+  forgetStatusMessage(response);
+  response.writeHead(status, { ...headers, "content-length": Buffer.byteLength(body) }).end(body);
 }
 
-/** Ends a response that outlives its session. The handler sees the same as when the browser disconnects. */
-export function endWithSession(response: ServerResponse, session: RequestSession): void {
+type GivenHeaders = OutgoingHttpHeaders | OutgoingHttpHeader[];
+
+/** Completes the head of a response when it begins, because only then it is certain. Ends a response that outlives its session. */
+export function attach(request: IncomingMessage, response: ServerResponse, session: RequestSession): void {
+  let isClosed = response.destroyed;
   response.once("close", () => {
+    isClosed = true;
     session.close();
   });
-  if (session.userId === null) return;
-  session.ended.addEventListener("abort", () => {
-    // An `EventSource` asks for this type. The response does not tell the headers that `writeHead` has got.
-    const types = [response.getHeader("content-type"), response.req.headers.accept];
-    const delayMs = types.includes("text/event-stream") ? 0 : FINISH_MS;
-    // First the listeners of the application get the signal. They may end the response in their own way.
-    const timer = setTimeout(() => {
-      if (!response.writableEnded) response.destroy();
-    }, delayMs);
-    response.once("close", () => {
-      clearTimeout(timer);
+  // Libraries such as @fastify/websocket send the handshake through the middleware, and then take the socket.
+  const socket = response.socket ?? request.socket;
+  if (session.hasUser && isHandshake(fromNode(request)) && !socket.destroyed) closeWithSession(socket, session);
+  const writeHead = response.writeHead.bind(response) as (status: number, message?: string) => ServerResponse;
+  response.writeHead = (status: number, ...rest: (string | GivenHeaders | undefined)[]): ServerResponse => {
+    if (response.headersSent) return writeHead(status);
+    setHeaders(response, rest.find((it) => typeof it === "object") ?? {});
+    const header = (name: string): string | null => response.getHeader(name)?.toString() ?? null;
+    const { error, headers, cookie } = session.changesAtBegin({ status, header });
+    for (const [name, value] of Object.entries(headers)) {
+      if (value === null) response.removeHeader(name);
+      else response.setHeader(name, value);
+    }
+    if (cookie !== null) addHeader(response, "set-cookie", cookie);
+    const isEvents = isEventStream(header("content-type"));
+    // Most responses are complete by then, and need no watch.
+    setImmediate(() => {
+      if (session.hasUser && !isClosed && !response.writableEnded) endWithSession(request, response, session, isEvents);
     });
-  });
-}
-
-type WriteHeadArguments = [status: number, ...rest: (string | OutgoingHttpHeaders | OutgoingHttpHeader[] | undefined)[]];
-
-/** Adds the cookie of the session when the response begins, because only then it is certain. */
-function setCookieAtBegin(response: ServerResponse, session: RequestSession): void {
-  const writeHead = response.writeHead.bind(response) as (...all: WriteHeadArguments) => ServerResponse;
-  response.writeHead = (...all: WriteHeadArguments): ServerResponse => {
-    const cookie = response.headersSent ? null : session.cookieAtBegin(response.getHeader("cache-control"));
-    return writeHead(...(cookie === null ? all : withCookie(response, setCookie(cookie), all)));
+    if (error === null) return typeof rest[0] === "string" ? writeHead(status, rest[0]) : writeHead(status);
+    forgetStatusMessage(response);
+    return writeHead(error.status);
   };
 }
 
-/** The headers of `writeHead` replace those of `setHeader`. So a cookie in them needs ours beside it. */
-function withCookie(response: ServerResponse, line: string, all: WriteHeadArguments): WriteHeadArguments {
-  const headers = all.at(-1);
-  if (Array.isArray(headers)) return [all[0], ...all.slice(1, -1), [...headers, "set-cookie", line]] as WriteHeadArguments;
-  const name = typeof headers === "object" ? Object.keys(headers).find((key) => key.toLowerCase() === "set-cookie") : undefined;
-  if (typeof headers !== "object" || name === undefined) {
-    response.appendHeader("set-cookie", line);
-    return all;
+function endWithSession(request: IncomingMessage, response: ServerResponse, session: RequestSession, isEvents: boolean): void {
+  const cut = (reason: unknown): void => {
+    if (response.writableEnded || response.destroyed) return;
+    // The handler may write again before it sees `close`. Without a listener, that would end the process.
+    response.on("error", () => undefined);
+    if (isEvents) response.end();
+    else breakOff(request, response, reason as Error);
+  };
+  // First the listeners of the application get the signal. They may end the response in their own way.
+  session.stayOpen((reason) => setTimeout(cut, isEvents ? 0 : FINISH_MS, reason).unref());
+}
+
+/** Ends a body so that no client takes it for complete. */
+function breakOff(request: IncomingMessage, response: ServerResponse, reason: Error): void {
+  try {
+    // HTTP/1.0, as nginx speaks it, has no chunks: a connection that just closes ends the body properly.
+    if (request.httpVersion === "1.0") response.socket?.resetAndDestroy();
+  } catch {
+    // Only plain TCP can be reset.
   }
-  const cookies = [headers[name] ?? []].flat().map(String);
-  return [all[0], ...all.slice(1, -1), { ...headers, [name]: [...cookies, line] }] as WriteHeadArguments;
+  // Without an error, HTTP/2 tells the client that nothing is wrong.
+  response.destroy(request.httpVersionMajor > 1 ? reason : undefined);
+}
+
+/** As `writeHead` does it: the given headers replace those of `setHeader`. An array has names and values in turn, or pairs. */
+function setHeaders(response: ServerResponse, headers: GivenHeaders): void {
+  if (!Array.isArray(headers)) {
+    for (const [name, value] of Object.entries(headers)) if (value !== undefined) response.setHeader(name, value);
+    return;
+  }
+  const list = Array.isArray(headers[0]) ? headers.flat() : headers;
+  const pairs = list.flatMap((name, index) => (index % 2 === 0 ? [[String(name), list[index + 1] ?? ""] as const] : []));
+  for (const [name] of pairs) response.removeHeader(name);
+  for (const [name, value] of pairs) addHeader(response, name, value);
+}
+
+/** The response of HTTP/2 lacks `appendHeader` before Node.js 20.12. */
+function addHeader(response: ServerResponse, name: string, value: OutgoingHttpHeader): void {
+  const before = response.getHeader(name);
+  response.setHeader(name, before === undefined ? value : [before, value].flat().map(String));
+}
+
+/** A framework may have set the text of another status. HTTP/2 has none, and warns at each use. */
+function forgetStatusMessage(response: ServerResponse): void {
+  if (!("stream" in response)) response.statusMessage = "";
 }

@@ -1,10 +1,15 @@
-import { type IncomingMessage, STATUS_CODES } from "node:http";
+import type { IncomingMessage } from "node:http";
 import type { Duplex } from "node:stream";
+import { http } from "../builtins.js";
 import { CurfewError } from "../errors.js";
-import { type Answer, report } from "./problem.js";
+import { type Answer, report } from "../problem.js";
+import { FINISH_MS } from "./response-head.js";
 import type { Forwarded } from "./request.js";
 import type { RequestSession } from "./session.js";
 import type { Sessions } from "./sessions.js";
+
+/** A WebSocket frame that closes the connection with the code 1008, "policy violation". */
+const CLOSE_FRAME = Buffer.from([0x88, 2, 0x03, 0xf0]);
 
 /** See `Sessions.upgrade`. */
 export async function handleUpgrade(sessions: Sessions, request: IncomingMessage, socket: Duplex, forwarded?: Forwarded): Promise<RequestSession | null> {
@@ -15,21 +20,33 @@ export async function handleUpgrade(sessions: Sessions, request: IncomingMessage
     const session = await sessions.open(request, forwarded);
     session.require();
     if (socket.destroyed) return null;
-    socket.once("close", () => {
-      session.close();
-    });
+    closeWithSession(socket, session);
     socket.off("error", ignore);
     return session;
   } catch (error) {
     if (!(error instanceof CurfewError)) throw error;
-    socket.end(asText(report(error)));
+    socket.end(asText(report(error)), () => socket.destroy());
     return null;
   }
+}
+
+/** Closes a WebSocket after the end of its session, unless the application has done so. */
+export function closeWithSession(socket: Duplex, session: RequestSession): void {
+  socket.once("close", () => {
+    session.close();
+  });
+  session.stayOpen(() => {
+    setTimeout(() => {
+      if (socket.writable) socket.write(CLOSE_FRAME);
+      // `end` would wait for the client, which could go on to send messages.
+      setImmediate(() => socket.destroy());
+    }, FINISH_MS).unref();
+  });
 }
 
 /** A response of HTTP/1.1, for a socket that `node:http` has given away. */
 function asText({ status, headers, body }: Answer): string {
   const all = { ...headers, "content-length": String(Buffer.byteLength(body)), connection: "close" };
   const lines = Object.entries(all).map(([name, value]) => `${name}: ${value}\r\n`);
-  return `HTTP/1.1 ${status} ${STATUS_CODES[status] ?? ""}\r\n${lines.join("")}\r\n${body}`;
+  return `HTTP/1.1 ${status} ${http.STATUS_CODES[status] ?? ""}\r\n${lines.join("")}\r\n${body}`;
 }

@@ -1,19 +1,20 @@
 import { LoginRequired } from "../errors.js";
-import type { Claims } from "../index.js";
+import { type Claims, isSessionId } from "../verifier/jwt.js";
 import type { ActiveSession } from "./checker.js";
 
 /** Reads a JWT without checking it. Use it only for a JWT that a node vouches for. */
 export function readJwt(jwt: string): ActiveSession {
-  const claims = readClaims(jwt.split(".")[1] ?? "");
+  const claims = peekClaims(jwt);
+  if (claims === null) throw new LoginRequired("the credential is no JWT of Curfew", { code: "token_invalid", status: 401 });
   return { userId: claims.sub, sessionId: claims.sid, claims, expiresAt: new Date(claims.exp * 1000), jwt };
 }
 
-function readClaims(payload: string): Claims {
+/** The claims that a JWT shows, or `null` unless they have the form of Curfew's. Do not trust them. */
+export function peekClaims(jwt: string): Claims | null {
   try {
-    const claims = JSON.parse(Buffer.from(payload, "base64url").toString("utf8")) as Partial<Claims> | null;
-    if (typeof claims?.sub === "string" && typeof claims.sid === "string" && typeof claims.exp === "number") return claims as Claims;
+    const claims = JSON.parse(Buffer.from(jwt.split(".")[1] ?? "", "base64url").toString("utf8")) as Partial<Claims> | null;
+    return typeof claims?.sub === "string" && isSessionId(claims.sid) && typeof claims.exp === "number" ? (claims as Claims) : null;
   } catch {
-    // It is no JSON. The error below says what matters.
+    return null;
   }
-  throw new LoginRequired("the credential is no JWT of Curfew", { code: "token_invalid", status: 401 });
 }

@@ -11,6 +11,10 @@ export interface WebRequest {
   readonly host: string;
   /** The IP address of the browser. */
   readonly ip: string | null;
+  /** The path without the query, for `crossSitePaths`. */
+  readonly path?: string | undefined;
+  /** Such as `1.1`, if the framework tells it. */
+  readonly httpVersion?: string | undefined;
 }
 
 /**
@@ -21,10 +25,14 @@ export interface Forwarded {
   readonly secure?: boolean | undefined;
   readonly host?: string | undefined;
   readonly ip?: string | null | undefined;
+  /** A `Request` does not have it. */
+  readonly httpVersion?: string | undefined;
 }
 
 /** Describes a request of `node:http`, `node:https` or `node:http2`. */
-export function fromNode(request: IncomingMessage, forwarded: Forwarded = {}): WebRequest {
+export function fromNode(request: IncomingMessage & { originalUrl?: string }, forwarded: Forwarded = {}): WebRequest {
+  // The requests that test tools inject may have no socket.
+  const socket = request.socket as IncomingMessage["socket"] | undefined;
   const header = (name: string): string | null => {
     const value = request.headers[name];
     return Array.isArray(value) ? value.join(", ") : (value ?? null);
@@ -32,9 +40,11 @@ export function fromNode(request: IncomingMessage, forwarded: Forwarded = {}): W
   return {
     method: request.method ?? "GET",
     header,
-    secure: forwarded.secure ?? "encrypted" in request.socket,
+    secure: forwarded.secure ?? "encrypted" in (socket ?? {}),
     host: forwarded.host ?? header("host") ?? header(":authority") ?? "",
-    ip: forwarded.ip ?? request.socket.remoteAddress ?? null,
+    ip: forwarded.ip ?? socket?.remoteAddress ?? null,
+    path: (request.originalUrl ?? request.url)?.split("?")[0],
+    httpVersion: request.httpVersion,
   };
 }
 
@@ -47,5 +57,21 @@ export function fromFetch(request: Request, forwarded: Forwarded = {}): WebReque
     secure: forwarded.secure ?? url.protocol === "https:",
     host: forwarded.host ?? request.headers.get("host") ?? url.host,
     ip: forwarded.ip ?? null,
+    path: url.pathname,
+    httpVersion: forwarded.httpVersion,
   };
+}
+
+/** Some frameworks and test runners have a class `Request` of their own, so `instanceof` does not tell. */
+export function isFetchRequest(request: IncomingMessage | Request): request is Request {
+  return typeof request.headers.get === "function";
+}
+
+export function isHandshake({ header }: WebRequest): boolean {
+  return header("upgrade")?.toLowerCase() === "websocket";
+}
+
+/** The host of a URL without its port, or an empty text. */
+export function hostnameOf(url: string): string {
+  return URL.canParse(url) ? new URL(url).hostname : "";
 }

@@ -1,12 +1,16 @@
 import type { SessionShape } from "../client/api.js";
 import { SettingsError } from "../errors.js";
 import { type Cookie, cookieValues } from "./cookies.js";
+import type { CrossSitePolicy } from "./cross-site.js";
+import { isPlainLoopback, type Place, placeOf } from "./place.js";
 import type { WebRequest } from "./request.js";
 
 /** The settings of the cookie with the session token. */
 export interface CookieSettings {
   /** The name of the cookie. Default: `__Host-session`, and `session` on plain HTTP at `localhost`. */
   cookie?: string | undefined;
+  /** `true`: the cookie always has `Secure`. Set it in production. Default: everywhere but in development. */
+  secure?: boolean | undefined;
   /** Also sends the cookie to the subdomains of this domain, such as `example.com`. */
   domain?: string | undefined;
 }
@@ -17,31 +21,40 @@ export interface FoundCookie {
   readonly token: string;
 }
 
-const LOOPBACK = /^(?:(?:[^:/]+\.)?localhost|127\.0\.0\.1|\[::1\])(?::\d+)?$/i;
 const COOKIES_MAX = 4;
 
 /** Knows the name and the attributes of the cookie with the session token. */
 export class SessionCookie {
+  /** Counts the logins and new tokens of this process. */
+  logins = 0;
+  readonly #crossSite: CrossSitePolicy;
+  readonly #secure: boolean | null;
   readonly #ownName: string | null;
   readonly #domain: string | null;
 
-  constructor({ cookie, domain }: CookieSettings) {
-    if (cookie !== undefined && !/^[\w!#$%&'*+.^`|~-]+$/.test(cookie)) {
+  constructor({ cookie, domain, secure }: CookieSettings, crossSite: CrossSitePolicy) {
+    if (secure !== undefined && typeof secure !== "boolean") throw new SettingsError("secure must be true or false");
+    if (secure === false && (crossSite.sameSite === "none" || /^__(?:host|secure)-/i.test(cookie ?? ""))) {
+      throw new SettingsError("secure: browsers refuse a cookie without `Secure` if it has `SameSite=None`, or a name such as `__Host-`");
+    }
+    if (cookie !== undefined && (typeof cookie !== "string" || !/^[\w!#$%&'*+.^`|~-]+$/.test(cookie))) {
       throw new SettingsError("cookie: a name of a cookie has only letters, digits, `-` and `_`");
     }
-    if (domain !== undefined && !/^\.?[a-z\d-]+(?:\.[a-z\d-]+)*$/i.test(domain)) {
+    if (domain !== undefined && (typeof domain !== "string" || !/^\.?[a-z\d-]+(?:\.[a-z\d-]+)*$/i.test(domain))) {
       throw new SettingsError("domain: write only the domain, for example example.com");
     }
     if (domain !== undefined && cookie?.startsWith("__Host-") === true) {
       throw new SettingsError("cookie: browsers refuse a `__Host-` cookie with a domain; begin its name with `__Secure-`");
     }
+    this.#crossSite = crossSite;
+    this.#secure = secure ?? null;
     this.#ownName = cookie ?? null;
     this.#domain = domain ?? null;
   }
 
   /** Returns the cookies of the request that look like session tokens. */
   find(request: WebRequest): FoundCookie[] {
-    const names = new Set([this.#secureName, ...(isPlainLoopback(request) ? [this.#plainName] : [])]);
+    const names = new Set([this.name, ...(this.#secure === null && isPlainLoopback(request) ? [this.#plainName] : [])]);
     const header = request.header("cookie");
     const found = [...names].flatMap((name) => cookieValues(header, name).map((token) => ({ name, token })));
     return found.filter(({ token }) => isSessionToken(token)).slice(0, COOKIES_MAX);
@@ -51,7 +64,7 @@ export class SessionCookie {
   make(request: WebRequest, token: string, session: SessionShape): Cookie {
     // Both times are those of the node, so a wrong clock of this machine does no harm.
     const lifetimeMs = Date.parse(session.expires_at) - Date.parse(session.last_seen_at);
-    const name = isDevelopment(request) ? this.#plainName : this.#secureName;
+    const name = this.#placeOf(request) === "development" ? this.#plainName : this.name;
     return this.#build(request, name, token, Math.max(1, Math.ceil(lifetimeMs / 1000)));
   }
 
@@ -61,12 +74,19 @@ export class SessionCookie {
   }
 
   #build(request: WebRequest, name: string, value: string, maxAgeSeconds: number): Cookie {
-    const isPlain = isDevelopment(request);
-    const secure = !isPlain || name.startsWith("__");
-    return { name, value, maxAgeSeconds, secure, domain: isPlain ? null : this.#domain };
+    const place = this.#placeOf(request);
+    const secure = this.#secure ?? (place !== "development" || name.startsWith("__"));
+    const sameSite = secure && place !== "development" && this.#crossSite.needsNone(request) ? "none" : "lax";
+    return { name, value, maxAgeSeconds, secure, sameSite, domain: place === "production" ? this.#domain : null };
   }
 
-  get #secureName(): string {
+  #placeOf(request: WebRequest): Place {
+    return this.#secure === true ? "production" : placeOf(request);
+  }
+
+  /** The name that counts in every request. */
+  get name(): string {
+    if (this.#secure === false) return this.#plainName;
     return this.#ownName ?? (this.#domain === null ? "__Host-session" : "__Secure-session");
   }
 
@@ -78,18 +98,4 @@ export class SessionCookie {
 /** Whether a text looks like a session token of Curfew. */
 export function isSessionToken(text: string): boolean {
   return /^cft_[\w-]{16,252}$/.test(text);
-}
-
-function isPlainLoopback(request: WebRequest): boolean {
-  return !request.secure && LOOPBACK.test(request.host);
-}
-
-/**
- * Whether the browser runs on the machine of the developer. Behind a proxy that passes on neither `Host` nor the scheme,
- * `Origin` still shows the address in the browser.
- */
-function isDevelopment(request: WebRequest): boolean {
-  if (!isPlainLoopback(request) || request.header("x-forwarded-proto") === "https") return false;
-  const origin = request.header("origin");
-  return origin === null || LOOPBACK.test(origin.replace(/^http:\/\//, ""));
 }

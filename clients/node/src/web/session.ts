@@ -1,19 +1,21 @@
 import type { ChangeRequest, FactorRequest, RevokeRequest, StartRequest } from "../client/api.js";
 import { CurfewError, LoginRequired } from "../errors.js";
 import type { Claims } from "../index.js";
-import type { ActiveSession, Credential } from "./checker.js";
+import { CrossSiteRequest, forUser } from "../problem.js";
+import type { ActiveSession, Login } from "./checker.js";
 import type { CookieState } from "./cookie-state.js";
 import type { Cookie } from "./cookies.js";
-import { isForged } from "./cross-site.js";
 import { type Device, deviceAttributes, endDevices, listDevices } from "./devices.js";
-import { CrossSiteRequest, forUser } from "./problem.js";
+import { endShown, startInPlaceOf } from "./ending.js";
+import type { Identity, Shown } from "./identify.js";
 import type { WebRequest } from "./request.js";
+import { type Head, type HeadChanges, headChanges, isPublic } from "./response-head.js";
 import type { Services } from "./services.js";
-import { checkStepUp, type StepUp } from "./step-up.js";
-import type { SessionWatch } from "./watch.js";
+import { checkStepUp, readStepUp, type StepUp } from "./step-up.js";
+import { SessionWatch } from "./watch.js";
 
 /** What a login can set besides the user: `claims`, `ttl_seconds` and other members of the HTTP API. */
-export interface LoginOptions extends Omit<StartRequest, "user_id" | "actor" | "factors"> {
+export interface LoginOptions extends Omit<StartRequest, "user_id" | "actor" | "factors" | "replaces_token"> {
   /** What the user has proven, such as `["pwd", "otp"]`. */
   factors?: readonly (string | FactorRequest)[] | undefined;
   /** The user of the present session acts as this user, for example to help. The node records the reason. */
@@ -28,54 +30,61 @@ export interface SessionChanges {
   apply?: "now" | undefined;
 }
 
-/** A session, and how the request has shown it. */
-export interface Login {
-  readonly credential: Credential;
-  readonly session: ActiveSession;
-}
-
 /** Who is logged in, and what the application can do about it. Each HTTP request has one. */
 export class RequestSession {
   readonly #services: Services;
   readonly #request: WebRequest;
   readonly #cookies: CookieState;
   #login: Login | null;
+  /** The credentials of the request, with those that have not logged it in. */
+  #shown: readonly Shown[];
   /** Why nobody is logged in, if the request has brought a credential. */
   #refusal: CurfewError | null;
+  /** The last error that the handler has got. It may be the cause of the response. */
+  #error: CurfewError | null = null;
+  #wasRead = false;
+  #hadUser: boolean;
+  /** Whether this is a connection that stays open. Until then, a request keeps its identity. */
+  #isOpen = false;
   #watch: SessionWatch | null = null;
+  /** What the watch has seen last. */
+  #renewed: Login | null = null;
   #ended: AbortController | null = null;
 
   /** Frameworks get it from `Sessions`. */
-  constructor(services: Services, request: WebRequest, cookies: CookieState, login: Login | CurfewError | null) {
+  constructor(services: Services, request: WebRequest, cookies: CookieState, { login, refusal, shown }: Identity) {
     this.#services = services;
     this.#request = request;
     this.#cookies = cookies;
-    this.#login = login instanceof CurfewError ? null : login;
-    this.#refusal = login instanceof CurfewError ? login : null;
+    this.#login = login;
+    this.#refusal = refusal;
+    this.#shown = shown;
+    this.#hadUser = login !== null;
   }
 
   /** The user who is logged in, or `null`. */
   get userId(): string | null {
-    return this.#login?.session.userId ?? null;
+    return this.#read()?.session.userId ?? null;
   }
 
   get sessionId(): string | null {
-    return this.#login?.session.sessionId ?? null;
+    return this.#read()?.session.sessionId ?? null;
   }
 
   /** The claims of the JWT, with those that the login has set, such as a role. */
   get claims(): Claims | null {
-    return this.#login?.session.claims ?? null;
+    return this.#read()?.session.claims ?? null;
   }
 
   /** The JWT, for requests to your other services. */
   get jwt(): string | null {
-    return this.#login?.session.jwt ?? null;
+    return this.#read()?.session.jwt ?? null;
   }
 
   /** The session token, for clients that keep no cookies. It is a secret: do not log it. */
   get sessionToken(): string | null {
-    return this.#login?.credential.kind === "token" ? this.#login.credential.value : null;
+    const credential = this.#read()?.credential;
+    return credential?.kind === "token" ? credential.value : null;
   }
 
   /** The member of staff who acts as the user, or `null`. */
@@ -84,17 +93,21 @@ export class RequestSession {
     return typeof act === "object" && act !== null && "sub" in act && typeof act.sub === "string" ? act.sub : null;
   }
 
-  /** Aborts when the session ends. Close the stream or the WebSocket then. */
+  /** Aborts when the session ends. `userId` and `claims` stay. */
   get ended(): AbortSignal {
     this.#ended ??= new AbortController();
-    if (this.#watch === null) this.#follow();
+    if (this.#watch === null && !this.#ended.signal.aborted) this.#follow();
     return this.#ended.signal;
   }
 
   /** Throws unless somebody is logged in, and as strongly and recently as you ask for. */
   require(stepUp: StepUp = {}): void {
-    const { session } = this.#present();
-    checkStepUp(session.claims, stepUp);
+    const checked = readStepUp(stepUp);
+    try {
+      checkStepUp(this.#present().session.claims, checked);
+    } catch (error) {
+      throw this.#note(error);
+    }
   }
 
   /**
@@ -103,24 +116,28 @@ export class RequestSession {
    */
   login(userId: string, options: LoginOptions = {}): Promise<void> {
     return this.#do(async () => {
+      const { checker, client, crossSite, loginDefaults } = this.#services;
       if (typeof userId !== "string" || userId === "") throw new TypeError("login: the id of the user must be a text that is not empty");
-      if (isForged(this.#request, this.#services.trustedOrigins)) throw new CrossSiteRequest();
+      if (crossSite.isForged(this.#request) && !crossSite.isExempt(this.#request)) throw new CrossSiteRequest();
       this.#cookies.check();
       const { actor, factors = [], ...members } = options;
       const attributes = { ...deviceAttributes(this.#request), ...members.attributes };
-      const request = { ...this.#services.loginDefaults, ...members, user_id: userId, attributes, factors: factors.map(toFactor) };
-      const acting = actor === undefined ? {} : { actor: { session_token: this.#token(), reason: actor.reason } };
-      if (actor === undefined) await this.#end({ reason: "new login in the same browser" });
-      const started = await this.#services.client.start({ ...request, ...acting });
-      if (members.audience == null) this.#services.checker.checkAudience(started.session.audience);
-      this.#enter(started.session_token, this.#services.checker.remember(started.session_token, started.session_jwt));
+      const request = { ...loginDefaults, ...members, user_id: userId, attributes, factors: factors.map(toFactor) };
+      const started = await this.#unwatched(() =>
+        actor === undefined
+          ? startInPlaceOf(this.#services, this.#shown, request)
+          : client.start({ ...request, actor: { session_token: this.#token(), reason: actor.reason } }),
+      );
+      if (members.audience == null) checker.checkAudience(started.session.audience);
+      this.#enter(started.session_token, checker.remember(started.session_token, started.session_jwt));
+      this.#shown = [{ credential: { kind: "token", value: started.session_token }, isCookie: true, state: "active", sessionId: this.sessionId }];
       this.#cookies.set(started.session_token, started.session);
     });
   }
 
-  /** Ends the session, and has the browser delete the cookie. */
+  /** Ends each session that the request shows, and has the browser delete the cookie. */
   logout(): Promise<void> {
-    return this.#do(() => this.#end({ reason: "logout" }));
+    return this.#do(() => this.#end(null));
   }
 
   /** Ends all sessions of the user: on every device, or on every other device with `keepThis`. */
@@ -158,7 +175,26 @@ export class RequestSession {
 
   /** The cookie that the response must set. Adapters ask for it when the response begins. */
   cookieAtBegin(cacheControl?: number | string | string[]): Cookie | null {
-    return this.#cookies.atBegin(isPublic(cacheControl), (token) => this.#services.checker.wasReplaced(token));
+    return this.#cookies.atBegin(isPublic(cacheControl === undefined ? null : String(cacheControl), this.#wasRead));
+  }
+
+  /** @internal What must change in the head of the response. */
+  changesAtBegin(head: Head): HeadChanges {
+    const cookie = this.cookieAtBegin(head.header("cache-control") ?? undefined);
+    return headChanges(head, { cookie, wasRead: this.#wasRead, hadUser: this.#hadUser, error: this.#error });
+  }
+
+  /** @internal Whether somebody is logged in. This does not make the response depend on the session. */
+  get hasUser(): boolean {
+    return this.#login !== null;
+  }
+
+  /** @internal The connection stays open: its claims follow the session from here on. Calls `onEnd` after the end, also an earlier one. */
+  stayOpen(onEnd: (reason: unknown) => void): void {
+    this.#isOpen = true;
+    const { ended } = this;
+    if (ended.aborted) onEnd(ended.reason);
+    else ended.addEventListener("abort", () => { onEnd(ended.reason); }, { once: true });
   }
 
   /** Ends what `ended` needs. Adapters call it when the response or the connection is over. */
@@ -171,60 +207,77 @@ export class RequestSession {
     return this.#do(async () => {
       const { session } = this.#present();
       if ("add_factor" in changes) this.#cookies.check();
-      const wasCookie = this.#cookies.found.some(({ token }) => token === this.sessionToken);
+      const before = this.sessionToken;
       const changed = await this.#services.client.change(session.sessionId, changes as ChangeRequest);
-      const token = changed.session_token ?? this.sessionToken;
+      const token = changed.session_token ?? before;
       if (token === null) return;
-      // The old token no longer counts, so the browser gets the new one even if the next request fails.
-      if (wasCookie && token !== this.sessionToken) this.#cookies.set(token, changed.session);
+      if (token !== before) {
+        if (before !== null) this.#services.checker.noteEnd(before, "replaced");
+        // The old token no longer counts, so the browser gets the new one even if the next request fails.
+        if (this.#shown.some((it) => it.isCookie && it.sessionId === session.sessionId)) {
+          this.#cookies.set(token, changed.session);
+        }
+        this.#shown = this.#shown.map((it) => (it.sessionId === session.sessionId ? { ...it, credential: { kind: "token", value: token } } : it));
+      }
       this.#enter(token, await this.#services.checker.reload(token));
     });
   }
 
   #enter(token: string, session: ActiveSession): void {
-    const before = this.sessionToken;
-    if (before !== null && before !== token) this.#services.checker.replace(before);
     this.#login = { credential: { kind: "token", value: token }, session };
-    if (this.#watch !== null) this.#follow();
+    this.#hadUser = true;
+    if (this.#ended?.signal.aborted === true) this.#ended = null;
+    if (this.#ended !== null) this.#follow();
   }
 
-  /** Ends the present session, and all others that `revocation` names. This response still arrives whole. */
-  async #end(revocation: RevokeRequest): Promise<void> {
+  /** Ends the sessions of the request, after those that `revocation` names. */
+  async #end(revocation: RevokeRequest | null): Promise<void> {
     this.#cookies.check();
-    if (this.#login !== null) {
-      const isWatched = this.#watch !== null;
-      this.close();
-      const which = revocation.user_id === undefined ? { session_id: this.#login.session.sessionId } : {};
-      await this.#services.client.revoke({ ...which, ...revocation }).catch((error: unknown) => {
-        if (isWatched) this.#follow();
-        throw error;
-      });
-    }
-    this.#leave();
+    if (this.#cookies.found.length > 0 && this.#services.crossSite.isForged(this.#request)) throw new CrossSiteRequest();
+    await this.#unwatched(async () => {
+      if (revocation !== null) await this.#services.client.revoke(revocation);
+      await endShown(this.#services, this.#shown, "logout");
+    });
+    [this.#login, this.#refusal, this.#shown, this.#wasRead] = [null, null, [], true];
+    this.#cookies.remove();
+    if (this.#isOpen) this.#ended?.abort(new LoginRequired("the user has logged out", { code: "session_revoked", status: 401 }));
   }
 
-  #leave(): void {
-    for (const { token } of this.#cookies.found) this.#services.checker.replace(token);
-    if (this.sessionToken !== null) this.#services.checker.replace(this.sessionToken);
-    this.#login = null;
-    this.#refusal = null;
-    this.#cookies.remove();
+  /** Runs an action that ends the present session. That must not cut the response to this request. */
+  async #unwatched<Result>(action: () => Promise<Result>): Promise<Result> {
+    const wasWatched = this.#watch !== null;
+    this.close();
+    try {
+      return await action();
+    } catch (error) {
+      if (wasWatched) this.#follow();
+      throw error;
+    }
   }
 
   #follow(): void {
     this.close();
     if (this.#login === null) return;
-    const { credential, session } = this.#login;
-    this.#watch = this.#services.watch(credential, session, (reason) => {
-      this.#login = null;
-      this.#refusal = reason;
-      this.#ended?.abort(reason);
+    const { credential } = this.#login;
+    this.#watch = new SessionWatch(this.#services.checker, this.#services.verifier, this.#login, {
+      renewed: (session) => {
+        this.#renewed = { credential, session };
+      },
+      ended: (reason) => this.#ended?.abort(reason),
     });
   }
 
+  #read(): Login | null {
+    this.#wasRead = true;
+    if (this.#isOpen && this.#login !== null && this.#renewed?.credential === this.#login.credential) this.#login = this.#renewed;
+    return this.#login;
+  }
+
   #present(): Login {
-    if (this.#login !== null) return this.#login;
-    throw forUser(this.#refusal ?? new LoginRequired("log in first", { code: "token_missing", status: 401 }));
+    const login = this.#read();
+    if (this.#isOpen) this.#ended?.signal.throwIfAborted();
+    if (login !== null) return login;
+    throw this.#refusal ?? new LoginRequired("log in first", { code: "token_missing", status: 401 });
   }
 
   #token(): string {
@@ -237,15 +290,17 @@ export class RequestSession {
     try {
       return await action();
     } catch (error) {
-      throw error instanceof CurfewError ? forUser(error) : error;
+      throw this.#note(error);
     }
+  }
+
+  #note(error: unknown): unknown {
+    if (!(error instanceof CurfewError)) return error;
+    this.#error = forUser(error);
+    return this.#error;
   }
 }
 
 function toFactor(factor: string | FactorRequest): FactorRequest {
   return typeof factor === "string" ? { method: factor } : factor;
-}
-
-function isPublic(cacheControl: number | string | string[] | undefined): boolean {
-  return cacheControl !== undefined && !/no-store|private/i.test(String(cacheControl));
 }

@@ -1,29 +1,25 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Duplex } from "node:stream";
 import { Client } from "../client/client.js";
-import { CurfewError, LoginRequired } from "../errors.js";
+import { CurfewError } from "../errors.js";
+import { forUser } from "../problem.js";
 import { resolveSettings, type Settings } from "../settings.js";
+import { standIn } from "../stand-in.js";
 import { Verifier } from "../verifier/verifier.js";
-import { type Credential, SessionChecker } from "./checker.js";
+import { SessionChecker } from "./checker.js";
 import { CookieState, type WebResponse } from "./cookie-state.js";
-import { isForged, readOrigins } from "./cross-site.js";
-import { CrossSiteRequest, forUser } from "./problem.js";
+import { CrossSitePolicy, type CrossSiteSettings } from "./cross-site.js";
 import { handleFetch } from "./handle-fetch.js";
 import { handleNode } from "./handle-node.js";
 import { handleUpgrade } from "./handle-upgrade.js";
-import { type Forwarded, fromFetch, fromNode, type WebRequest } from "./request.js";
+import { identify } from "./identify.js";
+import { type Forwarded, fromFetch, fromNode, isFetchRequest, type WebRequest } from "./request.js";
 import type { Services } from "./services.js";
-import { type Login, RequestSession } from "./session.js";
-import { type CookieSettings, isSessionToken, SessionCookie } from "./session-cookie.js";
-import { SessionWatch } from "./watch.js";
+import { RequestSession } from "./session.js";
+import { type CookieSettings, SessionCookie } from "./session-cookie.js";
 
 /** The settings of the web part. All have defaults, and most can come from the environment. */
-export interface WebSettings extends Settings, CookieSettings {
-  /** Origins of your own, such as `https://admin.example.com`, whose pages may send requests that change something. */
-  trustedOrigins?: readonly string[] | undefined;
-}
-
-const JWT_LENGTH_MAX = 16_384;
+export interface WebSettings extends Settings, CookieSettings, CrossSiteSettings {}
 
 /**
  * Finds the session of each HTTP request. The middleware for Express, the plug-in for Fastify and the functions for
@@ -39,21 +35,15 @@ export class Sessions {
   constructor(settings: WebSettings = {}) {
     const resolved = resolveSettings(settings);
     const { audience } = resolved;
-    const cookie = new SessionCookie(settings);
-    const trustedOrigins = readOrigins(settings.trustedOrigins ?? []);
+    const crossSite = new CrossSitePolicy(settings);
+    const cookie = new SessionCookie(settings, crossSite);
     const client = new Client(settings);
     const verifier = new Verifier(settings);
     const checker = new SessionChecker(client, verifier, resolved);
     this.client = client;
     this.verifier = verifier;
-    this.#services = {
-      client,
-      checker,
-      cookie,
-      trustedOrigins,
-      loginDefaults: audience === "curfew" ? {} : { audience: [audience] },
-      watch: (credential, session, onEnd) => new SessionWatch(checker, verifier, credential, session, onEnd),
-    };
+    this.#services = { client, verifier, checker, cookie, crossSite, loginDefaults: audience === "curfew" ? {} : { audience: [audience] } };
+    standIn()?.addCookieName(cookie.name);
   }
 
   /**
@@ -61,7 +51,7 @@ export class Sessions {
    * `CrossSiteRequest` if a page of another site has sent the request with the user's cookie.
    */
   async open(request: IncomingMessage | Request, forwarded?: Forwarded, response: WebResponse = NOT_BEGUN): Promise<RequestSession> {
-    const facts = request instanceof Request ? fromFetch(request, forwarded) : fromNode(request, forwarded);
+    const facts = isFetchRequest(request) ? fromFetch(request, forwarded) : fromNode(request, forwarded);
     return this.openFacts(facts, response);
   }
 
@@ -69,8 +59,7 @@ export class Sessions {
   async openFacts(request: WebRequest, response: WebResponse = NOT_BEGUN): Promise<RequestSession> {
     const cookies = new CookieState(this.#services.cookie, request, response);
     try {
-      const login = await this.#findLogin(request, cookies);
-      return new RequestSession(this.#services, request, cookies, login);
+      return new RequestSession(this.#services, request, cookies, await identify(this.#services, request, cookies));
     } catch (error) {
       throw error instanceof CurfewError ? forUser(error) : error;
     }
@@ -97,7 +86,7 @@ export class Sessions {
 
   /**
    * Opens the session of a WebSocket handshake. Returns `null` after it has refused the handshake: nobody is logged in, or
-   * a page of another site has opened the WebSocket. Close the WebSocket when `session.ended` aborts.
+   * a page of another site has opened the WebSocket. The socket closes a second after `session.ended` has aborted.
    */
   upgrade(request: IncomingMessage, socket: Duplex, forwarded?: Forwarded): Promise<RequestSession | null> {
     return handleUpgrade(this, request, socket, forwarded);
@@ -108,46 +97,11 @@ export class Sessions {
     this.verifier.close();
   }
 
-  /** `null`: the request has no credential for this application. */
-  async #findLogin(request: WebRequest, cookies: CookieState): Promise<Login | CurfewError | null> {
-    const bearer = bearerCredential(request);
-    let bearerRefusal: CurfewError | null = null;
-    if (bearer !== null) {
-      const login = await this.#try(bearer);
-      // A JWT of another issuer is none of ours, so the cookie counts.
-      const isForeign = login === null || (login instanceof LoginRequired && login.code === "token_invalid");
-      if (!isForeign) return login;
-      bearerRefusal = login;
-    }
-    let refusal = bearerRefusal;
-    for (const { token } of cookies.found) {
-      const login = await this.#try({ kind: "token", value: token });
-      if (login === null) continue;
-      if (login instanceof LoginRequired) refusal = login;
-      else if (isForged(request, this.#services.trustedOrigins)) throw new CrossSiteRequest();
-      else return login;
-    }
-    if (refusal !== bearerRefusal) cookies.noteEnd();
-    return refusal;
-  }
-
-  async #try(credential: Credential): Promise<Login | LoginRequired | null> {
-    try {
-      const session = await this.#services.checker.check(credential);
-      return session === null ? null : { credential, session };
-    } catch (error) {
-      if (error instanceof LoginRequired) return error;
-      throw error;
-    }
+  /** @internal The CORS middleware of the application may come after ours. Then it does not see a request that `open` has refused. */
+  corsHeaders(origin: string | null | undefined): Record<string, string> {
+    if (origin == null || !this.#services.crossSite.trusts(origin)) return {};
+    return { "access-control-allow-origin": origin, "access-control-allow-credentials": "true" };
   }
 }
 
 const NOT_BEGUN: WebResponse = { hasBegun: () => false };
-
-/** The credential in `Authorization`, if it looks like one of Curfew. */
-function bearerCredential(request: WebRequest): Credential | null {
-  const value = /^Bearer +(\S+) *$/i.exec(request.header("authorization") ?? "")?.[1] ?? "";
-  if (isSessionToken(value)) return { kind: "token", value };
-  const isJwt = value.length <= JWT_LENGTH_MAX && /^eyJ[\w-]*\.[\w-]+\.[\w-]+$/.test(value);
-  return isJwt ? { kind: "jwt", value } : null;
-}

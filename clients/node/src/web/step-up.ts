@@ -1,5 +1,6 @@
-import { StepUpRequired } from "../errors.js";
+import { SettingsError } from "../errors.js";
 import type { Claims } from "../index.js";
+import { StepUpRefusal } from "../problem.js";
 
 /** How strong and how recent a login must be. */
 export interface StepUp {
@@ -9,8 +10,27 @@ export interface StepUp {
   maxAgeSeconds?: number | undefined;
 }
 
+/** Checks the options of a guard. A mistyped one would let everybody pass. `others` names further options of the caller. */
+export function readStepUp(options: unknown, others: readonly string[] = []): StepUp {
+  // `Object.prototype` is another object in the sandbox of Jest.
+  const isPlain = typeof options === "object" && options !== null && Object.getPrototypeOf(Object.getPrototypeOf(options) ?? Object.prototype) === null;
+  if (!isPlain) throw new SettingsError('call a guard with no argument or with its options, as in `requireLogin({ acr: "aal2" })`');
+  const names = ["acr", "maxAgeSeconds", ...others];
+  const unknown = Object.keys(options).find((name) => !names.includes(name));
+  if (unknown !== undefined) {
+    throw new SettingsError(`a guard has no option ${unknown}; it takes ${names.join(", ")}. For a role, compare the claims yourself`);
+  }
+  const { acr, maxAgeSeconds } = options as Record<string, unknown>;
+  if (acr !== undefined && acr !== "aal1" && acr !== "aal2" && acr !== "aal3") throw new SettingsError('acr must be "aal1", "aal2" or "aal3"');
+  if (maxAgeSeconds !== undefined && !(typeof maxAgeSeconds === "number" && Number.isFinite(maxAgeSeconds) && maxAgeSeconds >= 0)) {
+    throw new SettingsError("maxAgeSeconds must be a number from 0");
+  }
+  return { acr, maxAgeSeconds };
+}
+
 /** Throws `StepUpRequired` if the factors in the JWT are too weak or too old. */
 export function checkStepUp(claims: Claims, { acr, maxAgeSeconds }: StepUp, nowMs = Date.now()): void {
+  const stepUp = (message: string): StepUpRefusal => new StepUpRefusal(message, acr, maxAgeSeconds);
   const level = typeof claims.acr === "string" ? claims.acr : "";
   if (acr !== undefined && level < acr) {
     throw stepUp(`the login reaches ${level === "" ? "no level" : level}, but not ${acr}; verify another factor`);
@@ -22,8 +42,4 @@ export function checkStepUp(claims: Claims, { acr, maxAgeSeconds }: StepUp, nowM
   if (nowMs / 1000 - factorAt > maxAgeSeconds) {
     throw stepUp(`the newest factor is older than ${maxAgeSeconds} seconds; verify a factor again`);
   }
-}
-
-function stepUp(message: string): StepUpRequired {
-  return new StepUpRequired(message, { code: "reauthentication_required", status: 401 });
 }

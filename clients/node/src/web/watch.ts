@@ -1,35 +1,48 @@
-import { type CurfewError, LoginRequired, Unavailable } from "../errors.js";
+import { type CurfewError, LoginRequired } from "../errors.js";
 import type { Verifier } from "../verifier/verifier.js";
-import type { ActiveSession, Credential, SessionChecker } from "./checker.js";
+import type { ActiveSession, Login, SessionChecker } from "./checker.js";
 
-/** A timer of Node.js takes no longer time. */
-const TIMER_MS_MAX = 2 ** 31 - 1;
+/** How often a watch looks into the memory of the verifier, and how often it may ask a node. */
+const LOOK_MS = 500;
+const ASK_MS = 1000;
+/** While the verifier is stale, all watches want to ask. More at once would overload a cluster that is already in trouble. */
+const ASKING_MAX = 32;
+let asking = 0;
+
+/** What a watch tells. */
+export interface WatchEvents {
+  /** The session has a new JWT, perhaps with other claims. */
+  readonly renewed: (session: ActiveSession) => void;
+  readonly ended: (reason: CurfewError) => void;
+}
 
 /**
- * Follows the session of a stream or a WebSocket until it ends: it hears of revocations from the verifier, and renews the
- * JWT, because a node does not announce the end of a lifetime. While no node responds, the session goes on until its JWT
- * expires.
+ * Follows the session of a stream or a WebSocket until it ends: it hears of revocations and changes from the verifier, and
+ * renews the JWT, because a node does not announce the end of a lifetime. While no node responds, the session goes on until
+ * its JWT expires.
  */
 export class SessionWatch {
   readonly #checker: SessionChecker;
   readonly #verifier: Verifier;
-  readonly #credential: Credential;
-  readonly #onEnd: (reason: CurfewError) => void;
+  readonly #credential: Login["credential"];
+  readonly #events: WatchEvents;
   #session: ActiveSession;
+  #renewAtMs = 0;
   #unwatch: () => void = () => undefined;
   #timer: NodeJS.Timeout | undefined;
   #isClosed = false;
 
-  constructor(checker: SessionChecker, verifier: Verifier, credential: Credential, session: ActiveSession, onEnd: (reason: CurfewError) => void) {
+  constructor(checker: SessionChecker, verifier: Verifier, { credential, session }: Login, events: WatchEvents) {
     this.#checker = checker;
     this.#verifier = verifier;
     this.#credential = credential;
     this.#session = session;
-    this.#onEnd = onEnd;
+    this.#events = events;
     this.#follow(session);
+    this.#wait(LOOK_MS * Math.random());
   }
 
-  /** Ends the watch without a call of `onEnd`. */
+  /** Ends the watch without an event. */
   close(): void {
     this.#isClosed = true;
     this.#unwatch();
@@ -39,44 +52,50 @@ export class SessionWatch {
   #follow(session: ActiveSession): void {
     this.#unwatch();
     this.#session = session;
+    // A random moment: after a restart, thousands of clients connect at once, and would renew at once.
+    const share = this.#credential.kind === "jwt" ? 1 : 0.6 + Math.random() * 0.3;
+    this.#renewAtMs = Date.now() + (session.expiresAt.getTime() - Date.now()) * share;
     this.#unwatch = this.#verifier.watch(session, (code) => {
       if (code === "session_revoked") this.#end(new LoginRequired("the session was revoked", { code, status: 401 }));
-      // `verifier_stale`: there are too many watches. Then only the renewals notice the end.
-      else if (code !== "verifier_stale") this.#wait(0);
+      // `verifier_stale`: there are too many watches. Then the next look finds a revocation.
+      else if (code !== "verifier_stale") this.#renewAtMs = 0;
     });
-    const leftMs = session.expiresAt.getTime() - Date.now();
-    // A random moment: after a restart, thousands of clients connect at once, and would renew at once.
-    const renewal = this.#credential.kind === "jwt" ? 1 : 0.6 + Math.random() * 0.3;
-    this.#wait(leftMs * renewal);
   }
 
-  /** Renews after a while, and never twice within a second. */
   #wait(delayMs: number): void {
-    if (this.#isClosed) return;
-    clearTimeout(this.#timer);
-    this.#timer = setTimeout(() => void this.#renew(), Math.min(Math.max(delayMs, 1000), TIMER_MS_MAX)).unref();
+    if (!this.#isClosed) this.#timer = setTimeout(() => void this.#look(), delayMs).unref();
   }
 
-  async #renew(): Promise<void> {
-    if (this.#credential.kind === "jwt") {
-      this.#end(new LoginRequired("the JWT has expired", { code: "token_expired", status: 401 }));
-      return;
-    }
+  async #look(): Promise<void> {
+    const { core } = this.#verifier;
+    const isDue = Date.now() >= this.#renewAtMs;
+    const needsCheck = isDue || core.memory.ending(this.#session.claims) !== null || (!core.isReady && asking < ASKING_MAX);
+    if (needsCheck) await this.#check(isDue);
+    this.#wait(needsCheck ? ASK_MS : LOOK_MS);
+  }
+
+  async #check(isDue: boolean): Promise<void> {
+    const { kind, value } = this.#credential;
+    asking++;
     try {
-      const session = await this.#checker.renew(this.#credential.value, this.#session);
+      if (isDue && kind === "jwt") throw new LoginRequired("the JWT has expired", { code: "token_expired", status: 401 });
+      const session = await (isDue ? this.#checker.renew(value, this.#session) : this.#checker.check(this.#credential));
+      if (session === null) throw new LoginRequired("the session belongs to another application", { code: "token_invalid", status: 401 });
       if (this.#isClosed) return;
-      if (session === null) this.#end(new LoginRequired("the session belongs to another application", { code: "token_invalid", status: 401 }));
-      else this.#follow(session);
+      this.#follow(session);
+      this.#events.renewed(session);
     } catch (error) {
-      const isOver = error instanceof LoginRequired || this.#session.expiresAt.getTime() < Date.now();
-      if (isOver) this.#end(error as CurfewError);
-      else this.#wait(error instanceof Unavailable ? (error.retryAfter ?? 1) * 1000 : 1000);
+      // After a change, the old claims must not go on just because no node tells the new ones.
+      const isOver = this.#session.expiresAt.getTime() < Date.now() || this.#verifier.core.memory.ending(this.#session.claims) !== null;
+      if (isOver || error instanceof LoginRequired) this.#end(error as CurfewError);
+    } finally {
+      asking--;
     }
   }
 
   #end(reason: CurfewError): void {
     if (this.#isClosed) return;
     this.close();
-    this.#onEnd(reason);
+    this.#events.ended(reason);
   }
 }

@@ -1,17 +1,19 @@
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { existsSync, readFileSync } from "node:fs";
-import { mkdtemp, rm, writeFile } from "node:fs/promises";
+import { cp, mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
-import { join, resolve } from "node:path";
+import { join } from "node:path";
 import { test } from "node:test";
 import { promisify } from "node:util";
+import { build } from "esbuild";
 
-interface PackageFile<Target> {
+interface PackageFile {
   name: string;
   version: string;
   license: string;
-  exports: Record<string, Target>;
+  exports: Record<string, unknown>;
+  typesVersions: unknown;
   devDependencies: Record<string, string>;
 }
 
@@ -23,21 +25,25 @@ function read(path: string): unknown {
 }
 
 test("the package file of the repository agrees with that of the package", { skip: existsSync(ROOT) ? false : "the package is not in its repository" }, () => {
-  const root = read(ROOT) as PackageFile<string>;
-  const own = read("package.json") as PackageFile<string | { default: string }>;
+  const root = read(ROOT) as PackageFile;
+  const own = read("package.json") as PackageFile;
   assert.deepEqual([root.name, root.version, root.license], [own.name, own.version, own.license]);
   for (const [name, version] of Object.entries(root.devDependencies)) assert.equal(version, own.devDependencies[name], name);
   for (const [path, target] of Object.entries(own.exports)) {
     if (typeof target === "string") continue;
-    const file = root.exports[path] ?? root.exports["./*"]?.replace("*", path.slice(2));
-    assert.equal(resolve("../..", file ?? path), resolve(target.default), path);
+    assert.equal(JSON.stringify(root.exports[path]).replaceAll("./clients/node/", "./"), JSON.stringify(target), path);
   }
+  assert.equal(JSON.stringify(root.typesVersions).replaceAll("./clients/node/", "./"), JSON.stringify(own.typesVersions));
 });
 
 test("the packed package works in another project", async () => {
   const folder = await mkdtemp(join(tmpdir(), "curfew-package-"));
   try {
-    const { stdout } = await run("npm", ["pack", "--json", "--pack-destination", folder]);
+    // From a copy without the script `prepare`, which would write `dist` again while other tests read it.
+    const source = join(folder, "source");
+    await cp(".", source, { recursive: true, filter: (path) => !/^(?:node_modules|build)$/.test(path) });
+    await writeFile(join(source, "package.json"), JSON.stringify({ ...(read("package.json") as object), scripts: {} }));
+    const { stdout } = await run("npm", ["pack", "--json", "--pack-destination", folder], { cwd: source });
     const [packed] = JSON.parse(stdout.slice(stdout.indexOf("[\n"))) as { filename: string; files: { path: string }[] }[];
     assert.ok(packed);
     assert.deepEqual(packed.files.map(({ path }) => path).filter((path) => !/^(dist\/|README\.md$|LICENSE$|package\.json$)/.test(path)), []);
@@ -45,17 +51,23 @@ test("the packed package works in another project", async () => {
     await run("npm", ["install", "--offline", "--no-audit", "--legacy-peer-deps", packed.filename], { cwd: folder });
     const program = `
       import { Client, Verifier, LoginRequired } from "curfew";
+      import { createRequire } from "node:module";
       import * as web from "curfew/web";
       import * as express from "curfew/express";
       import * as fastify from "curfew/fastify";
       const settings = { apiKey: "cfk_1", nodes: "http://127.0.0.1:1" };
       new Client(settings);
       new Verifier(settings);
+      const required = createRequire(import.meta.url)("curfew");
+      if (required.LoginRequired !== LoginRequired) throw new Error("import and require give two copies");
       console.log([LoginRequired, ...[web, express, fastify].map((part) => Object.keys(part)[0])].length);`;
     await writeFile(join(folder, "program.js"), program);
     // The program ends by itself: a verifier does not keep its process alive.
     const ended = await run(process.execPath, ["program.js"], { cwd: folder, timeout: 20_000 });
     assert.equal(ended.stdout, "4\n");
+    const bundled = 'import { Sessions } from "curfew/web"; new Sessions({ apiKey: "cfk_1", nodes: "https://127.0.0.1:1" }).close();';
+    await build({ stdin: { contents: bundled, resolveDir: folder }, bundle: true, platform: "node", format: "esm", outfile: join(folder, "bundle.js") });
+    await run(process.execPath, ["bundle.js"], { cwd: folder });
   } finally {
     await rm(folder, { recursive: true });
   }

@@ -35,6 +35,26 @@ test("what editors and shells add is removed", () => {
   assert.throws(() => resolveSettings({}, { CURFEW_KEY_FILE: file }), { name: "SettingsError", message: /ENOENT/ });
 });
 
+test("the CA comes from a file, too", () => {
+  const folder = mkdtempSync(join(tmpdir(), "curfew-settings-"));
+  const [file, pem] = [join(folder, "ca.pem"), "-----BEGIN CERTIFICATE-----\nAAAA"];
+  const read = (): string | null => resolveSettings({ apiKey }, { CURFEW_CA_FILE: `"${file}"` }).ca;
+  writeFileSync(file, `\uFEFF${pem}\r\n`);
+  assert.equal(read(), pem);
+  writeFileSync(file, "");
+  assert.throws(read, /CURFEW_CA_FILE has no certificate/);
+  rmSync(folder, { recursive: true });
+  assert.throws(read, /CURFEW_CA_FILE.*ENOENT/);
+});
+
+test("an unknown setting gives one warning", (context) => {
+  const warn = context.mock.method(process, "emitWarning", () => undefined);
+  const settings = { apiKey, secure: true, audiance: "shop" };
+  resolveSettings(settings, {});
+  resolveSettings(settings, {});
+  assert.deepEqual(warn.mock.calls.map((call) => String(call.arguments[0]).includes("audiance")), [true]);
+});
+
 test("a wrong setting is refused with a hint, and without its secrets", () => {
   const wrong: [Settings, RegExp][] = [
     [{ nodes: "10.0.0.1:7400" }, /http:\/\//],

@@ -1,11 +1,11 @@
 /** Runs a verifier in a process of its own, which can be stopped and blocked. */
 import { spawn, type ChildProcessByStdio } from "node:child_process";
 import { once } from "node:events";
+import { join } from "node:path";
 import { createInterface } from "node:readline";
 import type { Readable, Writable } from "node:stream";
-import { fileURLToPath } from "node:url";
 
-const PROGRAM = fileURLToPath(new URL("./service-process.js", import.meta.url));
+const PROGRAM = join(__dirname, "service-process.mjs");
 
 export class Service implements AsyncDisposable {
   readonly #process: ChildProcessByStdio<Writable, Readable, null>;

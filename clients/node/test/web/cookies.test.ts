@@ -1,13 +1,18 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { cookieValues, setCookie } from "../../src/web/cookies.js";
-import { isForged, readOrigins } from "../../src/web/cross-site.js";
+import { CrossSitePolicy } from "../../src/web/cross-site.js";
 import { JwtMemory } from "../../src/web/jwt-memory.js";
 import type { WebRequest } from "../../src/web/request.js";
 import { SessionCookie } from "../../src/web/session-cookie.js";
+import type { WebSettings } from "../../src/web/sessions.js";
 
 const TOKEN = `cft_${"a".repeat(43)}`;
 const SESSION = { last_seen_at: "2026-01-01T10:00:00.000Z", expires_at: "2026-01-01T11:00:00.000Z" } as Parameters<SessionCookie["make"]>[2];
+
+function cookieOf(settings: WebSettings): SessionCookie {
+  return new SessionCookie(settings, new CrossSitePolicy(settings));
+}
 
 function request(headers: Record<string, string> = {}, facts: Partial<WebRequest> = {}): WebRequest {
   return { method: "GET", secure: true, host: "shop.example", ip: null, header: (name) => headers[name] ?? null, ...facts };
@@ -20,7 +25,7 @@ test("cookies are read with quotes, without a value and several times", () => {
 });
 
 test("only values that look like session tokens count", () => {
-  const cookie = new SessionCookie({});
+  const cookie = cookieOf({});
   const found = cookie.find(request({ cookie: `__Host-session=s%3Aabc.def; session=${TOKEN}; __Host-session="${TOKEN}"` }));
   assert.deepEqual(found, [{ name: "__Host-session", token: TOKEN }]);
   const many = Array.from({ length: 100 }, () => `__Host-session=${TOKEN}`).join("; ");
@@ -28,7 +33,7 @@ test("only values that look like session tokens count", () => {
 });
 
 test("cookie is secure everywhere but on plain HTTP at localhost", () => {
-  const line = (settings: ConstructorParameters<typeof SessionCookie>[0], at: WebRequest): string => setCookie(new SessionCookie(settings).make(at, TOKEN, SESSION));
+  const line = (settings: WebSettings, at: WebRequest): string => setCookie(cookieOf(settings).make(at, TOKEN, SESSION));
   const attributes = `${TOKEN}; Path=/; Max-Age=3600; HttpOnly`;
   assert.equal(line({}, request()), `__Host-session=${attributes}; Secure; SameSite=Lax`);
   for (const host of ["localhost:3000", "127.0.0.1", "shop.localhost:80", "[::1]:3000"]) {
@@ -42,18 +47,26 @@ test("cookie is secure everywhere but on plain HTTP at localhost", () => {
   assert.match(line({}, hidden), /^__Host-session=/, "a proxy hides the address, but the browser tells it");
   assert.match(line({ domain: "shop.example" }, request()), /^__Secure-session=.*; Domain=shop\.example;/);
   assert.match(line({ cookie: "sid" }, request()), /^sid=.*; Secure/);
+  const local = { secure: false, host: "localhost" };
+  assert.match(line({ secure: true }, request({}, local)), /^__Host-session=.*; Secure/);
+  assert.equal(line({ secure: false }, request()), `session=${attributes}; SameSite=Lax`);
+  assert.equal(line({ domain: "shop.example" }, request({ "user-agent": "Firefox/130.0" }, local)), `__Secure-session=${attributes}; Secure; SameSite=Lax`);
+  assert.match(line({ trustedOrigins: ["https://admin.shop.example"] }, request()), /SameSite=Lax$/);
+  assert.match(line({ trustedOrigins: ["https://friend.example"], sameSite: "lax" }, request()), /SameSite=Lax$/);
+  assert.match(line({ sameSite: "none" }, request()), /SameSite=None$/);
 });
 
 test("wrong cookie settings are refused", () => {
-  for (const settings of [{ cookie: "a b" }, { cookie: "" }, { domain: "https://a.example" }, { cookie: "__Host-a", domain: "a.example" }]) {
-    assert.throws(() => new SessionCookie(settings), { name: "SettingsError" });
+  const ofCookie = [{ cookie: "a b" }, { cookie: "" }, { domain: "https://a.example" }, { cookie: "__Host-a", domain: "a.example" }, { secure: "true" }];
+  const origins = [["shop.example"], "https://shop.example", ["https://*.shop.example"]].map((trustedOrigins) => ({ trustedOrigins }));
+  for (const settings of [...ofCookie, ...origins, { sameSite: "Lax" }, { sameSite: "none", secure: false }, { crossSitePaths: ["callback"] }]) {
+    assert.throws(() => cookieOf(settings as WebSettings), { name: "SettingsError" });
   }
-  assert.throws(() => readOrigins(["shop.example"]), { name: "SettingsError" });
 });
 
 test("requests from other sites are recognised", () => {
-  const trusted = readOrigins(["https://admin.example/"]);
-  const post = (headers: Record<string, string>, facts: Partial<WebRequest> = {}): boolean => isForged(request(headers, { method: "POST", ...facts }), trusted);
+  const trusted = new CrossSitePolicy({ trustedOrigins: ["https://admin.example/"] });
+  const post = (headers: Record<string, string>, facts: Partial<WebRequest> = {}): boolean => trusted.isForged(request(headers, { method: "POST", ...facts }));
   assert.equal(post({ "sec-fetch-site": "same-origin" }), false);
   assert.equal(post({ "sec-fetch-site": "none" }), false);
   assert.equal(post({ "sec-fetch-site": "same-site" }), true);
@@ -65,8 +78,8 @@ test("requests from other sites are recognised", () => {
   assert.equal(post({ origin: "https://shop.example:8443" }), true);
   assert.equal(post({ origin: "https://evil.example" }), true);
   assert.equal(post({ origin: "null" }), true);
-  assert.equal(isForged(request({ "sec-fetch-site": "cross-site" }), trusted), false, "a link to the shop");
-  assert.equal(isForged(request({ upgrade: "WebSocket", origin: "https://evil.example" }), trusted), true);
+  assert.equal(trusted.isForged(request({ "sec-fetch-site": "cross-site" })), false, "a link to the shop");
+  assert.equal(trusted.isForged(request({ upgrade: "WebSocket", origin: "https://evil.example" })), true);
 });
 
 test("memory of JWTs is bounded, and keeps what is in use", () => {

@@ -1,16 +1,18 @@
 /** Runs each program of docs/clients.md and docs/node.md, as it stands there. */
 import assert from "node:assert/strict";
-import { type ChildProcess, spawn } from "node:child_process";
-import { readFile, writeFile } from "node:fs/promises";
+import { type ChildProcess, execFile, spawn } from "node:child_process";
+import { cp, readFile, writeFile } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { after, before, describe, test } from "node:test";
 import { pathToFileURL } from "node:url";
+import { promisify } from "node:util";
 import { WebSocket } from "ws";
 import { Browser } from "./support/browser.js";
 import { freePorts, skip, startCluster, type TestCluster, until } from "./support/node.js";
 import { isOfNext, readmeProgram, writePrograms } from "./support/page.js";
 
 const FOLDER = resolve("build/page");
+const exec = promisify(execFile);
 const tried = new Set<string>();
 
 describe("programs of the pages", { skip, timeout: 120_000 }, () => {
@@ -56,7 +58,7 @@ describe("programs of the pages", { skip, timeout: 120_000 }, () => {
       });
     }
 
-    for (const name of ["plain.js", "koa-shop.js", "hono-shop.js"]) {
+    for (const name of ["koa-shop.js", "hono-shop.js"]) {
       test(name, async () => {
         const browser = await serve(name);
         assert.equal((await browser.get("/")).text, "Hello visitor");
@@ -73,12 +75,15 @@ describe("programs of the pages", { skip, timeout: 120_000 }, () => {
       assert.equal((await browser.post("/pay")).text, "paid");
     });
 
-    test("roles.js", async () => {
-      const browser = await serve("roles.js");
+    test("nest-shop.ts, with the types as older projects find them", async () => {
+      tried.add("nest-shop.ts");
+      await cp(join(FOLDER, "nest-shop.ts"), join(FOLDER, "nest-shop.cts"));
+      const options = "--strict --skipLibCheck --experimentalDecorators --emitDecoratorMetadata --target es2022 --module commonjs --types node";
+      await exec(process.execPath, [resolve("node_modules/typescript/bin/tsc"), ...options.split(" "), "nest-shop.cts"], { cwd: FOLDER });
+      const browser = await serve("nest-shop.cjs");
+      assert.equal((await browser.get("/account")).code, "token_missing");
       await browser.post("/login");
-      assert.equal((await browser.get("/role")).text, "buyer");
-      await browser.post("/promote");
-      await until(async () => (await browser.get("/role")).text === "admin");
+      assert.equal((await browser.get("/account")).text, "Hello ada");
     });
 
     test("devices.js", async () => {
@@ -100,16 +105,24 @@ describe("programs of the pages", { skip, timeout: 120_000 }, () => {
     assert.equal(await code, 4401);
   });
 
-  test("function.js", async () => {
-    tried.add("function.js");
+  test("src/hooks.server.js", async () => {
+    tried.add("src/hooks.server.js");
     Object.assign(process.env, { CURFEW_URL: cluster.urls[0], CURFEW_API_KEY: cluster.apiKey });
-      const program = (await import(pathToFileURL(join(FOLDER, "function.js")).href)) as {
-      default: { fetch: (request: Request) => Promise<Response> };
-    };
-    const started = await program.default.fetch(new Request("http://localhost/", { method: "POST" }));
-    const cookie = started.headers.getSetCookie()[0]?.split(";")[0] ?? "";
-    const response = await program.default.fetch(new Request("http://localhost/", { headers: { cookie } }));
-    assert.deepEqual(await response.json(), { userId: "ada" });
+    const hooks = (await import(pathToFileURL(join(FOLDER, "src/hooks.server.js")).href)) as { init(): void; handle(input: object): Promise<Response> };
+    hooks.init();
+    const { session_token } = await cluster.client.start({ user_id: "ada" });
+    const request = new Request("http://localhost/", { headers: { cookie: `session=${session_token}` } });
+    const locals: { curfew?: { userId: string } } = {};
+    const response = await hooks.handle({ event: { request, locals }, resolve: () => new Response(locals.curfew?.userId) });
+    assert.equal(await response.text(), "ada");
+  });
+
+  test("shop.test.js passes in Vitest, and its kind in Jest", async () => {
+    tried.add("shop.test.js");
+    await cp("test/runners", FOLDER, { recursive: true });
+    const options = { cwd: FOLDER, env: { PATH: process.env.PATH } };
+    await exec(process.execPath, [resolve("node_modules/vitest/vitest.mjs"), "run", "--root", FOLDER, "shop.test.js"], options);
+    await exec(process.execPath, [resolve("node_modules/jest/bin/jest.js"), "--runInBand", "jest.test.cjs"], options);
   });
 
   test("verify.js and support.js", async () => {

@@ -1,4 +1,4 @@
-/** What proxies and other sites send, through the whole application. */
+/** What proxies send, through the whole application. */
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import express from "express";
@@ -11,7 +11,7 @@ import { listen } from "./support/server.js";
 
 const FORWARDED = { "x-forwarded-proto": "https", "x-forwarded-host": "shop.example", "x-forwarded-for": "203.0.113.7", "user-agent": "test" };
 
-describe("proxies and other sites", { skip, timeout: 60_000 }, () => {
+describe("proxies", { skip, timeout: 60_000 }, () => {
   let cluster: TestCluster;
   const ends: (() => unknown)[] = [];
 
@@ -32,7 +32,6 @@ describe("proxies and other sites", { skip, timeout: 60_000 }, () => {
       await req.curfew.login("ada");
       res.send(req.curfew.sessionId);
     });
-    app.post("/buy", forExpress.requireLogin(), (_, res) => void res.send("bought"));
     const { url, close } = await listen(app);
     ends.push(close, () => {
       middleware.sessions.close();
@@ -65,17 +64,5 @@ describe("proxies and other sites", { skip, timeout: 60_000 }, () => {
     const page = await browser.post("/login", FORWARDED);
     assert.equal((await cluster.client.get(page.text)).session.attributes.ip_address, "127.0.0.1");
     assert.equal((await browser.post("/login", { ...FORWARDED, origin: "https://shop.example" })).status, 403);
-  });
-
-  test("other site can neither buy nor log in", async () => {
-    const browser = await startExpress(false);
-    await browser.post("/login");
-    for (const headers of [{ "sec-fetch-site": "cross-site" }, { origin: "https://evil.example" }]) {
-      const page = await browser.post("/buy", headers);
-      assert.deepEqual([page.status, page.code], [403, "cross_site_request"]);
-      assert.equal((await new Browser(browser.origin).post("/login", headers)).status, 403);
-    }
-    assert.equal((await browser.post("/buy", { "sec-fetch-site": "same-origin" })).text, "bought");
-    assert.equal((await browser.get("/login", { "sec-fetch-site": "cross-site" })).status, 200, "a link in a mail may log in");
   });
 });

@@ -1,6 +1,5 @@
 /**
- * What happens to a session while browsers use it: with Express 5, and a gate in front of the node that counts the requests
- * and can hold their responses back.
+ * What happens to a session while browsers use it: with Express 5, and a gate in front of the node that counts the requests.
  */
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
@@ -28,7 +27,6 @@ describe("sessions of a web application", { skip, timeout: 60_000 }, () => {
     ({ sessions } = middleware);
     app.use(middleware);
     app.get("/account", requireLogin(), (req, res) => void res.json(req.curfew.claims));
-    app.get("/transfer", requireLogin({ acr: "aal2", maxAgeSeconds: 60 }), (_, res) => void res.send("sent"));
     app.get("/events", requireLogin(), (_, res) => void res.set("content-type", "text/event-stream").write("data: 1\n\n"));
     app.all("/do", async (req, res) => {
       res.json((await action(req.curfew)) ?? null);
@@ -84,23 +82,23 @@ describe("sessions of a web application", { skip, timeout: 60_000 }, () => {
     assert.equal((await browser.get("/account")).status, 200);
   });
 
-  test("requests of scripts leave the dead cookie to the next page", async () => {
-    const browser = await login("ada");
-    await cluster.client.revoke({ user_id: "ada" });
-    const script = { "sec-fetch-site": "same-origin", "sec-fetch-mode": "cors" };
-    assert.deepEqual([(await browser.get("/account", script)).status, browser.cookies.size], [401, 1]);
-    const page = { "sec-fetch-site": "same-origin", "sec-fetch-mode": "navigate" };
-    assert.deepEqual([(await browser.get("/account", page)).status, browser.cookies.size], [401, 0]);
+  test("dead cookie and foreign JWT cost no further requests", async () => {
+    const { session_token } = await cluster.client.start({ user_id: "gone" });
+    const { session_jwt } = await cluster.client.start({ user_id: "gone", audience: ["billing"] });
+    await cluster.client.revoke({ session_token, confirm: "everywhere" });
+    const before = gate.authenticated();
+    const headers = { cookie: `session=${session_token}`, authorization: `Bearer ${session_jwt}` };
+    for (let count = 0; count < 5; count++) assert.equal((await new Browser(shop.url).get("/account", headers)).code, "session_revoked");
+    assert.equal(gate.authenticated() - before, 1);
   });
 
-  test("login ends the earlier session of the browser", async () => {
+  test("login at an older node ends the earlier session", async () => {
     const browser = await login("eve");
-    const stolen = new Browser(shop.url);
-    stolen.cookies.set("session", browser.cookies.get("session") ?? "");
-    action = (session) => session.login("ada");
-    await browser.post("/do");
-    assert.equal((await stolen.get("/account")).code, "session_revoked");
-    assert.match((await browser.get("/account")).text, /"sub":"ada"/);
+    const session_token = browser.cookies.get("session") ?? "";
+    gate.refuseOnce("/v1/sessions");
+    assert.equal((await browser.post("/do")).status, 200);
+    await assert.rejects(cluster.client.authenticate({ session_token }), { code: "session_revoked" });
+    assert.equal((await browser.get("/account")).status, 200);
   });
 
   test("new role counts at once in this process", async () => {
@@ -109,49 +107,6 @@ describe("sessions of a web application", { skip, timeout: 60_000 }, () => {
     action = (session) => session.change({ claims: { role: "admin" } });
     await browser.post("/do");
     assert.match((await browser.get("/account")).text, /"role":"admin"/);
-  });
-
-  test("role that another service changes counts with the next request", async () => {
-    const browser = await login("ada", { claims: { role: "buyer" } });
-    action = (session) => session.sessionId;
-    const sessionId = JSON.parse((await browser.get("/do")).text) as string;
-    await cluster.client.change(sessionId, { claims: { role: "admin" }, apply: "now", confirm: "everywhere" });
-    assert.match((await browser.get("/account")).text, /"role":"admin"/);
-  });
-
-  test("step-up asks for a factor, and changes the cookie", async () => {
-    const browser = await login("ada", { factors: ["pwd"] });
-    const old = browser.cookies.get("session");
-    const refused = await browser.get("/transfer");
-    assert.deepEqual([refused.status, refused.code], [401, "reauthentication_required"]);
-    assert.match(refused.headers["www-authenticate"] ?? "", /insufficient_user_authentication/);
-    assert.equal(browser.cookies.get("session"), old, "the user stays logged in");
-    action = (session) => session.addFactor("otp");
-    await browser.post("/do");
-    assert.notEqual(browser.cookies.get("session"), old);
-    assert.equal((await browser.get("/transfer")).text, "sent");
-  });
-
-  test("Authorization takes a session token and a JWT", async () => {
-    const started = await cluster.client.start({ user_id: "app" });
-    const client = new Browser(shop.url);
-    for (const credential of [started.session_token, started.session_jwt]) {
-      assert.match((await client.get("/account", { authorization: `Bearer ${credential}` })).text, /"sub":"app"/);
-    }
-    const broken = await client.get("/account", { authorization: `Bearer ${started.session_jwt.slice(0, -4)}AAAA` });
-    assert.deepEqual([broken.status, broken.code], [401, "token_invalid"]);
-    const other = await client.get("/account", { authorization: "Basic YTpi" });
-    assert.equal(other.code, "token_missing");
-  });
-
-  test("expired JWT beside a cookie does not delete the cookie", async () => {
-    const browser = await login("ada");
-    const { session_jwt, session } = await cluster.client.start({ user_id: "ada" });
-    await cluster.client.revoke({ session_id: session.session_id });
-    const ask = (): ReturnType<Browser["get"]> => browser.get("/account", { authorization: `Bearer ${session_jwt}` });
-    // The verifier hears of it some milliseconds after the response.
-    await until(async () => (await ask()).code === "session_revoked");
-    assert.deepEqual([(await ask()).status, browser.cookies.size], [401, 1]);
   });
 
   test("application with an audience of its own accepts its logins", async () => {

@@ -1,28 +1,28 @@
 import { createServer, request as send } from "node:http";
 import type { AddressInfo } from "node:net";
 
-/** A proxy in front of a node, which counts the requests and can hold them back. */
+/** A proxy in front of a node, which counts the requests and can refuse one. */
 export interface Gate {
   readonly url: string;
   /** The number of `authenticate` requests so far. */
   readonly authenticated: () => number;
-  /** Holds the next responses to `authenticate` back, until the returned function is called. */
-  readonly hold: () => () => void;
+  /** Answers the next request for this path with 400, as a node does that does not know a member. */
+  readonly refuseOnce: (path: string) => void;
   readonly close: () => void;
 }
 
 export async function startGate(node: string): Promise<Gate> {
   let authenticated = 0;
-  let held: Promise<void> = Promise.resolve();
+  let refused: string | null = null;
   const server = createServer((request, response) => {
-    const isAuthenticate = request.url === "/v1/sessions/authenticate";
-    if (isAuthenticate) authenticated += 1;
-    const wait = isAuthenticate ? held : Promise.resolve();
+    if (request.url === "/v1/sessions/authenticate") authenticated += 1;
+    if (request.url === refused) {
+      refused = null;
+      response.writeHead(400).end('{"code":"unknown_field"}');
+      return;
+    }
     const forward = send(new URL(request.url ?? "/", node), { method: request.method, headers: request.headers }, (answer) => {
-      void wait.then(() => {
-        response.writeHead(answer.statusCode ?? 502, answer.headers);
-        answer.pipe(response);
-      });
+      answer.pipe(response.writeHead(answer.statusCode ?? 502, answer.headers));
     });
     forward.on("error", () => response.destroy());
     response.on("close", () => forward.destroy());
@@ -32,14 +32,8 @@ export async function startGate(node: string): Promise<Gate> {
   return {
     url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
     authenticated: () => authenticated,
-    hold: () => {
-      let release = (): void => undefined;
-      held = new Promise((resolve) => {
-        release = resolve;
-      });
-      return () => {
-        release();
-      };
+    refuseOnce: (path) => {
+      refused = path;
     },
     close: () => {
       server.close();

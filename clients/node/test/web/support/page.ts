@@ -12,7 +12,7 @@ export async function writePrograms(folder: string, isWanted: (name: string) => 
   await rm(folder, { recursive: true, force: true });
   const installed = join(folder, "node_modules/curfew");
   await cp("package.json", join(installed, "package.json"));
-  await cp("build/src", join(installed, "dist"), { recursive: true });
+  await cp("dist", join(installed, "dist"), { recursive: true });
   await writeFile(join(folder, "package.json"), '{ "type": "module" }');
   const pages = await Promise.all(["clients.md", "node.md"].map((page) => readFile(`../../docs/${page}`, "utf8")));
   const programs = pages.flatMap(readPrograms).filter(([name]) => isWanted(name));
@@ -34,12 +34,12 @@ export async function readmeProgram(): Promise<string> {
 function readPrograms(page: string): [name: string, text: string][] {
   const ours = blocks(page).filter((text) => text.includes('"curfew'));
   return ours.map((text) => {
-    const name = /^\/\/ (\S+\.js)\n/.exec(text)?.[1];
+    const name = /^\/\/ (\S+\.[jt]s)\n/.exec(text)?.[1];
     assert.ok(name !== undefined, `the first line names no file: ${text}`);
     return [name, text];
   });
 }
 
 function blocks(page: string): string[] {
-  return [...page.matchAll(/^```js\n([^]*?)^```$/gm)].map(([, text = ""]) => text);
+  return [...page.matchAll(/^```[jt]s\n([^]*?)^```$/gm)].map(([, text = ""]) => text);
 }

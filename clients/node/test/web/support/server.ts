@@ -21,8 +21,3 @@ export async function listen(listener: RequestListener): Promise<TestServer> {
     },
   };
 }
-
-/** A node that has failed: it accepts connections, and closes them without a word. */
-export function listenAsFailedNode(): Promise<TestServer> {
-  return listen((request) => request.socket.destroy());
-}

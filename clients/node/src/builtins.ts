@@ -1,0 +1,16 @@
+/**
+ * All that the package takes from Node.js. The package is CommonJS, and a bundle in the format of ES modules has no `require`.
+ * So `getBuiltinModule` comes first; Node.js has it since 20.16.
+ */
+/* eslint-disable @typescript-eslint/no-require-imports */
+const builtin = (process as Partial<typeof process>).getBuiltinModule;
+
+export const { isUtf8 } = builtin?.("node:buffer") ?? (require("node:buffer") as typeof import("node:buffer"));
+export const { createHash, createPublicKey, randomBytes, randomUUID, verify } = builtin?.("node:crypto") ?? (require("node:crypto") as typeof import("node:crypto"));
+export const { readFileSync } = builtin?.("node:fs") ?? (require("node:fs") as typeof import("node:fs"));
+export const http: typeof import("node:http") = builtin?.("node:http") ?? (require("node:http") as typeof import("node:http"));
+export const https: typeof import("node:https") = builtin?.("node:https") ?? (require("node:https") as typeof import("node:https"));
+export const { uptime } = builtin?.("node:os") ?? (require("node:os") as typeof import("node:os"));
+export const { setTimeout: sleep } = builtin?.("node:timers/promises") ?? (require("node:timers/promises") as typeof import("node:timers/promises"));
+export const tls: typeof import("node:tls") = builtin?.("node:tls") ?? (require("node:tls") as typeof import("node:tls"));
+export const { urlToHttpOptions } = builtin?.("node:url") ?? (require("node:url") as typeof import("node:url"));

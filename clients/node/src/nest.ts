@@ -1,0 +1,126 @@
+/**
+ * Sessions for NestJS, on Express or Fastify.
+ *
+ *     @Module({ imports: [CurfewModule.forRoot()] })
+ *
+ *     @Get("account") @UseGuards(requireLogin())
+ *     account(@CurrentSession() session: RequestSession) { return `Hello ${session.userId}`; }
+ *
+ * @module
+ */
+import type { IncomingMessage } from "node:http";
+import { type ArgumentsHost, type CanActivate, Catch, createParamDecorator, type DynamicModule, type ExceptionFilter, type FactoryProvider, HttpException, Inject, Module } from "@nestjs/common";
+import { APP_FILTER, HttpAdapterHost } from "@nestjs/core";
+import { CurfewError, SettingsError } from "./errors.js";
+import { makeMiddleware } from "./express.js";
+import { addHooks } from "./fastify.js";
+import { type Answer, report } from "./problem.js";
+import { type GuardOptions, makeGuard } from "./web/guard.js";
+import type { RequestSession } from "./web/session.js";
+import { Sessions, type WebSettings } from "./web/sessions.js";
+
+export { RequestSession } from "./web/session.js";
+export { Sessions };
+
+/** The settings of `requireLogin`. */
+export type RequireLoginOptions = GuardOptions;
+
+/** Where the settings come from, such as the `ConfigService`. */
+export interface AsyncSettings extends Pick<DynamicModule, "imports">, Pick<FactoryProvider, "inject"> {
+  useFactory: (...injected: never[]) => WebSettings | Promise<WebSettings>;
+}
+
+/** What the request and the response have on both platforms. */
+type NestRequest = Pick<IncomingMessage, "headers"> & { curfew?: RequestSession | null };
+interface NestResponse {
+  readonly raw?: { readonly headersSent: boolean; destroy(): void };
+  readonly headersSent: boolean;
+  destroy(): void;
+  header(name: string, value: string): unknown;
+  status(status: number): { send(body: string): unknown };
+}
+
+/** Opens the session of each request, adds {@link CurfewFilter}, and provides {@link Sessions} to all modules. */
+export class CurfewModule {
+  readonly #host: HttpAdapterHost;
+  readonly #sessions: Sessions;
+
+  static forRoot(settings: WebSettings = {}): DynamicModule {
+    return CurfewModule.forRootAsync({ useFactory: () => settings });
+  }
+
+  static forRootAsync({ useFactory, imports = [], inject = [] }: AsyncSettings): DynamicModule {
+    const sessions = { provide: Sessions, inject, useFactory: async (...injected: never[]) => new Sessions(await useFactory(...injected)) };
+    return { module: CurfewModule, global: true, imports, providers: [sessions, { provide: APP_FILTER, useClass: CurfewFilter }], exports: [Sessions] };
+  }
+
+  constructor(host: HttpAdapterHost, sessions: Sessions) {
+    this.#host = host;
+    this.#sessions = sessions;
+  }
+
+  /** Nest calls it before it adds the middleware of modules, and the routes. */
+  configure(): void {
+    const adapter = this.#host.httpAdapter;
+    if (adapter.getType() === "fastify") addHooks(adapter.getInstance(), this.#sessions);
+    else adapter.use(makeMiddleware(this.#sessions));
+  }
+
+  onApplicationShutdown(): void {
+    this.#sessions.close();
+  }
+}
+Module({})(CurfewModule);
+Inject(HttpAdapterHost)(CurfewModule, undefined, 0);
+Inject(Sessions)(CurfewModule, undefined, 1);
+
+/** Makes a guard for `@UseGuards` or `APP_GUARD`: only logged-in users pass. The others get 401, or the login page. */
+export function requireLogin(options: RequireLoginOptions = {}): CanActivate {
+  const guard = makeGuard(options);
+  return {
+    canActivate: (context) => {
+      const request = requestOf(context);
+      const refusal = guard(sessionOf(request), request.headers.accept);
+      if (refusal === null) return true;
+      if (context.getType() === "http") setHeaders(context.switchToHttp().getResponse(), refusal);
+      // An `HttpException`, so that the filters of the application treat it like their own.
+      throw new HttpException(JSON.parse(refusal.body || "{}") as object, refusal.status);
+    },
+  };
+}
+
+/** Passes the {@link RequestSession} to a parameter of a handler. */
+export const CurrentSession: () => ParameterDecorator = createParamDecorator((_: unknown, context: ArgumentsHost) => sessionOf(requestOf(context)));
+
+/** Answers the errors of Curfew with a problem document. */
+export class CurfewFilter implements ExceptionFilter<CurfewError> {
+  catch(error: CurfewError, host: ArgumentsHost): void {
+    if (host.getType() !== "http") throw error;
+    const response = host.switchToHttp().getResponse<NestResponse>();
+    const raw = response.raw ?? response;
+    if (raw.headersSent) {
+      raw.destroy();
+      return;
+    }
+    const answer = report(error);
+    setHeaders(response, answer);
+    response.status(answer.status).send(answer.body);
+  }
+}
+Catch(CurfewError)(CurfewFilter);
+
+function setHeaders(response: NestResponse, { headers }: Answer): void {
+  for (const [name, value] of Object.entries(headers)) response.header(name, value);
+}
+
+function requestOf(host: ArgumentsHost): NestRequest {
+  const type = host.getType<string>();
+  const request = type === "graphql" ? host.getArgByIndex<{ req?: NestRequest }>(2).req : type === "http" ? host.switchToHttp().getRequest<NestRequest>() : undefined;
+  if (request !== undefined) return request;
+  throw new SettingsError("this handler has no HTTP request; for a WebSocket, open the session with `sessions.upgrade`");
+}
+
+function sessionOf({ curfew }: NestRequest): RequestSession {
+  if (curfew != null) return curfew;
+  throw new SettingsError("the request has no session; add `CurfewModule.forRoot()` to the imports of your module");
+}

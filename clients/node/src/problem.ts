@@ -1,0 +1,109 @@
+import { http } from "./builtins.js";
+import { CurfewError, LoginRequired, Refused, SettingsError, StepUpRequired, Unavailable } from "./errors.js";
+
+/** A response that any framework can send. */
+export interface Answer {
+  readonly status: number;
+  readonly headers: Readonly<Record<string, string>>;
+  readonly body: string;
+}
+
+/** A page of another site has sent the request. */
+export class CrossSiteRequest extends CurfewError {
+  override readonly name: string = "CrossSiteRequest";
+
+  constructor() {
+    const message =
+      "a page of another site has sent this request; if that site is yours, add its origin to `trustedOrigins`, and if " +
+      "a proxy is in front, let it pass on the header Host";
+    super(message, { code: "cross_site_request", status: 403 });
+  }
+}
+
+/** A guard refuses a login that is too weak or too old. The challenge names what the guard asks for. */
+export class StepUpRefusal extends StepUpRequired {
+  readonly parameters: Readonly<Record<string, string>>;
+
+  constructor(message: string, acr: string | undefined, maxAgeSeconds: number | undefined) {
+    super(message, { code: "reauthentication_required", status: 401 });
+    this.parameters = {
+      ...(acr === undefined ? {} : { acr_values: acr }),
+      ...(maxAgeSeconds === undefined ? {} : { max_age: String(Math.floor(maxAgeSeconds)) }),
+    };
+  }
+}
+
+/** The response to a request that has failed with this error: a problem document (RFC 9457). */
+export function problem(error: CurfewError): Answer {
+  const known = translate(error);
+  const document = { title: http.STATUS_CODES[known.status] ?? "Error", status: known.status, code: known.code, detail: known.message };
+  return {
+    status: known.status,
+    headers: { "content-type": "application/problem+json", ...headersOf(known) },
+    body: JSON.stringify(document),
+  };
+}
+
+/** As `problem`. A mistake of the server also appears in its log. */
+export function report(error: CurfewError): Answer {
+  return problem(forUser(error));
+}
+
+const logged = new WeakSet<CurfewError>();
+
+/** Prepares an error for the error handler of a framework. An API key that a node refuses must not become a 401 of the user. */
+export function forUser(error: CurfewError): CurfewError {
+  const known = translate(error);
+  if (known.status === 500 && !logged.has(known)) {
+    logged.add(known);
+    process.emitWarning(error.cause instanceof CurfewError ? error.cause : error);
+  }
+  return withResponse(known);
+}
+
+/** Express, Koa and Fastify respond with the member `headers` of an error, Hono with `getResponse`. Koa's CORS middleware writes to it. */
+export function withResponse(error: CurfewError): CurfewError {
+  if ("headers" in error) return error;
+  const getResponse = (): Response => {
+    const { status, headers, body } = report(error);
+    return new Response(body, { status, headers });
+  };
+  return Object.defineProperties(error, {
+    headers: { value: headersOf(error), writable: true, configurable: true },
+    getResponse: { value: getResponse, writable: true, configurable: true },
+  });
+}
+
+/** The headers that a response with this error must have. */
+export function headersOf(error: CurfewError): Record<string, string> {
+  return {
+    "cache-control": "no-store",
+    ...(error.statusCode === 503 ? { "retry-after": String(Math.max(1, Math.ceil(error.retryAfter ?? 1))) } : {}),
+    ...(error.statusCode === 401 ? { "www-authenticate": challenge(error) } : {}),
+  };
+}
+
+function translate(error: CurfewError): CurfewError {
+  if (error.statusCode === error.status && !(error instanceof SettingsError)) return error;
+  if (error instanceof Unavailable) {
+    return new Unavailable(error.message, { code: error.code, status: 503, retryAfter: error.retryAfter, cause: error });
+  }
+  return new CurfewError("the server cannot check sessions; its log shows why", { code: "internal", status: 500, cause: error });
+}
+
+/** RFC 6750: without a credential in the request, the challenge has no error code. RFC 9470 has the one for a step-up. */
+function challenge(error: CurfewError): string {
+  if (error.code === "token_missing") return "Bearer";
+  const parameters = {
+    error: error instanceof StepUpRequired ? "insufficient_user_authentication" : "invalid_token",
+    error_description: error.code,
+    ...(error instanceof StepUpRefusal ? error.parameters : {}),
+  };
+  return `Bearer ${Object.entries(parameters).map(([name, value]) => `${name}="${value}"`).join(", ")}`;
+}
+
+/** What a verifier refuses, in the words of the client. */
+export function fromRefused(refused: Refused): CurfewError {
+  const details = { code: refused.code, status: refused.status, retryAfter: refused.retryAfter, cause: refused };
+  return refused.status === 503 ? new Unavailable(refused.message, details) : new LoginRequired(refused.message, details);
+}

@@ -1,0 +1,43 @@
+/** Where `curfew/testing` takes the place of the cluster. Without that module, there is no stand-in. */
+import type { HttpResponse } from "./http/http.js";
+import type { Clock } from "./verifier/clock.js";
+import type { Core } from "./verifier/core.js";
+import type { News } from "./verifier/tracker.js";
+
+/** A call of the HTTP API. */
+export interface StandInCall {
+  readonly method: string;
+  readonly path: string;
+  /** JSON. */
+  readonly body: string | undefined;
+  readonly bearer?: string | undefined;
+}
+
+/** A verifier, as the stand-in feeds it. */
+export interface FedVerifier {
+  readonly core: Core;
+  readonly watches: News;
+  readonly issuer: string | null;
+  readonly audience: string;
+  readonly changed: () => void;
+}
+
+export interface StandIn {
+  readonly clock: Clock;
+  respond(call: StandInCall): HttpResponse;
+  /** Feeds the verifier until the signal aborts. */
+  addVerifier(verifier: FedVerifier, signal: AbortSignal): void;
+  addCookieName(name: string): void;
+}
+
+/** Global, because bundlers and `jest.resetModules` load this module more than once. */
+export const slot = ((globalThis as unknown as Record<symbol, { standIn?: StandIn; wasRealUsed?: true } | undefined>)[Symbol.for("curfew.stand-in")] ??= {});
+
+export function standIn(): StandIn | null {
+  return slot.standIn ?? null;
+}
+
+/** After this, it is too late for a stand-in: a verifier may follow a real cluster. */
+export function noteRealUse(): void {
+  slot.wasRealUsed = true;
+}

@@ -1,0 +1,24 @@
+/**
+ * Tests of your application without a cluster or an API key. Import this module before the application. Then a stand-in in
+ * memory takes the place of the nodes, while your guards, cookies and streams are the real ones.
+ *
+ *     import { cluster } from "curfew/testing";
+ *     const { headers } = cluster.login("ada", { claims: { role: "admin" } });
+ *
+ * @module
+ */
+import { SettingsError } from "./errors.js";
+import { slot } from "./stand-in.js";
+import { TestCluster } from "./testing/cluster.js";
+
+export type { TestCluster, TestLogin, TestLoginOptions } from "./testing/cluster.js";
+
+if (process.env.NODE_ENV === "production") {
+  throw new SettingsError("curfew/testing logs in anybody, so it does not run with NODE_ENV=production; import it only in tests");
+}
+if (slot.wasRealUsed === true) {
+  throw new SettingsError('the application already uses a real cluster; import "curfew/testing" before it, or in `setupFiles`');
+}
+
+/** The stand-in that each `curfew()`, `Sessions`, `Client` and `Verifier` of this test uses. */
+export const cluster = (slot.standIn ??= new TestCluster()) as TestCluster;

@@ -1,0 +1,94 @@
+import type { SessionShape } from "../client/api.js";
+import type { HttpResponse } from "../http/http.js";
+import type { FedVerifier, StandIn, StandInCall } from "../stand-in.js";
+import type { Clock } from "../verifier/clock.js";
+import type { LoginOptions } from "../web/session.js";
+import { Feed } from "./feed.js";
+import { respond } from "./routes.js";
+import { Store } from "./store.js";
+
+/** What a login in a test can set: `claims`, `factors` such as `["pwd", "otp"]`, `ttl_seconds` and other members of the HTTP API. */
+export type TestLoginOptions = Omit<LoginOptions, "actor">;
+
+/** A session of a test, with all its credentials. */
+export interface TestLogin {
+  readonly userId: string;
+  readonly sessionId: string;
+  readonly sessionToken: string;
+  readonly jwt: string;
+  /** The value of the header `Cookie`. */
+  readonly cookie: string;
+  /** For `set` of supertest, and for the option `headers` of `fetch` and `inject`. */
+  readonly headers: { cookie: string };
+}
+
+/** A cluster in memory. What its methods do counts at once. */
+export class TestCluster implements StandIn {
+  readonly #feed = new Feed();
+  readonly #store = new Store(this.#feed);
+  readonly #cookieNames = new Set(["__Host-session"]);
+
+  /** @internal It follows the fake timers of a test runner, and never jumps. */
+  readonly clock: Clock = { bootUs: () => Date.now() * 1000, wallMs: () => Date.now(), slept: () => [0, 0] };
+
+  /** Starts a session, as if the user had logged in with another browser. */
+  login(userId: string, { factors = [], ...members }: TestLoginOptions = {}): TestLogin {
+    if (typeof userId !== "string" || userId === "") throw new TypeError("login: the id of the user must be a text that is not empty");
+    const stored = this.#store.start({ ...members, user_id: userId, factors: factors.map((it) => (typeof it === "string" ? { method: it } : it)) });
+    const cookie = [...this.#cookieNames].map((name) => `${name}=${stored.token}`).join("; ");
+    return { userId, sessionId: stored.session.session_id, sessionToken: stored.token, jwt: this.#feed.sign(stored), cookie, headers: { cookie } };
+  }
+
+  /** Ends one session, or all sessions of the user with this id. */
+  revoke(which: TestLogin | string): void {
+    for (const stored of this.#active(which)) this.#store.revoke(stored, null);
+  }
+
+  /** Changes one session, or all sessions of the user with this id, as `apply: "now"` does. */
+  change(which: TestLogin | string, changes: { claims?: Record<string, unknown>; attributes?: Record<string, unknown> }): void {
+    const sessions = this.#active(which);
+    if (sessions.length === 0) throw new Error("change: there is no such active session; log the user in first");
+    for (const stored of sessions) this.#store.change(stored, { ...changes, apply: "now" });
+  }
+
+  /** Whether this session is active, or the user with this id has an active one. */
+  isLoggedIn(which: TestLogin | string): boolean {
+    return this.#active(which).length > 0;
+  }
+
+  /** The active sessions of a user, or of all users, oldest first. */
+  sessions(userId?: string): SessionShape[] {
+    const active = userId === undefined ? this.#store.active() : this.#active(userId);
+    return active.map(({ session }) => JSON.parse(JSON.stringify(session)) as SessionShape);
+  }
+
+  /** With `false`, no node answers: requests with a credential get 503 at once, and verifiers are stale. */
+  setAvailable(isAvailable: boolean): void {
+    this.#feed.setAvailable(isAvailable);
+  }
+
+  /** Ends and forgets all sessions, and makes the cluster available. Call it between tests. */
+  reset(): void {
+    this.#store.clear();
+    this.#feed.setAvailable(true);
+  }
+
+  /** @internal */
+  respond(call: StandInCall): HttpResponse {
+    return respond(this.#store, this.#feed, call);
+  }
+
+  /** @internal */
+  addVerifier(verifier: FedVerifier, signal: AbortSignal): void {
+    this.#feed.add(verifier, signal);
+  }
+
+  /** @internal */
+  addCookieName(name: string): void {
+    this.#cookieNames.add(name);
+  }
+
+  #active(which: TestLogin | string): ReturnType<Store["active"]> {
+    return this.#store.active().filter(({ session }) => (typeof which === "string" ? session.user_id === which : session.session_id === which.sessionId));
+  }
+}

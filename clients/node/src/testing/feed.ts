@@ -1,0 +1,97 @@
+/** Signs the JWTs of the stand-in, and tells its verifiers of keys and revocations. It needs no timer and no socket. */
+import { generateKeyPairSync, randomUUID, sign } from "node:crypto";
+import type { FedVerifier } from "../stand-in.js";
+import { readKeys } from "../verifier/keys.js";
+import type { Revocation } from "../verifier/memory.js";
+import type { Stored } from "./store.js";
+
+const KID = "stand-in";
+const JWT_TTL_SECONDS = 300;
+
+/** The default policy of a cluster. */
+const LEVELS = {
+  aal3: [["hwk", "pin"], ["hwk", "user"], ["pwd", "hwk"]],
+  aal2: [["mfa"], ["pwd", "otp"], ["pwd", "sms"], ["pwd", "swk"], ["swk", "pin"], ["swk", "user"]],
+};
+
+export class Feed {
+  readonly #pair = generateKeyPairSync("ed25519");
+  readonly #keys = readKeys(Buffer.from(JSON.stringify({ keys: [{ ...this.#pair.publicKey.export({ format: "jwk" }), kid: KID, alg: "EdDSA" }] })));
+  readonly #verifiers = new Set<FedVerifier>();
+  #revocations: Revocation[] = [];
+  #isAvailable = true;
+  #issuer = process.env.CURFEW_ISSUER ?? "https://stand-in.invalid";
+
+  get isAvailable(): boolean {
+    return this.#isAvailable;
+  }
+
+  /** The audience of a session whose start names none: each application of the test accepts it. */
+  get audience(): string[] {
+    const known = new Set([...this.#verifiers].map(({ audience }) => audience));
+    return known.size > 0 ? [...known] : [process.env.CURFEW_AUDIENCE ?? "curfew"];
+  }
+
+  add(verifier: FedVerifier, signal: AbortSignal): void {
+    const { core } = verifier;
+    this.#verifiers.add(verifier);
+    signal.addEventListener("abort", () => this.#verifiers.delete(verifier), { once: true });
+    this.#issuer = verifier.issuer ?? this.#issuer;
+    for (const each of this.#verifiers) each.core.setIssuer(this.#issuer);
+    core.remember(this.#revocations, core.clock.read());
+    this.#connect(verifier);
+  }
+
+  setAvailable(isAvailable: boolean): void {
+    this.#isAvailable = isAvailable;
+    for (const verifier of this.#verifiers) this.#connect(verifier);
+  }
+
+  publish(revocation: Revocation): void {
+    if (revocation.scope === "all") this.#revocations = [];
+    this.#revocations.push(revocation);
+    for (const { core, watches } of this.#verifiers) {
+      core.remember([revocation], core.clock.read());
+      watches.revoked([revocation]);
+    }
+  }
+
+  sign({ session, rev, change }: Stored): string {
+    const iat = Math.floor(Date.now() / 1000);
+    const amr = [...new Set(session.factors.map(({ method }) => method))];
+    const times = session.factors.length > 0 ? session.factors.map(({ at }) => at) : [session.started_at];
+    const claims = {
+      ...session.claims,
+      ...{ iss: this.#issuer, sub: session.user_id, aud: session.audience.length === 1 ? session.audience[0] : session.audience },
+      ...{ sid: session.session_id, client_id: KID, jti: randomUUID(), rev, iat },
+      exp: Math.min(iat + JWT_TTL_SECONDS, Math.ceil(Date.parse(session.expires_at) / 1000)),
+      auth_time: Math.floor(Math.max(...times.map((at) => Date.parse(at))) / 1000),
+      acr: Object.entries(LEVELS).find(([, lists]) => lists.some((list) => list.every((method) => amr.includes(method))))?.[0] ?? "aal1",
+      ...(amr.length > 0 ? { amr } : {}),
+      ...(change > 0 ? { curfew_change: change } : {}),
+      ...(session.actor ? { act: { sub: session.actor.user_id } } : {}),
+    };
+    const signed = [{ alg: "EdDSA", typ: "at+jwt", kid: KID }, claims].map((part) => Buffer.from(JSON.stringify(part)).toString("base64url")).join(".");
+    return `${signed}.${this.#signature(signed)}`;
+  }
+
+  /** Ed25519 gives the same signature each time. */
+  hasSigned(jwt: string): boolean {
+    const end = jwt.lastIndexOf(".");
+    return jwt.slice(end + 1) === this.#signature(jwt.slice(0, end));
+  }
+
+  #signature(signed: string): string {
+    return sign(null, Buffer.from(signed), this.#pair.privateKey).toString("base64url");
+  }
+
+  /** The lease has no end. A verifier that waits for keys is stale all the same. */
+  #connect({ core, changed }: FedVerifier): void {
+    const now = core.clock.read();
+    core.renew({ asOfUs: now.bootUs, untilUs: Infinity, jumps: now.jumps, maxStalenessMs: 0 }, now);
+    core.keyRequests.begun();
+    core.setKeys(this.#isAvailable ? this.#keys : new Map());
+    if (!this.#isAvailable) core.keyRequests.changed();
+    changed();
+  }
+}

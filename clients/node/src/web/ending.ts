@@ -1,0 +1,52 @@
+/** Ends the sessions that a request shows: at a logout, and at a login. */
+import type { RevokeRequest, StartRequest } from "../client/api.js";
+import type { StartedSession } from "../client/client.js";
+import { RequestRefused } from "../errors.js";
+import type { Shown } from "./identify.js";
+import { NEW_LOGIN } from "./refusals.js";
+import type { Services } from "./services.js";
+
+/** Ends each session that may be active, or throws. */
+export async function endShown(services: Services, shown: readonly Shown[], reason: string): Promise<void> {
+  const ended = new Set<string>();
+  for (const one of shown.filter(({ state }) => state !== "refused")) {
+    const key = one.sessionId ?? one.credential.value;
+    if (!ended.has(key)) await services.client.revoke({ ...nameOf(one), reason });
+    ended.add(key);
+    noteEnd(services, one, reason === NEW_LOGIN ? "replaced" : "logout");
+  }
+}
+
+/** Starts a session. The earlier one of the browser ends, but only if the node accepts the new one. */
+export async function startInPlaceOf(services: Services, shown: readonly Shown[], request: StartRequest & { user_id: string }): Promise<StartedSession> {
+  const { client } = services;
+  const cookies = shown.filter(({ isCookie, state }) => isCookie && state !== "refused");
+  const earlier = cookies.length > 0 ? cookies : shown.filter(({ state }) => state === "active");
+  const [first, ...others] = earlier;
+  let started: StartedSession | null = null;
+  if (first?.credential.kind === "token") {
+    const replacing = { ...request, replaces_token: first.credential.value };
+    started = await client.start(replacing).catch((error: unknown) => {
+      // A node of an earlier release does not know the member.
+      if (error instanceof RequestRefused && error.status === 400) return null;
+      throw error;
+    });
+    if (started !== null) noteEnd(services, first, "replaced");
+  }
+  const left = started === null ? earlier : others;
+  started ??= await client.start(request);
+  await endShown(services, left, NEW_LOGIN);
+  // A request with a dead cookie may still be under way. Its response must not delete the new one.
+  for (const one of shown) if (one.isCookie && one.state === "refused") noteEnd(services, one, "replaced");
+  return started;
+}
+
+function nameOf({ sessionId, credential: { kind, value } }: Shown): RevokeRequest {
+  if (sessionId !== null) return { session_id: sessionId };
+  return kind === "token" ? { session_token: value } : { session_jwt: value };
+}
+
+function noteEnd({ checker }: Services, { credential, sessionId }: Shown, how: "logout" | "replaced"): void {
+  if (credential.kind === "token") checker.noteEnd(credential.value, how);
+  if (sessionId !== null) checker.noteEnd(sessionId, how);
+}

@@ -1,0 +1,37 @@
+import { CurfewError, SettingsError } from "../errors.js";
+import { type Answer, report } from "../problem.js";
+import type { RequestSession } from "./session.js";
+import { readStepUp, type StepUp } from "./step-up.js";
+
+/** The options of the guards of all frameworks. */
+export interface GuardOptions extends StepUp {
+  /** Where a browser goes if nobody is logged in, such as `/login`. Default: the response is 401. */
+  loginPage?: string | undefined;
+}
+
+/** Returns the response that refuses the request, or `null` if the request may pass. */
+export type Guard = (session: RequestSession | null | undefined, accept: string | undefined) => Answer | null;
+
+/** Throws `SettingsError` if an option is unknown, or has a wrong value. */
+export function makeGuard(options: GuardOptions): Guard {
+  const stepUp = readStepUp(options, ["loginPage"]);
+  const { loginPage } = options;
+  if (loginPage !== undefined && (typeof loginPage !== "string" || loginPage === "")) {
+    throw new SettingsError("loginPage must be a path, such as /login");
+  }
+  return (session, accept) => {
+    if (session == null) throw new SettingsError("the request has no session; add `curfew` to the application before the guard");
+    if (session.userId === null && loginPage !== undefined && accept?.includes("text/html") === true) return redirect(loginPage);
+    try {
+      session.require(stepUp);
+      return null;
+    } catch (error) {
+      if (error instanceof CurfewError) return report(error);
+      throw error;
+    }
+  };
+}
+
+export function redirect(location: string): Answer {
+  return { status: 303, headers: { location, "cache-control": "no-store" }, body: "" };
+}

@@ -1,0 +1,28 @@
+/** Tells development from production. A proxy that passes on no `Host` makes both look like plain HTTP to `localhost`. */
+import { hostnameOf, type WebRequest } from "./request.js";
+
+/** `unknown`: nothing tells, but the browser accepts a cookie with `Secure` in both places. */
+export type Place = "development" | "production" | "unknown";
+
+const LOOPBACK = /^(?:(?:[^:/]+\.)?localhost|(?:::ffff:)?127(?:\.\d+){3}|\[::1\])(?::\d+)?$|^::1$/i;
+
+export function isLoopback(host: string): boolean {
+  return LOOPBACK.test(host);
+}
+
+export function isPlainLoopback({ secure, host, header }: WebRequest): boolean {
+  return !secure && isLoopback(host) && !/\bhttps\b/i.test(header("x-forwarded-proto") ?? "") && !/\bproto="?https\b/i.test(header("forwarded") ?? "");
+}
+
+export function placeOf(request: WebRequest): Place {
+  const { header } = request;
+  if (!isPlainLoopback(request)) return "production";
+  const origin = header("origin");
+  if (origin !== null && origin !== "null") return isLoopback(hostnameOf(origin)) ? "development" : "production";
+  const referer = header("sec-fetch-site") === "same-origin" ? header("referer") : null;
+  const machines = ["x-forwarded-host", "x-forwarded-for", "x-real-ip"].flatMap((name) => header(name)?.split(",") ?? []);
+  if (referer !== null) machines.push(hostnameOf(referer));
+  if (request.httpVersion === "1.0" || machines.some((machine) => !isLoopback(machine.trim()))) return "production";
+  // `Origin: null` is not `localhost`, but a provider also posts it to a developer's machine. So it gets `Secure`, and no domain.
+  return origin !== null || /\b(?:Chrome|HeadlessChrome|Firefox)\//.test(header("user-agent") ?? "") ? "unknown" : "development";
+}

@@ -1,0 +1,69 @@
+/** What the session changes in the status and the headers of a response, in all frameworks. */
+import type { CurfewError } from "../errors.js";
+import { headersOf } from "../problem.js";
+import { type Cookie, setCookie } from "./cookies.js";
+
+/** The time that a download or a WebSocket has to finish after its session has ended. An event stream has none. */
+export const FINISH_MS = 1000;
+
+/** A CDN or nginx obeys these in place of `Cache-Control`. */
+const OTHER_CACHE_HEADERS = ["cdn-cache-control", "cloudflare-cdn-cache-control", "vercel-cdn-cache-control", "surrogate-control", "x-accel-expires"];
+/** They describe a body. When a problem document takes its place, they are wrong. */
+export const BODY_HEADERS = ["content-length", "content-encoding", "content-disposition", "content-range", "etag", "last-modified"];
+
+/** The head that the application has made. */
+export interface Head {
+  readonly status: number;
+  readonly header: (name: string) => string | null;
+}
+
+export interface HeadChanges {
+  /** The error of Curfew that the framework has taken for a crash. Its status counts. */
+  readonly error: CurfewError | null;
+  /** `null` removes a header. */
+  readonly headers: Readonly<Record<string, string | null>>;
+  /** A further `Set-Cookie`. */
+  readonly cookie: string | null;
+}
+
+/** What has happened in the handler. */
+interface Use {
+  readonly cookie: Cookie | null;
+  readonly wasRead: boolean;
+  readonly hadUser: boolean;
+  readonly error: CurfewError | null;
+}
+
+export function headChanges({ status, header }: Head, { cookie, wasRead, hadUser, error }: Use): HeadChanges {
+  const headers: Record<string, string | null> = {};
+  const cacheControl = header("cache-control");
+  if (wasRead) headers.vary = withSession(header("vary"));
+  if (wasRead && hadUser && !/\b(?:public|s-maxage|no-store|private(?!=))/i.test(cacheControl ?? "")) {
+    headers["cache-control"] = cacheControl === null ? "private" : `private, ${cacheControl}`;
+  }
+  if (error !== null && (status === 500 || status === error.status)) {
+    for (const [name, value] of Object.entries(headersOf(error))) if (name === "cache-control" || header(name) === null) headers[name] = value;
+  }
+  if (cookie !== null) {
+    headers["cache-control"] = "no-store";
+    for (const name of OTHER_CACHE_HEADERS) headers[name] = null;
+  }
+  return { error: status === 500 && error?.status !== 500 ? error : null, headers, cookie: cookie && setCookie(cookie) };
+}
+
+/** Whether the application means a response for shared caches. One that has not read the session needs no `public` for that. */
+export function isPublic(cacheControl: string | null, wasRead: boolean): boolean {
+  if (cacheControl === null || /no-store|private/i.test(cacheControl)) return false;
+  return !wasRead || /public|s-maxage/i.test(cacheControl);
+}
+
+export function isEventStream(contentType: string | null): boolean {
+  return contentType?.toLowerCase().startsWith("text/event-stream") === true;
+}
+
+function withSession(vary: string | null): string {
+  const names = (vary ?? "").split(",").map((name) => name.trim()).filter(Boolean);
+  if (names.includes("*")) return "*";
+  const missing = ["Cookie", "Authorization"].filter((own) => !names.some((name) => name.toLowerCase() === own.toLowerCase()));
+  return [...names, ...missing].join(", ");
+}

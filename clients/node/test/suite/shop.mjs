@@ -1,0 +1,100 @@
+// What the applications of clients/suite share: the handlers, which know no framework.
+import { setTimeout as sleep } from "node:timers/promises";
+import { Client, SettingsError } from "curfew";
+
+export const FRIEND = "https://friend.example";
+export const SETTINGS = { trustedOrigins: [FRIEND], crossSitePaths: ["/callback"] };
+export const CORS = { origin: FRIEND, credentials: true };
+export const PORT = Number(process.env.PORT);
+
+/** The options of the guard of each guarded route. */
+export const GUARDS = { me: {}, download: {}, events: {}, strong: { acr: "aal2", maxAgeSeconds: 300 } };
+
+const JSON_TYPE = { "content-type": "application/json" };
+const PUBLIC = { "cache-control": "public, max-age=60" };
+let client;
+
+async function login({ session, query: { user, role, ttl } }) {
+  await session.login(user, { factors: ["pwd"], claims: role ? { role } : {}, ttl_seconds: ttl ? Number(ttl) : undefined });
+  return { headers: { ...PUBLIC, "set-cookie": "theme=dark" } };
+}
+
+async function* everyTenth(count, line) {
+  for (let index = 0; index < count; index++) {
+    yield Buffer.from(line());
+    await sleep(100);
+  }
+}
+
+const HANDLERS = {
+  public: () => ({ headers: PUBLIC, body: "public" }),
+  hello: ({ session }) => ({ headers: { vary: "Accept-Language" }, body: session.userId ?? "nobody" }),
+  me: ({ session }) => ({ headers: JSON_TYPE, body: JSON.stringify({ user_id: session.userId, session_id: session.sessionId, role: session.claims.role ?? null }) }),
+  strong: () => ({ body: "strong" }),
+  checked: ({ session }) => {
+    session.require({ acr: "aal2" });
+    return { body: "checked" };
+  },
+  guard: ({ query, makeGuard }) => {
+    try {
+      makeGuard(JSON.parse(query.options.replace("max_age", "maxAgeSeconds")));
+      return { body: "made" };
+    } catch (error) {
+      if (error instanceof SettingsError) return { body: "refused" };
+      throw error;
+    }
+  },
+  login,
+  callback: login,
+  logout: ({ session }) => session.logout(),
+  "logout-everywhere": ({ session, query }) => session.logoutEverywhere({ keepThis: query.keep === "1" }),
+  factor: ({ session }) => session.addFactor("otp"),
+  download: ({ query }) => ({ headers: { "content-type": "text/csv" }, body: everyTenth(Number(query.rows), () => "a,b\n") }),
+  events: ({ session }) => ({ headers: { "content-type": "text/event-stream" }, body: everyTenth(Infinity, () => `data: ${session.claims.role}\n\n`) }),
+  client: async ({ json }) => ({ headers: JSON_TYPE, body: JSON.stringify(await (client ??= new Client()).request(await json())) }),
+};
+
+export const ROUTES = Object.keys(HANDLERS);
+
+/** Runs the handler of a route. `body` is a text, or gives its parts one after the other. */
+export async function run(url, session, { makeGuard, json } = {}) {
+  const { pathname, searchParams } = new URL(url, "http://localhost");
+  const query = Object.fromEntries(searchParams);
+  if (query.wait) await sleep(Number(query.wait));
+  // Without a guard of the framework, `require` checks the options.
+  const check = (options) => {
+    try {
+      session.require(options);
+    } catch (error) {
+      if (error.status !== 401) throw error;
+    }
+  };
+  const { headers, body = "" } = (await HANDLERS[pathname.slice(1)]({ session, query, json, makeGuard: makeGuard ?? check })) ?? {};
+  return { status: 200, headers: { "content-type": "text/plain", ...headers }, body };
+}
+
+/** For frameworks without guards: `require` takes their place. */
+export async function runGuarded(url, session, devices, tools) {
+  const route = new URL(url, "http://localhost").pathname.slice(1);
+  if (route === "devices") return devices();
+  if (route in GUARDS) session.require(GUARDS[route]);
+  return run(url, session, tools);
+}
+
+export function toResponse({ status, headers, body }) {
+  return new Response(typeof body === "string" ? body : ReadableStream.from(body), { status, headers });
+}
+
+/** Writes as applications do: it stops only when it sees that the response has closed. */
+export async function write(response, { status, headers, body }) {
+  response.writeHead(status, headers);
+  for await (const part of typeof body === "string" ? [body] : body) {
+    if (response.closed) return;
+    response.write(part);
+  }
+  response.end();
+}
+
+export function chat(socket, session) {
+  socket.on("message", () => socket.send(`${session.userId} ${session.claims.role}`));
+}

@@ -1,0 +1,96 @@
+/** The stand-in, and with it what clients/suite cannot see of the adapters. */
+import { cluster } from "../../src/testing.js";
+import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
+import { once } from "node:events";
+import { connect, createServer } from "node:http2";
+import type { AddressInfo } from "node:net";
+import { beforeEach, test } from "node:test";
+import fastify from "fastify";
+import * as forExpress from "../../src/express.js";
+import * as forFastify from "../../src/fastify.js";
+import { Client, Verifier } from "../../src/index.js";
+import * as forNest from "../../src/nest.js";
+import { protect } from "../../src/next.js";
+import { Sessions } from "../../src/web/index.js";
+
+beforeEach(() => {
+  cluster.reset();
+});
+
+test("what a test does to the cluster counts at once", async () => {
+  const app = fastify();
+  await app.register(forFastify.curfew, { audience: "shop", cookie: "sid" });
+  app.get("/", { preHandler: forFastify.requireLogin({ acr: "aal2" }) }, (request) => request.curfew.claims?.role);
+  app.post("/", (request) => request.curfew.login("eve").then(() => "done"));
+  const ada = cluster.login("ada", { claims: { role: "admin" }, factors: ["pwd", "otp"] });
+  const ask = async (): Promise<unknown> => {
+    const { statusCode, body } = await app.inject({ url: "/", headers: ada.headers });
+    return statusCode === 200 ? body : statusCode;
+  };
+  assert.equal(await ask(), "admin");
+  cluster.change(ada, { claims: { role: "guest" } });
+  assert.equal(await ask(), "guest");
+  cluster.setAvailable(false);
+  assert.equal(await ask(), 503);
+  cluster.setAvailable(true);
+  assert.equal(await ask(), "guest");
+  assert.match(String((await app.inject({ method: "POST", url: "/" })).headers["set-cookie"]), /^sid=cft_/);
+  assert.deepEqual(cluster.sessions().map(({ user_id }) => user_id), ["ada", "eve"]);
+  cluster.reset();
+  assert.deepEqual([await ask(), cluster.isLoggedIn("ada")], [401, false]);
+  await app.close();
+});
+
+test("verifier and client use the stand-in", async () => {
+  const [verifier, client] = [new Verifier(), new Client()];
+  const ada = cluster.login("ada");
+  await verifier.ready();
+  assert.equal(verifier.verify(ada.jwt).userId, "ada");
+  cluster.setAvailable(false);
+  assert.throws(() => verifier.verify(ada.jwt), { code: "verifier_stale" });
+  cluster.setAvailable(true);
+  assert.equal((await client.revoke({ user_id: "ada" })).revoked, 1);
+  assert.throws(() => verifier.verify(ada.jwt), { code: "session_revoked" });
+  await assert.rejects(client.request({ method: "GET", path: "/v1/receipts" }), { code: "not_in_stand_in", message: /GET \/v1\/receipts/ });
+  await assert.rejects(client.revoke({ user_id: "ada", dry_run: true }), { code: "not_in_stand_in" });
+});
+
+test("stand-in refuses production, and a late import", () => {
+  const run = (program: string, env = {}): string => spawnSync(process.execPath, ["-e", program], { env, encoding: "utf8" }).stderr;
+  assert.match(run('require("./build/src/testing.js")', { NODE_ENV: "production" }), /does not run with NODE_ENV=production/);
+  const late = 'new (require("./build/src/index.js").Client)({ apiKey: "cfk_1", nodes: "http://127.0.0.1:1" }); require("./build/src/testing.js")';
+  assert.match(run(late), /already uses a real cluster/);
+});
+
+test("no guard takes a text, a list or a request", () => {
+  for (const guard of [forExpress.requireLogin, forFastify.requireLogin, forNest.requireLogin, protect]) {
+    for (const options of ["admin", ["admin"], null, new Request("http://localhost/"), { loginPage: true }, { maxAgeSeconds: Number.NaN }]) {
+      assert.throws(() => guard(options as never), { name: "SettingsError" });
+    }
+  }
+});
+
+test("error that a framework takes for a crash is mended", async () => {
+  const response = await new Sessions().fetch(new Request("http://localhost/"), (session) => {
+    assert.throws(() => { session.require(); });
+    return new Response("Internal Error", { status: 500, headers: { "content-length": "14", "x-own": "stays" } });
+  });
+  assert.deepEqual([response.status, ...["www-authenticate", "content-length", "x-own"].map((name) => response.headers.get(name))], [401, "Bearer", null, "stays"]);
+});
+
+test("download over HTTP/2 breaks with an error", async () => {
+  const sessions = new Sessions();
+  const server = createServer((request, response) => void sessions.handle(request as never, response as never, () => response.write("part 1")));
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const client = connect(`http://127.0.0.1:${(server.address() as AddressInfo).port}`);
+  try {
+    const stream = client.request(cluster.login("ada").headers);
+    await once(stream, "data");
+    cluster.revoke("ada");
+    await assert.rejects(once(stream, "close"), { code: "ERR_HTTP2_STREAM_ERROR" });
+  } finally {
+    client.close();
+    server.close();
+  }
+});
