@@ -18,7 +18,9 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "tests"))
 from signer import ISSUER, PUBLIC_KEY, fresh_core, sign
 
 from curfew import Verifier
-from curfew._verifier.clock import Clocks
+from curfew._process import PerProcess
+from curfew._verifier.following import Following
+from curfew.settings import Settings
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -41,7 +43,8 @@ def main() -> None:
     """Prints the medians of alternating rounds."""
     jwts = [sign(int(time.time()), jti=f"{number:022}").encode() for number in range(JWTS)]
     verifier = Verifier.__new__(Verifier)  # without the threads that follow a node
-    verifier._clocks = Clocks()
+    verifier._following = PerProcess(lambda: Following(Settings.load(api_key="none")))
+    verifier._following.get().has_started = True
 
     def curfew(jwt: str) -> dict[str, Any]:
         return verifier.verify(jwt).claims
@@ -54,7 +57,7 @@ def main() -> None:
 
     rates: dict[str, list[float]] = {"PyJWT": [], "curfew, new JWT": [], "curfew, JWT seen before": []}
     for _ in range(ROUNDS):
-        verifier._core = fresh_core()
+        verifier._feed.core = fresh_core()
         rates["PyJWT"].append(rate(beside, jwts))
         rates["curfew, new JWT"].append(rate(curfew, jwts))
         rates["curfew, JWT seen before"].append(rate(curfew, jwts * REPEATS))

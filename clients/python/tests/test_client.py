@@ -121,7 +121,7 @@ def test_dead_node_costs_no_wait_and_comes_last() -> None:
         for _ in range(20):
             client.get("ses_1")
         assert time.monotonic() - begun < 1
-        assert client._nodes.order(time.monotonic()) == [node.url, dead]
+        assert client._nodes.order == (node.url, dead)
 
 
 @pytest.mark.parametrize(

@@ -1,42 +1,15 @@
 from __future__ import annotations
 
 import asyncio
-import datetime
-import ipaddress
 from typing import TYPE_CHECKING
 
 import pytest
-from cluster import Cluster, binary
-from cryptography import x509
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.hashes import SHA256
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+from cluster import Cluster, binary, certificate
 
 from curfew import AsyncClient, Client, SettingsOptions, Unavailable, Verifier
 
 if TYPE_CHECKING:
     from pathlib import Path
-
-
-def certificate(folder: Path) -> tuple[str, str]:
-    """A certificate for 127.0.0.1 that has signed itself; returns the paths of it and of its key."""
-    key = ec.generate_private_key(ec.SECP256R1())
-    name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "test")])
-    now = datetime.datetime.now(datetime.timezone.utc)
-    builder = x509.CertificateBuilder(
-        issuer_name=name,
-        subject_name=name,
-        public_key=key.public_key(),
-        serial_number=x509.random_serial_number(),
-        not_valid_before=now - datetime.timedelta(hours=1),
-        not_valid_after=now + datetime.timedelta(hours=1),
-    )
-    host = x509.SubjectAlternativeName([x509.IPAddress(ipaddress.ip_address("127.0.0.1"))])
-    signed = builder.add_extension(host, critical=False).sign(key, SHA256())
-    (folder / "cert.pem").write_bytes(signed.public_bytes(Encoding.PEM))
-    (folder / "key.pem").write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
-    (folder / "key.pem").chmod(0o600)
-    return str(folder / "cert.pem"), str(folder / "key.pem")
 
 
 def test_private_ca_is_trusted_only_if_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

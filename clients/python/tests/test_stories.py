@@ -172,7 +172,7 @@ def test_blocked_interpreter_keeps_the_stream(cluster: Cluster, verifier: Verifi
 def test_wall_clock_that_jumps_voids_freshness(cluster: Cluster, verifier: Verifier) -> None:
     jwt = cluster.start_session("ada")["session_jwt"]
     assert verdict(verifier, jwt) == "accepted"
-    clocks, ahead_ns = verifier._clocks, 2_000_000_000
+    clocks, ahead_ns = verifier._feed.clocks, 2_000_000_000
     clocks.wall_ns = lambda: time.time_ns() + ahead_ns
     try:
         assert verdict(verifier, jwt) == "verifier_stale"

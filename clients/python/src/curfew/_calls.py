@@ -15,8 +15,10 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode
 
+from . import _process
 from ._http import NodeError, Request, Response
 from .errors import ApiKeyRefused, CurfewError, LoginRequired, RequestRefused, StepUpRequired, Unavailable
+from .settings import STAND_IN_KEY, key_is_missing
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Mapping
@@ -25,8 +27,6 @@ if TYPE_CHECKING:
 
 TRY_SECONDS_MAX = 3.0
 """The most seconds that one try at one node may take."""
-LAST_FOR_SECONDS = 5.0
-"""For how long a node that has failed is tried last."""
 PAGE_LIMIT = "1000"
 PAUSE_MIN_SECONDS = 0.05
 PAUSE_MAX_SECONDS = 1.0
@@ -47,7 +47,7 @@ class Call:
     is_write: bool = False
     """A write gets an ``Idempotency-Key``, so that a repetition is done only once."""
     may_wait: bool = False
-    """The node answers late on purpose, so one try may take the whole time."""
+    """The node answers late on purpose, so a try may take half of the time that is left."""
 
 
 @dataclass(frozen=True)
@@ -105,25 +105,20 @@ def any_call(method: str, path: str, body: Mapping[str, Any] | None, bearer: str
 
 
 class Nodes:
-    """What a client remembers of the nodes. One that has failed comes last for some seconds."""
+    """What a client remembers of the nodes. One that has failed comes last."""
 
     def __init__(self, urls: tuple[str, ...]) -> None:
         self.position: str | None = None
         """That of the last write. With it, a read at another node shows this write."""
-        self._urls = urls
-        self._failed: dict[str, float] = {}
-
-    def order(self, now: float) -> list[str]:
+        self.order = urls
         """All nodes: the best one first."""
-        return sorted(self._urls, key=lambda url: max(self._failed.get(url, 0.0) + LAST_FOR_SECONDS - now, 0.0))
 
-    def failed(self, url: str, now: float) -> None:
+    def failed(self, url: str) -> None:
         """The node gave no usable response."""
-        self._failed[url] = now
+        self.order = (*(it for it in self.order if it != url), url)
 
-    def answered(self, url: str, response: Response | NodeError | None) -> None:
-        """The node works."""
-        self._failed.pop(url, None)
+    def answered(self, response: Response | NodeError | None) -> None:
+        """Notes the position of a response."""
         position = response.headers.get("Curfew-Position") if isinstance(response, Response) else None
         if position and _is_later(position, self.position):
             self.position = position
@@ -141,27 +136,33 @@ def attempts(
 ) -> Generator[Request | Pause, Response | NodeError | None, Any]:
     """Tries a call at one node after the other until the time-out; returns the body of the response."""
     headers, body = _headers(call, settings), None if call.body is None else _json(call.body)
+    if _process.stand_in is not None:
+        return _process.stand_in.answer(call, body, settings.audience)
+    if settings.api_key == STAND_IN_KEY:
+        raise key_is_missing()
     deadline, rounds = time.monotonic() + settings.timeout, 0
     while True:
         troubles: list[CurfewError] = []
-        for node in nodes.order(time.monotonic()):
+        order = nodes.order
+        for number, node in enumerate(order):
             left = deadline - time.monotonic()
             if left <= 0:
                 break
-            timeout = left if call.may_wait else min(left, TRY_SECONDS_MAX)
+            untried = len(order) - number
+            timeout = left / min(untried, 2) if call.may_wait else min(left / untried, TRY_SECONDS_MAX)
             position = {"Curfew-Position": nodes.position} if nodes.position and not call.is_write else {}
             response = yield Request(call.method, f"{node}{call.path}", {**headers, **position}, body, timeout)
             result = _result(response)
             if not isinstance(result, CurfewError):
-                nodes.answered(node, response)
+                nodes.answered(response)
                 return result
             if result.code == "position_ahead":
                 nodes.position = None  # the cluster was restored from a copy
             elif result.status is not None and result.status not in RETRIED:
-                nodes.answered(node, response)
+                nodes.answered(response)
                 raise result
             else:
-                nodes.failed(node, time.monotonic())
+                nodes.failed(node)
             troubles.append(result)
         pause = random.uniform(0.5, 1) * min(PAUSE_MIN_SECONDS * 2**rounds, PAUSE_MAX_SECONDS)
         waits = [it.retry_after for it in troubles if it.retry_after is not None]
@@ -198,14 +199,15 @@ def _result(response: Response | NodeError | None) -> Any:
         body = None
     if 200 <= response.status < 300 and (body is not None or response.status == 204):
         return body
-    return _error(response, body if isinstance(body, dict) else {})
+    return error_of(response, body if isinstance(body, dict) else {})
 
 
 def _no_answer(why: str) -> Unavailable:
     return Unavailable(f"no node has answered: {why}", code="no_answer")
 
 
-def _error(response: Response, problem: dict[str, Any]) -> CurfewError:
+def error_of(response: Response, problem: dict[str, Any]) -> CurfewError:
+    """The error that a response stands for."""
     status, code = response.status, str(problem.get("code", "unexpected_response"))
     kind: type[CurfewError]
     if status in RETRIED or status == 429 or status < 300:

@@ -8,17 +8,18 @@ from __future__ import annotations
 
 import asyncio
 import encodings.idna  # noqa: F401 - see Sender
-import os
+import functools
 import ssl
 import time
-import weakref
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
 import httpx
 
+from ._process import PerProcess
+
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import AsyncGenerator, Callable, Iterator, Mapping
 
 CONNECT_SECONDS_MAX = 1.0
 BODY_MAX = 16 * 1024 * 1024
@@ -81,19 +82,17 @@ class Sender:
     """Sends requests from threads.
 
     A request imports no module. Else a process that is forked meanwhile would wait for ever for the lock of the module.
-    So the first transport, with all that it imports, is made at once.
     """
 
-    def __init__(self, context: ssl.SSLContext) -> None:
-        self._context = context
-        self._pid = os.getpid()
-        self._transport: httpx.HTTPTransport | None = httpx.HTTPTransport(context, limits=_LIMITS)
+    def __init__(self, context: Callable[[], ssl.SSLContext]) -> None:
+        _import_what_requests_need()
+        self._transport = PerProcess(lambda: httpx.HTTPTransport(context(), limits=_LIMITS))
 
     def send(self, request: Request) -> Response:
         """Returns the response, or raises :class:`NodeError`."""
         body = _Body(request.timeout)
         try:
-            response = self._own_transport().handle_request(request.build())
+            response = self._transport.get().handle_request(request.build())
             try:
                 for part in response.iter_raw():
                     body.add(part)
@@ -107,7 +106,7 @@ class Sender:
         """Returns a response whose body is still to be read. ``timeout`` limits the wait for its head."""
         built = request.build()
         try:
-            response = self._own_transport().handle_request(built)
+            response = self._transport.get().handle_request(built)
         except httpx.TransportError as error:
             raise NodeError(_reason(error)) from None
         response.request = built
@@ -115,31 +114,38 @@ class Sender:
 
     def close(self) -> None:
         """Closes the connections. A later request opens new ones."""
-        transport, self._transport = self._transport, None
-        if transport is not None and self._pid == os.getpid():
+        if transport := self._transport.take():
             transport.close()
 
-    def _own_transport(self) -> httpx.HTTPTransport:
-        """The connections of this process. After a fork, those of the parent must not be used."""
-        if self._transport is None or self._pid != os.getpid():
-            self._transport, self._pid = httpx.HTTPTransport(self._context, limits=_LIMITS), os.getpid()
-        return self._transport
+
+@functools.cache
+def _import_what_requests_need() -> None:
+    httpx.HTTPTransport(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)).close()
+
+
+class _LoopConnections(NamedTuple):
+    transport: httpx.AsyncHTTPTransport
+    closer: AsyncGenerator[None, None]
+
+
+async def _close_with_loop(transport: httpx.AsyncHTTPTransport) -> AsyncGenerator[None, None]:
+    """An event loop has no hook for its end, but it closes each generator that has begun."""
+    try:
+        yield
+    finally:
+        await transport.aclose()
 
 
 class AsyncSender:
-    """Sends requests from asyncio. Each event loop has connections of its own."""
+    """Sends requests from asyncio. Each event loop has connections of its own, which end with it."""
 
-    def __init__(self, context: ssl.SSLContext) -> None:
-        self._context = context
-        self._transports: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, httpx.AsyncHTTPTransport]
-        self._transports = weakref.WeakKeyDictionary()
+    def __init__(self, context: Callable[[], ssl.SSLContext]) -> None:
+        self._context = PerProcess(context)
+        self._loops: PerProcess[dict[asyncio.AbstractEventLoop, _LoopConnections]] = PerProcess(dict)
 
     async def send(self, request: Request) -> Response:
         """Returns the response, or raises :class:`NodeError`."""
-        loop = asyncio.get_running_loop()
-        transport = self._transports.get(loop)
-        if transport is None:
-            transport = self._transports[loop] = httpx.AsyncHTTPTransport(self._context, limits=_LIMITS)
+        transport = await self._transport()
         body = _Body(request.timeout)
         try:
             response = await transport.handle_async_request(request.build())
@@ -154,9 +160,18 @@ class AsyncSender:
 
     async def aclose(self) -> None:
         """Closes the connections of this event loop."""
-        transport = self._transports.pop(asyncio.get_running_loop(), None)
-        if transport is not None:
-            await transport.aclose()
+        if connections := self._loops.get().pop(asyncio.get_running_loop(), None):
+            await connections.closer.aclose()
+
+    async def _transport(self) -> httpx.AsyncHTTPTransport:
+        loop, loops = asyncio.get_running_loop(), self._loops.get()
+        if loop not in loops:
+            for ended in [it for it in list(loops) if it.is_closed()]:
+                loops.pop(ended, None)
+            transport = httpx.AsyncHTTPTransport(self._context.get(), limits=_LIMITS)
+            loops[loop] = _LoopConnections(transport, _close_with_loop(transport))
+            await anext(loops[loop].closer)
+        return loops[loop].transport
 
 
 _LIMITS = httpx.Limits(max_connections=None, max_keepalive_connections=20, keepalive_expiry=KEEP_ALIVE_SECONDS)

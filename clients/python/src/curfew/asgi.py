@@ -7,20 +7,22 @@ Put :class:`CurfewMiddleware` around the application. A handler then finds the s
 from __future__ import annotations
 
 import functools
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any, NoReturn, TypeAlias, overload
 from urllib.parse import quote
 
-from .errors import CurfewError
+from .errors import CurfewError, Unavailable
 from .web import AsyncSession, Web, WebRequest, answer_to
-from .web.asgi_response import Response, Socket, send_answer
+from .web.asgi_response import Response, Socket, send_answer, send_with_cors
 from .web.devices import BODY_MAX
 from .web.devices import devices as show_devices
+from .web.guard import Guard, must_be_callable
 from .web.request import WEBSOCKET
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from ._typing import Unpack
+    from .types import AcrName
     from .web import WebOptions
 
     # Each framework has types of its own for these three.
@@ -59,6 +61,7 @@ class CurfewMiddleware:
             await receive()
             await send({"type": "lifespan.startup.failed", "message": str(error)})
             return
+        web.verifier.start()
         await self._app(scope, receive, send)
         await web.close_connections()
 
@@ -71,50 +74,62 @@ class CurfewMiddleware:
             return
         session = AsyncSession(self._web, state, self._web.async_nodes)
         scope = {**scope, "state": {**scope.get("state", {}), "curfew": session}}
-        is_http = scope["type"] == "http"
-        response = Response(session, send, self._web.login_url) if is_http else Socket(session, send)
+        if scope["type"] == "http":
+            await Response(session, self._app, scope, receive, send).serve()
+            return
+        socket = Socket(session, send)
         try:
-            await self._app(scope, receive, response.send)
-        except CurfewError as error:
-            if not state.has_begun:
-                await self._refuse(error, request, scope, receive, send, state.set_cookie)
-            elif not (isinstance(response, Response) and response.is_replaced):
+            await self._app(scope, receive, socket.send)
+        except Exception as error:
+            if socket.is_cut:
+                return
+            if not isinstance(error, CurfewError) or answer_to(error, request) is None:
                 raise
-        except Exception:
-            if not response.is_cut:
-                raise
+            if state.has_begun:
+                await socket.send(_closing(error))
+            else:
+                await self._refuse(error, request, scope, receive, send)
         finally:
-            response.close()
+            socket.close()
 
     async def _refuse(
-        self,
-        error: CurfewError,
-        request: WebRequest,
-        scope: Scope,
-        receive: Receive,
-        send: Send,
-        set_cookie: str | None = None,
+        self, error: CurfewError, request: WebRequest, scope: Scope, receive: Receive, send: Send
     ) -> None:
         answer = answer_to(error, request, self._web.login_url)
         if answer is None:
             raise error
         if scope["type"] == "http":
-            await send_answer(answer, send, set_cookie)
-        elif "websocket.http.response" in scope.get("extensions", {}):
-            await send_answer(answer, send, set_cookie, kind="websocket.http")
+            await send_with_cors(answer, self._app, scope, receive, send)
+        elif "websocket.http.response" in (scope.get("extensions") or {}):
+            await send_answer(answer, send, kind="websocket.http")
         else:
-            await send({"type": "websocket.close", "code": 1013 if answer.status == 503 else 1008})
+            await send(_closing(error))
 
 
-def login_required(app: App) -> App:
-    """Lets only users who are logged in reach an ASGI application, or a part of one."""
+def _closing(error: CurfewError) -> dict[str, Any]:
+    return {"type": "websocket.close", "code": 1013 if isinstance(error, Unavailable) else 1008}
 
-    async def guarded(scope: Scope, receive: Receive, send: Send) -> None:
-        if scope["type"] in ("http", "websocket"):
-            session_of(scope).state.logged_in()
-        await app(scope, receive, send)
 
-    return guarded
+@overload
+def login_required(app: App, *, acr: AcrName | None = None, max_age_seconds: int | None = None) -> App: ...
+@overload
+def login_required(*, acr: AcrName | None = None, max_age_seconds: int | None = None) -> Callable[..., App]: ...
+def login_required(
+    app: App | None = None, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn
+) -> Any:
+    """Lets only users who are logged in reach an ASGI application, or a part of one. The options are of ``require``."""
+    guard = Guard.of(acr, max_age_seconds, unknown)
+    must_be_callable(app)
+
+    def protect(app: App) -> App:
+        async def guarded(scope: Scope, receive: Receive, send: Send) -> None:
+            if scope["type"] in ("http", "websocket"):
+                await session_of(scope).check(guard)
+            await app(scope, receive, send)
+
+        return guarded
+
+    return protect if app is None else protect(app)
 
 
 async def _read(receive: Receive, most: int) -> bytes:
@@ -155,4 +170,5 @@ def _request(scope: Scope) -> WebRequest:
         path=quote(scope["path"]) + (f"?{query}" if query else ""),
         client=client[0] if client else None,
         header=header,
+        http_version=scope.get("http_version", "1.1"),
     )

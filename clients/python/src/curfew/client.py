@@ -50,7 +50,7 @@ class Client:
     def __init__(self, **options: Unpack[SettingsOptions]) -> None:
         self._settings = Settings.load(**options)
         self._nodes = calls.Nodes(self._settings.nodes)
-        self._sender = Sender(self._settings.ssl_context())
+        self._sender = Sender(self._settings.ssl_context)
 
     def start(self, user_id: str | None = None, **options: Unpack[StartRequest]) -> SessionAnswer:
         """Starts a session of a user, or without ``user_id`` that of a visitor.
@@ -105,9 +105,13 @@ class Client:
 
     def _call(self, call: calls.Call) -> Any:
         steps = calls.attempts(call, self._settings, self._nodes)
-        step = next(steps)
+        outcome: Response | NodeError | None = None
         while True:
-            outcome: Response | NodeError | None = None
+            try:
+                step = steps.send(outcome)
+            except StopIteration as done:
+                return done.value
+            outcome = None
             if isinstance(step, calls.Pause):
                 time.sleep(step.seconds)
             else:
@@ -115,10 +119,6 @@ class Client:
                     outcome = self._sender.send(step)
                 except NodeError as error:
                     outcome = error
-            try:
-                step = steps.send(outcome)
-            except StopIteration as done:
-                return done.value
 
     def close(self) -> None:
         """Closes the connections."""
@@ -144,7 +144,7 @@ class AsyncClient:
     def __init__(self, **options: Unpack[SettingsOptions]) -> None:
         self._settings = Settings.load(**options)
         self._nodes = calls.Nodes(self._settings.nodes)
-        self._sender = AsyncSender(self._settings.ssl_context())
+        self._sender = AsyncSender(self._settings.ssl_context)
 
     async def start(self, user_id: str | None = None, **options: Unpack[StartRequest]) -> SessionAnswer:
         """See :meth:`Client.start`."""
@@ -190,9 +190,13 @@ class AsyncClient:
 
     async def _call(self, call: calls.Call) -> Any:
         steps = calls.attempts(call, self._settings, self._nodes)
-        step = next(steps)
+        outcome: Response | NodeError | None = None
         while True:
-            outcome: Response | NodeError | None = None
+            try:
+                step = steps.send(outcome)
+            except StopIteration as done:
+                return done.value
+            outcome = None
             if isinstance(step, calls.Pause):
                 await asyncio.sleep(step.seconds)
             else:
@@ -200,10 +204,6 @@ class AsyncClient:
                     outcome = await self._sender.send(step)
                 except NodeError as error:
                     outcome = error
-            try:
-                step = steps.send(outcome)
-            except StopIteration as done:
-                return done.value
 
     async def aclose(self) -> None:
         """Closes the connections of this event loop."""

@@ -7,7 +7,7 @@ Add ``"curfew.django.CurfewMiddleware"`` to ``MIDDLEWARE``. A view then finds th
 from __future__ import annotations
 
 import functools
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast, overload
 
 from asgiref.sync import iscoroutinefunction, markcoroutinefunction
 from django.conf import settings
@@ -17,14 +17,16 @@ from django.utils.asyncio import async_unsafe
 from django.views.decorators.csrf import csrf_exempt
 
 from .errors import CurfewError
-from .web import AsyncSession, Session, Web, WebRequest, answer_to
+from .web import AsyncSession, LoginState, Session, Web, WebRequest, answer_to
 from .web.devices import devices as show_devices
+from .web.guard import Guard, must_be_callable
 from .web.nodes import run
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from .web import Answer, LoginState
+    from .types import AcrName
+    from .web import Answer
 
 V = TypeVar("V", bound="Callable[..., Any]")
 __all__ = ["CurfewMiddleware", "DjangoSession", "Request", "devices", "login_required"]
@@ -43,6 +45,8 @@ class DjangoSession(Session):
         self.aadd_factor = session.add_factor
         self.achange = session.change
         self.aended = session.ended
+        self.refusal: CurfewError | None = None
+        """Why the request must not reach its view."""
 
     @property
     @async_unsafe
@@ -64,6 +68,28 @@ class Request(HttpRequest):
     curfew: DjangoSession
 
 
+class MayBeCached:
+    """Stands for ``request._cache_update_cache``, by which Django's caches decide whether they store a page.
+
+    A cache below the middleware, such as ``cache_page``, gets the response before it has ``Vary`` and ``private``.
+    """
+
+    def __get__(self, request: Any, _kind: object = None) -> bool:
+        session = getattr(request, "curfew", None)
+        if isinstance(session, DjangoSession) and session.state.was_read:
+            state = session.state
+            is_visitor = not state.was_read_for_user and state.refused is None
+            if not (state.has_begun and is_visitor):
+                return False
+        return request is not None and bool(vars(request).get("_cache_update_cache"))
+
+    def __set__(self, request: Any, value: bool) -> None:
+        vars(request)["_cache_update_cache"] = value
+
+
+cast("Any", HttpRequest)._cache_update_cache = MayBeCached()
+
+
 class CurfewMiddleware:
     """Finds out who sends a request, and renews sessions. It works with synchronous and asynchronous views."""
 
@@ -82,19 +108,36 @@ class CurfewMiddleware:
         if self._is_async:
             return self._serve(request)
         try:
-            state = run(self._web.enter(_request(request), self._web.nodes))
+            known = self._enter(request, run(self._web.enter(_request(request), self._web.nodes)))
         except CurfewError as error:
-            return self._refuse(request, error)
-        known = _enter(request, DjangoSession(self._web, state))
+            known = self._enter_refused(request, error)
         return self._leave(known, self._get_response(request))
 
     async def _serve(self, request: HttpRequest) -> HttpResponseBase:
         try:
-            state = await self._web.enter(_request(request), self._web.async_nodes)
+            known = self._enter(request, await self._web.enter(_request(request), self._web.async_nodes))
         except CurfewError as error:
-            return self._refuse(request, error)
-        known = _enter(request, DjangoSession(self._web, state))
+            known = self._enter_refused(request, error)
         return self._leave(known, await self._get_response(request))
+
+    def _enter(self, request: HttpRequest, state: LoginState) -> Request:
+        known = cast("Request", request)
+        known.curfew = DjangoSession(self._web, state)
+        return known
+
+    def _enter_refused(self, request: HttpRequest, error: CurfewError) -> Request:
+        """The request passes the other middleware without a user, so that the refusal gets their CORS headers."""
+        state = LoginState(_request(request), error=error)
+        if answer_to(error, state.request) is None:
+            raise error
+        known = self._enter(request, state)
+        known.curfew.refusal = error
+        return known
+
+    def process_view(self, request: Request, *_: object) -> HttpResponseBase | None:
+        """Keeps a request that was refused from its view."""
+        refusal = request.curfew.refusal
+        return None if refusal is None else self.process_exception(request, refusal)
 
     def process_exception(self, request: HttpRequest, exception: Exception) -> HttpResponseBase | None:
         """Makes the response to an error that a view has let through."""
@@ -103,39 +146,68 @@ class CurfewMiddleware:
         answer = answer_to(exception, _request(request), self._web.login_url)
         return None if answer is None else _response(answer)
 
-    def _refuse(self, request: HttpRequest, error: CurfewError) -> HttpResponseBase:
-        response = self.process_exception(request, error)
-        if response is None:
-            raise error
-        return response
-
     def _leave(self, request: Request, response: HttpResponseBase) -> HttpResponseBase:
-        session = request.curfew
-        session.state.begin_response()
-        cookie = session.state.cookie_for(response.headers.get("Cache-Control", ""))
-        if cookie is not None:
+        session, state = request.curfew, request.curfew.state
+        error = session.refusal or (state.error if response.status_code == 500 else None)
+        if (
+            refusal := error and self.process_exception(request, error)
+        ) and refusal.status_code != response.status_code:
+            for name, value in response.items():
+                if name.lower().startswith(("access-control-", "vary")):
+                    refusal[name] = value
+            response = refusal
+        changes, cookies = state.finish(response.headers.get)
+        for name, changed in changes.items():
+            del response[name]
+            if changed is not None:
+                response[name] = changed
+        for cookie in cookies:
             response.cookies.load(cookie)  # The test client of Django reads only these.
-            response.headers.setdefault("Cache-Control", "no-store")
-        is_stream = isinstance(response, StreamingHttpResponse) and not response.has_header("Content-Length")
-        if is_stream and session.state.identity is not None:
+        # A file that is the same for all users keeps the fast path of the server.
+        is_long = isinstance(response, StreamingHttpResponse) and (state.was_read or "Content-Length" not in response)
+        if is_long and state.identity is not None:
             stream = cast("Any", response)
             end = session.for_asyncio.until_ended if stream.is_async else session.until_ended
             stream.streaming_content = end(stream.streaming_content)
         return response
 
 
-def login_required(view: V) -> V:
-    """A view that only users who are logged in can reach."""
+@overload
+def login_required(view: V, *, acr: AcrName | None = None, max_age_seconds: int | None = None) -> V: ...
+@overload
+def login_required(*, acr: AcrName | None = None, max_age_seconds: int | None = None) -> Callable[[V], V]: ...
+def login_required(
+    view: Any = None, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn
+) -> Any:
+    """A view, or a class of views, that only users who are logged in can reach. The options are of ``require``."""
+    guard = Guard.of(acr, max_age_seconds, unknown)
+    must_be_callable(view)
+    return functools.partial(_protect, guard) if view is None else _protect(guard, view)
 
-    @functools.wraps(view)
-    def guarded(request: Request, *arguments: Any, **options: Any) -> Any:
-        request.curfew.state.logged_in()
+
+def _protect(guard: Guard, view: Any) -> Any:
+    if isinstance(view, type):
+        as_view = cast("Any", view).as_view.__func__
+        cast("Any", view).as_view = classmethod(lambda *given, **options: _protect(guard, as_view(*given, **options)))
+        return view
+
+    def guarded(request: HttpRequest, *arguments: Any, **options: Any) -> Any:
+        run(session_of(request).steps.check(guard))
         return view(request, *arguments, **options)
 
-    async def guarded_async(request: Request, *arguments: Any, **options: Any) -> Any:
-        return await guarded(request, *arguments, **options)
+    async def guarded_async(request: HttpRequest, *arguments: Any, **options: Any) -> Any:
+        await session_of(request).for_asyncio.check(guard)
+        return await view(request, *arguments, **options)
 
-    return cast("V", functools.wraps(view)(guarded_async) if iscoroutinefunction(view) else guarded)
+    return functools.wraps(view)(guarded_async if iscoroutinefunction(view) else guarded)
+
+
+def session_of(request: object) -> DjangoSession:
+    """Returns the session of a request."""
+    session = getattr(request, "curfew", None)
+    if not isinstance(session, DjangoSession):
+        raise RuntimeError("this request did not pass curfew.django.CurfewMiddleware; add it to MIDDLEWARE")
+    return session
 
 
 @csrf_exempt  # The middleware refuses cross-site requests.
@@ -144,13 +216,8 @@ def devices(request: Request) -> HttpResponse:
     return _response(run(show_devices(request.curfew.steps, request.body)))
 
 
-def _enter(request: HttpRequest, session: DjangoSession) -> Request:
-    known = cast("Request", request)
-    known.curfew = session
-    return known
-
-
 def _request(request: HttpRequest) -> WebRequest:
+    scope = getattr(request, "scope", {})
     return WebRequest(
         method=request.method or "GET",
         scheme=request.scheme or "http",
@@ -158,6 +225,7 @@ def _request(request: HttpRequest) -> WebRequest:
         path=request.get_full_path(),
         client=request.META.get("REMOTE_ADDR"),
         header=request.headers.get,
+        http_version=scope.get("http_version") or request.META.get("SERVER_PROTOCOL", "").removeprefix("HTTP/"),
     )
 
 

@@ -6,7 +6,7 @@ type :data:`Session`, and the user by one of the type :data:`UserId`.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, NoReturn
 
 from fastapi import Depends, Request, Response
 from fastapi.requests import HTTPConnection
@@ -14,6 +14,7 @@ from fastapi.requests import HTTPConnection
 from .asgi import AsyncSession, CurfewMiddleware, session_of
 from .web import Session as BlockingSession
 from .web.devices import devices as show_devices
+from .web.guard import Guard
 
 if TYPE_CHECKING:
     from .types import AcrName
@@ -46,11 +47,12 @@ def login_required(connection: HTTPConnection) -> str:
     return session(connection).state.logged_in().session.user_id
 
 
-def require(*, acr: AcrName | None = None, max_age_seconds: int | None = None) -> Any:
+def require(*, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn) -> Any:
     """A dependency that asks for a strong or a recent login: ``dependencies=[require(acr="aal2")]``."""
+    guard = Guard.of(acr, max_age_seconds, unknown)
 
     async def check(connection: HTTPConnection) -> None:
-        await session(connection).require(acr=acr, max_age_seconds=max_age_seconds)
+        await session(connection).check(guard)
 
     return Depends(check)
 

@@ -8,15 +8,15 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-import threading
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, cast, overload
 
-from flask import Response, current_app, g, request
+from flask import Response, current_app, g, has_request_context, request
 
 from .errors import CurfewError
 from .web import Session, Web, WebRequest, answer_to
 from .web.devices import BODY_MAX
 from .web.devices import devices as show_devices
+from .web.guard import Guard, must_be_callable
 from .web.nodes import run
 
 if TYPE_CHECKING:
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from flask import Flask
 
     from ._typing import Unpack
+    from .types import AcrName
     from .web import Answer, WebOptions
 
 P = ParamSpec("P")
@@ -39,7 +40,6 @@ class Curfew:
 
     def __init__(self, app: Flask | None = None, **options: Unpack[WebOptions]) -> None:
         self._options = options
-        self._lock = threading.Lock()
         self._started: Web | None = None
         if app is not None:
             self.init_app(app)
@@ -57,27 +57,41 @@ class Curfew:
             self._started.nodes.close()
 
     def _web(self) -> Web:
-        with self._lock:
-            if self._started is None:
-                self._started = Web(**self._options)
-                self._started.cookie = dataclasses.replace(self._started.cookie, local_name=LOCAL_COOKIE)
-            return self._started
+        if self._started is None:
+            web = Web(**self._options)
+            web.cookie = dataclasses.replace(web.cookie, local_name=LOCAL_COOKIE)
+            self._started = web
+        return self._started
 
     def _enter(self) -> None:
         web = self._web()
+        g.pop("curfew", None)  # A test may keep one application context for several requests.
+        for backend in current_app.extensions.get("cache", {}).values():
+            _keep_pages_of_users_out(backend)
         g.curfew = Session(web, run(web.enter(_request(), web.nodes)))
 
     def _leave(self, response: Response) -> Response:
         session: Session | None = g.get("curfew")
         if session is None:
             return response
-        cookie = session.state.cookie_for(response.headers.get("Cache-Control", ""))
-        if cookie is not None:
+        state = session.state
+        # Some extensions, such as Flask-RESTful, answer errors by themselves.
+        answer = state.error and response.status_code == 500 and answer_to(state.error, state.request)
+        if answer:
+            response.status_code, response.data = answer.status, answer.body
+            response.headers.update(answer.headers)
+        changes, cookies = state.finish(lambda name: ", ".join(response.headers.getlist(name)))
+        for name, value in changes.items():
+            response.headers.remove(name)
+            if value is not None:
+                response.headers.add(name, value)
+        for cookie in cookies:
             response.headers.add("Set-Cookie", cookie)
-            response.headers.setdefault("Cache-Control", "no-store")
-        is_stream = response.is_streamed and not response.direct_passthrough and response.content_length is None
-        if is_stream and session.state.identity is not None:
-            response.response = session.until_ended(cast("Any", response.response))
+        # A file that is the same for all users keeps the fast path of the server.
+        if response.is_streamed and state.identity is not None and (state.was_read or response.content_length is None):
+            parts = cast("Any", response.response)
+            response.call_on_close(getattr(parts, "close", bool))  # A response to HEAD never begins to read the parts.
+            response.response, response.direct_passthrough = session.until_ended(parts), False
         return response
 
     def _refuse(self, error: CurfewError) -> Response:
@@ -87,15 +101,50 @@ class Curfew:
         return _response(answer)
 
 
-def login_required(view: Callable[P, T]) -> Callable[P, T]:
-    """A view that only users who are logged in can reach. Put it below ``@app.route``."""
+def _keep_pages_of_users_out(backend: Any) -> None:
+    """Flask-Caching stores a view under its path alone, and looks at no header. It has no hook for other extensions."""
+    store = getattr(backend, "set", None)
+    if store is None or hasattr(store, "is_of_curfew"):
+        return
 
-    @functools.wraps(view)
-    def guarded(*arguments: P.args, **options: P.kwargs) -> T:
-        g.curfew.state.logged_in()
-        return cast("T", current_app.ensure_sync(view)(*arguments, **options))
+    def store_unless_of_a_user(key: Any, *arguments: Any, **options: Any) -> Any:
+        session = g.get("curfew") if has_request_context() else None
+        if (
+            session is not None
+            and session.state.was_read
+            and str(key).startswith((f"view/{request.path}", request.path))
+        ):
+            return False
+        return store(key, *arguments, **options)
 
-    return guarded
+    cast("Any", store_unless_of_a_user).is_of_curfew = True
+    backend.set = store_unless_of_a_user
+
+
+@overload
+def login_required(
+    view: Callable[P, T], *, acr: AcrName | None = None, max_age_seconds: int | None = None
+) -> Callable[P, T]: ...
+@overload
+def login_required(
+    *, acr: AcrName | None = None, max_age_seconds: int | None = None
+) -> Callable[[Callable[P, T]], Callable[P, T]]: ...
+def login_required(
+    view: Any = None, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn
+) -> Any:
+    """A view that only users who are logged in can reach. Put it below ``@app.route``. Options are of ``require``."""
+    guard = Guard.of(acr, max_age_seconds, unknown)
+    must_be_callable(view)
+
+    def protect(view: Callable[P, T]) -> Callable[P, T]:
+        @functools.wraps(view)
+        def guarded(*arguments: P.args, **options: P.kwargs) -> T:
+            run(g.curfew.steps.check(guard))
+            return cast("T", current_app.ensure_sync(view)(*arguments, **options))
+
+        return guarded
+
+    return protect if view is None else protect(view)
 
 
 def devices() -> Response:
@@ -111,6 +160,7 @@ def _request() -> WebRequest:
         path=request.full_path.removesuffix("?"),
         client=request.remote_addr,
         header=request.headers.get,
+        http_version=request.environ.get("SERVER_PROTOCOL", "").removeprefix("HTTP/"),
     )
 
 

@@ -6,12 +6,14 @@ import codecs
 import os
 import re
 import ssl
+import sys
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, TypedDict
 from urllib.parse import urlsplit
 
+from . import _process
 from .errors import ApiKeyRefused, SettingsError
 
 if TYPE_CHECKING:
@@ -19,6 +21,8 @@ if TYPE_CHECKING:
 
 DEFAULT_NODE = "http://127.0.0.1:7400"
 LEEWAY_MAX_SECONDS = 10
+STAND_IN_KEY = "key-of-the-stand-in"
+"""What is made under a stand-in needs no API key. This one is never sent to a node."""
 _CREATE_KEY = (
     "run `curfew applications add NAME --out FILE`, then set CURFEW_KEY_FILE to the file "
     "(or CURFEW_API_KEY to its content), and CURFEW_AUDIENCE to the name"
@@ -41,7 +45,8 @@ class SettingsOptions(TypedDict, total=False):
     timeout: float
     """The most seconds that a call may take, over all nodes. By default 10."""
     ca: str | None
-    """Certificates (PEM) that an ``https`` node may have been signed by, instead of those of the system."""
+    """Certificates (PEM) that an ``https`` node may have been signed by, instead of those of the system.
+    Else the content of the file ``CURFEW_CA_FILE``."""
 
 
 @dataclass(frozen=True)
@@ -66,13 +71,17 @@ class Settings:
         """
         unknown = options.keys() - SettingsOptions.__annotations__.keys()
         if unknown:
-            raise _wrong(f"there is no setting {min(unknown)}; correct its name, or remove it")
+            raise wrong_setting(f"there is no setting {min(unknown)}; correct its name, or remove it")
         leeway_seconds = options.get("leeway_seconds", 5)
         if not isinstance(leeway_seconds, int) or not 0 <= leeway_seconds <= LEEWAY_MAX_SECONDS:
-            raise _wrong(f"leeway_seconds must be a whole number from 0 to {LEEWAY_MAX_SECONDS}")
+            raise wrong_setting(f"leeway_seconds must be a whole number from 0 to {LEEWAY_MAX_SECONDS}")
         timeout = options.get("timeout", 10.0)
-        if not 0 < timeout < float("inf"):
-            raise _wrong("timeout must be more than 0 seconds")
+        if not isinstance(timeout, (int, float)) or not 0 < timeout < float("inf"):
+            raise wrong_setting("timeout must be more than 0 seconds")
+        for name in ("api_key", "issuer", "audience", "ca"):
+            if not isinstance(options.get(name), (str, type(None))):
+                raise wrong_setting(f"{name} must be a text")
+        is_real = _process.stand_in is None
         settings = cls(
             nodes=_nodes(options.get("nodes") or os.environ.get("CURFEW_URL") or DEFAULT_NODE),
             api_key=_api_key(options.get("api_key")),
@@ -80,7 +89,7 @@ class Settings:
             audience=_text(options.get("audience")) or _text(os.environ.get("CURFEW_AUDIENCE")) or "curfew",
             leeway_seconds=leeway_seconds,
             timeout=float(timeout),
-            ca=options.get("ca"),
+            ca=options.get("ca") or (_file_in("CURFEW_CA_FILE") if is_real else None) or None,
         )
         settings.ssl_context()
         return settings
@@ -92,10 +101,13 @@ class Settings:
         try:
             return ssl.create_default_context(cadata=self.ca)
         except (ssl.SSLError, ValueError, TypeError) as error:
-            raise _wrong("ca has no certificate that can be read; pass the text of a PEM file") from error
+            raise wrong_setting(
+                "ca has no certificate that can be read; pass the text of a PEM file, or set CURFEW_CA_FILE to the file"
+            ) from error
 
 
-def _wrong(message: str) -> SettingsError:
+def wrong_setting(message: str) -> SettingsError:
+    """The error for a setting."""
     return SettingsError(message, code="invalid_settings")
 
 
@@ -106,36 +118,45 @@ def _text(value: str | None) -> str:
     return _text(text[1:-1]) if quoted else text
 
 
+def key_is_missing() -> ApiKeyRefused:
+    """The error, with the remedy."""
+    in_tests = "; tests need no key with curfew.testing: use the fixture `curfew`, or call install() in conftest.py"
+    hint = in_tests if "pytest" in sys.modules else ""
+    return ApiKeyRefused(f"there is no API key; {_CREATE_KEY}{hint}", code="api_key_missing")
+
+
 def _api_key(given: str | None) -> str:
-    key = _text(given) or _text(os.environ.get("CURFEW_API_KEY")) or _key_in_file()
+    key = _text(given) or _text(os.environ.get("CURFEW_API_KEY"))
+    key = key or (_file_in("CURFEW_KEY_FILE") if _process.stand_in is None else STAND_IN_KEY)
     if not key:
-        raise ApiKeyRefused(f"there is no API key; {_CREATE_KEY}", code="api_key_missing")
+        raise key_is_missing()
     if not re.fullmatch("[!-~]+", key):
-        raise _wrong(f"the API key has characters that no API key has; {_CREATE_KEY}")
+        raise wrong_setting(f"the API key has characters that no API key has; {_CREATE_KEY}")
     return key
 
 
-def _key_in_file() -> str:
-    path = _text(os.environ.get("CURFEW_KEY_FILE"))
+def _file_in(variable: str) -> str:
+    """The text of the file that a variable of the environment names."""
+    path = _text(os.environ.get(variable))
     if not path:
         return ""
     try:
         content = Path(path).read_bytes()
         utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-        key = _text(content.decode("utf-16" if utf16 else "utf-8"))
+        text = _text(content.decode("utf-16" if utf16 else "utf-8"))
     except (OSError, ValueError) as error:
         reason = error.strerror if isinstance(error, OSError) else "it is no text"
-        raise _wrong(f"the file in CURFEW_KEY_FILE cannot be read: {path}: {reason}") from None
-    if not key:
-        raise _wrong(f"the file in CURFEW_KEY_FILE is empty: {path}; {_CREATE_KEY}")
-    return key
+        raise wrong_setting(f"the file in {variable} cannot be read: {path}: {reason}") from None
+    if not text:
+        raise wrong_setting(f"the file in {variable} is empty: {path}; name another file")
+    return text
 
 
 def _nodes(given: str | Iterable[str]) -> tuple[str, ...]:
     texts = [given] if isinstance(given, str) else list(given)
     urls = [_node(url) for text in texts for part in re.split(r"[\s,]+", _text(text)) if (url := _text(part))]
     if not urls:
-        raise _wrong(f"nodes has no URL; pass the addresses of the nodes, such as {DEFAULT_NODE}")
+        raise wrong_setting(f"nodes has no URL; pass the addresses of the nodes, such as {DEFAULT_NODE}")
     return tuple(dict.fromkeys(urls))
 
 
@@ -147,10 +168,10 @@ def _node(url: str) -> str:
     except ValueError:
         host, port, parts = None, None, urlsplit("")
     if parts.scheme not in ("http", "https") or not host:
-        raise _wrong(f"the URL of a node must be http:// or https:// and a host, such as {DEFAULT_NODE}")
+        raise wrong_setting(f"the URL of a node must be http:// or https:// and a host, such as {DEFAULT_NODE}")
     place = f"{parts.scheme}://{f'[{host}]' if ':' in host else host}{'' if port is None else f':{port}'}"
     if parts.username is not None or parts.password is not None:
-        raise _wrong(f"the URL of the node {place} has a user name or password; remove it, and use an API key")
+        raise wrong_setting(f"the URL of the node {place} has a user name or password; remove it, and use an API key")
     if parts.path not in ("", "/") or parts.query or parts.fragment:
-        raise _wrong(f"the URL of the node {place} has a path; remove what follows the host and port")
+        raise wrong_setting(f"the URL of the node {place} has a path; remove what follows the host and port")
     return place

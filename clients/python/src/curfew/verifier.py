@@ -3,18 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import os
-import threading
 import time
 import weakref
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from ._verifier.caller import Caller
-from ._verifier.clock import Clocks
-from ._verifier.feed import Feed
-from ._verifier.follower import Follower
-from ._verifier.nodes import Nodes
+from . import _process
+from ._verifier.following import Following
 from .errors import ApiKeyRefused, Refused, Unavailable
 from .settings import Settings
 
@@ -23,6 +20,8 @@ if TYPE_CHECKING:
     from types import TracebackType
 
     from ._typing import Self, Unpack
+    from ._verifier.core import Core
+    from ._verifier.feed import Feed
     from .settings import SettingsOptions
     from .verified import VerifiedSession
 
@@ -57,21 +56,26 @@ class Verifier:
         'ada'
     """
 
+    _starts_at_once = True
+
     def __init__(self, **options: Unpack[SettingsOptions]) -> None:
         self._settings = Settings.load(**options)
-        self._clocks = Clocks()
+        self._following = _process.PerProcess(functools.partial(Following, self._settings))
         self._is_closed = False
-        self._begin()
         _verifiers.add(self)
+        if self._starts_at_once and not _process.is_uwsgi_master():
+            self._following.get().start()
 
-    def _begin(self) -> None:
-        self._feed = Feed(self._settings, self._clocks)
-        self._core = self._feed.core
-        weakref.finalize(self, _let_end, self._feed).atexit = False
-        self._follower = Follower(self._feed, Nodes(self._settings.nodes))
-        caller = Caller(self._feed, self._settings.nodes)
-        for name, run in (("curfew-feed", self._follower.run), ("curfew-calls", caller.run)):
-            threading.Thread(target=run, name=name, daemon=True).start()
+    def _own(self) -> Following:
+        """What follows the feed in this process. It starts now at the latest."""
+        following = self._following.get()
+        if not (following.has_started or self._is_closed or _process.is_uwsgi_master()):
+            following.start(is_late=True)
+        return following
+
+    @property
+    def _feed(self) -> Feed:
+        return self._own().feed
 
     def verify(self, jwt: str) -> VerifiedSession:
         """Checks a JWT without a request to a node.
@@ -82,11 +86,15 @@ class Verifier:
         Raises:
             Refused: ``code`` says why. Answer with ``status``: 401, or 503 while the verifier is not up to date.
         """
+        following = self._own()
+        feed = following.feed
+        if self._starts_at_once:
+            following.wait_for_start()
         try:
-            return self._core.verify(jwt, self._clocks.read())
+            return feed.core.verify(jwt, feed.clocks.read())
         except Refused:
-            if self._core.keys_due:
-                self._feed.calls_due.set()
+            if feed.core.keys_due:
+                feed.calls_due.set()
             raise
 
     def watch(self, session: VerifiedSession, callback: Callable[[str], object]) -> Callable[[], None]:
@@ -110,7 +118,18 @@ class Verifier:
             Unavailable: It does not after ``timeout`` seconds. The message says why.
             ApiKeyRefused: All nodes refuse the API key.
         """
-        feed, deadline = self._feed, time.monotonic() + timeout
+        if not _process.is_uwsgi_master():
+            self._wait_until_ready(self._feed, timeout)
+            return
+        trial = Following(self._settings)  # Each worker follows by itself, and no thread may be left for the fork.
+        trial.start()
+        try:
+            self._wait_until_ready(trial.feed, timeout)
+        finally:
+            trial.join()
+
+    def _wait_until_ready(self, feed: Feed, timeout: float) -> None:
+        deadline = time.monotonic() + timeout
         with feed.changed:
             while not feed.is_ready():
                 if feed.refused_status == 403:
@@ -143,8 +162,7 @@ class Verifier:
     def close(self) -> None:
         """Stops following, and ends the watches without a call. Soon every JWT is refused as ``verifier_stale``."""
         self._is_closed = True
-        self._feed.close()
-        self._follower.interrupt()
+        self._following.get().close()
 
     def __enter__(self) -> Self:
         return self
@@ -156,15 +174,29 @@ class Verifier:
 
     def _continue_in_child(self) -> None:
         """Begins anew after a fork: the threads are gone, and any lock may be held for ever."""
-        if not self._is_closed:
-            self._follower.abandon()
-            self._clocks = Clocks()
-            self._begin()
+        for inherited in self._following.made():
+            inherited.abandon()
+        if self._starts_at_once and not self._is_closed and _process.may_start_threads_at_fork():
+            self._following.get().start()
 
 
-def _let_end(feed: Feed) -> None:
-    """Ends the threads of a verifier that nobody uses any more. It takes no lock: the collector may run anywhere."""
-    feed.is_closed = True
+class LazyVerifier(Verifier):
+    """The verifier of a web application. It starts with its first use, so never in a process that only forks."""
+
+    _starts_at_once = False
+
+    def start(self) -> None:
+        """Starts now, in a process that serves requests."""
+        self._own()
+
+    def wait_for_start(self) -> None:
+        """Spares the first requests of a process a call to a node."""
+        self._own().wait_for_start()
+
+    @property
+    def core(self) -> Core:
+        """What it knows, even while it is stale."""
+        return self._feed.core
 
 
 _verifiers: weakref.WeakSet[Verifier] = weakref.WeakSet()

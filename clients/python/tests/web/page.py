@@ -5,8 +5,6 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from extra import EXTRA
-
 ROOT = Path(__file__).parents[4]
 PAGES = (ROOT / "docs" / "clients.md", ROOT / "docs" / "python.md")
 _PROGRAM = re.compile(r"^```python\n# (\w+\.py)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
@@ -36,7 +34,7 @@ def write_programs(folder: Path) -> None:
     """Writes all of them to a folder."""
     for name, text in programs().items():
         before = DJANGO_SETTINGS if name == "settings.py" else ""
-        (folder / name).write_text(before + text + EXTRA.get(name, ""), encoding="utf-8")
+        (folder / name).write_text(before + text, encoding="utf-8")
 
 
 DJANGO_SETTINGS = """

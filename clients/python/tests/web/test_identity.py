@@ -2,36 +2,36 @@
 
 from __future__ import annotations
 
+import sys
 import time
-from typing import TYPE_CHECKING, Any
+from types import SimpleNamespace
+from typing import TYPE_CHECKING
 
 import pytest
 
-from curfew import LoginRequired, Refused, Settings, SettingsError
+from curfew import LoginRequired, SettingsError
 from curfew.web import AsyncSession, Web, WebRequest
-from curfew.web.identity import Identifier
-from curfew.web.nodes import BlockingNodes, Flights, run
+from curfew.web.nodes import run
 from curfew.web.state import LoginState
 
 if TYPE_CHECKING:
     from cluster import Cluster
 
 
-class Stale:
-    """A verifier that hears from no node."""
-
-    def verify(self, jwt: str) -> Any:
-        raise Refused("the verifier is stale", code="verifier_stale", status=503)
-
-
-def test_stale_verifier_has_a_node_decide(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    options: Any = {"nodes": cluster.urls, "api_key": cluster.key}
-    nodes = BlockingNodes(Flights(), options)
-    identifier = Identifier(Stale(), Settings.load(**options))  # type: ignore[arg-type]
+def test_stale_verifier_has_a_node_decide(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setitem(sys.modules, "uwsgi", SimpleNamespace(worker_id=lambda: 1, has_threads=0))
+    web = Web(nodes=cluster.urls, api_key=cluster.key)
+    nodes, identifier = web.nodes, web.identifier
     started = cluster.start_session("grace")
     jwt, token = started["session_jwt"], started["session_token"]
     assert run(identifier.by_jwt(nodes, jwt)).session.user_id == "grace"
     assert run(identifier.by_token(nodes, token)).session.user_id == "grace"
+
+    assert run(identifier.is_ours(nodes, jwt))
+    monkeypatch.setattr(identifier, "_issuer", ("https://another.example", time.monotonic()))
+    assert not run(identifier.is_ours(nodes, jwt))
 
     other = cluster.start_session("grace", audience=["billing"])
     for refused in (other["session_jwt"], "eyJ.e30.e30", "eyJ.W10.e30", "eyJ...", jwt[:-4] + "AAAA"):
@@ -48,6 +48,7 @@ def test_stale_verifier_has_a_node_decide(cluster: Cluster, monkeypatch: pytest.
     with pytest.raises(LoginRequired) as expired:
         run(identifier.by_jwt(nodes, jwt))
     assert expired.value.code == "token_expired"
+    assert caplog.text.count("start uWSGI with --enable-threads") == 1
     nodes.close()
 
 

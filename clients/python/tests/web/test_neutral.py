@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
 from curfew import LoginRequired, SettingsError, Unavailable
-from curfew.web import WebRequest, answer_to
+from curfew.web import Web, WebRequest, answer_to
 from curfew.web.cookie import SessionCookie
 from curfew.web.devices_page import page
 from curfew.web.memory import REFUSAL_SECONDS, JwtMemory, Refusal
@@ -69,6 +71,19 @@ def test_late_jwt_does_not_undo_a_logout() -> None:
         (SessionCookie(), "ws", "[::1]:8000", "session=T; Path=/; Max-Age=60; HttpOnly; SameSite=Lax"),
         (SessionCookie(), "http", "a.localhost", "session=T; Path=/; Max-Age=60; HttpOnly; SameSite=Lax"),
         (SessionCookie(), "https", "localhost", "__Host-session=T; Path=/; Max-Age=60; HttpOnly; SameSite=Lax; Secure"),
+        (SessionCookie(secure=False), "http", "intranet", "session=T; Path=/; Max-Age=60; HttpOnly; SameSite=Lax"),
+        (
+            SessionCookie(secure=True, same_site="none"),
+            "http",
+            "localhost",
+            "__Host-session=T; Path=/; Max-Age=60; HttpOnly; SameSite=None; Secure",
+        ),
+        (
+            SessionCookie(trusted_origins=frozenset({"https://app.shop.example"})),
+            "https",
+            "api.shop.example",
+            "__Host-session=T; Path=/; Max-Age=60; HttpOnly; SameSite=Lax; Secure",
+        ),
         (SessionCookie("sid"), "http", "127.0.0.1", "sid=T; Path=/; Max-Age=60; HttpOnly; SameSite=Lax"),
         (
             SessionCookie(domain="shop.example"),
@@ -88,8 +103,30 @@ def test_wrong_cookie_settings_are_refused(name: str | None, domain: str | None)
         SessionCookie(name, domain)
 
 
+@pytest.mark.parametrize(
+    "options",
+    [
+        *({"trusted_origins": it} for it in ("*", "app.example", ["https://*.example"], ["https://a.example/b"], [1])),
+        {"cross_site_paths": ["callback"]},
+        {"secure": "false"},
+        {"same_site": "strict"},
+        {"same_site": "none", "secure": False},
+        {"trustedOrigins": []},
+    ],
+)
+def test_wrong_web_settings_are_refused(options: Any) -> None:
+    with pytest.raises(SettingsError):
+        Web(api_key="key", **options)
+
+
+def test_origins_are_read_as_browsers_write_them(caplog: pytest.LogCaptureFixture) -> None:
+    assert Web(api_key="key", trusted_origins="https://App.example:443/").trusted_origins == {"https://app.example"}
+    assert Web(api_key="key", trusted_origins=["null"]).trusted_origins == {"null"}
+    assert "use cross_site_paths" in caplog.text
+
+
 def test_public_response_deletes_no_cookie() -> None:
-    state = LoginState(request(), set_cookie="session=; Max-Age=0")
+    state = LoginState(request(), set_cookie="session=; Max-Age=0", is_tidying=True)
     assert state.cookie_for("private") is not None
     for caching in ("public, max-age=60", "max-age=1, s-maxage=60"):
         assert state.cookie_for(caching) is None

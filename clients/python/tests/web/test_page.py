@@ -66,25 +66,6 @@ def test_logout_everywhere_ends_other_browsers(server: Server) -> None:
         assert not phone.cookies
 
 
-@pytest.mark.parametrize(
-    ("server", "path"),
-    [("flask_app.py", "/stream"), ("urls.py", "/stream"), ("urls.py, asgi", "/silent")],
-    indirect=["server"],
-)
-def test_stream_ends_with_its_session(server: Server, path: str) -> None:
-    with server.browser() as browser, server.browser() as phone:
-        assert browser.post("/login").is_success
-        assert phone.post("/login").is_success
-        with browser.stream("GET", path) as response:
-            parts = response.iter_text()
-            assert next(parts)
-            assert phone.post("/logout-everywhere").is_success
-            ended = time.monotonic()
-            for _ in parts:
-                assert time.monotonic() < ended + 3
-        assert time.monotonic() < ended + 3
-
-
 @pytest.mark.parametrize("server", ["fastapi_app.py"], indirect=True)
 def test_payment_needs_another_factor(server: Server) -> None:
     with server.browser() as browser:

@@ -2,56 +2,95 @@
 
 from __future__ import annotations
 
+import gc
+import os
+from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
-import httpx
-from cluster import wait_until
-from metrics import authentications
+import pytest
+from asgiref.sync import async_to_sync
+from cluster import Cluster, binary, certificate, wait_until
 from page import write_programs
-from servers import serve, serve_shop
+from servers import APPS, serve
+
+from curfew import AsyncClient
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from contextlib import AbstractContextManager
     from pathlib import Path
 
-    from cluster import Cluster
     from servers import Server
 
-
-def test_workers_share_sessions(cluster: Cluster, tmp_path: Path) -> None:
-    with serve_shop(tmp_path, cluster, "--workers=2") as server, server.browser() as browser:
-        browser.post("/login")
-        old = dict(browser.cookies)
-        pids = {0}
-
-        def both_know(user_id: str) -> bool:
-            response = httpx.get(f"{server.url}/me", cookies=dict(browser.cookies), trust_env=False)
-            assert response.json()["user_id"] == user_id
-            pids.add(response.json()["pid"])
-            return len(pids) == 3
-
-        wait_until("both workers have answered", lambda: both_know("ada"))
-        browser.post("/login?user=eve")
-        pids = {0}
-        wait_until("both workers have answered again", lambda: both_know("eve"))
-        for _ in range(10):  # Any worker may get the late request of another tab.
-            late = httpx.get(f"{server.url}/me", cookies=old, trust_env=False)
-            assert late.status_code == 401
-            assert "set-cookie" not in late.headers
+GEVENT = (
+    "gunicorn",
+    "--bind=localhost:{port}",
+    "--no-control-socket",
+    "--preload",
+    "--workers=2",
+    "--worker-class=gevent",
+    "forking:app",
+)
+UWSGI = ("run_uwsgi", "--http-socket=127.0.0.1:{port}", "--master", "--processes=2", "--threads=2", "--die-on-term")
+FORKING = {
+    "gevent": GEVENT,
+    "gevent, patched first": GEVENT,
+    "uwsgi": (*UWSGI, "--add-header=Connection: close", "--module=forking:app"),
+}
 
 
-def test_preloaded_application_verifies_in_each_worker(cluster: Cluster, tmp_path: Path) -> None:
-    write_programs(tmp_path)
-    command = ("gunicorn", "--bind=localhost:{port}", "--preload", "django.core.wsgi:get_wsgi_application()")
-    serving = serve(tmp_path, cluster.urls, cluster.key, *command)
-    with serving as server, server.browser() as browser:
-        browser.post("/login")
+@pytest.fixture(scope="module")
+def https(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Cluster, Path]]:
+    """A node with HTTPS, and a folder with its certificate and the programs of the pages."""
+    if binary() is None:
+        pytest.skip("there is no program curfew; set CURFEW_BIN to it, or run `cargo build`")
+    folder = tmp_path_factory.mktemp("https")
+    write_programs(folder)
+    chain, key = certificate(folder)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("CURFEW__API__CERTIFICATE_FILE", chain)
+        patch.setenv("CURFEW__API__PRIVATE_KEY_FILE", key)
+        with Cluster(folder / "nodes", 1) as cluster:
+            patch.undo()
+            yield cluster, folder
 
-        def needs_no_node() -> bool:
-            before = authentications(cluster)
-            assert browser.get("/").is_success
-            return authentications(cluster) == before
 
-        wait_until("the worker verifies by itself", needs_no_node)
+def serve_forked(https: tuple[Cluster, Path], name: str) -> AbstractContextManager[Server]:
+    cluster, folder = https
+    nodes = [cluster.urls[0].replace("http:", "https:")]
+    settings = {"CURFEW_CA_FILE": str(folder / "cert.pem"), "PYTHONPATH": str(APPS)}
+    return serve(folder, nodes, cluster.key, *FORKING[name], **settings, PATCH_FIRST="1" if "first" in name else "")
+
+
+@pytest.mark.parametrize("name", FORKING)
+def test_each_worker_follows_by_itself(https: tuple[Cluster, Path], name: str) -> None:
+    with serve_forked(https, name) as server, server.browser() as browser:
+        assert browser.post("/login").is_success, server.log()
+        fresh: set[str] = set()
+
+        def both_are_fresh() -> bool:
+            with ThreadPoolExecutor(4) as pool:
+                answers = [it.text.split() for it in pool.map(browser.get, ["/worker"] * 4)]
+            fresh.update(pid for pid, *verifiers in answers if verifiers == ["True", "True"])
+            return len(fresh) == 2
+
+        wait_until("both verifiers of both workers are fresh", both_are_fresh)
+        assert browser.post("/logout").is_success
+        assert "Traceback" not in server.log()
+
+
+def test_async_view_under_wsgi_leaks_no_socket(https: tuple[Cluster, Path]) -> None:
+    cluster, folder = https
+    client = AsyncClient(
+        nodes=cluster.urls[0].replace("http:", "https:"), api_key=cluster.key, ca=(folder / "cert.pem").read_text()
+    )
+    revoke = async_to_sync(client.revoke)  # It makes an event loop for each call, as Django does.
+    revoke(user_id="nobody")
+    gc.collect()
+    before = len(os.listdir("/dev/fd"))
+    for _ in range(20):
+        revoke(user_id="nobody")
+    assert len(os.listdir("/dev/fd")) <= before
 
 
 def test_proxy_counts_as_the_server_trusts_it(cluster: Cluster, shop: Server) -> None:
@@ -59,7 +98,7 @@ def test_proxy_counts_as_the_server_trusts_it(cluster: Cluster, shop: Server) ->
     with shop.browser() as browser:
         cookie = browser.post("/login?user=proxied", headers=headers).headers["set-cookie"]
         assert cookie.startswith("__Host-session=cft_")
-        assert cookie.endswith("; Path=/; Max-Age=2592000; HttpOnly; SameSite=Lax; Secure")
+        assert cookie.endswith("; Path=/; Max-Age=2592000; HttpOnly; SameSite=None; Secure")
         same_site = {**headers, "Cookie": cookie.split(";")[0], "Origin": "https://shop.example"}
         assert browser.post("/role?role=admin", headers=same_site).is_success
     session = cluster.call("GET", "/v1/users/proxied/sessions")["sessions"][0]

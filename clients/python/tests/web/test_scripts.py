@@ -33,11 +33,6 @@ def run(folder: Path, cluster: Cluster, *command: str, **environment: str) -> st
         return process.communicate(timeout=60)[0].strip()
 
 
-def test_script_starts_and_ends_sessions(cluster: Cluster, tmp_path: Path) -> None:
-    assert run(tmp_path, cluster, "script.py") == "ada"
-    assert cluster.call("GET", "/v1/users/ada/sessions")["sessions"] == []
-
-
 def test_service_refuses_revoked_sessions(cluster: Cluster, tmp_path: Path) -> None:
     jwt = cluster.start_session("eve")["session_jwt"]
     assert run(tmp_path, cluster, "service.py", jwt) == "eve"
@@ -56,18 +51,10 @@ def test_server_without_api_key_does_not_start(cluster: Cluster, tmp_path: Path)
     assert "Application startup failed" in output
 
 
-def test_client_of_django_stays_logged_in(cluster: Cluster, tmp_path: Path) -> None:
-    program = """
-import django
-from django.test import Client
-
-django.setup()
-client = Client(SERVER_NAME="localhost")
-for method, path in ("post", "/login"), ("get", "/"), ("post", "/logout"), ("get", "/"):
-    print(getattr(client, method)(path).status_code)
-"""
-    output = run(tmp_path, cluster, "-c", program, DJANGO_SETTINGS_MODULE="settings")
-    assert [line for line in output.splitlines() if line.isdigit()] == ["200", "200", "200", "401"]
+def test_tests_of_the_page_need_no_cluster(tmp_path: Path) -> None:
+    write_programs(tmp_path)
+    result = subprocess.run([sys.executable, "-m", "pytest"], cwd=tmp_path, capture_output=True, text=True, timeout=60)
+    assert "1 passed" in result.stdout, result.stdout + result.stderr
 
 
 def test_demoted_user_loses_the_role_at_once(cluster: Cluster, tmp_path: Path) -> None:

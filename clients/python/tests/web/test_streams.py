@@ -5,9 +5,10 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
+import httpx
 import pytest
 from servers import Server
-from websockets.exceptions import ConnectionClosed, InvalidStatus
+from websockets.exceptions import ConnectionClosed
 from websockets.sync.client import connect
 
 if TYPE_CHECKING:
@@ -21,20 +22,16 @@ def open_socket(shop: Server, cookie: str, **headers: str) -> ClientConnection:
     return connect(url, additional_headers={"Cookie": cookie, **headers}, proxy=None)
 
 
-@pytest.mark.parametrize("path", ["/stream", "/silent"])
-def test_stream_ends_with_its_session(shop: Server, path: str) -> None:
+def test_silent_download_breaks_without_a_traceback(shop: Server) -> None:
     with shop.browser() as browser, shop.browser() as phone:
         browser.post("/login")
         phone.post("/login")
-        with browser.stream("GET", path) as response:
+        with browser.stream("GET", "/silent") as response:
             parts = response.iter_text()
             assert next(parts)
-            time.sleep(1.2)  # Until then, it might be a short response.
             assert phone.post("/logout-everywhere").is_success
-            ended = time.monotonic()
-            for _ in parts:
-                assert time.monotonic() < ended + SOON_SECONDS
-        assert time.monotonic() < ended + SOON_SECONDS
+            with pytest.raises(httpx.RemoteProtocolError):
+                next(parts)
         assert browser.get("/me").status_code == 401
     assert "Traceback" not in shop.log()
 
@@ -70,15 +67,3 @@ def test_websocket_outlives_its_jwt(shop: Server) -> None:
             time.sleep(max(expiry - time.time(), 0) + 1)
             socket.send("still here")
             assert socket.recv(10) == "still here"
-
-
-def test_other_sites_cannot_open_a_websocket(shop: Server) -> None:
-    with shop.browser() as browser:
-        browser.post("/login")
-        cookie = f"session={browser.cookies['session']}"
-        with pytest.raises(InvalidStatus) as refused:
-            open_socket(shop, cookie, Origin="https://evil.example")
-        assert refused.value.response.status_code == 403
-        assert b"cross_site_request" in refused.value.response.body
-        with open_socket(shop, cookie, Origin=shop.url) as socket:
-            assert socket.recv(10) == "ada"

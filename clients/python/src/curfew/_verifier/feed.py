@@ -4,24 +4,29 @@ from __future__ import annotations
 
 import json
 import logging
+import os
 import secrets
 import threading
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlencode
 
 from .._http import NodeError, Request, Response, Sender
+from .._process import PerProcess
 from .clock import Clocks
 from .core import Core
 from .tracker import Tracker
 from .watches import Watches
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from ..settings import Settings
 
 SCOPES = "session, user, all, key, change"
 """The scopes of revocations that this release knows."""
 PAGE_LIMIT = "1000"
 PAGES_MAX = 10_000
+NO_ANSWER_YET = "no node has answered yet"
 log = logging.getLogger("curfew")
 
 
@@ -47,10 +52,12 @@ class Feed:
         """Notified when the verifier may have become fresh, or has learned why it cannot."""
         self.calls_due = threading.Event()
         """Set when an acknowledgement, the keys or the list may be due."""
-        self.is_closed = False
+        self.must_end = False
+        self.threads: list[threading.Thread] = []
+        self._pid = os.getpid()
         self.node: str | None = None
         """The node that the verifier follows."""
-        self.trouble = "no node has answered yet"
+        self.trouble = NO_ANSWER_YET
         self.refused_status: int | None = None
         """With which status all nodes have refused the API key."""
         self._headers = {
@@ -58,11 +65,31 @@ class Feed:
             "Cache-Control": "no-cache",
             "Curfew-Scopes": SCOPES,
         }
-        self._context = settings.ssl_context()
+        self._context = PerProcess(settings.ssl_context)
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether the threads must end. The threads of gevent survive a fork, and must not go on in the child."""
+        return self.must_end or self._pid != os.getpid()
+
+    def start_thread(self, name: str, run: Callable[[], None]) -> None:
+        """Starts a thread that does not keep the process alive."""
+
+        def run_in_own_process() -> None:
+            run()
+            if (
+                self._pid != os.getpid()
+            ):  # Python has forgotten this thread of gevent, and would log its end as an error.
+                threading.Event().wait()
+
+        thread = threading.Thread(target=run_in_own_process, name=name, daemon=True)
+        thread.start()
+        with self.lock:
+            self.threads = [*(it for it in self.threads if it.is_alive()), thread]
 
     def sender(self) -> Sender:
         """Connections for one thread."""
-        return Sender(self._context)
+        return Sender(self._context.get)
 
     def is_ready(self) -> bool:
         """Whether the verifier is fresh, and has the keys and the issuer."""
@@ -70,7 +97,7 @@ class Feed:
 
     def close(self) -> None:
         """Ends the threads soon, and voids the lease."""
-        self.is_closed = True
+        self.must_end = True
         self.calls_due.set()
         with self.lock:
             self.tracker.forget_position()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import socket
-import threading
 import time
 from typing import TYPE_CHECKING
 
@@ -135,7 +134,7 @@ class Follower:
         feed = self._feed
         opened_us = feed.clocks.read().boot_us
         health = StreamHealth(self._nodes.in_turn(), lambda: _interrupt(response), opened_us)
-        threading.Thread(target=Scout(feed, health).run, name="curfew-scout", daemon=True).start()
+        feed.start_thread("curfew-scout", Scout(feed, health).run)
         try:
             for data in read(response, silence):
                 self._receive(node, data, opened_us, health)

@@ -8,13 +8,13 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
-from ..errors import CurfewError, LoginRequired, RequestRefused, Unavailable
+from ..errors import CurfewError, LoginRequired, Refused, RequestRefused, StepUpRequired, Unavailable
 from .state import StepUpNeeded
 
 if TYPE_CHECKING:
     from .request import WebRequest
 
-TITLES = {401: "Log in first", 403: "Not allowed here", 503: "Try again soon"}
+TITLES = {401: "Log in first", 403: "Not allowed here", 409: "End another session first", 503: "Try again soon"}
 
 
 @dataclass
@@ -29,35 +29,37 @@ class Answer:
 def answer_to(error: CurfewError, request: WebRequest, login_url: str | None = None) -> Answer | None:
     """The response to a user, or ``None`` if the error is one of the application or its settings."""
     headers = {"Cache-Control": "no-store", "Content-Type": "application/problem+json"}
-    if isinstance(error, LoginRequired):
+    if isinstance(error, LoginRequired) or (isinstance(error, Refused) and error.status == 401):
         status = 401
         is_page = request.method == "GET" and request.wants_html
-        if login_url is not None and is_page and not isinstance(error, StepUpNeeded):
+        if login_url is not None and is_page and not isinstance(error, StepUpRequired):
             separator = "&" if "?" in login_url else "?"
             place = f"{login_url}{separator}next={quote(request.path, safe='')}"
             return Answer(303, headers={"Cache-Control": "no-store", "Location": place})
-        headers["WWW-Authenticate"] = _challenge(error)
-    elif isinstance(error, Unavailable):
+        headers["WWW-Authenticate"] = challenge_for(error)
+    elif isinstance(error, (Unavailable, Refused)):
         status = 503
         headers["Retry-After"] = str(max(math.ceil(error.retry_after or 1), 1))
     elif isinstance(error, RequestRefused) and error.status == 403:
         status = 403
+    elif error.code == "session_limit_reached":
+        status = 409
     else:
         return None
-    title = "Verify another factor" if isinstance(error, StepUpNeeded) else TITLES[status]
+    title = "Verify another factor" if isinstance(error, StepUpRequired) else TITLES[status]
     problem = {"status": status, "code": error.code, "title": title, "detail": str(error)}
     return Answer(status, json.dumps(problem).encode(), headers)
 
 
-def _challenge(error: LoginRequired) -> str:
+def challenge_for(error: CurfewError) -> str:
     """``WWW-Authenticate`` by RFC 6750, and by RFC 9470 for a step-up."""
     if error.code == "token_missing":
         return "Bearer"
-    if not isinstance(error, StepUpNeeded):
+    if not isinstance(error, StepUpRequired):
         return 'Bearer error="invalid_token"'
     challenge = 'Bearer error="insufficient_user_authentication"'
-    if error.acr is not None:
+    if isinstance(error, StepUpNeeded) and error.acr is not None:
         challenge += f', acr_values="{error.acr}"'
-    if error.max_age_seconds is not None:
+    if isinstance(error, StepUpNeeded) and error.max_age_seconds is not None:
         challenge += f', max_age="{error.max_age_seconds}"'
     return challenge

@@ -2,26 +2,33 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, cast
+import logging
+import re
+import time
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Literal, cast
 
+from .._process import PerProcess
 from ..errors import LoginRequired, RequestRefused
-from ..settings import Settings, SettingsOptions
-from ..verifier import Verifier
+from ..settings import Settings, SettingsOptions, wrong_setting
+from ..verifier import LazyVerifier
 from .cookie import SessionCookie, is_session_token
-from .identity import Identifier, TokenRefused
+from .identity import Identifier, TokenRefused, session_id_in
 from .nodes import AsyncNodes, BlockingNodes, Flights
 from .state import LoginState
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
-
     from .._typing import Unpack
+    from .identity import Identity
     from .nodes import Nodes
     from .request import WebRequest
 
 
 TIMEOUT_SECONDS = 5.0
 """By default, how long a call may take here. It is less than elsewhere, because a person waits for the response."""
+OUTDATED = frozenset({"token_expired", "session_changed", "jwt_too_old_to_refresh"})
+"""The codes for a JWT whose session may still be active."""
+_ORIGIN = re.compile(r"[a-z][a-z0-9+.-]*://([a-z0-9_-]+(\.[a-z0-9_-]+)*|\[[0-9a-f:]+\])(:[0-9]{1,5})?")
 
 
 class WebOptions(SettingsOptions, total=False):
@@ -33,6 +40,12 @@ class WebOptions(SettingsOptions, total=False):
     """The domain whose hosts all get the cookie. By default, only the host that set it."""
     trusted_origins: Iterable[str]
     """Other sites whose pages may send forms and open WebSockets here, such as ``https://app.example.com``."""
+    secure: bool | None
+    """Whether the cookie has ``Secure``. By default it has, except in development."""
+    same_site: Literal["lax", "none"] | None
+    """By default ``lax``, and ``none`` if a trusted origin is on another site."""
+    cross_site_paths: Iterable[str]
+    """Paths to which any site may post a login, such as the callback of a provider."""
     login_url: str | None
     """Where a browser goes if a page needs a login. By default, it gets a response with 401."""
 
@@ -41,17 +54,30 @@ class Web:
     """The sessions of a web application, whatever its framework is."""
 
     def __init__(self, **options: Unpack[WebOptions]) -> None:
-        self.cookie = SessionCookie(options.pop("cookie", None), options.pop("domain", None))
-        self.trusted_origins = frozenset(it.rstrip("/").lower() for it in options.pop("trusted_origins", ()))
+        self.trusted_origins = frozenset(map(_origin, _texts("trusted_origins", options.pop("trusted_origins", ()))))
+        self.cross_site_paths = frozenset(map(_path, _texts("cross_site_paths", options.pop("cross_site_paths", ()))))
+        self.cookie = SessionCookie(
+            options.pop("cookie", None),
+            options.pop("domain", None),
+            secure=options.pop("secure", None),
+            same_site=options.pop("same_site", None),
+            trusted_origins=self.trusted_origins,
+        )
         self.login_url = options.pop("login_url", None)
         options.setdefault("timeout", TIMEOUT_SECONDS)
         shared = cast("SettingsOptions", options)
         settings = Settings.load(**shared)
-        self.verifier = Verifier(**shared)
-        self.identifier = Identifier(self.verifier, settings)
+        self.audience = settings.audience
+        verifier = self.verifier = LazyVerifier(**shared)
+        self._identifier = PerProcess(lambda: Identifier(verifier, settings))
         flights = Flights()
         self.nodes = BlockingNodes(flights, shared)
         self.async_nodes = AsyncNodes(flights, shared)
+
+    @property
+    def identifier(self) -> Identifier:
+        """What checks credentials in this process."""
+        return self._identifier.get()
 
     async def close_connections(self) -> None:
         """Closes the connections to the nodes when an event loop ends. A later request opens new ones."""
@@ -65,45 +91,106 @@ class Web:
             Unavailable: No node could answer.
             RequestRefused: Another site has sent the request (``cross_site_request``).
         """
-        state = LoginState(request)
-        bearer = _bearer(request)
+        if nodes is self.nodes:
+            self.verifier.wait_for_start()
+        state = LoginState(request, tokens=self.cookie.found(request), memory=self.identifier.memory)
+        if request.is_safe and self.cookie.crosses_sites(request) and not request.gets_lax_cookie(self.trusted_origins):
+            state.tokens = {}
+        await self._enter_by_cookie(state, nodes)
+        bearer = await self._bearer(request, nodes)
         if bearer is not None:
-            find = self.identifier.by_token if is_session_token(bearer) else self.identifier.by_jwt
-            try:
-                state.identity = await find(nodes, bearer)
-            except LoginRequired as refused:
-                state.refused = refused
-            return state
-        for token in self.cookie.tokens(request):
-            await self._enter_by_cookie(state, token, nodes)
-            if state.by_cookie:
-                break
+            await self._enter_by_bearer(state, bearer, nodes)
+        if state.by_cookie and self._is_forgeable(request):
+            self.refuse_cross_site(request)
+            state.identity, state.by_cookie = None, False  # The path takes logins from any site.
+        state.entered_at = time.monotonic()
         return state
 
-    async def _enter_by_cookie(self, state: LoginState, token: str, nodes: Nodes) -> None:
-        try:
-            state.identity = await self.identifier.by_token(nodes, token)
-        except TokenRefused as refused:
-            state.refused = refused
-            if refused.is_over:
-                state.set_cookie = self.cookie.delete(state.request)
-            return
-        self.refuse_cross_site(state.request)
-        state.by_cookie, state.set_cookie = True, None
+    async def _enter_by_cookie(self, state: LoginState, nodes: Nodes) -> None:
+        are_over = bool(state.tokens)
+        for token, name in state.tokens.items():
+            try:
+                state.identity = await self.identifier.by_token(nodes, token)
+            except TokenRefused as refused:
+                state.refused, are_over = refused, are_over and refused.is_over
+            else:
+                state.by_cookie, state.refused, state.tokens = True, None, {token: name, **state.tokens}
+                return
+        if are_over:
+            self.delete_cookie(state)
+            state.is_tidying = True
 
-    def refuse_cross_site(self, request: WebRequest) -> None:
+    async def _bearer(self, request: WebRequest, nodes: Nodes) -> str | None:
+        """The session token or JWT in ``Authorization``. All else there belongs to the application."""
+        scheme, _, credential = (request.header("authorization") or "").strip().partition(" ")
+        credential = credential.strip()
+        if scheme.lower() != "bearer":
+            return None
+        return credential if is_session_token(credential) or await self.identifier.is_ours(nodes, credential) else None
+
+    async def _enter_by_bearer(self, state: LoginState, bearer: str, nodes: Nodes) -> None:
+        of_cookie = state.identity.session.session_id if state.identity else None
+        find = self.identifier.by_token if is_session_token(bearer) else self.identifier.by_jwt
+        identity: Identity | None = None
+        try:
+            identity = await find(nodes, bearer)
+        except LoginRequired as refused:
+            is_outdated = refused.code in OUTDATED and not is_session_token(bearer)
+            if is_outdated and session_id_in(bearer) == of_cookie:
+                return
+            state.refused, state.bearer = refused, bearer if is_outdated else None
+        else:
+            if identity.session.session_id == of_cookie:
+                return
+            state.refused, state.bearer = None, bearer
+        state.identity, state.by_cookie, state.set_cookie = identity, False, None
+
+    def refuse_cross_site(self, request: WebRequest, *, is_login: bool = True) -> None:
         """Refuses a request that the page of another site may have forged."""
-        if not request.is_safe and request.is_cross_site(self.trusted_origins):
+        if self._is_forgeable(request) and not (is_login and request.bare_path in self.cross_site_paths):
             raise RequestRefused(
                 "another site has sent this request; if you trust it, add its origin to trusted_origins",
                 code="cross_site_request",
                 status=403,
             )
 
+    def _is_forgeable(self, request: WebRequest) -> bool:
+        return not request.is_safe and request.is_cross_site(self.trusted_origins)
 
-def _bearer(request: WebRequest) -> str | None:
-    """The session token or JWT in ``Authorization``. What has another form belongs to the application."""
-    scheme, _, credential = (request.header("authorization") or "").strip().partition(" ")
-    credential = credential.strip()
-    is_ours = is_session_token(credential) or (credential.startswith("eyJ") and credential.count(".") == 2)
-    return credential if scheme.lower() == "bearer" and is_ours else None
+    def set_cookie(self, state: LoginState, token: str, max_age_seconds: int) -> None:
+        """Has the response store a session token, and delete the cookie under its other names."""
+        self.identifier.memory.login_at = time.monotonic()
+        others = set(state.tokens.values()) - {self.cookie.name(state.request)}
+        state.deletions = [self.cookie.delete(state.request, name) for name in sorted(others)]
+        state.set_cookie, state.is_tidying = self.cookie.set(state.request, token, max_age_seconds), False
+
+    def delete_cookie(self, state: LoginState) -> None:
+        """Has the response delete the cookie, under each name that it has."""
+        names = sorted(set(state.tokens.values())) or [self.cookie.name(state.request)]
+        *state.deletions, state.set_cookie = [self.cookie.delete(state.request, name) for name in names]
+        state.is_tidying = False
+
+
+def _texts(setting: str, given: object) -> list[str]:
+    texts = list(given) if isinstance(given, Iterable) and not isinstance(given, str) else [given]
+    if not all(isinstance(it, str) for it in texts):
+        raise wrong_setting(f"{setting} must be a list of texts")
+    return cast("list[str]", texts)
+
+
+def _origin(given: str) -> str:
+    """An origin as browsers write it."""
+    origin = given.strip().rstrip("/").lower()
+    if origin == "null":
+        logging.getLogger("curfew").warning(
+            'any site can send the origin "null"; remove it from trusted_origins, and use cross_site_paths'
+        )
+    elif not _ORIGIN.fullmatch(origin):
+        raise wrong_setting("trusted_origins takes origins such as https://app.example.com, without a path or *")
+    return origin.removesuffix({"http": ":80", "https": ":443"}.get(origin.partition(":")[0], ""))
+
+
+def _path(given: str) -> str:
+    if not re.fullmatch(r"/[^?#*\s]*", given):
+        raise wrong_setting("cross_site_paths takes paths such as /callback, without a query string or *")
+    return given

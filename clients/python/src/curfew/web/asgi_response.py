@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any
+import contextlib
+import copy
+import logging
+import sys
+from typing import TYPE_CHECKING, Any, NoReturn
 
-from ..errors import Unavailable
+from ..errors import CurfewError, LoginRequired
 from .answer import Answer, answer_to
+from .cut import SessionHasEnded, end_response
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, MutableMapping
@@ -16,8 +21,9 @@ if TYPE_CHECKING:
     Message = MutableMapping[str, Any]
     Send = Callable[[Message], Awaitable[None]]
 
-GRACE_SECONDS = 1.0
-"""How long a response may take before it counts as a stream, and how long others may go on after the session."""
+WATCH_AFTER_SECONDS = 0.1
+"""Most responses are complete before, and need no watch."""
+LAYERS_MAX = 64
 
 
 async def send_answer(answer: Answer, send: Send, set_cookie: str | None = None, kind: str = "http") -> None:
@@ -30,76 +36,137 @@ async def send_answer(answer: Answer, send: Send, set_cookie: str | None = None,
     await send({"type": f"{kind}.response.body", "body": answer.body})
 
 
-class SessionHasEnded(OSError):
-    """Tells the application that the client is gone. ASGI says to raise an ``OSError`` then."""
+async def send_with_cors(answer: Answer, app: Any, scope: Any, receive: Any, send: Send) -> None:
+    """Sends a response through the CORS middleware of Starlette or Litestar, if ``app`` has one inside."""
+
+    async def respond(_scope: Any, _receive: Any, send: Send) -> None:
+        await send_answer(answer, send)
+
+    for _ in range(LAYERS_MAX):
+        if any(kind.__name__ == "CORSMiddleware" for kind in type(app).__mro__) and scope["method"] != "OPTIONS":
+            cors = copy.copy(app)
+            cors.app = respond
+            await cors(scope, receive, send)
+            return
+        if hasattr(app, "build_middleware_stack"):
+            app = app.middleware_stack or app.build_middleware_stack()
+        else:
+            app = getattr(app, "asgi_handler", None) or getattr(app, "app", None)
+    await send_answer(answer, send)
+
+
+class _BreakingPart(dict[str, Any]):
+    """A part of a body that raises in the code that reads it.
+
+    Around this package, ``BaseHTTPMiddleware`` of Starlette completes a response before it passes on an error.
+    """
+
+    def get(self, *_: object) -> NoReturn:
+        raise SessionHasEnded
 
 
 class Response:
     """The way of an application's response to the client."""
 
-    def __init__(self, session: AsyncSession, send: Send, login_url: str | None) -> None:
+    def __init__(self, session: AsyncSession, app: Any, scope: Any, receive: Any, send: Send) -> None:
         self._session = session
-        self._send = send
-        self._login_url = login_url
+        self._state = session.state
+        self._app, self._scope, self._receive, self._send = app, scope, receive, send
         self._timer: asyncio.TimerHandle | None = None
         self._guard: asyncio.Task[None] | None = None
-        self._has_length = False
-        self.is_cut = False
-        self.is_replaced = False
+        self._task = asyncio.current_task()
+        self._has_cancelled = False
+        self._is_replaced = False
         """Whether the client got the response to an error instead of the application's page for it."""
 
-    async def send(self, message: Message) -> None:
-        """Passes on what the application sends."""
-        if self.is_cut:
-            raise SessionHasEnded("the session has ended")
-        if self.is_replaced:
+    async def serve(self) -> None:
+        """Runs the application."""
+        try:
+            await self._app(self._scope, self._receive, self._pass_on)
+        except asyncio.CancelledError:
+            # Since Python 3.11, a task counts its cancellations. The server may have cancelled it too.
+            if not self._has_cancelled or getattr(asyncio.current_task(), "uncancel", int)() > 0:
+                raise
+        except Exception as error:
+            if not self._state.has_begun and await self._refuse(error):
+                return
+            is_answered = self._is_replaced and isinstance(error, CurfewError)
+            if not (self._has_cancelled or self._state.is_cut or is_answered):
+                raise
+        finally:
+            self._close()
+        if self._has_cancelled or self._state.is_cut:
+            await self._end()
+
+    async def _end(self) -> None:
+        try:
+            end_response(self._state)
+        except SessionHasEnded:
+            with contextlib.suppress(SessionHasEnded):
+                await self._send(_BreakingPart(type="http.response.body", body=b"", more_body=True))
+            raise
+        await self._send({"type": "http.response.body", "body": b"", "more_body": False})
+
+    async def _pass_on(self, message: Message) -> None:
+        if self._has_cancelled or self._state.is_cut:
+            raise SessionHasEnded
+        if self._is_replaced:
             return
         if message["type"] == "http.response.start":
-            self._session.state.begin_response()
-            error = self._session.state.error
-            answer = error and answer_to(error, self._session.state.request, self._login_url)
-            if message["status"] == 500 and answer:
-                self.is_replaced = True
-                await send_answer(answer, self._send, self._session.state.set_cookie)
+            # Starlette and Litestar send their 500 while they handle the error.
+            raised = sys.exc_info()[1]
+            error = raised if isinstance(raised, CurfewError) else self._state.error
+            if message["status"] == 500 and await self._refuse(error, _headers(message)):
+                self._is_replaced = True
                 return
-            message = self._with_cookie(message)
-        elif message["type"] == "http.response.body":
-            if not message.get("more_body"):
-                self.close()
-            elif self._timer is None and self._session.state.identity is not None:
-                self._timer = asyncio.get_running_loop().call_later(GRACE_SECONDS, self._watch)
+            if self._state.identity is not None:
+                self._timer = asyncio.get_running_loop().call_later(WATCH_AFTER_SECONDS, self._watch)
+        elif not message.get("more_body"):
+            self._close()
+        await self._send_finished(message)
+
+    async def _refuse(self, error: BaseException | None, of_500: list[tuple[str, str]] | None = None) -> bool:
+        """Sends the response to an error of this package. Returns whether there is one."""
+        answer = isinstance(error, CurfewError) and answer_to(error, self._state.request, self._session.web.login_url)
+        if not answer:
+            return False
+        answer.headers.update({name: it for name, it in of_500 or () if name.startswith(("access-control-", "vary"))})
+        await send_with_cors(answer, self._app, self._scope, self._receive, self._send_finished)
+        return True
+
+    async def _send_finished(self, message: Message) -> None:
+        if message["type"] == "http.response.start":
+            headers = _headers(message)
+            changes, cookies = self._state.finish(lambda name: ", ".join(it for key, it in headers if key == name))
+            changes = {name.lower(): value for name, value in changes.items()}
+            headers = [(name, value) for name, value in headers if name not in changes]
+            headers += [(name, value) for name, value in changes.items() if value is not None]
+            headers += [("set-cookie", cookie) for cookie in cookies]
+            message = {**message, "headers": [(name.encode("latin-1"), it.encode("latin-1")) for name, it in headers]}
         await self._send(message)
 
-    def close(self) -> None:
-        """Ends the watch on the session."""
+    def _close(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
         if self._guard is not None:
             self._guard.cancel()
 
-    def _with_cookie(self, message: Message) -> Message:
-        headers = [(bytes(name).lower(), bytes(value)) for name, value in message.get("headers", ())]
-        names = dict(headers)
-        self._has_length = b"content-length" in names
-        caching = names.get(b"cache-control")
-        cookie = self._session.state.cookie_for((caching or b"").decode("latin-1"))
-        if cookie is None:
-            return message
-        headers.append((b"set-cookie", cookie.encode()))
-        if caching is None:
-            headers.append((b"cache-control", b"no-store"))
-        return {**message, "headers": headers}
-
     def _watch(self) -> None:
         self._guard = asyncio.create_task(self._end_with_session())
 
     async def _end_with_session(self) -> None:
-        await self._session.ended()
-        if self._has_length:
-            await asyncio.sleep(GRACE_SECONDS)
-        self.is_cut = True
-        if not self._has_length:
-            await self._send({"type": "http.response.body", "body": b"", "more_body": False})
+        try:
+            await self._session.time_to_cut()
+        except Exception:
+            logging.getLogger("curfew").exception("cannot watch the session of a response, so the response ends")
+        self._has_cancelled = True
+        if self._task is not None:
+            self._task.cancel()
+
+
+def _headers(message: Message) -> list[tuple[str, str]]:
+    pairs = message.get("headers", ())
+    return [(bytes(name).decode("latin-1").lower(), bytes(value).decode("latin-1")) for name, value in pairs]
 
 
 class Socket:
@@ -110,12 +177,15 @@ class Socket:
         self._send = send
         self._guard: asyncio.Task[None] | None = None
         self.is_cut = False
+        session.state.ends_cleanly = True
 
     async def send(self, message: Message) -> None:
         """Passes on what the application sends."""
         if self.is_cut:
-            raise SessionHasEnded("the session has ended")
+            raise SessionHasEnded
         self._session.state.begin_response()
+        if message["type"] == "websocket.close":
+            self.close()
         await self._send(message)
         if message["type"] == "websocket.accept" and self._session.state.identity is not None:
             self._guard = asyncio.create_task(self._end_with_session())
@@ -128,7 +198,7 @@ class Socket:
     async def _end_with_session(self) -> None:
         await self._session.ended()
         self.is_cut = True
-        if isinstance(self._session.state.error, Unavailable):
-            await self._send({"type": "websocket.close", "code": 1013, "reason": "try again later"})
-        else:
+        if isinstance(self._session.state.end, (LoginRequired, type(None))):
             await self._send({"type": "websocket.close", "code": 1008, "reason": "the session has ended"})
+        else:
+            await self._send({"type": "websocket.close", "code": 1013, "reason": "try again later"})

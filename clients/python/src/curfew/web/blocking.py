@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Protocol, TypeVar, runtime_checkable
+from typing import TYPE_CHECKING, NoReturn, Protocol, TypeVar, runtime_checkable
 
+from .cut import GRACE_SECONDS, end_response
 from .nodes import run
 from .session import AsyncSession
 from .state import Visitor
@@ -20,6 +21,8 @@ if TYPE_CHECKING:
 
 
 T = TypeVar("T")
+LOOK_SECONDS = 0.5
+"""How often a long response looks at its session."""
 
 
 @runtime_checkable
@@ -49,13 +52,13 @@ class Session(Visitor):
         """Ends all sessions of the user, except this one if ``keep_this`` is true."""
         run(self.steps.logout_everywhere(keep_this=keep_this))
 
-    def require(self, *, acr: AcrName | None = None, max_age_seconds: int | None = None) -> None:
+    def require(self, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn) -> None:
         """Asks for a login that is strong (``aal2``) or recent enough.
 
         Raises:
             StepUpRequired: Have the user verify a factor, then call :meth:`add_factor`.
         """
-        run(self.steps.require(acr=acr, max_age_seconds=max_age_seconds))
+        run(self.steps.require(acr=acr, max_age_seconds=max_age_seconds, **unknown))
 
     def add_factor(self, method: str) -> None:
         """Records a factor that you have just verified, such as ``otp``. The session gets a new session token."""
@@ -71,14 +74,17 @@ class Session(Visitor):
         return not run(self.steps.goes_on())
 
     def until_ended(self, parts: Iterable[T]) -> Iterator[T]:
-        """Yields the parts of a long response while the session is active. It looks once a second."""
-        looked_at = time.monotonic()
+        """Yields the parts of a long response. With the session, an event stream ends, and a download breaks."""
+        active_at = time.monotonic()
         try:
             for part in parts:
-                if time.monotonic() - looked_at >= 1:
-                    if self.ended:
+                waited = time.monotonic() - active_at
+                if waited >= LOOK_SECONDS:
+                    if not self.ended:
+                        active_at = time.monotonic()
+                    elif self.state.ends_cleanly or waited >= LOOK_SECONDS + GRACE_SECONDS:
+                        end_response(self.state)
                         return
-                    looked_at = time.monotonic()
                 yield part
         finally:
             if isinstance(parts, Closable):

@@ -6,7 +6,8 @@ import re
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from ..errors import SettingsError
+from .. import _process
+from ..settings import wrong_setting
 
 if TYPE_CHECKING:
     from .request import WebRequest
@@ -14,9 +15,12 @@ if TYPE_CHECKING:
 _NAME = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 _DOMAIN = re.compile(r"\.?[0-9A-Za-z-]+(\.[0-9A-Za-z-]+)*")
 _TOKEN = re.compile(r"cft_[0-9A-Za-z_-]{43}")
+_PREFIXES = ("__Host-", "__Secure-")
 TOKENS_MAX = 4
 """How many session tokens of one request are tried. A browser sends several if their cookies have different paths or
 domains."""
+STAND_IN_COOKIE = "curfew_testing"
+"""The cookie that a test gives to its client. It counts only under a stand-in, whatever the settings are."""
 
 
 def is_session_token(text: str) -> bool:
@@ -32,46 +36,74 @@ class SessionCookie:
     domain: str | None = None
     local_name: str = "session"
     """The name on plain HTTP at this machine."""
+    secure: bool | None = None
+    same_site: str | None = None
+    trusted_origins: frozenset[str] = frozenset()
 
     def __post_init__(self) -> None:
-        if self.own_name is not None and not _NAME.fullmatch(self.own_name):
-            raise SettingsError("cookie is no name of a cookie; use letters, digits, - and _", code="invalid_settings")
-        if self.domain is not None and not _DOMAIN.fullmatch(self.domain):
-            raise SettingsError("domain is no domain; pass one such as example.com", code="invalid_settings")
+        if self.own_name is not None and not (isinstance(self.own_name, str) and _NAME.fullmatch(self.own_name)):
+            raise wrong_setting("cookie is no name of a cookie; use letters, digits, - and _")
+        if self.domain is not None and not (isinstance(self.domain, str) and _DOMAIN.fullmatch(self.domain)):
+            raise wrong_setting("domain is no domain; pass one such as example.com")
         if self.domain and (self.own_name or "").startswith("__Host-"):
-            raise SettingsError(
-                "a cookie whose name begins with __Host- has no domain; remove the domain or choose another name",
-                code="invalid_settings",
-            )
+            raise wrong_setting("a cookie named __Host- has no domain; remove the domain or choose another name")
+        if not isinstance(self.secure, (bool, type(None))):
+            raise wrong_setting("secure must be True or False")
+        if self.same_site not in (None, "lax", "none"):
+            raise wrong_setting('same_site must be "lax" or "none"')
+        if self.secure is False and (self.same_site == "none" or (self.own_name or "").startswith(_PREFIXES)):
+            raise wrong_setting("browsers refuse this cookie without Secure; remove secure=False")
 
     def name(self, request: WebRequest) -> str:
         """The name of the cookie. Its prefix has the browser refuse a cookie that was set without HTTPS."""
-        if self.own_name is not None:
-            return self.own_name
-        if request.is_local_http:
-            return self.local_name
-        return "__Secure-session" if self.domain else "__Host-session"
+        return self.own_name or (self.local_name if self._is_development(request) else self._secure_name)
+
+    def found(self, request: WebRequest) -> dict[str, str]:
+        """The session tokens of a request, each with the name of its cookie. Other cookies do not count."""
+        names = [STAND_IN_COOKIE] if _process.stand_in else []
+        names.append(self.name(request))
+        if self.own_name is None and request.has_local_host and not self.secure:
+            names += [self._secure_name, self.local_name]  # Not each request shows whether it has passed a proxy.
+        parts = [part.partition("=") for part in (request.header("cookie") or "").split(";")]
+        cookies = [(key.strip(), value.strip().strip('"')) for key, _, value in parts]
+        found = {token: name for name in names for key, token in cookies if key == name and is_session_token(token)}
+        return dict(list(found.items())[:TOKENS_MAX])
 
     def tokens(self, request: WebRequest) -> list[str]:
-        """The session tokens of a request. Cookies of other applications do not count."""
-        name, found = self.name(request), dict[str, None]()
-        for part in (request.header("cookie") or "").split(";"):
-            key, _, value = part.partition("=")
-            token = value.strip().strip('"')
-            if key.strip() == name and is_session_token(token):
-                found[token] = None
-        return list(found)[:TOKENS_MAX]
+        """The session tokens of a request."""
+        return list(self.found(request))
 
-    def set(self, request: WebRequest, token: str, max_age_seconds: int) -> str:
+    def crosses_sites(self, request: WebRequest) -> bool:
+        """Whether the cookie has ``SameSite=None``."""
+        if self._is_development(request):
+            return False
+        if self.same_site is not None:
+            return self.same_site == "none"
+        return any(it != "null" and not request.is_on_site_of(it) for it in self.trusted_origins)
+
+    def set(self, request: WebRequest, token: str, max_age_seconds: int, name: str | None = None) -> str:
         """The value of the header ``Set-Cookie`` that stores a session token."""
-        name = self.name(request)
-        text = f"{name}={token}; Path=/; Max-Age={max_age_seconds}; HttpOnly; SameSite=Lax"
-        if not request.is_local_http or name.startswith("__"):
+        name = name or self.name(request)
+        is_plain = self._is_development(request) or name != self.name(request)
+        same_site = "None" if self.crosses_sites(request) and not is_plain else "Lax"
+        text = f"{name}={token}; Path=/; Max-Age={max_age_seconds}; HttpOnly; SameSite={same_site}"
+        is_harmless = self.secure is None and not request.header("origin") and request.accepts_secure_at_localhost
+        if not is_plain or is_harmless or name.startswith("__"):
             text += "; Secure"
-        if self.domain and not request.is_local_http:
+        if self.domain and name != STAND_IN_COOKIE and (name == self._secure_name or not self._is_local(request)):
             text += f"; Domain={self.domain}"
         return text
 
-    def delete(self, request: WebRequest) -> str:
+    def delete(self, request: WebRequest, name: str | None = None) -> str:
         """The value of the header ``Set-Cookie`` that deletes the cookie."""
-        return self.set(request, "", 0)
+        return self.set(request, "", 0, name)
+
+    @property
+    def _secure_name(self) -> str:
+        return "__Secure-session" if self.domain else "__Host-session"
+
+    def _is_local(self, request: WebRequest) -> bool:
+        return not self.secure and request.is_development
+
+    def _is_development(self, request: WebRequest) -> bool:
+        return self.secure is False or self._is_local(request)

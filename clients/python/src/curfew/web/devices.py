@@ -35,14 +35,14 @@ async def devices(session: AsyncSession, body: bytes) -> Answer:
             return _json(found)
         headers = {"Content-Type": "text/html; charset=utf-8", "Content-Security-Policy": POLICY, **_PRIVATE}
         return Answer(200, page(found["devices"]).encode(), headers)
-    wish = _wish(body, request.header("content-type") or "")
+    wish = _wish(body, request.header("content-type") or "") or _wish_in_query(request.path)
     if wish is None:
         return Answer(400, b"send session_id, or others=true", {"Content-Type": "text/plain", **_PRIVATE})
     result = await session.ask("POST", "/v1/devices/end", wish, bearer=token)
     if wish.get("session_id") == session.session_id:
         session.forget()
     if request.wants_html:
-        return Answer(303, headers={"Location": request.path, **_PRIVATE})
+        return Answer(303, headers={"Location": request.path.partition("?")[0], **_PRIVATE})
     return _json(result)
 
 
@@ -51,6 +51,14 @@ _PRIVATE = {"Cache-Control": "no-store"}
 
 def _json(content: Any) -> Answer:
     return Answer(200, json.dumps(content).encode(), {"Content-Type": "application/json", **_PRIVATE})
+
+
+def _wish_in_query(path: str) -> dict[str, Any] | None:
+    """Reads ``?end=others`` or ``?end=<id of a session>``."""
+    end = parse_qs(path.partition("?")[2]).get("end")
+    if not end:
+        return None
+    return {"others": True} if end[0] == "others" else {"session_id": end[0]}
 
 
 def _wish(body: bytes, content_type: str) -> dict[str, Any] | None:

@@ -9,18 +9,23 @@ import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from ..errors import CurfewError, LoginRequired, Refused, SettingsError, Unavailable
+from .._verifier.jwt import InvalidJwtError, change_of, parse, read_claims
+from .._verifier.messages import SESSION_ID
+from ..errors import CurfewError, LoginRequired, Refused, Unavailable
 from ..verified import VerifiedSession
 from .memory import JwtMemory, Refusal, key_of
 
 if TYPE_CHECKING:
+    from .._verifier.keys import Keys
     from ..settings import Settings
     from ..types import SessionAnswer
-    from ..verifier import Verifier
+    from ..verifier import LazyVerifier
     from .nodes import Nodes
 
 REPLACED = "new login in the same browser"
 """The reason with which a login ends the earlier session of the browser."""
+ISSUER_SECONDS = 300.0
+"""How long the issuer that a node has named counts, while the verifier knows none."""
 _log = logging.getLogger("curfew")
 
 
@@ -45,10 +50,34 @@ class TokenRefused(LoginRequired):
 class Identifier:
     """Checks credentials: in memory if possible, else with one request to a node."""
 
-    def __init__(self, verifier: Verifier, settings: Settings) -> None:
+    def __init__(self, verifier: LazyVerifier, settings: Settings) -> None:
         self._verifier = verifier
         self._settings = settings
         self.memory = JwtMemory()
+        self._issuer = ("", float("-inf"))
+
+    async def is_ours(self, nodes: Nodes, jwt: str) -> bool:
+        """Whether a JWT claims to be of this cluster and for this service. Others belong to the application."""
+        try:
+            claims = _session_in(jwt).claims
+        except LoginRequired:
+            return False
+        audience, issuer = claims.get("aud"), claims.get("iss")
+        is_for_us = self._settings.audience in (audience if isinstance(audience, list) else [audience])
+        if not is_for_us or not SESSION_ID.fullmatch(str(claims["sid"])):
+            return False
+        core = self._verifier.core
+        if not core.issuers:
+            return issuer == await self._ask_for_issuer(nodes)
+        # The cluster may have changed its issuer.
+        return issuer in core.issuers or (core.learns_issuer and _is_signed(core.keys, jwt))
+
+    async def _ask_for_issuer(self, nodes: Nodes) -> str:
+        if time.monotonic() - self._issuer[1] > ISSUER_SECONDS:
+            path = "/.well-known/openid-configuration"
+            metadata = await nodes.once(path.encode(), lambda: nodes.client.request("GET", path))
+            self._issuer = (metadata["issuer"], time.monotonic())
+        return self._issuer[0]
 
     async def by_token(self, nodes: Nodes, token: str) -> Identity:
         """Returns the user of a session token.
@@ -81,10 +110,18 @@ class Identifier:
         except Refused as refused:
             if refused.status != 503:
                 raise _invalid(refused.code) from None
-        self._unexpired(jwt)
+        shown = self._check_while_stale(jwt)
         answer = await nodes.once(key_of(jwt), lambda: nodes.client.authenticate(session_jwt=jwt))
-        newest = answer["session_jwt"]  # It has the present claims.
-        return Identity(_session_in(newest), newest, None)
+        session = answer["session"]
+        if (session["status"], session["session_id"], session["user_id"]) != (
+            "active",
+            shown.session_id,
+            shown.user_id,
+        ):
+            raise _invalid()
+        if change_of(_session_in(answer["session_jwt"]).claims) > change_of(shown.claims):
+            raise _invalid("session_changed")
+        return Identity(self._check_while_stale(jwt), jwt, None)
 
     async def again(self, nodes: Nodes, identity: Identity, *, renew: bool = False) -> Identity:
         """Returns the user of a credential that was accepted before; with ``renew``, under a newer JWT if possible."""
@@ -95,14 +132,6 @@ class Identifier:
             token = identity.token
             return await nodes.once(key_of(token), lambda: self._renew(nodes, token, is_revoked=False))
         return await self.by_token(nodes, identity.token)
-
-    def check_audience(self, audience: list[str]) -> None:
-        """Raises ``SettingsError`` if the next request would refuse a new session with this audience."""
-        expected = self._settings.audience
-        if expected not in audience:
-            own = audience[0]
-            problem = f"sessions of this API key have the audience {own}, not {expected}"
-            raise SettingsError(f"{problem}; set CURFEW_AUDIENCE to {own}", code="invalid_settings")
 
     def fresh(self, token: str, answer: SessionAnswer) -> Identity:
         """Returns the user of a session that a node has shown just now."""
@@ -137,24 +166,51 @@ class Identifier:
         if jwt is None:  # It is the session of a visitor.
             raise _invalid("token_missing")
         try:
-            return Identity(self._verifier.verify(jwt), jwt, token)
-        except Refused as refused:
-            if refused.status == 503:
-                return Identity(self._unexpired(jwt), jwt, token)
+            return Identity(self._verify_answer(jwt), jwt, token)
+        except (Refused, LoginRequired) as refused:
             if refused.code in ("session_revoked", "session_changed"):
                 return None
             _log.warning("the nodes accept a session whose JWT this service refuses: %s", refused)
             raise _invalid(refused.code) from None
 
-    def _unexpired(self, jwt: str) -> VerifiedSession:
-        """Checks what a node does not check when it exchanges a JWT: its expiry, and for which service it is."""
-        session = _session_in(jwt)
-        audience, expiry = session.claims.get("aud"), session.claims.get("exp")
-        if self._settings.audience not in (audience if isinstance(audience, list) else [audience]):
-            raise _invalid()
-        if not isinstance(expiry, int) or time.time() >= expiry + self._settings.leeway_seconds:
-            raise _invalid("token_expired")
+    def _verify_answer(self, jwt: str) -> VerifiedSession:
+        try:
+            return self._verifier.verify(jwt)
+        except Refused as refused:
+            if refused.status != 503:
+                raise
+        return self._check_while_stale(jwt)
+
+    def _check_while_stale(self, jwt: str) -> VerifiedSession:
+        """Verifies without the lease. A node must accept the JWT too; it checks a key that is unknown here."""
+        core, session = self._verifier.core, _session_in(jwt)
+        issuers = (str(session.claims.get("iss")),) if core.learns_issuer else core.issuers
+        try:
+            parts = parse(jwt)
+            kid, alg = core.keys.header(parts.header)
+            if kid in core.keys:
+                core.keys.check(parts, kid, alg)
+            claims = read_claims(parts.payload, kid, issuers, core.audience, core.leeway_ms)
+        except InvalidJwtError as error:
+            raise LoginRequired(str(error), code="token_invalid", status=401) from None
+        code = "token_expired" if time.time() * 1000 >= claims.not_after_ms else core.revocations.code(claims)
+        if code is not None:
+            raise _invalid(code)
         return session
+
+
+def _is_signed(keys: Keys, jwt: str) -> bool:
+    try:
+        parts = parse(jwt)
+        keys.check(parts, *keys.header(parts.header))
+    except (InvalidJwtError, KeyError):
+        return False
+    return True
+
+
+def session_id_in(jwt: str) -> str:
+    """The session that a JWT of this cluster names."""
+    return _session_in(jwt).session_id
 
 
 async def _is_over(nodes: Nodes, token: str, code: str) -> bool:
@@ -176,7 +232,7 @@ def _invalid(code: str = "token_invalid") -> LoginRequired:
 
 
 def _session_in(jwt: str) -> VerifiedSession:
-    """Reads a JWT whose signature a node vouches for."""
+    """Reads a JWT, and checks nothing."""
     try:
         header, claims = (_object(part) for part in jwt.split(".")[:2])
         return VerifiedSession(str(claims["sub"]), str(claims["sid"]), claims, str(header.get("kid", "")))

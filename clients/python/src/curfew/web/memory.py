@@ -42,6 +42,8 @@ class JwtMemory:
         self._sessions_max = sessions_max
         self._held: OrderedDict[bytes, Held] = OrderedDict()
         self._lock = threading.Lock()
+        self.login_at = float("-inf")
+        """When this process has last set a cookie, by the monotonic clock."""
 
     def __len__(self) -> int:
         return len(self._held)

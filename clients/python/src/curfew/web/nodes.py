@@ -7,10 +7,10 @@ The decisions are coroutines, written once. Under asyncio they await an :class:`
 from __future__ import annotations
 
 import asyncio
-import threading
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
+from .._process import PerProcess
 from ..client import AsyncClient, Client
 from ..errors import Unavailable
 
@@ -70,24 +70,18 @@ class Flights:
     """The work that requests of the same session share, over threads and event loops."""
 
     def __init__(self) -> None:
-        self._lock = threading.Lock()
-        self._flying: dict[bytes, Future[Any]] = {}
+        self._own: PerProcess[dict[bytes, Future[Any]]] = PerProcess(dict)
 
     def join(self, key: bytes) -> tuple[Future[Any], bool]:
         """Returns the result to wait for, and whether the caller must do the work."""
-        with self._lock:
-            flying = self._flying.get(key)
-            if flying is not None:
-                return flying, False
-            mine: Future[Any] = Future()
-            mine.set_running_or_notify_cancel()
-            self._flying[key] = mine
-            return mine, True
+        mine: Future[Any] = Future()
+        mine.set_running_or_notify_cancel()
+        flying = self._own.get().setdefault(key, mine)
+        return flying, flying is mine
 
-    def land(self, key: bytes, result: Any, error: BaseException | None) -> None:
+    def land(self, key: bytes, flying: Future[Any], result: Any, error: BaseException | None) -> None:
         """Gives the result of the work to all that wait for it."""
-        with self._lock:
-            flying = self._flying.pop(key)
+        self._own.get().pop(key, None)
         if error is None:
             flying.set_result(result)
         elif isinstance(error, Exception):
@@ -140,7 +134,7 @@ class BlockingNodes:
                 error = raised
                 raise
             finally:
-                self._flights.land(key, result, error)
+                self._flights.land(key, flying, result, error)
         return flying.result()  # type: ignore[no-any-return]
 
 
@@ -157,12 +151,12 @@ class AsyncNodes:
         flying, is_first = self._flights.join(key)
         if is_first:
             # A task of its own: if this request is cancelled, the others still get the result.
-            task = asyncio.create_task(self._fly(key, work))
+            task = asyncio.create_task(self._fly(key, flying, work))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
         return await asyncio.wrap_future(flying)  # type: ignore[no-any-return]
 
-    async def _fly(self, key: bytes, work: Callable[[], Awaitable[Any]]) -> None:
+    async def _fly(self, key: bytes, flying: Future[Any], work: Callable[[], Awaitable[Any]]) -> None:
         result, error = None, None
         try:
             result = await work()
@@ -171,4 +165,4 @@ class AsyncNodes:
             if not isinstance(raised, Exception):
                 raise
         finally:
-            self._flights.land(key, result, error)
+            self._flights.land(key, flying, result, error)

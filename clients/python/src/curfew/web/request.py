@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
-from urllib.parse import urlsplit
+from urllib.parse import unquote, urlsplit
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
@@ -14,6 +15,7 @@ LOCAL_HOSTS = frozenset({"localhost", "127.0.0.1", "::1", "testserver", "testser
 """The last two are where the test clients of Starlette, Django and Litestar pretend to be."""
 WEBSOCKET = "WEBSOCKET"
 """The method of a WebSocket handshake. It counts as unsafe, because another site can open one."""
+_HTTPS = re.compile(r'proto="?https')
 
 
 @dataclass(frozen=True)
@@ -29,6 +31,7 @@ class WebRequest:
     """The IP address of the client."""
     header: Callable[[str], str | None]
     """Returns a header by its name in lower case; several ``cookie`` headers are one."""
+    http_version: str = "1.1"
 
     @property
     def is_safe(self) -> bool:
@@ -38,10 +41,40 @@ class WebRequest:
     @property
     def is_local_http(self) -> bool:
         """Whether this is plain HTTP at this machine, as in development and tests."""
-        if self.scheme not in ("http", "ws"):
+        return self.scheme in ("http", "ws") and _is_local(self.host)
+
+    @property
+    def has_local_host(self) -> bool:
+        """Whether ``Host`` names this machine. A proxy that passes on no ``Host`` looks the same."""
+        return _is_local(self.host)
+
+    @property
+    def is_development(self) -> bool:
+        """Whether this is plain HTTP at this machine, without a sign of a proxy."""
+        header = self._lower
+        if not self.is_local_http or "https" in header("x-forwarded-proto") or _HTTPS.search(header("forwarded")):
             return False
-        name = _host_name(self.host)
-        return name in LOCAL_HOSTS or name.endswith(".localhost")
+        if header("origin"):
+            return _is_local(header("origin").removeprefix("http://"))
+        named = [it for name in ("x-forwarded-host", "x-forwarded-for", "x-real-ip") for it in header(name).split(",")]
+        if header("sec-fetch-site") == "same-origin":
+            named.append(header("referer").removeprefix("http://"))
+        return self.http_version != "1.0" and all(_is_local(it.strip()) for it in named if it.strip())
+
+    @property
+    def accepts_secure_at_localhost(self) -> bool:
+        """Whether the browser stores a ``Secure`` cookie from ``http://localhost``. Safari does not."""
+        return re.search("chrome/|firefox/", self._lower("user-agent")) is not None
+
+    @property
+    def is_from_script(self) -> bool:
+        """Whether a page has sent the request by itself, and the user has not navigated."""
+        return self._lower("sec-fetch-mode") not in ("", "navigate") or bool(self._lower("x-requested-with"))
+
+    @property
+    def bare_path(self) -> str:
+        """The path without the query string."""
+        return unquote(self.path.partition("?")[0])
 
     @property
     def wants_html(self) -> bool:
@@ -57,6 +90,34 @@ class WebRequest:
         if site is not None:
             return site not in ("same-origin", "none")
         return origin is not None and not _is_at(origin, self.host)
+
+    def gets_lax_cookie(self, trusted_origins: Collection[str]) -> bool:
+        """Whether a browser would have sent a ``Lax`` cookie with this safe request, or its origin is trusted."""
+        origin, site = self._lower("origin"), self._lower("sec-fetch-site")
+        if origin in trusted_origins:
+            return True
+        if not site:
+            return not origin or self.is_on_site_of(origin)
+        is_link = self._lower("sec-fetch-mode") == "navigate" and self._lower("sec-fetch-dest") in ("document", "")
+        return site != "cross-site" or is_link
+
+    def is_on_site_of(self, origin: str) -> bool:
+        """Whether an origin has the same last two labels as the host. That stands for the list of public suffixes."""
+        scheme, _, place = origin.partition("://")
+        return scheme in ("http", "https") and _site(place) == _site(self.host)
+
+    def _lower(self, name: str) -> str:
+        return (self.header(name) or "").lower()
+
+
+def _site(host: str) -> list[str]:
+    labels = _host_name(host).split(".")
+    return labels if labels[-1].isdigit() else labels[-2:]
+
+
+def _is_local(host: str) -> bool:
+    name = _host_name(host)
+    return name in LOCAL_HOSTS or name.endswith(".localhost") or host in ("::1", "::ffff:127.0.0.1")
 
 
 def _host_name(host: str) -> str:

@@ -4,12 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import functools
+import re
 import time
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypedDict, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate, NoReturn, ParamSpec, TypedDict, TypeVar
 
-from ..errors import CurfewError, LoginRequired, StepUpRequired, Unavailable
+from ..errors import CurfewError, LoginRequired, RequestRefused, StepUpRequired, Unavailable
+from ..settings import wrong_setting
+from .cookie import is_session_token
+from .cut import GRACE_SECONDS, end_response
+from .guard import Guard
 from .identity import REPLACED
 from .memory import Refusal, key_of
 from .state import LoginState, StepUpNeeded, Visitor
@@ -30,6 +36,8 @@ USER_AGENT_MAX = 512
 """How much of ``User-Agent`` a session remembers, characters."""
 RENEW_AFTER = 0.75
 """After which part of its lifetime an open stream renews its JWT. The rest is for nodes that do not answer."""
+LOOK_SECONDS = 1.0
+"""How often an open connection looks for changed claims."""
 
 
 class LoginOptions(TypedDict, total=False):
@@ -78,24 +86,65 @@ class AsyncSession(Visitor):
         self.web.refuse_cross_site(self.state.request)
         self._must_take_cookie()
         members = self._new_session(options)
-        earlier = self.state.identity if self.state.by_cookie else None
-        if earlier is not None and earlier.token is not None and "actor" not in members:
-            await self._nodes.client.revoke(session_token=earlier.token, reason=REPLACED)
-            self.web.identifier.memory.refuse(key_of(earlier.token), Refusal("session_revoked", is_over=False))
-        answer = await self._nodes.client.start(user_id, **members)
-        if "audience" not in members:
-            self.web.identifier.check_audience(answer["session"]["audience"])
+        earlier = None if "actor" in members else self._earlier_token()
+        answer = await self._start(user_id, members, earlier)
+        if earlier is not None:
+            self.web.identifier.memory.refuse(key_of(earlier), Refusal("session_revoked", is_over=False))
         self.state.identity = self.web.identifier.fresh(answer["session_token"], answer)
-        self.state.by_cookie = True
+        self.state.by_cookie, self.state.end = True, None
         self._set_cookie(answer)
+
+    def _earlier_token(self) -> str | None:
+        identity, bearer = self.state.read(), self.state.bearer
+        if identity is not None and self.state.by_cookie:
+            return identity.token
+        return next(iter(self.state.tokens), bearer if bearer and is_session_token(bearer) else None)
+
+    async def _start(self, user_id: str, members: Any, earlier: str | None) -> SessionAnswer:
+        """Starts a session in place of the earlier one, which goes on if the node refuses."""
+        client = self._nodes.client
+        if earlier is not None:
+            try:
+                return await client.start(user_id, **{**members, "replaces_token": earlier})
+            except RequestRefused as error:
+                if error.status != 400:  # A node of an earlier release does not know the member.
+                    raise
+        try:
+            answer = await client.start(user_id, **members)
+        except RequestRefused as error:
+            if own := re.match(r'audience: .* have the audience "(.+)"', str(error)):
+                problem = f"sessions of this API key have the audience {own[1]}, and no other"
+                raise wrong_setting(f"{problem}; set CURFEW_AUDIENCE to {own[1]}") from None
+            raise
+        if earlier is not None:
+            await client.revoke(session_token=earlier, reason=REPLACED)
+        return answer
 
     @_noted
     async def logout(self) -> None:
-        """Ends this session, and deletes the cookie."""
-        identity = self.state.identity
+        """Ends each session that the request shows, and deletes the cookie."""
+        state, client = self.state, self._nodes.client
+        identity, bearer = state.read(), state.bearer
+        if state.tokens:
+            self.web.refuse_cross_site(state.request, is_login=False)
         if identity is not None:
-            await self._nodes.client.revoke(session_id=identity.session.session_id, reason="logout")
+            await client.revoke(session_id=identity.session.session_id, reason="logout")
+        ended = (identity.token, identity.jwt) if identity else ()
+        for credential in [it for it in (*state.tokens, bearer) if it is not None and it not in ended]:
+            if is_session_token(credential):
+                await client.revoke(session_token=credential, reason="logout")
+                self.web.identifier.memory.forget(key_of(credential))
+            else:
+                await self._revoke_by_jwt(credential)
         self.forget()
+
+    async def _revoke_by_jwt(self, jwt: str) -> None:
+        try:
+            await self._nodes.client.revoke(session_jwt=jwt, reason="logout")
+        except RequestRefused as error:
+            if error.status != 400:
+                raise
+            raise LoginRequired("the JWT is not valid; log in again", code="token_invalid", status=401) from None
 
     @_noted
     async def logout_everywhere(self, *, keep_this: bool = False) -> None:
@@ -108,21 +157,28 @@ class AsyncSession(Visitor):
             await self._nodes.client.revoke(user_id=user_id, reason="logout everywhere")
             self.forget()
 
-    def require(self, *, acr: AcrName | None = None, max_age_seconds: int | None = None) -> Coroutine[Any, Any, None]:
+    def require(
+        self, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn
+    ) -> Coroutine[Any, Any, None]:
         """Asks for a login that is strong (``aal2``) or recent enough. Without ``await``, the response is an error.
 
         Raises:
             StepUpRequired: Have the user verify a factor, then call :meth:`add_factor`.
         """
+        guard = Guard.of(acr, max_age_seconds, unknown)
         self.state.has_skipped_check = True
-        return self._require(acr, max_age_seconds)
+        return self.check(guard)
 
     @_noted
-    async def _require(self, acr: AcrName | None, max_age_seconds: int | None) -> None:
+    async def check(self, guard: Guard) -> None:
+        """Raises unless the user passes the guard."""
         self.state.has_skipped_check = False
         identity = self.state.logged_in()
-        if _meets(identity.session.claims, acr, max_age_seconds):
+        if self.state.end is not None:
+            raise self.state.end
+        if guard.is_met_by(identity.session.claims):
             return
+        acr, max_age_seconds = guard
         if identity.token is None:
             raise StepUpNeeded(acr, max_age_seconds)
         try:  # The session may have a newer factor than its JWT.
@@ -136,37 +192,41 @@ class AsyncSession(Visitor):
     @_noted
     async def add_factor(self, method: str) -> None:
         """Records a factor that you have just verified, such as ``otp``. The session gets a new session token."""
-        identity = self.state.logged_in()
-        self._must_take_cookie()
-        answer = await self._nodes.client.change(identity.session.session_id, add_factor={"method": method})
-        if "session_token" in answer and self.state.by_cookie:
-            self._set_cookie(answer)
-        await self._read_again(answer.get("session_token") or identity.token)
+        await self.change(add_factor={"method": method})
 
     @_noted
     async def change(self, **changes: Unpack[ChangeRequest]) -> None:
         """Changes ``claims`` or ``attributes`` of the session. With ``apply="now"``, its earlier JWTs end at once."""
         identity = self.state.logged_in()
-        await self._nodes.client.change(identity.session.session_id, **changes)
-        await self._read_again(identity.token)
+        if changes.get("add_factor"):
+            self._must_take_cookie()
+        answer = await self._nodes.client.change(identity.session.session_id, **changes)
+        if "session_token" in answer and identity.token is not None:
+            self.web.identifier.memory.forget(key_of(identity.token))
+            self.state.identity = dataclasses.replace(identity, token=answer["session_token"])
+            if self.state.by_cookie:
+                self._set_cookie(answer)
+        await self._read_again(answer.get("session_token") or identity.token)
 
     async def ended(self) -> None:
-        """Waits until the session has ended. Until then, its JWT is renewed."""
+        """Waits until the session has ended. Until then, its JWT is renewed, and its claims follow each change."""
         while (identity := self.state.identity) is not None:
-            if await self._next_news(identity) == "session_revoked":
-                self.state.error = None
-                return
-            if not await self.goes_on(renew=True):
+            await self._wait_for_news(identity)
+            if not await self.goes_on():
                 return
 
     async def until_ended(self, parts: AsyncIterable[T]) -> AsyncIterator[T]:
-        """Yields the parts of a long response until the session ends."""
-        end, rest = asyncio.ensure_future(self.ended()), aiter(parts)
+        """Yields the parts of a long response. With the session, an event stream ends, and a download breaks."""
+        end, rest = asyncio.ensure_future(self.time_to_cut()), aiter(parts)
         part = asyncio.ensure_future(_next(rest))
         try:
             while True:
                 await asyncio.wait({part, end}, return_when=asyncio.FIRST_COMPLETED)
-                if end.done() or not part.result():
+                if end.done():
+                    end.result()
+                    end_response(self.state)
+                    return
+                if not part.result():
                     return
                 yield part.result()[0]
                 part = asyncio.ensure_future(_next(rest))
@@ -174,40 +234,45 @@ class AsyncSession(Visitor):
             part.cancel()
             end.cancel()
 
+    async def time_to_cut(self) -> None:
+        """Waits until the session has ended, and a download has had its time to finish."""
+        await self.ended()
+        if not self.state.ends_cleanly:
+            await asyncio.sleep(GRACE_SECONDS)
+
     async def goes_on(self, *, renew: bool = False) -> bool:
         """Whether the session is still active. If no node answers, it counts as active until its JWT expires."""
-        identity = self.state.identity
-        if identity is None:
+        state, identity = self.state, self.state.identity
+        if identity is None or state.end is not None:
             return False
+        renew = renew or time.time() >= _renewal_time(identity.session.claims)
         try:
-            self.state.identity = await self.web.identifier.again(self._nodes, identity, renew=renew)
-        except LoginRequired as error:
-            self.state.error = error
-            return False
-        except Unavailable as error:
-            self.state.error = error
-            return time.time() < identity.session.expires_at.timestamp()
-        self.state.error = None
-        return True
+            newer = await self.web.identifier.again(self._nodes, identity, renew=renew)
+        except CurfewError as error:
+            has_ended = isinstance(error, LoginRequired) or time.time() >= identity.session.expires_at.timestamp()
+            if has_ended and state.identity is identity:
+                state.end = error
+        else:
+            if state.identity is identity and newer.jwt != identity.jwt:
+                state.identity = newer
+        return state.identity is not None and state.end is None
 
-    async def _next_news(self, identity: Identity) -> str | None:
-        """Waits until the session is revoked (returns the code), or its JWT should be renewed."""
+    async def _wait_for_news(self, identity: Identity) -> None:
+        """Waits until the session is revoked, or it is time to look for a change."""
         loop, news = asyncio.get_running_loop(), asyncio.Event()
-        codes: list[str] = []
 
         def tell(code: str) -> None:
-            codes.append(code)
-            with contextlib.suppress(RuntimeError):  # The event loop has ended.
-                loop.call_soon_threadsafe(news.set)
+            if code == "session_revoked":
+                with contextlib.suppress(RuntimeError):  # The event loop has ended.
+                    loop.call_soon_threadsafe(news.set)
 
         unwatch = self.web.verifier.watch(identity.session, tell)
+        timer = loop.call_later(LOOK_SECONDS, news.set)
         try:
-            await asyncio.wait_for(news.wait(), _seconds_to_renewal(identity.session.claims))
-        except asyncio.TimeoutError:
-            return None
+            await news.wait()
         finally:
+            timer.cancel()
             unwatch()
-        return codes[0]
 
     async def _read_again(self, token: str | None) -> None:
         """Gets the JWT that has the change. If no node answers, the next request gets it."""
@@ -224,12 +289,13 @@ class AsyncSession(Visitor):
 
     def forget(self) -> None:
         """Treats the session as ended, and deletes the cookie."""
-        identity = self.state.identity
+        identity = self.state.read()
         if identity is not None and identity.token is not None:
             self.web.identifier.memory.refuse(key_of(identity.token), Refusal("session_revoked", is_over=True))
         self.state.identity = None
-        if self.state.by_cookie or self.web.cookie.tokens(self.state.request):
-            self.state.set_cookie = self.web.cookie.delete(self.state.request)
+        self.state.bearer = None
+        if self.state.by_cookie or self.state.tokens:
+            self.web.delete_cookie(self.state)
 
     def _must_take_cookie(self) -> None:
         if self.state.has_begun:
@@ -238,13 +304,14 @@ class AsyncSession(Visitor):
     def _set_cookie(self, answer: SessionAnswer) -> None:
         session = answer["session"]
         seconds = int((_moment(session["expires_at"]) - _moment(session["last_seen_at"])).total_seconds())
-        self.state.set_cookie = self.web.cookie.set(self.state.request, answer["session_token"], max(seconds, 1))
+        self.web.set_cookie(self.state, answer["session_token"], max(seconds, 1))
 
     def _new_session(self, options: LoginOptions) -> Any:
         request = self.state.request
         device = {"user_agent": (request.header("user-agent") or "")[:USER_AGENT_MAX], "ip_address": request.client}
         known = {name: value for name, value in device.items() if value}
-        members: dict[str, Any] = {**options, "attributes": {**known, **options.get("attributes", {})}}
+        members: dict[str, Any] = {**options, "attributes": {**known, **(options.get("attributes") or {})}}
+        members["audience"] = options.get("audience") or [self.web.audience]
         members["factors"] = [{"method": it} if isinstance(it, str) else it for it in options.get("factors", ())]
         if "actor" in options:
             members["actor"] = {**options["actor"], "session_token": self.state.logged_in().token}
@@ -258,17 +325,9 @@ async def _next(parts: AsyncIterator[T]) -> list[T]:
     return []
 
 
-def _meets(claims: dict[str, Any], acr: str | None, max_age_seconds: int | None) -> bool:
-    if acr is not None and str(claims.get("acr", "")) < acr:  # aal1 < aal2 < aal3
-        return False
-    if max_age_seconds is None:
-        return True
-    return bool(claims.get("amr")) and time.time() - int(claims.get("auth_time", 0)) <= max_age_seconds
-
-
-def _seconds_to_renewal(claims: dict[str, Any]) -> float:
+def _renewal_time(claims: dict[str, Any]) -> float:
     start, end = int(claims["iat"]), int(claims["exp"])
-    return max(start + (end - start) * RENEW_AFTER - time.time(), 1.0)
+    return start + (end - start) * RENEW_AFTER
 
 
 def _moment(text: str) -> datetime:

@@ -2,15 +2,23 @@
 
 from __future__ import annotations
 
-import re
-from dataclasses import dataclass
+import time
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from ..errors import CurfewError, LoginRequired, StepUpRequired
+from . import caching
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from .identity import Identity
+    from .memory import JwtMemory
     from .request import WebRequest
+
+HANDLER_PROMPT_SECONDS = 0.1
+NODE_PROMPT_SECONDS = 1.0
+"""A response that took longer deletes no cookie of an ended session: the browser may have a newer one."""
 
 
 class StepUpNeeded(StepUpRequired):
@@ -39,6 +47,31 @@ class LoginState:
     """Whether a handler has called ``require`` without ``await``. Such a call checks nothing."""
     error: CurfewError | None = None
     """The last error that a handler got. Some frameworks make a response with 500 out of it."""
+    tokens: dict[str, str] = field(default_factory=dict, repr=False)
+    """The session tokens in the cookies, each with the name of its cookie. That of an active session is the first."""
+    bearer: str | None = field(default=None, repr=False)
+    """The credential in ``Authorization``, if it is one of Curfew and its session may be active."""
+    deletions: list[str] = field(default_factory=list)
+    """Further headers ``Set-Cookie``, for the other names under which the request has the cookie."""
+    is_tidying: bool = False
+    """Whether ``set_cookie`` only deletes the cookie of a session that had ended before the request."""
+    memory: JwtMemory | None = None
+    arrived_at: float = field(default_factory=time.monotonic)
+    entered_at: float = field(default_factory=time.monotonic)
+    was_read: bool = False
+    """Whether the response depends on the session."""
+    was_read_for_user: bool = False
+    end: CurfewError | None = None
+    """Why the session has ended while its connection was open."""
+    ends_cleanly: bool = False
+    """Whether the connection is an event stream or a WebSocket. Their clients take no end for a complete body."""
+    is_cut: bool = False
+
+    def read(self) -> Identity | None:
+        """Returns the user, and notes that the response depends on the session."""
+        self.was_read = True
+        self.was_read_for_user |= self.identity is not None
+        return self.identity
 
     def begin_response(self) -> None:
         """Notes that the response begins, unless a handler has forgotten to wait for a check."""
@@ -52,13 +85,32 @@ class LoginState:
 
         A public response stays in caches. They would delete the cookies of other users with it.
         """
-        is_public = re.search(r"\bpublic\b|\bs-maxage\b", cache_control) is not None
-        return None if is_public and self.identity is None else self.set_cookie
+        if self.identity is None and self.is_tidying and (caching.is_public(cache_control) or not self._is_prompt()):
+            return None
+        return self.set_cookie
+
+    def finish(self, header: Callable[[str], str | None]) -> tuple[dict[str, str | None], list[str]]:
+        """Takes the headers of the response. Returns those to set, or with ``None`` to remove, and the cookies."""
+        self.begin_response()
+        self.ends_cleanly = (header("content-type") or "").lower().startswith("text/event-stream")
+        cookie = self.cookie_for(header("cache-control") or "")
+        changes = caching.depends_on_session(header, is_private=self.was_read_for_user) if self.was_read else {}
+        if cookie is None:
+            return changes, []
+        return {**changes, **caching.NEVER_STORED}, [cookie, *self.deletions]
+
+    def _is_prompt(self) -> bool:
+        return (
+            not self.request.is_from_script
+            and time.monotonic() - self.entered_at <= HANDLER_PROMPT_SECONDS
+            and self.entered_at - self.arrived_at <= NODE_PROMPT_SECONDS
+            and (self.memory is None or self.memory.login_at < self.arrived_at)
+        )
 
     def logged_in(self) -> Identity:
         """Returns the user, or raises :class:`~curfew.LoginRequired`."""
-        if self.identity is not None:
-            return self.identity
+        if (identity := self.read()) is not None:
+            return identity
         self.error = self.refused or LoginRequired("log in first", code="token_missing", status=401)
         raise self.error
 
@@ -72,31 +124,31 @@ class Visitor:
     @property
     def user_id(self) -> str | None:
         """The user."""
-        identity = self.state.identity
+        identity = self.state.read()
         return identity.session.user_id if identity else None
 
     @property
     def session_id(self) -> str | None:
         """The id of the session."""
-        identity = self.state.identity
+        identity = self.state.read()
         return identity.session.session_id if identity else None
 
     @property
     def claims(self) -> dict[str, Any] | None:
         """All claims of the JWT."""
-        identity = self.state.identity
+        identity = self.state.read()
         return identity.session.claims if identity else None
 
     @property
     def jwt(self) -> str | None:
         """The present JWT, for calls to other services."""
-        identity = self.state.identity
+        identity = self.state.read()
         return identity.jwt if identity else None
 
     @property
     def session_token(self) -> str | None:
         """The session token, for clients that keep no cookies. It is a secret: do not log it."""
-        identity = self.state.identity
+        identity = self.state.read()
         return identity.token if identity else None
 
     @property

@@ -10,13 +10,12 @@ from typing import Any
 from fastapi import FastAPI, WebSocket
 from fastapi.responses import StreamingResponse
 
-from curfew.fastapi import CurfewMiddleware, Session, UserId, devices, require
+from curfew.fastapi import CurfewMiddleware, Session, UserId, devices
 
 app = FastAPI()
 app.add_middleware(
     CurfewMiddleware,
     leeway_seconds=0,
-    timeout=float(os.environ.get("SHOP_TIMEOUT", "5")),
     trusted_origins=["https://friend.example"],
 )
 app.add_route("/devices", devices, ["GET", "POST"])
@@ -38,24 +37,9 @@ async def logout_everywhere(session: Session, keep: bool = False) -> None:
     await session.logout_everywhere(keep_this=keep)
 
 
-@app.get("/public")
-async def public() -> int:
-    return os.getpid()
-
-
 @app.get("/me")
 async def me(session: Session, user_id: UserId) -> dict[str, Any]:
     return {"user_id": user_id, "session_id": session.session_id, "claims": session.claims, "pid": os.getpid()}
-
-
-@app.post("/factor")
-async def factor(session: Session) -> None:
-    await session.add_factor("otp")
-
-
-@app.get("/secret", dependencies=[require(acr="aal2", max_age_seconds=60)])
-async def secret() -> str:
-    return "secret"
 
 
 @app.post("/role")
@@ -68,11 +52,6 @@ async def ticks(count: int) -> AsyncIterator[str]:
     for tick in range(count):
         yield f"{tick}\n"
         await asyncio.sleep(0.1)
-
-
-@app.get("/stream")
-async def stream(user_id: UserId) -> StreamingResponse:
-    return StreamingResponse(ticks(100_000))
 
 
 @app.get("/silent")

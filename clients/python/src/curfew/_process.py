@@ -1,0 +1,74 @@
+"""What belongs to one process, and what stands in for the cluster in tests."""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from .testing.routes import Routes
+
+T = TypeVar("T")
+
+stand_in: Routes | None = None
+"""While :mod:`curfew.testing` sets it, it gets all requests to nodes, and feeds all verifiers."""
+
+
+class PerProcess(Generic[T]):
+    """A value that each process makes when it first needs it. Each stand-in gets a value of its own too.
+
+    It compares the id of the process, because uWSGI forks without the hooks of Python. It has no lock, because a fork
+    may copy a lock that is held. So ``make`` may run twice, and must start nothing.
+    """
+
+    def __init__(self, make: Callable[[], T]) -> None:
+        self._make = make
+        self._values: dict[object, T] = {}
+
+    def get(self) -> T:
+        """The value of this process."""
+        key = stand_in or os.getpid()
+        value = self._values.get(key)
+        if value is None:
+            value = self._values.setdefault(key, self._make())
+            for other in set(self._values) - {key, os.getpid()}:
+                self._values.pop(other, None)
+        return value
+
+    def take(self) -> T | None:
+        """Removes the value of this process. The next :meth:`get` makes a new one."""
+        return self._values.pop(os.getpid(), None)
+
+    def made(self) -> list[T]:
+        """The values that exist, also that of the parent process."""
+        return list(self._values.values())
+
+
+def _uwsgi() -> Any:
+    module = sys.modules.get("uwsgi")
+    return module if hasattr(module, "worker_id") else None
+
+
+def is_uwsgi_master() -> bool:
+    """Whether uWSGI will fork its workers from this process.
+
+    No other thread may run then. uWSGI 2.0.21 forks without holding the lock of the interpreter. If another thread has
+    it at that moment, the worker waits for it for ever.
+    """
+    uwsgi = _uwsgi()
+    if uwsgi is None or uwsgi.worker_id() != 0:
+        return False
+    return not any(getattr(uwsgi, name, bool)() for name in ("mule_id", "i_am_the_spooler"))
+
+
+def can_run_threads() -> bool:
+    """Without its option, uWSGI lets no other thread run between two requests."""
+    return _uwsgi() is None or bool(getattr(_uwsgi(), "has_threads", False))
+
+
+def may_start_threads_at_fork() -> bool:
+    """These servers set up a worker only after the hooks of the fork; gevent and eventlet replace threads and TLS."""
+    return _uwsgi() is None and sys.modules.keys().isdisjoint({"gevent", "eventlet"})

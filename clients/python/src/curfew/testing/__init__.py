@@ -1,0 +1,146 @@
+"""Tests of your application without a cluster and without an API key.
+
+While a :class:`StandIn` is active, all middleware, clients and verifiers of the process use it in place of the nodes.
+Guards, cookies and streams run as in production. With pytest, take the fixture ``curfew``.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any
+
+from .. import _process
+from ..client import Client
+from ..web.cookie import STAND_IN_COOKIE
+from .routes import Routes
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from .._typing import Self
+    from ..types import Session
+    from .store import Record
+
+__all__ = ["Login", "StandIn", "install"]
+
+
+class StandIn:
+    """A cluster in memory, with the default policy. Each ``with`` block begins without sessions.
+
+    Example:
+        >>> with StandIn() as curfew:
+        ...     curfew.login("ada", client, claims={"role": "admin"})
+        ...     client.get("/account").status_code
+        200
+    """
+
+    def __init__(self) -> None:
+        self._routes = Routes()
+        self._outer: Routes | None = None
+
+    def __enter__(self) -> Self:
+        self._routes = Routes()
+        self._outer, _process.stand_in = _process.stand_in, self._routes
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        _process.stand_in = self._outer
+
+    def login(
+        self,
+        user_id: str,
+        client: Any = None,
+        *,
+        claims: Mapping[str, Any] | None = None,
+        factors: Iterable[str | Mapping[str, str]] = ("pwd",),
+        **members: Any,
+    ) -> Login:
+        """Starts a session, and gives its cookie to a test client of Django, Flask, Starlette, Litestar or httpx.
+
+        ``members`` are those of :meth:`curfew.Client.start`, such as ``ttl_seconds``.
+        """
+        if _process.stand_in is not self._routes:
+            raise RuntimeError("this stand-in is not active; use it in a `with` block")
+        verified = [{"method": it} if isinstance(it, str) else dict(it) for it in factors]
+        body = {"user_id": user_id, "claims": dict(claims or {}), "factors": verified, **members}
+        with self._routes.store.lock:
+            record = self._routes.start_session(body, None)
+        if client is not None:
+            _give_cookie(client, record.token)
+        return Login(user_id, record.session["session_id"], record, self._routes)
+
+    def revoke(self, user_id: str) -> None:
+        """Ends all sessions of a user."""
+        Client().revoke(user_id=user_id)
+
+    def change(self, user_id: str, *, claims: dict[str, Any]) -> None:
+        """Changes claims in all sessions of a user, with ``apply="now"``."""
+        for session in self.sessions(user_id):
+            Client().change(session["session_id"], claims=claims, apply="now")
+
+    def sessions(self, user_id: str) -> list[Session]:
+        """The active sessions of a user, oldest first."""
+        store = self._routes.store
+        with store.lock:
+            return [it.shown() for it in store.of_user(user_id) if it.is_active]
+
+    @property
+    def is_available(self) -> bool:
+        """Set it to ``False``, and no node answers: calls raise ``Unavailable`` at once, and verifiers are stale."""
+        return self._routes.store.feeds.is_available
+
+    @is_available.setter
+    def is_available(self, value: bool) -> None:
+        self._routes.store.feeds.set_available(value)
+
+
+@dataclass(frozen=True)
+class Login:
+    """A session that a test has started."""
+
+    user_id: str
+    session_id: str
+    _record: Record = field(repr=False)
+    _routes: Routes = field(repr=False)
+
+    @property
+    def session_token(self) -> str:
+        """The present session token."""
+        return self._record.token
+
+    @property
+    def headers(self) -> dict[str, str]:
+        """The headers that log in a request of any client."""
+        return {"Authorization": f"Bearer {self.session_token}"}
+
+    @property
+    def jwt(self) -> str:
+        """A JWT with the present claims, for ``CURFEW_AUDIENCE`` and for each verifier that is in use."""
+        return self._routes.store.sign(self._record, None)
+
+    @property
+    def is_active(self) -> bool:
+        """Whether the session has not ended."""
+        return self._record.is_active
+
+    def revoke(self) -> None:
+        """Ends this session."""
+        Client().revoke(session_id=self.session_id)
+
+
+def install() -> StandIn:
+    """Starts a stand-in for the rest of the process. Call it before modules that make a ``Client()`` are imported."""
+    return StandIn().__enter__()
+
+
+def _give_cookie(client: Any, token: str) -> None:
+    if hasattr(client, "base_url"):  # httpx. Its jar adds .local to a host without a dot.
+        host = client.base_url.host
+        client.cookies.set(STAND_IN_COOKIE, token, domain=host if "." in host or not host else f"{host}.local")
+    elif hasattr(client, "application"):  # Flask
+        host = client.application.config.get("SERVER_NAME") or "localhost"
+        client.set_cookie(STAND_IN_COOKIE, token, domain=host.partition(":")[0])
+    elif isinstance(getattr(client, "cookies", None), dict):  # Django
+        client.cookies[STAND_IN_COOKIE] = token
+    else:
+        raise TypeError(f"cannot give a cookie to a {type(client).__name__}; send login(user_id).headers instead")

@@ -1,0 +1,98 @@
+"""Keeps real verifiers up to date without a stream. A revocation reaches them before its call returns."""
+
+from __future__ import annotations
+
+import base64
+import dataclasses
+import json
+import threading
+import time
+import weakref
+from typing import TYPE_CHECKING, Any
+
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+from .._verifier.clock import Clocks, Reading
+from .._verifier.feed import Feed
+from .._verifier.lease import NO_LEASE, Lease
+
+if TYPE_CHECKING:
+    from .._verifier.messages import Revocation
+    from ..settings import Settings
+
+ISSUER = "https://curfew.test"
+KID = "stand-in"
+ENDLESS = Lease(0, 1 << 62, 0, 2000)
+
+
+class _Clocks(Clocks):
+    """Follows a test that moves the wall clock, and takes that for no jump."""
+
+    def read(self) -> Reading:
+        return Reading(self.boot_ns() // 1000, int(time.time() * 1000), 0)
+
+
+class Feeds:
+    """The signing key, and the verifiers that trust it."""
+
+    def __init__(self) -> None:
+        self.is_available = True
+        self.audiences: set[str] = set()
+        self._key = Ed25519PrivateKey.generate()
+        self._lock = threading.RLock()
+        self._feeds: weakref.WeakSet[Feed] = weakref.WeakSet()
+        self._revocations: list[Revocation] = []
+
+    def sign(self, claims: dict[str, Any]) -> str:
+        """A JWT with these claims."""
+        parts = ({"alg": "EdDSA", "typ": "at+jwt", "kid": KID}, claims)
+        signed = ".".join(encode(json.dumps(part).encode()) for part in parts)
+        return f"{signed}.{encode(self._key.sign(signed.encode()))}"
+
+    def read(self, jwt: str) -> dict[str, Any] | None:
+        """The claims of a JWT, if this key has signed it."""
+        try:
+            claims: dict[str, Any] = json.loads(base64.urlsafe_b64decode(jwt.split(".")[1] + "=="))
+        except (ValueError, IndexError):
+            return None
+        return claims if self.sign(claims) == jwt else None
+
+    def open(self, settings: Settings) -> Feed:
+        """The state of a verifier that knows everything."""
+        feed = Feed(dataclasses.replace(settings, issuer=ISSUER), _Clocks())
+        public = encode(self._key.public_key().public_bytes_raw())
+        jwks = {"keys": [{"kty": "OKP", "crv": "Ed25519", "alg": "EdDSA", "kid": KID, "x": public}]}
+        feed.core.set_keys(json.dumps(jwks).encode(), 1 << 62)  # An unknown key is no reason for another fetch.
+        feed.trouble = "the stand-in is not available"
+        with self._lock:
+            self.audiences.add(settings.audience)
+            self._feeds.add(feed)
+            self._tell(feed, self._revocations)
+        return feed
+
+    def publish(self, revocation: Revocation) -> None:
+        """Gives a revocation to all verifiers."""
+        with self._lock:
+            self._revocations.append(revocation)
+            for feed in list(self._feeds):
+                self._tell(feed, [revocation])
+
+    def set_available(self, is_available: bool) -> None:
+        """Gives all verifiers a lease, or takes it."""
+        with self._lock:
+            self.is_available = is_available
+            for feed in list(self._feeds):
+                self._tell(feed, [])
+
+    def _tell(self, feed: Feed, revocations: list[Revocation]) -> None:
+        for revocation in revocations:
+            feed.core.revocations.add(revocation, feed.clocks.read().boot_us)
+        feed.core.lease = ENDLESS if self.is_available and not feed.is_closed else NO_LEASE
+        feed.watches.revoked(revocations)
+        feed.call_watches()
+        feed.notify()
+
+
+def encode(data: bytes) -> str:
+    """The bytes in base64url."""
+    return base64.urlsafe_b64encode(data).rstrip(b"=").decode()

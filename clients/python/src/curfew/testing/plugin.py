@@ -1,0 +1,19 @@
+"""The fixture for pytest. It does nothing in a test that does not take it."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import pytest
+
+from . import StandIn
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+
+@pytest.fixture
+def curfew() -> Iterator[StandIn]:
+    """A Curfew cluster in memory, without sessions: ``curfew.login("ada", client)``."""
+    with StandIn() as stand_in:
+        yield stand_in

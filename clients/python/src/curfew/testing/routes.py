@@ -1,0 +1,238 @@
+"""The routes of the HTTP API that a stand-in has."""
+
+from __future__ import annotations
+
+import json
+import re
+import secrets
+from typing import TYPE_CHECKING, Any, NamedTuple
+from urllib.parse import parse_qsl, unquote
+
+from .._calls import error_of
+from .._http import Response
+from ..errors import CurfewError, Unavailable
+from ..types import AuthenticateRequest, ChangeRequest, RevokeRequest, StartRequest
+from ..web.guard import Guard
+from ..web.identity import REPLACED
+from .feeds import ISSUER, encode
+from .store import SESSION_TTL_SECONDS, Record, Store, default_audience, moment, new_token, seconds_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from .._calls import Call
+
+RESERVED_CLAIMS = re.compile(
+    "acr|act|amr|aud|auth_time|azp|client_id|cnf|curfew_change|events|exp|iat|iss|jti|may_act|nbf|rev|sid|status|sub|sub_id"
+)
+LACKING_MEMBERS = frozenset({"application", "data", "dry_run", "issued_before", "visitor_token", "with_data"})
+ACTING_SECONDS = 3600
+
+
+class Asked(NamedTuple):
+    """A request to a route."""
+
+    name: str
+    """The session or user in the path."""
+    members: dict[str, Any]
+    """Those of the body and of the query string."""
+    bearer: str | None
+    audience: str
+
+
+class Routes:
+    """Answers the calls of all clients."""
+
+    def __init__(self) -> None:
+        self.store = Store()
+
+    def answer(self, call: Call, body: bytes | None, audience: str) -> Any:
+        """Returns the body of the response, or raises the error of a client."""
+        if not self.store.feeds.is_available:
+            raise Unavailable("no node has answered: the stand-in is not available", code="no_answer")
+        path, _, query = call.path.partition("?")
+        given = {**dict(parse_qsl(query)), **json.loads(body or b"{}")}
+        members = {name: value for name, value in given.items() if value is not None}
+        for pattern, route in _ROUTES.items():
+            if match := re.fullmatch(pattern, f"{call.method} {path}"):
+                with self.store.lock:
+                    return route(self, Asked(unquote("".join(match.groups())), members, call.bearer, audience))
+        raise _lacking(f"{call.method} {path}")
+
+    def start_session(self, members: dict[str, Any], audience: str | None) -> Record:
+        """Checks the members, and stores the session."""
+        _check(members, [*StartRequest.__annotations__, "user_id", "replaces_token"])
+        ttl_seconds = members.get("ttl_seconds", SESSION_TTL_SECONDS)
+        if not isinstance(ttl_seconds, int) or not 0 < ttl_seconds <= SESSION_TTL_SECONDS:
+            raise _problem(400, "invalid_field", f"ttl_seconds must be from 1 to {SESSION_TTL_SECONDS}")
+        if not isinstance(members.get("user_id", "a visitor"), str):
+            raise _problem(400, "invalid_field", "user_id must be a text")
+        session = {
+            "session_id": f"ses_{encode(secrets.token_bytes(16))}",
+            "user_id": members.get("user_id"),
+            "started_at": moment(),
+            "expires_at": moment(min(ttl_seconds, ACTING_SECONDS) if "actor" in members else ttl_seconds),
+            "attributes": members.get("attributes", {}),
+            "factors": [_factor(it) for it in members.get("factors", ())],
+            "claims": members.get("claims", {}),
+            "audience": members.get("audience", [audience or default_audience()]),
+            "version": 1,
+        }
+        if actor := members.get("actor"):
+            staff = self._active(actor).session
+            session["actor"] = {
+                "user_id": staff["user_id"],
+                "session_id": staff["session_id"],
+                "reason": actor["reason"],
+            }
+        if earlier := self.store.find({"session_token": members.get("replaces_token")}):
+            self.store.end([earlier], REPLACED)
+        token, idle = members.get("session_token") or new_token(), members.get("idle_timeout_seconds")
+        record = Record(session, token, self.store.index, "audience" in members, idle)
+        record.touch()
+        self.store.records[session["session_id"]] = record
+        return record
+
+    def _start(self, asked: Asked) -> Any:
+        record = self.start_session(asked.members, asked.audience)
+        return {**self._with_jwt(record, asked), "session_token": record.token}
+
+    def _authenticate(self, asked: Asked) -> Any:
+        members = _check(asked.members, AuthenticateRequest.__annotations__)
+        record = self._active(members)
+        if not Guard(members.get("required_acr"), members.get("max_factor_age_seconds")).is_met_by(
+            record.login_claims()
+        ):
+            raise _problem(401, "reauthentication_required", "the user must verify a factor")
+        record.touch()
+        record.session["expires_at"] = max(record.session["expires_at"], moment(members.get("extend_seconds", 0)))
+        return self._with_jwt(record, asked)
+
+    def _get(self, asked: Asked) -> Any:
+        return {"session": self._known({"session_id": asked.name}).shown()}
+
+    def _list(self, asked: Asked) -> Any:
+        records = [it for it in self.store.of_user(asked.name) if it.is_active or asked.members.get("status") == "all"]
+        return {"sessions": [it.shown() for it in records], "next_cursor": None}
+
+    def _change(self, asked: Asked) -> Any:
+        members, record = _check(asked.members, ChangeRequest.__annotations__), self._known({"session_id": asked.name})
+        if not record.is_active:
+            raise _problem(409, "session_ended", "the session has ended")
+        session, rotated = record.session, {}
+        for name in ("claims", "attributes"):
+            session[name] = _merged(session[name], members.get(name, {}))
+        session["version"] += 1
+        if "add_factor" in members:
+            session["factors"].append(_factor(members["add_factor"]))
+            record.token = rotated["session_token"] = new_token()
+        if members.get("apply") == "now":
+            self.store.publish("change", record)
+            record.change = self.store.index
+        return {"session": record.shown(), **rotated}
+
+    def _revoke(self, asked: Asked) -> Any:
+        members = _check(asked.members, RevokeRequest.__annotations__)
+        if "user_id" in members:
+            spared = self.store.records.get(members.get("except_session_id", ""))
+            records = [it for it in self.store.of_user(members["user_id"]) if it is not spared]
+        else:
+            record = self.store.find({"session_id": asked.name, **members})
+            records = [record] if record else []
+        return self.store.end(records, members.get("reason"))
+
+    def _explain(self, asked: Asked) -> Any:
+        session = self._known(asked.members).shown()
+        return {name: session[name] for name in ("session_id", "user_id", "status", "revoked") if name in session}
+
+    def _devices(self, asked: Asked) -> Any:
+        own, others = self._own_and_others(asked)
+        return {"devices": [_device(it.session, is_current=it is own) for it in (own, *others)]}
+
+    def _end_devices(self, asked: Asked) -> Any:
+        own, others = self._own_and_others(asked)
+        named = [it for it in (own, *others) if it.session["session_id"] == asked.members.get("session_id")]
+        return self.store.end(others if asked.members.get("others") else named, "ended by the user")
+
+    def _metadata(self, _: Asked) -> Any:
+        return {"issuer": ISSUER}
+
+    def _own_and_others(self, asked: Asked) -> tuple[Record, list[Record]]:
+        own = self._active({"session_token": asked.bearer})
+        return own, [it for it in self.store.of_user(own.session["user_id"]) if it.is_active and it is not own]
+
+    def _with_jwt(self, record: Record, asked: Asked) -> dict[str, Any]:
+        if record.session["user_id"] is None:
+            return {"session": record.shown()}
+        jwt = self.store.sign(record, asked.audience)
+        seconds = (self.store.feeds.read(jwt) or {})["exp"] - seconds_of(moment())
+        return {"session": record.shown(), "session_jwt": jwt, "jwt_expires_at": moment(seconds)}
+
+    def _known(self, credential: dict[str, Any], status: int = 404) -> Record:
+        record = self.store.find(credential)
+        if record is None:
+            code = "token_invalid" if "session_jwt" in credential else "session_not_found"
+            raise _problem(status, code, "there is no such session")
+        return record
+
+    def _active(self, credential: dict[str, Any]) -> Record:
+        record = self._known(credential, 401)
+        if not record.is_active:
+            raise _problem(401, f"session_{record.status}", "the session has ended")
+        return record
+
+
+_ROUTES = {
+    "POST /v1/sessions": Routes._start,
+    "POST /v1/sessions/authenticate": Routes._authenticate,
+    "POST /v1/sessions/revoke": Routes._revoke,
+    "POST /v1/sessions/explain": Routes._explain,
+    "GET /v1/sessions/([^/]+)": Routes._get,
+    "PATCH /v1/sessions/([^/]+)": Routes._change,
+    "DELETE /v1/sessions/([^/]+)": Routes._revoke,
+    "GET /v1/users/([^/]+)/sessions": Routes._list,
+    "GET /v1/devices": Routes._devices,
+    "POST /v1/devices/end": Routes._end_devices,
+    "GET /.well-known/openid-configuration": Routes._metadata,
+}
+
+
+def _check(members: dict[str, Any], known: Iterable[str]) -> dict[str, Any]:
+    if unknown := members.keys() - set(known):
+        raise _problem(400, "unknown_field", f"there is no member {min(unknown)}")
+    if lacking := members.keys() & LACKING_MEMBERS:
+        raise _lacking(f"the member {min(lacking)}")
+    for name in filter(RESERVED_CLAIMS.fullmatch, members.get("claims", ())):
+        raise _problem(400, "invalid_field", f"claims.{name} is reserved: Curfew sets this claim; use another name")
+    return members
+
+
+def _lacking(what: str) -> NotImplementedError:
+    return NotImplementedError(f"the stand-in of curfew.testing does not have {what}; test this with a real node")
+
+
+def _problem(status: int, code: str, detail: str) -> CurfewError:
+    return error_of(Response(status, {}, b""), {"code": code, "detail": detail})
+
+
+def _factor(given: dict[str, str]) -> dict[str, str]:
+    return {"method": given["method"], "at": given.get("at") or moment()}
+
+
+def _merged(old: Any, patch: Any) -> Any:
+    """A merge patch by RFC 7396."""
+    if not isinstance(patch, dict):
+        return patch
+    old = old if isinstance(old, dict) else {}
+    merged = {**old, **{name: _merged(old.get(name), value) for name, value in patch.items()}}
+    return {name: value for name, value in merged.items() if name not in patch or value is not None}
+
+
+def _device(session: dict[str, Any], *, is_current: bool) -> dict[str, Any]:
+    attributes = session["attributes"]
+    return {
+        **{name: session[name] for name in ("session_id", "started_at", "last_seen_at", "actor") if name in session},
+        **{name: attributes.get(name) for name in ("place", "ip_address")},
+        "device": attributes.get("user_agent"),
+        "current": is_current,
+    }

@@ -1,0 +1,146 @@
+"""The sessions of a stand-in, under the default policy of a cluster."""
+
+from __future__ import annotations
+
+import copy
+import os
+import secrets
+import threading
+import time
+from dataclasses import dataclass
+from datetime import datetime, timezone
+from typing import Any
+
+from .._verifier.messages import Revocation
+from .feeds import ISSUER, Feeds, encode
+
+SESSION_TTL_SECONDS = 30 * 86400
+JWT_TTL_SECONDS = 300
+LEVELS = {
+    "aal3": ("hwk pin", "hwk user", "pwd hwk"),
+    "aal2": ("mfa", "pwd otp", "pwd sms", "pwd swk", "pwd hwk", "swk pin", "swk user"),
+}
+
+
+@dataclass
+class Record:
+    """A session, and what a node keeps beside it."""
+
+    session: dict[str, Any]
+    token: str
+    rev: int
+    has_audience: bool
+    """Without an audience of its own, the session is for each service that asks."""
+    idle_timeout_seconds: int | None = None
+    change: int = 0
+
+    @property
+    def status(self) -> str:
+        """``active``, ``expired`` or ``revoked``."""
+        if "revoked" in self.session:
+            return "revoked"
+        ends = (self.session["expires_at"], self.session["idle_expires_at"])
+        return "expired" if any(end and seconds_of(end) <= time.time() for end in ends) else "active"
+
+    @property
+    def is_active(self) -> bool:
+        """Whether the session has not ended."""
+        return self.status == "active"
+
+    def shown(self) -> Any:
+        """The session as a response has it."""
+        return {**copy.deepcopy(self.session), "status": self.status}
+
+    def touch(self) -> None:
+        """Notes a use."""
+        self.session["last_seen_at"] = moment()
+        self.session["idle_expires_at"] = self.idle_timeout_seconds and moment(self.idle_timeout_seconds)
+
+    def login_claims(self) -> dict[str, Any]:
+        """The claims that say how strong and how old the login is."""
+        factors = self.session["factors"]
+        methods = list(dict.fromkeys(it["method"] for it in factors))
+        levels = [name for name, ways in LEVELS.items() if any(set(it.split()) <= set(methods) for it in ways)]
+        newest = max((seconds_of(it["at"]) for it in factors), default=seconds_of(self.session["started_at"]))
+        return {"acr": levels[0] if levels else "aal1", "amr": methods, "auth_time": int(newest)}
+
+
+class Store:
+    """All sessions. The caller holds the lock."""
+
+    def __init__(self) -> None:
+        self.lock = threading.RLock()
+        self.feeds = Feeds()
+        self.records: dict[str, Record] = {}
+        self.index = 1
+
+    def of_user(self, user_id: str) -> list[Record]:
+        """The sessions of a user, oldest first."""
+        return [it for it in self.records.values() if it.session["user_id"] == user_id]
+
+    def find(self, credential: dict[str, Any]) -> Record | None:
+        """The session that ``session_id``, ``session_token`` or ``session_jwt`` names."""
+        if token := credential.get("session_token"):
+            return next((it for it in self.records.values() if it.token == token), None)
+        if jwt := credential.get("session_jwt"):
+            return self.records.get((self.feeds.read(jwt) or {}).get("sid", ""))
+        return self.records.get(credential.get("session_id", ""))
+
+    def sign(self, record: Record, audience: str | None) -> str:
+        """A JWT for the service that asks, or for all that are known."""
+        session, now = record.session, int(time.time())
+        known = [audience] if audience else sorted({default_audience(), *self.feeds.audiences})
+        audiences = session["audience"] if record.has_audience else known
+        claims = {
+            **session["claims"],
+            **record.login_claims(),
+            **({"act": {"sub": session["actor"]["user_id"]}} if "actor" in session else {}),
+            **({"curfew_change": record.change} if record.change else {}),
+            "iss": ISSUER,
+            "sub": session["user_id"],
+            "aud": audiences[0] if len(audiences) == 1 else audiences,
+            "client_id": "stand-in",
+            "iat": now - 1,
+            "exp": min(now + JWT_TTL_SECONDS, max(int(seconds_of(session["expires_at"])), now)),
+            "jti": secrets.token_urlsafe(16),
+            "sid": session["session_id"],
+            "rev": record.rev,
+        }
+        return self.feeds.sign(claims)
+
+    def publish(self, scope: str, record: Record) -> None:
+        """Tells the verifiers that a session has ended or changed."""
+        self.index += 1
+        self.feeds.publish(Revocation(scope, record.session["session_id"], self.index, None, JWT_TTL_SECONDS * 1000))
+
+    def end(self, records: list[Record], reason: str | None) -> dict[str, Any]:
+        """Revokes sessions, and those in which their users act as others. Returns the response."""
+        active = [it for it in records if it.is_active]
+        for record in active:
+            self.publish("session", record)
+            revoked = {"at": moment(), "by": "stand-in", "index": self.index, "reason": reason}
+            record.session.update(revoked=revoked, ended_at=revoked["at"])
+            own = record.session["session_id"]
+            self.end([it for it in self.records.values() if it.session.get("actor", {}).get("session_id") == own], None)
+        return {"revoked": len(active), "index": self.index, "position": f"00000000.{self.index}", "elapsed_ms": 0}
+
+
+def default_audience() -> str:
+    """The audience of a service without a setting in its code."""
+    return os.environ.get("CURFEW_AUDIENCE") or "curfew"
+
+
+def new_token() -> str:
+    """A session token."""
+    return f"cft_{encode(secrets.token_bytes(32))}"
+
+
+def moment(after_seconds: float = 0) -> str:
+    """A time as a node writes it."""
+    at = datetime.fromtimestamp(time.time() + after_seconds, timezone.utc)
+    return at.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def seconds_of(text: str) -> float:
+    """The seconds since the epoch of a time in RFC 3339."""
+    return datetime.fromisoformat(text.replace("Z", "+00:00")).timestamp()

@@ -1,0 +1,39 @@
+"""The headers that keep the page of one user from another."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+NEVER_STORED: dict[str, str | None] = {
+    "Cache-Control": "no-store",
+    # Some proxies obey these in place of Cache-Control.
+    **dict.fromkeys(("Expires", "CDN-Cache-Control", "Surrogate-Control", "X-Accel-Expires")),
+}
+_PUBLIC = frozenset({"public", "s-maxage"})
+
+
+def is_public(cache_control: str) -> bool:
+    """Whether the application has allowed shared caches to store the response."""
+    return not _PUBLIC.isdisjoint(_names(cache_control))
+
+
+def depends_on_session(header: Callable[[str], str | None], *, is_private: bool) -> dict[str, str | None]:
+    """The headers for a response that has read the session."""
+    vary, control = header("vary") or "", header("cache-control") or ""
+    changes: dict[str, str | None] = {}
+    if "*" not in _names(vary):
+        changes["Vary"] = _joined(vary, *(it for it in ("Cookie", "Authorization") if it.lower() not in _names(vary)))
+    if is_private and _names(control).isdisjoint({*_PUBLIC, "no-store", "private"}):
+        changes["Cache-Control"] = _joined(control, "private")
+    return changes
+
+
+def _names(value: str) -> set[str]:
+    return {it.partition("=")[0].strip().lower() for it in value.split(",")}
+
+
+def _joined(*values: str) -> str:
+    return ", ".join(filter(None, values))

@@ -1,0 +1,45 @@
+"""How a long response ends with its session."""
+
+from __future__ import annotations
+
+import errno
+import logging
+from typing import TYPE_CHECKING
+
+from ..errors import LoginRequired
+
+if TYPE_CHECKING:
+    from .state import LoginState
+
+GRACE_SECONDS = 1.0
+"""How long a download may go on after its session."""
+SERVER_LOGS = ("uvicorn.error", "hypercorn.error", "gunicorn.error", "daphne.server", "waitress")
+
+
+class SessionHasEnded(ConnectionResetError):
+    """Has the server break the connection. WSGI and ASGI have no other way than an error.
+
+    WSGI servers take this kind of error for a client that is gone, and log nothing.
+    """
+
+    def __init__(self) -> None:
+        super().__init__(errno.ECONNRESET, "the session has ended")
+
+
+def end_response(state: LoginState) -> None:
+    """Returns if the response may simply end. Else it raises, so that no client takes the body for complete."""
+    if not state.has_begun:
+        state.error = state.end or LoginRequired("log in first", code="token_missing", status=401)
+        raise state.error
+    if state.ends_cleanly:
+        return
+    if not state.is_cut:
+        state.is_cut = True
+        logging.getLogger("curfew").info("broke off a response, because its session has ended")
+        for name in SERVER_LOGS:
+            logging.getLogger(name).addFilter(_is_no_cut)
+    raise SessionHasEnded
+
+
+def _is_no_cut(record: logging.LogRecord) -> bool:
+    return not (record.exc_info and isinstance(record.exc_info[1], SessionHasEnded))

@@ -1,0 +1,57 @@
+"""What a guard asks of a login."""
+
+from __future__ import annotations
+
+import math
+import time
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from ..errors import SettingsError
+from ..settings import wrong_setting
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from ..types import AcrName
+
+LEVELS = ("aal1", "aal2", "aal3")
+
+
+class UnknownOption(SettingsError, TypeError):
+    """A guard has got an option that it does not have. Python raises ``TypeError`` for such a call."""
+
+
+class Guard(NamedTuple):
+    """The checked options of a guard."""
+
+    acr: AcrName | None = None
+    max_age_seconds: int | None = None
+
+    @classmethod
+    def of(cls, acr: AcrName | None, max_age_seconds: object, unknown: Mapping[str, object]) -> Guard:
+        """Checks the options, because a mistyped guard would let each user pass."""
+        if unknown:
+            message = f"a guard has no option {min(unknown)}; it takes acr and max_age_seconds, and checks no roles"
+            raise UnknownOption(message, code="invalid_settings")
+        if acr is not None and acr not in LEVELS:
+            raise wrong_setting(f"acr must be one of {', '.join(LEVELS)}")
+        age = max_age_seconds
+        if age is None:
+            return cls(acr)
+        if isinstance(age, bool) or not isinstance(age, (int, float)) or not 0 <= age < math.inf:
+            raise wrong_setting("max_age_seconds must be a number from 0 on")
+        return cls(acr, int(age))
+
+    def is_met_by(self, claims: Mapping[str, Any]) -> bool:
+        """Whether a JWT with these claims passes."""
+        if self.acr is not None and claims.get("acr") not in LEVELS[LEVELS.index(self.acr) :]:
+            return False
+        if self.max_age_seconds is None:
+            return True
+        return bool(claims.get("amr")) and time.time() - int(claims.get("auth_time", 0)) <= self.max_age_seconds
+
+
+def must_be_callable(guarded: object) -> None:
+    """Refuses an option in the place of the view, as in ``login_required("aal2")``."""
+    if guarded is not None and not callable(guarded):
+        raise UnknownOption('a guard takes its options by name, such as acr="aal2"', code="invalid_settings")

@@ -1,0 +1,71 @@
+"""What the applications for clients/suite share."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import time
+from typing import TYPE_CHECKING, Any
+
+from curfew import Client, SettingsError
+from curfew.testing import install
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+
+FRIEND = "https://friend.example"
+OPTIONS: Any = {"trusted_origins": [FRIEND], "cross_site_paths": ["/callback"]}
+STRONG: Any = {"acr": "aal2", "max_age_seconds": 300}
+PUBLIC = {"Cache-Control": "public, max-age=60"}
+LOGGED_IN = {**PUBLIC, "Set-Cookie": "theme=dark"}
+BY_LANGUAGE = {"Vary": "Accept-Language"}
+
+if os.environ.get("STAND_IN"):
+    install()
+client = Client()
+
+
+def seconds(query: Mapping[str, Any]) -> float:
+    return int(query.get("wait", 0)) / 1000
+
+
+def login_options(query: Mapping[str, Any]) -> Any:
+    options: dict[str, Any] = {"factors": ["pwd"], "claims": {"role": query["role"]} if "role" in query else {}}
+    return {**options, "ttl_seconds": int(query["ttl"])} if "ttl" in query else options
+
+
+def me(session: Any) -> dict[str, Any]:
+    return {"user_id": session.user_id, "session_id": session.session_id, "role": session.claims.get("role")}
+
+
+def try_guard(make: Callable[..., object], query: Mapping[str, Any]) -> str:
+    try:
+        make(**json.loads(query["options"].replace('"max_age"', '"max_age_seconds"')))
+    except SettingsError:
+        return "refused"
+    return "made"
+
+
+def call(body: bytes) -> Any:
+    return client.request(**json.loads(body))
+
+
+def rows(query: Mapping[str, Any]) -> Iterator[str]:
+    return (f"{number},row\n" for number in range(int(query["rows"])))
+
+
+def events(session: Any) -> Iterator[str]:
+    return iter(lambda: f"data: {session.claims['role']}\n\n", None)
+
+
+def slowly(parts: Iterator[str]) -> Iterator[str]:
+    for part in parts:
+        yield part
+        time.sleep(0.1)
+
+
+async def aslowly(parts: Iterator[str]) -> AsyncIterator[str]:
+    for part in parts:
+        yield part
+        await asyncio.sleep(0.1)

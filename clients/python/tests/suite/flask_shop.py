@@ -1,0 +1,55 @@
+"""Flask."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+import common
+from flask import Flask, Response, g, request
+from flask_cors import CORS
+
+from curfew.flask import Curfew, devices, login_required
+
+BOTH = ["GET", "POST"]
+app = Flask(__name__)
+CORS(app, origins=[common.FRIEND], supports_credentials=True)
+Curfew(app, **common.OPTIONS)
+
+
+def handle(name: str) -> Any:
+    session, query = g.curfew, request.args
+    time.sleep(common.seconds(query))
+    match name:
+        case "public":
+            return name, common.PUBLIC
+        case "hello":
+            return session.user_id or "nobody", common.BY_LANGUAGE
+        case "me":
+            return common.me(session)
+        case "checked":
+            session.require(acr="aal2")
+        case "guard":
+            return common.try_guard(login_required, query)
+        case "login" | "callback":
+            session.login(query["user"], **common.login_options(query))
+            return name, common.LOGGED_IN
+        case "logout":
+            session.logout()
+        case "logout-everywhere":
+            session.logout_everywhere(keep_this="keep" in query)
+        case "factor":
+            session.add_factor("otp")
+        case "download":
+            return Response(common.slowly(common.rows(query)), mimetype="text/csv")
+        case "events":
+            return Response(common.slowly(common.events(session)), mimetype="text/event-stream")
+        case "client":
+            return common.call(request.data)
+    return name
+
+
+app.add_url_rule("/<any(me, download, events):name>", "guarded", login_required(handle), methods=BOTH)
+app.add_url_rule("/<any(strong):name>", "strong", login_required(**common.STRONG)(handle))
+app.add_url_rule("/<path:name>", view_func=handle, methods=BOTH)
+app.add_url_rule("/devices", view_func=devices, methods=BOTH)

@@ -1,0 +1,77 @@
+"""Starlette inside `curfew.asgi`. Its streams use `until_ended` themselves."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Any
+
+import common
+from starlette.applications import Starlette
+from starlette.middleware import Middleware
+from starlette.middleware.cors import CORSMiddleware
+from starlette.responses import JSONResponse, Response, StreamingResponse
+from starlette.routing import Route, WebSocketRoute
+
+from curfew.asgi import CurfewMiddleware, devices, login_required, session_of
+
+if TYPE_CHECKING:
+    from starlette.requests import Request
+    from starlette.websockets import WebSocket
+
+
+async def handle(request: Request) -> Response:
+    session, query = session_of(request.scope), request.query_params
+    await asyncio.sleep(common.seconds(query))
+    match request.url.path:
+        case "/public":
+            return Response("public", headers=common.PUBLIC)
+        case "/hello":
+            return Response(session.user_id or "nobody", headers=common.BY_LANGUAGE)
+        case "/me":
+            return JSONResponse(common.me(session))
+        case "/checked":
+            await session.require(acr="aal2")
+        case "/guard":
+            return Response(common.try_guard(login_required, query))
+        case "/login" | "/callback":
+            await session.login(query["user"], **common.login_options(query))
+            return Response(headers=common.LOGGED_IN)
+        case "/logout":
+            await session.logout()
+        case "/logout-everywhere":
+            await session.logout_everywhere(keep_this="keep" in query)
+        case "/factor":
+            await session.add_factor("otp")
+        case "/download":
+            return StreamingResponse(session.until_ended(common.aslowly(common.rows(query))), media_type="text/csv")
+        case "/events":
+            events = session.until_ended(common.aslowly(common.events(session)))
+            return StreamingResponse(events, media_type="text/event-stream")
+        case "/client":
+            return JSONResponse(common.call(await request.body()))
+    return Response(request.url.path[1:])
+
+
+async def talk(socket: WebSocket) -> None:
+    await socket.accept()
+    async for _ in socket.iter_text():
+        await socket.send_text("{user_id} {role}".format(**common.me(session_of(socket.scope))))
+
+
+class Devices:
+    """Starlette takes an object for an ASGI application, and a function for a handler."""
+
+    __call__ = staticmethod(devices)
+
+
+BOTH = ["GET", "POST"]
+GUARD: Any = [Middleware(login_required)]
+routes = [
+    *(Route(path, handle, methods=BOTH, middleware=GUARD) for path in ("/me", "/download", "/events")),
+    Route("/strong", handle, middleware=[Middleware(login_required(**common.STRONG))]),
+    Route("/devices", Devices()),
+    WebSocketRoute("/socket", talk, middleware=GUARD),
+    Route("/{other}", handle, methods=BOTH),
+]
+cors = Middleware(CORSMiddleware, allow_origins=[common.FRIEND], allow_credentials=True)
+app = CurfewMiddleware(Starlette(routes=routes, middleware=[cors]), **common.OPTIONS)

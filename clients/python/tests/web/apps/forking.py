@@ -1,0 +1,26 @@
+"""The Django program of the pages, for servers that load it before they fork. It has a verifier of its own too."""
+
+import importlib
+import os
+
+if os.environ.get("PATCH_FIRST"):
+    importlib.import_module("gevent.monkey").patch_all()
+
+from django.core.wsgi import get_wsgi_application
+from django.http import HttpResponse
+from django.urls import path
+
+from curfew import Verifier
+from curfew.django import Request
+
+verifier = Verifier()
+verifier.ready()
+
+
+def worker(request: Request) -> HttpResponse:
+    sum(range(500_000))  # Meanwhile, the other worker takes a request.
+    return HttpResponse(f"{os.getpid()} {verifier.status.fresh} {request.curfew.steps.web.verifier.status.fresh}")
+
+
+app = get_wsgi_application()
+importlib.import_module("urls").urlpatterns.append(path("worker", worker))

@@ -1,0 +1,127 @@
+"""Django's caches, test clients and REST framework, with the stand-in."""
+
+# ruff: noqa: E402 - Django needs its settings before these imports.
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import django
+import pytest
+from django.conf import settings
+
+settings.configure(
+    SECRET_KEY="a key for tests",
+    ALLOWED_HOSTS=["*"],
+    INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes"],
+    DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}},
+    REST_FRAMEWORK={"DEFAULT_AUTHENTICATION_CLASSES": ["curfew.rest_framework.CurfewAuthentication"]},
+)
+django.setup()
+
+from django.contrib.auth.models import User
+from django.core.cache import cache
+from django.core.management import call_command
+from django.db import connection
+from django.http import HttpResponse
+from django.test import Client, override_settings
+from django.urls import path
+from django.utils.decorators import method_decorator
+from django.views.decorators.cache import cache_page
+from rest_framework.permissions import IsAuthenticated
+from rest_framework.response import Response
+from rest_framework.test import APIClient
+from rest_framework.views import APIView
+
+from curfew.django import login_required
+from curfew.rest_framework import DjangoUserAuthentication, require
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from curfew.testing import StandIn
+
+CURFEW = "curfew.django.CurfewMiddleware"
+UPDATE, FETCH = (f"django.middleware.cache.{it}CacheMiddleware" for it in ("Update", "FetchFrom"))
+calls: list[str] = []
+
+
+def hello(request: Any) -> HttpResponse:
+    calls.append(request.path)
+    return HttpResponse(f"Hello {request.curfew.user_id}")
+
+
+class Api(APIView):
+    permission_classes = (IsAuthenticated,)
+
+    @method_decorator(cache_page(60))
+    def get(self, request: Any) -> Response:
+        return Response(f"Hello {request.user}")
+
+
+class Urls:
+    urlpatterns = (
+        path("open", hello),
+        path("guarded", login_required(hello)),
+        path("cache-above", cache_page(60)(login_required(hello))),
+        path("cache-below", login_required(cache_page(60)(hello))),
+        path("cache-alone", cache_page(60)(hello)),
+        path("api", Api.as_view()),
+        path("api/strong", Api.as_view(permission_classes=[require(acr="aal2")])),
+        path("api/row", Api.as_view(authentication_classes=[DjangoUserAuthentication])),
+    )
+
+
+@pytest.fixture(autouse=True)
+def _project() -> Iterator[None]:
+    cache.clear()
+    calls.clear()
+    with override_settings(ROOT_URLCONF=Urls, MIDDLEWARE=[CURFEW]):
+        yield
+
+
+@pytest.mark.parametrize(
+    "middleware", [[CURFEW], [UPDATE, CURFEW, FETCH], [CURFEW, UPDATE, FETCH], [UPDATE, FETCH, CURFEW]]
+)
+@pytest.mark.parametrize("page", ["/open", "/guarded", "/cache-above", "/cache-below", "/cache-alone", "/api"])
+def test_no_cache_serves_the_page_of_another(curfew: StandIn, middleware: list[str], page: str) -> None:
+    with override_settings(MIDDLEWARE=middleware):
+        ada, bob, nobody = Client(), Client(), Client()
+        curfew.login("ada", ada)
+        curfew.login("bob", bob)
+        nobody.get(page)
+        assert b"Hello ada" in ada.get(page).content
+        assert b"Hello bob" in bob.get(page).content
+        curfew.revoke("ada")
+        for client in (ada, nobody):
+            response = client.get(page)
+            assert response.status_code == 401 or response.content == b"Hello None"
+
+
+def test_page_of_visitors_is_still_cached(curfew: StandIn) -> None:
+    with override_settings(MIDDLEWARE=[UPDATE, CURFEW, FETCH]):
+        assert Client().get("/open").content == Client().get("/open").content
+    assert calls == ["/open"]
+
+
+def test_rest_framework_tells_401_from_503(curfew: StandIn) -> None:
+    client = APIClient()
+    refused = client.get("/api")
+    assert (refused.status_code, refused["WWW-Authenticate"]) == (401, "Bearer")
+    ada = curfew.login("ada", client)
+    assert client.get("/api").json() == "Hello ada"
+    assert client.get("/api/strong").json()["code"] == "reauthentication_required"
+    curfew.is_available = False
+    assert client.get("/api").status_code == 503
+    curfew.is_available = True
+    ada.revoke()
+    assert client.get("/api")["WWW-Authenticate"] == 'Bearer error="invalid_token"'
+
+
+def test_rest_framework_finds_the_row_of_the_user(curfew: StandIn) -> None:
+    call_command("migrate", verbosity=0)
+    ada, gone = User.objects.create(username="ada"), User.objects.create(username="gone", is_active=False)
+    assert APIClient().get("/api/row", headers=curfew.login(str(ada.pk)).headers).json() == "Hello ada"
+    for user_id in (str(gone.pk), "999", "no number"):
+        assert APIClient().get("/api/row", headers=curfew.login(user_id).headers).status_code == 401
+    connection.connection.close()

@@ -1,0 +1,142 @@
+"""`curfew.testing`, with applications that live on from test to test."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import warnings
+from typing import TYPE_CHECKING, Any
+
+import pytest
+from flask import Flask, g
+from flask_caching import Cache
+from litestar import Litestar, get, post
+from litestar.config.cors import CORSConfig
+from litestar.testing import TestClient as LitestarClient
+from litestar.types import Scope
+from quart import Quart, request
+
+from curfew import ApiKeyRefused, AsyncClient, Client, Refused, Unavailable, Verifier, asgi
+from curfew.flask import Curfew, login_required
+from curfew.testing import StandIn
+from curfew.testing.store import LEVELS
+
+with warnings.catch_warnings():
+    warnings.simplefilter("ignore")  # New versions prefer another HTTP client than the one of this package.
+    from starlette.testclient import TestClient
+
+if TYPE_CHECKING:
+    from cluster import Cluster
+
+FRIEND = "https://friend.example"
+flask = Flask(__name__)
+Curfew(flask, audience="shop", cookie="own")
+cached: Any = Cache(flask, config={"CACHE_TYPE": "SimpleCache"}).cached
+quart = Quart(__name__)
+
+
+def role() -> str:
+    return f"{g.curfew.user_id} {g.curfew.claims['role']}"
+
+
+flask.add_url_rule("/", "role", login_required(role))
+flask.add_url_rule("/above", "above", cached()(login_required(role)))
+flask.add_url_rule("/below", "below", login_required(cached(query_string=True)(role)))
+flask.add_url_rule("/same", "same", cached()(lambda: secrets.token_hex()))
+flask.add_url_rule("/logout", "logout", lambda: g.curfew.logout() or "", methods=["POST"])
+
+
+@get("/", media_type="text/plain", middleware=[asgi.login_required(acr="aal1")])
+async def litestar_role(scope: Scope) -> str:
+    return f"{asgi.session_of(scope).user_id} {(asgi.session_of(scope).claims or {})['role']}"
+
+
+@post("/logout")
+async def litestar_logout(scope: Scope) -> None:
+    await asgi.session_of(scope).logout()
+
+
+@quart.get("/")
+async def quart_role() -> str:
+    session = asgi.session_of(request.scope)
+    await session.require()
+    return f"{session.user_id} {(session.claims or {})['role']}"
+
+
+@quart.post("/logout")
+async def quart_logout() -> str:
+    await asgi.session_of(request.scope).logout()
+    return ""
+
+
+litestar = asgi.CurfewMiddleware(Litestar([litestar_role, litestar_logout], cors_config=CORSConfig([FRIEND])))
+CLIENTS: dict[str, Any] = {
+    "flask": flask.test_client,
+    "litestar": lambda: LitestarClient(litestar),
+    "quart": lambda: TestClient(asgi.CurfewMiddleware(quart)),
+}
+
+
+@pytest.mark.parametrize("name", CLIENTS)
+def test_client_is_logged_in_by_one_line(curfew: StandIn, name: str) -> None:
+    client = CLIENTS[name]()
+    assert curfew.sessions("ada") == []
+    assert client.get("/").status_code == 401
+    ada = curfew.login("ada", client, claims={"role": "admin"})
+    assert client.get("/").text == "ada admin"
+    curfew.change("ada", claims={"role": "guest"})
+    assert client.get("/").text == "ada guest"
+    assert (
+        client.get("/", headers={"Authorization": f"Bearer {curfew.login('bob', claims={'role': 1}).jwt}"}).text
+        == "bob 1"
+    )
+    curfew.is_available = False
+    assert client.get("/").status_code == 503
+    curfew.is_available = True
+    client.post("/logout")
+    assert not ada.is_active
+    assert "token_missing" in client.get("/").text
+    curfew.login("ada")  # The next test must not see it.
+
+
+def test_refusals_keep_the_cors_headers_of_litestar(curfew: StandIn) -> None:
+    client = CLIENTS["litestar"]()
+    curfew.is_available = False
+    for headers, status in (({}, 401), (curfew.login("ada").headers, 503)):
+        response = client.get("/", headers={**headers, "Origin": FRIEND})
+        assert (response.status_code, response.headers.get_list("access-control-allow-origin")) == (status, [FRIEND])
+
+
+@pytest.mark.parametrize("page", ["/above", "/below"])
+def test_flask_caching_stores_no_page_of_a_user(curfew: StandIn, page: str) -> None:
+    client = flask.test_client()
+    for user in ("ada", "bob"):
+        curfew.login(user, client, claims={"role": "admin"})
+        assert client.get(page).text == f"{user} admin"
+    assert client.get("/same").text == client.get("/same").text
+    curfew.revoke("bob")
+    assert client.get(page).status_code == 401
+
+
+def test_clients_and_verifiers_use_the_stand_in() -> None:
+    with StandIn() as curfew:
+        client, verifier, ended = Client(), Verifier(), list[str]()
+        verifier.ready()
+        jwt = asyncio.run(AsyncClient().start("ada"))["session_jwt"]
+        verifier.watch(verifier.verify(jwt), ended.append)
+        client.revoke(user_id="ada")
+        assert ended == ["session_revoked"]
+        with pytest.raises(Refused, match="revoked"):
+            verifier.verify(jwt)
+        with pytest.raises(NotImplementedError, match="does not have GET /v1/revocations"):
+            client.request("GET", "/v1/revocations")
+        curfew.is_available = False
+        with pytest.raises(Unavailable):
+            client.start("ada")
+    with pytest.raises(ApiKeyRefused, match=r"curfew\.testing"):
+        client.start("ada")
+
+
+def test_levels_are_those_of_the_default_policy(cluster: Cluster) -> None:
+    levels = cluster.call("GET", "/admin/v1/policy")["policy"]["acr"]
+    assert {name: [it.split() for it in ways] for name, ways in LEVELS.items()} == levels
