@@ -1,6 +1,5 @@
-/**
- * What the edge runtime of Next.js gets in place of the package, which needs Node.js. The build fails at this import, and shows
- * its text.
- */
-// @ts-expect-error -- No such module exists.
-export { configure, curfew, devices, protect, route, Sessions } from "Curfew needs the Node.js runtime. Rename middleware.js to proxy.js, remove runtime = edge, and in instrumentation.js import it only if NEXT_RUNTIME is nodejs";
+/** What the edge runtime of Next.js gets in place of the package, which needs Node.js. A bundler follows only the exports in use. */
+export { refusal as curfew, refusal as devices, refusal as devicesPage, refusal as protect, refusal as route, refusal as Sessions } from "./edge-refusal.mjs";
+
+/** Next.js builds `instrumentation.js` for the edge runtime too, even if nothing runs there. */
+export const configure = (): void => undefined;

@@ -74,6 +74,16 @@ Module({})(CurfewModule);
 Inject(HttpAdapterHost)(CurfewModule, undefined, 0);
 Inject(Sessions)(CurfewModule, undefined, 1);
 
+/** An `HttpException`, so that a filter of the application that catches all errors knows its status. */
+class GuardRefusal extends HttpException {
+  readonly answer: Answer;
+
+  constructor(answer: Answer) {
+    super(JSON.parse(answer.body || "{}") as object, answer.status);
+    this.answer = answer;
+  }
+}
+
 /** Makes a guard for `@UseGuards` or `APP_GUARD`: only logged-in users pass. The others get 401, or the login page. */
 export function requireLogin(options: RequireLoginOptions = {}): CanActivate {
   const guard = makeGuard(options);
@@ -83,8 +93,7 @@ export function requireLogin(options: RequireLoginOptions = {}): CanActivate {
       const refusal = guard(sessionOf(request), request.headers.accept);
       if (refusal === null) return true;
       if (context.getType() === "http") setHeaders(context.switchToHttp().getResponse(), refusal);
-      // An `HttpException`, so that the filters of the application treat it like their own.
-      throw new HttpException(JSON.parse(refusal.body || "{}") as object, refusal.status);
+      throw new GuardRefusal(refusal);
     },
   };
 }
@@ -93,8 +102,8 @@ export function requireLogin(options: RequireLoginOptions = {}): CanActivate {
 export const CurrentSession: () => ParameterDecorator = createParamDecorator((_: unknown, context: ArgumentsHost) => sessionOf(requestOf(context)));
 
 /** Answers the errors of Curfew with a problem document. */
-export class CurfewFilter implements ExceptionFilter<CurfewError> {
-  catch(error: CurfewError, host: ArgumentsHost): void {
+export class CurfewFilter implements ExceptionFilter {
+  catch(error: CurfewError | GuardRefusal, host: ArgumentsHost): void {
     if (host.getType() !== "http") throw error;
     const response = host.switchToHttp().getResponse<NestResponse>();
     const raw = response.raw ?? response;
@@ -102,12 +111,12 @@ export class CurfewFilter implements ExceptionFilter<CurfewError> {
       raw.destroy();
       return;
     }
-    const answer = report(error);
+    const answer = error instanceof GuardRefusal ? error.answer : report(error);
     setHeaders(response, answer);
     response.status(answer.status).send(answer.body);
   }
 }
-Catch(CurfewError)(CurfewFilter);
+Catch(CurfewError, GuardRefusal)(CurfewFilter);
 
 function setHeaders(response: NestResponse, { headers }: Answer): void {
   for (const [name, value] of Object.entries(headers)) response.header(name, value);

@@ -20,5 +20,9 @@ if (slot.wasRealUsed === true) {
   throw new SettingsError('the application already uses a real cluster; import "curfew/testing" before it, or in `setupFiles`');
 }
 
+// After `jest.resetModules`, the stand-in is one of an earlier copy of the class.
+const shared = slot as { standIn?: TestCluster };
+
 /** The stand-in that each `curfew()`, `Sessions`, `Client` and `Verifier` of this test uses. */
-export const cluster = (slot.standIn ??= new TestCluster()) as TestCluster;
+export const cluster: TestCluster = shared.standIn ?? new TestCluster();
+slot.standIn = cluster;

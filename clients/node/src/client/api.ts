@@ -244,6 +244,7 @@ export interface components {
             factors?: components["schemas"]["FactorRequest"][] | null;
             /** Format: uint64 */
             idle_timeout_seconds?: number | null;
+            replaces_token?: string | null;
             session_token?: string | null;
             /** Format: uint64 */
             ttl_seconds?: number | null;

@@ -1,6 +1,6 @@
 import type { SessionShape } from "../client/api.js";
 import type { HttpResponse } from "../http/http.js";
-import type { FedVerifier, StandIn, StandInCall } from "../stand-in.js";
+import type { FedVerifier, StandInCall } from "../stand-in.js";
 import type { Clock } from "../verifier/clock.js";
 import type { LoginOptions } from "../web/session.js";
 import { Feed } from "./feed.js";
@@ -23,7 +23,7 @@ export interface TestLogin {
 }
 
 /** A cluster in memory. What its methods do counts at once. */
-export class TestCluster implements StandIn {
+export class TestCluster {
   readonly #feed = new Feed();
   readonly #store = new Store(this.#feed);
   readonly #cookieNames = new Set(["__Host-session"]);

@@ -1,6 +1,6 @@
 import { CurfewError } from "../errors.js";
 import { report } from "../problem.js";
-import type { Forwarded } from "./request.js";
+import { type Forwarded, fromFetch, isHandshake } from "./request.js";
 import { BODY_HEADERS, FINISH_MS, isEventStream } from "./response-head.js";
 import type { RequestSession } from "./session.js";
 import type { Sessions } from "./sessions.js";
@@ -15,9 +15,15 @@ export async function handleFetch(
   let session: RequestSession | null = null;
   try {
     session = await sessions.open(request, forwarded);
-    return finish(await handler(session), session);
+    const response = await handler(session);
+    if (!isHandshake(fromFetch(request))) return finish(response, session);
+    session.mayStayOpen();
+    // The response with which Bun and Deno accept a handshake cannot be copied.
+    return response.status === 101 ? response : finish(response, session);
   } catch (error) {
     session?.close();
+    // eslint-disable-next-line @typescript-eslint/only-throw-error -- React Router throws its redirects.
+    if (error instanceof Response && session !== null) throw finish(error, session);
     if (!(error instanceof CurfewError)) throw error;
     const response = refusal(error, new Headers(sessions.corsHeaders(request.headers.get("origin"))));
     return session === null ? response : finish(response, session);
@@ -27,8 +33,8 @@ export async function handleFetch(
 /** Makes a copy: the headers of a redirect cannot change, and the application may give one response to several users. */
 function finish(response: Response, session: RequestSession): Response {
   const { status, statusText, body } = response;
-  // The upgrade to a WebSocket in Bun and Deno cannot be copied.
-  if (status < 200) return response;
+  // `Response.error()` cannot be copied.
+  if (status === 0) return response;
   const changes = session.changesAtBegin({ status, header: (name) => response.headers.get(name) });
   const headers = new Headers(response.headers);
   for (const [name, value] of Object.entries(changes.headers)) {

@@ -21,7 +21,7 @@ export async function handleNode<Result>(
     return await next(session);
   } catch (error) {
     if (!(error instanceof CurfewError) || response.headersSent) throw error;
-    if (!response.hasHeader("access-control-allow-origin")) setHeaders(response, sessions.corsHeaders(request.headers.origin));
+    if (response.getHeader("access-control-allow-origin") === undefined) setHeaders(response, sessions.corsHeaders(request.headers.origin));
     send(response, report(error));
     return undefined;
   }
@@ -31,7 +31,8 @@ export async function handleNode<Result>(
 export function send(response: ServerResponse, { status, headers, body }: Answer): void {
   for (const name of BODY_HEADERS) response.removeHeader(name);
   forgetStatusMessage(response);
-  response.writeHead(status, { ...headers, "content-length": Buffer.byteLength(body) }).end(body);
+  response.writeHead(status, { ...headers, "content-length": Buffer.byteLength(body) });
+  response.end(body);
 }
 
 type GivenHeaders = OutgoingHttpHeaders | OutgoingHttpHeader[];
@@ -39,7 +40,8 @@ type GivenHeaders = OutgoingHttpHeaders | OutgoingHttpHeader[];
 /** Completes the head of a response when it begins, because only then it is certain. Ends a response that outlives its session. */
 export function attach(request: IncomingMessage, response: ServerResponse, session: RequestSession): void {
   let isClosed = response.destroyed;
-  response.once("close", () => {
+  // For a handshake, Socket.IO passes an imitation of a response, which has no events.
+  (response as Partial<ServerResponse>).once?.("close", () => {
     isClosed = true;
     session.close();
   });

@@ -38,11 +38,12 @@ const NOBODY: Checked = { login: null, refusal: null, shown: [] };
 /** Throws `CrossSiteRequest` for a forged request with the user's cookie, and `Unavailable` if no node can tell. */
 export async function identify({ checker, crossSite }: Services, request: WebRequest, cookies: CookieState): Promise<Identity> {
   const isForged = crossSite.isForged(request);
-  const ignoresCookie = cookies.found.length > 0 && (isForged ? crossSite.isExempt(request) : crossSite.isBeyondLax(request));
   const [bearer, cookie] = await Promise.all([check(checker, bearerCredential(request), false), checkCookies(checker, cookies)]);
   const shown = [...cookie.shown, ...bearer.shown];
   if (bearer.shown[0] !== undefined && !isCopyOf(bearer.shown[0], cookie.login)) return { ...bearer, shown };
-  if (ignoresCookie) return { login: null, refusal: null, shown };
+  // The login of a provider still replaces the earlier session.
+  if (isForged && crossSite.isExempt(request)) return { ...NOBODY, shown };
+  if (!isForged && cookies.found.length > 0 && crossSite.isBeyondLax(request)) return NOBODY;
   if (cookie.login !== null && isForged) throw new CrossSiteRequest();
   if (cookie.refusal !== null && cookies.isOfPage) {
     const areOver = await Promise.all(cookies.found.map(({ token }) => checker.isOver(token)));

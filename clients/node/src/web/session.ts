@@ -197,6 +197,11 @@ export class RequestSession {
     else ended.addEventListener("abort", () => { onEnd(ended.reason); }, { once: true });
   }
 
+  /** @internal As `stayOpen`, for a WebSocket that the adapter cannot reach. Nothing would end a watch, so only `ended` starts one. */
+  mayStayOpen(): void {
+    this.#isOpen = true;
+  }
+
   /** Ends what `ended` needs. Adapters call it when the response or the connection is over. */
   close(): void {
     this.#watch?.close();
@@ -233,7 +238,8 @@ export class RequestSession {
   /** Ends the sessions of the request, after those that `revocation` names. */
   async #end(revocation: RevokeRequest | null): Promise<void> {
     this.#cookies.check();
-    if (this.#cookies.found.length > 0 && this.#services.crossSite.isForged(this.#request)) throw new CrossSiteRequest();
+    const { crossSite } = this.#services;
+    if (this.#cookies.found.length > 0 && (crossSite.isForged(this.#request) || crossSite.isBeyondLax(this.#request))) throw new CrossSiteRequest();
     await this.#unwatched(async () => {
       if (revocation !== null) await this.#services.client.revoke(revocation);
       await endShown(this.#services, this.#shown, "logout");
@@ -276,8 +282,10 @@ export class RequestSession {
   #present(): Login {
     const login = this.#read();
     if (this.#isOpen) this.#ended?.signal.throwIfAborted();
-    if (login !== null) return login;
-    throw this.#refusal ?? new LoginRequired("log in first", { code: "token_missing", status: 401 });
+    if (login === null) throw this.#refusal ?? new LoginRequired("log in first", { code: "token_missing", status: 401 });
+    const code = this.#isOpen && this.#watch === null ? this.#services.verifier.core.memory.ending(login.session.claims) : null;
+    if (code !== null) throw new LoginRequired("the session has ended or changed; connect again", { code, status: 401 });
+    return login;
   }
 
   #token(): string {

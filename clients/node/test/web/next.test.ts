@@ -1,20 +1,25 @@
 /** Builds and runs the application for Next.js of docs/node.md. */
 import assert from "node:assert/strict";
-import { type ChildProcess, spawn } from "node:child_process";
-import { mkdir, writeFile } from "node:fs/promises";
+import { type ChildProcess, execFile, spawn } from "node:child_process";
+import { mkdir, rm, writeFile } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { after, before, describe, test } from "node:test";
+import { promisify } from "node:util";
 import { Browser, type Page } from "./support/browser.js";
 import { freePorts, skip, startCluster, type TestCluster, until } from "./support/node.js";
 import { isOfNext, writePrograms } from "./support/page.js";
 
 const FOLDER = resolve("build/next");
+const NEXT = resolve("node_modules/next/dist/bin/next");
 const LAYOUT = `export default function Layout({ children }) {
   return <html lang="en"><body>{children}</body></html>;
 }`;
 
 const DEVICES = `import { devices } from "curfew/next";
 export const { GET, POST } = devices();`;
+
+const INSTRUMENTATION = `import { configure } from "curfew/next";
+export const register = () => configure({ cookie: "sid" });`;
 
 describe("Next.js", { skip, timeout: 120_000 }, () => {
   let cluster: TestCluster;
@@ -24,6 +29,7 @@ describe("Next.js", { skip, timeout: 120_000 }, () => {
   before(async () => {
     await writePrograms(FOLDER, isOfNext);
     await writeFile(join(FOLDER, "app/layout.js"), LAYOUT);
+    await writeFile(join(FOLDER, "instrumentation.js"), INSTRUMENTATION);
     await mkdir(join(FOLDER, "app/devices"));
     await writeFile(join(FOLDER, "app/devices/route.js"), DEVICES);
     cluster = await startCluster();
@@ -41,7 +47,7 @@ describe("Next.js", { skip, timeout: 120_000 }, () => {
 
   function next(...all: string[]): ChildProcess {
     const env = { ...process.env, CURFEW_URL: cluster.urls[0] ?? "", CURFEW_API_KEY: cluster.apiKey, NEXT_TELEMETRY_DISABLED: "1" };
-    return spawn(process.execPath, [resolve("node_modules/next/dist/bin/next"), ...all], { cwd: FOLDER, env, stdio: ["ignore", "ignore", "inherit"] });
+    return spawn(process.execPath, [NEXT, ...all], { cwd: FOLDER, env, stdio: ["ignore", "ignore", "inherit"] });
   }
 
   /** Presses the button of a page, whose form calls a server action. */
@@ -68,11 +74,17 @@ describe("Next.js", { skip, timeout: 120_000 }, () => {
   test("revoked session loses its cookie, and an outage keeps it", async () => {
     await press("/");
     await cluster.client.revoke({ user_id: "ada" });
-    assert.equal((await browser.get("/account")).headers.location, "/");
-    assert.equal(browser.cookies.size, 0);
+    await until(async () => (await browser.get("/account")).headers.location === "/" && browser.cookies.size === 0);
     await press("/");
     await cluster.kill(0);
     await until(async () => (await browser.get("/account")).status === 503);
-    assert.equal(browser.cookies.size, 1);
+    assert.deepEqual([...browser.cookies.keys()], ["sid"]);
+  });
+
+  test("build for the edge runtime says what to do", async () => {
+    await rm(join(FOLDER, "proxy.js"));
+    await writeFile(join(FOLDER, "middleware.js"), 'import { protect } from "curfew/next";\nexport const middleware = protect();');
+    const build = promisify(execFile)(process.execPath, [NEXT, "build"], { cwd: FOLDER, env: { ...process.env, NEXT_TELEMETRY_DISABLED: "1" } });
+    await assert.rejects(build, /Rename middleware\.js to proxy\.js/);
   });
 });

@@ -79,6 +79,25 @@ test("error that a framework takes for a crash is mended", async () => {
   assert.deepEqual([response.status, ...["www-authenticate", "content-length", "x-own"].map((name) => response.headers.get(name))], [401, "Bearer", null, "stays"]);
 });
 
+test("WebSocket behind fetch fails its check after a revocation", async () => {
+  const request = new Request("http://localhost/", { headers: { ...cluster.login("ada").headers, upgrade: "websocket" } });
+  let check = (): void => undefined;
+  await new Sessions().fetch(request, (session) => {
+    check = session.require.bind(session);
+    return new Response(null);
+  });
+  check();
+  cluster.revoke("ada");
+  assert.throws(check, { code: "session_revoked" });
+});
+
+test("image of another site cannot log the user out", async () => {
+  const ada = cluster.login("ada");
+  const request = new Request("https://shop.example/", { headers: { ...ada.headers, "sec-fetch-site": "cross-site", "sec-fetch-mode": "no-cors" } });
+  const response = await new Sessions({ sameSite: "none" }).fetch(request, (session) => session.logout().then(() => new Response(null)));
+  assert.deepEqual([response.status, cluster.isLoggedIn(ada)], [403, true]);
+});
+
 test("download over HTTP/2 breaks with an error", async () => {
   const sessions = new Sessions();
   const server = createServer((request, response) => void sessions.handle(request as never, response as never, () => response.write("part 1")));

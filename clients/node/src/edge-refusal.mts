@@ -1,0 +1,5 @@
+/** The build for the edge runtime fails at this import, and shows its text. */
+// @ts-expect-error -- No such module exists.
+import advice from "Curfew needs the Node.js runtime. Rename middleware.js to proxy.js, and remove runtime = edge from your routes";
+
+export const refusal = (): unknown => advice;
