@@ -47,7 +47,8 @@ export function attach(request: IncomingMessage, response: ServerResponse, sessi
   });
   // Libraries such as @fastify/websocket send the handshake through the middleware, and then take the socket.
   const socket = response.socket ?? request.socket;
-  if (session.hasUser && isHandshake(fromNode(request)) && !socket.destroyed) closeWithSession(socket, session);
+  const isSocket = session.hasUser && isHandshake(fromNode(request));
+  if (isSocket && !socket.destroyed) closeWithSession(socket, session);
   const writeHead = response.writeHead.bind(response) as (status: number, message?: string) => ServerResponse;
   response.writeHead = (status: number, ...rest: (string | GivenHeaders | undefined)[]): ServerResponse => {
     if (response.headersSent) return writeHead(status);
@@ -62,7 +63,7 @@ export function attach(request: IncomingMessage, response: ServerResponse, sessi
     const isEvents = isEventStream(header("content-type"));
     // Most responses are complete by then, and need no watch.
     setImmediate(() => {
-      if (session.hasUser && !isClosed && !response.writableEnded) endWithSession(request, response, session, isEvents);
+      if (session.hasUser && !isSocket && !isClosed && !response.writableEnded) endWithSession(request, response, session, isEvents);
     });
     if (error === null) return typeof rest[0] === "string" ? writeHead(status, rest[0]) : writeHead(status);
     forgetStatusMessage(response);
