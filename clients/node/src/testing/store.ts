@@ -70,7 +70,7 @@ export class Store {
       session_id: `ses_${randomBytes(16).toString("base64url")}`,
       user_id: request.user_id ?? null,
       status: "active",
-      ...{ started_at: now, last_seen_at: now, expires_at: new Date(Date.now() + ttlSeconds * 1000).toISOString(), idle_expires_at: null },
+      ...{ started_at: now, last_seen_at: now, expires_at: new Date(Date.parse(now) + ttlSeconds * 1000).toISOString(), idle_expires_at: null },
       attributes: merge({}, request.attributes),
       claims: merge({}, checkClaims(request.claims)),
       factors: (request.factors ?? []).map(toFactor),
