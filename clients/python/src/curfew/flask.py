@@ -14,6 +14,7 @@ from flask import Response, current_app, g, has_request_context, request
 
 from .errors import CurfewError
 from .web import Session, Web, WebRequest, answer_to
+from .web.app import WebSettings
 from .web.devices import BODY_MAX
 from .web.devices import devices as show_devices
 from .web.guard import Guard, must_be_callable
@@ -39,6 +40,7 @@ class Curfew:
     """The extension: ``Curfew(app)``, or ``curfew = Curfew()`` and later ``curfew.init_app(app)``."""
 
     def __init__(self, app: Flask | None = None, **options: Unpack[WebOptions]) -> None:
+        WebSettings(options.copy())  # A wrong setting fails now; the API key may come later.
         self._options = options
         self._started: Web | None = None
         if app is not None:

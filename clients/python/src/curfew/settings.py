@@ -69,9 +69,7 @@ class Settings:
             SettingsError: A setting is malformed.
             ApiKeyRefused: There is no API key.
         """
-        unknown = options.keys() - SettingsOptions.__annotations__.keys()
-        if unknown:
-            raise wrong_setting(f"there is no setting {min(unknown)}; correct its name, or remove it")
+        refuse_unknown(options)
         leeway_seconds = options.get("leeway_seconds", 5)
         if not isinstance(leeway_seconds, int) or not 0 <= leeway_seconds <= LEEWAY_MAX_SECONDS:
             raise wrong_setting(f"leeway_seconds must be a whole number from 0 to {LEEWAY_MAX_SECONDS}")
@@ -104,6 +102,12 @@ class Settings:
             raise wrong_setting(
                 "ca has no certificate that can be read; pass the text of a PEM file, or set CURFEW_CA_FILE to the file"
             ) from error
+
+
+def refuse_unknown(options: Iterable[str]) -> None:
+    """Raises if one of these names is no setting."""
+    if unknown := set(options) - SettingsOptions.__annotations__.keys():
+        raise wrong_setting(f"there is no setting {min(unknown)}; correct its name, or remove it")
 
 
 def wrong_setting(message: str) -> SettingsError:

@@ -49,8 +49,6 @@ def handle(request: Any, name: str) -> Any:
         case "login" | "callback":
             session.login(query["user"], **common.login_options(query))
             return HttpResponse(headers=common.LOGGED_IN)
-        case "logout":
-            session.logout()
         case "logout-everywhere":
             session.logout_everywhere(keep_this="keep" in query)
         case "factor":
@@ -94,7 +92,7 @@ if os.environ.get("REST_FRAMEWORK"):
 urlpatterns = [
     path("public", lambda _: HttpResponse("public", headers=common.PUBLIC)),
     path("devices", devices),
-    *([] if os.environ.get("REST_FRAMEWORK") else [path("logout", logout)]),
+    path("logout", logout),
     *map(re_path, ("^(me|download|events)$", "^(strong)$", "^(.*)$"), views),
 ]
 wsgi, asgi = WSGIHandler, ASGIHandler

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from curfew import LoginRequired, SettingsError, Unavailable
+from curfew.flask import Curfew
 from curfew.web import Web, WebRequest, answer_to
 from curfew.web.cookie import SessionCookie
 from curfew.web.devices_page import page
@@ -117,6 +118,8 @@ def test_wrong_cookie_settings_are_refused(name: str | None, domain: str | None)
 def test_wrong_web_settings_are_refused(options: Any) -> None:
     with pytest.raises(SettingsError):
         Web(api_key="key", **options)
+    with pytest.raises(SettingsError):
+        Curfew(**options)
 
 
 def test_origins_are_read_as_browsers_write_them(caplog: pytest.LogCaptureFixture) -> None:

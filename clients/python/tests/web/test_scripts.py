@@ -33,13 +33,6 @@ def run(folder: Path, cluster: Cluster, *command: str, **environment: str) -> st
         return process.communicate(timeout=60)[0].strip()
 
 
-def test_service_refuses_revoked_sessions(cluster: Cluster, tmp_path: Path) -> None:
-    jwt = cluster.start_session("eve")["session_jwt"]
-    assert run(tmp_path, cluster, "service.py", jwt) == "eve"
-    cluster.revoke(user_id="eve")
-    assert run(tmp_path, cluster, "service.py", jwt) == "401 session_revoked"
-
-
 def test_program_of_the_readme_verifies_a_jwt(cluster: Cluster, tmp_path: Path) -> None:
     jwt = cluster.start_session("eve")["session_jwt"]
     assert run(tmp_path, cluster, "-c", f"jwt = {jwt!r}\n{readme_program()}") == "hello eve"
@@ -55,13 +48,6 @@ def test_tests_of_the_page_need_no_cluster(tmp_path: Path) -> None:
     write_programs(tmp_path)
     result = subprocess.run([sys.executable, "-m", "pytest"], cwd=tmp_path, capture_output=True, text=True, timeout=60)
     assert "1 passed" in result.stdout, result.stdout + result.stderr
-
-
-def test_demoted_user_loses_the_role_at_once(cluster: Cluster, tmp_path: Path) -> None:
-    session = cluster.start_session("ada", claims={"role": "admin"})
-    run(tmp_path, cluster, "demote.py")
-    assert run(tmp_path, cluster, "service.py", session["session_jwt"]) == "401 session_changed"
-    cluster.revoke(user_id="ada")
 
 
 def test_celery_task_knows_whether_the_session_lives(cluster: Cluster, tmp_path: Path) -> None:

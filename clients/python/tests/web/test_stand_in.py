@@ -16,9 +16,10 @@ from litestar.testing import TestClient as LitestarClient
 from litestar.types import Scope
 from quart import Quart, request
 
-from curfew import ApiKeyRefused, AsyncClient, Client, Refused, Unavailable, Verifier, asgi
+from curfew import ApiKeyRefused, AsyncClient, Client, Refused, RequestRefused, Unavailable, Verifier, asgi
 from curfew.flask import Curfew, login_required
 from curfew.testing import StandIn
+from curfew.testing.routes import Routes
 from curfew.testing.store import LEVELS
 
 with warnings.catch_warnings():
@@ -43,6 +44,7 @@ flask.add_url_rule("/", "role", login_required(role))
 flask.add_url_rule("/above", "above", cached()(login_required(role)))
 flask.add_url_rule("/below", "below", login_required(cached(query_string=True)(role)))
 flask.add_url_rule("/same", "same", cached()(lambda: secrets.token_hex()))
+flask.add_url_rule("/login", "login", lambda: g.curfew.login("bob", claims={"role": "buyer"}) or "", methods=["POST"])
 flask.add_url_rule("/logout", "logout", lambda: g.curfew.logout() or "", methods=["POST"])
 
 
@@ -116,6 +118,20 @@ def test_flask_caching_stores_no_page_of_a_user(curfew: StandIn, page: str) -> N
     assert client.get("/same").text == client.get("/same").text
     curfew.revoke("bob")
     assert client.get(page).status_code == 401
+
+
+def test_login_replaces_a_session_at_older_nodes(curfew: StandIn, monkeypatch: pytest.MonkeyPatch) -> None:
+    client, start = flask.test_client(), Routes.start_session
+    earlier = curfew.login("ada", client)
+
+    def start_at_older_node(routes: Routes, members: dict[str, Any], audience: str | None) -> object:
+        if "replaces_token" in members:
+            raise RequestRefused("there is no such member", code="unknown_field", status=400)
+        return start(routes, members, audience)
+
+    monkeypatch.setattr(Routes, "start_session", start_at_older_node)
+    client.post("/login")
+    assert (earlier.is_active, client.get("/").text) == (False, "bob buyer")
 
 
 def test_clients_and_verifiers_use_the_stand_in() -> None:

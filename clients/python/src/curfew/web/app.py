@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Literal, cast
 
 from .._process import PerProcess
 from ..errors import LoginRequired, RequestRefused
-from ..settings import Settings, SettingsOptions, wrong_setting
+from ..settings import Settings, SettingsOptions, refuse_unknown, wrong_setting
 from ..verifier import LazyVerifier
 from .cookie import SessionCookie, is_session_token
 from .identity import Identifier, TokenRefused, session_id_in
@@ -50,10 +50,10 @@ class WebOptions(SettingsOptions, total=False):
     """Where a browser goes if a page needs a login. By default, it gets a response with 401."""
 
 
-class Web:
-    """The sessions of a web application, whatever its framework is."""
+class WebSettings:
+    """The checked settings that need neither the environment nor an API key. They are taken out of ``options``."""
 
-    def __init__(self, **options: Unpack[WebOptions]) -> None:
+    def __init__(self, options: WebOptions) -> None:
         self.trusted_origins = frozenset(map(_origin, _texts("trusted_origins", options.pop("trusted_origins", ()))))
         self.cross_site_paths = frozenset(map(_path, _texts("cross_site_paths", options.pop("cross_site_paths", ()))))
         self.cookie = SessionCookie(
@@ -64,6 +64,14 @@ class Web:
             trusted_origins=self.trusted_origins,
         )
         self.login_url = options.pop("login_url", None)
+        refuse_unknown(options)
+
+
+class Web(WebSettings):
+    """The sessions of a web application, whatever its framework is."""
+
+    def __init__(self, **options: Unpack[WebOptions]) -> None:
+        super().__init__(options)
         options.setdefault("timeout", TIMEOUT_SECONDS)
         shared = cast("SettingsOptions", options)
         settings = Settings.load(**shared)

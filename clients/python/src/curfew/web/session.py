@@ -211,7 +211,10 @@ class AsyncSession(Visitor):
     async def ended(self) -> None:
         """Waits until the session has ended. Until then, its JWT is renewed, and its claims follow each change."""
         while (identity := self.state.identity) is not None:
-            await self._wait_for_news(identity)
+            if await self._wait_for_revocation(identity) and self.state.identity is identity:
+                self.state.end = LoginRequired(
+                    "the session has ended; log in again", code="session_revoked", status=401
+                )
             if not await self.goes_on():
                 return
 
@@ -257,12 +260,14 @@ class AsyncSession(Visitor):
                 state.identity = newer
         return state.identity is not None and state.end is None
 
-    async def _wait_for_news(self, identity: Identity) -> None:
-        """Waits until the session is revoked, or it is time to look for a change."""
+    async def _wait_for_revocation(self, identity: Identity) -> bool:
+        """Returns whether the session was revoked, at the latest when it is time to look for a change."""
         loop, news = asyncio.get_running_loop(), asyncio.Event()
+        codes: list[str] = []
 
         def tell(code: str) -> None:
             if code == "session_revoked":
+                codes.append(code)
                 with contextlib.suppress(RuntimeError):  # The event loop has ended.
                     loop.call_soon_threadsafe(news.set)
 
@@ -273,6 +278,7 @@ class AsyncSession(Visitor):
         finally:
             timer.cancel()
             unwatch()
+        return bool(codes)
 
     async def _read_again(self, token: str | None) -> None:
         """Gets the JWT that has the change. If no node answers, the next request gets it."""
