@@ -1,12 +1,15 @@
 //! The claims of a JWT.
 
-use super::{Audience, INTEGER_MAX, Text, json};
+use super::{Audience, Text, json};
 use crate::SessionId;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
 use std::fmt;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
+
+/// The largest integer that every JSON parser reads alike (RFC 8259 section 6).
+pub const INTEGER_MAX: u64 = 1 << 53;
 
 /// The claims of a JWT that met every expectation.
 #[derive(Clone, PartialEq, Eq, Debug)]

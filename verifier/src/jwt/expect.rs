@@ -2,13 +2,10 @@
 //!
 //! A claim of the wrong type is refused, never treated as missing. This module checks no signature.
 
-use super::claims::{AllClaims, CLAIMS_DEPTH_MAX};
+use super::claims::{AllClaims, CLAIMS_DEPTH_MAX, INTEGER_MAX};
 use super::read::{Claim, Raw};
 use super::{Audience, Claims, JsonError, Jws, JwtError, Text};
 use std::borrow::Cow;
-
-/// The largest integer that every JSON parser reads alike (RFC 8259 section 6).
-pub const INTEGER_MAX: u64 = 1 << 53;
 
 /// What a service expects of a JWT.
 #[derive(Clone, Copy, Debug)]

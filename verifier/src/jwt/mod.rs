@@ -19,9 +19,9 @@ mod verifying_key;
 mod wycheproof;
 
 pub(crate) use claims::last_change;
-pub use claims::{AllClaims, CLAIMS_DEPTH_MAX, Claims};
+pub use claims::{AllClaims, CLAIMS_DEPTH_MAX, Claims, INTEGER_MAX};
 pub use error::{JWT_MAX_BYTES, JwsError, JwtError};
-pub use expect::{Expect, INTEGER_MAX};
+pub use expect::Expect;
 pub use json::{JsonError, object};
 pub(crate) use jws::is_kid;
 pub use jws::{Header, Jws, KID_MAX_BYTES};

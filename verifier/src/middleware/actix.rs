@@ -16,12 +16,14 @@
 //! ```
 
 use super::gate::Gate;
-use super::{Answer, Carrier};
+use super::{Answer, Carrier, caching};
 use crate::{Verified, Verifier};
 use actix_web::body::{BoxBody, EitherBody, MessageBody};
 use actix_web::dev::{Payload, Service, ServiceRequest, ServiceResponse, Transform};
 use actix_web::http::StatusCode;
-use actix_web::http::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderName, HeaderValue};
+use actix_web::http::header::{
+    AUTHORIZATION, CACHE_CONTROL, COOKIE, HeaderMap, HeaderName, HeaderValue,
+};
 use actix_web::{Error, FromRequest, HttpMessage as _, HttpRequest, HttpResponse, ResponseError};
 use std::fmt;
 use std::future::{Future, Ready, ready};
@@ -120,10 +122,20 @@ where
             );
             match gate.admit(found).await {
                 Ok(verified) => {
+                    let has_user = verified.is_some();
                     if let Some(verified) = verified {
                         request.extensions_mut().insert(verified);
                     }
-                    Ok(inner.call(request).await?.map_into_left_body())
+                    let mut response = inner.call(request).await?;
+                    let headers = response.headers_mut();
+                    for (name, value) in caching::headers(has_user, values(headers, CACHE_CONTROL))
+                    {
+                        headers.append(
+                            HeaderName::from_static(name),
+                            HeaderValue::from_static(value),
+                        );
+                    }
+                    Ok(response.map_into_left_body())
                 }
                 Err(answer) => Ok(request
                     .into_response(HttpResponse::from(&answer))

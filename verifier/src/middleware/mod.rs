@@ -9,6 +9,8 @@
 #[cfg(feature = "actix-web")]
 pub mod actix;
 mod answer;
+#[cfg(any(feature = "actix-web", feature = "tower"))]
+mod caching;
 mod carrier;
 mod credential;
 #[cfg(any(feature = "actix-web", feature = "tower"))]

@@ -17,9 +17,9 @@
 //! ```
 
 use super::gate::Gate;
-use super::{Answer, Carrier};
+use super::{Answer, Carrier, caching};
 use crate::Verifier;
-use http::header::{AUTHORIZATION, COOKIE, HeaderValue};
+use http::header::{AUTHORIZATION, CACHE_CONTROL, COOKIE, HeaderValue};
 use http::{HeaderMap, Request, Response, StatusCode};
 use std::fmt;
 use std::future::Future;
@@ -119,14 +119,20 @@ where
                 values(request.headers(), AUTHORIZATION),
                 values(request.headers(), COOKIE),
             );
-            match gate.admit(found).await {
-                Ok(Some(verified)) => {
-                    request.extensions_mut().insert(verified);
-                    inner.call(request).await
-                }
-                Ok(None) => inner.call(request).await,
-                Err(answer) => Ok(Response::from(&answer)),
+            let verified = match gate.admit(found).await {
+                Ok(verified) => verified,
+                Err(answer) => return Ok(Response::from(&answer)),
+            };
+            let has_user = verified.is_some();
+            if let Some(verified) = verified {
+                request.extensions_mut().insert(verified);
             }
+            let mut response = inner.call(request).await?;
+            let headers = response.headers_mut();
+            for (name, value) in caching::headers(has_user, values(headers, CACHE_CONTROL)) {
+                headers.append(*name, HeaderValue::from_static(value));
+            }
+            Ok(response)
         })
     }
 }

@@ -1,0 +1,70 @@
+//! The application for the suite of web integrations (`clients/suite`), on `actix` or on `axum`, as its
+//! argument says. It has the routes that need no login of its own.
+
+use curfew_verifier::middleware::actix::Verify;
+use curfew_verifier::middleware::tower::VerifyLayer;
+use curfew_verifier::{Verified, Verifier};
+use serde_json::json;
+use std::env;
+use std::error::Error;
+use std::fs;
+
+const JSON: (&str, &str) = ("content-type", "application/json");
+const OWN_VARY: (&str, &str) = ("vary", "Accept-Language");
+
+fn me(verified: &Verified) -> String {
+    let claims = verified.claims();
+    let (user_id, session_id) = (claims.user_id.as_str(), claims.session_id.to_string());
+    json!({"user_id": user_id, "session_id": session_id, "role": claims.get("role")}).to_string()
+}
+
+fn hello(verified: Option<&Verified>) -> String {
+    verified.map_or_else(|| "nobody".to_owned(), |it| it.claims().user_id.to_string())
+}
+
+async fn on_actix(address: &str, verifier: Verifier) -> std::io::Result<()> {
+    use actix_web::{App, HttpResponse, HttpServer, web};
+    let app = move || {
+        let verify = Verify::new(verifier.clone());
+        let me = async |it: Verified| HttpResponse::Ok().insert_header(JSON).body(me(&it));
+        let hello = async |it: Option<Verified>| {
+            HttpResponse::Ok()
+                .insert_header(OWN_VARY)
+                .body(hello(it.as_ref()))
+        };
+        App::new()
+            .service(web::resource("/public").get(async || "public"))
+            .service(web::resource("/me").wrap(verify.clone()).get(me))
+            .service(web::resource("/hello").wrap(verify.optional()).get(hello))
+    };
+    HttpServer::new(app).workers(1).bind(address)?.run().await
+}
+
+async fn on_axum(address: &str, verifier: Verifier) -> std::io::Result<()> {
+    use axum::{Extension, Router, routing::get};
+    let verify = VerifyLayer::new(verifier);
+    let me = async |Extension(it): Extension<Verified>| ([JSON], me(&it));
+    let hello = async |it: Option<Extension<Verified>>| ([OWN_VARY], hello(it.as_deref()));
+    let app = Router::new()
+        .route("/public", get(async || "public"))
+        .route("/me", get(me).layer(verify.clone()))
+        .route("/hello", get(hello).layer(verify.optional()));
+    axum::serve(tokio::net::TcpListener::bind(address).await?, app).await
+}
+
+#[actix_web::main]
+async fn main() -> Result<(), Box<dyn Error>> {
+    let verifier = Verifier::builder()
+        .nodes(env::var("CURFEW_URL")?.split(','))
+        .api_key(fs::read_to_string(env::var("CURFEW_KEY_FILE")?)?.trim())
+        .ca_pem(fs::read(env::var("CURFEW_CA_FILE")?)?)
+        .issuer(env::var("CURFEW_ISSUER")?)
+        .audience(env::var("CURFEW_AUDIENCE")?)
+        .start()?;
+    let address = format!("127.0.0.1:{}", env::var("PORT")?);
+    match env::args().nth(1).as_deref() {
+        Some("actix") => Ok(on_actix(&address, verifier).await?),
+        Some("axum") => Ok(on_axum(&address, verifier).await?),
+        _ => Err("name the framework: actix or axum".into()),
+    }
+}

@@ -1,0 +1,46 @@
+//! Keeps the response for one user away from the others, in shared caches.
+
+/// With one of these directives, the service has decided who may store its response.
+const DECIDED: [&str; 4] = ["public", "s-maxage", "private", "no-store"];
+
+/// The headers to append to a response that has passed the gate. `cache_control` has the values that
+/// the service has set.
+pub(super) fn headers<'a>(
+    has_user: bool,
+    cache_control: impl Iterator<Item = &'a [u8]>,
+) -> &'static [(&'static str, &'static str)] {
+    const VARY: (&str, &str) = ("vary", "Cookie, Authorization");
+    let is_decided = cache_control
+        .flat_map(|value| value.split(|byte| *byte == b','))
+        .filter_map(|directive| directive.split(|byte| *byte == b'=').next())
+        .any(|name| {
+            let is_name = |it: &&str| name.trim_ascii().eq_ignore_ascii_case(it.as_bytes());
+            DECIDED.iter().any(is_name)
+        });
+    if has_user && !is_decided {
+        &[VARY, ("cache-control", "private")]
+    } else {
+        &[VARY]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn page_is_private_unless_the_service_has_decided() {
+        for (has_user, cache_control, is_private) in [
+            (true, "", true),
+            (true, "max-age=60", true),
+            (true, "max-age=60, Public", false),
+            (true, "s-maxage=5", false),
+            (true, "no-store", false),
+            (false, "", false),
+        ] {
+            let added = headers(has_user, [cache_control.as_bytes()].into_iter());
+            assert_eq!(added[0].0, "vary");
+            assert_eq!(added.len() == 2, is_private, "{cache_control}");
+        }
+    }
+}
