@@ -209,6 +209,7 @@ fn start(n: u8, user: &str) -> Start {
         audience: vec!["curfew".to_owned()],
         own_token: false,
         visitor: None,
+        earlier: None,
         data: None,
         actor: None,
     }
@@ -795,6 +796,13 @@ fn commands_of_level_21() -> Vec<Command> {
         .chain([theft])
         .chain(commands_of_applications())
         .chain(commands_of_stores())
+        .chain([Command::Start(Start {
+            earlier: Some(curfew_core::command::EarlierLogin {
+                token: TokenHash([3; 32]),
+                is_of_any_application: true,
+            }),
+            ..start(1, "user-123")
+        })])
         .collect()
 }
 

@@ -84,6 +84,7 @@ fn t98_dangerous_dialogs_need_more_than_enter() {
         RedisClient::connect(cluster.redis(1), cluster.root_key()).expect("a connection");
     redis.ask_surely(&["SET", "sess:unseen", r#"{"userId":"ann"}"#]);
     view("overview", "root: 1 session, 0 with a user");
+    view("sessions/ann", "root: 1 session, 0 with a user");
     view(
         "overview?dialog=end&dialog.user=ann",
         "Curfew sees no session of this user, but may miss some.",

@@ -7,6 +7,7 @@ import { fill, h } from './dom.js';
 import { count, sentence } from './format.js';
 import { icon } from './icons.js';
 import { named } from './parts.js';
+import { unseenUsers } from './stored.js';
 
 /** The search waits so long for the next keystroke. */
 const PAUSE_MS = 100;
@@ -57,7 +58,8 @@ async function find(text) {
   // A session token that an application has chosen looks like any other text.
   const own = hits.length === 0 && /^[!-~]{20,256}$/.test(text) && (await ofCredential(text));
   if (own?.hits?.length) return own;
-  return { hits, none: 'No such user. No user id begins with this text, and no session has it as its address.' };
+  const none = 'No such user. No user id begins with this text, and no session has it as its address.';
+  return { hits, none: unseenUsers() ? `${none} But Curfew may not see all users: the overview says why.` : none };
 }
 
 async function ofCredential(text) {

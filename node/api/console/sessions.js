@@ -24,6 +24,7 @@ import {
   section,
   userLink,
 } from './parts.js';
+import { unseenUsers } from './stored.js';
 
 const PAGE = 50;
 const USERS_MAX = 100;
@@ -108,6 +109,7 @@ const users = (text, found) => [
     found.more_users && `These are the first ${USERS_MAX}. Type more of the id to find the others.`,
   ),
   found.users.length > 0 ? userList(found.users) : empty('No such user', 'No user id begins with this text.'),
+  found.users.length === 0 && unseenUsers(),
 ];
 
 function user(id, found, query) {
@@ -119,6 +121,7 @@ function user(id, found, query) {
         'Curfew has no session of this user, active or ended. It forgets an ended session ' +
           'after some time, and a user with the last one.',
       ),
+      unseenUsers(),
       found.similar.length > 0 && section('Similar ids', {}, userList(found.similar)),
     ];
   }

@@ -2,6 +2,7 @@
 
 import { h } from './dom.js';
 import { sentence } from './format.js';
+import { health } from './health.js';
 import { sign } from './icons.js';
 import { named } from './parts.js';
 
@@ -26,3 +27,7 @@ const report = ({ summary, warnings }) =>
 /** The counts of each application, with what to do; nothing if there are none. */
 export const storedSessions = (reports) =>
   reports?.length > 0 && h('div', { class: 'card row' }, h('ul', { class: 'checks' }, reports.map(report)));
+
+/** For a search without a result: the warnings of applications whose users Curfew may not see. */
+export const unseenUsers = () =>
+  storedSessions(health.cluster?.stored_sessions?.filter(({ warnings }) => warnings.length > 0));

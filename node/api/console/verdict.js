@@ -196,13 +196,16 @@ function backupTrouble(cluster, now) {
   };
 }
 
-function healthy({ members, failure_tolerance: spare, earlier_releases: earlier }) {
+function healthy({ members, failure_tolerance: spare, earlier_releases: earlier, stored_sessions: stored }) {
+  const rest = stored?.some(({ warnings }) => warnings.length > 0)
+    ? 'But read the warning about sessions by the Redis protocol.'
+    : 'There is nothing to do.';
   return {
     level: 'good',
     short: 'Healthy',
     title: `Healthy: ${members.length} of ${count(members.length, 'node')}, ${spare || 'none'} may fail`,
     effect: spare
-      ? 'Every node answers and is up to date. There is nothing to do.'
+      ? `Every node answers and is up to date. ${rest}`
       : 'Logins and logouts work. With three nodes that vote, they would also work while one is down.',
     steps: earlier ? [`Finish the upgrade: ${nodesAre(earlier).toLowerCase()} on an earlier release.`] : [],
   };

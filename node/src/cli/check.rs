@@ -119,7 +119,11 @@ fn facts(
     ];
     if let Some(listen) = config.redis.listen {
         let tls = certificates.redis.as_ref().map_or("", |_| ", TLS");
-        facts.push(("redis", format!("{listen}{tls}")));
+        let advertised = config.address_for_clients(listen, config.redis.advertise.as_ref());
+        facts.push((
+            "redis",
+            format!("{listen}{tls} (advertised as {advertised})"),
+        ));
     }
     if let Some(listen) = config.sentinel.listen {
         let advertised = config.address_for_clients(listen, config.sentinel.advertise.as_ref());

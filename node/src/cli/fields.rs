@@ -36,6 +36,12 @@ pub(super) fn run(
     if !changes {
         console.print(&names(&shape))?;
     }
+    if !changes && shape.stored.with_user == 0 && shape.proposed.user.is_empty() {
+        console.print(&format!(
+            "\nNo name looks like that of a user. If one of these fields has the user, run:\n  curfew applications fields {} --user FIELD",
+            quoted(&args.name)
+        ))?;
+    }
     proposal(&args.name, &shape).map_or(Ok(()), |command| console.print(&command))
 }
 
@@ -93,7 +99,14 @@ fn proposal(application: &str, shape: &FieldsShape) -> Option<String> {
     });
     let flags: String = flags.collect();
     (!flags.is_empty()).then(|| {
-        format!("\nThis is a guess from the names. Check that only a login sets the field of the user, then run:\n  curfew applications fields {}{flags}", quoted(application))
+        let check = match flags.starts_with(" --user") {
+            true => "Check that only a login sets the field of the user, then run",
+            false => "To name the devices, run",
+        };
+        format!(
+            "\nThis is a guess from the names. {check}:\n  curfew applications fields {}{flags}",
+            quoted(application)
+        )
     })
 }
 

@@ -17,8 +17,6 @@ use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use std::collections::HashMap;
 
-const REVOKE_PATH: &str = "/v1/sessions/revoke";
-
 pub(super) fn run(console: &mut Console<'_>, args: SessionArgs) -> Result<(), CliError> {
     let (server, api_key) = (args.target.first_api()?, args.target.api_key()?);
     let confirms =
@@ -49,14 +47,7 @@ pub(super) fn run(console: &mut Console<'_>, args: SessionArgs) -> Result<(), Cl
         return console.print(&answer.text);
     }
     match &args.verb {
-        SessionVerb::List(args) => {
-            let page: SessionPage<'_> = answer.read()?;
-            show_list(console, &page)?;
-            if page.sessions.is_empty() && page.next_cursor.is_none() && args.cursor.is_none() {
-                warn_of_unseen_users(console, &client, args.user_id());
-            }
-            Ok(())
-        }
+        SessionVerb::List(_) => show_list(console, &answer.read()?),
         SessionVerb::Why(_) => show_why(console, &answer.read()?),
         SessionVerb::Revoke(args) => show_revoked(console, &answer.read()?, args),
         _ => show_session(console, &answer.read()?),
@@ -151,6 +142,7 @@ fn revoke(
     client: &NodeClient,
     args: &RevokeArgs,
 ) -> Result<NodeAnswer, CliError> {
+    const PATH: &str = "/v1/sessions/revoke";
     let which = &args.which;
     let body = RevokeRequest {
         session_id: which.session_id.clone(),
@@ -171,12 +163,12 @@ fn revoke(
             dry_run: Some(true),
             ..RevokeRequest::default()
         };
-        let number = sessions(&client.post(REVOKE_PATH, &count)?.read()?);
+        let number = sessions(&client.post(PATH, &count)?.read()?);
         let question =
             format!("This ends {number}: all sessions of all users that started before {before}.");
         ask::confirm(console, &question)?;
     }
-    client.post_under(args.again.idempotency_key.as_deref(), REVOKE_PATH, &body)
+    client.post_under(args.again.idempotency_key.as_deref(), PATH, &body)
 }
 
 /// Prints a session and, if the response has any, its credentials.
@@ -229,28 +221,10 @@ fn show_list(console: &mut Console<'_>, page: &SessionPage<'_>) -> Result<(), Cl
             ("idle until", |it| word(&it.idle_expires_at)),
         ],
     );
-    console.print_page(&table, page.next_cursor.as_deref())
-}
-
-/// Says where Curfew may not see the sessions of a user. On the `api` listener, only the answer to a
-/// revocation has that report, so this asks for a dry run.
-fn warn_of_unseen_users(console: &mut Console<'_>, client: &NodeClient, user_id: &str) {
-    let count = RevokeRequest {
-        user_id: Some(user_id.to_owned()),
-        dry_run: Some(true),
-        ..RevokeRequest::default()
-    };
-    let answer = client.post(REVOKE_PATH, &count);
-    match answer.and_then(|it| it.read::<SessionsEnded>()) {
-        Ok(counted) => {
-            let lines = counted.stored_sessions.iter().flat_map(report_lines);
-            lines.for_each(|line| console.note(&line));
-        }
-        // The list is complete without the report, which needs the scope `sessions:revoke`.
-        Err(_) => console.note(
-            "if the user is logged in, `curfew cluster status` shows whether Curfew sees the users of the application",
-        ),
-    }
+    console.print_page(&table, page.next_cursor.as_deref())?;
+    let unseen = page.stored_sessions.iter().flat_map(report_lines);
+    unseen.for_each(|line| console.note(&line));
+    Ok(())
 }
 
 fn show_revoked(

@@ -119,6 +119,10 @@ impl Config {
             "set cluster.issuer"
         };
         let issuer = issuer.map_or_else(|| self.issuer_at_init(), str::to_owned);
+        // Containers set `behind_tls_proxy` for a port that only their machine reaches, and choose this issuer.
+        if self.api.certificate_file.is_none() && self.cluster.issuer.as_ref() == Some(&issuer) {
+            return None;
+        }
         let host = issuer.strip_prefix("http://")?.split('/').next()?;
         advertised(host).ok().filter(NodeAddress::is_loopback)?;
         Some(format!(

@@ -53,9 +53,6 @@ fn commands_lead_from_unseen_users_to_a_logout() {
             "{said}"
         );
     }
-    run("api-keys create reader --scope sessions:read --out reader.key");
-    let [_, noted] = output_of("session list --user ann --key-file reader.key");
-    assert!(noted.contains("`curfew cluster status` shows"), "{noted}");
     let shown = run("applications fields shop");
     assert!(!shown.contains("ann"), "{shown}");
     let proposed = shown

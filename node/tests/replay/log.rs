@@ -753,6 +753,7 @@ fn start(user: u8, id: u8, token: u8, ttl_ms: Option<u64>, idle_timeout_ms: Opti
         audience: vec!["curfew".to_owned()],
         own_token: false,
         visitor: None,
+        earlier: None,
         data: None,
         actor: None,
     }

@@ -181,6 +181,11 @@ export interface components {
         SessionPage: {
             next_cursor: string | null;
             sessions: components["schemas"]["SessionShape"][];
+            /**
+             * @description If the list is empty: the applications whose stored sessions may have logins of the user that
+             *     Curfew does not see.
+             */
+            stored_sessions?: components["schemas"]["StoreReport"][];
         };
         /** @description A session. */
         SessionShape: {

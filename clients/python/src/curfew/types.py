@@ -41,6 +41,7 @@ class StartRequest(TypedDict):
     data: NotRequired[str | None]
     factors: NotRequired[list[FactorRequest] | None]
     idle_timeout_seconds: NotRequired[int | None]
+    replaces_token: NotRequired[str | None]
     session_token: NotRequired[str | None]
     ttl_seconds: NotRequired[int | None]
     visitor_token: NotRequired[str | None]
@@ -296,3 +297,6 @@ class SessionPage(TypedDict):
 
     next_cursor: str | None
     sessions: list[Session]
+    stored_sessions: NotRequired[list[StoreReport]]
+    """If the list is empty: the applications whose stored sessions may have logins of the user that Curfew
+    does not see."""

@@ -270,6 +270,7 @@ fn start(number: u64, idle_timeout_ms: Option<u64>) -> Start {
         audience: vec!["curfew".into()],
         own_token: false,
         visitor: None,
+        earlier: None,
         data: None,
         actor: None,
     }

@@ -143,7 +143,14 @@ impl Caller {
         }
     }
 
-    /// The same for one session. A user reaches only sessions of the same user.
+    /// Whether the caller may act on the sessions of every application.
+    pub(crate) fn reaches_all_sessions(&self) -> bool {
+        !matches!(self.who, Who::Nobody)
+            && self.added_application().is_none()
+            && self.own_sessions_only().is_none()
+    }
+
+    /// The same as [`Self::reaches`] for one session. A user reaches only sessions of the same user.
     pub(crate) fn may_act_on(&self, access: Access, session: &Session) -> bool {
         let is_of_user = !matches!(&self.who, Who::User(own, _) if own.user_id != session.user_id);
         is_of_user && self.reaches(access, &session.client_id, &session.audience)

@@ -96,6 +96,7 @@ impl ServiceCall<'_> {
             audience: vec![AUDIENCE.to_owned()],
             own_token: false,
             visitor: None,
+            earlier: None,
             data: None,
             actor: None,
         };

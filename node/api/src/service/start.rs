@@ -12,7 +12,8 @@ use super::write::AppliedWrite;
 use crate::error::{Kind, Problem, problems};
 use curfew_base::dice;
 use curfew_base::tokens::{Mint, Minted, SessionToken};
-use curfew_core::command::{Command, Outcome, Refusal, Start, StartActor};
+use curfew_core::codec::APPLICATIONS_LEVEL;
+use curfew_core::command::{Command, EarlierLogin, Outcome, Refusal, Start, StartActor};
 use curfew_core::domain::{Blob, Factor, Moment, Policy, Session, SessionStatus, TokenHash};
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -30,6 +31,8 @@ pub(crate) struct NewSession {
     pub(crate) own_token: Option<TokenHash>,
     /// The token of the visitor who logs in.
     pub(crate) visitor: Option<TokenHash>,
+    /// The token of the session that this login replaces.
+    pub(crate) earlier: Option<TokenHash>,
     /// The data beside the session.
     pub(crate) data: Option<Blob>,
     /// `None`: the policy's default when the session starts.
@@ -55,6 +58,9 @@ impl ServiceCall<'_> {
         rules: &StartRules,
     ) -> Result<AppliedWrite, Problem> {
         self.caller.need(ApiScope::SessionsWrite)?;
+        if new.earlier.is_some() {
+            self.may_replace()?;
+        }
         new.audience = self.audience(new.audience)?;
         let actor = match actor.zip(new.user_id.as_deref()) {
             Some((actor, user_id)) => Some(self.find_actor(actor, user_id).await?),
@@ -86,6 +92,17 @@ impl ServiceCall<'_> {
         let session = written.session()?.session.clone();
         let (status, now) = (at_present(self.service, &session), session.started_at);
         Ok(written.with_session(FoundSession { session, status }, now))
+    }
+
+    /// During an upgrade, all nodes refuse `replaces_token` with 400, as those of an earlier release do.
+    fn may_replace(self) -> Result<(), Problem> {
+        self.caller.need(ApiScope::SessionsRevoke)?;
+        if self.state().has_level(APPLICATIONS_LEVEL) {
+            return Ok(());
+        }
+        Err(Problem::field(
+            "replaces_token: a member runs an earlier release; leave the member out, and revoke that session afterwards",
+        ))
     }
 
     /// The audience of a new session. With that of another application, the caller could log in there
@@ -188,6 +205,10 @@ fn start(new: NewSession, made: Option<[u8; 32]>, rules: &StartRules, caller: &C
             .unwrap_or_else(|| vec![rules.default_audience.clone()]),
         own_token,
         visitor: new.visitor,
+        earlier: new.earlier.map(|token| EarlierLogin {
+            token,
+            is_of_any_application: caller.reaches_all_sessions(),
+        }),
         data: new.data,
         actor: None,
     }

@@ -157,7 +157,7 @@ impl CheckedRevoke {
             sees_none
                 || report.reading_again
                 || report.unreadable > 0
-                || revoked == 0 && report.with_user < report.sessions
+                || revoked == 0 && report.may_hide_a_login()
         };
         let reports = reached.map(|it| StoreReport::new(&state, it));
         EndedSessions {

@@ -47,6 +47,13 @@ impl NewSession {
         if request.user_id.is_none() {
             must_suit_a_visitor(&factors, request.visitor_token.is_some())?;
         }
+        let is_plain_login =
+            request.user_id.is_some() && request.visitor_token.is_none() && request.actor.is_none();
+        if request.replaces_token.is_some() && !is_plain_login {
+            return Err(Problem::field(
+                "replaces_token is for a login; send it with user_id, and without visitor_token and actor",
+            ));
+        }
         let new = Self {
             user_id: request.user_id.map(user_id).transpose()?,
             own_token: request
@@ -55,7 +62,11 @@ impl NewSession {
                 .transpose()?,
             visitor: request
                 .visitor_token
-                .map(|text| visitor_token(&text))
+                .map(|text| token_of("visitor_token", "the visitor's session", &text))
+                .transpose()?,
+            earlier: request
+                .replaces_token
+                .map(|text| token_of("replaces_token", "the earlier session", &text))
                 .transpose()?,
             data: request
                 .data
@@ -90,6 +101,9 @@ pub struct StartRequest<Object = Map<String, Value>> {
     #[schemars(length(min = OWN_TOKEN_CHARS_MIN, max = OWN_TOKEN_CHARS_MAX))]
     pub session_token: Option<String>,
     pub visitor_token: Option<String>,
+    // A node of an earlier release refuses the member, even with `null`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaces_token: Option<String>,
     #[schemars(range(min = 1))]
     pub ttl_seconds: Option<u64>,
     #[schemars(range(min = 1))]
@@ -135,12 +149,12 @@ fn own_token(text: &str) -> Result<TokenHash, Problem> {
     hash_of_own(text).map_err(|error| Problem::field(format!("session_token {error}")))
 }
 
-fn visitor_token(text: &str) -> Result<TokenHash, Problem> {
+fn token_of(member: &str, session: &str, text: &str) -> Result<TokenHash, Problem> {
     match SessionCredential::token(text) {
         Ok(SessionCredential::Token(token)) => Ok(token),
-        _ => Err(Problem::field(
-            "visitor_token must be the session token of the visitor's session",
-        )),
+        _ => Err(Problem::field(format!(
+            "{member} must be the session token of {session}"
+        ))),
     }
 }
 
@@ -310,6 +324,11 @@ mod tests {
         for (body, names) in [
             (json!({"factors": [{"method": "pwd"}]}), "factors"),
             (json!({"visitor_token": token}), "user_id"),
+            (json!({"replaces_token": token}), "user_id"),
+            (
+                json!({"user_id": "u", "replaces_token": "short"}),
+                "replaces_token",
+            ),
             (
                 json!({"user_id": "u", "visitor_token": "short"}),
                 "visitor_token",

@@ -2,6 +2,7 @@
 
 use super::input;
 use super::shape::{SessionAnswer, SessionShape};
+use super::store_report::StoreReport;
 use crate::error::Problem;
 use crate::format::cursor::{self, List};
 use crate::format::etag;
@@ -52,6 +53,10 @@ pub(crate) struct ListSessions {
 pub struct SessionPage<'a> {
     pub sessions: Vec<SessionShape<'a>>,
     pub next_cursor: Option<String>,
+    /// If the list is empty: the applications whose stored sessions may have logins of the user that
+    /// Curfew does not see.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stored_sessions: Vec<StoreReport>,
 }
 
 impl ReadRequest for ListSessions {
@@ -82,7 +87,15 @@ impl ReadRequest for ListSessions {
         call.service().sessions_of_user(state, whose, page, now)
     }
 
-    fn answer(&self, _: &Call, found: FoundPage) -> HandlerResult {
+    fn answer(&self, call: &Call, found: FoundPage) -> HandlerResult {
+        let mut stored_sessions = Vec::new();
+        if found.sessions.is_empty() && self.after.or(found.next_after).is_none() {
+            let state = call.service().state();
+            let own =
+                (state.stored_counts().keys()).filter(|it| call.caller.has_users_of(&state, it));
+            let reports = own.map(|it| StoreReport::new(&state, it));
+            stored_sessions.extend(reports.filter(StoreReport::may_hide_a_login));
+        }
         let next_cursor = found
             .next_after
             .map(|after| cursor::write(List::Sessions, after));
@@ -94,6 +107,7 @@ impl ReadRequest for ListSessions {
         let mut response = HttpResponse::Ok().json(SessionPage {
             sessions,
             next_cursor,
+            stored_sessions,
         });
         about(&mut response, self.user_id.as_bytes());
         Ok(response)

@@ -63,6 +63,11 @@ impl StoreReport {
         report
     }
 
+    /// Whether a user in whom Curfew sees no session may be logged in all the same.
+    pub(super) fn may_hide_a_login(&self) -> bool {
+        self.reading_again || self.unreadable > 0 || self.with_user < self.sessions
+    }
+
     fn warnings(&self, counts: StoredCounts) -> Vec<String> {
         let mut warnings = Vec::new();
         if self.reading_again {

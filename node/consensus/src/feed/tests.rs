@@ -169,6 +169,7 @@ fn start(session_id: SessionId) -> Command {
         audience: vec!["a".into()],
         own_token: false,
         visitor: None,
+        earlier: None,
         data: None,
         actor: None,
     })

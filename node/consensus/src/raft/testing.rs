@@ -355,6 +355,7 @@ impl TestNode {
             audience: vec!["tests".into()],
             own_token: false,
             visitor: None,
+            earlier: None,
             data,
             actor: None,
         };

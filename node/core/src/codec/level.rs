@@ -42,7 +42,8 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
     (RECEIPTS_LEVEL, "receipts of confirmed revocations"),
     (
         APPLICATIONS_LEVEL,
-        "applications and their fields, conditions on writes under a key, keys under another cluster secret",
+        "applications and their fields, conditions on writes under a key, keys under another cluster secret, \
+         logins that replace a session",
     ),
 ];
 

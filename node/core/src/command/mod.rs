@@ -232,6 +232,18 @@ pub struct Start {
     /// The session of a staff member who acts as the user.
     #[serde(with = "Since::<18>")]
     pub actor: Option<StartActor>,
+    /// The earlier login of the same browser. It ends if this session starts.
+    #[serde(with = "Since::<21>")]
+    pub earlier: Option<EarlierLogin>,
+}
+
+/// The session that a login replaces.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct EarlierLogin {
+    /// The hash of its token.
+    pub token: TokenHash,
+    /// Whether the caller may end the sessions of other applications too.
+    pub is_of_any_application: bool,
 }
 
 /// Whose session starts a session in which one user acts as another.

@@ -476,7 +476,7 @@ impl State {
         &self,
         user: UserHash,
         now: Moment,
-        counts: fn(&Session) -> bool,
+        counts: impl Fn(&Session) -> bool,
     ) -> u64 {
         let at_most = self.indexes.active_of(user);
         if at_most > USER_COUNTED_EXACTLY_MAX {

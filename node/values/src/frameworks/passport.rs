@@ -29,8 +29,11 @@ pub(super) fn user(fields: &Fields) -> Lookup {
 fn id(fields: &Fields, user: Option<Value>) -> Lookup {
     let found = match user {
         Some(Value::Group(user)) => member(fields, user).map(Lookup::Found),
-        Some(Value::EscapedJson(_)) => user.and_then(|it| in_text(fields, it)),
-        _ => None,
+        // The whole text is no id: it can have secrets.
+        Some(text) => in_text(fields, text, |inner| {
+            member(inner, inner.top()).map_or(Lookup::Unreadable, Lookup::Found)
+        }),
+        None => None,
     };
     found.unwrap_or_else(|| user.map_or(Lookup::Absent, |it| Lookup::id(fields, it)))
 }
@@ -39,11 +42,17 @@ fn member(fields: &Fields, user: GroupId) -> Option<String> {
     (ID_NAMES.iter()).find_map(|it| user_id(fields.get(user, it)?))
 }
 
-/// The id in the result of `JSON.stringify(user)`. The whole text is no id: it can have secrets.
-fn in_text(fields: &Fields, user: Value) -> Option<Lookup> {
+/// Looks into the result of `JSON.stringify(user)`. `None`: the value is no such text.
+pub(super) fn in_text(
+    fields: &Fields,
+    user: Value,
+    look: impl FnOnce(&Fields) -> Lookup,
+) -> Option<Lookup> {
+    let Value::EscapedJson(_) = user else {
+        return None;
+    };
     let text = user.text().filter(|it| it.starts_with(b"{\""))?;
-    let inner = json::read(&text, fields.scan())?;
-    Some(member(&inner, inner.top()).map_or(Lookup::Unreadable, Lookup::Found))
+    Some(look(&json::read(&text, fields.scan())?))
 }
 
 /// Fastify always writes both members. Express can have them too, but begins with another one.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::lookup::Lookup;
+use super::passport;
 use super::php::{SYMFONY_PREFIX, is_token, read_token};
 use crate::fields::{Fields, GroupId, Value};
 
@@ -13,8 +14,23 @@ type ReadLeaf = fn(&Fields, Value) -> Lookup;
 pub(super) fn find(fields: &Fields, starts: &[GroupId], read: ReadLeaf) -> Lookup {
     Lookup::first(starts.iter().flat_map(|&start| {
         let paths = fields.scan().paths.iter();
-        paths.map(move |path| Walk::new(fields, read).in_group(start, path))
+        paths.map(move |path| {
+            (Walk::new(fields, read).in_group(start, path))
+                .or_else(|| in_passport_text(fields, start, path, read).unwrap_or(Lookup::Absent))
+        })
     }))
+}
+
+/// A path continues in the JSON text that Passport has as its user. Any other text may be typed.
+fn in_passport_text(fields: &Fields, start: GroupId, path: &str, read: ReadLeaf) -> Option<Lookup> {
+    let rest = path.strip_prefix("passport.")?;
+    let (user, rest) = match fields.get(start, "passport")? {
+        Value::Group(it) => (fields.get(it, "user")?, rest.strip_prefix("user.")?),
+        of_fastify => (of_fastify, rest),
+    };
+    passport::in_text(fields, user, |inner| {
+        Walk::new(inner, read).in_group(inner.top(), rest)
+    })
 }
 
 struct Walk<'f> {

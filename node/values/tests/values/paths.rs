@@ -25,6 +25,30 @@ fn star_matches_the_first_name_with_an_id() {
 }
 
 #[test]
+fn path_continues_only_in_the_text_of_passport() {
+    let text = r#""{\"name\":\"ada\"}""#;
+    for (value, path, user) in [
+        (
+            format!(r#"{{"passport":{{"user":{text}}}}}"#),
+            "passport.user.name",
+            Some("ada"),
+        ),
+        (
+            format!(r#"{{"passport":{text}}}"#),
+            "passport.name",
+            Some("ada"),
+        ),
+        (format!(r#"{{"form":{text}}}"#), "form.name", None),
+    ] {
+        assert_eq!(
+            user_in(value.as_bytes(), &[path]).as_deref(),
+            user,
+            "{path}"
+        );
+    }
+}
+
+#[test]
 fn mistaken_paths_are_refused() {
     for path in ["id", "session.userId", "a.0", "{a}[1]:*=login_*.id", "$id"] {
         assert_eq!(check_path(path), Ok(()), "{path}");

@@ -249,6 +249,7 @@ impl State {
             audience: audience.into_iter().collect(),
             own_token: true,
             visitor: None,
+            earlier: None,
             data: None,
             actor: None,
         };

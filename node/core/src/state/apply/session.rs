@@ -33,7 +33,8 @@ impl State {
             .as_ref()
             .filter(|visitor| visitor.token == start.token && self.has_level(APPLICATIONS_LEVEL))
             .and_then(|visitor| visitor.own_key);
-        let session = self.begin(entry, start, visitor.as_ref(), own_key, true)?;
+        let replaced = visitor.or_else(|| self.earlier_login(entry, &start));
+        let session = self.begin(entry, start, replaced.as_ref(), own_key, true)?;
         self.activity.started(&session);
         if let Some(data) = data {
             self.add_data(session.rev, data);
@@ -53,7 +54,10 @@ impl State {
     ) -> Result<Arc<Session>, Refusal> {
         let actor = self.actor(entry, &start)?;
         let evicted = match is_new_login {
-            true => self.over_the_limit(entry, &start)?,
+            true => {
+                let earlier = replaced.filter(|it| is_earlier_login(it, &start));
+                self.over_the_limit(entry, &start, earlier.map(|it| it.rev))?
+            }
             false => Vec::new(),
         };
         if replaced.is_some_and(|replaced| replaced.user_id.is_some()) {
@@ -93,6 +97,15 @@ impl State {
         Ok(named
             .and_then(|token| self.active_under(entry, token))
             .filter(is_theirs))
+    }
+
+    /// The active session that a login replaces, if the caller may end it.
+    fn earlier_login(&mut self, entry: Entry, start: &Start) -> Option<Arc<Session>> {
+        let earlier = start.earlier.as_ref()?;
+        self.active_under(entry, &earlier.token).filter(|it| {
+            let may_end = earlier.is_of_any_application || it.client_id == start.client_id;
+            may_end && it.user_id.is_some() && !it.is_of_console()
+        })
     }
 
     fn check_lifetimes(&self, start: &Start) -> Result<(), Refusal> {
@@ -144,8 +157,13 @@ impl State {
 
     /// Returns the user's oldest sessions that must end to make room for a new one, or refuses.
     /// Sessions of the console, of visitors without a login, and of others who act as the user do not
-    /// count, nor do those of applications with other users.
-    fn over_the_limit(&self, entry: Entry, start: &Start) -> Result<Vec<Arc<Session>>, Refusal> {
+    /// count, nor do those of applications with other users, nor the `earlier` login that ends now.
+    fn over_the_limit(
+        &self,
+        entry: Entry,
+        start: &Start,
+        earlier: Option<LogIndex>,
+    ) -> Result<Vec<Arc<Session>>, Refusal> {
         let Some(limit) = self
             .policy()
             .sessions_per_user
@@ -162,6 +180,7 @@ impl State {
         if self.indexes.users.uncovered_of(user) < max {
             return Ok(Vec::new());
         }
+        let is_limited = |it: &Session| is_limited(it) && Some(it.rev) != earlier;
         let counted = || {
             self.active_sessions_of(user, 0, entry.at)
                 .filter(|it| is_limited(it) && self.share_users(&it.client_id, &start.client_id))
@@ -234,7 +253,8 @@ impl State {
         let told = evicted
             .iter()
             .filter_map(|session| of_session(session, None));
-        let replaced_reason = || Some(REPLACED.to_owned());
+        let is_earlier = replaced.is_some_and(|it| is_earlier_login(it, start));
+        let replaced_reason = || Some(if is_earlier { NEW_LOGIN } else { REPLACED }.to_owned());
         let told = told
             .chain(replaced.and_then(|session| of_session(session, replaced_reason())))
             .collect();
@@ -273,6 +293,17 @@ impl State {
 /// The reason in the record of a session whose application has put another user, or none, into its
 /// place.
 const REPLACED: &str = "the application has ended the login";
+
+/// The reason in the record of an earlier login. The packages know it: they keep such a cookie, because
+/// the browser may have the new one already.
+const NEW_LOGIN: &str = "new login in the same browser";
+
+fn is_earlier_login(session: &Session, start: &Start) -> bool {
+    start
+        .earlier
+        .as_ref()
+        .is_some_and(|earlier| earlier.token == session.token)
+}
 
 /// Whether `sessions_per_user_max` applies to a session.
 fn is_limited(session: &Session) -> bool {

@@ -207,6 +207,7 @@ fn start(user: &str, n: u8) -> Start {
         audience: vec!["curfew".to_owned()],
         own_token: false,
         visitor: None,
+        earlier: None,
         data: None,
         actor: None,
     }

@@ -1,6 +1,7 @@
 //! Session starts: refusals, evictions and repetitions.
 
 use super::*;
+use crate::command::EarlierLogin;
 use crate::domain::{
     CONSOLE_CLIENT_ID, Cause, Evicted, LimitMode, RevocationScope, SessionLimit, SessionScope,
 };
@@ -168,6 +169,62 @@ fn refused_start_at_the_limit_changes_nothing() {
     let applied = world.apply(Command::Start(start("ann", 2)));
     assert_eq!(refused(applied.outcome), Refusal::SessionLimit(1));
     assert_eq!((applied.rows, applied.events), (Vec::new(), Vec::new()));
+}
+
+/// A login of `user` in the browser that has session `earlier`.
+fn login_after(earlier: u8, user: &str, n: u8) -> Start {
+    Start {
+        earlier: Some(EarlierLogin {
+            token: token(earlier),
+            is_of_any_application: false,
+        }),
+        ..start(user, n)
+    }
+}
+
+#[test]
+fn login_takes_the_place_of_the_earlier_one() {
+    for mode in [LimitMode::Refuse(()), LimitMode::EvictOldest(())] {
+        let mut world = limited(2, mode);
+        world.start("ann", 1);
+        world.start("ann", 2);
+        let applied = world.apply(Command::Start(login_after(2, "ann", 3)));
+        assert_eq!([1, 2, 3].map(|n| world.is_active(n)), [true, false, true]);
+        let scope = RevocationScope::Session(SessionScope {
+            session_id: id(2),
+            user_id: "ann".to_owned(),
+        });
+        let reason = Some("new login in the same browser".to_owned());
+        assert_eq!(told(&applied), [Revocation::new(scope, reason)]);
+    }
+}
+
+#[test]
+fn refused_login_keeps_the_earlier_one() {
+    let mut world = limited(1, LimitMode::Refuse(()));
+    world.start("ann", 1);
+    world.start("bob", 2);
+    let outcome = world.run(Command::Start(login_after(2, "ann", 3)));
+    assert_eq!(refused(outcome), Refusal::SessionLimit(1));
+    assert!(world.is_active(2));
+}
+
+#[test]
+fn login_ends_only_what_its_caller_may_end() {
+    let mut world = World::with(|_| {});
+    world.start("ann", 1);
+    for (n, is_of_any_application) in [(2, false), (3, true)] {
+        world.run(Command::Start(Start {
+            client_id: "blog".to_owned(),
+            earlier: Some(EarlierLogin {
+                token: token(1),
+                is_of_any_application,
+            }),
+            ..start("ann", n)
+        }));
+        assert!(world.is_active(n));
+        assert_eq!(world.is_active(1), !is_of_any_application);
+    }
 }
 
 #[test]
