@@ -16,7 +16,7 @@ from cluster import AUDIENCE, Cluster, own_environment
 from proxy import Proxy
 from wire import Exchange, free_ports, until
 
-ABILITIES = {"websocket", "cors", "http-version", "sessions", "network"}
+ABILITIES = {"websocket", "cors", "http-version", "reset", "sessions", "network"}
 START_SECONDS = 120.0
 
 

@@ -13,7 +13,7 @@ def cookie_of_login(shop: Shop, method: str, headers: Headers, version: str = "1
     cookie = shop.send(f"{method} /login?user={shop.user}", headers, version).response().expect(200).session_cookie
     assert cookie, headers
     shop.me({"host": headers.get("host", "shop.example"), **cookie.header})
-    shop.ask("POST /logout", {**headers, **cookie.header}).expect(200)
+    shop.ask("POST /logout", {**headers, **cookie.header, "sec-fetch-site": "same-origin"}).expect(200)
     return cookie
 
 

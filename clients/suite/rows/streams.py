@@ -21,6 +21,15 @@ def download_that_is_cut_does_not_look_complete(shop: Shop) -> None:
         assert not download.ends_properly(SOON_SECONDS)
 
 
+@row("sessions", "reset")
+def cut_download_is_not_complete_without_chunks(shop: Shop) -> None:
+    with shop.send("GET /download?rows=3000", shop.login(), version="1.0") as download:
+        download.head().expect(200)
+        assert download.stream.read1()
+        shop.revoke()
+        assert not download.ends_properly(SOON_SECONDS)
+
+
 @row("sessions")
 def event_stream_ends_with_its_session(shop: Shop) -> None:
     session = shop.start()

@@ -13,6 +13,7 @@ from urllib.parse import quote
 from .errors import CurfewError, Unavailable
 from .web import AsyncSession, Web, WebRequest, answer_to
 from .web.asgi_response import Response, Socket, send_answer, send_with_cors
+from .web.connection import reset_asgi
 from .web.devices import BODY_MAX
 from .web.devices import devices as show_devices
 from .web.guard import Guard, must_be_callable
@@ -171,4 +172,5 @@ def _request(scope: Scope) -> WebRequest:
         client=client[0] if client else None,
         header=header,
         http_version=scope.get("http_version", "1.1"),
+        reset=functools.partial(reset_asgi, scope),
     )

@@ -18,6 +18,7 @@ from django.views.decorators.csrf import csrf_exempt
 
 from .errors import CurfewError
 from .web import AsyncSession, LoginState, Session, Web, WebRequest, answer_to
+from .web.connection import reset_asgi, reset_wsgi
 from .web.devices import devices as show_devices
 from .web.guard import Guard, must_be_callable
 from .web.nodes import run
@@ -226,6 +227,7 @@ def _request(request: HttpRequest) -> WebRequest:
         client=request.META.get("REMOTE_ADDR"),
         header=request.headers.get,
         http_version=scope.get("http_version") or request.META.get("SERVER_PROTOCOL", "").removeprefix("HTTP/"),
+        reset=functools.partial(reset_asgi, scope) if scope else functools.partial(reset_wsgi, request.META),
     )
 
 

@@ -15,6 +15,7 @@ from flask import Response, current_app, g, has_request_context, request
 from .errors import CurfewError
 from .web import Session, Web, WebRequest, answer_to
 from .web.app import WebSettings
+from .web.connection import reset_wsgi
 from .web.devices import BODY_MAX
 from .web.devices import devices as show_devices
 from .web.guard import Guard, must_be_callable
@@ -163,6 +164,7 @@ def _request() -> WebRequest:
         client=request.remote_addr,
         header=request.headers.get,
         http_version=request.environ.get("SERVER_PROTOCOL", "").removeprefix("HTTP/"),
+        reset=functools.partial(reset_wsgi, request.environ),
     )
 
 

@@ -63,7 +63,8 @@ class SessionCookie:
         names = [STAND_IN_COOKIE] if _process.stand_in else []
         names.append(self.name(request))
         if self.own_name is None and request.has_local_host and not self.secure:
-            names += [self._secure_name, self.local_name]  # Not each request shows whether it has passed a proxy.
+            # Not each request shows whether it has passed a proxy. Applications at localhost share their cookies.
+            names += [self._secure_name, self.local_name, "session"]
         parts = [part.partition("=") for part in (request.header("cookie") or "").split(";")]
         cookies = [(key.strip(), value.strip().strip('"')) for key, _, value in parts]
         found = {token: name for name in names for key, token in cookies if key == name and is_session_token(token)}

@@ -38,6 +38,8 @@ def end_response(state: LoginState) -> None:
         logging.getLogger("curfew").info("broke off a response, because its session has ended")
         for name in SERVER_LOGS:
             logging.getLogger(name).addFilter(_is_no_cut)
+        if state.request.reset is not None:
+            state.request.reset()
     raise SessionHasEnded
 
 

@@ -32,6 +32,8 @@ class WebRequest:
     header: Callable[[str], str | None]
     """Returns a header by its name in lower case; several ``cookie`` headers are one."""
     http_version: str = "1.1"
+    reset: Callable[[], None] | None = None
+    """Resets the connection, if the server allows it."""
 
     @property
     def is_safe(self) -> bool:
