@@ -7,7 +7,8 @@
 import { Refused } from "../errors.js";
 import { WatchedClock, type Clock, type Reading } from "./clock.js";
 import { driftOf, isValid, longer, type Lease } from "./freshness.js";
-import { checkSignature, InvalidJwt, parseJwt, readClaims, type Claims } from "./jwt.js";
+import { strictObject } from "./json.js";
+import { checkSignature, CLAIMS_DEPTH_MAX, InvalidJwt, parseJwt, readClaims, type Claims } from "./jwt.js";
 import { KeyRequests } from "./key-requests.js";
 import type { Keys, PublicKey } from "./keys.js";
 import { Memory, type Ending, type Revocation } from "./memory.js";
@@ -87,8 +88,35 @@ export class Core {
       if (known !== seen) this.#seen.set(jwt, known);
       return known.session;
     } catch (error) {
-      throw error instanceof InvalidJwt ? new Refused("token_invalid", `the JWT is refused: ${error.message}`) : error;
+      throw asRefused(error);
     }
+  }
+
+  /**
+   * Throws {@link Refused} if what is known refuses a JWT. Only a node can accept it then. An unknown key or issuer is left to
+   * that node too, which checks both: a process that has just started knows neither.
+   */
+  checkWithoutLease(jwt: string): Claims {
+    try {
+      const parsed = parseJwt(jwt);
+      if (this.memory.isWithdrawn(parsed.kid)) throw new InvalidJwt("its key was withdrawn");
+      const key = this.#keys.get(parsed.kid);
+      if (key !== undefined) checkSignature(parsed, key);
+      const issuers = this.#issuers.length > 0 ? this.#issuers : [String(strictObject(parsed.payload, CLAIMS_DEPTH_MAX)?.members.iss)];
+      const claims = readClaims(parsed.payload, issuers, this.#expected.audience);
+      // Without a lease, cluster time may be unknown. With a slow wall clock, a new JWT would seem to be from the future.
+      if (this.hasExpired({ claims })) throw new Refused("token_expired", "the JWT has expired");
+      const ending = this.memory.ending(claims);
+      if (ending !== null) throw new Refused(ending, ENDINGS[ending]);
+      return claims;
+    } catch (error) {
+      throw asRefused(error);
+    }
+  }
+
+  /** Before a node has told the issuer, any may be the right one. */
+  mayBeIssuer(issuer: string): boolean {
+    return this.#issuers.length === 0 || this.#issuers.includes(issuer);
   }
 
   /** Whether the result of the earlier signature check still counts. */
@@ -117,7 +145,7 @@ export class Core {
   }
 
   /** Whether a JWT has expired. Its revocation may be deleted then. */
-  hasExpired({ claims }: VerifiedSession): boolean {
+  hasExpired({ claims }: Pick<VerifiedSession, "claims">): boolean {
     return this.#timeMs(this.clock.read()) >= claims.exp * 1000 + this.#expected.leewayMs;
   }
 
@@ -207,6 +235,10 @@ export class Core {
     this.memory.clear();
     this.#seen.clear();
   }
+}
+
+function asRefused(error: unknown): unknown {
+  return error instanceof InvalidJwt ? new Refused("token_invalid", `the JWT is refused: ${error.message}`) : error;
 }
 
 const ENDINGS: Readonly<Record<Ending, string>> = {

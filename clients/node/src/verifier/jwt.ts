@@ -4,7 +4,7 @@ import { isKid, type PublicKey } from "./keys.js";
 
 const JWT_MAX_LENGTH = 8192;
 const HEADER_DEPTH_MAX = 4;
-const CLAIMS_DEPTH_MAX = 16;
+export const CLAIMS_DEPTH_MAX = 16;
 /** The longest time between `iat` and `exp`, seconds. */
 const LIFE_MAX_SECONDS = 3600;
 

@@ -1,9 +1,9 @@
 import { ApiKeyRefused, Unavailable, type CurfewError } from "../errors.js";
 import { resolveSettings, type Settings } from "../settings.js";
 import { standIn } from "../stand-in.js";
-import { AskingCore } from "./asking-core.js";
 import { Caller, KeyRefused } from "./caller.js";
 import { SystemClock } from "./clock.js";
+import { Core } from "./core.js";
 import { Follower } from "./follower.js";
 import { KeyKeeper } from "./key-keeper.js";
 import type { VerifiedSession } from "./session.js";
@@ -36,7 +36,7 @@ export interface VerifierStatus {
  * ```
  */
 export class Verifier {
-  readonly #core: AskingCore;
+  readonly #core: Core;
   readonly #watches: Watches;
   readonly #caller: Caller;
   readonly #follower: Follower;
@@ -54,7 +54,7 @@ export class Verifier {
     const { signal } = this.#closing;
     const inMemory = standIn();
     this.#timeoutMs = timeoutMs;
-    this.#core = new AskingCore({ issuer, audience, leewayMs: leewaySeconds * 1000 }, inMemory?.clock ?? new SystemClock());
+    this.#core = new Core({ issuer, audience, leewayMs: leewaySeconds * 1000 }, inMemory?.clock ?? new SystemClock());
     this.#watches = new Watches(this.#core);
     this.#caller = new Caller(resolved, signal);
     const tracker = new Tracker(this.#core, this.#watches);
@@ -83,7 +83,7 @@ export class Verifier {
   }
 
   /** @internal The web part asks a node while the verifier is stale. */
-  get core(): AskingCore {
+  get core(): Core {
     return this.#core;
   }
 

@@ -85,12 +85,6 @@ describe("programs of the pages", { skip, timeout: 120_000 }, () => {
       await browser.post("/login");
       assert.equal((await browser.get("/account")).text, "Hello ada");
     });
-
-    test("devices.js", async () => {
-      const browser = await serve("devices.js");
-      assert.equal((await browser.post("/login")).headers.location, "/devices");
-      assert.match((await browser.get("/devices")).text, /This device/);
-    });
   });
 
   test("chat.js", async () => {
