@@ -7,16 +7,18 @@ Put :class:`CurfewMiddleware` around the application. A handler then finds the s
 from __future__ import annotations
 
 import functools
+import sys
 from typing import TYPE_CHECKING, Any, NoReturn, TypeAlias, overload
 from urllib.parse import quote
 
 from .errors import CurfewError, Unavailable
 from .web import AsyncSession, Web, WebRequest, answer_to
-from .web.asgi_response import Response, Socket, send_answer, send_with_cors
+from .web.asgi_response import Response, Socket, close_socket, send_answer, send_with_cors
 from .web.connection import reset_asgi
 from .web.devices import BODY_MAX
 from .web.devices import devices as show_devices
-from .web.guard import Guard, must_be_callable
+from .web.guard import Guard, decorate
+from .web.litestar_cache import keep_pages_of_users_out
 from .web.request import WEBSOCKET
 
 if TYPE_CHECKING:
@@ -76,6 +78,8 @@ class CurfewMiddleware:
         session = AsyncSession(self._web, state, self._web.async_nodes)
         scope = {**scope, "state": {**scope.get("state", {}), "curfew": session}}
         if scope["type"] == "http":
+            if "litestar" in sys.modules:
+                keep_pages_of_users_out()
             await Response(session, self._app, scope, receive, send).serve()
             return
         socket = Socket(session, send)
@@ -87,7 +91,7 @@ class CurfewMiddleware:
             if not isinstance(error, CurfewError) or answer_to(error, request) is None:
                 raise
             if state.has_begun:
-                await socket.send(_closing(error))
+                await close_socket(socket.send, _close_code(error))
             else:
                 await self._refuse(error, request, scope, receive, send)
         finally:
@@ -104,11 +108,11 @@ class CurfewMiddleware:
         elif "websocket.http.response" in (scope.get("extensions") or {}):
             await send_answer(answer, send, kind="websocket.http")
         else:
-            await send(_closing(error))
+            await close_socket(send, _close_code(error))
 
 
-def _closing(error: CurfewError) -> dict[str, Any]:
-    return {"type": "websocket.close", "code": 1013 if isinstance(error, Unavailable) else 1008}
+def _close_code(error: CurfewError) -> int:
+    return 1013 if isinstance(error, Unavailable) else 1008
 
 
 @overload
@@ -120,7 +124,6 @@ def login_required(
 ) -> Any:
     """Lets only users who are logged in reach an ASGI application, or a part of one. The options are of ``require``."""
     guard = Guard.of(acr, max_age_seconds, unknown)
-    must_be_callable(app)
 
     def protect(app: App) -> App:
         async def guarded(scope: Scope, receive: Receive, send: Send) -> None:
@@ -130,7 +133,7 @@ def login_required(
 
         return guarded
 
-    return protect if app is None else protect(app)
+    return decorate(protect, app)
 
 
 async def _read(receive: Receive, most: int) -> bytes:

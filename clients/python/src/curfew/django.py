@@ -20,7 +20,7 @@ from .errors import CurfewError
 from .web import AsyncSession, LoginState, Session, Web, WebRequest, answer_to
 from .web.connection import reset_asgi, reset_wsgi
 from .web.devices import devices as show_devices
-from .web.guard import Guard, must_be_callable
+from .web.guard import Guard, decorate
 from .web.nodes import run
 
 if TYPE_CHECKING:
@@ -181,9 +181,7 @@ def login_required(
     view: Any = None, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn
 ) -> Any:
     """A view, or a class of views, that only users who are logged in can reach. The options are of ``require``."""
-    guard = Guard.of(acr, max_age_seconds, unknown)
-    must_be_callable(view)
-    return functools.partial(_protect, guard) if view is None else _protect(guard, view)
+    return decorate(functools.partial(_protect, Guard.of(acr, max_age_seconds, unknown)), view)
 
 
 def _protect(guard: Guard, view: Any) -> Any:

@@ -8,18 +8,22 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import inspect
+import weakref
 from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, cast, overload
 
 from flask import Response, current_app, g, has_request_context, request
 
 from .errors import CurfewError
-from .web import Session, Web, WebRequest, answer_to
+from .settings import wrong_setting
+from .web import LoginState, Session, Web, WebRequest, answer_to
 from .web.app import WebSettings
 from .web.connection import reset_wsgi
 from .web.devices import BODY_MAX
 from .web.devices import devices as show_devices
-from .web.guard import Guard, must_be_callable
+from .web.guard import Guard, decorate
 from .web.nodes import run
+from .web.request import WEBSOCKET
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -35,6 +39,8 @@ T = TypeVar("T")
 LOCAL_COOKIE = "curfew_session"
 """The name of the cookie on ``http://localhost``, where Flask has a cookie ``session`` of its own."""
 __all__ = ["Curfew", "Session", "devices", "login_required"]
+_WRAPPED: weakref.WeakSet[Any] = weakref.WeakSet()
+"""The functions that ``login_required`` has wrapped."""
 
 
 class Curfew:
@@ -50,7 +56,12 @@ class Curfew:
     def init_app(self, app: Flask) -> None:
         """Adds the sessions to an application. They start with its first request."""
         app.extensions["curfew"] = self
+        with_session: Any = type("Globals", (app.app_ctx_globals_class,), {"curfew": property(self._session)})
+        app.app_ctx_globals_class = with_session
+        # A test may keep one application context for several requests. A stream reads `g` after the teardown.
+        app.url_value_preprocessors.setdefault(None, []).insert(0, lambda *_: g.pop("curfew", None))
         app.before_request(self._enter)
+        app.teardown_request(_end_refused_socket)
         app.after_request(self._leave)
         app.register_error_handler(CurfewError, self._refuse)
 
@@ -68,10 +79,26 @@ class Curfew:
 
     def _enter(self) -> None:
         web = self._web()
-        g.pop("curfew", None)  # A test may keep one application context for several requests.
+        _refuse_guard_above_route()
         for backend in current_app.extensions.get("cache", {}).values():
             _keep_pages_of_users_out(backend)
         g.curfew = Session(web, run(web.enter(_request(), web.nodes)))
+
+    def _session(self, values: Any) -> Session:
+        """``g.curfew``. An event of Flask-SocketIO has the request of its handshake, and no ``before_request``."""
+        if not _is_socket_event():
+            return cast("Session", values.__getattr__("curfew"))
+        event = cast("Any", request)
+        if not hasattr(event, "curfew"):
+            web, handshake = self._web(), dataclasses.replace(_request(), method=WEBSOCKET)
+            try:
+                state = run(web.enter(handshake, web.nodes))
+            except CurfewError as error:
+                event.curfew = Session(web, LoginState(handshake, error=error, has_begun=True))
+                raise
+            state.has_begun = state.ends_cleanly = True
+            event.curfew = Session(web, state)
+        return cast("Session", event.curfew)
 
     def _leave(self, response: Response) -> Response:
         session: Session | None = g.get("curfew")
@@ -102,6 +129,27 @@ class Curfew:
         if answer is None:
             raise error
         return _response(answer)
+
+
+def _is_socket_event() -> bool:
+    return has_request_context() and hasattr(request, "sid") and hasattr(request, "event")
+
+
+def _end_refused_socket(_error: BaseException | None) -> None:
+    """Socket.IO keeps a client whose ``connect`` handler has raised, and sends it each broadcast."""
+    event = cast("Any", request)
+    if _is_socket_event() and event.event["message"] == "connect" and hasattr(event, "curfew") and g.curfew.state.error:
+        current_app.extensions["socketio"].server.disconnect(event.sid, namespace=event.namespace)
+
+
+def _refuse_guard_above_route() -> None:
+    """There, the route has the bare function, which has lost its name to a guard that no route has."""
+    views = current_app.view_functions
+    view = views.get(request.endpoint or "")
+    if not inspect.isfunction(view) or view not in _WRAPPED or view.__globals__.get(view.__name__) is view:
+        return
+    if not any(view in getattr(it, "curfew_wraps", ()) for it in views.values()):
+        raise RuntimeError(f"login_required does not guard {request.endpoint}; put it below the route decorator")
 
 
 def _keep_pages_of_users_out(backend: Any) -> None:
@@ -137,17 +185,22 @@ def login_required(
 ) -> Any:
     """A view that only users who are logged in can reach. Put it below ``@app.route``. Options are of ``require``."""
     guard = Guard.of(acr, max_age_seconds, unknown)
-    must_be_callable(view)
 
     def protect(view: Callable[P, T]) -> Callable[P, T]:
+        if inspect.isclass(view):
+            raise wrong_setting("login_required cannot guard a class; give the class `decorators = [login_required]`")
+
         @functools.wraps(view)
         def guarded(*arguments: P.args, **options: P.kwargs) -> T:
             run(g.curfew.steps.check(guard))
             return cast("T", current_app.ensure_sync(view)(*arguments, **options))
 
+        if inspect.isfunction(view) and not has_request_context():
+            _WRAPPED.add(view)
+            cast("Any", guarded).curfew_wraps = (view, *getattr(view, "curfew_wraps", ()))
         return guarded
 
-    return protect if view is None else protect(view)
+    return decorate(protect, view)
 
 
 def devices() -> Response:

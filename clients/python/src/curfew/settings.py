@@ -7,10 +7,10 @@ import os
 import re
 import ssl
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, TypedDict
+from typing import TYPE_CHECKING, Any, TypedDict
 from urllib.parse import urlsplit
 
 from . import _process
@@ -69,24 +69,15 @@ class Settings:
             SettingsError: A setting is malformed.
             ApiKeyRefused: There is no API key.
         """
-        refuse_unknown(options)
-        leeway_seconds = options.get("leeway_seconds", 5)
-        if not isinstance(leeway_seconds, int) or not 0 <= leeway_seconds <= LEEWAY_MAX_SECONDS:
-            raise wrong_setting(f"leeway_seconds must be a whole number from 0 to {LEEWAY_MAX_SECONDS}")
-        timeout = options.get("timeout", 10.0)
-        if not isinstance(timeout, (int, float)) or not 0 < timeout < float("inf"):
-            raise wrong_setting("timeout must be more than 0 seconds")
-        for name in ("api_key", "issuer", "audience", "ca"):
-            if not isinstance(options.get(name), (str, type(None))):
-                raise wrong_setting(f"{name} must be a text")
+        check_options(options)
         is_real = _process.stand_in is None
         settings = cls(
             nodes=_nodes(options.get("nodes") or os.environ.get("CURFEW_URL") or DEFAULT_NODE),
             api_key=_api_key(options.get("api_key")),
             issuer=_text(options.get("issuer")) or _text(os.environ.get("CURFEW_ISSUER")) or None,
             audience=_text(options.get("audience")) or _text(os.environ.get("CURFEW_AUDIENCE")) or "curfew",
-            leeway_seconds=leeway_seconds,
-            timeout=float(timeout),
+            leeway_seconds=options.get("leeway_seconds", 5),
+            timeout=float(options.get("timeout", 10.0)),
             ca=options.get("ca") or (_file_in("CURFEW_CA_FILE") if is_real else None) or None,
         )
         settings.ssl_context()
@@ -104,10 +95,20 @@ class Settings:
             ) from error
 
 
-def refuse_unknown(options: Iterable[str]) -> None:
-    """Raises if one of these names is no setting."""
+def check_options(options: Mapping[str, Any]) -> None:
+    """Checks the settings that are given, without a look at the environment."""
     if unknown := set(options) - SettingsOptions.__annotations__.keys():
         raise wrong_setting(f"there is no setting {min(unknown)}; correct its name, or remove it")
+    leeway_seconds, timeout = options.get("leeway_seconds", 0), options.get("timeout", 1)
+    if not isinstance(leeway_seconds, int) or not 0 <= leeway_seconds <= LEEWAY_MAX_SECONDS:
+        raise wrong_setting(f"leeway_seconds must be a whole number from 0 to {LEEWAY_MAX_SECONDS}")
+    if not isinstance(timeout, (int, float)) or not 0 < timeout < float("inf"):
+        raise wrong_setting("timeout must be more than 0 seconds")
+    for name in ("api_key", "issuer", "audience", "ca"):
+        if not isinstance(options.get(name), (str, type(None))):
+            raise wrong_setting(f"{name} must be a text")
+    if (nodes := options.get("nodes")) and not isinstance(nodes, Iterator):  # An iterator can be read only once.
+        _nodes(nodes)
 
 
 def wrong_setting(message: str) -> SettingsError:

@@ -23,7 +23,7 @@ from django.contrib.auth.models import User
 from django.core.cache import cache
 from django.core.management import call_command
 from django.db import connection
-from django.http import HttpResponse
+from django.http import HttpRequest, HttpResponse
 from django.test import Client, override_settings
 from django.urls import path
 from django.utils.decorators import method_decorator
@@ -33,6 +33,7 @@ from rest_framework.response import Response
 from rest_framework.test import APIClient
 from rest_framework.views import APIView
 
+from curfew import SettingsError
 from curfew.django import login_required
 from curfew.rest_framework import DjangoUserAuthentication, require
 
@@ -125,3 +126,16 @@ def test_rest_framework_finds_the_row_of_the_user(curfew: StandIn) -> None:
     for user_id in (str(gone.pk), "999", "no number"):
         assert APIClient().get("/api/row", headers=curfew.login(user_id).headers).status_code == 401
     connection.connection.close()
+
+
+def test_decorator_called_with_a_request_fails() -> None:
+    decorator: Any = login_required(acr="aal2")
+    with pytest.raises(SettingsError, match="is a decorator"):
+        decorator(HttpRequest())
+
+
+def test_later_login_replaces_the_earlier_cookie(curfew: StandIn) -> None:
+    client = Client()
+    client.cookies["session"] = curfew.login("ada").session_token
+    curfew.login("bob", client).revoke()
+    assert client.get("/guarded").status_code == 401

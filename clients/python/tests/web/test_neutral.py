@@ -113,6 +113,10 @@ def test_wrong_cookie_settings_are_refused(name: str | None, domain: str | None)
         {"same_site": "strict"},
         {"same_site": "none", "secure": False},
         {"trustedOrigins": []},
+        {"timeout": 0},
+        {"leeway_seconds": -1},
+        {"nodes": "node.example:7400"},
+        {"login_url": 3},
     ],
 )
 def test_wrong_web_settings_are_refused(options: Any) -> None:
@@ -126,6 +130,12 @@ def test_origins_are_read_as_browsers_write_them(caplog: pytest.LogCaptureFixtur
     assert Web(api_key="key", trusted_origins="https://App.example:443/").trusted_origins == {"https://app.example"}
     assert Web(api_key="key", trusted_origins=["null"]).trusted_origins == {"null"}
     assert "use cross_site_paths" in caplog.text
+
+
+@pytest.mark.parametrize(("version", "is_secure"), [("1", True), ("1.0", True), ("1.1", False)])
+def test_http_1_0_counts_as_a_proxy(version: str, is_secure: bool) -> None:
+    plain = WebRequest("GET", "http", "localhost", "/", None, dict[str, str]().get, version)
+    assert SessionCookie().set(plain, "T", 60).endswith("; Secure") == is_secure
 
 
 def test_public_response_deletes_no_cookie() -> None:

@@ -12,6 +12,7 @@ from flask import Flask, g
 from flask_caching import Cache
 from litestar import Litestar, get, post
 from litestar.config.cors import CORSConfig
+from litestar.response import Stream
 from litestar.testing import TestClient as LitestarClient
 from litestar.types import Scope
 from quart import Quart, request
@@ -58,6 +59,11 @@ async def litestar_logout(scope: Scope) -> None:
     await asgi.session_of(scope).logout()
 
 
+@post("/login")
+async def litestar_login(scope: Scope) -> None:
+    await asgi.session_of(scope).login("bob", claims={"role": "buyer"})
+
+
 @quart.get("/")
 async def quart_role() -> str:
     session = asgi.session_of(request.scope)
@@ -71,7 +77,9 @@ async def quart_logout() -> str:
     return ""
 
 
-litestar = asgi.CurfewMiddleware(Litestar([litestar_role, litestar_logout], cors_config=CORSConfig([FRIEND])))
+litestar = asgi.CurfewMiddleware(
+    Litestar([litestar_role, litestar_login, litestar_logout], cors_config=CORSConfig([FRIEND]))
+)
 CLIENTS: dict[str, Any] = {
     "flask": flask.test_client,
     "litestar": lambda: LitestarClient(litestar),
@@ -99,6 +107,49 @@ def test_client_is_logged_in_by_one_line(curfew: StandIn, name: str) -> None:
     assert not ada.is_active
     assert "token_missing" in client.get("/").text
     curfew.login("ada")  # The next test must not see it.
+
+
+@pytest.mark.parametrize("name", ["flask", "litestar"])
+def test_client_keeps_only_its_last_login(curfew: StandIn, name: str) -> None:
+    client = CLIENTS[name]()
+    client.post("/login")
+    curfew.login("ada", client, claims={"role": "admin"})
+    assert client.get("/").text == "ada admin"
+    curfew.revoke("ada")
+    assert client.get("/").status_code == 401
+
+    curfew.login("ada", client, claims={"role": "admin"})
+    client.post("/login")
+    assert client.get("/").text == "bob buyer"
+    curfew.revoke("bob")
+    assert client.get("/").status_code == 401
+
+    client.post("/login")
+    ada = curfew.login("ada", client)
+    client.post("/logout")
+    assert not ada.is_active
+    assert "token_missing" in client.get("/").text
+
+
+def test_litestar_caches_no_page_of_a_user(curfew: StandIn) -> None:
+    @get("/page", cache=60)
+    async def page(scope: Scope) -> str:
+        return str(asgi.session_of(scope).user_id)
+
+    @get("/stream", cache=60)
+    async def stream(scope: Scope) -> Stream:
+        return Stream(str(asgi.session_of(scope).user_id) for _ in range(1))
+
+    @get("/same", cache=60)
+    async def same() -> str:
+        return secrets.token_hex()
+
+    with LitestarClient(asgi.CurfewMiddleware(Litestar([page, stream, same]))) as client:
+        for user in (None, "ada", "bob"):
+            if user is not None:
+                curfew.login(user, client)
+            assert [client.get(path).text for path in ("/page", "/stream")] == [str(user)] * 2
+        assert client.get("/same").text == client.get("/same").text
 
 
 def test_refusals_keep_the_cors_headers_of_litestar(curfew: StandIn) -> None:

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import socket as sockets
 import time
 from typing import TYPE_CHECKING
 
 import httpx
 import pytest
-from servers import Server
+from servers import APPS, Server, serve
 from websockets.exceptions import ConnectionClosed
 from websockets.sync.client import connect
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
+    from cluster import Cluster
     from websockets.sync.client import ClientConnection
 
 SOON_SECONDS = 2.0
@@ -34,6 +38,19 @@ def test_silent_download_breaks_without_a_traceback(shop: Server) -> None:
                 next(parts)
         assert browser.get("/me").status_code == 401
     assert "Traceback" not in shop.log()
+
+
+def test_hypercorn_resets_a_download_without_chunks(cluster: Cluster, tmp_path: Path) -> None:
+    command = ("hypercorn", "--bind=127.0.0.1:{port}", f"{APPS}/shop:app")
+    with serve(tmp_path, cluster.urls, cluster.key, *command) as shop, shop.browser() as browser:
+        browser.post("/login")
+        with sockets.create_connection(("127.0.0.1", browser.base_url.port or 0), 10) as download:
+            cookie = f"session={browser.cookies['session']}"
+            download.sendall(f"GET /silent HTTP/1.0\r\nHost: localhost\r\nCookie: {cookie}\r\n\r\n".encode())
+            assert download.recv(12) == b"HTTP/1.1 200"
+            assert browser.post("/logout").is_success
+            with pytest.raises(ConnectionResetError):
+                list(iter(lambda: download.recv(4096), b""))
 
 
 def test_response_to_the_logout_arrives_whole(shop: Server) -> None:

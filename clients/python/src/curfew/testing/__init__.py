@@ -11,11 +11,12 @@ from typing import TYPE_CHECKING, Any
 
 from .. import _process
 from ..client import Client
-from ..web.cookie import STAND_IN_COOKIE
+from ..web.cookie import STAND_IN_COOKIE, is_session_token
 from .routes import Routes
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
+    from http.cookiejar import CookieJar
 
     from .._typing import Self
     from ..types import Session
@@ -134,13 +135,31 @@ def install() -> StandIn:
 
 
 def _give_cookie(client: Any, token: str) -> None:
+    """The cookie replaces that of an earlier login, whatever name the application has given it."""
     if hasattr(client, "base_url"):  # httpx. Its jar adds .local to a host without a dot.
         host = client.base_url.host
+        _drop_tokens_from_jar(client.cookies.jar)
         client.cookies.set(STAND_IN_COOKIE, token, domain=host if "." in host or not host else f"{host}.local")
     elif hasattr(client, "application"):  # Flask
-        host = client.application.config.get("SERVER_NAME") or "localhost"
-        client.set_cookie(STAND_IN_COOKIE, token, domain=host.partition(":")[0])
+        host = (client.application.config.get("SERVER_NAME") or "localhost").partition(":")[0]
+        if hasattr(client, "get_cookie"):
+            _drop_tokens(client._cookies or {})
+            client.set_cookie(STAND_IN_COOKIE, token, domain=host)
+        else:  # Werkzeug before 2.3
+            _drop_tokens_from_jar(client.cookie_jar)
+            client.set_cookie(host, STAND_IN_COOKIE, token)
     elif isinstance(getattr(client, "cookies", None), dict):  # Django
+        _drop_tokens(client.cookies)
         client.cookies[STAND_IN_COOKIE] = token
     else:
         raise TypeError(f"cannot give a cookie to a {type(client).__name__}; send login(user_id).headers instead")
+
+
+def _drop_tokens(cookies: dict[Any, Any]) -> None:
+    for key in [key for key, cookie in cookies.items() if is_session_token(cookie.value)]:
+        del cookies[key]
+
+
+def _drop_tokens_from_jar(jar: CookieJar) -> None:
+    for cookie in [it for it in jar if is_session_token(it.value or "")]:
+        jar.clear(cookie.domain, cookie.path, cookie.name)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Literal, cast
 
 from .._process import PerProcess
 from ..errors import LoginRequired, RequestRefused
-from ..settings import Settings, SettingsOptions, refuse_unknown, wrong_setting
+from ..settings import Settings, SettingsOptions, check_options, wrong_setting
 from ..verifier import LazyVerifier
 from .cookie import SessionCookie, is_session_token
 from .identity import Identifier, TokenRefused, session_id_in
@@ -64,7 +64,9 @@ class WebSettings:
             trusted_origins=self.trusted_origins,
         )
         self.login_url = options.pop("login_url", None)
-        refuse_unknown(options)
+        if not isinstance(self.login_url, (str, type(None))):
+            raise wrong_setting("login_url must be a text")
+        check_options(options)
 
 
 class Web(WebSettings):

@@ -169,6 +169,16 @@ def _headers(message: Message) -> list[tuple[str, str]]:
     return [(bytes(name).decode("latin-1").lower(), bytes(value).decode("latin-1")) for name, value in pairs]
 
 
+async def close_socket(send: Send, code: int, reason: str = "") -> None:
+    """Closes a WebSocket. Daphne refuses the codes 1001 to 2999, so it gets 4008 for 1008."""
+    try:
+        await send({"type": "websocket.close", "code": code, "reason": reason})
+    except Exception as error:
+        if "close code" not in str(error):
+            raise
+        await send({"type": "websocket.close", "code": code + 3000, "reason": reason})
+
+
 class Socket:
     """The way of an application's messages to a WebSocket."""
 
@@ -199,6 +209,6 @@ class Socket:
         await self._session.ended()
         self.is_cut = True
         if isinstance(self._session.state.end, (LoginRequired, type(None))):
-            await self._send({"type": "websocket.close", "code": 1008, "reason": "the session has ended"})
+            await close_socket(self._send, 1008, "the session has ended")
         else:
-            await self._send({"type": "websocket.close", "code": 1013, "reason": "try again later"})
+            await close_socket(self._send, 1013, "try again later")

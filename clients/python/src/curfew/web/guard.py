@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import time
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ..errors import SettingsError
@@ -51,7 +52,19 @@ class Guard(NamedTuple):
         return bool(claims.get("amr")) and time.time() - int(claims.get("auth_time", 0)) <= self.max_age_seconds
 
 
-def must_be_callable(guarded: object) -> None:
-    """Refuses an option in the place of the view, as in ``login_required("aal2")``."""
-    if guarded is not None and not callable(guarded):
-        raise UnknownOption('a guard takes its options by name, such as acr="aal2"', code="invalid_settings")
+def decorate(protect: Callable[[Any], Any], view: object) -> Any:
+    """The result of ``login_required``: the guarded view, or without a view the decorator.
+
+    A framework that calls a decorator with a request would take its result for a yes. So only a view may be passed.
+    """
+
+    def decorator(app: Any) -> Any:  # ASGI frameworks pass it by this name.
+        if not issubclass(app.__class__, Callable):  # type: ignore[arg-type]  # Flask's `request` is a callable proxy.
+            raise UnknownOption(
+                'login_required is a decorator, and takes its options by name, such as acr="aal2"; '
+                "to check a request, call `require` of its session",
+                code="invalid_settings",
+            )
+        return protect(app)
+
+    return decorator if view is None else decorator(view)

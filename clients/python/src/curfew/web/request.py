@@ -15,6 +15,8 @@ LOCAL_HOSTS = frozenset({"localhost", "127.0.0.1", "::1", "testserver", "testser
 """The last two are where the test clients of Starlette, Django and Litestar pretend to be."""
 WEBSOCKET = "WEBSOCKET"
 """The method of a WebSocket handshake. It counts as unsafe, because another site can open one."""
+HTTP_1_0 = frozenset({"1.0", "1"})
+"""Granian writes the second."""
 _HTTPS = re.compile(r'proto="?https')
 
 
@@ -61,7 +63,7 @@ class WebRequest:
         named = [it for name in ("x-forwarded-host", "x-forwarded-for", "x-real-ip") for it in header(name).split(",")]
         if header("sec-fetch-site") == "same-origin":
             named.append(header("referer").removeprefix("http://"))
-        return self.http_version != "1.0" and all(_is_local(it.strip()) for it in named if it.strip())
+        return self.http_version not in HTTP_1_0 and all(_is_local(it.strip()) for it in named if it.strip())
 
     @property
     def accepts_secure_at_localhost(self) -> bool:

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
-import functools
 import re
 import time
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Concatenate, NoReturn, ParamSpec, TypedDict, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn, TypedDict, TypeVar
 
 from ..errors import CurfewError, LoginRequired, RequestRefused, StepUpRequired, Unavailable
 from ..settings import wrong_setting
+from .calls import Noted
 from .cookie import is_session_token
 from .cut import GRACE_SECONDS, end_response
 from .guard import Guard
@@ -21,7 +21,7 @@ from .memory import Refusal, key_of
 from .state import LoginState, StepUpNeeded, Visitor
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Mapping
+    from collections.abc import AsyncIterable, AsyncIterator, Coroutine, Iterable, Mapping
 
     from .._typing import Unpack
     from ..types import AcrName, ChangeRequest, FactorRequest, SessionAnswer
@@ -29,8 +29,6 @@ if TYPE_CHECKING:
     from .identity import Identity
     from .nodes import Nodes
 
-P = ParamSpec("P")
-S = TypeVar("S", bound=Visitor)
 T = TypeVar("T")
 USER_AGENT_MAX = 512
 """How much of ``User-Agent`` a session remembers, characters."""
@@ -56,29 +54,15 @@ class LoginOptions(TypedDict, total=False):
     idle_timeout_seconds: int
 
 
-def _noted(method: Callable[Concatenate[S, P], Awaitable[T]]) -> Callable[Concatenate[S, P], Coroutine[Any, Any, T]]:
-    """Notes the error of a call in :attr:`LoginState.error`."""
-
-    @functools.wraps(method)
-    async def call(session: S, /, *arguments: P.args, **options: P.kwargs) -> T:
-        try:
-            return await method(session, *arguments, **options)
-        except CurfewError as error:
-            session.state.error = error
-            raise
-
-    return call
-
-
 class AsyncSession(Visitor):
-    """The session of a request, for asyncio."""
+    """The session of a request, for asyncio. If a call lacks its ``await``, the response is an error."""
 
     def __init__(self, web: Web, state: LoginState, nodes: Nodes) -> None:
         super().__init__(state)
         self.web = web
         self._nodes = nodes
 
-    @_noted
+    @Noted
     async def login(self, user_id: str, **options: Unpack[LoginOptions]) -> None:
         """Starts a session, and sets the cookie. Check the password first. An earlier session of this browser ends."""
         if not isinstance(user_id, str) or not user_id:
@@ -120,7 +104,7 @@ class AsyncSession(Visitor):
             await client.revoke(session_token=earlier, reason=REPLACED)
         return answer
 
-    @_noted
+    @Noted
     async def logout(self) -> None:
         """Ends each session that the request shows, and deletes the cookie."""
         state, client = self.state, self._nodes.client
@@ -146,7 +130,7 @@ class AsyncSession(Visitor):
                 raise
             raise LoginRequired("the JWT is not valid; log in again", code="token_invalid", status=401) from None
 
-    @_noted
+    @Noted
     async def logout_everywhere(self, *, keep_this: bool = False) -> None:
         """Ends all sessions of the user, except this one if ``keep_this`` is true."""
         identity = self.state.logged_in()
@@ -160,19 +144,16 @@ class AsyncSession(Visitor):
     def require(
         self, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn
     ) -> Coroutine[Any, Any, None]:
-        """Asks for a login that is strong (``aal2``) or recent enough. Without ``await``, the response is an error.
+        """Asks for a login that is strong (``aal2``) or recent enough.
 
         Raises:
             StepUpRequired: Have the user verify a factor, then call :meth:`add_factor`.
         """
-        guard = Guard.of(acr, max_age_seconds, unknown)
-        self.state.has_skipped_check = True
-        return self.check(guard)
+        return self.check(Guard.of(acr, max_age_seconds, unknown))
 
-    @_noted
+    @Noted
     async def check(self, guard: Guard) -> None:
         """Raises unless the user passes the guard."""
-        self.state.has_skipped_check = False
         identity = self.state.logged_in()
         if self.state.end is not None:
             raise self.state.end
@@ -189,12 +170,12 @@ class AsyncSession(Visitor):
             raise StepUpNeeded(acr, max_age_seconds) from None
         self.state.identity = self.web.identifier.fresh(identity.token, answer)
 
-    @_noted
+    @Noted
     async def add_factor(self, method: str) -> None:
         """Records a factor that you have just verified, such as ``otp``. The session gets a new session token."""
         await self.change(add_factor={"method": method})
 
-    @_noted
+    @Noted
     async def change(self, **changes: Unpack[ChangeRequest]) -> None:
         """Changes ``claims`` or ``attributes`` of the session. With ``apply="now"``, its earlier JWTs end at once."""
         identity = self.state.logged_in()
@@ -288,7 +269,7 @@ class AsyncSession(Visitor):
                 answer = await self._nodes.client.authenticate(session_token=token)
                 self.state.identity = self.web.identifier.fresh(token, answer)
 
-    @_noted
+    @Noted
     async def ask(self, method: str, path: str, body: dict[str, Any] | None = None, *, bearer: str) -> Any:
         """Calls a route of the nodes with the session token of the user."""
         return await self._nodes.client.request(method, path, body, bearer=bearer)

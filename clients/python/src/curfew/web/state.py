@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
@@ -10,7 +11,7 @@ from ..errors import CurfewError, LoginRequired, StepUpRequired
 from . import caching
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Coroutine
 
     from .identity import Identity
     from .memory import JwtMemory
@@ -43,8 +44,8 @@ class LoginState:
     """The header ``Set-Cookie`` that the response should have; see :meth:`cookie_for`."""
     has_begun: bool = False
     """Whether the response has begun, so that it takes no cookie."""
-    has_skipped_check: bool = False
-    """Whether a handler has called ``require`` without ``await``. Such a call checks nothing."""
+    calls: list[Coroutine[Any, Any, Any]] = field(default_factory=list, repr=False)
+    """The calls of the session that may not have started. Without ``await``, they never do."""
     error: CurfewError | None = None
     """The last error that a handler got. Some frameworks make a response with 500 out of it."""
     tokens: dict[str, str] = field(default_factory=dict, repr=False)
@@ -73,11 +74,15 @@ class LoginState:
         self.was_read_for_user |= self.identity is not None
         return self.identity
 
+    def note_call(self, call: Coroutine[Any, Any, Any]) -> None:
+        """Notes a call that must start before the response begins."""
+        self.calls = [*filter(_has_not_started, self.calls), call]
+
     def begin_response(self) -> None:
-        """Notes that the response begins, unless a handler has forgotten to wait for a check."""
-        if self.has_skipped_check:
-            self.has_skipped_check = False  # The server may still send its page for errors.
-            raise RuntimeError("`require` has checked nothing, because its `await` is missing")
+        """Notes that the response begins, unless a handler has forgotten an ``await``."""
+        if any(map(_has_not_started, self.calls)):
+            self.calls = []  # The server may still send its page for errors.
+            raise RuntimeError("a call such as `require` or `logout` has done nothing, because its `await` is missing")
         self.has_begun = True
 
     def cookie_for(self, cache_control: str) -> str | None:
@@ -113,6 +118,10 @@ class LoginState:
             return identity
         self.error = self.refused or LoginRequired("log in first", code="token_missing", status=401)
         raise self.error
+
+
+def _has_not_started(call: Coroutine[Any, Any, Any]) -> bool:
+    return inspect.getcoroutinestate(call) == inspect.CORO_CREATED
 
 
 class Visitor:

@@ -1,0 +1,47 @@
+"""Notes the calls of a session, so that the response shows an error or a missing ``await``."""
+
+from __future__ import annotations
+
+import functools
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar, cast
+
+from ..errors import CurfewError
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Coroutine
+
+    from .state import Visitor
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class Noted(Generic[P, T]):
+    """A coroutine method whose calls and errors go into the :class:`~curfew.web.LoginState` of its session."""
+
+    def __init__(self, method: Callable[Concatenate[Any, P], Awaitable[T]]) -> None:
+        @functools.wraps(method)
+        async def call(session: Visitor, /, *arguments: P.args, **options: P.kwargs) -> T:
+            try:
+                return await method(session, *arguments, **options)
+            except CurfewError as error:
+                session.state.error = error
+                raise
+
+        self._call: Any = call
+
+    def __get__(self, session: Visitor | None, _kind: object = None) -> Callable[P, Coroutine[Any, Any, T]]:
+        if session is None:
+            return cast("Callable[P, Coroutine[Any, Any, T]]", self._call)
+        bound = _Bound(self._call, session)
+        vars(bound).update({name: getattr(self._call, name) for name in ("__name__", "__qualname__", "__doc__")})
+        return bound
+
+
+class _Bound(functools.partial[Any]):
+    """``iscoroutinefunction`` looks through a ``partial``. Background tasks need that to await the call."""
+
+    def __call__(self, /, *arguments: Any, **options: Any) -> Any:
+        call = super().__call__(*arguments, **options)
+        self.args[0].state.note_call(call)
+        return call

@@ -1,0 +1,34 @@
+"""Keeps pages that depend on the session out of Litestar's response cache.
+
+That cache stores a page under its path, and looks at no header. Its filter would decide before a stream has read the
+session, so the decision is made where the cache asks for its store.
+"""
+
+from __future__ import annotations
+
+import copy
+import functools
+from typing import Any, cast
+
+
+class _NoStore:
+    async def set(self, *_: object, **__: object) -> None:
+        pass
+
+
+@functools.cache
+def keep_pages_of_users_out() -> None:
+    """Changes the cache of each Litestar application in this process, wherever it is mounted."""
+    from litestar.middleware.response_cache import ResponseCacheMiddleware
+
+    serve = ResponseCacheMiddleware.__call__
+
+    async def serve_with_session(cache: Any, scope: Any, receive: Any, send: Any) -> None:
+        if (session := scope.get("state", {}).get("curfew")) is not None:
+            store_of = cache.config.get_store_from_app
+            cache = copy.copy(cache)
+            cache.config = copy.copy(cache.config)
+            cache.config.get_store_from_app = lambda app: _NoStore() if session.state.was_read else store_of(app)
+        await serve(cache, scope, receive, send)
+
+    cast("Any", ResponseCacheMiddleware).__call__ = serve_with_session

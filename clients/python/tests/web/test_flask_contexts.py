@@ -1,0 +1,46 @@
+"""`g.curfew` belongs to one request or event, however long the contexts of Flask live."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, cast
+
+import pytest
+from flask import Flask, Response, g, request, stream_with_context
+
+from curfew import LoginRequired, RequestRefused
+from curfew.flask import Curfew, login_required
+
+if TYPE_CHECKING:
+    from curfew.testing import StandIn
+
+
+def test_earlier_hook_sees_no_earlier_user(curfew: StandIn) -> None:
+    app, seen = Flask(__name__), list[Any]()
+    app.before_request(lambda: seen.append(g.get("curfew")))
+    Curfew(app)
+    app.add_url_rule("/", "stream", lambda: Response(stream_with_context(g.curfew.user_id for _ in range(1))))
+    with app.app_context():
+        for user in ("ada", "bob"):
+            assert app.test_client().get("/", headers=curfew.login(user).headers).text == user
+    assert seen == [None, None]
+
+
+def test_each_socket_event_is_checked_anew(curfew: StandIn) -> None:
+    app = Flask(__name__)
+    Curfew(app)
+    ada, handler = curfew.login("ada"), login_required(lambda: g.curfew.user_id)
+
+    def emit(**headers: str) -> Any:
+        """Calls the handler as Flask-SocketIO does."""
+        with app.test_request_context(headers={"Cookie": f"curfew_session={ada.session_token}", **headers}):
+            event = cast("Any", request)
+            event.sid, event.event = "a", {"message": "who"}
+            return handler()
+
+    with app.app_context():
+        assert emit() == "ada"
+        with pytest.raises(RequestRefused, match="another site"):
+            emit(Origin="https://other.example")
+        ada.revoke()
+        with pytest.raises(LoginRequired):
+            emit()
