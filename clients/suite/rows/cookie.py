@@ -29,7 +29,9 @@ def cookie_is_safe_and_lives_with_its_session(shop: Shop) -> None:
 
 @row("sessions")
 def cookie_works_on_plain_http_at_localhost(shop: Shop) -> None:
-    for headers in (LOCAL, {"host": "localhost:3000", "origin": "http://localhost:3000", "user-agent": CHROME, **PAGE}):
+    in_chrome = {"host": "localhost:3000", "origin": "http://localhost:3000", "user-agent": CHROME, **PAGE}
+    without_referrer = {**LOCAL, "origin": "null", **PAGE}
+    for headers in (LOCAL, in_chrome, without_referrer):
         cookie = cookie_of_login(shop, "POST", headers)
         assert not cookie.name.startswith("__") and "secure" not in cookie.attributes, cookie
         assert cookie.attributes["samesite"] == "lax" and "httponly" in cookie.attributes

@@ -17,7 +17,8 @@ export function isPlainLoopback({ secure, host, header }: WebRequest): boolean {
 export function placeOf(request: WebRequest): Place {
   const { header } = request;
   if (!isPlainLoopback(request)) return "production";
-  const origin = header("origin");
+  // An own page with `Referrer-Policy: no-referrer` sends only `null`.
+  const origin = header("origin") === "null" && header("sec-fetch-site") === "same-origin" ? null : header("origin");
   if (origin !== null && origin !== "null") return isLoopback(hostnameOf(origin)) ? "development" : "production";
   const referer = header("sec-fetch-site") === "same-origin" ? header("referer") : null;
   const machines = ["x-forwarded-host", "x-forwarded-for", "x-real-ip"].flatMap((name) => header(name)?.split(",") ?? []);

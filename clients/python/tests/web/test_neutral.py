@@ -145,6 +145,15 @@ def test_public_response_deletes_no_cookie() -> None:
         assert state.cookie_for(caching) is None
 
 
+@pytest.mark.parametrize(
+    ("own", "sent"), [("public, max-age=60", "max-age=60, private"), ("public, s-maxage=5", None), ("no-store", None)]
+)
+def test_page_of_a_user_is_not_public(own: str, sent: str | None) -> None:
+    state = LoginState(request(), was_read=True, was_read_for_user=True)
+    changes, _ = state.finish({"cache-control": own}.get)
+    assert changes.get("Cache-Control") == sent
+
+
 def test_browser_is_sent_to_the_login_page() -> None:
     error = LoginRequired("log in first", code="token_missing")
     answer = answer_to(error, request(accept="text/html"), "/login")

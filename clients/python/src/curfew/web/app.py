@@ -105,7 +105,8 @@ class Web(WebSettings):
             self.verifier.wait_for_start()
         state = LoginState(request, tokens=self.cookie.found(request), memory=self.identifier.memory)
         if request.is_safe and self.cookie.crosses_sites(request) and not request.gets_lax_cookie(self.trusted_origins):
-            state.tokens = {}
+            # The cookie of development is always Lax.
+            state.tokens = {it: name for it, name in state.tokens.items() if self.cookie.is_of_development(name)}
         await self._enter_by_cookie(state, nodes)
         bearer = await self._bearer(request, nodes)
         if bearer is not None:

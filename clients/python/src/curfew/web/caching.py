@@ -26,8 +26,10 @@ def depends_on_session(header: Callable[[str], str | None], *, is_private: bool)
     changes: dict[str, str | None] = {}
     if "*" not in _names(vary):
         changes["Vary"] = _joined(vary, *(it for it in ("Cookie", "Authorization") if it.lower() not in _names(vary)))
-    if is_private and _names(control).isdisjoint({*_PUBLIC, "no-store", "private"}):
-        changes["Cache-Control"] = _joined(control, "private")
+    if is_private and _names(control).isdisjoint({"s-maxage", "no-store", "private"}):
+        # Frameworks write `public` by themselves when they send a file.
+        kept = (it.strip() for it in control.split(",") if it.strip().lower() != "public")
+        changes["Cache-Control"] = _joined(*kept, "private")
     return changes
 
 

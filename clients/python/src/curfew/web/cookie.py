@@ -74,6 +74,10 @@ class SessionCookie:
         """The session tokens of a request."""
         return list(self.found(request))
 
+    def is_of_development(self, name: str) -> bool:
+        """Whether only development has a cookie of this name."""
+        return self.own_name is None and name == self.local_name
+
     def crosses_sites(self, request: WebRequest) -> bool:
         """Whether the cookie has ``SameSite=None``."""
         if self._is_development(request):
@@ -88,7 +92,7 @@ class SessionCookie:
         is_plain = self._is_development(request) or name != self.name(request)
         same_site = "None" if self.crosses_sites(request) and not is_plain else "Lax"
         text = f"{name}={token}; Path=/; Max-Age={max_age_seconds}; HttpOnly; SameSite={same_site}"
-        is_harmless = self.secure is None and not request.header("origin") and request.accepts_secure_at_localhost
+        is_harmless = self.secure is None and not request.names_its_origin and request.accepts_secure_at_localhost
         if not is_plain or is_harmless or name.startswith("__"):
             text += "; Secure"
         if self.domain and name != STAND_IN_COOKIE and (name == self._secure_name or not self._is_local(request)):

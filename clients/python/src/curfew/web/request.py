@@ -58,12 +58,18 @@ class WebRequest:
         header = self._lower
         if not self.is_local_http or "https" in header("x-forwarded-proto") or _HTTPS.search(header("forwarded")):
             return False
-        if header("origin"):
+        if self.names_its_origin:
             return _is_local(header("origin").removeprefix("http://"))
         named = [it for name in ("x-forwarded-host", "x-forwarded-for", "x-real-ip") for it in header(name).split(",")]
         if header("sec-fetch-site") == "same-origin":
             named.append(header("referer").removeprefix("http://"))
         return self.http_version not in HTTP_1_0 and all(_is_local(it.strip()) for it in named if it.strip())
+
+    @property
+    def names_its_origin(self) -> bool:
+        """Whether it has an ``Origin``. An own page with ``Referrer-Policy: no-referrer`` sends only ``null``."""
+        origin = self._lower("origin")
+        return bool(origin) and not (origin == "null" and self._lower("sec-fetch-site") == "same-origin")
 
     @property
     def accepts_secure_at_localhost(self) -> bool:

@@ -90,7 +90,8 @@ class LoginState:
 
         A public response stays in caches. They would delete the cookies of other users with it.
         """
-        if self.identity is None and self.is_tidying and (caching.is_public(cache_control) or not self._is_prompt()):
+        is_late = self.is_tidying and not self._is_prompt()
+        if self.identity is None and (is_late or caching.is_public(cache_control)):
             return None
         return self.set_cookie
 
@@ -98,7 +99,8 @@ class LoginState:
         """Takes the headers of the response. Returns those to set, or with ``None`` to remove, and the cookies."""
         self.begin_response()
         self.ends_cleanly = (header("content-type") or "").lower().startswith("text/event-stream")
-        cookie = self.cookie_for(header("cache-control") or "")
+        # The response to a logout deletes the cookie in any case, and is not public then.
+        cookie = self.cookie_for(header("cache-control") or "") if self.is_tidying else self.set_cookie
         changes = caching.depends_on_session(header, is_private=self.was_read_for_user) if self.was_read else {}
         if cookie is None:
             return changes, []
