@@ -5,6 +5,7 @@
 /* eslint-disable @typescript-eslint/no-require-imports */
 const builtin = (process as Partial<typeof process>).getBuiltinModule;
 
+export const { AsyncLocalStorage } = builtin?.("node:async_hooks") ?? (require("node:async_hooks") as typeof import("node:async_hooks"));
 export const { isUtf8 } = builtin?.("node:buffer") ?? (require("node:buffer") as typeof import("node:buffer"));
 export const { createHash, createPublicKey, randomBytes, randomUUID, verify } = builtin?.("node:crypto") ?? (require("node:crypto") as typeof import("node:crypto"));
 export const { readFileSync } = builtin?.("node:fs") ?? (require("node:fs") as typeof import("node:fs"));

@@ -14,7 +14,7 @@ import { APP_FILTER, HttpAdapterHost } from "@nestjs/core";
 import { CurfewError, SettingsError } from "./errors.js";
 import { makeMiddleware } from "./express.js";
 import { addHooks } from "./fastify.js";
-import { type Answer, report } from "./problem.js";
+import { type Answer, extensionsOf, report } from "./problem.js";
 import { type GuardOptions, makeGuard } from "./web/guard.js";
 import type { RequestSession } from "./web/session.js";
 import { Sessions, type WebSettings } from "./web/sessions.js";
@@ -77,10 +77,12 @@ Inject(Sessions)(CurfewModule, undefined, 1);
 /** An `HttpException`, so that a filter of the application that catches all errors knows its status. */
 class GuardRefusal extends HttpException {
   readonly answer: Answer;
+  readonly extensions: object;
 
   constructor(answer: Answer) {
     super(JSON.parse(answer.body || "{}") as object, answer.status);
     this.answer = answer;
+    this.extensions = extensionsOf(answer.headers.location === undefined ? answer.status : 401);
   }
 }
 

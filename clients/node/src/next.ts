@@ -5,6 +5,7 @@
  *
  * @module
  */
+import { actionAsyncStorage } from "next/dist/server/app-render/action-async-storage.external.js";
 import { cookies, headers } from "next/headers.js";
 import { after, type NextRequest, NextResponse } from "next/server.js";
 import { CurfewError } from "./errors.js";
@@ -24,7 +25,7 @@ export type SessionHandler<Context> = (request: NextRequest, session: RequestSes
 export type ProtectOptions = GuardOptions;
 
 /** Next.js loads this module several times into one process. All copies share one verifier. */
-const shared = globalThis as unknown as Record<symbol, { settings?: WebSettings; sessions?: Sessions } | undefined>;
+const shared = globalThis as unknown as Record<symbol, { settings?: WebSettings; sessions?: Sessions; hasWarned?: boolean } | undefined>;
 const SHARED = Symbol.for("curfew.next");
 
 /** Sets what the environment does not. Call it in `register` of `instrumentation.ts`. */
@@ -38,7 +39,7 @@ function sessions(): Sessions {
   return (state.sessions ??= new Sessions(state.settings));
 }
 
-/** Returns the session of the present request, in server components and server actions. Only actions can log in and out. */
+/** Returns the session of the present request, in server components and server actions. Only actions can log in and out. A route handler needs `route`. */
 export async function curfew(): Promise<RequestSession> {
   const [all, store] = await Promise.all([headers(), cookies()]);
   // After an action has logged in, the header still has the old cookie.
@@ -53,6 +54,7 @@ export async function curfew(): Promise<RequestSession> {
       setNextCookie(store, cookie);
     },
   });
+  if (actionAsyncStorage.getStore()?.isAppRoute === true && !sessions().isInFetch) guardPlainRoute(store, session);
   after(() => {
     session.close();
   });
@@ -106,6 +108,20 @@ export function devices(options?: DevicesOptions): { GET: RouteHandler<unknown>;
     return new Response(body, { status, headers });
   });
   return { GET: handler, POST: handler };
+}
+
+/** Without `route`, only a cookie reaches the response of a route handler. nginx stores no response that sets one. */
+function guardPlainRoute(store: Awaited<ReturnType<typeof cookies>>, session: RequestSession): void {
+  const state = (shared[SHARED] ??= {});
+  if (state.hasWarned !== true) {
+    state.hasWarned = true;
+    process.emitWarning("a route handler calls `curfew()`, so a cache may give its response to other users; wrap the handler in `route` of curfew/next");
+  }
+  try {
+    if (session.hasUser) store.set({ name: "curfew-private", value: "", maxAge: 0 });
+  } catch {
+    // Within `after`, the response is over.
+  }
 }
 
 /** Next.js sets these headers itself if no proxy has done so. */

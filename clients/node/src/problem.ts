@@ -61,6 +61,17 @@ export function forUser(error: CurfewError): CurfewError {
   return withResponse(known);
 }
 
+/** Express responds with the `status` of an error, which is that of the node. This header has the middleware send 500 in its place. */
+export const NODE_STATUS_HEADER = "curfew-node-status";
+
+const GRAPHQL_CODES: Readonly<Record<number, string>> = { 401: "UNAUTHENTICATED", 403: "FORBIDDEN", 503: "SERVICE_UNAVAILABLE" };
+
+/** GraphQL servers pass on the member `extensions` of an error. */
+export function extensionsOf(status: number): { code?: string } {
+  const code = GRAPHQL_CODES[status];
+  return code === undefined ? {} : { code };
+}
+
 /** Express, Koa and Fastify respond with the member `headers` of an error, Hono with `getResponse`. Koa's CORS middleware writes to it. */
 export function withResponse(error: CurfewError): CurfewError {
   if ("headers" in error) return error;
@@ -68,8 +79,10 @@ export function withResponse(error: CurfewError): CurfewError {
     const { status, headers, body } = report(error);
     return new Response(body, { status, headers });
   };
+  const mark = error.statusCode === 500 && error.status !== 500 ? { [NODE_STATUS_HEADER]: String(error.status) } : {};
   return Object.defineProperties(error, {
-    headers: { value: headersOf(error), writable: true, configurable: true },
+    headers: { value: { ...headersOf(error), ...mark }, writable: true, configurable: true },
+    extensions: { value: extensionsOf(error.statusCode), writable: true, configurable: true },
     getResponse: { value: getResponse, writable: true, configurable: true },
   });
 }

@@ -44,6 +44,7 @@ function finish(response: Response, session: RequestSession): Response {
   if (changes.cookie !== null) headers.append("set-cookie", changes.cookie);
   // A framework may never read the body, so the watch begins again with the first part.
   session.close();
+  if (body === null) session.mayStayOpen();
   if (changes.error !== null) return refusal(changes.error, headers);
   const isWatched = body !== null && session.hasUser;
   return new Response(isWatched ? untilEnded(body, session, isEventStream(headers.get("content-type"))) : body, { status, statusText, headers });

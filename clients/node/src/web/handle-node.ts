@@ -1,6 +1,6 @@
 import type { IncomingMessage, OutgoingHttpHeader, OutgoingHttpHeaders, ServerResponse } from "node:http";
 import { CurfewError } from "../errors.js";
-import { type Answer, report } from "../problem.js";
+import { type Answer, NODE_STATUS_HEADER, report } from "../problem.js";
 import { closeWithSession } from "./handle-upgrade.js";
 import { type Forwarded, fromNode, isHandshake } from "./request.js";
 import { BODY_HEADERS, FINISH_MS, isEventStream } from "./response-head.js";
@@ -44,16 +44,20 @@ export function attach(request: IncomingMessage, response: ServerResponse, sessi
   (response as Partial<ServerResponse>).once?.("close", () => {
     isClosed = true;
     session.close();
+    // After a client has given up, the handler still runs, and keeps its identity.
+    if (response.writableEnded) session.mayStayOpen();
   });
   // Libraries such as @fastify/websocket send the handshake through the middleware, and then take the socket.
   const socket = response.socket ?? request.socket;
   const isSocket = session.hasUser && isHandshake(fromNode(request));
   if (isSocket && !socket.destroyed) closeWithSession(socket, session);
   const writeHead = response.writeHead.bind(response) as (status: number, message?: string) => ServerResponse;
-  response.writeHead = (status: number, ...rest: (string | GivenHeaders | undefined)[]): ServerResponse => {
-    if (response.headersSent) return writeHead(status);
+  response.writeHead = (given: number, ...rest: (string | GivenHeaders | undefined)[]): ServerResponse => {
+    if (response.headersSent) return writeHead(given);
     setHeaders(response, rest.find((it) => typeof it === "object") ?? {});
     const header = (name: string): string | null => response.getHeader(name)?.toString() ?? null;
+    const status = header(NODE_STATUS_HEADER) === String(given) ? 500 : given;
+    response.removeHeader(NODE_STATUS_HEADER);
     const { error, headers, cookie } = session.changesAtBegin({ status, header });
     for (const [name, value] of Object.entries(headers)) {
       if (value === null) response.removeHeader(name);
@@ -65,9 +69,9 @@ export function attach(request: IncomingMessage, response: ServerResponse, sessi
     setImmediate(() => {
       if (session.hasUser && !isSocket && !isClosed && !response.writableEnded) endWithSession(request, response, session, isEvents);
     });
-    if (error === null) return typeof rest[0] === "string" ? writeHead(status, rest[0]) : writeHead(status);
+    if (error === null && status === given) return typeof rest[0] === "string" ? writeHead(status, rest[0]) : writeHead(status);
     forgetStatusMessage(response);
-    return writeHead(error.status);
+    return writeHead(error?.status ?? status);
   };
 }
 

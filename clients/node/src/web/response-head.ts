@@ -29,22 +29,22 @@ export interface HeadChanges {
 /** What has happened in the handler. */
 interface Use {
   readonly cookie: Cookie | null;
+  /** Also true if the framework has copied the cookie from another response. */
+  readonly hasCookie: boolean;
   readonly wasRead: boolean;
   readonly hadUser: boolean;
   readonly error: CurfewError | null;
 }
 
-export function headChanges({ status, header }: Head, { cookie, wasRead, hadUser, error }: Use): HeadChanges {
+export function headChanges({ status, header }: Head, { cookie, hasCookie, wasRead, hadUser, error }: Use): HeadChanges {
   const headers: Record<string, string | null> = {};
   const cacheControl = header("cache-control");
   if (wasRead) headers.vary = withSession(header("vary"));
-  if (wasRead && hadUser && !/\b(?:public|s-maxage|no-store|private(?!=))/i.test(cacheControl ?? "")) {
-    headers["cache-control"] = cacheControl === null ? "private" : `private, ${cacheControl}`;
-  }
+  if (wasRead && hadUser && !/\b(?:s-maxage|no-store)/i.test(cacheControl ?? "")) headers["cache-control"] = asPrivate(cacheControl);
   if (error !== null && (status === 500 || status === error.status)) {
     for (const [name, value] of Object.entries(headersOf(error))) if (name === "cache-control" || header(name) === null) headers[name] = value;
   }
-  if (cookie !== null) {
+  if (hasCookie) {
     headers["cache-control"] = "no-store";
     for (const name of OTHER_CACHE_HEADERS) headers[name] = null;
   }
@@ -61,8 +61,17 @@ export function isEventStream(contentType: string | null): boolean {
   return contentType?.toLowerCase().startsWith("text/event-stream") === true;
 }
 
+/** `public` may not be the choice of the application: Express and Fastify set it for each file. */
+function asPrivate(cacheControl: string | null): string {
+  return ["private", ...splitList(cacheControl).filter((directive) => !/^(?:public|private)$/i.test(directive))].join(", ");
+}
+
+function splitList(header: string | null): string[] {
+  return (header ?? "").split(",").map((item) => item.trim()).filter(Boolean);
+}
+
 function withSession(vary: string | null): string {
-  const names = (vary ?? "").split(",").map((name) => name.trim()).filter(Boolean);
+  const names = splitList(vary);
   if (names.includes("*")) return "*";
   const missing = ["Cookie", "Authorization"].filter((own) => !names.some((name) => name.toLowerCase() === own.toLowerCase()));
   return [...names, ...missing].join(", ");

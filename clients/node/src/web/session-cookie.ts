@@ -60,6 +60,11 @@ export class SessionCookie {
     return found.filter(({ token }) => isSessionToken(token)).slice(0, COOKIES_MAX);
   }
 
+  /** Whether the joined `Set-Cookie` headers of a response set or delete the cookie. */
+  isSetBy(header: string | null): boolean {
+    return header?.split(",").some((line) => [this.name, this.#plainName].some((name) => line.trimStart().startsWith(`${name}=`))) === true;
+  }
+
   /** The cookie for a session that has just started, or has a new token. */
   make(request: WebRequest, token: string, session: SessionShape): Cookie {
     // Both times are those of the node, so a wrong clock of this machine does no harm.

@@ -1,7 +1,8 @@
 import type { ChangeRequest, FactorRequest, RevokeRequest, StartRequest } from "../client/api.js";
-import { CurfewError, LoginRequired } from "../errors.js";
+import { CurfewError, LoginRequired, Refused } from "../errors.js";
 import type { Claims } from "../index.js";
-import { CrossSiteRequest, forUser } from "../problem.js";
+import { CrossSiteRequest, forUser, fromRefused } from "../problem.js";
+import { checkMembers } from "./arguments.js";
 import type { ActiveSession, Login } from "./checker.js";
 import type { CookieState } from "./cookie-state.js";
 import type { Cookie } from "./cookies.js";
@@ -104,9 +105,12 @@ export class RequestSession {
   require(stepUp: StepUp = {}): void {
     const checked = readStepUp(stepUp);
     try {
-      checkStepUp(this.#present().session.claims, checked);
+      const { claims, jwt } = this.#present().session;
+      // No watch renews this JWT, and the verifier forgets a revocation after the JWT has expired.
+      if (this.#isOpen && this.#watch === null) this.#services.verifier.verify(jwt);
+      checkStepUp(claims, checked);
     } catch (error) {
-      throw this.#note(error);
+      throw this.#note(error instanceof Refused ? fromRefused(error) : error);
     }
   }
 
@@ -118,6 +122,7 @@ export class RequestSession {
     return this.#do(async () => {
       const { checker, client, crossSite, loginDefaults } = this.#services;
       if (typeof userId !== "string" || userId === "") throw new TypeError("login: the id of the user must be a text that is not empty");
+      if (typeof options !== "object") throw new TypeError("login: the options must be an object, such as { claims }");
       if (crossSite.isForged(this.#request) && !crossSite.isExempt(this.#request)) throw new CrossSiteRequest();
       this.#cookies.check();
       const { actor, factors = [], ...members } = options;
@@ -136,16 +141,21 @@ export class RequestSession {
   }
 
   /** Ends each session that the request shows, and has the browser delete the cookie. */
-  logout(): Promise<void> {
-    return this.#do(() => this.#end(null));
+  logout(): Promise<void>;
+  logout(unwanted: unknown = {}): Promise<void> {
+    return this.#do(() => {
+      checkMembers("logout", unwanted, []);
+      return this.#end(null);
+    });
   }
 
   /** Ends all sessions of the user: on every device, or on every other device with `keepThis`. */
-  logoutEverywhere({ keepThis = false }: { keepThis?: boolean | undefined } = {}): Promise<void> {
+  logoutEverywhere(options: { keepThis?: boolean | undefined } = {}): Promise<void> {
     return this.#do(async () => {
+      checkMembers("logoutEverywhere", options, ["keepThis"]);
       const { userId: user_id, sessionId } = this.#present().session;
       const reason = "logout everywhere";
-      if (keepThis) await this.#services.client.revoke({ user_id, except_session_id: sessionId, reason });
+      if (options.keepThis) await this.#services.client.revoke({ user_id, except_session_id: sessionId, reason });
       else await this.#end({ user_id, reason });
     });
   }
@@ -161,13 +171,18 @@ export class RequestSession {
   }
 
   /** Lists the devices on which the user is logged in, the present one first. */
-  devices(): Promise<Device[]> {
-    return this.#do(() => listDevices(this.#services.client, this.#token()));
+  devices(): Promise<Device[]>;
+  devices(unwanted: unknown = {}): Promise<Device[]> {
+    return this.#do(() => {
+      checkMembers("devices", unwanted, []);
+      return listDevices(this.#services.client, this.#token());
+    });
   }
 
   /** Logs the user out on one device, or on all others. */
   endDevice(which: { session_id: string } | { others: true }): Promise<void> {
     return this.#do(async () => {
+      checkMembers("endDevice", which, ["session_id", "others"]);
       if ("session_id" in which && which.session_id === this.sessionId) return this.logout();
       await endDevices(this.#services.client, this.#token(), which);
     });
@@ -181,7 +196,13 @@ export class RequestSession {
   /** @internal What must change in the head of the response. */
   changesAtBegin(head: Head): HeadChanges {
     const cookie = this.cookieAtBegin(head.header("cache-control") ?? undefined);
-    return headChanges(head, { cookie, wasRead: this.#wasRead, hadUser: this.#hadUser, error: this.#error });
+    const hasCookie = cookie !== null || this.#services.cookie.isSetBy(head.header("set-cookie"));
+    return headChanges(head, { cookie, hasCookie, wasRead: this.#wasRead, hadUser: this.#hadUser, error: this.#error });
+  }
+
+  /** @internal The handler has opened another session, as `event.fetch` of SvelteKit does. The response may depend on that one. */
+  noteInnerSession(): void {
+    this.#wasRead = true;
   }
 
   /** @internal Whether somebody is logged in. This does not make the response depend on the session. */
@@ -197,7 +218,7 @@ export class RequestSession {
     else ended.addEventListener("abort", () => { onEnd(ended.reason); }, { once: true });
   }
 
-  /** @internal As `stayOpen`, for a WebSocket that the adapter cannot reach. Nothing would end a watch, so only `ended` starts one. */
+  /** @internal As `stayOpen`, for a connection that the adapter cannot reach, such as one of Socket.IO. Nothing would end a watch, so only `ended` starts one. */
   mayStayOpen(): void {
     this.#isOpen = true;
   }
@@ -210,6 +231,7 @@ export class RequestSession {
 
   #change(changes: SessionChanges & { add_factor?: { method: string } }): Promise<void> {
     return this.#do(async () => {
+      checkMembers("change", changes, ["claims", "attributes", "apply", "confirm", "add_factor"]);
       const { session } = this.#present();
       if ("add_factor" in changes) this.#cookies.check();
       const before = this.sessionToken;

@@ -1,5 +1,6 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Duplex } from "node:stream";
+import { AsyncLocalStorage } from "../builtins.js";
 import { Client } from "../client/client.js";
 import { CurfewError } from "../errors.js";
 import { forUser } from "../problem.js";
@@ -17,6 +18,9 @@ import { type Forwarded, fromFetch, fromNode, isFetchRequest, type WebRequest } 
 import type { Services } from "./services.js";
 import { RequestSession } from "./session.js";
 import { type CookieSettings, SessionCookie } from "./session-cookie.js";
+
+/** The session whose handler `fetch` is running. */
+const outer = new AsyncLocalStorage<RequestSession>();
 
 /** The settings of the web part. All have defaults, and most can come from the environment. */
 export interface WebSettings extends Settings, CookieSettings, CrossSiteSettings {}
@@ -57,6 +61,7 @@ export class Sessions {
 
   /** As `open`, for a request that is neither one of `node:http` nor one of the Fetch API. */
   async openFacts(request: WebRequest, response: WebResponse = NOT_BEGUN): Promise<RequestSession> {
+    outer.getStore()?.noteInnerSession();
     const cookies = new CookieState(this.#services.cookie, request, response);
     try {
       return new RequestSession(this.#services, request, cookies, await identify(this.#services, request, cookies));
@@ -81,7 +86,7 @@ export class Sessions {
 
   /** As `handle`, for frameworks and functions that take a `Request` and return a `Response`. */
   fetch(request: Request, handler: (session: RequestSession) => Response | Promise<Response>, forwarded?: Forwarded): Promise<Response> {
-    return handleFetch(this, request, handler, forwarded);
+    return handleFetch(this, request, (session) => outer.run(session, handler, session), forwarded);
   }
 
   /**
@@ -95,6 +100,11 @@ export class Sessions {
   /** Stops to follow the cluster. */
   close(): void {
     this.verifier.close();
+  }
+
+  /** @internal Whether the caller runs within a handler of `fetch`. */
+  get isInFetch(): boolean {
+    return outer.getStore() !== undefined;
   }
 
   /** @internal The CORS middleware of the application may come after ours. Then it does not see a request that `open` has refused. */

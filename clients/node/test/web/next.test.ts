@@ -18,6 +18,10 @@ const LAYOUT = `export default function Layout({ children }) {
 const DEVICES = `import { devices } from "curfew/next";
 export const { GET, POST } = devices();`;
 
+const PLAIN = `import { curfew, route } from "curfew/next";
+export const GET = async () => new Response((await curfew()).userId);
+export const POST = route(GET);`;
+
 const INSTRUMENTATION = `import { configure } from "curfew/next";
 export const register = () => configure({ cookie: "sid" });`;
 
@@ -32,6 +36,8 @@ describe("Next.js", { skip, timeout: 120_000 }, () => {
     await writeFile(join(FOLDER, "instrumentation.js"), INSTRUMENTATION);
     await mkdir(join(FOLDER, "app/devices"));
     await writeFile(join(FOLDER, "app/devices/route.js"), DEVICES);
+    await mkdir(join(FOLDER, "app/plain"));
+    await writeFile(join(FOLDER, "app/plain/route.js"), PLAIN);
     cluster = await startCluster();
     const build = next("build");
     assert.equal(await new Promise((exited) => build.on("exit", exited)), 0, "next build");
@@ -69,6 +75,14 @@ describe("Next.js", { skip, timeout: 120_000 }, () => {
     assert.equal((await browser.post("/devices?end=others", { origin: "https://evil.example" })).status, 403);
     assert.equal((await press("/account")).headers.location, "/");
     assert.equal((await browser.get("/api/me")).status, 401);
+  });
+
+  test("route handler that calls curfew() discourages caches", async () => {
+    await press("/");
+    const plain = await browser.get("/plain");
+    assert.match(`${plain.text} ${String(plain.headers["set-cookie"])}`, /^ada curfew-private=;/);
+    const { text, headers } = await browser.post("/plain", { origin: browser.origin });
+    assert.deepEqual([text, headers["cache-control"], headers["set-cookie"]], ["ada", "private", undefined]);
   });
 
   test("revoked session loses its cookie, and an outage keeps it", async () => {

@@ -5,6 +5,7 @@ import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import express from "express";
 import { curfew, requireLogin } from "../../src/express.js";
+import { Client } from "../../src/index.js";
 import { type RequestSession, Sessions } from "../../src/web/index.js";
 import { Browser } from "./support/browser.js";
 import { type Gate, startGate } from "./support/gate.js";
@@ -22,7 +23,7 @@ describe("sessions of a web application", { skip, timeout: 60_000 }, () => {
   before(async () => {
     cluster = await startCluster();
     gate = await startGate(cluster.urls[0] ?? "");
-    const app = express();
+    const app = express().set("env", "test");
     const middleware = curfew({ nodes: gate.url, apiKey: cluster.apiKey, leewaySeconds: 0 });
     ({ sessions } = middleware);
     app.use(middleware);
@@ -107,6 +108,29 @@ describe("sessions of a web application", { skip, timeout: 60_000 }, () => {
     action = (session) => session.change({ claims: { role: "admin" } });
     await browser.post("/do");
     assert.match((await browser.get("/account")).text, /"role":"admin"/);
+  });
+
+  test("session that outlives its response follows the cluster", async () => {
+    const browser = await login("kim", { claims: { role: "admin" } });
+    const kept: RequestSession[] = [];
+    action = (session) => void kept.push(session);
+    await browser.get("/do");
+    await browser.get("/do");
+    const [heard, unheard] = kept as [RequestSession, RequestSession];
+    const { ended } = heard;
+    await cluster.client.change(heard.sessionId ?? "", { claims: { role: "buyer" }, apply: "now" });
+    await until(() => heard.claims?.role === "buyer");
+    heard.require();
+    assert.throws(() => { unheard.require(); }, { code: "session_changed" });
+    await cluster.client.revoke({ user_id: "kim" });
+    await until(() => ended.aborted);
+    for (const session of kept) assert.throws(() => { session.require(); }, { code: "session_revoked" });
+  });
+
+  test("refused key of an own client is 500", async () => {
+    action = () => new Client({ nodes: cluster.urls, apiKey: "cfk_wrong" }).revoke({ user_id: "ada" });
+    const { status, headers } = await new Browser(shop.url).get("/do");
+    assert.deepEqual([status, headers["curfew-node-status"]], [500, undefined]);
   });
 
   test("application with an audience of its own accepts its logins", async () => {

@@ -12,7 +12,7 @@ import * as forFastify from "../../src/fastify.js";
 import { Client, Verifier } from "../../src/index.js";
 import * as forNest from "../../src/nest.js";
 import { protect } from "../../src/next.js";
-import { Sessions } from "../../src/web/index.js";
+import { type RequestSession, Sessions } from "../../src/web/index.js";
 
 beforeEach(() => {
   cluster.reset();
@@ -89,6 +89,38 @@ test("WebSocket behind fetch fails its check after a revocation", async () => {
   check();
   cluster.revoke("ada");
   assert.throws(check, { code: "session_revoked" });
+});
+
+test("session fails its check after its JWT expired", async (t) => {
+  let check = (): void => undefined;
+  await new Sessions().fetch(new Request("http://localhost/", { headers: cluster.login("ada").headers }), (session) => {
+    check = session.require.bind(session);
+    return new Response(null);
+  });
+  check();
+  t.mock.timers.enable({ apis: ["Date"], now: Date.now() + 7_200_000 });
+  assert.throws(check, { code: "token_expired" });
+});
+
+test("unknown argument logs nobody out", async () => {
+  const ada = cluster.login("ada");
+  const session = await new Sessions().open(new Request("http://localhost/", { headers: ada.headers }));
+  const methods = session as unknown as Record<keyof RequestSession, (given: unknown) => Promise<void>>;
+  for (const name of ["logout", "logoutEverywhere", "change", "devices", "endDevice"] as const) {
+    for (const given of ["bob", 7, null, { userId: "bob" }, { session_id: ada.sessionId, userId: "bob" }]) {
+      await assert.rejects(methods[name](given), { name: "TypeError", message: new RegExp(`^${name} takes`) });
+    }
+  }
+  assert.equal(cluster.isLoggedIn(ada), true);
+});
+
+test("refusals have a code for GraphQL", async () => {
+  const curfew = await new Sessions().open(new Request("http://localhost/"));
+  const context = { getType: () => "graphql", getArgByIndex: () => ({ req: { curfew, headers: {} } }) };
+  assert.throws(() => forNest.requireLogin().canActivate(context as never), { extensions: { code: "UNAUTHENTICATED" } });
+  assert.throws(() => { curfew.require(); }, { extensions: { code: "UNAUTHENTICATED" } });
+  cluster.setAvailable(false);
+  await assert.rejects(curfew.login("ada"), { extensions: { code: "SERVICE_UNAVAILABLE" } });
 });
 
 test("image of another site cannot log the user out", async () => {
