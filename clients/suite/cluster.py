@@ -37,7 +37,14 @@ class Cluster:
         for node in range(3):
             config = self._folder / f"node-{node + 1}.toml"
             config.write_text(self._config(node))
-            command: list[str | Path] = [self._program, "serve", "--config", config, "--data-dir", config.with_suffix("")]
+            command: list[str | Path] = [
+                self._program,
+                "serve",
+                "--config",
+                config,
+                "--data-dir",
+                config.with_suffix(""),
+            ]
             with config.with_suffix(".log").open("wb") as log:
                 process = subprocess.Popen(command, stdout=log, stderr=log, env=own_environment(environment))
             self._processes.append(process)

@@ -41,5 +41,5 @@ function readPrograms(page: string): [name: string, text: string][] {
 }
 
 function blocks(page: string): string[] {
-  return [...page.matchAll(/^```[jt]s\n([^]*?)^```$/gm)].map(([, text = ""]) => text);
+  return [...page.matchAll(/^(?:```js\n|```ts\n)([^]*?)^```$/gm)].map(([, text = ""]) => text);
 }
