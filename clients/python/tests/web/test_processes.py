@@ -68,9 +68,13 @@ def test_each_worker_follows_by_itself(https: tuple[Cluster, Path], name: str) -
         assert browser.post("/login").is_success, server.log()
         fresh: set[str] = set()
 
+        def ask(_: int) -> list[str]:
+            # A connection that stays open stays with its worker, and one worker may have got them all.
+            return browser.get("/worker", headers={"Connection": "close"}).text.split()
+
         def both_are_fresh() -> bool:
             with ThreadPoolExecutor(4) as pool:
-                answers = [it.text.split() for it in pool.map(browser.get, ["/worker"] * 4)]
+                answers = list(pool.map(ask, range(4)))
             fresh.update(pid for pid, *verifiers in answers if verifiers == ["True", "True"])
             return len(fresh) == 2
 
