@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What the scripts that check the tree share. Each sources this file at the top of the repository.
+# What the scripts that check and build the tree share. Each sources this file at the top of the repository.
 
 has() { command -v "$1" >/dev/null 2>&1; }
 
@@ -19,6 +19,28 @@ find_tools() {
     [[ ! -x target/moto/bin/moto_server ]] || export MOTO_SERVER="${MOTO_SERVER:-$PWD/target/moto/bin/moto_server}"
     [[ ! -f target/python/installed ]] || export CURFEW_PYTHON="${CURFEW_PYTHON:-$PWD/target/python/bin/python}"
     export PATH="$PATH:$PWD/target/cargo-deny/bin"
+}
+
+# Installs packages in a virtual environment: the folder, then the arguments of pip.
+pip_install() {
+    python3 -m venv --without-pip "$1"
+    python3 -m pip --disable-pip-version-check --python "$1/bin/python" install --quiet "${@:2}"
+}
+
+# Runs a command that fills a folder, unless it has done so for the same list of packages: the text of the list, the folder, the command.
+once() {
+    [[ ! -f "$2/installed" || "$(<"$2/installed")" != "$1" ]] || return 0
+    rm -rf "$2"
+    mkdir -p "$2"
+    "${@:3}"
+    printf '%s\n' "$1" >"$2/installed"
+}
+
+# Makes `cargo zigbuild` work: installs it and zig from PyPI into target/zig, and puts both on the PATH.
+use_zig() {
+    local packages=(cargo-zigbuild==0.24.1 ziglang==0.15.2)
+    once "$PWD ${packages[*]}" target/zig pip_install target/zig --no-compile "${packages[@]}"
+    export PATH="$PWD/target/zig/bin:$PATH"
 }
 
 # Runs a command or a function, and says how long it took: the name, then the command. A failure ends the script.
