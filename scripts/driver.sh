@@ -45,7 +45,7 @@ target="$(absolute "${CARGO_TARGET_DIR:-target}" "$root")"
 under="$(absolute "${TMPDIR:-$target}" "$PWD")"
 readonly target under
 # The toolchain is pinned in the repository; the paths among the arguments are the caller's.
-build() { (cd "$root" && cargo build --profile dist "$@"); }
+build() { (cd "$root" && cargo build --release "$@"); }
 
 # Runs the example $1 of cluster-tests in a new directory, with the further arguments and those of the script. Exits with its exit code.
 run_driver() {
@@ -60,7 +60,7 @@ run_driver() {
     commit="$(git -C "$root" describe --always --dirty --abbrev=12 2>/dev/null || echo unknown)"
     # With job control, a job is a process group of its own, which the terminal's Ctrl-C does not reach before this script has heard of it.
     set -m
-    "$target/dist/examples/$name" --dir "$folder" --node "$target/dist/curfew" --commit "$commit" "$@" ${arguments[@]+"${arguments[@]}"} </dev/null &
+    "$target/release/examples/$name" --dir "$folder" --node "$target/release/curfew" --commit "$commit" "$@" ${arguments[@]+"${arguments[@]}"} </dev/null &
     driver=$!
     set +m
     wait "$driver" || code=$?

@@ -2,13 +2,13 @@
 
 #![forbid(unsafe_code)]
 
-use mimalloc::MiMalloc;
 use std::process::ExitCode;
 
 /// A request makes dozens of small allocations and frees them on the same thread. mimalloc is fast
 /// at that.
+#[cfg(target_os = "linux")]
 #[global_allocator]
-static ALLOCATOR: MiMalloc = MiMalloc;
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     curfew_node::cli::run(std::env::args_os(), |config, invitation| {

@@ -130,7 +130,9 @@ pub fn limit() -> usize {
 pub fn raise_limit() {
     let mut limit = getrlimit(Resource::Nofile);
     let before = limit.current;
-    limit.current = limit.maximum;
+    // On macOS the maximum may be infinite, and the call then refuses more than `OPEN_MAX`.
+    const OPEN_MAX: u64 = 10_240;
+    limit.current = limit.maximum.or(before.map(|it| it.max(OPEN_MAX)));
     match setrlimit(Resource::Nofile, limit) {
         Ok(()) if before == limit.current => {}
         Ok(()) => tracing::info!(

@@ -135,6 +135,7 @@ pub(super) fn raft_settings(
     });
     Ok(raft::ConsensusSettings {
         node_id: config.node.id,
+        commit: env!("CURFEW_COMMIT"),
         advertised: Advertised {
             peer: real(config.peer_address().to_string(), bound.peer),
             api: real(config.api_address().to_string(), bound.api),

@@ -16,7 +16,7 @@ use std::path::PathBuf;
 #[derive(Debug, Parser)]
 #[command(
     name = "curfew",
-    version,
+    version = concat!(env!("CARGO_PKG_VERSION"), " (", env!("CURFEW_COMMIT"), ")"),
     after_help = "Without a subcommand, curfew serves.\nExit codes: 0 done, 1 refused or failed, 2 wrong usage or configuration."
 )]
 pub(super) struct Args {

@@ -208,6 +208,7 @@ fn members(status: &ClusterShape) -> String {
             ("lag ms", |it| word(&it.lag_ms)),
             ("clock ms", |it| word(&it.clock_offset_ms)),
             ("version", |it| word(&it.version)),
+            ("commit", |it| word(&it.commit)),
         ],
     )
 }

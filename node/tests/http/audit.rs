@@ -48,6 +48,30 @@ fn assert_says(entry: &Value, expected: &Value) {
 }
 
 #[test]
+fn replaced_login_needs_the_scope_and_is_recorded() {
+    let (node, stopper) = start_in("http-audit-replaced");
+    let earlier = node.start("audit-2");
+    let body = json!({"user_id": "audit-2", "replaces_token": earlier.token});
+    let writer = node.api_key("writer", &["sessions:write"]);
+    let bearer = format!("Bearer {}", writer.key);
+    let headers = [
+        ("Authorization", bearer.as_str()),
+        ("Content-Type", "application/json"),
+    ];
+    let text = body.to_string();
+    send(node.api, "POST", "/v1/sessions", &headers, text.as_bytes())
+        .expect(403, "insufficient_scope");
+
+    let id = [("X-Request-Id", "req-replace")];
+    node.ask_with("POST", "/v1/sessions", &id, Some(&body))
+        .expect(201, "");
+    let target = format!("session_id {}", earlier.id);
+    let expected = json!({"path": "/v1/sessions", "target": target, "reason": "replaced by a login", "status": 201});
+    assert_says(&entry(node, "req-replace"), &expected);
+    assert_eq!(stopper.stop(), Ok(()));
+}
+
+#[test]
 fn changes_revocations_and_refusals_are_recorded() {
     let (node, stopper) = start_in("http-audit");
     let changed = change(node, "req-change");

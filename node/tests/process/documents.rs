@@ -40,7 +40,7 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ),
     (
         "docs/install.md",
-        "cargo build --profile dist",
+        "cargo build --release",
         "the test runs the program that cargo has built for it",
     ),
     (

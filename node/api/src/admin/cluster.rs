@@ -494,6 +494,8 @@ pub struct MemberShape {
     pub lag_ms: Option<u64>,
     pub clock_offset_ms: Option<i64>,
     pub version: Option<String>,
+    /// The commit from which its program was built; `null` for a release before 0.2.0.
+    pub commit: Option<String>,
     pub secret_ids: Option<Vec<String>>,
     /// Whether the member is fresh. This, `staleness_ms` and `backups` are `null` if it did not
     /// answer.
@@ -534,6 +536,7 @@ impl BackupShape {
 
 impl MemberShape {
     fn from_status(member: &MemberStatus) -> Self {
+        let mut release = member.version.iter().flat_map(|it| it.splitn(2, '+'));
         Self {
             node_id: member.node_id,
             role: role(member.role).to_owned(),
@@ -546,7 +549,8 @@ impl MemberShape {
             matched_index: member.matched_index,
             lag_ms: member.lag_ms,
             clock_offset_ms: member.clock_offset_ms,
-            version: member.version.clone(),
+            version: release.next().map(str::to_owned),
+            commit: release.next().map(str::to_owned),
             secret_ids: member
                 .secret_ids
                 .as_ref()
@@ -633,7 +637,7 @@ mod tests {
             matched_index: Some(4711),
             lag_ms: Some(2),
             clock_offset_ms: Some(1),
-            version: Some("0.1.0".to_owned()),
+            version: Some("0.1.0+a3d5782a".to_owned()),
             secret_ids: Some(vec![[0x17; 8]]),
             fresh: Some(true),
             staleness_ms: Some(12),
@@ -690,7 +694,7 @@ mod tests {
             "recent_leaders": [{"node_id": 1, "term": 3, "at": "2026-01-01T10:00:00.000Z"}], "failure_tolerance": 0,
             "earlier_releases": [3], "members": [{"node_id": 1, "role": "leader", "voter": true, "peer": "127.0.0.1:7412", "api": "127.0.0.1:7410", "store_uuid": UUID,
                 "reachable": true, "unreachable_since": null,
-                "matched_index": 4711, "lag_ms": 2, "clock_offset_ms": 1, "version": "0.1.0",
+                "matched_index": 4711, "lag_ms": 2, "clock_offset_ms": 1, "version": "0.1.0", "commit": "a3d5782a",
                 "secret_ids": ["1717171717171717"], "fresh": true, "staleness_ms": 12,
                 "backups": {"every_seconds": 86400, "last_at": "2026-01-01T10:00:00.000Z", "failed_at": null, "failure": null}}],
             "node": {"role": "follower", "last_log_index": 4711, "committed_index": 4711, "applied_index": 4711, "snapshot_index": 4000,

@@ -37,6 +37,7 @@ const DISCONNECT_WAIT_MAX: Duration = Duration::from_secs(1);
 /// window is closed, milliseconds. A machine that loses power does not close its connections, and
 /// by default the kernel gives up only after 15 minutes. Until then every confirmation of a
 /// revocation would wait for a verifier on that machine.
+#[cfg(target_os = "linux")]
 const UNSENT_MAX_MS: u32 = 60_000;
 /// How many connections may wait in the kernel to be accepted; `net.core.somaxconn` may allow fewer.
 /// When a node fails, its verifiers connect to the others at once. A connection that finds the queue
@@ -238,11 +239,18 @@ async fn look_after(connections: Weak<Connections>) {
 }
 
 /// Sets [`UNSENT_MAX_MS`] on the listening socket. Accepted connections inherit it.
+#[cfg(target_os = "linux")]
 fn give_up_in_time(socket: &TcpListener) -> io::Result<()> {
     Ok(rustix::net::sockopt::set_tcp_user_timeout(
         socket,
         UNSENT_MAX_MS,
     )?)
+}
+
+/// Only Linux has that option.
+#[cfg(not(target_os = "linux"))]
+fn give_up_in_time(_: &TcpListener) -> io::Result<()> {
+    Ok(())
 }
 
 /// The service of a route. Until the response is there, the connection does not count as idle; if
@@ -307,6 +315,7 @@ impl MessageBody for Streaming {
 }
 
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use super::*;
     use std::net::TcpStream;

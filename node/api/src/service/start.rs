@@ -3,12 +3,14 @@
 use super::acting::NewActor;
 use super::call::ServiceCall;
 use super::caller::Caller;
+use super::end::RevokeTarget;
 use super::fields::above_cap;
 use super::find::FoundSession;
 use super::jwt;
 use super::node::Service;
 use super::scope::ApiScope;
 use super::write::AppliedWrite;
+use crate::actors::Audited;
 use crate::error::{Kind, Problem, problems};
 use curfew_base::dice;
 use curfew_base::tokens::{Mint, Minted, SessionToken};
@@ -58,8 +60,12 @@ impl ServiceCall<'_> {
         rules: &StartRules,
     ) -> Result<AppliedWrite, Problem> {
         self.caller.need(ApiScope::SessionsWrite)?;
-        if new.earlier.is_some() {
+        if let Some(earlier) = &new.earlier {
             self.may_replace()?;
+            let target = RevokeTarget::Token(*earlier).shown(&self.state());
+            self.audit.begin(Audited::Revocation, self.caller);
+            self.audit
+                .selects(Some(target), Some("replaced by a login"));
         }
         new.audience = self.audience(new.audience)?;
         let actor = match actor.zip(new.user_id.as_deref()) {

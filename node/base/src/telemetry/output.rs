@@ -334,6 +334,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn missing_reader_and_full_disk_are_counted() {
         let (reader, without_reader) = io::pipe().unwrap();
         drop(reader);

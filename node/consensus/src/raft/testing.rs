@@ -264,6 +264,7 @@ impl TestNode {
         let parts = Parts {
             settings: ConsensusSettings {
                 node_id: plan.id,
+                commit: "a3d5782a",
                 advertised: Advertised {
                     peer: advertised,
                     api: at.clone(),

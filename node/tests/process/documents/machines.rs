@@ -199,7 +199,8 @@ impl DocumentMachines {
             let _ = writeln!(local, "{}", line.replace("127.0.0.1", &self.address(owner)));
         }
         for (shown, present) in [
-            ("cargo run --release", "curfew serve"),
+            ("cargo run -- ", "curfew "),
+            ("cargo run", "curfew serve"),
             ("target/release/curfew", "curfew"),
             ("/var/lib/curfew", "./curfew-data"),
             ("dev-cluster/", "curfew-data/"),

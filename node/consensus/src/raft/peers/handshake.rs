@@ -6,7 +6,7 @@
 //! counted, and the cluster secret alone does not make a node a member (G1).
 
 use super::known_peers::Announced;
-use super::local::{Local, RELEASE};
+use super::local::Local;
 use super::tls::Secured;
 use super::wire::{
     ConnectionKind, DISKS_SINCE, DiskReport, FRAME_MAX_BYTES, Frames, Hello, Needs, PeerVerdict,
@@ -323,7 +323,7 @@ fn introduce(local: &Local, connection_kind: ConnectionKind) -> Hello {
     Hello {
         protocol: local.protocol(),
         oldest_protocol: local.oldest_protocol(),
-        release: RELEASE.to_owned(),
+        release: local.release(),
         connection_kind,
         cluster: local.cluster_id(),
         node_id: local.node_id(),
@@ -593,7 +593,7 @@ mod tests {
         Hello {
             protocol: PROTOCOL,
             oldest_protocol: OLDEST_PROTOCOL,
-            release: RELEASE.to_owned(),
+            release: "0.2.0".to_owned(),
             connection_kind: ConnectionKind::Calls(()),
             cluster: Some(CLUSTER),
             node_id: 2,

@@ -29,6 +29,8 @@ use std::sync::{Arc, OnceLock};
 pub struct ConsensusSettings {
     /// This node's id.
     pub node_id: NodeId,
+    /// The commit from which the program was built.
+    pub commit: &'static str,
     /// Its addresses as others reach them.
     pub advertised: Advertised,
     /// The nodes that form the cluster together, including this one. Empty on a node that forms a
@@ -307,12 +309,17 @@ impl Local {
             .collect()
     }
 
+    /// The version and, after a `+`, the commit.
+    pub(crate) fn release(&self) -> String {
+        format!("{RELEASE}+{}", self.settings.commit)
+    }
+
     /// What a node has announced about itself. For this node: what it announces.
     pub(crate) fn announced(&self, id: NodeId) -> Option<Announced> {
         if id == self.node_id() {
             return Some(Announced {
                 protocol: self.protocol(),
-                release: RELEASE.to_owned(),
+                release: self.release(),
                 secret_ids: self.secret.ids(),
             });
         }

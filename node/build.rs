@@ -1,0 +1,37 @@
+//! Tells the program from which commit it is built.
+
+use std::process::Command;
+
+/// Names the commit where there is no repository, as in an archive of the source.
+const COMMIT: &str = "CURFEW_COMMIT";
+
+fn main() {
+    println!("cargo::rerun-if-env-changed={COMMIT}");
+    let given = std::env::var(COMMIT).ok().filter(|it| !it.is_empty());
+    let commit = given.or_else(checked_out);
+    let commit = commit.as_deref().unwrap_or("unknown");
+    assert!(
+        commit.len() <= 40 && commit.bytes().all(|byte| byte.is_ascii_alphanumeric()),
+        "{COMMIT} must be the hash of a commit, with at most 40 letters and digits"
+    );
+    println!("cargo::rustc-env={COMMIT}={commit}");
+}
+
+fn checked_out() -> Option<String> {
+    // An unpacked archive may lie inside the repository of another project.
+    git(&["ls-files", "--error-unmatch", "build.rs"])?;
+    // Git appends to this file whenever HEAD moves. Cargo would rebuild at each call if it were missing.
+    let moves = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
+    let watched = match std::fs::exists(&moves) {
+        Ok(true) => moves,
+        _ => git(&["rev-parse", "--git-path", "HEAD"])?,
+    };
+    println!("cargo::rerun-if-changed={watched}");
+    git(&["rev-parse", "--short=8", "HEAD"])
+}
+
+fn git(arguments: &[&str]) -> Option<String> {
+    let output = Command::new("git").args(arguments).output().ok()?;
+    let text = String::from_utf8(output.stdout).ok()?;
+    output.status.success().then(|| text.trim().to_owned())
+}
