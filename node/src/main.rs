@@ -11,7 +11,7 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    curfew_node::cli::run(std::env::args_os(), |config, invitation| {
-        ExitCode::from(curfew_node::boot::serve::serve(config, invitation))
+    curfew_node::cli::run(std::env::args_os(), |config, launch| {
+        ExitCode::from(curfew_node::boot::serve::serve(config, launch))
     })
 }

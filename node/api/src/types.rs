@@ -16,6 +16,7 @@ pub use crate::admin::backup::{BackupRequest, StoredRequest};
 pub use crate::admin::cluster::{
     ClusterShape, MembershipChanged, NewMemberRequest, ReplaceRequest, TransferRequest,
 };
+pub use crate::admin::connection::{CA_FILE, ConnectionShape, KEY_PLACEHOLDER, VariableShape};
 pub use crate::admin::fields::{FieldsRequest, FieldsShape};
 pub use crate::admin::import::{
     ImportAnswer, ImportRequest, ImportResult, ImportedPage, SessionToImport,

@@ -9,6 +9,7 @@ use curfew_base::telemetry::{self, LogFormat};
 use curfew_consensus::raft::Cluster;
 use std::fmt::Write as _;
 use std::io::IsTerminal as _;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -102,19 +103,22 @@ fn started(
     } = addresses;
     // An operator who has opened the peer port to other machines expects to reach the API from
     // there too.
-    let is_hidden = !peer.ip().is_loopback() && api.ip().is_loopback();
-    let why = if is_hidden {
-        "  (this machine only: it has no certificate and no TLS proxy)"
-    } else {
-        ""
+    let why = |listener: SocketAddr| {
+        if !peer.ip().is_loopback() && listener.ip().is_loopback() {
+            "  (this machine only: it has no certificate and no TLS proxy)"
+        } else {
+            ""
+        }
     };
     let _ = writeln!(
         text,
-        "  api    {}://{api}{why}\n  admin  {}://{admin}\n  peer   {peer}",
-        schemes.api, schemes.admin
+        "  api    {}://{api}{}\n  admin  {}://{admin}\n  peer   {peer}",
+        schemes.api,
+        why(api),
+        schemes.admin
     );
     if let Some(redis) = redis {
-        let _ = writeln!(text, "  redis  {}://{redis}", schemes.redis);
+        let _ = writeln!(text, "  redis  {}://{redis}{}", schemes.redis, why(redis));
     }
     if let Some(sentinel) = sentinel {
         let _ = writeln!(text, "  sentinel {sentinel}");

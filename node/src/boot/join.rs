@@ -6,7 +6,8 @@ use super::runtimes::aside;
 use super::settings::{note_member, store_settings};
 use super::{BootError, secrets};
 use crate::config::{
-    CLUSTER_SECRET_FILE, Config, Joined, MEMBERS_MAX, NodeAddress, Secret, keep_secret_again,
+    CLUSTER_SECRET_FILE, Config, Flags, Joined, KeptFlags, MEMBERS_MAX, NodeAddress, Secret,
+    keep_secret_again,
 };
 use curfew_base::dice;
 use curfew_consensus::raft::{self, Admitted, InvitationCode, NewNode};
@@ -15,8 +16,13 @@ use nix::ifaddrs::getifaddrs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-/// Joins the cluster of an invitation. Returns the settings of the new member.
-pub(super) async fn join(mut config: Config, code: InvitationCode) -> Result<Config, BootError> {
+/// Joins the cluster of an invitation. `config` was loaded with `flags`. Returns the settings of the
+/// new member.
+pub(super) async fn join(
+    config: Config,
+    flags: &Flags,
+    code: InvitationCode,
+) -> Result<Config, BootError> {
     let listener = bind("peer.listen", "CURFEW__PEER__LISTEN", &config.peer_listen())?;
     let data_dir =
         std::path::absolute(&config.node.data_dir).unwrap_or_else(|_| config.node.data_dir.clone());
@@ -41,9 +47,10 @@ pub(super) async fn join(mut config: Config, code: InvitationCode) -> Result<Con
         .await
         .map_err(|error| BootError::Join(error.to_string()))?;
     let node_id = admitted.node_id;
-    let joined = aside(move || keep(&data_dir, &identity, peer, &code, admitted)).await?;
+    let own = flags.kept();
+    aside(move || keep(&data_dir, &identity, peer, &own, &code, admitted)).await?;
     tracing::info!(node = node_id, "the cluster has admitted this node");
-    joined.apply_to(&mut config);
+    let config = Config::load(flags)?;
     check_secrets(&config)?;
     Ok(config)
 }
@@ -54,9 +61,10 @@ fn keep(
     data_dir: &Path,
     identity: &Identity,
     advertise: NodeAddress,
+    own: &KeptFlags,
     code: &InvitationCode,
     admitted: Admitted,
-) -> Result<Joined, BootError> {
+) -> Result<(), BootError> {
     let failed = |path: PathBuf, error: std::io::Error| {
         BootError::Join(format!(
             "{} cannot be written: {error}; remove the cause, and run `curfew join` again with the same data directory",
@@ -67,6 +75,7 @@ fn keep(
         node_id,
         secrets,
         members,
+        inherited,
     } = admitted;
     let secrets: Vec<_> = secrets
         .iter()
@@ -78,6 +87,12 @@ fn keep(
     identity
         .set_cluster_id(code.cluster)
         .map_err(|error| failed(data_dir.join("cluster"), error))?;
+    let kept = KeptFlags {
+        redis: own.redis.or(Some(inherited.redis)),
+        advertise: None,
+    };
+    kept.keep(data_dir)
+        .map_err(|error| failed(data_dir.to_owned(), error))?;
     // A former member may have had the address of this machine.
     let others = members
         .iter()
@@ -92,7 +107,7 @@ fn keep(
         .keep(data_dir)
         .map_err(|error| failed(data_dir.to_owned(), error))?;
     note_member(data_dir, Some((node_id, code.cluster)));
-    Ok(joined)
+    Ok(())
 }
 
 /// Checks the cluster secret in the settings. It has priority over the one that the cluster has

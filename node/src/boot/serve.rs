@@ -2,8 +2,9 @@
 
 use super::error::fail;
 use super::rejoin::start_again;
-use super::{DRAIN_NOTICE_MS, Node, banner, join};
-use crate::config::Config;
+use super::runtimes::aside;
+use super::{BootError, DRAIN_NOTICE_MS, Node, banner, join};
+use crate::config::{Config, Flags};
 use crate::sidecar::{Sidecar, SidecarSettings};
 use curfew_base::clock::wait;
 use curfew_base::open_files;
@@ -13,11 +14,19 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+/// What the command has given besides the settings.
+pub struct Launch {
+    /// The flags with which the settings were loaded.
+    pub flags: Flags,
+    /// The invitation, if the node must first join a cluster.
+    pub invitation: Option<InvitationCode>,
+}
+
 /// Runs a node until a signal stops it, for `curfew serve`, and for `curfew join` with an
 /// invitation. Returns the exit code: 0 stopped; 1 failed, and another start may help; 2 the
 /// settings or the data directory keep it from starting.
 #[must_use]
-pub fn serve(config: Config, invitation: Option<InvitationCode>) -> u8 {
+pub fn serve(config: Config, launch: Launch) -> u8 {
     actix_rt::System::new().block_on(async move {
         let mut signals = StopSignals::listen();
         let telemetry = match Telemetry::install(&config.log) {
@@ -25,16 +34,8 @@ pub fn serve(config: Config, invitation: Option<InvitationCode>) -> u8 {
             Err(error) => return fail(2, &error),
         };
         open_files::raise_limit();
-        let schemes = banner::Schemes::from_config(&config);
-        let starting = async {
-            let config = match invitation {
-                Some(code) => join::join(config, code).await?,
-                None => config,
-            };
-            Node::start(config, telemetry).await
-        };
         let started = tokio::select! {
-            started = starting => started,
+            started = start(config, launch, telemetry) => started,
             signal = signals.next() => {
                 // Nothing has been promised to a client yet, and the store survives a process that
                 // ends at any moment.
@@ -43,10 +44,29 @@ pub fn serve(config: Config, invitation: Option<InvitationCode>) -> u8 {
             }
         };
         match started {
-            Ok(node) => run(node, signals, schemes).await,
+            Ok((node, schemes)) => run(node, signals, schemes).await,
             Err(error) => fail(error.exit_code(), &error),
         }
     })
+}
+
+async fn start(
+    config: Config,
+    Launch { flags, invitation }: Launch,
+    telemetry: Telemetry,
+) -> Result<(Node, banner::Schemes), BootError> {
+    let config = match invitation {
+        Some(code) => join::join(config, &flags, code).await?,
+        None => config,
+    };
+    let schemes = banner::Schemes::from_config(&config);
+    let node = Node::start(config, telemetry).await?;
+    let (kept, data_dir) = (flags.kept(), node.data_dir.path.clone());
+    // A node with a full disk must still start.
+    if let Err(error) = aside(move || Ok(kept.keep(&data_dir))).await? {
+        tracing::warn!(%error, "the node cannot keep its flags in the data directory; repeat them at the next start");
+    }
+    Ok((node, schemes))
 }
 
 /// Runs a started node until a signal or a failure stops it. Returns the exit code.

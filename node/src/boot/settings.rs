@@ -7,7 +7,9 @@ use crate::config::{Config, Formed, Listen, MemberFile, NodeAddress};
 use curfew_api::{ListenerTls, RedisListener, SentinelListener, actors};
 use curfew_base::clock::wait;
 use curfew_base::open_files::{Shares, Workers};
-use curfew_consensus::raft::{self, Advertised, Cluster};
+use curfew_consensus::raft::{
+    self, Advertised, ClientEndpoints, Cluster, Encryption, Endpoint, Inherited, SentinelEndpoint,
+};
 use curfew_consensus::{feed, store};
 use curfew_core::domain::{ClusterId, NodeId};
 use curfew_core::state::State;
@@ -127,6 +129,7 @@ pub(super) fn raft_settings(
             advertised
         }
     };
+    let api = real(config.api_address().to_string(), bound.api);
     let from = &config.raft;
     let peers = config.cluster.peers.iter().map(|member| raft::Peer {
         node_id: member.id,
@@ -136,9 +139,14 @@ pub(super) fn raft_settings(
     Ok(raft::ConsensusSettings {
         node_id: config.node.id,
         commit: env!("CURFEW_COMMIT"),
+        endpoints: client_endpoints(config, api.clone(), bound),
+        inherited: Inherited {
+            tls: false,
+            redis: config.node.redis,
+        },
         advertised: Advertised {
             peer: real(config.peer_address().to_string(), bound.peer),
-            api: real(config.api_address().to_string(), bound.api),
+            api,
         },
         peers: peers.collect(),
         listening_ms: listening_ms(config),
@@ -158,6 +166,33 @@ pub(super) fn raft_settings(
         recorded_protocols: Formed::read(&config.node.data_dir)
             .map_or_else(BTreeMap::new, |formed| formed.member_protocols),
     })
+}
+
+fn client_endpoints(config: &Config, api: String, bound: ListenAddresses) -> ClientEndpoints {
+    let encryption = |certificate: &Option<PathBuf>, is_proxied| match (certificate, is_proxied) {
+        (Some(_), _) => Encryption::CertificateFiles(()),
+        (None, true) => Encryption::Proxy(()),
+        (None, false) => Encryption::Plain(()),
+    };
+    let advertised = |bound, address: &Option<NodeAddress>| {
+        let address = config.address_for_clients(Listen(bound), address.as_ref());
+        address.to_string()
+    };
+    let (redis, sentinel) = (&config.redis, &config.sentinel);
+    ClientEndpoints {
+        api: Endpoint {
+            address: api,
+            encryption: encryption(&config.api.certificate_file, config.api.behind_tls_proxy),
+        },
+        redis: bound.redis.map(|bound| Endpoint {
+            address: advertised(bound, &redis.advertise),
+            encryption: encryption(&redis.certificate_file, redis.behind_tls_proxy),
+        }),
+        sentinel: bound.sentinel.map(|bound| SentinelEndpoint {
+            address: advertised(bound, &sentinel.advertise),
+            name: sentinel.names.first().cloned().unwrap_or_default(),
+        }),
+    }
 }
 
 /// How long an empty node listens for members that know its address, milliseconds. A leader tries

@@ -221,7 +221,7 @@ impl KeyOutput {
 
 /// Sends the key of the response to its destination. `lost` says what to do if the cluster may have
 /// made a key that has not arrived.
-pub(super) fn hand_over(
+fn hand_over(
     console: &mut Console<'_>,
     place: KeyOutput,
     answer: Result<NodeAnswer, CliError>,
@@ -252,14 +252,7 @@ pub(super) fn hand_over(
             .print(&facts(Some(word(&key))))
             .map_err(|error| show_anyway(console, key, &error)),
         KeyOutput::File(path, file) => {
-            let failed = |error| {
-                show_anyway(
-                    console,
-                    key,
-                    &format!("{} cannot be written: {error}", path.display()),
-                )
-            };
-            file.write(&Secret::new(key.to_owned())).map_err(failed)?;
+            save_key(console, key, &path, file)?;
             console.print(&facts(Some(format!("in {}", path.display()))))
         }
     };
@@ -268,8 +261,20 @@ pub(super) fn hand_over(
     Ok(())
 }
 
+pub(super) fn save_key(
+    console: &mut Console<'_>,
+    key: &str,
+    path: &Path,
+    file: SecretWriter,
+) -> Result<(), CliError> {
+    file.write(&Secret::new(key.to_owned())).map_err(|error| {
+        let why = format!("{} cannot be written: {error}", path.display());
+        show_anyway(console, key, &why)
+    })
+}
+
 /// Prints a key that could not be written to its destination. Otherwise the key would be lost.
-fn show_anyway(console: &mut Console<'_>, key: &str, why: &dyn Display) -> CliError {
+pub(super) fn show_anyway(console: &mut Console<'_>, key: &str, why: &dyn Display) -> CliError {
     if console.print(key).is_err() {
         console.note(key);
     }

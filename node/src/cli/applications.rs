@@ -1,15 +1,18 @@
 //! `curfew applications add|list|show|fields|remove`.
 
 use super::Console;
-use super::api_keys::{KeyOutput, client, hand_over};
+use super::api_keys::{KeyOutput, client, save_key, show_anyway};
 use super::args::{AddApplicationArgs, ApplicationsArgs, ApplicationsVerb, TargetArgs};
+use super::environment::Environment;
 use super::error::CliError;
 use super::fields;
 use super::http::segment;
 use super::show::{self, word};
 use curfew_api::types::{
-    ApplicationList, ApplicationRequest, ApplicationShape, ApplicationShown, WritePosition,
+    ApplicationList, ApplicationRequest, ApplicationShape, ApplicationShown, KEY_PLACEHOLDER,
+    WritePosition,
 };
+use std::path::Path;
 
 const PATH: &str = "/admin/v1/applications";
 
@@ -24,7 +27,7 @@ pub(super) fn run(console: &mut Console<'_>, args: ApplicationsArgs) -> Result<(
         ApplicationsVerb::Show { name } => client(&target)?.get(&path_of(name)?)?,
         ApplicationsVerb::Remove { name } => client(&target)?.delete(&path_of(name)?)?,
     };
-    console.print(&match verb {
+    let text = match verb {
         _ if target.json => answer.text.clone(),
         ApplicationsVerb::Remove { name } => {
             let position = answer.read::<WritePosition>()?.position;
@@ -35,8 +38,19 @@ pub(super) fn run(console: &mut Console<'_>, args: ApplicationsArgs) -> Result<(
             )
         }
         ApplicationsVerb::List => table(&answer.read::<ApplicationList>()?.applications),
-        _ => facts(&answer.read::<ApplicationShown>()?.application),
-    })
+        _ => return show_one(console, &answer.read()?),
+    };
+    console.print(&text)
+}
+
+fn show_one(console: &mut Console<'_>, shown: &ApplicationShown) -> Result<(), CliError> {
+    let Environment { lines, notes } = Environment::prepare(&shown.connection, Path::new("."));
+    console.print(&format!(
+        "{}\n\n{lines}",
+        facts(&shown.application).trim_end()
+    ))?;
+    notes.iter().for_each(|note| console.note(note));
+    Ok(())
 }
 
 /// No application has a name that a URL would read as another path.
@@ -62,27 +76,46 @@ fn add(
         new_key_at_login: args.new_key_at_login.then_some(true),
     };
     let place = KeyOutput::prepare(console, args.keep.out.as_deref(), target, true)?;
-    let answer = client.post(PATH, &body);
-    let shown = answer
-        .as_ref()
-        .ok()
-        .map(|answer| answer.read::<ApplicationShown>());
-    let lost = "the application may exist: if `curfew applications list` has it, get a new secret with `curfew api-keys rotate`";
-    hand_over(console, place, answer, lost)?;
-    if let Some(shown) = shown.transpose()?.filter(|_| !target.json) {
-        advice(&shown.application)
-            .iter()
-            .for_each(|line| console.note(line));
+    let read = client
+        .post(PATH, &body)
+        .and_then(|answer| Ok((answer.read::<ApplicationShown>()?, answer)));
+    let (shown, answer) = read.inspect_err(|error| {
+        if error.may_be_done() {
+            console.note("the application may exist: if `curfew applications list` has it, get a new secret with `curfew api-keys rotate`");
+        }
+    })?;
+    let key = shown.key.as_deref();
+    let key = key.ok_or_else(|| CliError::Failed("the response has no API key".to_owned()))?;
+    if target.json {
+        return console
+            .print(&answer.text)
+            .map_err(|error| show_anyway(console, key, &error));
+    }
+    let Environment { mut lines, notes } = Environment::prepare(&shown.connection, Path::new("."));
+    let about_key = if let KeyOutput::File(path, file) = place {
+        save_key(console, key, &path, file)?;
+        lines = lines.replace(key, KEY_PLACEHOLDER);
+        console.print(&lines)?;
+        format!(
+            "the API key is in {}, and cannot be shown again: put it where the lines have {KEY_PLACEHOLDER}",
+            path.display()
+        )
+    } else {
+        console
+            .print(&lines)
+            .map_err(|error| show_anyway(console, key, &error))?;
+        "give the application these environment variables. Keep them secret: they have its API key, which cannot be shown again".to_owned()
+    };
+    console.note(&about_key);
+    for note in notes.into_iter().chain(advice(&shown.application)) {
+        console.note(&note);
     }
     Ok(())
 }
 
 /// What the operator must know about a new application.
 fn advice(application: &ApplicationShape) -> Vec<String> {
-    let (name, audience) = (word(&application.name), word(&application.audience));
-    let mut lines = vec![format!(
-        "its JWTs have the audience {audience}: give its packages and verifiers that too, for example as CURFEW_AUDIENCE"
-    )];
+    let (name, mut lines) = (word(&application.name), Vec::new());
     if !application.shares_users_with.is_empty() {
         lines.push(format!(
             "it shares its users with: {}",

@@ -105,6 +105,10 @@ pub(super) struct ServeArgs {
     /// them to find its cluster if the addresses of most machines have changed
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     members: Vec<String>,
+    /// Serve Redis clients on port 7406, with a Sentinel on 7407; overrides node.redis. Nodes that
+    /// join inherit it. The node keeps it until you start it with --redis=false
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    redis: Option<bool>,
 }
 
 impl ServeArgs {
@@ -122,12 +126,14 @@ impl ServeArgs {
             data_dir,
             advertise,
             members,
+            redis,
         } = self.clone();
         Flags {
             config,
             data_dir,
             advertise,
             members,
+            redis,
         }
     }
 
@@ -152,9 +158,13 @@ impl ServeArgs {
                 format!("'{}'", text.replace('\'', r"'\''"))
             }
         };
+        let switches = [("--redis", self.redis)]
+            .into_iter()
+            .filter_map(|(flag, is_on)| Some(format!(" {flag}={}", is_on?)));
         flags
             .into_iter()
             .filter_map(|(flag, value)| Some(format!(" {flag} {}", quoted(value?))))
+            .chain(switches)
             .collect()
     }
 }
@@ -317,11 +327,13 @@ pub(super) struct VerifierArgs {
     #[arg(long)]
     pub(super) off_loopback: bool,
     /// Accepted issuer of the JWTs (iss); repeat the flag while the cluster changes its issuer
-    #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:7400")]
+    /// [default: CURFEW_ISSUER, else http://127.0.0.1:7400]
+    #[arg(long, value_name = "URL")]
+    #[allow(rustdoc::bare_urls, reason = "a terminal shows this text")]
     pub(super) issuer: Vec<String>,
-    /// Required audience of the JWTs (aud)
-    #[arg(long, value_name = "NAME", default_value = "curfew")]
-    pub(super) audience: String,
+    /// Required audience of the JWTs (aud) [default: CURFEW_AUDIENCE, else curfew]
+    #[arg(long, value_name = "NAME")]
+    pub(super) audience: Option<String>,
     /// Accept a JWT for so many seconds after its expiry, 0 to 10
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u64).range(0..=10))]
     pub(super) leeway_seconds: u64,
@@ -785,11 +797,12 @@ pub(super) struct ApplicationsArgs {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ApplicationsVerb {
-    /// Add an application with its own sessions, user ids and audience; its API key is shown only once
+    /// Add an application with its own sessions, user ids and audience, and print its environment
+    /// variables; its API key is shown only once
     Add(AddApplicationArgs),
     /// List the applications
     List,
-    /// Show an application, and the API keys that reach it
+    /// Show an application, the API keys that reach it, and its environment variables without the key
     Show {
         /// Name of the application
         name: String,
@@ -1090,7 +1103,7 @@ pub(super) struct CreateKeyArgs {
 pub(super) struct KeepArgs {
     /// Write the key to this file instead of printing it. A new file gets the mode 0600; `rotate`
     /// also takes an existing one, which keeps its owner, its mode and its links [default: print
-    /// it; into a pipe, print only the key]
+    /// it]
     #[arg(long, value_name = "FILE")]
     pub(super) out: Option<PathBuf>,
 }

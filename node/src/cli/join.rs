@@ -7,6 +7,7 @@ use super::ask;
 use super::error::CliError;
 use super::target::{INVITATION, read_text, text_of};
 use crate::boot::address_for_members;
+use crate::boot::serve::Launch;
 use crate::config::{Config, Joined, bare};
 use curfew_consensus::raft::InvitationCode;
 use std::ffi::OsString;
@@ -21,7 +22,7 @@ const INVITATION_VARIABLE: &str = "CURFEW_INVITATION";
 pub(super) fn prepare(
     console: &mut Console<'_>,
     args: &JoinArgs,
-) -> Result<(Config, Option<InvitationCode>), CliError> {
+) -> Result<(Config, Launch), CliError> {
     let mut flags = args.serve.flags();
     let config = Config::load(&flags)?;
     let invitation = invitation(console, &config, args)?;
@@ -31,10 +32,10 @@ pub(super) fn prepare(
         .transpose()
         .map_err(|error| CliError::Usage(error.to_string()))?;
     let Some(address) = address.flatten() else {
-        return Ok((config, invitation));
+        return Ok((config, Launch { flags, invitation }));
     };
     flags.advertise = Some(address.to_string());
-    Ok((Config::load(&flags)?, invitation))
+    Ok((Config::load(&flags)?, Launch { flags, invitation }))
 }
 
 /// Reads the invitation; `None` if the node has already joined and needs none.

@@ -18,6 +18,7 @@ mod cluster;
 mod confirmed;
 mod console;
 mod demo;
+mod environment;
 mod error;
 mod fields;
 mod health;
@@ -40,12 +41,12 @@ mod target;
 mod trust;
 mod verifier;
 
+use crate::boot::serve::Launch;
 use crate::config::{Config, Flags};
 use args::{Args, CurfewCommand, DemoArgs, ServeArgs, VerifierArgs};
 use clap::Parser as _;
 use console::Console;
 use curfew_base::telemetry::FlushOnDrop;
-use curfew_consensus::raft::InvitationCode;
 use error::{CliError, ErrorFormat};
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};
@@ -57,7 +58,7 @@ use std::process::ExitCode;
 /// subcommand call `serve` with checked settings.
 pub fn run(
     args: impl IntoIterator<Item = OsString>,
-    serve: impl FnOnce(Config, Option<InvitationCode>) -> ExitCode,
+    serve: impl FnOnce(Config, Launch) -> ExitCode,
 ) -> ExitCode {
     let is_terminal = io::stdout().is_terminal();
     let mut console = Console {
@@ -72,7 +73,7 @@ pub fn run(
 fn run_on(
     console: &mut Console<'_>,
     args: impl IntoIterator<Item = OsString>,
-    serve: impl FnOnce(Config, Option<InvitationCode>) -> ExitCode,
+    serve: impl FnOnce(Config, Launch) -> ExitCode,
 ) -> ExitCode {
     let args: Vec<OsString> = args.into_iter().collect();
     let errors = error_format(&args);
@@ -167,21 +168,22 @@ fn value_of<'a>(flag: &str, args: &[&'a str]) -> Option<&'a str> {
 
 fn start(
     console: &mut Console<'_>,
-    loaded: Result<(Config, Option<InvitationCode>), CliError>,
+    loaded: Result<(Config, Launch), CliError>,
     errors: ErrorFormat,
-    serve: impl FnOnce(Config, Option<InvitationCode>) -> ExitCode,
+    serve: impl FnOnce(Config, Launch) -> ExitCode,
 ) -> ExitCode {
     match loaded {
-        Ok((config, invitation)) => {
+        Ok((config, launch)) => {
             let _last_lines_get_out = FlushOnDrop::new(config.log.format);
-            serve(config, invitation)
+            serve(config, launch)
         }
         Err(error) => finish(console, Err(error), errors),
     }
 }
 
-fn load(args: &ServeArgs) -> Result<(Config, Option<InvitationCode>), CliError> {
-    Ok((Config::load(&args.flags())?, None))
+fn load(args: &ServeArgs) -> Result<(Config, Launch), CliError> {
+    let (flags, invitation) = (args.flags(), None);
+    Ok((Config::load(&flags)?, Launch { flags, invitation }))
 }
 
 fn serve_verifier(console: &mut Console<'_>, args: &VerifierArgs, errors: ErrorFormat) -> ExitCode {

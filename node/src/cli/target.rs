@@ -2,6 +2,7 @@
 
 use super::Console;
 use super::args::TargetArgs;
+use super::environment::value_in;
 use super::error::CliError;
 use super::trust::ServerTrust;
 use crate::config::{LocalListener, LocalNode, api_key_in, bare, decode};
@@ -236,6 +237,13 @@ impl TargetArgs {
     }
 }
 
+/// The text of an environment variable that is not empty.
+pub(super) fn given_text(variable: &str) -> Result<Option<String>, CliError> {
+    given(variable)
+        .map(|value| text_of(value.as_bytes(), variable))
+        .transpose()
+}
+
 /// The value of an environment variable that is not empty.
 fn given(variable: &str) -> Option<OsString> {
     std::env::var_os(variable).filter(|value| !value.is_empty())
@@ -256,7 +264,7 @@ fn api_key_with(
     };
     let key = API_KEY
         .find_in(&text)
-        .unwrap_or_else(|| api_key_in(&text).key);
+        .unwrap_or_else(|| api_key_in(value_in(&text, API_KEY_VARIABLE).unwrap_or(&text)).key);
     one_word(key)
         .ok_or_else(|| CliError::Usage(format!("{source} must contain one API key, alone on a line or as `curfew api-keys create` printed it")))
 }
@@ -444,6 +452,12 @@ mod tests {
             key(Some(&named), Some("from-environment")).unwrap(),
             "from-flag"
         );
+        std::fs::write(
+            &named,
+            "CURFEW_URL=http://a\r\nexport CURFEW_API_KEY='cfk_1'\r\n",
+        )
+        .unwrap();
+        assert_eq!(key(Some(&named), None).unwrap(), "cfk_1");
         std::fs::write(&named, "two words").unwrap();
         assert!(key(Some(&named), None).is_err());
     }

@@ -399,8 +399,8 @@ fn invitation_comes_from_file_or_standard_input() {
         .into_iter()
         .chain(more.iter().copied())
         .map(OsString::from);
-        run_on(&mut console, args, |_, invitation| {
-            given = invitation;
+        run_on(&mut console, args, |_, launch| {
+            given = launch.invitation;
             ExitCode::SUCCESS
         });
         (given, String::from_utf8(err).unwrap())

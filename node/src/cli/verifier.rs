@@ -2,7 +2,8 @@
 
 use super::args::VerifierArgs;
 use super::error::CliError;
-use super::target::Sources;
+use super::target::{Sources, given_text};
+use crate::config::Config;
 use crate::sidecar::SidecarSettings;
 use curfew_base::telemetry::{LogFormat, LogSettings, check_level};
 use curfew_verifier::StaleMode;
@@ -30,8 +31,8 @@ pub(super) fn settings(args: &VerifierArgs) -> Result<(SidecarSettings, LogSetti
             .map(str::to_owned),
         nodes: nodes.into_iter().map(|node| node.url).collect(),
         api_key: sources.api_key(args.key_file.as_deref())?,
-        issuers: args.issuer.clone(),
-        audience: args.audience.clone(),
+        issuers: issuers(args)?,
+        audience: audience(args)?,
         leeway: Duration::from_secs(args.leeway_seconds),
         stale: stale(args)?,
         carrier: carrier(args)?,
@@ -48,6 +49,27 @@ pub(super) fn settings(args: &VerifierArgs) -> Result<(SidecarSettings, LogSetti
             level: args.log_level.clone(),
         },
     ))
+}
+
+fn issuers(args: &VerifierArgs) -> Result<Vec<String>, CliError> {
+    if !args.issuer.is_empty() {
+        return Ok(args.issuer.clone());
+    }
+    let default = || Config::default().issuer_at_init();
+    Ok(vec![given_text("CURFEW_ISSUER")?.unwrap_or_else(default)])
+}
+
+fn audience(args: &VerifierArgs) -> Result<String, CliError> {
+    if let Some(audience) = &args.audience {
+        return Ok(audience.clone());
+    }
+    let default = || {
+        Config::default()
+            .cluster
+            .default_audience_at_init()
+            .to_owned()
+    };
+    Ok(given_text("CURFEW_AUDIENCE")?.unwrap_or_else(default))
 }
 
 fn stale(args: &VerifierArgs) -> Result<StaleMode, CliError> {

@@ -256,13 +256,6 @@ impl Joined {
             members.join(", ")
         )
     }
-
-    /// Applies the values to settings that were already loaded.
-    pub fn apply_to(self, config: &mut Config) {
-        config.node.id = self.node_id;
-        config.node.advertise = self.advertise.or(config.node.advertise.take());
-        config.cluster.join = self.members;
-    }
 }
 
 /// Whether a source of settings is the file that `curfew join` wrote.
@@ -482,12 +475,6 @@ mod tests {
         assert_eq!(
             (config.node.id, config.peer_address(), &config.cluster.join),
             (2, advertise, &members)
-        );
-        let mut applied = load(tempfile::tempdir().unwrap().path(), "");
-        joined.apply_to(&mut applied);
-        assert_eq!(
-            (applied.node.id, &applied.node.advertise, &applied.cluster),
-            (2, &config.node.advertise, &config.cluster)
         );
         let config = load(dir.path(), "[node]\nid = 1\nadvertise = 'node-2.example'");
         assert_eq!(

@@ -2,7 +2,7 @@
 
 use super::error::{ConfigError, SettingProblem};
 use super::settings_file::{refuse_file, text_of};
-use super::{Config, MemberAddresses, NodeSettings, check, formed, unknown};
+use super::{Config, KeptFlags, MemberAddresses, NodeSettings, check, formed, unknown};
 use figment::error::Kind;
 use figment::providers::Format as _;
 use figment::providers::{Serialized, Toml};
@@ -33,6 +33,19 @@ pub struct Flags {
     pub advertise: Option<String>,
     /// `--members`: overrides `cluster.join`.
     pub members: Vec<String>,
+    /// `--redis`: overrides `node.redis`.
+    pub redis: Option<bool>,
+}
+
+impl Flags {
+    /// The flags that a node keeps for its next start.
+    #[must_use]
+    pub fn kept(&self) -> KeptFlags {
+        KeptFlags {
+            redis: self.redis,
+            advertise: self.advertise.clone(),
+        }
+    }
 }
 
 impl Config {
@@ -65,6 +78,7 @@ impl Config {
             }
         };
         config.open_listeners_of(&layers);
+        config.switch_on_redis();
         let problems = check::problems(&config, &|key| source_of(layers.find_metadata(key)));
         if problems.is_empty() {
             Ok(config)
@@ -126,7 +140,20 @@ pub(super) fn layers_of(
             flags.members.clone(),
         ));
     }
-    Ok(with_joined(layers)?.join(Serialized::defaults(Config::default())))
+    for (name, value) in [("redis", flags.redis)] {
+        if let Some(is_on) = value {
+            layers = layers.merge(GivenSetting::flag(name, &format!("node.{name}"), is_on));
+        }
+    }
+    let data_dir = layers
+        .extract_inner("node.data_dir")
+        .unwrap_or_else(|_| NodeSettings::default().data_dir);
+    layers = with_joined(layers, &data_dir)?;
+    if let Some(path) = KeptFlags::file_in(&data_dir) {
+        let toml = Toml::string(&text_of(&path)?);
+        layers = layers.join(FileLayer { path, toml });
+    }
+    Ok(layers.join(Serialized::defaults(Config::default())))
 }
 
 /// The errors of values that have the wrong type.
@@ -137,11 +164,8 @@ pub(super) fn refuse_values(error: figment::Error) -> ConfigError {
 }
 
 /// Adds the settings that the node wrote to the data directory when it joined a cluster.
-fn with_joined(layers: Figment) -> Result<Figment, ConfigError> {
-    let data_dir = layers
-        .extract_inner("node.data_dir")
-        .unwrap_or_else(|_| NodeSettings::default().data_dir);
-    let Some((path, toml)) = formed::layer(&data_dir)? else {
+fn with_joined(layers: Figment, data_dir: &Path) -> Result<Figment, ConfigError> {
+    let Some((path, toml)) = formed::layer(data_dir)? else {
         return Ok(layers);
     };
     let source = path.display().to_string();

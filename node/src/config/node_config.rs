@@ -11,6 +11,10 @@ use curfew_base::telemetry::LogSettings;
 use curfew_core::domain::NodeTiming;
 use serde::{Deserialize, Serialize};
 
+/// The ports of `redis` and of the Sentinel beside the default peer port.
+const REDIS_PORT: u16 = 7406;
+const SENTINEL_PORT: u16 = 7407;
+
 /// All settings of a node. [`Config::load`] creates them; the default is what a node without a
 /// configuration file uses.
 #[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]
@@ -111,6 +115,29 @@ impl Config {
         {
             self.admin.listen = advertise.with_port(self.admin.listen.0.port()).listener();
         }
+    }
+
+    /// With `node.redis`, gives `redis` and the Sentinel an address if they have none. Their ports
+    /// follow the peer port, so that several nodes on one machine get different ones.
+    pub(super) fn switch_on_redis(&mut self) {
+        if !self.node.redis {
+            return;
+        }
+        let peer_port = self.peer_listen().0.port();
+        let port_like = |usual: u16| match peer_port {
+            0 => 0,
+            port => port.saturating_add(usual - PEER_PORT),
+        };
+        let is_encrypted = self.redis.certificate_file.is_some() || self.redis.behind_tls_proxy;
+        let usual = match &self.node.advertise {
+            Some(address) if is_encrypted && !address.is_loopback() => {
+                address.with_port(port_like(REDIS_PORT)).listener()
+            }
+            _ => Listen::loopback(port_like(REDIS_PORT)),
+        };
+        let mut sentinel = *self.redis.listen.get_or_insert(usual);
+        sentinel.0.set_port(port_like(SENTINEL_PORT));
+        self.sentinel.listen.get_or_insert(sentinel);
     }
 
     /// The issuer of a cluster that this node forms: `cluster.issuer`, else the address of the

@@ -201,6 +201,8 @@ pub struct NodeSettings {
     /// connections at it.
     #[serde(deserialize_with = "deserialize_advertised")]
     pub advertise: Option<NodeAddress>,
+    /// Whether the `redis` listener and the Sentinel are on, also without a `listen` of their own.
+    pub redis: bool,
     /// How long the node still answers requests after the signal to stop, while `/readyz` fails.
     pub shutdown_delay_seconds: u64,
 }
@@ -211,6 +213,7 @@ impl Default for NodeSettings {
             id: 1,
             data_dir: PathBuf::from("./curfew-data"),
             advertise: None,
+            redis: false,
             shutdown_delay_seconds: 0,
         }
     }

@@ -3,6 +3,7 @@
 mod api_keys;
 mod audit;
 mod backup;
+mod connect;
 mod connections;
 mod demo;
 mod documents;

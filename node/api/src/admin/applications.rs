@@ -1,6 +1,7 @@
 //! Applications: add, list, show, remove. The API keys of an application reach only its own sessions.
 
 use super::api_keys::{ApiKeyShape, may_grant, name};
+use super::connection::{ClusterAccess, ConnectionShape, KEY_PLACEHOLDER};
 use crate::error::{Kind, Problem, problems};
 use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
@@ -122,6 +123,8 @@ pub struct ApplicationShown {
     /// The secret of that key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
+    /// How it connects to the cluster.
+    pub connection: ConnectionShape,
 }
 
 /// `GET /admin/v1/applications`
@@ -139,22 +142,31 @@ pub(crate) async fn list(call: Call) -> HandlerResult {
 }
 
 /// `GET /admin/v1/applications/{application}`
-pub(crate) struct ShowApplication(String);
+pub(crate) struct ShowApplication {
+    name: String,
+    access: ClusterAccess,
+}
 
 impl ReadRequest for ShowApplication {
     type Found = ApplicationShape;
 
     async fn read(call: &mut Call) -> Result<Self, Problem> {
-        call.part("application").map(Self)
+        Ok(Self {
+            name: call.part("application")?,
+            access: ClusterAccess::gather(&call.shared).await,
+        })
     }
 
     fn decide(&self, _: &Call, state: &State, now: Moment) -> Result<ApplicationShape, Problem> {
-        let application = state.application(&self.0).ok_or_else(unknown)?;
+        let application = state.application(&self.name).ok_or_else(unknown)?;
         Ok(ApplicationShape::new(state, application, now))
     }
 
     fn answer(&self, _: &Call, application: ApplicationShape) -> HandlerResult {
         Ok(HttpResponse::Ok().json(ApplicationShown {
+            connection: self
+                .access
+                .connection(&application.audience, KEY_PLACEHOLDER),
             application,
             api_key: None,
             key: None,
@@ -243,6 +255,7 @@ impl WriteRequest for ApplicationCreation {
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
         let key = tokens::api_key_of(written.must_have_shown()?);
+        let access = ClusterAccess::gather(&call.shared).await;
         let (now, state) = (call.shared.cluster.now(), call.service().state());
         if state.last_applied() < written.index {
             let detail = "the application was added, but this node has not applied that yet. Retry with the same Idempotency-Key, \
@@ -257,6 +270,7 @@ impl WriteRequest for ApplicationCreation {
         Ok(HttpResponse::Created().json(ApplicationShown {
             application: ApplicationShape::new(&state, application, now),
             api_key: Some(ApiKeyShape::new(api_key, now)),
+            connection: access.connection(&application.audience, &key),
             key: Some(key),
         }))
     }

@@ -10,6 +10,7 @@ pub(crate) mod applications;
 pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod cluster;
+pub(crate) mod connection;
 pub(crate) mod export;
 pub(crate) mod fields;
 pub(crate) mod import;

@@ -17,6 +17,7 @@ mod peers;
 mod testing;
 
 pub use cluster::backup::only_member;
+pub use cluster::client_endpoints::MemberEndpoints;
 pub use cluster::clock_recovery::RecoveryBlocked;
 pub use cluster::confirm::{CONFIRMS_MAX, ConfirmPlace, Confirmable, Confirmed, Reports};
 pub use cluster::confirm_report::{
@@ -42,3 +43,4 @@ pub use peers::join::{Admitted, JoinError, NewNode, join};
 pub use peers::local::{Advertised, ConsensusSettings, Peer};
 pub use peers::tls::NodeKey;
 pub use peers::wire::{BackupStatus, RedisEndpoint};
+pub use peers::wire::{ClientEndpoints, Encryption, Endpoint, Inherited, SentinelEndpoint};

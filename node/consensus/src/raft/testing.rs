@@ -269,6 +269,15 @@ impl TestNode {
                     peer: advertised,
                     api: at.clone(),
                 },
+                endpoints: super::ClientEndpoints {
+                    api: super::Endpoint {
+                        address: at.clone(),
+                        encryption: super::Encryption::Plain(()),
+                    },
+                    redis: None,
+                    sentinel: None,
+                },
+                inherited: super::Inherited::default(),
                 peers,
                 join,
                 listening_ms: plan.listening_ms,

@@ -4,6 +4,7 @@ pub(crate) mod admission;
 pub(crate) mod announce;
 pub(crate) mod backup;
 pub(crate) mod changes;
+pub(crate) mod client_endpoints;
 pub(crate) mod clock_recovery;
 pub(crate) mod confirm;
 pub(crate) mod confirm_report;

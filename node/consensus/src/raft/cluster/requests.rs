@@ -40,6 +40,9 @@ impl Handler for ClusterCore {
                 Answered::OlderVerifiers(self.acks.hub.without_changes())
             }
             PeerRequest::Redis(()) => Answered::Redis(self.redis.load().as_deref().cloned()),
+            PeerRequest::Endpoints(()) => {
+                Answered::Endpoints(self.local.settings.endpoints.clone())
+            }
             PeerRequest::Announce(addresses) => {
                 self.changes.announcer.respond(from, addresses).await
             }

@@ -2,19 +2,22 @@
 //!
 //! First the member proves that it knows the hash of the invitation's secret. Then the new node
 //! sends the secret. The proof covers the TLS connection, so a relay between the two learns
-//! nothing. The new node receives its id and the cluster secrets.
+//! nothing. The new node receives its id, the cluster secrets, and the settings that it inherits.
 
 use super::handshake::{CONNECT_TIMEOUT_MS, HANDSHAKE_TIMEOUT_MS, connect};
 use super::invitation_code::{InvitationCode, hash_of};
 use super::local::{Local, RELEASE};
 use super::tls::{NodeKey, Secured, Tls};
 use super::wire::{
-    FRAME_MAX_BYTES, Frames, Newcomer, WireError, frames, prepare, receive, send, within,
+    FRAME_MAX_BYTES, Frames, Inherited, Newcomer, WireError, frames, prepare, receive, send, within,
 };
 use aws_lc_rs::hmac;
+use bytes::Bytes;
 use curfew_base::clock::wait::{Deadline, sleep};
+use curfew_core::codec;
 use curfew_core::domain::{ClusterId, InvitationId, NodeId, NodeKeyHash, SecretHash, StoreUuid};
 use curfew_core::tagged;
+use futures::SinkExt as _;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,7 +67,8 @@ struct Application {
 }
 
 tagged! {
-    /// The last message of the member.
+    /// The response to [`Application`]. After an admission, [`Inherited`] follows. Earlier releases
+    /// neither send nor read that message.
     #[derive(Clone, PartialEq, Eq)]
     pub(crate) enum Decision {
         1 => Admitted(Admitted),
@@ -84,6 +88,9 @@ pub struct Admitted {
     pub secrets: Vec<Vec<u8>>,
     /// The peer addresses of the other members.
     pub members: Vec<String>,
+    /// The settings of the member that has admitted it. They are a message of their own.
+    #[serde(skip)]
+    pub inherited: Inherited,
 }
 
 fn prove(hash: &SecretHash, binding: &[u8; 32]) -> hmac::Tag {
@@ -182,7 +189,7 @@ impl Guest {
                 local.warn_of_peer(peer, reason, "a new node was not admitted")
             }
         }
-        if let Err(error) = send(&mut self.frames, decision).await {
+        if let Err(error) = decision.send(&mut self.frames).await {
             local.warn_of_peer(
                 peer,
                 &error.to_string(),
@@ -193,6 +200,15 @@ impl Guest {
 }
 
 impl Decision {
+    /// Both messages of an admission go out in one write, so the new node gets both or neither.
+    async fn send(&self, frames: &mut Frames) -> Result<(), WireError> {
+        let Self::Admitted(admitted) = self else {
+            return send(frames, self).await;
+        };
+        frames.feed(Bytes::from(codec::encode(self))).await?;
+        send(frames, &admitted.inherited).await
+    }
+
     /// Admits the node that has this store, if the membership names it.
     pub(crate) fn by_membership(local: &Local, store_uuid: StoreUuid) -> Self {
         let Some(membership) = local.effective_membership() else {
@@ -214,6 +230,7 @@ impl Decision {
             node_id,
             secrets: local.secret.reveal(),
             members,
+            inherited: local.settings.inherited,
         })
     }
 }
@@ -421,11 +438,22 @@ async fn ask(
     send(&mut frames, &application).await?;
     Ok(
         match within(ADMISSION_TIMEOUT_MS, receive::<Decision>(&mut frames)).await? {
-            Decision::Admitted(admitted) => InvitationReply::Admitted(admitted),
+            Decision::Admitted(admitted) => InvitationReply::Admitted(Admitted {
+                inherited: inherited(&mut frames).await?,
+                ..admitted
+            }),
             Decision::Refused(why) => InvitationReply::Refused(why),
             Decision::NotNow(why) => InvitationReply::NotNow(why),
         },
     )
+}
+
+/// A member of an earlier release closes the connection, and passes nothing on.
+async fn inherited(frames: &mut Frames) -> Result<Inherited, WireError> {
+    match within(HANDSHAKE_TIMEOUT_MS, receive(frames)).await {
+        Err(WireError::Closed | WireError::Io(_)) => Ok(Inherited::default()),
+        received => received,
+    }
 }
 
 /// Checks that the node with this key responds at an address.

@@ -7,6 +7,7 @@ use super::former_cluster::FormerCluster;
 use super::known_peers::{Announced, KnownPeers, SnapshotReceivers};
 use super::peer_warnings::PeerWarnings;
 use super::tls::Tls;
+use super::wire::{ClientEndpoints, Inherited};
 use super::wire::{DISKS_SINCE, OLDEST_PROTOCOL, PROTOCOL};
 use crate::raft::engine::Raft;
 use crate::raft::engine::contradiction::Contradiction;
@@ -33,6 +34,10 @@ pub struct ConsensusSettings {
     pub commit: &'static str,
     /// Its addresses as others reach them.
     pub advertised: Advertised,
+    /// Where it serves applications.
+    pub endpoints: ClientEndpoints,
+    /// The settings that it passes on to a node that it admits.
+    pub inherited: Inherited,
     /// The nodes that form the cluster together, including this one. Empty on a node that forms a
     /// cluster alone, or joins one.
     pub peers: Vec<Peer>,

@@ -35,7 +35,7 @@ pub(crate) const ANNOUNCE_SINCE: u32 = 14;
 const CLOCK_SINCE: u32 = 14;
 /// The first version whose releases know [`PeerRequest::OlderVerifiers`].
 const OLDER_VERIFIERS_SINCE: u32 = 17;
-/// The first version whose releases know [`PeerRequest::Redis`].
+/// The first version whose releases know [`PeerRequest::Redis`] and [`PeerRequest::Endpoints`].
 const REDIS_SINCE: u32 = 21;
 /// The longest frame, bytes. Appends are cut so that they fit.
 pub(crate) const FRAME_MAX_BYTES: usize = 12 * 1024 * 1024;
@@ -346,6 +346,50 @@ pub struct RedisEndpoint {
     pub is_serving: bool,
 }
 
+/// Where a node serves applications, by its settings.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ClientEndpoints {
+    /// Its `api` listener.
+    pub api: Endpoint,
+    /// Its `redis` listener, if that is on.
+    pub redis: Option<Endpoint>,
+    /// Its Sentinel, if that is on. It has the encryption of `redis`.
+    pub sentinel: Option<SentinelEndpoint>,
+}
+
+/// A listener as clients reach it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Endpoint {
+    /// Its advertised address.
+    pub address: String,
+    /// What encrypts its traffic.
+    pub encryption: Encryption,
+}
+
+/// A Sentinel as clients reach it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SentinelEndpoint {
+    /// Its advertised address.
+    pub address: String,
+    /// The first name under which it lists the cluster.
+    pub name: String,
+}
+
+tagged! {
+    /// What encrypts the traffic of a listener.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum Encryption {
+        /// Nothing.
+        1 => Plain(()),
+        /// The node, with a certificate from the cluster's CA.
+        2 => ClusterCa(()),
+        /// The node, with a certificate from the operator.
+        3 => CertificateFiles(()),
+        /// A proxy in front of the node.
+        4 => Proxy(()),
+    }
+}
+
 /// The backups of a node.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct BackupStatus {
@@ -394,6 +438,15 @@ pub(crate) struct Newcomer {
     pub(crate) key: NodeKeyHash,
     pub(crate) peer: String,
     pub(crate) api: String,
+}
+
+/// The settings that a new node takes from the member that admits it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Inherited {
+    /// `node.tls`
+    pub tls: bool,
+    /// `node.redis`
+    pub redis: bool,
 }
 
 /// A subscriber's acknowledgement, forwarded to the node that serves the stream.
@@ -522,6 +575,8 @@ tagged! {
         25 => OlderVerifiers(()),
         /// Asks where the receiver serves Redis clients.
         26 => Redis(()),
+        /// Asks where the receiver serves applications.
+        29 => Endpoints(()),
     }
 }
 
@@ -544,7 +599,7 @@ impl PeerRequest {
             Self::Announce(_) => Some(ANNOUNCE_SINCE),
             Self::Clock(()) => Some(CLOCK_SINCE),
             Self::OlderVerifiers(()) => Some(OLDER_VERIFIERS_SINCE),
-            Self::Redis(()) => Some(REDIS_SINCE),
+            Self::Redis(()) | Self::Endpoints(()) => Some(REDIS_SINCE),
             _ => None,
         }
     }
@@ -582,6 +637,8 @@ tagged! {
         25 => OlderVerifiers(u64),
         /// `None` if the `redis` listener is off.
         26 => Redis(Option<RedisEndpoint>),
+        /// Where the node serves applications.
+        29 => Endpoints(ClientEndpoints),
     }
 }
 

@@ -1,0 +1,46 @@
+//! Members tell each other where they serve applications, so that each can say how to connect one.
+
+use super::handle::Cluster;
+use crate::raft::peers::wire::{Answered, ClientEndpoints, PeerRequest};
+use curfew_core::domain::NodeId;
+use futures::future::join_all;
+
+/// How long a member may take to answer, milliseconds.
+const ANSWER_TIMEOUT_MS: u64 = 1_000;
+
+/// Where a member serves applications.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct MemberEndpoints {
+    /// The id of the member.
+    pub node_id: NodeId,
+    /// The address of its `api` listener in the membership.
+    pub recorded_api: String,
+    /// What it says now. `None` if it does not answer in time, or runs an earlier release.
+    pub reported: Option<ClientEndpoints>,
+}
+
+impl Cluster {
+    /// Asks all members for their endpoints. The list is ordered by id, and includes this node.
+    pub async fn client_endpoints(&self) -> Vec<MemberEndpoints> {
+        let asked = self.member_addresses().into_keys().map(async |node_id| {
+            Some(MemberEndpoints {
+                node_id,
+                recorded_api: self.0.local.member(node_id)?.api,
+                reported: self.endpoints_of(node_id).await,
+            })
+        });
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    async fn endpoints_of(&self, member: NodeId) -> Option<ClientEndpoints> {
+        if member == self.node_id() {
+            return Some(self.0.local.settings.endpoints.clone());
+        }
+        let (calls, request) = (self.0.calls.clone(), PeerRequest::Endpoints(()));
+        let asked = async move { calls.ask(member, request, ANSWER_TIMEOUT_MS).await };
+        match self.0.runtime.spawn(asked).await {
+            Ok(Ok(Answered::Endpoints(endpoints))) => Some(endpoints),
+            _ => None,
+        }
+    }
+}

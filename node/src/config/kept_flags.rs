@@ -1,0 +1,145 @@
+//! `flags.toml` in the data directory: the flags that a node keeps for its next start, so that a
+//! restart without them does not cut off the applications. A node that joins gets them from its
+//! cluster. All other sources of settings override this file.
+//!
+//! The flags are not in `joined.toml`, because earlier releases refuse a setting that they do not know.
+
+use super::settings_file::text_of;
+use super::{Secret, keep_secret_again};
+use figment::Figment;
+use figment::providers::{Format as _, Toml};
+use serde::Deserialize;
+use std::fmt::Write as _;
+use std::io;
+use std::path::{Path, PathBuf};
+
+const FILE: &str = "flags.toml";
+
+/// The values of the flags. `None` leaves a kept value as it is.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+pub struct KeptFlags {
+    /// `--redis`.
+    pub redis: Option<bool>,
+    /// `--advertise`. It says where the other flags open their listeners, and is kept only with them.
+    pub advertise: Option<String>,
+}
+
+impl KeptFlags {
+    /// The file of a data directory, if it exists.
+    pub(super) fn file_in(data_dir: &Path) -> Option<PathBuf> {
+        Some(data_dir.join(FILE)).filter(|path| path.exists())
+    }
+
+    /// Writes the values over the kept ones, durably and atomically. Writes only if they differ.
+    ///
+    /// # Errors
+    /// The file cannot be read or written.
+    pub fn keep(self, data_dir: &Path) -> io::Result<()> {
+        let before = Self::read(data_dir)?;
+        let now = Self {
+            redis: self.redis.or(before.redis),
+            advertise: self.advertise.or_else(|| before.advertise.clone()),
+        };
+        let path = data_dir.join(FILE);
+        match now.to_text() {
+            text if text == before.to_text() => Ok(()),
+            Some(text) => keep_secret_again(&path, &Secret::new(text)),
+            None => std::fs::remove_file(path),
+        }
+    }
+
+    fn read(data_dir: &Path) -> io::Result<Self> {
+        let Some(path) = Self::file_in(data_dir) else {
+            return Ok(Self::default());
+        };
+        let text = text_of(&path).map_err(io::Error::other)?;
+        let settings = Figment::from(Toml::string(&text));
+        settings.focus("node").extract().map_err(io::Error::other)
+    }
+
+    /// `None` if there is nothing to keep.
+    fn to_text(&self) -> Option<String> {
+        let mut lines = String::new();
+        for (key, value) in [("redis", self.redis)] {
+            if value == Some(true) {
+                let _ = write!(lines, "\n{key} = true");
+            }
+        }
+        if lines.is_empty() {
+            return None;
+        }
+        if let Some(address) = &self.advertise {
+            let _ = write!(lines, "\nadvertise = \"{address}\"");
+        }
+        Some(format!(
+            "# The flags that this node keeps. Other settings override these.\n[node]{lines}"
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::{Config, Flags};
+    use std::path::Path;
+
+    /// Loads the settings and keeps the flags, as a start does. Returns where `redis` and the
+    /// Sentinel listen.
+    fn start(data_dir: &Path, flags: Flags, settings: &[(&str, &str)]) -> String {
+        let flags = Flags {
+            data_dir: Some(data_dir.to_owned()),
+            ..flags
+        };
+        let environment = settings
+            .iter()
+            .map(|(key, value)| (format!("CURFEW__{key}").into(), value.into()));
+        let config = Config::load_with(&flags, environment).unwrap();
+        flags.kept().keep(data_dir).unwrap();
+        let listeners = [config.redis.listen, config.sentinel.listen];
+        let listeners: Vec<_> = listeners
+            .iter()
+            .flatten()
+            .map(ToString::to_string)
+            .collect();
+        listeners.join(" ")
+    }
+
+    fn redis(is_on: bool, advertise: Option<&str>) -> Flags {
+        Flags {
+            redis: Some(is_on),
+            advertise: advertise.map(str::to_owned),
+            ..Flags::default()
+        }
+    }
+
+    #[test]
+    fn flags_are_kept_until_switched_off() {
+        let dir = tempfile::tempdir().unwrap();
+        let start = |flags, settings: &[(&str, &str)]| start(dir.path(), flags, settings);
+        let on = "127.0.0.1:7416 127.0.0.1:7417";
+        assert_eq!(start(redis(true, Some("127.0.0.1:7412")), &[]), on);
+        assert_eq!(start(Flags::default(), &[]), on);
+        assert_eq!(start(Flags::default(), &[("NODE__REDIS", "false")]), "");
+        assert_eq!(start(Flags::default(), &[]), on);
+        assert_eq!(start(redis(false, None), &[]), "");
+        assert_eq!(start(Flags::default(), &[]), "");
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn redis_opens_only_with_address_and_encryption() {
+        let proxy = [("REDIS__BEHIND_TLS_PROXY", "true")];
+        let (closed, open) = ("127.0.0.1:7406 127.0.0.1:7407", "0.0.0.0:7406 0.0.0.0:7407");
+        let own = [proxy[0], ("REDIS__LISTEN", "127.0.0.2:6379")];
+        for (advertise, settings, listeners) in [
+            (None, &[][..], closed),
+            (None, &proxy, closed),
+            (Some("10.0.0.1"), &[], closed),
+            (Some("10.0.0.1"), &proxy, open),
+            (Some("10.0.0.1"), &own, "127.0.0.2:6379 127.0.0.2:7407"),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let found = start(dir.path(), redis(true, advertise), settings);
+            assert_eq!(found, listeners, "{advertise:?} {settings:?}");
+        }
+    }
+}
