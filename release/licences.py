@@ -1,0 +1,40 @@
+"""Prints the licences of the Rust crates in the program for this machine. It compiles nothing."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from workspace import ROOT
+
+
+def third_party_licences(rust_target: str | None = None) -> bytes:
+    """Many crates have the same text, which is written once."""
+    sources = Path(os.environ.get("CARGO_HOME") or Path.home() / ".cargo") / "registry/src"
+    crates_with: dict[bytes, set[str]] = {}
+    for crate in _crates(rust_target):
+        folders = sorted(sources.glob(f"*/{crate}"))
+        if not folders:
+            raise SystemExit(f"error: {crate} is not in {sources}; run cargo fetch")
+        for file in folders[0].iterdir():
+            if file.is_file() and file.name.upper().startswith(("LICEN", "COPY", "NOTICE")):
+                crates_with.setdefault(file.read_bytes(), set()).add(crate)
+    parts = sorted((" ".join(sorted(crates)).encode(), text) for text, crates in crates_with.items())
+    return b"".join(b"======== %s\n\n%s\n\n" % part for part in parts)
+
+
+def _crates(rust_target: str | None) -> set[str]:
+    command = ["cargo", "tree", "--locked", "--package", "curfew-node", "--edges", "normal", "--prefix", "none"]
+    command += ["--color", "never", "--format", "{p}", *(["--target", rust_target] if rust_target else [])]
+    try:
+        lines = subprocess.check_output(command, cwd=ROOT, text=True).splitlines()
+    except (OSError, subprocess.CalledProcessError) as error:
+        raise SystemExit(f"error: cargo cannot list the crates whose licences go into the packages: {error}") from None
+    # A crate of the workspace has its path after the version.
+    return {"-".join(line.replace(" v", " ", 1).split()[:2]) for line in lines if " (/" not in line}
+
+
+if __name__ == "__main__":
+    sys.stdout.buffer.write(third_party_licences())

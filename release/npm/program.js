@@ -1,0 +1,31 @@
+"use strict";
+const { existsSync } = require("node:fs");
+const { join } = require("node:path");
+
+/** Why no package has a program for this machine, or `null`. */
+function whyUnsupported() {
+  const { platform, arch } = process;
+  if (platform === "win32") return "Curfew does not run on Windows; run this command in WSL";
+  if (!["linux", "darwin"].includes(platform) || !["x64", "arm64"].includes(arch)) {
+    return `Curfew has programs for Linux and macOS on x64 and arm64, not for ${platform} on ${arch}`;
+  }
+  const { header } = /** @type {{ header: { glibcVersionRuntime?: string } }} */ (process.report.getReport());
+  if (platform === "linux" && header.glibcVersionRuntime === undefined) {
+    return "this program needs glibc, which Alpine and other systems with musl lack; use Debian, or the container image of Curfew";
+  }
+  return null;
+}
+
+/** The path of the program. Throws an error that says why there is none. */
+function findProgram() {
+  const name = `curfew-server-${process.platform}-${process.arch}`;
+  const own = join(__dirname, "curfew");
+  if (existsSync(own)) return own;
+  try {
+    return require.resolve(`${name}/curfew`);
+  } catch (cause) {
+    throw new Error(whyUnsupported() ?? `the package ${name} is missing; install it, or install curfew-server again without --omit=optional`, { cause });
+  }
+}
+
+module.exports = { findProgram, whyUnsupported };
