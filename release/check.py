@@ -141,7 +141,7 @@ def launcher_finds_the_package_of_the_platform(user: User, packed: Files) -> Non
     user.run(*install, packed.npm_launcher)
     assert f"{NAME}-{HOST} is missing" in user.run(launcher, code=1)
     windows = 'Object.defineProperty(process, "platform", { value: "win32" })'
-    musl = 'Object.defineProperty(process, "platform", { value: "linux" }); process.report.getReport = () => ({header:{}})'
+    musl = windows.replace("win32", "linux") + "; process.report.getReport = () => ({ header: {} })"
     for pretence, advice in ((windows, "WSL"), (musl, "Alpine")):
         assert advice in user.run("node", "-e", f"{pretence}; require(process.argv[1])", launcher, code=1)
     user.run(*install, packed.npm_program)

@@ -18,7 +18,7 @@ find_tools() {
     [[ ! -f "$axe" ]] || export AXE_CORE="${AXE_CORE:-$axe}"
     [[ ! -x target/moto/bin/moto_server ]] || export MOTO_SERVER="${MOTO_SERVER:-$PWD/target/moto/bin/moto_server}"
     [[ ! -f target/python/installed ]] || export CURFEW_PYTHON="${CURFEW_PYTHON:-$PWD/target/python/bin/python}"
-    export PATH="$PATH:$PWD/target/cargo-deny/bin"
+    export PATH="$PATH:$PWD/target/cargo-deny/bin:$PWD/target/actionlint/bin:$PWD/target/uv/bin"
 }
 
 # Installs packages in a virtual environment: the folder, then the arguments of pip.

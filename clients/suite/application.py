@@ -12,9 +12,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from curfew.testing.node import free_ports
+
 from cluster import AUDIENCE, Cluster, own_environment
 from proxy import Proxy
-from wire import Exchange, free_ports, until
+from wire import Exchange, until
 
 ABILITIES = {"websocket", "cors", "http-version", "reset", "sessions", "network"}
 START_SECONDS = 120.0

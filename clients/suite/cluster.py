@@ -6,10 +6,13 @@ import os
 import secrets
 import ssl
 import subprocess
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from wire import Exchange, free_ports, until
+from curfew.testing.node import start_nodes
+
+from wire import Exchange, until
 
 AUDIENCE = "shop"
 SESSIONS_PER_USER_MAX = 3
@@ -23,43 +26,26 @@ CERTIFICATES = """
 class Cluster:
     def __init__(self, program: Path, folder: Path) -> None:
         self._program, self._folder = program, folder
-        self._processes: list[subprocess.Popen[bytes]] = []
-        ports = free_ports(9)
-        self.api_ports, self._admin_ports, self._peer_ports = ports[:3], ports[3:6], ports[6:]
+        self._nodes = ExitStack()
         self.issuer = "https://sessions.example"
-        self.key = secrets.token_urlsafe(32)
         self.key_file, self.ca_file = folder / "api.key", folder / "ca.pem"
         self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
 
     def start(self) -> None:
+        started = start_nodes(3, program=self._program, settings={"CURFEW__CLUSTER__ISSUER": self.issuer})
+        nodes = [self._nodes.enter_context(node) for node in started]
+        self.api_ports, self._admin_ports = [_port(it.url) for it in nodes], [_port(it.admin_url) for it in nodes]
+        self.key = nodes[0].api_key
         self.key_file.write_text(self.key + "\n")
-        environment = {"CURFEW_CLUSTER_SECRET": secrets.token_urlsafe(32), "CURFEW_ROOT_KEY": self.key}
-        for node in range(3):
-            config = self._folder / f"node-{node + 1}.toml"
-            config.write_text(self._config(node))
-            command: list[str | Path] = [
-                self._program,
-                "serve",
-                "--config",
-                config,
-                "--data-dir",
-                config.with_suffix(""),
-            ]
-            with config.with_suffix(".log").open("wb") as log:
-                process = subprocess.Popen(command, stdout=log, stderr=log, env=own_environment(environment))
-            self._processes.append(process)
         for arguments in CERTIFICATES.strip().splitlines():
             new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2"
             subprocess.run(f"{new} {arguments}".split(), cwd=self._folder, capture_output=True, check=True)
         self.tls.load_cert_chain(self._folder / "node.pem", self._folder / "node.key")
-        until("all nodes are ready", lambda: all(map(_is_ready, self._admin_ports)), 120)
         limit = {"sessions_per_user_max": SESSIONS_PER_USER_MAX, "sessions_per_user_mode": "refuse"}
         self.call("PATCH", "/admin/v1/policy", limit)
 
     def stop(self) -> None:
-        for process in self._processes:
-            process.kill()
-            process.wait()
+        self._nodes.close()
 
     def call(self, method: str, path: str, body: object = None) -> Any:
         """Calls the third node, which no application knows. A write is repeated until the cluster has a leader."""
@@ -75,27 +61,11 @@ class Cluster:
 
         return until(f"a node answers {method} {path}", attempt)
 
-    def _config(self, node: int) -> str:
-        members = ", ".join(
-            f'{{ id = {number}, peer = "127.0.0.1:{peer}", api = "127.0.0.1:{api}" }}'
-            for number, (peer, api) in enumerate(zip(self._peer_ports, self.api_ports, strict=True), 1)
-        )
-        return f"""
-            node.id = {node + 1}
-            api.listen = "127.0.0.1:{self.api_ports[node]}"
-            admin.listen = "127.0.0.1:{self._admin_ports[node]}"
-            peer.listen = "127.0.0.1:{self._peer_ports[node]}"
-            cluster = {{ issuer = "{self.issuer}", peers = [{members}] }}
-        """
-
 
 def own_environment(settings: dict[str, str]) -> dict[str, str]:
     """The environment with these settings, and with none of the person who runs the suite."""
     return {**{name: value for name, value in os.environ.items() if not name.startswith("CURFEW_")}, **settings}
 
 
-def _is_ready(admin_port: int) -> bool:
-    try:
-        return Exchange(admin_port, "GET /readyz", {"host": f"127.0.0.1:{admin_port}"}).response().status == 200
-    except ConnectionError:
-        return False
+def _port(url: str) -> int:
+    return int(url.rpartition(":")[2])

@@ -24,14 +24,6 @@ def until(what: str, attempt: Callable[[], T | None], seconds: float = PATIENCE_
     return result
 
 
-def free_ports(count: int) -> list[int]:
-    servers = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [server.getsockname()[1] for server in servers]
-    for server in servers:
-        server.close()
-    return ports
-
-
 @dataclass(frozen=True)
 class SetCookie:
     name: str

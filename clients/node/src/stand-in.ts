@@ -30,11 +30,19 @@ export interface StandIn {
   addCookieName(name: string): void;
 }
 
-/** Global, because bundlers and `jest.resetModules` load this module more than once. */
-export const slot = ((globalThis as unknown as Record<symbol, { standIn?: StandIn; wasRealUsed?: true } | undefined>)[Symbol.for("curfew.stand-in")] ??= {});
+interface Slot {
+  standIn?: StandIn;
+  wasRealUsed?: true;
+  /** How many nodes of `startNode` are not stopped yet. */
+  realNodes?: number;
+}
 
+/** Global, because bundlers and `jest.resetModules` load this module more than once. */
+export const slot = ((globalThis as unknown as Record<symbol, Slot | undefined>)[Symbol.for("curfew.stand-in")] ??= {});
+
+/** The stand-in for a client or a verifier that is made now. */
 export function standIn(): StandIn | null {
-  return slot.standIn ?? null;
+  return (slot.realNodes ?? 0) > 0 ? null : (slot.standIn ?? null);
 }
 
 /** After this, it is too late for a stand-in: a verifier may follow a real cluster. */

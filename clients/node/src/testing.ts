@@ -5,6 +5,8 @@
  *     import { cluster } from "curfew/testing";
  *     const { headers } = cluster.login("ada", { claims: { role: "admin" } });
  *
+ * `startNode()` starts a real node instead.
+ *
  * @module
  */
 import { SettingsError } from "./errors.js";
@@ -12,11 +14,12 @@ import { slot } from "./stand-in.js";
 import { TestCluster } from "./testing/cluster.js";
 
 export type { TestCluster, TestLogin, TestLoginOptions } from "./testing/cluster.js";
+export { startNode, type NodeOptions, type RunningNode } from "./testing/node.js";
 
 if (process.env.NODE_ENV === "production") {
   throw new SettingsError("curfew/testing logs in anybody, so it does not run with NODE_ENV=production; import it only in tests");
 }
-if (slot.wasRealUsed === true) {
+if (slot.wasRealUsed === true && slot.standIn === undefined) {
   throw new SettingsError('the application already uses a real cluster; import "curfew/testing" before it, or in `setupFiles`');
 }
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 import sys
-import tempfile
 import time
 from pathlib import Path
 from queue import Queue
@@ -15,7 +14,7 @@ from statistics import median
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests"))
 
-from cluster import Cluster, binary
+from cluster import PROGRAM, Cluster
 
 from curfew import Client, SettingsOptions, Verifier
 from curfew.verify import verdict
@@ -57,9 +56,9 @@ def start(verifier: Verifier, refusals: int) -> int:
 
 def main() -> None:
     """Prints the medians over all rounds."""
-    if binary() is None:
+    if not PROGRAM.exists():
         sys.exit("there is no program curfew; set CURFEW_BIN to it")
-    with tempfile.TemporaryDirectory() as folder, Cluster(Path(folder) / "nodes", 1) as cluster:
+    with Cluster() as cluster:
         settings: SettingsOptions = {"nodes": cluster.urls, "api_key": cluster.key}
         answers, refusals = os.pipe()
 

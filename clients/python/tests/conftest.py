@@ -21,11 +21,10 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
 
 
 @pytest.fixture(scope="session")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[clusters.Cluster]:
+def cluster() -> Iterator[clusters.Cluster]:
     """One node, for the tests that stop none."""
-    if clusters.binary() is None:
-        pytest.skip("there is no program curfew; set CURFEW_BIN to it, or run `cargo build`")
-    yield from clusters.run(tmp_path_factory.mktemp("cluster"), 1)
+    with clusters.Cluster() as started:
+        yield started
 
 
 @pytest.fixture(scope="session")

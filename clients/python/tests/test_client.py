@@ -6,7 +6,6 @@ import time
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from cluster import free_ports
 from fake_node import FakeNode, problem
 
 from curfew import (
@@ -19,6 +18,7 @@ from curfew import (
     StepUpRequired,
     Unavailable,
 )
+from curfew.testing.node import free_ports
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

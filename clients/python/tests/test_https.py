@@ -4,7 +4,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 import pytest
-from cluster import Cluster, binary, certificate
+from cluster import Cluster, certificate
 
 from curfew import AsyncClient, Client, SettingsOptions, Unavailable, Verifier
 
@@ -12,14 +12,10 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
-def test_private_ca_is_trusted_only_if_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    if binary() is None:
-        pytest.skip("there is no program curfew; set CURFEW_BIN to it, or run `cargo build`")
+def test_private_ca_is_trusted_only_if_named(tmp_path: Path) -> None:
     chain, key = certificate(tmp_path)
-    monkeypatch.setenv("CURFEW__API__CERTIFICATE_FILE", chain)
-    monkeypatch.setenv("CURFEW__API__PRIVATE_KEY_FILE", key)
     ca = (tmp_path / "cert.pem").read_text()
-    with Cluster(tmp_path / "nodes", 1) as cluster:
+    with Cluster(CURFEW__API__CERTIFICATE_FILE=chain, CURFEW__API__PRIVATE_KEY_FILE=key) as cluster:
         settings: SettingsOptions = {
             "nodes": cluster.urls[0].replace("http:", "https:"),
             "api_key": cluster.key,

@@ -15,7 +15,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from cluster import Cluster, binary, wait_until
+from cluster import Cluster, wait_until
 from proxy import Proxy
 
 from curfew import ApiKeyRefused, Client, Unavailable, Verifier
@@ -23,7 +23,6 @@ from curfew.verify import verdict
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
-    from pathlib import Path
 
 MAX_STALENESS_SECONDS = 2.0
 
@@ -127,15 +126,13 @@ def test_cut_connection_hides_no_revocation(cluster: Cluster) -> None:
             comes_to(verifier, session["session_jwt"], "accepted")
 
 
-def test_killed_node_hides_no_revocation(tmp_path: Path) -> None:
-    if binary() is None:
-        pytest.skip("there is no program curfew; set CURFEW_BIN to it, or run `cargo build`")
-    with Cluster(tmp_path, 3) as cluster, Verifier(nodes=cluster.urls, api_key=cluster.key) as verifier:
+def test_killed_node_hides_no_revocation() -> None:
+    with Cluster(3) as cluster, Verifier(nodes=cluster.urls, api_key=cluster.key) as verifier:
         verifier.ready()
         session, other = cluster.start_session("ada"), cluster.start_session("eve")
         comes_to(verifier, session["session_jwt"], "accepted")
         followed = next(node for node in cluster.nodes if node.url == verifier.status.node)
-        followed.stop()
+        followed.kill()
         revoke_and_watch(cluster, verifier, session)
         comes_to(verifier, other["session_jwt"], "accepted")
         assert verifier.status.node not in (None, followed.url)

@@ -38,6 +38,7 @@ export class NodeCaller {
   readonly #settings: ResolvedSettings;
   readonly #http: HttpClient;
   readonly #nodes: NodeList;
+  readonly #standIn = standIn();
 
   constructor(settings: ResolvedSettings) {
     this.#settings = settings;
@@ -53,7 +54,7 @@ export class NodeCaller {
   async call(call: Call): Promise<unknown> {
     const deadline = performance.now() + (call.timeoutMs ?? this.#settings.timeoutMs);
     const request = { headers: this.#headers(call), body: call.body && JSON.stringify(call.body) };
-    const inMemory = standIn()?.respond({ ...call, body: request.body });
+    const inMemory = this.#standIn?.respond({ ...call, body: request.body });
     if (inMemory !== undefined) {
       const answer = readAnswer(inMemory);
       if ("error" in answer) throw withResponse(answer.error);

@@ -196,10 +196,10 @@ suite("a verifier and one node", { skip: noNode }, () => {
 test("a verifier may start before its node", { skip: noNode }, async () => {
   await using cluster = await Cluster.start();
   const [node] = cluster.nodes;
-  await node?.stop();
+  await node?.kill();
   const verifier = new Verifier(cluster.settings);
   await assert.rejects(verifier.ready({ timeout: 500 }), { name: "Unavailable", message: /nothing listens/ });
-  await node?.start();
+  await node?.restart();
   await verifier.ready({ timeout: 3_000 });
   verifier.close();
   const stranger = new Verifier({ ...cluster.settings, apiKey: "cfk_unknown" });

@@ -3,17 +3,17 @@ import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import express from "express";
 import { curfew, devices, requireLogin } from "../../src/express.js";
+import { Cluster, noNode } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
-import { skip, startCluster, type TestCluster } from "./support/node.js";
 import { listen, type TestServer } from "./support/server.js";
 
-describe("acting as a user", { skip, timeout: 60_000 }, () => {
-  let cluster: TestCluster;
+describe("acting as a user", { skip: noNode, timeout: 60_000 }, () => {
+  let cluster: Cluster;
   let shop: TestServer;
   let middleware: ReturnType<typeof curfew>;
 
   before(async () => {
-    cluster = await startCluster();
+    cluster = await Cluster.start();
     middleware = curfew({ nodes: cluster.urls, apiKey: cluster.apiKey });
     const app = express();
     app.use(middleware);

@@ -5,8 +5,9 @@ import { mkdir, rm, writeFile } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { after, before, describe, test } from "node:test";
 import { promisify } from "node:util";
+import { freePorts } from "../../src/testing/node.js";
+import { Cluster, noNode, until } from "../support/cluster.js";
 import { Browser, type Page } from "./support/browser.js";
-import { freePorts, skip, startCluster, type TestCluster, until } from "./support/node.js";
 import { isOfNext, writePrograms } from "./support/page.js";
 
 const FOLDER = resolve("build/next");
@@ -25,8 +26,8 @@ export const POST = route(GET);`;
 const INSTRUMENTATION = `import { configure } from "curfew/next";
 export const register = () => configure({ cookie: "sid" });`;
 
-describe("Next.js", { skip, timeout: 120_000 }, () => {
-  let cluster: TestCluster;
+describe("Next.js", { skip: noNode, timeout: 120_000 }, () => {
+  let cluster: Cluster;
   let server: ChildProcess;
   let browser: Browser;
 
@@ -38,13 +39,13 @@ describe("Next.js", { skip, timeout: 120_000 }, () => {
     await writeFile(join(FOLDER, "app/devices/route.js"), DEVICES);
     await mkdir(join(FOLDER, "app/plain"));
     await writeFile(join(FOLDER, "app/plain/route.js"), PLAIN);
-    cluster = await startCluster();
+    cluster = await Cluster.start();
     const build = next("build");
     assert.equal(await new Promise((exited) => build.on("exit", exited)), 0, "next build");
     const [port = 0] = await freePorts(1);
     server = next("start", "--hostname", "127.0.0.1", "--port", String(port));
     browser = new Browser(`http://127.0.0.1:${port}`);
-    await until(async () => (await browser.get("/")).status === 200);
+    await until("the server answers", async () => (await browser.get("/").catch(() => null))?.status === 200);
   });
   after(async () => {
     server.kill();
@@ -88,10 +89,10 @@ describe("Next.js", { skip, timeout: 120_000 }, () => {
   test("revoked session loses its cookie, and an outage keeps it", async () => {
     await press("/");
     await cluster.client.revoke({ user_id: "ada" });
-    await until(async () => (await browser.get("/account")).headers.location === "/" && browser.cookies.size === 0);
+    await until("the browser is logged out", async () => (await browser.get("/account")).headers.location === "/" && browser.cookies.size === 0);
     await press("/");
-    await cluster.kill(0);
-    await until(async () => (await browser.get("/account")).status === 503);
+    await cluster.nodes[0]?.kill();
+    await until("the verifier is stale", async () => (await browser.get("/account")).status === 503);
     assert.deepEqual([...browser.cookies.keys()], ["sid"]);
   });
 

@@ -3,17 +3,17 @@ import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import express from "express";
 import { curfew, requireLogin } from "../../src/express.js";
+import { Cluster, noNode, until } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
-import { skip, startCluster, type TestCluster, until } from "./support/node.js";
 import { listen, type TestServer } from "./support/server.js";
 
-describe("outage", { skip, timeout: 60_000 }, () => {
-  let cluster: TestCluster;
+describe("outage", { skip: noNode, timeout: 60_000 }, () => {
+  let cluster: Cluster;
   let shop: TestServer;
   let middleware: ReturnType<typeof curfew>;
 
   before(async () => {
-    cluster = await startCluster(3);
+    cluster = await Cluster.start(3);
     middleware = curfew({ nodes: cluster.urls, apiKey: cluster.apiKey, timeoutMs: 3000 });
     const app = express();
     app.use(middleware);
@@ -37,12 +37,12 @@ describe("outage", { skip, timeout: 60_000 }, () => {
 
   test("user stays logged in while nodes fail and come back", async () => {
     const browser = new Browser(shop.url);
-    await cluster.kill(0);
+    await cluster.nodes[0]?.kill();
     assert.equal((await browser.post("/login")).status, 200, "one of three nodes may fail");
     assert.equal((await browser.get("/account")).text, "ada");
 
-    await Promise.all([cluster.kill(1), cluster.kill(2)]);
-    await until(() => !middleware.sessions.verifier.status.fresh);
+    await Promise.all(cluster.nodes.slice(1).map((node) => node.kill()));
+    await until("the verifier is stale", () => !middleware.sessions.verifier.status.fresh);
     const refused = await browser.get("/account");
     assert.equal(refused.status, 503);
     assert.match(refused.headers["retry-after"] ?? "", /^\d+$/);
@@ -50,8 +50,8 @@ describe("outage", { skip, timeout: 60_000 }, () => {
     assert.equal((await browser.get("/account", { cookie: "theme=dark" })).status, 401, "visitors do not notice");
     assert.equal(browser.cookies.size, 1);
 
-    await Promise.all([0, 1, 2].map((index) => cluster.start(index)));
-    await until(async () => (await browser.get("/account")).status === 200);
+    await Promise.all(cluster.nodes.map((node) => node.restart()));
+    await until("the user is logged in again", async () => (await browser.get("/account")).status === 200);
     assert.equal((await browser.post("/logout")).status, 200);
     assert.equal(browser.cookies.size, 0);
   });

@@ -7,22 +7,23 @@ import { after, before, describe, test } from "node:test";
 import { pathToFileURL } from "node:url";
 import { promisify } from "node:util";
 import { WebSocket } from "ws";
+import { freePorts } from "../../src/testing/node.js";
+import { Cluster, noNode, program, until } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
-import { freePorts, skip, startCluster, type TestCluster, until } from "./support/node.js";
 import { isOfNext, readmeProgram, writePrograms } from "./support/page.js";
 
 const FOLDER = resolve("build/page");
 const exec = promisify(execFile);
 const tried = new Set<string>();
 
-describe("programs of the pages", { skip, timeout: 120_000 }, () => {
-  let cluster: TestCluster;
+describe("programs of the pages", { skip: noNode, timeout: 120_000 }, () => {
+  let cluster: Cluster;
   let programs: string[];
   const processes = new Set<ChildProcess>();
 
   before(async () => {
     programs = await writePrograms(FOLDER, (name) => !isOfNext(name));
-    cluster = await startCluster();
+    cluster = await Cluster.start();
   });
   after(async () => {
     for (const child of processes) child.kill();
@@ -42,7 +43,7 @@ describe("programs of the pages", { skip, timeout: 120_000 }, () => {
     const [port = 0] = await freePorts(1);
     run(name, { PORT: String(port) });
     const browser = new Browser(`http://127.0.0.1:${port}`);
-    await until(async () => (await browser.get("/")).status > 0);
+    await until("the server answers", async () => (await browser.get("/").catch(() => null)) !== null);
     return browser;
   }
 
@@ -117,6 +118,13 @@ describe("programs of the pages", { skip, timeout: 120_000 }, () => {
     const options = { cwd: FOLDER, env: { PATH: process.env.PATH } };
     await exec(process.execPath, [resolve("node_modules/vitest/vitest.mjs"), "run", "--root", FOLDER, "shop.test.js"], options);
     await exec(process.execPath, [resolve("node_modules/jest/bin/jest.js"), "--runInBand", "jest.test.cjs"], options);
+  });
+
+  test("real-node.test.js passes in Vitest", async () => {
+    tried.add("real-node.test.js");
+    await cp("test/runners", FOLDER, { recursive: true });
+    const options = { cwd: FOLDER, env: { PATH: process.env.PATH, CURFEW_BIN: program } };
+    await exec(process.execPath, [resolve("node_modules/vitest/vitest.mjs"), "run", "--root", FOLDER, "real-node.test.js"], options);
   });
 
   test("verify.js and support.js", async () => {

@@ -5,18 +5,18 @@ import express from "express";
 import fastify from "fastify";
 import * as forExpress from "../../src/express.js";
 import * as forFastify from "../../src/fastify.js";
+import { Cluster, noNode } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
-import { skip, startCluster, type TestCluster } from "./support/node.js";
 import { listen } from "./support/server.js";
 
 const FORWARDED = { "x-forwarded-proto": "https", "x-forwarded-host": "shop.example", "x-forwarded-for": "203.0.113.7", "user-agent": "test" };
 
-describe("proxies", { skip, timeout: 60_000 }, () => {
-  let cluster: TestCluster;
+describe("proxies", { skip: noNode, timeout: 60_000 }, () => {
+  let cluster: Cluster;
   const ends: (() => unknown)[] = [];
 
   before(async () => {
-    cluster = await startCluster();
+    cluster = await Cluster.start();
   });
   after(async () => {
     await Promise.all(ends.map((end) => end()));

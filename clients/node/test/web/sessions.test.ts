@@ -7,13 +7,13 @@ import express from "express";
 import { curfew, requireLogin } from "../../src/express.js";
 import { Client } from "../../src/index.js";
 import { type RequestSession, Sessions } from "../../src/web/index.js";
+import { Cluster, noNode, until } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
 import { type Gate, startGate } from "./support/gate.js";
-import { skip, startCluster, type TestCluster, until } from "./support/node.js";
 import { listen, type TestServer } from "./support/server.js";
 
-describe("sessions of a web application", { skip, timeout: 60_000 }, () => {
-  let cluster: TestCluster;
+describe("sessions of a web application", { skip: noNode, timeout: 60_000 }, () => {
+  let cluster: Cluster;
   let gate: Gate;
   let shop: TestServer;
   let sessions: Sessions;
@@ -21,7 +21,7 @@ describe("sessions of a web application", { skip, timeout: 60_000 }, () => {
   let action: (session: RequestSession) => unknown;
 
   before(async () => {
-    cluster = await startCluster();
+    cluster = await Cluster.start();
     gate = await startGate(cluster.urls[0] ?? "");
     const app = express().set("env", "test");
     const middleware = curfew({ nodes: gate.url, apiKey: cluster.apiKey, leewaySeconds: 0 });
@@ -55,7 +55,7 @@ describe("sessions of a web application", { skip, timeout: 60_000 }, () => {
     const browser = await login("ada", { idle_timeout_seconds: 6 });
     action = (session) => session.jwt;
     const jwt = JSON.parse((await browser.get("/do")).text) as string;
-    await until(() => isRefused(() => sessions.verifier.verify(jwt)));
+    await until("the JWT is refused", () => isRefused(() => sessions.verifier.verify(jwt)));
     const before = gate.authenticated();
     const pages = await Promise.all(Array.from({ length: 20 }, () => browser.get("/account")));
     assert.deepEqual(new Set(pages.map(({ status }) => status)), new Set([200]));
@@ -75,7 +75,7 @@ describe("sessions of a web application", { skip, timeout: 60_000 }, () => {
       return new Promise<void>((resolve) => (finish = resolve));
     };
     const late = browser.get("/do", old);
-    await until(() => hasBegun);
+    await until("the handler has begun", () => hasBegun);
     action = (session) => session.login("ada");
     await browser.post("/do");
     finish();
@@ -119,11 +119,11 @@ describe("sessions of a web application", { skip, timeout: 60_000 }, () => {
     const [heard, unheard] = kept as [RequestSession, RequestSession];
     const { ended } = heard;
     await cluster.client.change(heard.sessionId ?? "", { claims: { role: "buyer" }, apply: "now" });
-    await until(() => heard.claims?.role === "buyer");
+    await until("the change has come", () => heard.claims?.role === "buyer");
     heard.require();
     assert.throws(() => { unheard.require(); }, { code: "session_changed" });
     await cluster.client.revoke({ user_id: "kim" });
-    await until(() => ended.aborted);
+    await until("the session has ended", () => ended.aborted);
     for (const session of kept) assert.throws(() => { session.require(); }, { code: "session_revoked" });
   });
 

@@ -7,18 +7,18 @@ import express from "express";
 import { WebSocket, WebSocketServer } from "ws";
 import { curfew, requireLogin } from "../../src/express.js";
 import { Sessions } from "../../src/web/index.js";
+import { Cluster, noNode, until } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
-import { skip, startCluster, type TestCluster, until } from "./support/node.js";
 import { listen, type TestServer } from "./support/server.js";
 
-describe("streams", { skip, timeout: 30_000 }, () => {
-  let cluster: TestCluster;
+describe("streams", { skip: noNode, timeout: 30_000 }, () => {
+  let cluster: Cluster;
   let shop: TestServer;
   let sessions: Sessions;
   let afterLogout: Promise<unknown> = Promise.resolve();
 
   before(async () => {
-    cluster = await startCluster();
+    cluster = await Cluster.start();
     const middleware = curfew({ nodes: cluster.urls, apiKey: cluster.apiKey });
     ({ sessions } = middleware);
     const app = express();
@@ -134,9 +134,9 @@ describe("streams", { skip, timeout: 30_000 }, () => {
     });
     const events = await browser.open("GET", "/events");
     await Promise.all(Array.from({ length: 20 }, () => browser.get("/")));
-    await until(() => open.size === 1);
+    await until("the stream is open", () => open.size === 1);
     events.destroy();
-    await until(() => open.size === 0);
+    await until("the stream is closed", () => open.size === 0);
   });
 });
 

@@ -11,7 +11,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import httpx
-from cluster import free_ports, wait_until
+from cluster import wait_until
+
+from curfew.testing.node import free_ports
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

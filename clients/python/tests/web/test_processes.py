@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from asgiref.sync import async_to_sync
-from cluster import Cluster, binary, certificate, wait_until
+from cluster import Cluster, certificate, wait_until
 from page import write_programs
 from servers import APPS, serve
 
@@ -42,17 +42,11 @@ FORKING = {
 @pytest.fixture(scope="module")
 def https(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Cluster, Path]]:
     """A node with HTTPS, and a folder with its certificate and the programs of the pages."""
-    if binary() is None:
-        pytest.skip("there is no program curfew; set CURFEW_BIN to it, or run `cargo build`")
     folder = tmp_path_factory.mktemp("https")
     write_programs(folder)
     chain, key = certificate(folder)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("CURFEW__API__CERTIFICATE_FILE", chain)
-        patch.setenv("CURFEW__API__PRIVATE_KEY_FILE", key)
-        with Cluster(folder / "nodes", 1) as cluster:
-            patch.undo()
-            yield cluster, folder
+    with Cluster(CURFEW__API__CERTIFICATE_FILE=chain, CURFEW__API__PRIVATE_KEY_FILE=key) as cluster:
+        yield cluster, folder
 
 
 def serve_forked(https: tuple[Cluster, Path], name: str) -> AbstractContextManager[Server]:

@@ -2,6 +2,8 @@
 
 While a :class:`StandIn` is active, all middleware, clients and verifiers of the process use it in place of the nodes.
 Guards, cookies and streams run as in production. With pytest, take the fixture ``curfew``.
+
+:func:`start_node` starts a real node instead.
 """
 
 from __future__ import annotations
@@ -12,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from .. import _process
 from ..client import Client
 from ..web.cookie import STAND_IN_COOKIE, is_session_token
+from .node import RunningNode, start_node
 from .routes import Routes
 
 if TYPE_CHECKING:
@@ -22,7 +25,7 @@ if TYPE_CHECKING:
     from ..types import Session
     from .store import Record
 
-__all__ = ["Login", "StandIn", "install"]
+__all__ = ["Login", "RunningNode", "StandIn", "install", "start_node"]
 
 
 class StandIn:

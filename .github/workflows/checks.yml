@@ -1,0 +1,44 @@
+name: Checks
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
+
+permissions:
+  contents: read
+
+jobs:
+  all:
+    runs-on: ubuntu-24.04
+    # Debian, and root with the right to make namespaces: the tests need both.
+    container:
+      image: node:22-bookworm
+      options: --privileged --init
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6 # builds actionlint
+        with:
+          go-version: stable
+          cache: false
+      - uses: dtolnay/rust-toolchain@stable # installs rustup
+      - run: |
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          apt-get -qq update
+          apt-get -qq install --no-install-recommends python3-pip python3-venv
+      - run: .ci/run
+
+  macos:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: scripts/check-macos
+        env:
+          CURFEW_FORBID_SKIPS: 1

@@ -1,0 +1,76 @@
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  checks:
+    uses: ./.github/workflows/checks.yml
+
+  pack:
+    strategy:
+      matrix:
+        include:
+          - { platform: linux-x64, runner: ubuntu-24.04 }
+          - { platform: linux-arm64, runner: ubuntu-24.04-arm }
+          - { platform: darwin-x64, runner: macos-15-intel }
+          - { platform: darwin-arm64, runner: macos-15 }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    env:
+      PLATFORM: ${{ matrix.platform }}
+      CURFEW_FORBID_SKIPS: 1
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 20
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.13"
+      - uses: astral-sh/setup-uv@v7
+      - run: rustup toolchain install
+      - run: |
+          program="$(scripts/build-release "$PLATFORM")"
+          scripts/pack "$PLATFORM" "$program"
+      - run: scripts/check-pack target/packages
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.platform }}
+          path: target/packages
+          if-no-files-found: error
+
+  publish:
+    needs: [checks, pack]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    environment: release
+    permissions:
+      contents: write
+      id-token: write # npm and PyPI trust this workflow
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 24 # its npm can publish without a stored token
+      - uses: astral-sh/setup-uv@v7
+      # One after the other: each has the launcher, and downloads at the same time could damage that file.
+      - uses: actions/download-artifact@v5
+        with: { name: darwin-arm64, path: target/packages }
+      - uses: actions/download-artifact@v5
+        with: { name: darwin-x64, path: target/packages }
+      - uses: actions/download-artifact@v5
+        with: { name: linux-arm64, path: target/packages }
+      - uses: actions/download-artifact@v5
+        with: { name: linux-x64, path: target/packages }
+      - run: scripts/publish target/packages
+        env:
+          GH_TOKEN: ${{ github.token }}

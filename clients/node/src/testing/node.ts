@@ -1,0 +1,202 @@
+/** Real nodes for tests, each on free ports and in a temporary folder. */
+import type { ChildProcess } from "node:child_process";
+import type { AddressInfo } from "node:net";
+import { http, randomBytes, sleep } from "../builtins.js";
+import { slot } from "../stand-in.js";
+import { createServer, fs, path, spawn, tmpdir } from "./builtins.js";
+import { findProgram } from "./program.js";
+
+const START_MAX_MS = 60_000;
+const START_TRIES = 3;
+const LOG_CHARACTERS_SHOWN = 3000;
+
+/** Each line on standard input is the id of the node's process, or empty. The input ends at `stop`, or when the test's process dies. */
+const WATCHDOG = `
+while read -r line; do node=$line; done
+[ -z "$node" ] || kill -KILL "$node"
+rm -rf "$0" || { sleep 1; rm -rf "$0"; }
+`;
+
+export interface NodeOptions {
+  /** Opens the listener for clients of Redis too. */
+  readonly redis?: boolean;
+  /** The path of `curfew`. Else `CURFEW_BIN` counts, then the package `curfew-server`, then `PATH`. */
+  readonly program?: string;
+  /** Environment variables for the node, such as `CURFEW__LOG__LEVEL`. It inherits none of Curfew's. */
+  readonly settings?: Readonly<Record<string, string>>;
+}
+
+/** The host and port of each listener. */
+interface Addresses {
+  readonly api: string;
+  readonly admin: string;
+  readonly peer: string;
+  readonly redis?: string;
+}
+
+/**
+ * Starts a real node, and waits until it is ready. It ends at `stop()`, or else with this process.
+ * Clients, verifiers and middleware that you make while it runs do not use the stand-in.
+ */
+export async function startNode(options: NodeOptions = {}): Promise<RunningNode> {
+  const [node] = (await startNodes(1, options)) as [RunningNode];
+  return node;
+}
+
+/** A node in a process of its own. */
+export class RunningNode {
+  /** The address of the HTTP API. */
+  readonly url: string;
+  /** The address of the admin API and the console. */
+  readonly adminUrl: string;
+  /** The root API key. */
+  readonly apiKey: string;
+  /** The address for clients of Redis, with the API key. `null` without the option `redis`. */
+  readonly redisUrl: string | null;
+  readonly #program: string;
+  readonly #environment: NodeJS.ProcessEnv;
+  readonly #folder = fs.mkdtempSync(path.join(tmpdir(), "curfew-node-"));
+  readonly #watchdog = spawn("/bin/sh", ["-c", WATCHDOG, this.#folder], { detached: true, stdio: ["pipe", "ignore", "ignore"] });
+  #process: ChildProcess | null = null;
+  #isStopped = false;
+
+  /** @internal */
+  constructor(program: string, { api, admin, redis }: Addresses, environment: NodeJS.ProcessEnv) {
+    this.url = `http://${api}`;
+    this.adminUrl = `http://${admin}`;
+    this.apiKey = environment.CURFEW_ROOT_KEY ?? "";
+    this.redisUrl = redis === undefined ? null : `redis://:${this.apiKey}@${redis}`;
+    this.#program = program;
+    this.#environment = environment;
+    this.#watchdog.unref();
+    slot.realNodes = (slot.realNodes ?? 0) + 1;
+  }
+
+  /** The variables that connect an application: `CURFEW_URL`, `CURFEW_API_KEY`, and with `redis` also `REDIS_URL`. */
+  get environment(): Record<string, string> {
+    return { CURFEW_URL: this.url, CURFEW_API_KEY: this.apiKey, ...(this.redisUrl === null ? {} : { REDIS_URL: this.redisUrl }) };
+  }
+
+  /** Sends a signal, such as `SIGSTOP`. */
+  signal(name: `SIG${string}`): void {
+    if (this.#process === null) throw new Error("the node does not run; call restart() first");
+    this.#process.kill(name as NodeJS.Signals);
+  }
+
+  /** Kills the node, and keeps its data. */
+  async kill(): Promise<void> {
+    const running = this.#process;
+    if (running === null) return;
+    running.kill("SIGKILL");
+    await exitOf(running);
+    this.#process = null;
+  }
+
+  /** Starts the node again with its data and its ports, and waits until it is ready. */
+  async restart(): Promise<void> {
+    await this.kill();
+    if (this.#isStopped) throw new Error("the node was stopped, and its data is deleted; start a new one");
+    const running = this.#spawn();
+    const deadline = performance.now() + START_MAX_MS;
+    // The node of another test may have taken the port. It does not know this key.
+    while (!((await this.#answers("/readyz")) && (await this.#answers("/admin/v1/policy")))) {
+      if (hasEnded(running)) throw this.#failure(`has ended with code ${running.exitCode ?? running.signalCode ?? ""}`);
+      if (performance.now() > deadline) throw this.#failure(`is not ready after ${START_MAX_MS / 1000} s`);
+      await sleep(20);
+    }
+  }
+
+  /** Kills the node, and deletes its data. */
+  async stop(): Promise<void> {
+    if (!this.#isStopped) slot.realNodes = (slot.realNodes ?? 1) - 1;
+    this.#isStopped = true;
+    await this.kill();
+    this.#watchdog.stdin.end();
+    await exitOf(this.#watchdog);
+  }
+
+  #spawn(): ChildProcess {
+    const log = fs.openSync(path.join(this.#folder, "log"), "w");
+    const running = spawn(this.#program, ["serve", "--data-dir", path.join(this.#folder, "data")], { env: this.#environment, stdio: ["ignore", log, log] });
+    fs.closeSync(log);
+    running.on("error", (error) => {
+      fs.appendFileSync(path.join(this.#folder, "log"), error.message);
+    });
+    running.on("exit", () => this.#watchdog.stdin.write("\n"));
+    this.#watchdog.stdin.write(`${running.pid ?? ""}\n`);
+    running.unref();
+    return (this.#process = running);
+  }
+
+  /** Without `fetch`, which tests often replace. */
+  #answers(route: string): Promise<boolean> {
+    return new Promise((resolve) => {
+      const options = { agent: false, timeout: 5000, headers: { authorization: `Bearer ${this.apiKey}` } };
+      const request = http.get(this.adminUrl + route, options, (response) => {
+        resolve(response.resume().statusCode === 200);
+      });
+      request.on("timeout", () => request.destroy());
+      request.on("error", () => {
+        resolve(false);
+      });
+    });
+  }
+
+  #failure(what: string): Error {
+    const log = this.#isStopped ? "" : fs.readFileSync(path.join(this.#folder, "log"), "utf8").slice(-LOG_CHARACTERS_SHOWN);
+    return new Error(`the node ${this.#program} ${what}. Its log:\n${log}`);
+  }
+}
+
+/** @internal Like `startNode`, for nodes that form a cluster. */
+export async function startNodes(count: number, options: NodeOptions = {}): Promise<RunningNode[]> {
+  const program = findProgram(options.program);
+  for (let tries = 1; ; tries++) {
+    const nodes = await nodesOnFreePorts(count, program, options);
+    try {
+      await Promise.all(nodes.map((node) => node.restart()));
+      return nodes;
+    } catch (error) {
+      await Promise.all(nodes.map((node) => node.stop()));
+      // Another process can take a free port before the node does.
+      if (!String(error).includes("in use") || tries === START_TRIES) throw error;
+    }
+  }
+}
+
+async function nodesOnFreePorts(count: number, program: string, { redis = false, settings }: NodeOptions): Promise<RunningNode[]> {
+  const ports = await freePorts(4 * count);
+  const free = (): string => `127.0.0.1:${ports.pop() ?? 0}`;
+  const members = Array.from({ length: count }, () => ({ api: free(), admin: free(), peer: free(), ...(redis ? { redis: free() } : {}) }));
+  const shared = {
+    ...Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("CURFEW_"))),
+    CURFEW_ROOT_KEY: `cfk_${randomBytes(24).toString("hex")}`,
+    CURFEW_CLUSTER_SECRET: randomBytes(32).toString("base64url"),
+    CURFEW__CLUSTER__ISSUER: `http://${members[0]?.api ?? ""}`,
+    CURFEW__CLUSTER__PEERS: `[${members.map(({ peer, api }, at) => `{id=${at + 1},peer="${peer}",api="${api}"}`).join()}]`,
+    ...settings,
+  };
+  return members.map((addresses, at) => {
+    const own = Object.entries(addresses).map(([name, address]) => [`CURFEW__${name.toUpperCase()}__LISTEN`, address] as const);
+    return new RunningNode(program, addresses, { ...shared, ...Object.fromEntries(own), CURFEW__NODE__ID: String(at + 1) });
+  });
+}
+
+/** @internal Ports on which nothing listens at this moment. */
+export async function freePorts(count: number): Promise<number[]> {
+  const servers = Array.from({ length: count }, () => createServer());
+  await Promise.all(servers.map((server) => new Promise<void>((resolve, reject) => server.on("error", reject).listen(0, "127.0.0.1", resolve))));
+  const ports = servers.map((server) => (server.address() as AddressInfo).port);
+  await Promise.all(servers.map((server) => new Promise((resolve) => server.close(resolve))));
+  return ports;
+}
+
+function hasEnded(child: ChildProcess): boolean {
+  return child.exitCode !== null || child.signalCode !== null;
+}
+
+async function exitOf(child: ChildProcess): Promise<void> {
+  if (hasEnded(child)) return;
+  child.ref();
+  await new Promise((resolve) => child.once("close", resolve));
+}

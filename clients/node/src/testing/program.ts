@@ -1,0 +1,39 @@
+import { SettingsError } from "../errors.js";
+import { createRequire, fs, path } from "./builtins.js";
+
+/** The path of `curfew`: from the option, `CURFEW_BIN`, the package `curfew-server`, or `PATH`. */
+export function findProgram(option: string | undefined): string {
+  if (process.platform === "win32") throw new SettingsError("a node does not run on Windows; run the tests in WSL");
+  const named = option ?? (process.env.CURFEW_BIN === "" ? undefined : process.env.CURFEW_BIN);
+  const found = named === undefined ? (fromPackage() ?? which("curfew")) : which(named);
+  if (found !== undefined) return found;
+  if (named !== undefined) throw new SettingsError(`${option === undefined ? "CURFEW_BIN" : "`program`"} names ${named}, which is no program`);
+  throw new SettingsError("the program curfew is missing. Install the package curfew-server (docs/install.md of Curfew says how), or set CURFEW_BIN to the program");
+}
+
+/** A project that installs from a file has only the package of its platform. */
+function fromPackage(): string | undefined {
+  const load = createRequire(path.resolve("package.json"));
+  for (const name of [`curfew-server-${process.platform}-${process.arch}`, "curfew-server"]) {
+    try {
+      return (load(name) as { findProgram: () => string }).findProgram();
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== "MODULE_NOT_FOUND") throw error;
+    }
+  }
+  return undefined;
+}
+
+function which(name: string): string | undefined {
+  const folders = name.includes("/") ? ["."] : (process.env.PATH ?? "").split(path.delimiter).filter((folder) => folder !== "");
+  return folders.map((folder) => path.resolve(folder, name)).find(isProgram);
+}
+
+function isProgram(file: string): boolean {
+  try {
+    fs.accessSync(file, fs.constants.X_OK);
+    return fs.statSync(file).isFile();
+  } catch {
+    return false;
+  }
+}

@@ -1,0 +1,85 @@
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { connect } from "node:net";
+import { tmpdir } from "node:os";
+import { dirname, join } from "node:path";
+import { after, test } from "node:test";
+import { Client } from "../../src/index.js";
+import { cluster, startNode } from "../../src/testing.js";
+import { noNode, program, until } from "../support/cluster.js";
+
+const folder = mkdtempSync(join(tmpdir(), "curfew-real-node-"));
+const temporary = (process.env.TMPDIR = join(folder, "temporary"));
+mkdirSync(temporary);
+after(() => {
+  rmSync(folder, { recursive: true });
+});
+
+async function isGone(url: string): Promise<boolean> {
+  return (await fetch(url).catch(() => null)) === null && readdirSync(temporary).length === 0;
+}
+
+function write(name: string, text: string): string {
+  const path = join(folder, name);
+  mkdirSync(dirname(path), { recursive: true });
+  writeFileSync(path, text, { mode: 0o755 });
+  return path;
+}
+
+test("a node replaces the stand-in, and leaves nothing", { skip: noNode }, async () => {
+  const earlier = new Client();
+  process.env.CURFEW_CONFIG = "of-the-developer.toml";
+  const node = await startNode({ program, redis: true });
+  const client = new Client({ nodes: node.url, apiKey: node.apiKey });
+  await client.start({ user_id: "real" });
+  await earlier.start({ user_id: "earlier" });
+  const { port, password } = new URL(node.environment.REDIS_URL ?? "");
+  const redis = connect(Number(port), "127.0.0.1");
+  redis.write(`*2\r\n$4\r\nAUTH\r\n$${password.length}\r\n${password}\r\n`);
+  assert.equal(String((await once(redis, "data"))[0]), "+OK\r\n");
+  redis.destroy();
+  client.close();
+  await node.stop();
+  assert.ok(await isGone(node.url));
+  await new Client().start({ user_id: "later" });
+  assert.deepEqual(cluster.sessions().map((session) => session.user_id), ["earlier", "later"]);
+});
+
+for (const ending of ["is killed", "forgets to stop it"]) {
+  test(`a node ends if its process ${ending}`, { skip: noNode }, async () => {
+    const code = "require(process.argv[1]).startNode().then((node) => { console.log(node.url); process.stdin.resume(); })";
+    const env = { ...process.env, CURFEW_BIN: program };
+    const child = spawn(process.execPath, ["-e", code, require.resolve("../../src/testing.js")], { env, stdio: ["pipe", "pipe", "inherit"] });
+    const url = String((await once(child.stdout, "data"))[0]).trim();
+    assert.ok((await fetch(`${url}/readyz`)).ok);
+    if (ending === "is killed") child.kill("SIGKILL");
+    else child.stdin.end();
+    await until("the node and its folder are gone", () => isGone(url));
+  });
+}
+
+test("the program is found in the documented order", async () => {
+  const fake = (path: string, says: string): string => write(path, `#!/bin/sh\necho ${says}\nexit 7\n`);
+  const runs = (name: string, options = {}): Promise<void> => assert.rejects(startNode(options), new RegExp(`ended with code 7. Its log:\n${name}`));
+  const path = process.env.PATH ?? "";
+  process.chdir(folder);
+  delete process.env.CURFEW_BIN;
+  process.env.PATH = "";
+  await assert.rejects(startNode(), /Install the package curfew-server/);
+  process.env.PATH = `${dirname(fake("bin/curfew", "path"))}:${path}`;
+  await runs("path");
+  for (const name of ["curfew-server", `curfew-server-${process.platform}-${process.arch}`]) {
+    write(`${name}/node_modules/${name}/index.js`, `exports.findProgram = () => ${JSON.stringify(fake(`${name}/curfew`, name))};`);
+    process.chdir(join(folder, name));
+    await runs(name);
+  }
+  process.env.CURFEW_BIN = join(folder, "variable");
+  await assert.rejects(startNode(), /CURFEW_BIN names/);
+  fake("variable", "variable");
+  await runs("variable");
+  await runs("option", { program: fake("option", "option") });
+  await assert.rejects(startNode({ program: write("damaged", "#!/missing\n") }), /ENOENT/);
+  assert.deepEqual(readdirSync(temporary), []);
+});

@@ -1,0 +1,230 @@
+"""Real nodes for tests, each on free ports and in a temporary folder."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import importlib.metadata
+import os
+import secrets
+import shutil
+import socket
+import subprocess
+import tempfile
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from .. import _process
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from .._typing import Self
+
+_START_SECONDS_MAX = 60
+_START_TRIES = 3
+_LOG_CHARACTERS_SHOWN = 3000
+
+# Each line on standard input is the id of the node's process, or empty. The input ends when the test's process dies.
+_WATCHDOG = """
+while read -r line; do node=$line; done
+[ -z "$node" ] || kill -KILL "$node"
+rm -rf "$0" || { sleep 1; rm -rf "$0"; }
+"""
+
+
+def start_node(
+    *, redis: bool = False, program: str | os.PathLike[str] | None = None, settings: Mapping[str, str] | None = None
+) -> RunningNode:
+    """Starts a real node, and waits until it is ready. It ends with its ``with`` block, or else with this process.
+
+    Args:
+        redis: Opens the listener for clients of Redis too.
+        program: The path of ``curfew``. Else ``CURFEW_BIN`` counts, then the package ``curfew-server``, then ``PATH``.
+        settings: Environment variables for the node, such as ``CURFEW__LOG__LEVEL``. It inherits none of Curfew's.
+
+    Raises:
+        FileNotFoundError: There is no program.
+        RuntimeError: The node does not start. The message has the end of its log.
+    """
+    if _process.stand_in is not None:
+        raise RuntimeError("a stand-in is active, so no client would reach the node; start the node outside of it")
+    return start_nodes(1, redis=redis, program=program, settings=settings)[0]
+
+
+class RunningNode:
+    """A node in a process of its own.
+
+    Attributes:
+        url: The address of the HTTP API.
+        admin_url: The address of the admin API and the console.
+        api_key: The root API key.
+        redis_url: The address for clients of Redis, with the API key. ``None`` without ``redis=True``.
+    """
+
+    def __init__(self, program: str, ports: Mapping[str, int], environment: Mapping[str, str]) -> None:
+        self.url, self.admin_url = f"http://127.0.0.1:{ports['api']}", f"http://127.0.0.1:{ports['admin']}"
+        self.api_key = environment["CURFEW_ROOT_KEY"]
+        self.redis_url = f"redis://:{self.api_key}@127.0.0.1:{ports['redis']}" if "redis" in ports else None
+        self._program, self._admin_port, self._environment = program, ports["admin"], environment
+        self._folder = Path(tempfile.mkdtemp(prefix="curfew-node-"))
+        self._process: subprocess.Popen[bytes] | None = None
+        self._watchdog = subprocess.Popen(  # noqa: S603
+            ["/bin/sh", "-c", _WATCHDOG, self._folder],
+            bufsize=0,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            start_new_session=True,
+        )
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+    @property
+    def environment(self) -> dict[str, str]:
+        """The variables that connect an application: ``CURFEW_URL``, ``CURFEW_API_KEY``, and ``REDIS_URL``."""
+        redis = {"REDIS_URL": self.redis_url} if self.redis_url else {}
+        return {"CURFEW_URL": self.url, "CURFEW_API_KEY": self.api_key, **redis}
+
+    def signal(self, number: int) -> None:
+        """Sends a signal, such as ``SIGSTOP``."""
+        if self._process is None:
+            raise RuntimeError("the node does not run; call restart() first")
+        self._process.send_signal(number)
+
+    def kill(self) -> None:
+        """Kills the node, and keeps its data."""
+        if self._process is not None:
+            self._process.kill()
+            self._tell_watchdog("")
+            self._process.wait()
+            self._process = None
+
+    def restart(self) -> None:
+        """Starts the node again with its data and its ports, and waits until it is ready."""
+        self.kill()
+        self._spawn()
+        _wait_until_ready([self])
+
+    def stop(self) -> None:
+        """Kills the node, and deletes its data."""
+        self.kill()
+        if self._watchdog.returncode is None:
+            with self._watchdog:
+                self._watchdog.kill()
+            shutil.rmtree(self._folder)
+
+    def _spawn(self) -> None:
+        with (self._folder / "log").open("wb") as log:
+            self._process = subprocess.Popen(  # noqa: S603
+                [self._program, "serve", "--data-dir", self._folder / "data"],
+                env=self._environment,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+            )
+        self._tell_watchdog(str(self._process.pid))
+
+    def _tell_watchdog(self, line: str) -> None:
+        if self._watchdog.stdin is not None:
+            self._watchdog.stdin.write(f"{line}\n".encode())
+
+    def _is_ready(self) -> bool:
+        if self._process is not None and self._process.poll() is not None:
+            raise self._failure(f"has ended with code {self._process.returncode}")
+        # The node of another test may have taken the port. It does not know this key.
+        return self._answers("/readyz") and self._answers("/admin/v1/policy")
+
+    def _answers(self, path: str) -> bool:
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self._admin_port, timeout=5)) as connection:
+            try:
+                connection.request("GET", path, headers={"Authorization": f"Bearer {self.api_key}"})
+                return connection.getresponse().status == http.client.OK
+            except (OSError, http.client.HTTPException):
+                return False
+
+    def _failure(self, what: str) -> RuntimeError:
+        log = (self._folder / "log").read_text(errors="replace")[-_LOG_CHARACTERS_SHOWN:]
+        return RuntimeError(f"the node {self._program} {what}. Its log:\n{log}")
+
+
+def start_nodes(
+    count: int,
+    *,
+    redis: bool = False,
+    program: str | os.PathLike[str] | None = None,
+    settings: Mapping[str, str] | None = None,
+) -> list[RunningNode]:
+    """Like :func:`start_node`, for nodes that form a cluster. The caller stops each of them."""
+    path, tries = _find_program(program), 0
+    while True:
+        tries += 1
+        try:
+            return _start_on_free_ports(count, path, redis, settings or {})
+        except RuntimeError as error:
+            # Another process can take a free port before the node does.
+            if "in use" not in str(error) or tries == _START_TRIES:
+                raise
+
+
+def _start_on_free_ports(count: int, program: str, redis: bool, settings: Mapping[str, str]) -> list[RunningNode]:
+    listeners = ["api", "admin", "peer", *(["redis"] if redis else [])]
+    free = free_ports(count * len(listeners))
+    members = {number: {name: free.pop() for name in listeners} for number in range(1, count + 1)}
+    peers = (f'{{id={n},peer="127.0.0.1:{it["peer"]}",api="127.0.0.1:{it["api"]}"}}' for n, it in members.items())
+    shared = {
+        **{name: value for name, value in os.environ.items() if not name.startswith("CURFEW_")},
+        "CURFEW_ROOT_KEY": f"cfk_{secrets.token_hex(24)}",
+        "CURFEW_CLUSTER_SECRET": secrets.token_urlsafe(32),
+        "CURFEW__CLUSTER__ISSUER": f"http://127.0.0.1:{members[1]['api']}",
+        "CURFEW__CLUSTER__PEERS": f"[{','.join(peers)}]",
+        **settings,
+    }
+    with contextlib.ExitStack() as on_failure:
+        nodes = []
+        for number, ports in members.items():
+            own = {f"CURFEW__{name.upper()}__LISTEN": f"127.0.0.1:{port}" for name, port in ports.items()}
+            node = RunningNode(program, ports, {**shared, **own, "CURFEW__NODE__ID": str(number)})
+            nodes.append(on_failure.enter_context(node))
+            node._spawn()
+        _wait_until_ready(nodes)
+        on_failure.pop_all()
+    return nodes
+
+
+def _wait_until_ready(nodes: list[RunningNode]) -> None:
+    deadline = time.monotonic() + _START_SECONDS_MAX
+    while waiting := [node for node in nodes if not node._is_ready()]:
+        if time.monotonic() > deadline:
+            raise waiting[0]._failure(f"is not ready after {_START_SECONDS_MAX} s")
+        time.sleep(0.02)
+
+
+def free_ports(count: int) -> list[int]:
+    """Ports on which nothing listens at this moment."""
+    with contextlib.ExitStack() as open_sockets:
+        servers = [open_sockets.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
+        return [server.getsockname()[1] for server in servers]
+
+
+def _find_program(option: str | os.PathLike[str] | None) -> str:
+    named = os.fspath(option) if option is not None else os.environ.get("CURFEW_BIN") or None
+    if named is not None:
+        if found := shutil.which(named):
+            return os.path.abspath(found)
+        raise FileNotFoundError(f"{'CURFEW_BIN' if option is None else '`program`'} names {named}, which is no program")
+    with contextlib.suppress(importlib.metadata.PackageNotFoundError):
+        for file in importlib.metadata.files("curfew-server") or []:
+            if file.name == "curfew":
+                return os.path.abspath(file.locate())
+    if found := shutil.which("curfew"):
+        return found
+    raise FileNotFoundError(
+        "the program curfew is missing. Install the wheel of curfew-server (docs/install.md of Curfew says how), "
+        "or set CURFEW_BIN to the program. The package `curfew` on PyPI is another project"
+    )

@@ -1,0 +1,106 @@
+from __future__ import annotations
+
+import os
+import runpy
+import socket
+import subprocess
+import sys
+from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
+
+import pytest
+from cluster import PROGRAM, wait_until
+from page import programs
+
+from curfew import Client
+from curfew.testing import StandIn, start_node
+from curfew.testing import node as module
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+pytestmark = pytest.mark.skipif(not PROGRAM.exists(), reason="there is no program curfew; run `cargo build`")
+
+
+def is_open(url: str) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", urlsplit(url).port)) == 0
+
+
+def fake_program(path: Path, says: str) -> Path:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(f"#!/bin/sh\necho {says}\nexit 7\n")
+    path.chmod(0o755)
+    return path
+
+
+def test_program_of_the_page_passes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("CURFEW_BIN", str(PROGRAM))
+    (tmp_path / "page.py").write_text(programs()["test_real_node.py"])
+    runpy.run_path(str(tmp_path / "page.py"))["test_session_starts"]()
+
+
+def test_node_restarts_and_leaves_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    monkeypatch.setenv("CURFEW_CONFIG", "of-the-developer.toml")
+    with start_node(program=PROGRAM, redis=True) as node, Client(nodes=node.url, api_key=node.api_key) as client:
+        token = client.start("ada")["session_token"]
+        node.restart()
+        assert client.authenticate(session_token=token)["session"]["user_id"] == "ada"
+        address = urlsplit(node.environment["REDIS_URL"])
+        with socket.create_connection((address.hostname, address.port or 0), 20) as redis:
+            redis.sendall(f"*2\r\n$4\r\nAUTH\r\n${len(address.password or '')}\r\n{address.password}\r\n".encode())
+            assert redis.recv(100) == b"+OK\r\n"
+    assert not is_open(node.url)
+    assert not list(tmp_path.iterdir())
+
+
+def test_node_ends_with_a_killed_process(tmp_path: Path) -> None:
+    code = "from curfew.testing import start_node; print(start_node().url, flush=True); input()"
+    environment = {**os.environ, "CURFEW_BIN": str(PROGRAM), "TMPDIR": str(tmp_path)}
+    pipe = subprocess.PIPE
+    with subprocess.Popen([sys.executable, "-c", code], env=environment, stdin=pipe, stdout=pipe, text=True) as test:
+        assert test.stdout
+        url = test.stdout.readline().strip()
+        assert is_open(url)
+        test.kill()
+    wait_until("the node and its folder are gone", lambda: not is_open(url) and not list(tmp_path.iterdir()))
+
+
+def test_taken_port_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
+    free_ports = module.free_ports
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        first = [[*free_ports(2), other.getsockname()[1]]]
+        monkeypatch.setattr(module, "free_ports", lambda count: first.pop() if first else free_ports(count))
+        with start_node(program=PROGRAM) as node:
+            assert urlsplit(node.url).port != other.getsockname()[1]
+
+
+def test_program_is_found_in_the_documented_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def runs(name: str, program: Path | None = None) -> None:
+        with pytest.raises(RuntimeError, match=f"ended with code 7. Its log:\n{name}"):
+            start_node(program=program)
+
+    monkeypatch.delenv("CURFEW_BIN", raising=False)
+    monkeypatch.setenv("PATH", str(tmp_path / "path"))
+    with pytest.raises(FileNotFoundError, match="Install the wheel of curfew-server"):
+        start_node()
+    fake_program(tmp_path / "path/curfew", "path")
+    runs("path")
+    info = tmp_path / "lib/curfew_server-1.dist-info"
+    info.mkdir(parents=True)
+    (info / "RECORD").write_text("../bin/curfew,,\n")
+    fake_program(tmp_path / "bin/curfew", "wheel")
+    monkeypatch.syspath_prepend(info.parent)
+    runs("wheel")
+    monkeypatch.setenv("CURFEW_BIN", str(tmp_path / "variable"))
+    with pytest.raises(FileNotFoundError, match="CURFEW_BIN names"):
+        start_node()
+    fake_program(tmp_path / "variable", "variable")
+    runs("variable")
+    runs("option", fake_program(tmp_path / "option", "option"))
+
+
+def test_node_is_refused_behind_a_stand_in() -> None:
+    with StandIn(), pytest.raises(RuntimeError, match="stand-in is active"):
+        start_node(program=PROGRAM)
