@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -18,11 +19,20 @@ def third_party_licences(rust_target: str | None = None) -> bytes:
         folders = sorted(sources.glob(f"*/{crate}"))
         if not folders:
             raise SystemExit(f"error: {crate} is not in {sources}; run cargo fetch")
-        for file in folders[0].iterdir():
-            if file.is_file() and file.name.upper().startswith(("LICEN", "COPY", "NOTICE")):
-                crates_with.setdefault(file.read_bytes(), set()).add(crate)
+        for text in _licence_texts(folders[0]):
+            crates_with.setdefault(text, set()).add(crate)
     parts = sorted((" ".join(sorted(crates)).encode(), text) for text, crates in crates_with.items())
     return b"".join(b"======== %s\n\n%s\n\n" % part for part in parts)
+
+
+def _licence_texts(crate: Path) -> list[bytes]:
+    named = [it for it in crate.iterdir() if it.name.upper().startswith(("LICEN", "COPY", "NOTICE"))]
+    if texts := [file.read_bytes() for it in named for file in (it, *it.glob("*")) if file.is_file()]:
+        return texts
+    declared = re.search(rb'^license = "(.+)"', (crate / "Cargo.toml").read_bytes(), re.MULTILINE)
+    if declared is None:
+        raise SystemExit(f"error: the crate {crate.name} names no licence; do not ship it")
+    return [b"The crate has no file with its licence. It declares: " + declared[1]]
 
 
 def _crates(rust_target: str | None) -> set[str]:
