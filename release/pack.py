@@ -119,6 +119,9 @@ def _npm_manifest(name: str, commands: list[str], **members: object) -> Content:
         "bin": dict.fromkeys(commands, "launcher.js"),
         **members,
     }
+    if repository := os.environ.get("GITHUB_REPOSITORY"):
+        # npm compares it with the workflow that publishes the package.
+        manifest["repository"] = {"type": "git", "url": f"git+{os.environ['GITHUB_SERVER_URL']}/{repository}.git"}
     return {"package.json": json.dumps(manifest, indent=2).encode() + b"\n"}
 
 
