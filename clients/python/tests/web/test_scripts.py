@@ -46,7 +46,8 @@ def test_server_without_api_key_does_not_start(cluster: Cluster, tmp_path: Path)
 
 def test_tests_of_the_page_need_no_cluster(tmp_path: Path) -> None:
     write_programs(tmp_path)
-    result = subprocess.run([sys.executable, "-m", "pytest"], cwd=tmp_path, capture_output=True, text=True, timeout=60)
+    command = [sys.executable, "-m", "pytest", "test_shop.py"]
+    result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60)
     assert "1 passed" in result.stdout, result.stdout + result.stderr
 
 
