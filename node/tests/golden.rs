@@ -803,7 +803,50 @@ fn commands_of_level_21() -> Vec<Command> {
             }),
             ..start(1, "user-123")
         })])
+        .chain(commands_of_cas())
         .collect()
+}
+
+fn commands_of_cas() -> Vec<Command> {
+    use curfew_core::domain::{Ca, CaChange, OtherCa};
+    let secret_id = end_stolen()
+        .keyring
+        .signing()
+        .expect("a signer")
+        .wrapped
+        .secret_id;
+    let ca = |n| Ca {
+        fingerprint: [n; 32],
+        name: format!("CA {n}"),
+        pem: "pem".to_owned(),
+        created_at: Moment(1),
+        expires_at: Moment(2),
+        key: SealedSecret {
+            secret_id,
+            ..sealed()
+        },
+        first_secret_id: [3; 8],
+    };
+    let add = |signer, n| {
+        let next = OtherCa {
+            ca: ca(n),
+            is_next: true,
+            issued_pem: "issued".to_owned(),
+            received_pem: "received".to_owned(),
+        };
+        CaChange::Add(([signer; 32], next))
+    };
+    let changes = [
+        CaChange::Create(ca(1)),
+        CaChange::Reset([1; 32]),
+        CaChange::Create(ca(2)),
+        add(2, 3),
+        CaChange::Activate([2; 32]),
+        CaChange::Retire([3; 32]),
+        add(3, 4),
+    ];
+    assert_complete::<CaChange>("change of the CA", changes.iter().map(CaChange::tag));
+    changes.map(Command::ChangeCa).into()
 }
 
 fn commands_of_applications() -> Vec<Command> {
@@ -950,7 +993,7 @@ fn level_21_has_its_golden_bytes() {
     assert_golden("level-21.txt", &lines);
     // New kinds of rows need no level.
     let has_level = |(what, bytes): &(String, Vec<u8>)| {
-        bytes[0] == 21 || ("row 19".."row 1d").contains(&what.as_str())
+        bytes[0] == 21 || ("row 19".."row 1e").contains(&what.as_str())
     };
     assert!(lines.iter().all(has_level));
 }
@@ -995,6 +1038,7 @@ fn every_outcome_has_its_golden_bytes() {
         Refusal::AudienceTaken(()),
         Refusal::ApplicationHasApiKeys(()),
         Refusal::ImportForgotten(Moment(1_767_261_600_000)),
+        Refusal::CaChanged(()),
     ];
     let replayed = Replayed {
         index: 7,

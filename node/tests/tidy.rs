@@ -24,6 +24,7 @@ const CRATES: &[&str] = &[
 const PACKAGES: &[(&str, &str, &[&str])] = &[
     ("core/src", "bincode", &["codec"]),
     ("base/src", "jsonwebtoken", &["tokens"]),
+    ("base/src", "rcgen", &["ca"]),
     ("base/src", "rtime_clock", &["clock"]),
     ("consensus/src", "sled", &["store"]),
     ("consensus/src", "openraft", &["raft"]),
@@ -293,7 +294,8 @@ fn planted_mistakes_are_found() {
 
 /// Every member with an encrypted type in the records of the state, by file.
 const ENCRYPTED_MEMBERS: &[&str] = &[
-    // `State::encrypted` finds these three.
+    // `State::encrypted` finds these.
+    "ca.rs: key",
     "keyring.rs: wrapped",
     "outcomes.rs: sealed",
     "sessions.rs: name",

@@ -13,6 +13,7 @@
 pub mod actors;
 #[expect(missing_docs, reason = "see `types`")]
 mod admin;
+mod ca;
 mod connection;
 mod console;
 #[expect(missing_docs, reason = "see `types`")]
@@ -36,7 +37,7 @@ pub mod types;
 
 pub use admin::policy::{AlgName, Exchange, LimitName, NamedSettings};
 pub use connection::certificate::{Certificate, CertificateError, crypto_provider};
-pub use connection::tls::ListenerTls;
+pub use connection::tls::{IssuedCertificate, ListenerTls};
 pub use error::response::CURFEW_ERROR;
 pub use error::{Kind, Problem};
 pub use listeners::{ListenerDeps, Listeners, TlsOfListeners};

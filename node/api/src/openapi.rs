@@ -409,7 +409,9 @@ fn content(route: &Route, schemas: &mut Schemas) -> Value {
         (None, DATA) if !route.effect.changes() => {
             json!({"application/octet-stream": {"schema": binary()}})
         }
-        (None, "/keys/{kid}.pem") => json!({"application/x-pem-file": {"schema": text}}),
+        (None, "/keys/{kid}.pem" | "/ca.pem") => {
+            json!({"application/x-pem-file": {"schema": text}})
+        }
         (None, _) => json!({}),
     }
 }

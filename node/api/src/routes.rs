@@ -10,6 +10,7 @@ use crate::admin::api_keys::{ApiKeyShown, KeyPage, NewKeyRequest, RotateKeyReque
 use crate::admin::applications::{ApplicationList, ApplicationRequest, ApplicationShown};
 use crate::admin::audit::AuditPage;
 use crate::admin::backup::{BackupCounted, BackupRequest, StoredRequest};
+use crate::admin::ca::CaList;
 use crate::admin::cluster::{
     ClusterShape, MembershipChanged, NewMemberRequest, ReplaceRequest, SnapshotBuilt,
     TransferRequest,
@@ -40,7 +41,7 @@ use crate::sessions::{
     ExplainRequest, Explained, RevokeRequest, SessionAnswer, SessionPage, SessionsEnded,
     StartRequest,
 };
-use crate::{admin, console, oauth, openapi};
+use crate::{admin, ca, console, oauth, openapi};
 use actix_web::http::Method;
 use curfew_base::backup::ExportPart;
 use serde_json::{Map, Value};
@@ -125,6 +126,8 @@ routes! {
         gives 200 Map<String, Value>, or [SigningKeysClosed];
     GET    "/keys/{kid}.pem"                         API   Open,                   Watch, [] => oauth::jwks::pem,
         gives 200, or [UnknownSigningKey SigningKeysClosed];
+    GET    "/ca.pem"                                 BOTH  Open,                   Watch, [] => ca::pem,
+        gives 200, or [NoCa];
     GET    "/.well-known/oauth-authorization-server" API  Open,                   Watch, [] => oauth::endpoints::metadata,
         gives 200 Metadata<'static>, or [NotFormed];
     GET    "/.well-known/openid-configuration"       API  Open,                   Watch, [] => oauth::endpoints::metadata,
@@ -193,6 +196,16 @@ routes! {
         may take RotateRequest, gives 200 KeyringChanged, or [NextKeyTooYoung];
     POST   "/admin/v1/keys/{kid}/withdraw"           ADMIN Needs(AdminKeys),       CertainWrite, [] => write::<admin::keyring::SigningKeyWithdrawal>,
         may take WithdrawRequest, gives 200 KeyringChanged, or [UnknownSigningKey];
+    GET    "/admin/v1/ca"                            ADMIN Needs(AdminRead),       Read,  ["consistency"] => read::<admin::ca::ShowCa>,
+        gives 200 CaList;
+    POST   "/admin/v1/ca/add"                        ADMIN Needs(AdminKeys),       CertainWrite, [] => write::<admin::ca::AddCa>,
+        may take Nothing, gives 200 CaList, or [NoCa];
+    POST   "/admin/v1/ca/activate"                   ADMIN Needs(AdminKeys),       CertainWrite, [] => write::<admin::ca::ActivateCa>,
+        may take Nothing, gives 200 CaList, or [NoCa];
+    POST   "/admin/v1/ca/retire"                     ADMIN Needs(AdminKeys),       CertainWrite, [] => write::<admin::ca::RetireCa>,
+        may take Nothing, gives 200 CaList, or [NoCa];
+    POST   "/admin/v1/ca/reset"                      ADMIN Needs(AdminKeys),       CertainWrite, [] => write::<admin::ca::ResetCa>,
+        may take Nothing, gives 200 CaList, or [NoCa];
     GET    "/admin/v1/applications"                  ADMIN Needs(AdminRead),       Read,  ["consistency"] => admin::applications::list,
         gives 200 ApplicationList;
     POST   "/admin/v1/applications"                  ADMIN Needs(AdminWrite),      CertainWrite, [] => write::<admin::applications::ApplicationCreation>,
@@ -259,6 +272,7 @@ mod tests {
     fn every_private_route_needs_its_scope() {
         let open = [
             "/keys/{kid}.pem",
+            "/ca.pem",
             "/livez",
             "/readyz",
             "/openapi.json",

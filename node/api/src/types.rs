@@ -13,6 +13,7 @@ pub use crate::admin::applications::{
 };
 pub use crate::admin::audit::{AuditLink, AuditPage, AuditShape, ChainEnd};
 pub use crate::admin::backup::{BackupRequest, StoredRequest};
+pub use crate::admin::ca::CaList;
 pub use crate::admin::cluster::{
     ClusterShape, MembershipChanged, NewMemberRequest, ReplaceRequest, TransferRequest,
 };

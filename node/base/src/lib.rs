@@ -7,6 +7,7 @@
 
 pub mod as_text;
 pub mod backup;
+pub mod ca;
 pub mod clock;
 pub mod dice;
 pub mod faults;

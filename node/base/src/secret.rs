@@ -123,6 +123,8 @@ impl ClusterSecret {
 
 /// Binds an encrypted key of a session to its purpose.
 const SESSION_KEY: &[u8] = b"session key";
+/// The same for the private key of a CA.
+const CA_KEY: &[u8] = b"ca key";
 
 impl ClusterSecret {
     /// The key for the values of an owner, and the bytes to which they are bound.
@@ -131,6 +133,7 @@ impl ClusterSecret {
             Owner::SigningKey(kid) => (self.wrap, kid.as_bytes()),
             Owner::SessionKey(token) => (derive(&self.seal, &token.0), SESSION_KEY),
             Owner::ShownSecret((scope, body)) => (derive(&self.seal, scope), body),
+            Owner::CaKey(fingerprint) => (derive(&self.seal, fingerprint), CA_KEY),
         };
         let key = UnboundKey::new(&AES_256_GCM, &key).expect("a key of AES-256 has 32 bytes");
         (LessSafeKey::new(key), Aad::from(bound_to))
@@ -283,6 +286,20 @@ impl SecretRing {
             .encrypt(owner, bytes, nonce)
     }
 
+    /// Encrypts a value under the secret with this id.
+    ///
+    /// # Errors
+    /// [`UnwrapError::UnknownSecret`].
+    pub(crate) fn encrypt_under(
+        &self,
+        secret_id: &[u8; 8],
+        owner: &Owner,
+        bytes: &[u8],
+        nonce: [u8; 12],
+    ) -> Result<SealedSecret, UnwrapError> {
+        Ok(self.by_secret_id(secret_id)?.encrypt(owner, bytes, nonce))
+    }
+
     /// Decrypts what [`encrypt`](Self::encrypt) encrypted for the same owner. Any node with the same
     /// secret can do this.
     ///
@@ -314,12 +331,9 @@ impl SecretRing {
         pkcs8: &[u8],
         nonce: [u8; 12],
     ) -> Option<WrappedSigningKey> {
-        let secret = self.by_secret_id(secret_id).ok()?;
-        Some(
-            secret
-                .encrypt(&Owner::SigningKey(kid.to_owned()), pkcs8, nonce)
-                .into(),
-        )
+        let owner = Owner::SigningKey(kid.to_owned());
+        let sealed = self.encrypt_under(secret_id, &owner, pkcs8, nonce);
+        sealed.ok().map(Into::into)
     }
 
     /// Decrypts what [`wrap`](Self::wrap) encrypted for the same `kid`. Any node with the same

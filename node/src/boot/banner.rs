@@ -2,8 +2,9 @@
 //! logs, two log events contain this instead.
 
 use super::ListenAddresses;
+use super::issuing::is_published;
 use super::secrets::OwnRootKey;
-use crate::config::Config;
+use crate::config::{CA_FILE, Config};
 use curfew_base::clock::wait;
 use curfew_base::telemetry::{self, LogFormat};
 use curfew_consensus::raft::Cluster;
@@ -23,18 +24,20 @@ pub(super) struct Schemes {
     api: &'static str,
     admin: &'static str,
     redis: &'static str,
+    uses_ca: bool,
 }
 
 impl Schemes {
     pub(super) fn from_config(config: &Config) -> Self {
         let scheme = |has_certificate| if has_certificate { "https" } else { "http" };
         Self {
-            api: scheme(config.api.certificate_file.is_some()),
-            admin: scheme(config.admin.certificate_file.is_some()),
-            redis: match config.redis.certificate_file {
+            api: scheme(config.api_certificate().is_some()),
+            admin: scheme(config.admin_certificate().is_some()),
+            redis: match config.redis_certificate() {
                 Some(_) => "rediss",
                 None => "redis",
             },
+            uses_ca: config.uses_ca(),
         }
     }
 }
@@ -67,6 +70,9 @@ pub(super) async fn when_ready(
         telemetry::print(&started(&cluster, addresses, schemes, &data_dir, resumed));
     }
     while cluster.view().read().cluster().is_none() || !cluster.freshness().fresh {
+        wait::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
+    }
+    while schemes.uses_ca && !is_published(&cluster, &data_dir) {
         wait::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
     }
     if json {
@@ -122,6 +128,14 @@ fn started(
     }
     if let Some(sentinel) = sentinel {
         let _ = writeln!(text, "  sentinel {sentinel}");
+    }
+    if schemes.uses_ca {
+        let file = data_dir.join(CA_FILE);
+        let _ = writeln!(
+            text,
+            "  ca     {} (issues the certificate of this node; clients need this file)",
+            file.display()
+        );
     }
     text
 }

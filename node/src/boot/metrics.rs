@@ -151,6 +151,8 @@ fn raft_and_state(cluster: &Cluster) {
     gauge!(names::SESSION_DATA_BYTES).set(float(state.data_bytes()));
     gauge!(names::KEYED_WRITES).set(float(state.keyed_writes()));
     gauge!(names::SESSIONS_TOMBSTONES).set(float(state.tombstones()));
+    let ca_expiry = state.cas().map(|cas| cas.signing.expires_at.unix_seconds());
+    gauge!(names::CA_EXPIRATION_TIMESTAMP_SECONDS).set(ca_expiry.map_or(f64::INFINITY, float));
     keys(state.keyring(), cluster.now());
 }
 

@@ -13,6 +13,7 @@ mod backups;
 mod banner;
 mod data_dir;
 mod error;
+mod issuing;
 mod join;
 mod listener;
 mod metrics;
@@ -36,13 +37,16 @@ pub use recover_clock::{ClockRequest, RECOVER_CLOCK_FILE, RecoverClockRequest};
 pub use recover_quorum::{Remains, examine, recover_quorum};
 pub use reset_root::ResetRootRequest;
 pub use restore::{
-    Exported, KeptState, Restored, can_restore, count_encrypted, end_exported, read_backup, restore,
+    Exported, KeptState, Restored, RestoredCa, can_restore, count_encrypted, end_exported,
+    read_backup, restore,
 };
 
 use crate::config::Config;
 use arc_swap::ArcSwapOption;
 use curfew_api::actors::Actors;
-use curfew_api::{ApiDeps, ListenerDeps, Listeners, SigningKeySource};
+use curfew_api::{
+    ApiDeps, IssuedCertificate, ListenerDeps, Listeners, SigningKeySource, TlsOfListeners,
+};
 use curfew_base::clock::{Clock, ClusterClock, wait};
 use curfew_base::open_files::Shares;
 use curfew_base::secret::SecretRing;
@@ -94,8 +98,8 @@ impl Node {
     /// # Errors
     /// See [`BootError`]. After an error, no part of the node is left running.
     pub async fn start(config: Config, telemetry: Telemetry) -> Result<Self, BootError> {
-        let certificates = config.clone();
-        let mut tls = aside(move || Ok(certificates.certificates()?)).await?;
+        let issued = IssuedCertificate::default();
+        let mut tls = read_certificates(config.clone(), issued.clone()).await?;
         let ports = Ports::bind(&config)?;
         let addresses = ports.addresses()?;
         let shares = Shares::now(workers(&config));
@@ -123,6 +127,7 @@ impl Node {
             addresses,
             shares,
             config,
+            issued,
             telemetry,
         ))
         .await;
@@ -139,6 +144,7 @@ impl Node {
         addresses: ListenAddresses,
         shares: Shares,
         config: Config,
+        issued: IssuedCertificate,
         telemetry: Telemetry,
     ) -> Result<Self, BootError> {
         let progress = listeners.progress();
@@ -185,6 +191,10 @@ impl Node {
         );
         facts.set_actors(actors.clone());
         metrics::register(&telemetry, &cluster, &hub, &actors, disk.clone());
+        if config.uses_ca() {
+            let issuer = issuing::Issuer::new(&config, data_dir.ring.clone(), issued);
+            raft.spawn(issuer.run(cluster.clone()));
+        }
         start_tasks(&raft, &cluster, &hub, &config, &data_dir).await;
         let shutdown_delay = Duration::from_secs(config.node.shutdown_delay_seconds);
         let died = watch_failures(&raft, &cluster, disk);
@@ -270,6 +280,20 @@ impl Node {
             ))
         })
     }
+}
+
+/// Reads the certificates with which the listeners begin.
+async fn read_certificates(
+    config: Config,
+    issued: IssuedCertificate,
+) -> Result<TlsOfListeners, BootError> {
+    aside(move || {
+        if config.uses_ca() {
+            issuing::show_kept(&config.node.data_dir, &issued);
+        }
+        Ok(config.certificates(&issued)?)
+    })
+    .await
 }
 
 /// Opens the signing keys. Also returns the listener that replaces them when the keyring changes.

@@ -10,13 +10,14 @@ use curfew_base::backup::{
 use curfew_base::clock::{Clock, WALL_FLOOR_MS};
 use curfew_base::dice;
 use curfew_base::rewrap::{self, EncryptedCount};
+use curfew_base::secret::SecretRing;
 use curfew_base::tokens::{SigningKeys, first_keyring};
 use curfew_consensus::raft::{self, Advertised};
 use curfew_consensus::store::{
     LogPos, NewStore, SnapshotMeta, StoreError, check_owner, check_vacant, read_snapshot,
 };
 use curfew_core::domain::{
-    AllScope, ApiKeyId, AuditRecord, ClusterId, Fingerprint, Moment, RevocationScope,
+    AllScope, ApiKeyId, AuditRecord, Ca, ClusterId, Fingerprint, Moment, Owner, RevocationScope,
 };
 use curfew_core::state::{LoadError, Loader, NewCluster, OldSessions, State};
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,19 @@ pub struct Restored {
     pub root_key: Option<String>,
     /// The encrypted values. The first cluster secret encrypts all that could be decrypted.
     pub encrypted: Vec<EncryptedCount>,
+    /// What has become of the CA.
+    pub ca: RestoredCa,
+}
+
+/// What has become of the CA of the old cluster. It stays if possible, because clients trust it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum RestoredCa {
+    /// The old cluster had none.
+    Absent,
+    /// The CA with this name stays.
+    Kept(String),
+    /// Its key cannot be decrypted, so it is deleted.
+    Lost,
 }
 
 /// What stays of the old cluster, besides its policy and its API keys.
@@ -131,6 +145,7 @@ pub(super) fn begin_cluster(
             record,
         })
         .map_err(unusable)?;
+    let ca = keep_ca(&ring, &mut state);
     let encrypted = rewrap::rewrap_restored(&ring, &mut state);
     let exported_until = if let KeptState::Sessions(until) = kept {
         Some(until.to_string())
@@ -173,7 +188,24 @@ pub(super) fn begin_cluster(
         sessions,
         root_key: has_root_key.then(|| root_key.place()),
         encrypted,
+        ca,
     })
+}
+
+fn keep_ca(secrets: &SecretRing, state: &mut State) -> RestoredCa {
+    let Some(cas) = state.cas() else {
+        return RestoredCa::Absent;
+    };
+    let opens = |ca: &Ca| {
+        secrets
+            .decrypt(&Owner::CaKey(ca.fingerprint), &ca.key)
+            .is_ok()
+    };
+    if cas.all().all(opens) {
+        return RestoredCa::Kept(cas.trusted().name.clone());
+    }
+    state.drop_restored_cas();
+    RestoredCa::Lost
 }
 
 /// The entry in the audit log of the new cluster.

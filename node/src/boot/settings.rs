@@ -55,7 +55,7 @@ pub(super) fn api_settings(config: &Config) -> curfew_api::HttpSettings {
         admin_is_proxied: config.admin.behind_tls_proxy,
         api_trusted_proxies: config.api.trusted_proxies.clone(),
         admin_trusted_proxies: config.admin.trusted_proxies.clone(),
-        admin_has_tls: config.admin.certificate_file.is_some() || config.admin.behind_tls_proxy,
+        admin_has_tls: config.admin_certificate().is_some() || config.admin.behind_tls_proxy,
         timing: config.node_timing(),
         user_fields: config.redis.user_fields.clone().into(),
     }

@@ -61,6 +61,8 @@ pub(super) enum CurfewCommand {
     Recover(RecoverArgs),
     /// List, rotate and withdraw the keys that sign JWTs
     Keys(KeysArgs),
+    /// Show and replace the CA that issues the certificates of the nodes
+    Ca(CaArgs),
     /// Create a cluster secret, re-encrypt the signing keys under a new one, or replace a leaked
     /// one
     Secret(SecretArgs),
@@ -739,6 +741,14 @@ pub(super) struct KeysArgs {
     pub(super) target: TargetArgs,
     #[command(subcommand)]
     pub(super) verb: KeysVerb,
+}
+
+#[derive(Debug, ClapArgs)]
+pub(super) struct CaArgs {
+    #[command(flatten)]
+    pub(super) target: TargetArgs,
+    #[command(subcommand)]
+    pub(super) verb: super::ca_args::CaVerb,
 }
 
 #[derive(Debug, Subcommand)]

@@ -6,7 +6,7 @@ use super::error::CliError;
 use super::show;
 use crate::boot::check_backup_directory;
 use crate::config::{Config, NodeSecrets};
-use curfew_api::{ListenerTls, TlsOfListeners};
+use curfew_api::{IssuedCertificate, ListenerTls, TlsOfListeners};
 use curfew_base::clock::Clock;
 use curfew_core::domain::Moment;
 
@@ -16,7 +16,7 @@ pub(super) fn run(console: &mut Console<'_>, args: ConfigArgs) -> Result<(), Cli
     config.fits_data_dir()?;
     config.keeps_its_cluster()?;
     let secrets = config.secrets()?;
-    let certificates = config.certificates()?;
+    let certificates = config.certificates(&IssuedCertificate::default())?;
     if json {
         config.peer.listen = Some(config.peer_listen());
         let text = serde_json::to_string_pretty(&config).map_err(|error| {
@@ -38,7 +38,9 @@ pub(super) fn run(console: &mut Console<'_>, args: ConfigArgs) -> Result<(), Cli
         ("admin", &certificates.admin),
         ("redis", &certificates.redis),
     ] {
-        if let Some(doubt) = tls.as_ref().and_then(|tls| tls.certificate.doubt(now)) {
+        if let Some(ListenerTls::Files { certificate, .. }) = tls
+            && let Some(doubt) = certificate.doubt(now)
+        {
             console.note(&format!(
                 "warning: {section}.certificate_file: the certificate {doubt}"
             ));
@@ -51,6 +53,11 @@ pub(super) fn run(console: &mut Console<'_>, args: ConfigArgs) -> Result<(), Cli
         console.note(&format!(
             "warning: the node will make no scheduled backups: {why}"
         ));
+    }
+    if config.node.tls && !config.uses_ca() {
+        console.note(
+            "warning: node.tls has no effect: the listeners have certificate files or a TLS proxy",
+        );
     }
     let which = if secrets.root_key_doubt.is_some() {
         "a node that already belongs to a cluster"
@@ -82,12 +89,14 @@ fn facts(
     } else {
         "made by this node if it forms a new cluster"
     };
-    let certificate =
-        |tls: &Option<ListenerTls>| match tls.as_ref().map(|tls| tls.certificate.expires_at()) {
-            Some(Some(end)) => format!(", https with a certificate until {end}"),
-            Some(None) => ", https".to_owned(),
-            None => String::new(),
-        };
+    let certificate = |tls: &Option<ListenerTls>| match tls {
+        Some(ListenerTls::Files { certificate, .. }) => certificate.expires_at().map_or_else(
+            || ", https".to_owned(),
+            |end| format!(", https with a certificate until {end}"),
+        ),
+        Some(ListenerTls::Issued(_)) => ", https with a certificate of the cluster's CA".to_owned(),
+        None => String::new(),
+    };
     let mut facts = vec![
         ("node", format!("{}: {others}", config.node.id)),
         ("data directory", config.node.data_dir.display().to_string()),
@@ -128,6 +137,13 @@ fn facts(
     if let Some(listen) = config.sentinel.listen {
         let advertised = config.address_for_clients(listen, config.sentinel.advertise.as_ref());
         facts.push(("sentinel", format!("{listen} (advertised as {advertised})")));
+    }
+    if config.uses_ca() {
+        let hosts = config.certified_hosts().join(", ");
+        facts.push((
+            "certificate",
+            format!("the cluster's CA issues it, for {hosts}"),
+        ));
     }
     facts.push(("cluster secret", secret));
     facts.push(("root API key", root_key.to_owned()));

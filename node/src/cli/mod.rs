@@ -13,6 +13,8 @@ mod audit;
 mod backup;
 mod bench;
 mod bench_args;
+mod ca;
+mod ca_args;
 mod check;
 mod cluster;
 mod confirmed;
@@ -117,6 +119,7 @@ fn run_on(
         Some(CurfewCommand::Restore(args)) => restore::run(console, &args),
         Some(CurfewCommand::Recover(args)) => recover::run(console, args),
         Some(CurfewCommand::Keys(args)) => keys::run(console, args),
+        Some(CurfewCommand::Ca(args)) => ca::run(console, &args.target, &args.verb),
         Some(CurfewCommand::Secret(args)) => secret::run(console, args),
         Some(CurfewCommand::Applications(args)) => applications::run(console, args),
         Some(CurfewCommand::ApiKeys(args)) => api_keys::run(console, args),

@@ -131,9 +131,14 @@ fn what_ends(plan: &SecretReplaced) -> String {
     } else {
         format!(" ({})", word(&plan.api_keys))
     };
+    let ca = if plan.ended.cas == 0 {
+        ""
+    } else {
+        "Clients that trust a CA which ends cannot connect until they have the new one. To avoid that outage, replace the CA first: `curfew ca add`.\n"
+    };
     format!(
         "This replaces the leaked cluster secret by {}. It cannot be undone.\n\
-         It ends {}{names}.\n{}\
+         It ends {}{names}.\n{}{ca}\
          If sessions end, users must log in again. If secrets of API keys end, applications and verifiers need new ones.\n\
          `curfew secret replace --help` says when --keep-sessions and --keep-api-keys are safe.",
         word(&plan.secret_id),
@@ -163,8 +168,12 @@ fn why_not_kept(answer: &SecretReplaced) -> String {
 
 fn list(SecretReplaced { ended, .. }: &SecretReplaced) -> String {
     let count = |number, one| format!("{number} {one}{}", if number == 1 { "" } else { "s" });
+    let cas = match ended.cas {
+        0 => String::new(),
+        number => format!("{}, ", count(number, "CA")),
+    };
     format!(
-        "the root API key, {}, {}, {}, the secrets of {}",
+        "the root API key, {}, {cas}{}, {}, the secrets of {}",
         count(ended.signing_keys, "signing key"),
         count(ended.sessions, "session"),
         count(ended.invitations, "invitation"),
@@ -175,6 +184,9 @@ fn list(SecretReplaced { ended, .. }: &SecretReplaced) -> String {
 /// The steps that only the operator can do.
 fn what_is_left(answer: &SecretReplaced) -> String {
     let mut steps = Vec::new();
+    if answer.ended.cas > 0 {
+        steps.push("replace the CA file of every client by `curfew ca show --pem`: the thief can pose as a node to a client that trusts the old CA".to_owned());
+    }
     let others = nodes_with_others(&answer.members, &answer.secret_id);
     if !others.is_empty() {
         let others = others.join("; ");

@@ -4,7 +4,9 @@ use super::Console;
 use super::args::RestoreArgs;
 use super::error::CliError;
 use super::{ask, backup};
-use crate::boot::{Exported, KeptState, Restored, can_restore, end_exported, read_backup, restore};
+use crate::boot::{
+    Exported, KeptState, Restored, RestoredCa, can_restore, end_exported, read_backup, restore,
+};
 use crate::config::{CLUSTER_SECRET_VARIABLE, Config};
 use curfew_base::backup::BackupHeader;
 use curfew_base::clock::Clock;
@@ -32,6 +34,7 @@ pub(super) fn run(console: &mut Console<'_>, args: &RestoreArgs) -> Result<(), C
         sessions,
         root_key,
         encrypted,
+        ca,
     } = restore(&config, found, &header, state, kept)?;
     let data_dir = config.node.data_dir.display();
     console.print(&format!(
@@ -50,6 +53,16 @@ pub(super) fn run(console: &mut Console<'_>, args: &RestoreArgs) -> Result<(), C
         ),
     });
     warn_of_unreadable(console, &encrypted);
+    match ca {
+        RestoredCa::Absent => {}
+        RestoredCa::Kept(name) => console.note(&format!(
+            "the CA is that of the backup, {name}; if you have replaced it since, replace it again"
+        )),
+        RestoredCa::Lost => console.note(
+            "warning: the cluster secrets do not decrypt the CA of the backup, so the node makes a new one, and every client needs its \
+             file. To keep the CA, restore again with the secret of the old cluster",
+        ),
+    }
     let flags = args.serve.typed();
     console.note(&root_key_is(root_key, &flags));
     console.note(&format!(

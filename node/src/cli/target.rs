@@ -177,6 +177,13 @@ impl Sources<'_> {
         }
         // A wrong file is an error, also where the certificate alone decides.
         let cas = self.cas()?;
+        if let Some(file) = &listener.ca_file {
+            let trust = match cas {
+                ServerTrust::System => ServerTrust::in_own_ca(file)?,
+                given => given,
+            };
+            return ListenerUrl::new(&format!("https://{address}"), flag, &trust);
+        }
         let Some(file) = &listener.certificate_file else {
             return ListenerUrl::new(&format!("http://{address}"), flag, &cas);
         };

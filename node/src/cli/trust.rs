@@ -35,6 +35,21 @@ impl ServerTrust {
         )
     }
 
+    /// Trusts the cluster's CA, which the node on this machine keeps in this file.
+    pub(super) fn in_own_ca(file: &Path) -> Result<Self, CliError> {
+        if matches!(file.try_exists(), Ok(false)) {
+            return Err(CliError::NotSent(format!(
+                "the node has no certificate yet: it writes {} when it is in a cluster that has a leader and a CA. Its log says what it waits for",
+                file.display()
+            )));
+        }
+        pem_in(file).map(Self::Cas).map_err(|why| {
+            CliError::Usage(format!(
+                "{why}; run the command as the user of the node, or set --ca-file"
+            ))
+        })
+    }
+
     /// Trusts only the certificate of the node on this machine.
     ///
     /// # Errors

@@ -104,6 +104,13 @@ impl NodeAddress {
         ip(self.parts().0).is_some_and(|ip| ip.is_unspecified())
     }
 
+    /// The host as a certificate names it: in lower case, and without brackets.
+    #[must_use]
+    pub(super) fn certified_host(&self) -> String {
+        let host = self.parts().0;
+        ip(host).map_or_else(|| host.to_ascii_lowercase(), |ip| ip.to_string())
+    }
+
     fn parts(&self) -> (&str, u16) {
         let (host, port) = self.0.rsplit_once(':').unwrap_or((&self.0, ""));
         (host, port.parse().unwrap_or_default())

@@ -1,24 +1,24 @@
-//! Reads the certificates of the listeners `api` and `admin`, and reads them again when their files
-//! change.
+//! Reads the certificates of the listeners, and reads them again when their files change.
 
-use super::Config;
 use super::error::{ConfigError, SettingProblem};
 use super::limits::CERTIFICATE_FILE_MAX_BYTES;
 use super::secret_file::{SecretLocation, read_secret_file};
 use super::text_file::decode;
+use super::{CertificateSource, Config};
 use aws_lc_rs::digest::{Context, SHA256};
-use curfew_api::{Certificate, CertificateError, ListenerTls, TlsOfListeners};
+use curfew_api::{Certificate, CertificateError, IssuedCertificate, ListenerTls, TlsOfListeners};
 use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 impl Config {
-    /// Reads the certificate of each listener that has one.
+    /// Reads the certificate of each listener that has files. The other listeners with TLS get
+    /// `issued`.
     ///
     /// # Errors
     /// A file is missing or has other content, other users can read the private key, or the key
     /// does not belong to the certificate.
-    pub fn certificates(&self) -> Result<TlsOfListeners, ConfigError> {
+    pub fn certificates(&self, issued: &IssuedCertificate) -> Result<TlsOfListeners, ConfigError> {
         let api = of_listener(
             "api",
             self.api.certificate_file.as_ref(),
@@ -34,8 +34,15 @@ impl Config {
             self.redis.certificate_file.as_ref(),
             self.redis.private_key_file.as_ref(),
         );
+        let of_ca = |source| {
+            (source == Some(CertificateSource::Ca)).then(|| ListenerTls::Issued(issued.clone()))
+        };
         match (api, admin, redis) {
-            (Ok(api), Ok(admin), Ok(redis)) => Ok(TlsOfListeners { api, admin, redis }),
+            (Ok(api), Ok(admin), Ok(redis)) => Ok(TlsOfListeners {
+                api: api.or_else(|| of_ca(self.api_certificate())),
+                admin: admin.or_else(|| of_ca(self.admin_certificate())),
+                redis: redis.or_else(|| of_ca(self.redis_certificate())),
+            }),
             (api, admin, redis) => Err(ConfigError {
                 problems: [api.err(), admin.err(), redis.err()]
                     .into_iter()
@@ -62,7 +69,7 @@ fn of_listener(
         seen: None,
     };
     let first = files.certificate()?;
-    Ok(Some(ListenerTls {
+    Ok(Some(ListenerTls::Files {
         certificate: first,
         read_again: Box::new(move || files.certificate_if_changed()),
     }))
@@ -272,9 +279,12 @@ mod tests {
             fs::set_permissions(path, Permissions::from_mode(0o600)).unwrap();
         }
 
+        fn certificates(&self) -> Result<TlsOfListeners, ConfigError> {
+            self.config.certificates(&IssuedCertificate::default())
+        }
+
         fn refused(&self) -> String {
-            self.config
-                .certificates()
+            self.certificates()
                 .err()
                 .map(|error| error.to_string())
                 .unwrap_or_default()
@@ -307,7 +317,7 @@ mod tests {
             "api.key",
             format!("\u{feff}{key}").replace('\n', "\r\n").as_bytes(),
         );
-        let found = home.config.certificates().unwrap();
+        let found = home.certificates().unwrap();
         assert!(found.api.is_some() && found.admin.is_none());
     }
 
@@ -346,7 +356,10 @@ mod tests {
     #[test]
     fn changed_files_are_read_again() {
         let home = CertificateDir::new();
-        let mut read_again = home.config.certificates().unwrap().api.unwrap().read_again;
+        let Some(ListenerTls::Files { mut read_again, .. }) = home.certificates().unwrap().api
+        else {
+            panic!("the settings name files");
+        };
         assert!(read_again().is_none());
         let (certificate, key) = made();
         home.write("api.pem", certificate.as_bytes());

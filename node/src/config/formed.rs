@@ -108,7 +108,7 @@ impl Config {
     /// formed.
     #[must_use]
     pub fn issuer_warning(&self, issuer: Option<&str>) -> Option<String> {
-        let has_tls = self.api.certificate_file.is_some() || self.api.behind_tls_proxy;
+        let has_tls = self.api_certificate().is_some() || self.api.behind_tls_proxy;
         // A node that joins gets the issuer of its cluster.
         if !has_tls || (issuer.is_none() && !self.cluster.join.is_empty()) {
             return None;
@@ -120,7 +120,7 @@ impl Config {
         };
         let issuer = issuer.map_or_else(|| self.issuer_at_init(), str::to_owned);
         // Containers set `behind_tls_proxy` for a port that only their machine reaches, and choose this issuer.
-        if self.api.certificate_file.is_none() && self.cluster.issuer.as_ref() == Some(&issuer) {
+        if self.api_certificate().is_none() && self.cluster.issuer.as_ref() == Some(&issuer) {
             return None;
         }
         let host = issuer.strip_prefix("http://")?.split('/').next()?;

@@ -2,8 +2,8 @@
 
 use super::load::{CONFIG_VARIABLE, layers_of, refuse_values};
 use super::{
-    AdminSettings, ApiSettings, ClusterSettings, Config, ConfigError, Flags, Listen, NodeAddress,
-    NodeSettings, ROOT_KEY_FILE,
+    AdminSettings, ApiSettings, CA_FILE, CertificateSource, ClusterSettings, Config, ConfigError,
+    Flags, Listen, NodeAddress, NodeSettings, ROOT_KEY_FILE,
 };
 use serde::Deserialize;
 use std::ffi::OsString;
@@ -34,6 +34,8 @@ pub struct LocalListener {
     pub address: SocketAddr,
     /// The file with its certificate, if it speaks HTTPS.
     pub certificate_file: Option<PathBuf>,
+    /// The file with the cluster's CA, if that issues its certificate.
+    pub ca_file: Option<PathBuf>,
 }
 
 /// The sections that say how to reach a node. Mistakes in the others do not matter here.
@@ -93,6 +95,10 @@ impl LocalNode {
 
     fn from_config(config: Config) -> Self {
         let api_address = config.api_address();
+        let [api_ca, admin_ca] =
+            [config.api_certificate(), config.admin_certificate()].map(|source| {
+                (source == Some(CertificateSource::Ca)).then(|| config.node.data_dir.join(CA_FILE))
+            });
         let Config {
             node,
             api,
@@ -104,11 +110,13 @@ impl LocalNode {
             api: LocalListener {
                 address: reached_at(api.listen),
                 certificate_file: api.certificate_file,
+                ca_file: api_ca,
             },
             api_address,
             admin: LocalListener {
                 address: reached_at(admin.listen),
                 certificate_file: admin.certificate_file,
+                ca_file: admin_ca,
             },
             root_key_file: cluster
                 .root_key_file

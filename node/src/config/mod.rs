@@ -27,6 +27,7 @@ mod secret_writer;
 mod secrets;
 mod settings_file;
 mod text_file;
+mod tls;
 mod unknown;
 
 pub use address::{Listen, NodeAddress};
@@ -54,3 +55,4 @@ pub use secret_writer::{SecretWriter, keep_secret, keep_secret_again};
 pub(crate) use secrets::api_key_in;
 pub use secrets::{CLUSTER_SECRET_FILE, CLUSTER_SECRET_VARIABLE, NodeSecrets, ROOT_KEY_FILE};
 pub(crate) use text_file::{bare, decode};
+pub use tls::{CA_FILE, CertificateSource};

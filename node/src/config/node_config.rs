@@ -105,7 +105,7 @@ impl Config {
         else {
             return;
         };
-        if (self.api.behind_tls_proxy || self.api.certificate_file.is_some())
+        if (self.api.behind_tls_proxy || self.api.certificate_file.is_some() || self.node.tls)
             && is_default("api.listen")
         {
             self.api.listen = advertise.with_port(self.api.listen.0.port()).listener();
@@ -146,7 +146,8 @@ impl Config {
     pub fn issuer_at_init(&self) -> String {
         let address = self.api_address();
         let of_address = || {
-            if address.is_loopback() {
+            let has_ca = self.node.tls && self.api.certificate_file.is_none();
+            if address.is_loopback() && (!has_ca || self.api.behind_tls_proxy) {
                 ISSUER.to_owned()
             } else {
                 format!("https://{}", address.as_str().trim_end_matches(":443"))

@@ -203,6 +203,8 @@ pub struct NodeSettings {
     pub advertise: Option<NodeAddress>,
     /// Whether the `redis` listener and the Sentinel are on, also without a `listen` of their own.
     pub redis: bool,
+    /// Whether the cluster's CA gives this node its certificates.
+    pub tls: bool,
     /// How long the node still answers requests after the signal to stop, while `/readyz` fails.
     pub shutdown_delay_seconds: u64,
 }
@@ -214,6 +216,7 @@ impl Default for NodeSettings {
             data_dir: PathBuf::from("./curfew-data"),
             advertise: None,
             redis: false,
+            tls: false,
             shutdown_delay_seconds: 0,
         }
     }

@@ -4,6 +4,7 @@ mod api_keys;
 mod audit;
 mod backup;
 mod connect;
+mod ca;
 mod connections;
 mod demo;
 mod documents;

@@ -118,7 +118,7 @@ fn curfew() -> Command {
 }
 
 /// Waits until `fact` returns a value.
-fn wait_until<T>(what: &str, mut fact: impl FnMut() -> Option<T>) -> T {
+pub(crate) fn wait_until<T>(what: &str, mut fact: impl FnMut() -> Option<T>) -> T {
     let clock = Clock::system();
     let until = clock.boot().plus_ms(PATIENCE.as_secs() * 1000);
     loop {
@@ -130,11 +130,18 @@ fn wait_until<T>(what: &str, mut fact: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// Opens a TLS connection and completes its handshake.
 fn connect(home: &TestAuthority, to: SocketAddr) -> StreamOwned<ClientConnection, TcpStream> {
+    handshake(to, &home.ca_pem).expect("a handshake")
+}
+
+/// Opens a TLS connection and completes its handshake.
+pub(crate) fn handshake(
+    to: SocketAddr,
+    ca_pem: &str,
+) -> std::io::Result<StreamOwned<ClientConnection, TcpStream>> {
     let mut roots = RootCertStore::empty();
     roots
-        .add(CertificateDer::from_pem_slice(home.ca_pem.as_bytes()).expect("PEM"))
+        .add(CertificateDer::from_pem_slice(ca_pem.as_bytes()).expect("PEM"))
         .expect("a CA");
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let config = ClientConfig::builder_with_provider(provider)
@@ -143,10 +150,10 @@ fn connect(home: &TestAuthority, to: SocketAddr) -> StreamOwned<ClientConnection
     let config = config.with_root_certificates(roots).with_no_client_auth();
     let mut session =
         ClientConnection::new(Arc::new(config), ServerName::from(to.ip())).expect("a session");
-    let mut socket = TcpStream::connect(to).expect("the node listens");
-    socket.set_read_timeout(Some(PATIENCE)).expect("a time-out");
-    session.complete_io(&mut socket).expect("a handshake");
-    StreamOwned::new(session, socket)
+    let mut socket = TcpStream::connect(to)?;
+    socket.set_read_timeout(Some(PATIENCE))?;
+    session.complete_io(&mut socket)?;
+    Ok(StreamOwned::new(session, socket))
 }
 
 #[test]

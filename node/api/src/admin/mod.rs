@@ -9,6 +9,7 @@ pub(crate) mod api_keys;
 pub(crate) mod applications;
 pub(crate) mod audit;
 pub(crate) mod backup;
+pub(crate) mod ca;
 pub(crate) mod cluster;
 pub(crate) mod connection;
 pub(crate) mod export;

@@ -74,6 +74,10 @@ pub struct EndedCounts {
     pub sessions: u64,
     pub api_keys: u64,
     pub invitations: u64,
+    /// The nodes make a new CA if none is left. Every client then needs its certificate.
+    #[serde(default)]
+    #[schemars(!default)]
+    pub cas: u64,
 }
 
 /// The sessions whose credentials the thief can decrypt.
@@ -86,20 +90,22 @@ pub struct GivenAwayShape {
     pub shown_tokens: u64,
 }
 
-impl From<Stolen> for EndedCounts {
-    fn from(
+impl EndedCounts {
+    fn new(
         Stolen {
             signing_keys,
             sessions,
             api_keys,
             invitations,
         }: Stolen,
+        cas: u64,
     ) -> Self {
         Self {
             signing_keys,
             sessions,
             api_keys,
             invitations,
+            cas,
         }
     }
 }
@@ -220,7 +226,7 @@ impl ReplaceSecret {
     /// Shows what has ended, or what would end. `written` is the entry of this request.
     fn show(&self, call: &Call, is_done: bool, written: Option<LogIndex>) -> HandlerResult {
         let cluster = &call.shared.cluster;
-        let (done, stolen, api_keys) = {
+        let (done, ended, api_keys) = {
             let state = cluster.view().read();
             let done = state.stolen_ended().copied().filter(|_| is_done);
             let kept_except = self.keep_sessions.then_some(self.given_away.total());
@@ -228,7 +234,10 @@ impl ReplaceSecret {
                 || state.stolen(cluster.now(), kept_except, self.keep_api_keys),
                 |done| done.ended,
             );
-            (done, stolen, api_keys(&state, is_done, self.keep_api_keys))
+            let secret_id = call.shared.secrets.first_id();
+            let cas = done.map_or_else(|| state.stolen_cas(secret_id), |done| done.cas);
+            let ended = EndedCounts::new(stolen, cas);
+            (done, ended, api_keys(&state, is_done, self.keep_api_keys))
         };
         if is_done {
             still_there("the record of what has ended", done)?;
@@ -243,7 +252,7 @@ impl ReplaceSecret {
             secret_id: hex(&call.shared.secrets.first_id()),
             replaced_at: done.map(|done| AsText(done.at)),
             by_this_request: written == Some(index),
-            ended: stolen.into(),
+            ended,
             given_away: Some(GivenAwayShape {
                 session_keys: given_away.session_keys,
                 shown_tokens: given_away.shown_tokens,

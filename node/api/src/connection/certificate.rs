@@ -24,6 +24,7 @@ pub fn crypto_provider() -> Arc<CryptoProvider> {
 }
 
 /// A certificate with its chain, ready to be shown to clients, and its private key.
+#[derive(Clone)]
 pub struct Certificate {
     pub(crate) server: Arc<ServerConfig>,
     /// Unix time in seconds.
@@ -33,11 +34,13 @@ pub struct Certificate {
 }
 
 /// Why a certificate cannot be used, by the file to correct. The texts never quote the files.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CertificateError {
     /// The certificate file is wrong.
+    #[error("{0}")]
     Certificate(String),
     /// The private key file is wrong.
+    #[error("{0}")]
     PrivateKey(String),
 }
 

@@ -2,14 +2,14 @@
 
 use super::certificate::Certificate;
 use super::refusal::{http_refusal, refuse};
-use arc_swap::ArcSwap;
+use arc_swap::ArcSwapOption;
 use curfew_base::clock::{Clock, wait};
 use curfew_base::telemetry::names;
 use curfew_core::domain::Moment;
 use metrics::gauge;
 use rustls::ServerConfig;
 use std::io;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError, Weak};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -21,17 +21,64 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The first byte of a TLS connection.
 const TLS_HANDSHAKE: u8 = 22;
+/// A record with the fatal alert `internal_error` (RFC 8446, section 6). An alert has no text.
+const NO_CERTIFICATE_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 80];
 
-/// The certificate that a listener begins with, and where the next one comes from.
-pub struct ListenerTls {
-    /// The first certificate.
-    pub certificate: Certificate,
-    /// Reads the next certificate; `None` if nothing has changed since the last call. It may block.
-    pub read_again: ReadAgain,
+/// Where the certificates of a listener come from.
+pub enum ListenerTls {
+    /// From files.
+    Files {
+        /// The first certificate.
+        certificate: Certificate,
+        /// Reads the next certificate; `None` if nothing has changed since the last call. It may block.
+        read_again: ReadAgain,
+    },
+    /// From the cluster's CA.
+    Issued(IssuedCertificate),
 }
 
-/// See [`ListenerTls::read_again`].
+/// See [`ListenerTls::Files`].
 pub(crate) type ReadAgain = Box<dyn FnMut() -> Option<Result<Certificate, String>> + Send>;
+
+/// The certificate that the cluster's CA has issued to this node. All clones share it.
+#[derive(Clone, Default)]
+pub struct IssuedCertificate(Arc<Mutex<Subscribers>>);
+
+#[derive(Default)]
+struct Subscribers {
+    current: Option<Certificate>,
+    servers: Vec<Weak<TlsServer>>,
+}
+
+impl IssuedCertificate {
+    /// Shows a certificate to the new connections of all listeners that have none from files.
+    pub fn show(&self, certificate: &Certificate) {
+        let mut subscribers = self.lock();
+        for server in subscribers.servers.iter().filter_map(Weak::upgrade) {
+            server.show(certificate.clone());
+        }
+        subscribers.current = Some(certificate.clone());
+    }
+
+    /// The certificate in use, if the node has one yet.
+    #[must_use]
+    pub fn current(&self) -> Option<Certificate> {
+        self.lock().current.clone()
+    }
+
+    fn subscribe(&self, server: &Arc<TlsServer>) {
+        let mut subscribers = self.lock();
+        subscribers.servers.push(Arc::downgrade(server));
+        match subscribers.current.clone() {
+            Some(certificate) => server.show(certificate),
+            None => server.report_expiry(None),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Subscribers> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 /// What clients speak that forget TLS.
 #[derive(Clone, Copy)]
@@ -44,7 +91,9 @@ pub(crate) enum PlainClients {
 pub(crate) struct TlsServer {
     listener: &'static str,
     plain_clients: PlainClients,
-    server: ArcSwap<ServerConfig>,
+    /// Empty until the node has a certificate.
+    server: ArcSwapOption<ServerConfig>,
+    first_refusal: Once,
 }
 
 impl TlsServer {
@@ -54,41 +103,48 @@ impl TlsServer {
         tls: ListenerTls,
         plain_clients: PlainClients,
     ) -> io::Result<Arc<Self>> {
-        let ListenerTls {
-            certificate,
-            read_again,
-        } = tls;
-        let tls = Arc::new(Self {
+        let server = Arc::new(Self {
             listener,
             plain_clients,
-            server: ArcSwap::new(certificate.server.clone()),
+            server: ArcSwapOption::empty(),
+            first_refusal: Once::new(),
         });
-        tls.show(certificate);
-        let (weak, renewal) = (
-            Arc::downgrade(&tls),
-            Renewal {
+        match tls {
+            ListenerTls::Issued(issued) => issued.subscribe(&server),
+            ListenerTls::Files {
+                certificate,
                 read_again,
-                unusable: None,
-            },
-        );
-        // The files may be on a network drive, where reading can hang.
-        std::thread::Builder::new()
-            .name("certificate".to_owned())
-            .spawn(move || renew(&weak, renewal))?;
-        Ok(tls)
+            } => {
+                server.show(certificate);
+                let weak = Arc::downgrade(&server);
+                let renewal = Renewal {
+                    read_again,
+                    unusable: None,
+                };
+                // The files may be on a network drive, where reading can hang.
+                std::thread::Builder::new()
+                    .name("certificate".to_owned())
+                    .spawn(move || renew(&weak, renewal))?;
+            }
+        }
+        Ok(server)
+    }
+
+    fn report_expiry(&self, unix_seconds: Option<u64>) {
+        // A float represents these seconds exactly, far beyond the end of any certificate.
+        #[allow(clippy::cast_precision_loss)]
+        gauge!(names::CERTIFICATE_EXPIRATION_TIMESTAMP_SECONDS, "listener" => self.listener)
+            .set(unix_seconds.unwrap_or(0) as f64);
     }
 
     /// Shows this certificate to new connections. TLS sessions of the old one are not resumed,
     /// because each configuration has its own.
     fn show(&self, certificate: Certificate) {
-        // A float represents these seconds exactly, far beyond the end of any certificate.
-        #[allow(clippy::cast_precision_loss)]
-        gauge!(names::CERTIFICATE_EXPIRATION_TIMESTAMP_SECONDS, "listener" => self.listener)
-            .set(certificate.expires_at.unwrap_or(0) as f64);
+        self.report_expiry(certificate.expires_at);
         if let Some(doubt) = certificate.doubt(Moment(Clock::system().wall_ms())) {
             tracing::warn!(listener = self.listener, "the certificate {doubt}");
         }
-        self.server.store(certificate.server);
+        self.server.store(Some(certificate.server));
     }
 
     /// Like [`Self::accept`]. A server that stops does not wait for handshakes: they are not requests
@@ -128,10 +184,17 @@ impl TlsServer {
             refuse(stream, &[], &refusal).await?;
             return Ok(None);
         }
-        TlsAcceptor::from(self.server.load_full())
-            .accept(stream)
-            .await
-            .map(Some)
+        let Some(server) = self.server.load_full() else {
+            self.first_refusal.call_once(|| {
+                tracing::warn!(
+                    listener = self.listener,
+                    "the listener refuses TLS handshakes, because the node has no certificate yet; it issues one when it is in a cluster that has a leader and a CA"
+                );
+            });
+            refuse(stream, &NO_CERTIFICATE_ALERT, "").await?;
+            return Ok(None);
+        };
+        TlsAcceptor::from(server).accept(stream).await.map(Some)
     }
 }
 

@@ -80,6 +80,8 @@ kinds! {
     UnknownMember = 404 "member_not_found" "No such member of the cluster";
     /// No signing key on the keyring has the key id in the path.
     UnknownSigningKey = 404 "key_not_found" "No such signing key";
+    /// The cluster has no CA.
+    NoCa = 404 "ca_not_found" "The cluster has no CA";
     /// No API key has the id in the path.
     UnknownApiKey = 404 "api_key_not_found" "No such API key";
     /// No application has the name.

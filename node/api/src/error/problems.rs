@@ -397,6 +397,10 @@ fn described(refusal: Refusal) -> Problem {
             Kind::Conflict,
             "the signing keys changed during the request; nothing was done. List them before you retry",
         ),
+        Refusal::CaChanged(()) => Problem::new(
+            Kind::Conflict,
+            "the CAs changed during the request; nothing was done. Run `curfew ca show` before you retry",
+        ),
         Refusal::NextKeyTooYoung(at) => Problem::new(
             Kind::NextKeyTooYoung,
             format!(

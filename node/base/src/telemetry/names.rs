@@ -84,6 +84,8 @@ names! {
         "Connections without a request that the process closed; labels `listener`, `reason`: idle (for too long) or full (to make room).";
     Gauge Seconds CERTIFICATE_EXPIRATION_TIMESTAMP_SECONDS = "curfew_certificate_expiration_timestamp_seconds" {listener}:
         "Time when the certificate of a listener expires, in seconds since the Unix epoch; label `listener`: api, admin, redis.";
+    Gauge Seconds CA_EXPIRATION_TIMESTAMP_SECONDS = "curfew_ca_expiration_timestamp_seconds":
+        "Time when the CA that signs the certificates of the nodes expires, in seconds since the Unix epoch; +Inf without a CA.";
 
     Gauge Count RAFT_ROLE = "curfew_raft_role" {role}:
         "1 for the current role of this node, 0 for the others; label `role`: leader, follower, candidate, learner.";

@@ -10,10 +10,10 @@ pub use stored::*;
 
 use crate::codec::{Since, TextSince};
 use crate::domain::{
-    ApiKey, ApiKeyId, AuditRecord, Blob, ClusterId, CommandId, EncryptedKind, Factor, Idempotency,
-    InvitationId, JwtTyp, Keyring, LogIndex, Moment, NodeId, OF_APPLICATION, OWN_SESSIONS, Policy,
-    PreviousApiKey, Receipt, RevocationEntry, SealedSecret, SecretHash, Session, SessionId,
-    SigningKeyRecord, StateLimit, StoreUuid, TokenHash, WrappedSigningKey,
+    ApiKey, ApiKeyId, AuditRecord, Blob, CaChange, ClusterId, CommandId, EncryptedKind, Factor,
+    Idempotency, InvitationId, JwtTyp, Keyring, LogIndex, Moment, NodeId, OF_APPLICATION,
+    OWN_SESSIONS, Policy, PreviousApiKey, Receipt, RevocationEntry, SealedSecret, SecretHash,
+    Session, SessionId, SigningKeyRecord, StateLimit, StoreUuid, TokenHash, WrappedSigningKey,
 };
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -148,6 +148,8 @@ tagged! {
         50 => Reseal(Reseal) since 21,
         /// Lets a logout count for sessions that the cluster finds later.
         51 => Exclude(Exclude) since 21,
+        /// Makes, replaces or deletes the CA.
+        52 => ChangeCa(CaChange) since 21,
     }
 }
 
@@ -808,6 +810,8 @@ tagged! {
         33 => ApplicationHasApiKeys(()),
         /// The cluster has forgotten the logouts since the import that last ran at this moment.
         34 => ImportForgotten(Moment),
+        /// The CAs are not those that the proposer saw.
+        35 => CaChanged(()),
     }
 }
 

@@ -47,6 +47,8 @@ kinds! {
     /// The session token, API key or invitation in a response that is remembered for an
     /// `Idempotency-Key`. It belongs to the scope and the body of the write.
     3 => ShownSecret(([u8; 32], [u8; 32])) "shown_secrets",
+    /// The private key of a CA. It belongs to the fingerprint of the CA.
+    4 => CaKey([u8; 32]) "ca_keys",
 }
 
 /// Bytes that are encrypted under a cluster secret, for an [`Owner`] (AEAD).

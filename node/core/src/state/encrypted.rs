@@ -3,7 +3,9 @@
 
 use super::State;
 use crate::command::SWEEP_ENTRY_MAX;
-use crate::domain::{EncryptedKind, LogIndex, Moment, Owner, SealedSecret, Session, SessionStatus};
+use crate::domain::{
+    CaRing, EncryptedKind, LogIndex, Moment, Owner, SealedSecret, Session, SessionStatus,
+};
 use crate::state::rows::StoredOutcome;
 use std::sync::Arc;
 
@@ -64,6 +66,17 @@ impl State {
                     let owner = Owner::SigningKey(key.kid.clone());
                     value(0, owner, key.wrapped.clone().into())
                 });
+                EncryptedSlice {
+                    values: values.collect(),
+                    next: 1,
+                    is_last: true,
+                }
+            }
+            EncryptedKind::CaKey(()) => {
+                let cas = self.cas().filter(|_| from == 0).into_iter();
+                let values = cas
+                    .flat_map(CaRing::all)
+                    .map(|ca| value(0, Owner::CaKey(ca.fingerprint), ca.key.clone()));
                 EncryptedSlice {
                     values: values.collect(),
                     next: 1,

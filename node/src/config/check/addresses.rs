@@ -22,7 +22,8 @@ impl Check<'_> {
             api.certificate_file.is_some(),
             api.private_key_file.is_some(),
         );
-        self.tls("api", api.listen, has_certificate || api.behind_tls_proxy);
+        let is_encrypted = has_certificate || api.behind_tls_proxy || config.node.tls;
+        self.tls("api", api.listen, is_encrypted);
         let has_certificate = self.certificate(
             "admin",
             admin.certificate_file.is_some(),
@@ -31,7 +32,7 @@ impl Check<'_> {
         self.tls(
             "admin",
             admin.listen,
-            has_certificate || admin.behind_tls_proxy,
+            has_certificate || admin.behind_tls_proxy || config.node.tls,
         );
         self.redis(config);
         self.sentinel(config);
@@ -90,7 +91,8 @@ impl Check<'_> {
             redis.private_key_file.is_some(),
         );
         if let Some(listen) = redis.listen {
-            self.tls("redis", listen, has_certificate || redis.behind_tls_proxy);
+            let is_encrypted = has_certificate || redis.behind_tls_proxy || config.node.tls;
+            self.tls("redis", listen, is_encrypted);
         }
         self.within("redis.workers", redis.workers, 1..=WORKERS_MAX);
         let is_name = |name: &String| {
@@ -117,8 +119,9 @@ impl Check<'_> {
                     .to_owned(),
             );
         };
-        if !listen.is_loopback() && redis.certificate_file.is_none() && !redis.behind_tls_proxy {
-            let remedy = "set redis.certificate_file and redis.private_key_file, or put a TLS proxy in front and set redis.behind_tls_proxy = true";
+        if !listen.is_loopback() && config.redis_certificate().is_none() && !redis.behind_tls_proxy
+        {
+            let remedy = "set node.tls = true, or set redis.certificate_file and redis.private_key_file, or put a TLS proxy in front and set redis.behind_tls_proxy = true";
             self.refuse(
                 "sentinel.listen",
                 format!("{listen} is not loopback, and its traffic is not encrypted: {remedy}"),
@@ -167,7 +170,7 @@ impl Check<'_> {
     fn tls(&mut self, section: &str, listen: Listen, is_encrypted: bool) {
         if !listen.is_loopback() && !is_encrypted {
             let message = format!(
-                "{listen} is not loopback, and its traffic is not encrypted: set {section}.certificate_file and {section}.private_key_file, or \
+                "{listen} is not loopback, and its traffic is not encrypted: set node.tls = true, or set {section}.certificate_file and {section}.private_key_file, or \
                  put a TLS proxy in front and set {section}.behind_tls_proxy = true"
             );
             self.refuse(&format!("{section}.listen"), message);

@@ -5,6 +5,7 @@ mod acting;
 mod api_key;
 mod application;
 mod audit;
+mod ca;
 mod cluster;
 mod ending;
 mod fields;
@@ -182,6 +183,7 @@ impl State {
             Command::RewrapSigningKeys(rewrap) => {
                 self.once(entry, drawn, |state| state.rewrap_keys(rewrap))
             }
+            Command::ChangeCa(change) => self.once(entry, drawn, |state| state.change_ca(change)),
             Command::Reseal(reseal) => here(Outcome::Count(self.reseal(reseal))),
             Command::SetPolicy(set) => {
                 self.once(entry, drawn, |state| state.set_policy(entry, set))

@@ -20,6 +20,7 @@ impl State {
             EncryptedKind::SigningKey(()) => self.reseal_signing_key(value),
             EncryptedKind::SessionKey(()) => self.reseal_session_key(value),
             EncryptedKind::ShownSecret(()) => self.reseal_shown_secret(value),
+            EncryptedKind::CaKey(()) => self.reseal_ca_key(value),
         });
         replaced.count() as u64
     }

@@ -59,6 +59,7 @@ impl State {
             answers_from: 0,
             clean_from: None,
             given_away: counts,
+            cas: self.stolen_cas(secret_id),
             // The sessions that an earlier theft has ended must stay ended.
             stored_from: self.pending_theft().map(|(from, _)| from),
         };
@@ -91,6 +92,7 @@ impl State {
                     }
                     self.revoke_every_invitation();
                 }
+                EncryptedKind::CaKey(()) => self.end_stolen_cas(secret_id),
             }
         }
         self.tables

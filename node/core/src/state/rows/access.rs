@@ -89,6 +89,9 @@ pub struct StolenEnded {
     /// say so yet.
     #[serde(with = "Since::<21>")]
     pub(crate) stored_from: Option<LogIndex>,
+    /// How many CAs have ended.
+    #[serde(with = "Since::<21>")]
+    pub cas: u64,
 }
 
 impl Record for StolenEnded {

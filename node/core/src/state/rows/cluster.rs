@@ -2,7 +2,7 @@
 
 use crate::codec::LevelNumber;
 use crate::domain::{
-    ClusterId, JwtTyp, Keyring, LogIndex, Moment, NodeId, PolicyInForce, StoreUuid,
+    CaRing, ClusterId, JwtTyp, Keyring, LogIndex, Moment, NodeId, PolicyInForce, StoreUuid,
 };
 use crate::state::table::Record;
 use serde::{Deserialize, Serialize};
@@ -94,6 +94,16 @@ impl Record for BytesBound {
 
 impl Record for Keyring {
     const TAG: u8 = 3;
+    type Key = ();
+
+    fn key(&self) {}
+}
+
+// Key space 29: the CAs, with encrypted private keys. It has one row, without a key, from the time
+// when a node needs a CA.
+
+impl Record for CaRing {
+    const TAG: u8 = 29;
     type Key = ();
 
     fn key(&self) {}

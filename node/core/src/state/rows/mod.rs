@@ -31,7 +31,7 @@ use super::ledger::Digest;
 use super::load::LoadError;
 use super::table::{PackedTable, Record, Table};
 use crate::domain::{
-    ApiKey, Application, AuditEntry, Invitation, JwtTyp, Keyring, PolicyInForce, Receipt,
+    ApiKey, Application, AuditEntry, CaRing, Invitation, JwtTyp, Keyring, PolicyInForce, Receipt,
     RevocationEntry, Session,
 };
 
@@ -66,6 +66,7 @@ pub(super) struct StateTables {
     pub(super) stores: Table<ApplicationStore>,
     pub(super) exclusions: Table<Exclusion>,
     pub(super) walk: Table<Walk>,
+    pub(super) cas: Table<CaRing>,
 }
 
 impl StateTables {
@@ -99,6 +100,7 @@ impl StateTables {
             .chain(self.stores.rows())
             .chain(self.exclusions.rows())
             .chain(self.walk.rows())
+            .chain(self.cas.rows())
     }
 
     /// Replaces a row by that of an earlier state, if both are equal. Only for the kinds that need much
@@ -154,6 +156,7 @@ impl StateTables {
             ApplicationStore::TAG => self.stores.load(key, value, digest),
             Exclusion::TAG => self.exclusions.load(key, value, digest),
             Walk::TAG => self.walk.load(key, value, digest),
+            CaRing::TAG => self.cas.load(key, value, digest),
             unknown => Err(LoadError::UnknownTag(unknown)),
         }
     }

@@ -1,0 +1,148 @@
+//! Makes the CA of the cluster, and the certificates that it issues to nodes. All keys are ECDSA
+//! P-256. The extensions are those that RFC 5280 demands, because strict clients check them.
+
+use crate::clock::WALL_FLOOR_MS;
+use crate::dice;
+use crate::secret::{SecretRing, UnwrapError, hex};
+use aws_lc_rs::digest::{SHA256, digest};
+use curfew_core::domain::{Ca, CaFingerprint, CaRing, Moment, NodeId, OtherCa, Owner};
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair, KeyUsagePurpose, date_time_ymd,
+};
+use std::time::Duration;
+
+const DAY_MS: u64 = 86_400_000;
+/// How long a CA is valid, milliseconds.
+const CA_LIFE_MS: u64 = 3_650 * DAY_MS;
+/// How long the certificate of a node is valid, milliseconds.
+const CERTIFICATE_LIFE_MS: u64 = 90 * DAY_MS;
+/// The age at which a node replaces its certificate, milliseconds.
+const RENEWAL_AGE_MS: u64 = 30 * DAY_MS;
+/// How far the clock of a client may be behind that of a node, milliseconds.
+const BACKDATING_MS: u64 = DAY_MS;
+/// A CA is valid from here on, so that it survives a cluster time that is set back.
+const CA_VALID_FROM: Moment = Moment(WALL_FLOOR_MS - BACKDATING_MS);
+
+/// Why there is no certificate.
+#[derive(Debug, thiserror::Error)]
+pub enum CaError {
+    /// The cluster secrets of this node do not fit.
+    #[error(
+        "the key of the CA cannot be used: {0}. Give the node that secret; if it is lost, run `curfew ca reset`"
+    )]
+    Secret(#[from] UnwrapError),
+    /// The library has refused a name or a key.
+    #[error("the certificate cannot be made: {0}")]
+    Certificate(#[from] rcgen::Error),
+}
+
+/// The certificate of a node. It has no `Debug`, because it contains the private key.
+pub struct NodeCertificate {
+    /// The private key, the certificate and its chain.
+    pub pem: String,
+    issued_at: Moment,
+}
+
+impl NodeCertificate {
+    /// Whether the node should replace it: it is old, or the clock was set back since.
+    #[must_use]
+    pub fn is_due(&self, now: Moment) -> bool {
+        now.ms_since(self.issued_at) >= RENEWAL_AGE_MS
+            || self.issued_at.ms_since(now) >= BACKDATING_MS / 2
+    }
+}
+
+/// Makes a CA, and encrypts its key under the cluster secret with this id.
+///
+/// # Errors
+/// The ring lacks that secret.
+pub fn create(secrets: &SecretRing, secret_id: [u8; 8], now: Moment) -> Result<Ca, CaError> {
+    // Clients find an issuer by its name, so two CAs must not share one.
+    let name = format!("Curfew CA {}", hex(&dice::bytes::<4>()));
+    let expires_at = Moment(now.plus_ms(CA_LIFE_MS).unix_seconds() * 1_000);
+    let key = KeyPair::generate()?;
+    let certificate = ca_params(&name, expires_at).self_signed(&key)?;
+    let mut fingerprint = CaFingerprint::default();
+    fingerprint.copy_from_slice(digest(&SHA256, certificate.der()).as_ref());
+    let owner = Owner::CaKey(fingerprint);
+    Ok(Ca {
+        fingerprint,
+        name,
+        pem: certificate.pem(),
+        created_at: now,
+        expires_at,
+        key: secrets.encrypt_under(&secret_id, &owner, key.serialized_der(), dice::bytes())?,
+        first_secret_id: secret_id,
+    })
+}
+
+/// Has the signing CA and the next one certify each other.
+///
+/// # Errors
+/// The secrets do not decrypt both keys.
+pub fn cross_sign(secrets: &SecretRing, signing: &Ca, next: Ca) -> Result<OtherCa, CaError> {
+    let certify = |subject: &Ca, by: &Ca| -> Result<String, CaError> {
+        let params = ca_params(&subject.name, subject.expires_at);
+        let (subject, by) = (issuer(secrets, subject)?, issuer(secrets, by)?);
+        Ok(params.signed_by(subject.key(), &by)?.pem())
+    };
+    Ok(OtherCa {
+        issued_pem: certify(signing, &next)?,
+        received_pem: certify(&next, signing)?,
+        ca: next,
+        is_next: true,
+    })
+}
+
+/// Makes a key and its certificate for these host names and IP addresses. The certificate does not
+/// outlive the CA.
+///
+/// # Errors
+/// The secrets do not decrypt the key of the CA, or a name is not ASCII.
+pub fn issue(
+    secrets: &SecretRing,
+    cas: &CaRing,
+    node_id: NodeId,
+    hosts: &[String],
+    now: Moment,
+) -> Result<NodeCertificate, CaError> {
+    let from = Moment(now.0.saturating_sub(BACKDATING_MS));
+    let until = now.plus_ms(CERTIFICATE_LIFE_MS).min(cas.signing.expires_at);
+    let mut params = common_params(&format!("Curfew node {node_id}"), from.min(until), until);
+    params.subject_alt_names = CertificateParams::new(hosts)?.subject_alt_names;
+    params.is_ca = IsCa::ExplicitNoCa;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    let key = KeyPair::generate()?;
+    let certificate = params.signed_by(&key, &issuer(secrets, &cas.signing)?)?;
+    let cross_signed = cas.other.as_ref().map_or("", |other| &other.issued_pem);
+    Ok(NodeCertificate {
+        pem: format!("{}{}{cross_signed}", key.serialize_pem(), certificate.pem()),
+        issued_at: now,
+    })
+}
+
+fn issuer(secrets: &SecretRing, ca: &Ca) -> Result<Issuer<'static, KeyPair>, CaError> {
+    let pkcs8 = secrets.decrypt(&Owner::CaKey(ca.fingerprint), &ca.key)?;
+    let params = ca_params(&ca.name, ca.expires_at);
+    Ok(Issuer::new(params, KeyPair::try_from(pkcs8)?))
+}
+
+fn ca_params(name: &str, expires_at: Moment) -> CertificateParams {
+    let mut params = common_params(name, CA_VALID_FROM, expires_at);
+    // A chain has at most one certificate between the CA and the node: the cross-signed one.
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params
+}
+
+fn common_params(name: &str, from: Moment, until: Moment) -> CertificateParams {
+    let time = |at: Moment| date_time_ymd(1970, 1, 1) + Duration::from_secs(at.unix_seconds());
+    let mut params = CertificateParams::default();
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, name);
+    (params.not_before, params.not_after) = (time(from), time(until));
+    params.use_authority_key_identifier_extension = true;
+    params
+}

@@ -1,0 +1,137 @@
+//! Which listeners speak TLS, where their certificates come from, and which names the cluster's CA
+//! certifies for this node.
+
+use super::{Config, NodeAddress};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+/// The file in the data directory with the CA that clients should trust.
+pub const CA_FILE: &str = "ca.pem";
+
+/// Where the certificate of a listener comes from.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CertificateSource {
+    /// The files in the settings of the listener.
+    Files,
+    /// The cluster's CA.
+    Ca,
+}
+
+impl Config {
+    /// The source of the certificate of `api`; `None` if the listener speaks plain text.
+    #[must_use]
+    pub fn api_certificate(&self) -> Option<CertificateSource> {
+        self.certificate_source(&self.api.certificate_file, !self.api.behind_tls_proxy)
+    }
+
+    /// The same for `admin`. On loopback it gets no certificate from the CA, so that a browser
+    /// opens the console without one.
+    #[must_use]
+    pub fn admin_certificate(&self) -> Option<CertificateSource> {
+        let admin = &self.admin;
+        let needs_one = !admin.behind_tls_proxy && !admin.listen.is_loopback();
+        self.certificate_source(&admin.certificate_file, needs_one)
+    }
+
+    /// The same for `redis` and the Sentinel.
+    #[must_use]
+    pub fn redis_certificate(&self) -> Option<CertificateSource> {
+        self.certificate_source(&self.redis.certificate_file, !self.redis.behind_tls_proxy)
+    }
+
+    /// Whether a listener that is on gets its certificate from the cluster's CA.
+    #[must_use]
+    pub fn uses_ca(&self) -> bool {
+        let redis = self.redis.listen.and(self.redis_certificate());
+        [self.api_certificate(), self.admin_certificate(), redis]
+            .contains(&Some(CertificateSource::Ca))
+    }
+
+    /// The host names and IP addresses in the certificate that the CA issues to this node: all that
+    /// it advertises or listens on, and loopback.
+    #[must_use]
+    pub fn certified_hosts(&self) -> Vec<String> {
+        let (redis, sentinel) = (&self.redis, &self.sentinel);
+        let listens = [self.api.listen, self.admin.listen].into_iter();
+        let listens = listens.chain(redis.listen).chain(sentinel.listen);
+        let advertised = [&self.node.advertise, &redis.advertise, &sentinel.advertise];
+        let addresses = [self.api_address(), self.peer_address()]
+            .into_iter()
+            .chain(advertised.into_iter().flatten().cloned())
+            .chain(listens.map(NodeAddress::from));
+        let hosts: BTreeSet<_> = addresses
+            .filter(|address| !address.is_unspecified())
+            .map(|address| address.certified_host())
+            .chain(["localhost", "127.0.0.1", "::1"].map(str::to_owned))
+            .collect();
+        hosts.into_iter().collect()
+    }
+
+    #[expect(clippy::ref_option, reason = "each caller has a field of this type")]
+    fn certificate_source(
+        &self,
+        file: &Option<PathBuf>,
+        needs_one: bool,
+    ) -> Option<CertificateSource> {
+        match file {
+            Some(_) => Some(CertificateSource::Files),
+            None => (self.node.tls && needs_one).then_some(CertificateSource::Ca),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::CertificateSource::{Ca, Files};
+    use super::*;
+    use crate::config::Listen;
+
+    fn advertised(change: impl FnOnce(&mut Config)) -> Config {
+        let mut config = Config::default();
+        config.node.tls = true;
+        config.node.advertise = Some("Node-1.example:7402".parse().unwrap());
+        change(&mut config);
+        config.open_listeners(|_| true);
+        config
+    }
+
+    #[test]
+    fn api_opens_and_admin_stays_on_loopback() {
+        let config = advertised(|_| {});
+        assert_eq!(config.api.listen.to_string(), "0.0.0.0:7400");
+        assert_eq!(config.admin.listen, Listen::loopback(7401));
+        assert_eq!(
+            (config.api_certificate(), config.admin_certificate()),
+            (Some(Ca), None)
+        );
+        let config = advertised(|it| it.admin.listen = Listen("0.0.0.0:1".parse().unwrap()));
+        assert_eq!(config.admin_certificate(), Some(Ca));
+    }
+
+    #[test]
+    fn nothing_opens_without_an_advertised_address() {
+        let config = advertised(|it| it.node.advertise = None);
+        assert!(config.api.listen.is_loopback() && config.uses_ca());
+        assert_eq!(config.issuer_at_init(), "https://127.0.0.1:7400");
+    }
+
+    #[test]
+    fn files_and_proxies_win() {
+        let config = advertised(|it| it.api.certificate_file = Some("api.pem".into()));
+        assert!(config.api_certificate() == Some(Files) && !config.uses_ca());
+        let config = advertised(|it| it.api.behind_tls_proxy = true);
+        assert!(config.api_certificate().is_none() && !config.uses_ca());
+    }
+
+    #[test]
+    fn every_advertised_host_is_certified() {
+        let config = advertised(|it| {
+            it.redis.listen = Some(Listen("10.0.0.1:6379".parse().unwrap()));
+            it.sentinel.advertise = Some("[fd00::1]:26379".parse().unwrap());
+        });
+        assert_eq!(
+            config.certified_hosts().join(" "),
+            "10.0.0.1 127.0.0.1 ::1 fd00::1 localhost node-1.example"
+        );
+    }
+}

@@ -1,0 +1,598 @@
+//! The cluster's CA: strict clients, its replacement, and its way through a restart, a change of the
+//! secret, a theft and a restore.
+
+use crate::backup::{TestFolders, text};
+use crate::node::{KeptConnection, free_address};
+use crate::tls::{handshake, wait_until};
+use serde_json::Value;
+use std::fs::{self, File};
+use std::io::{self, Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+const OLD: &str = "the-old-cluster-secret-of-these-tests";
+const NEW: &str = "the-new-cluster-secret-of-these-tests";
+const ROOT: &str = "the-root-api-key-of-these-tests-0123";
+/// The last lines of the banner have these words.
+const READY: &str = "root API key";
+
+/// A node that keeps its ports through a restart. Commands get its settings, and no flags.
+struct Node {
+    settings: Vec<(&'static str, String)>,
+    data_dir: PathBuf,
+    api: SocketAddr,
+    admin: SocketAddr,
+    peer: SocketAddr,
+    redis: SocketAddr,
+    sentinel: SocketAddr,
+    process: Option<Child>,
+}
+
+impl Node {
+    fn new(home: &TestFolders, name: &str) -> Self {
+        let [api, admin, peer, redis, sentinel] = [0; 5].map(|_| free_address());
+        let data_dir = home.path(name);
+        let settings = [
+            ("CURFEW_CLUSTER_SECRET", OLD.to_owned()),
+            ("CURFEW_ROOT_KEY", ROOT.to_owned()),
+            ("CURFEW__NODE__TLS", "true".to_owned()),
+            ("CURFEW__NODE__DATA_DIR", text(&data_dir).to_owned()),
+            ("CURFEW__STORE__BALLAST_BYTES", "0".to_owned()),
+            ("CURFEW__ADMIN__METRICS_PUBLIC", "true".to_owned()),
+            ("CURFEW__API__LISTEN", api.to_string()),
+            ("CURFEW__ADMIN__LISTEN", admin.to_string()),
+            ("CURFEW__PEER__LISTEN", peer.to_string()),
+            ("CURFEW__REDIS__LISTEN", redis.to_string()),
+            ("CURFEW__SENTINEL__LISTEN", sentinel.to_string()),
+        ];
+        Self {
+            settings: settings.into(),
+            data_dir,
+            api,
+            admin,
+            peer,
+            redis,
+            sentinel,
+            process: None,
+        }
+    }
+
+    /// Three nodes that form one cluster when they have started.
+    fn three(home: &TestFolders) -> [Self; 3] {
+        let mut nodes = ["1", "2", "3"].map(|name| Self::new(home, name));
+        let peers: Vec<_> = (1..)
+            .zip(&nodes)
+            .map(|(id, it)| format!("{{id={id},peer=\"{}\",api=\"{}\"}}", it.peer, it.api))
+            .collect();
+        for (id, node) in (1..).zip(&mut nodes) {
+            node.set("CURFEW__NODE__ID", &format!("{id}"));
+            node.set("CURFEW__CLUSTER__PEERS", &format!("[{}]", peers.join(",")));
+        }
+        nodes
+    }
+
+    fn set(&mut self, name: &'static str, value: &str) {
+        self.settings.push((name, value.to_owned()));
+    }
+
+    fn command(&self, args: &[&str]) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_curfew"));
+        command.args(args).envs(self.settings.iter().cloned());
+        command
+    }
+
+    fn spawn(&mut self) {
+        self.kill();
+        let log = File::create(self.data_dir.with_extension("log")).expect("a file");
+        let mut serve = self.command(&["serve"]);
+        serve.stdout(log.try_clone().expect("a copy")).stderr(log);
+        self.process = Some(serve.spawn().expect("the program starts"));
+    }
+
+    fn logged(&self, words: &str) -> String {
+        wait_until(&format!("the node says {words:?}"), || {
+            let log = fs::read_to_string(self.data_dir.with_extension("log")).ok();
+            log.filter(|log| log.contains(words))
+        })
+    }
+
+    /// Starts the node, or starts it again.
+    fn start(&mut self) {
+        self.spawn();
+        self.logged(READY);
+    }
+
+    fn kill(&mut self) {
+        if let Some(mut process) = self.process.take() {
+            process.kill().expect("it runs");
+            process.wait().expect("it is our child");
+        }
+    }
+
+    #[track_caller]
+    fn run(&self, args: &[&str]) -> String {
+        said(&mut self.command(args)).unwrap_or_else(|error| panic!("{args:?}: {error}"))
+    }
+
+    #[track_caller]
+    fn refuses(&self, args: &[&str], words: &str) {
+        let error = said(&mut self.command(args)).expect_err(words);
+        assert!(error.contains(words), "{error}");
+    }
+
+    fn ca(&self) -> String {
+        self.run(&["ca", "show", "--pem"])
+    }
+
+    /// The response of `api` to a client that trusts only this CA.
+    fn get(&self, ca: &str, path: &str) -> io::Result<String> {
+        get(self.api, ca, path)
+    }
+
+    /// Waits until a client with this CA connects, and the data directory has the CA.
+    fn shows(&self, ca: &str) {
+        wait_until("the node shows a certificate of the CA", || {
+            let kept = fs::read_to_string(self.data_dir.join("ca.pem")).ok()?;
+            self.get(ca, "/livez").ok().filter(|_| kept == ca)
+        });
+    }
+
+    /// Waits until a client with this CA refuses the certificate.
+    fn drops(&self, ca: &str) {
+        wait_until("the CA is out of the chain", || {
+            let error = self.get(ca, "/livez").err()?;
+            error.to_string().contains("UnknownIssuer").then_some(())
+        });
+    }
+
+    /// Waits until the certificate of the node is from the CA that signs.
+    fn follows_the_signer(&self) {
+        let list: Value = serde_json::from_str(&self.run(&["ca", "show", "--json"])).expect("JSON");
+        let name = list["cas"][0]["name"].as_str().expect("a name");
+        wait_until("the signing CA has issued the certificate", || {
+            let stream = handshake(self.api, list["cas"][0]["pem"].as_str()?).ok()?;
+            let own = stream.conn.peer_certificates()?.first()?;
+            String::from_utf8_lossy(own).contains(name).then_some(())
+        });
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        if let Some(process) = &mut self.process {
+            let _ = process.kill();
+            let _ = process.wait();
+        }
+    }
+}
+
+fn get(to: SocketAddr, ca: &str, path: &str) -> io::Result<String> {
+    let mut stream = handshake(to, ca)?;
+    let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes())?;
+    let mut response = Vec::new();
+    match stream.read_to_end(&mut response) {
+        Err(error) if response.is_empty() => Err(error),
+        _ => Ok(String::from_utf8_lossy(&response).into_owned()),
+    }
+}
+
+/// What a program has printed on both streams; as an error if it has failed.
+fn said(command: &mut Command) -> Result<String, String> {
+    let output = command.stdin(Stdio::null()).output();
+    let output = output.expect("the program runs");
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    if output.status.success() {
+        Ok(said)
+    } else {
+        Err(said)
+    }
+}
+
+const CLIENTS: [&str; 5] = ["curl", "redis-cli", "openssl", "node", "python3"];
+
+const NODE_CLIENT: &str = "const [port, file] = process.argv.slice(1);
+const socket = require('node:tls').connect({host: '127.0.0.1', port, ca: require('node:fs').readFileSync(file)}, () => socket.end());";
+
+/// Python 3.13 sets this flag by itself.
+const PYTHON_CLIENT: &str = "import socket, ssl, sys
+context = ssl.create_default_context(cafile=sys.argv[2])
+context.verify_flags |= ssl.VERIFY_X509_STRICT
+context.wrap_socket(socket.create_connection(('127.0.0.1', int(sys.argv[1]))), server_hostname='localhost').close()";
+
+/// Runs every client with this CA, and checks that all connect or that all refuse.
+#[track_caller]
+fn assert_clients(home: &TestFolders, node: &Node, ca: &str, connect: bool) {
+    let file = home.path("trusted.pem");
+    fs::write(&file, ca).expect("written");
+    let (file, api) = (text(&file), node.api.to_string());
+    let [port, redis, sentinel] =
+        [node.api, node.redis, node.sentinel].map(|it| it.port().to_string());
+    let url = format!("https://{api}/livez");
+    let strict = [
+        "-x509_strict",
+        "-verify_return_error",
+        "-verify_ip",
+        "127.0.0.1",
+    ];
+    let openssl = ["openssl", "s_client", "-connect", &api, "-CAfile", file];
+    let redis_cli = [
+        "redis-cli",
+        "--tls",
+        "--cacert",
+        file,
+        "-h",
+        "127.0.0.1",
+        "-p",
+    ];
+    let commands = [
+        vec!["curl", "-fsS", "--noproxy", "*", "--cacert", file, &url],
+        [&redis_cli[..], &[&redis, "QUIT"]].concat(),
+        [&redis_cli[..], &[&sentinel, "PING"]].concat(),
+        [&openssl[..], &strict].concat(),
+        vec!["node", "-e", NODE_CLIENT, &port, file],
+        vec!["python3", "-c", PYTHON_CLIENT, &port, file],
+    ];
+    for command in commands {
+        let result = said(Command::new(command[0]).args(&command[1..]));
+        let is_expected = match &result {
+            Ok(_) => connect,
+            Err(error) => !connect && error.contains("certificate"),
+        };
+        assert!(is_expected, "{command:?}: {result:?}");
+    }
+}
+
+#[test]
+fn strict_clients_accept_every_chain() {
+    let is_missing = |name: &&str| Command::new(name).arg("--version").output().is_err();
+    if let Some(missing) = CLIENTS.into_iter().find(is_missing) {
+        return test_skip::skip(&format!("{missing} is not installed"));
+    }
+    let home = TestFolders::new();
+    let mut node = Node::new(&home, "data");
+    node.start();
+    let old = node.ca();
+    assert_clients(&home, &node, &old, true);
+    node.run(&["ca", "add"]);
+    let new = node.ca();
+    node.shows(&new);
+    assert_clients(&home, &node, &old, true);
+    assert_clients(&home, &node, &new, true);
+    node.run(&["ca", "activate"]);
+    node.follows_the_signer();
+    assert_clients(&home, &node, &old, true);
+    assert_clients(&home, &node, &new, true);
+    node.run(&["ca", "retire", "--yes"]);
+    node.drops(&old);
+    assert_clients(&home, &node, &old, false);
+    assert_clients(&home, &node, &new, true);
+}
+
+#[test]
+fn existing_cluster_gets_a_ca_and_keeps_it() {
+    let home = TestFolders::new();
+    let mut node = Node::new(&home, "data");
+    node.set("CURFEW__NODE__TLS", "false");
+    node.start();
+    node.refuses(&["ca", "show"], "the cluster has no CA");
+    node.refuses(&["ca", "add"], "the cluster has no CA");
+    let (head, _) = KeptConnection::open(node.api).ask("GET", "/ca.pem");
+    assert!(head.starts_with("HTTP/1.1 404"), "{head}");
+
+    node.set("CURFEW__NODE__TLS", "true");
+    let check = node.run(&["config", "check"]);
+    assert!(check.contains("for 127.0.0.1, ::1, localhost"), "{check}");
+    node.start();
+    node.logged(&format!("api    https://{}", node.api));
+    let ca = fs::read_to_string(node.data_dir.join("ca.pem")).expect("the file");
+    assert!(node.get(&ca, "/ca.pem").expect("TLS").ends_with(&ca));
+    let mut admin = KeptConnection::open(node.admin);
+    assert_eq!(admin.ask("GET", "/ca.pem").1, ca);
+    let metrics = admin.ask("GET", "/metrics").1;
+    let days_left = |name: &str| {
+        let value = metrics.lines().find_map(|line| line.strip_prefix(name));
+        let end: u64 = value.expect(name).trim().parse().expect("a number");
+        (end - curfew_base::clock::Clock::system().wall_ms() / 1_000 + 3_600) / 86_400
+    };
+    for listener in ["api", "redis"] {
+        let name = "curfew_certificate_expiration_timestamp_seconds";
+        assert_eq!(days_left(&format!("{name}{{listener=\"{listener}\"}}")), 90);
+    }
+    assert_eq!(days_left("curfew_ca_expiration_timestamp_seconds"), 3_650);
+    node.run(&["session", "start", "ada"]);
+
+    node.set("CURFEW__REDIS__ADVERTISE", "sessions.example:6379");
+    node.start();
+    assert_eq!(node.ca(), ca);
+    wait_until("the certificate has the new name", || {
+        let stream = handshake(node.redis, &ca).expect("the same CA");
+        let own = String::from_utf8_lossy(stream.conn.peer_certificates()?.first()?);
+        own.contains("sessions.example").then_some(())
+    });
+}
+
+#[test]
+fn verifier_beside_the_node_needs_no_flag() {
+    let home = TestFolders::new();
+    let mut node = Node::new(&home, "data");
+    node.start();
+    let listen = free_address();
+    let mut verifier = Node::new(&home, "verifier");
+    let mut command = node.command(&["verifier", "--listen", &listen.to_string()]);
+    command.args([
+        "--audience",
+        "curfew",
+        "--issuer",
+        &format!("https://{}", node.api),
+    ]);
+    verifier.process = Some(command.stdout(Stdio::null()).spawn().expect("it starts"));
+    wait_until("the verifier is fresh", || {
+        TcpStream::connect(listen).ok()?;
+        let (head, _) = KeptConnection::open(listen).ask("GET", "/readyz");
+        head.starts_with("HTTP/1.1 200").then_some(())
+    });
+}
+
+#[test]
+fn node_without_a_certificate_refuses_and_says_why() {
+    let home = TestFolders::new();
+    let [mut alone, ..] = Node::three(&home);
+    alone.spawn();
+    alone.logged("ca.pem");
+    let other = rcgen::generate_simple_self_signed([]).expect("a certificate");
+    let error = alone.get(&other.cert.pem(), "/livez").expect_err("no TLS");
+    assert!(error.to_string().contains("InternalError"), "{error}");
+    alone.logged("the node has no certificate yet");
+    let (head, body) = KeptConnection::open(alone.api).ask("GET", "/livez");
+    assert!(head.starts_with("HTTP/1.1 400") && body.contains("this port speaks https"));
+    alone.refuses(&["session", "start", "ada"], "no certificate yet");
+}
+
+#[test]
+fn last_certificate_is_shown_while_the_node_loads() {
+    let home = TestFolders::new();
+    let mut node = Node::new(&home, "data");
+    node.start();
+    let ca = node.ca();
+    node.kill();
+    // The node waits for a writer of this pipe before it can open its store.
+    let header = node.data_dir.join("FORMAT");
+    fs::remove_file(&header).expect("removed");
+    said(Command::new("mkfifo").arg(&header)).expect("a pipe");
+    node.spawn();
+    wait_until("the node listens", || TcpStream::connect(node.api).ok());
+    let [live, ready] = ["/livez", "/readyz"].map(|path| node.get(&ca, path).expect("TLS"));
+    assert!(live.starts_with("HTTP/1.1 200") && ready.starts_with("HTTP/1.1 503"));
+}
+
+/// Makes new connections to these nodes with each CA, before, during and after `step`. All must work.
+fn under_requests(nodes: &[SocketAddr], cas: &[&str], step: impl FnOnce()) {
+    struct Stop<'a>(&'a AtomicBool);
+    impl Drop for Stop<'_> {
+        fn drop(&mut self) {
+            self.0.store(true, Ordering::SeqCst);
+        }
+    }
+    let (stopped, rounds) = (AtomicBool::new(false), AtomicU64::new(0));
+    let round = || {
+        for (to, ca) in nodes
+            .iter()
+            .flat_map(|to| cas.iter().map(move |ca| (to, ca)))
+        {
+            let response = get(*to, ca, "/livez").expect("every client connects");
+            assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+        }
+        rounds.fetch_add(1, Ordering::SeqCst);
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !stopped.load(Ordering::SeqCst) {
+                round();
+            }
+            round();
+        });
+        let _stop = Stop(&stopped);
+        wait_until("requests run", || {
+            (rounds.load(Ordering::SeqCst) > 0).then_some(())
+        });
+        step();
+    });
+}
+
+#[test]
+fn replacement_refuses_no_client_until_the_retirement() {
+    let home = TestFolders::new();
+    let mut nodes = Node::three(&home);
+    nodes.iter_mut().for_each(Node::spawn);
+    for node in &nodes {
+        node.logged(READY);
+    }
+    let old = nodes[0].ca();
+    nodes.iter().for_each(|node| node.shows(&old));
+    let all = nodes.each_ref().map(|node| node.api);
+    let [first, second, third] = &mut nodes;
+    first.refuses(&["ca", "activate"], "The next step is `curfew ca add`");
+
+    under_requests(&all, &[&old], || {
+        first.run(&["ca", "add"]);
+        let new = first.ca();
+        [&*first, second, third]
+            .iter()
+            .for_each(|node| node.shows(&new));
+    });
+    let new = second.ca();
+    assert_ne!(new, old);
+    second.refuses(&["ca", "add"], "The next step is `curfew ca activate`");
+    second.refuses(&["ca", "retire", "--yes"], "does not sign yet");
+
+    third.kill();
+    wait_until("two nodes have a leader", || {
+        said(&mut second.command(&["session", "start", "ada"])).ok()
+    });
+    under_requests(&all[..2], &[&old, &new], || {
+        second.run(&["ca", "activate"]);
+        first.follows_the_signer();
+        second.follows_the_signer();
+    });
+    first.refuses(&["ca", "retire"], "add --yes");
+    under_requests(&all[..2], &[&new], || {
+        first.run(&["ca", "retire", "--yes"]);
+        first.drops(&old);
+        second.drops(&old);
+    });
+
+    third.spawn();
+    wait_until("the node listens", || TcpStream::connect(third.api).ok());
+    under_requests(&all, &[&new], || third.drops(&old));
+    wait_until("all nodes have the same state", || {
+        let status = first.run(&["cluster", "status", "--json"]);
+        let status: Value = serde_json::from_str(&status).expect("JSON");
+        let digest = |at: usize| status["members"][at]["digest"].as_str();
+        (digest(0)? == digest(1)? && digest(1)? == digest(2)?).then_some(())
+    });
+    wait_until("the audit log has the steps", || {
+        let log = second.run(&["audit", "list", "--json"]);
+        let has = |step| log.contains(&format!("/admin/v1/ca/{step}"));
+        (["add", "retire"].into_iter().all(has) && log.contains("Curfew CA")).then_some(())
+    });
+}
+
+#[test]
+fn ca_survives_a_change_of_the_secret() {
+    let home = TestFolders::new();
+    let mut node = Node::new(&home, "data");
+    node.start();
+    let old = node.ca();
+    node.run(&["ca", "add"]);
+    node.set("CURFEW_CLUSTER_SECRET", &format!("{NEW} {OLD}"));
+    node.start();
+    node.run(&["secret", "rewrap"]);
+    node.kill();
+    fs::remove_file(node.data_dir.join("tls.key")).expect("the last certificate");
+    node.set("CURFEW_CLUSTER_SECRET", NEW);
+    node.start();
+    node.follows_the_signer();
+    node.run(&["ca", "activate"]);
+    node.follows_the_signer();
+    node.get(&old, "/livez").expect("the old file works");
+}
+
+#[test]
+fn lost_secret_is_reported_and_a_reset_helps() {
+    let home = TestFolders::new();
+    let mut node = Node::new(&home, "data");
+    node.start();
+    let old = node.ca();
+    node.set("CURFEW_CLUSTER_SECRET", NEW);
+    node.start();
+    node.logged("run `curfew ca reset`");
+    node.get(&old, "/livez").expect("the last certificate");
+    for _ in 0..2 {
+        let list: Value =
+            serde_json::from_str(&node.run(&["keys", "list", "--json"])).expect("JSON");
+        let mut keys = list["keys"].as_array().expect("keys").iter();
+        let signer = keys
+            .find(|key| key["state"] == "signing")
+            .expect("a signer");
+        node.run(&[
+            "keys",
+            "withdraw",
+            "--yes",
+            "--",
+            signer["kid"].as_str().expect("a kid"),
+        ]);
+    }
+    node.run(&["ca", "reset", "--yes"]);
+    node.drops(&old);
+    node.shows(&node.ca());
+}
+
+/// Answers a theft, and goes on with the new root API key. Returns what the command has said.
+fn replace_secret(home: &TestFolders, node: &mut Node, flags: &[&str]) -> String {
+    let key = home.path("root.key");
+    let said = node.run(
+        &[
+            &[
+                "secret",
+                "replace",
+                "--leaked",
+                "--yes",
+                "--out",
+                text(&key),
+            ],
+            flags,
+        ]
+        .concat(),
+    );
+    node.set(
+        "CURFEW_API_KEY",
+        fs::read_to_string(key).expect("the key").trim(),
+    );
+    said
+}
+
+#[test]
+fn theft_ends_the_ca_even_after_a_rewrap() {
+    let home = TestFolders::new();
+    let mut node = Node::new(&home, "data");
+    node.start();
+    let stolen = node.ca();
+    node.set("CURFEW_CLUSTER_SECRET", &format!("{NEW} {OLD}"));
+    node.start();
+    node.run(&["secret", "rewrap"]);
+    let said = replace_secret(&home, &mut node, &["--rewrapped"]);
+    assert!(
+        said.contains("1 CA,") && said.contains("1. replace the CA file of every client"),
+        "{said}"
+    );
+    node.drops(&stolen);
+    node.shows(&node.ca());
+}
+
+#[test]
+fn ca_of_the_new_secret_survives_a_theft() {
+    let home = TestFolders::new();
+    let mut node = Node::new(&home, "data");
+    node.start();
+    let stolen = node.ca();
+    node.set("CURFEW_CLUSTER_SECRET", &format!("{NEW} {OLD}"));
+    node.start();
+    node.run(&["ca", "add"]);
+    let new = node.ca();
+    node.shows(&new);
+    under_requests(&[node.api], &[&new], || {
+        replace_secret(&home, &mut node, &[]);
+        node.drops(&stolen);
+    });
+    assert_eq!(node.ca(), new);
+}
+
+#[test]
+fn restore_keeps_the_ca_or_says_so() {
+    let home = TestFolders::new();
+    let mut node = Node::new(&home, "data");
+    node.start();
+    let (ca, backup, passphrase) = (node.ca(), home.path("backup"), home.path("passphrase"));
+    fs::write(&passphrase, "a passphrase of some length").expect("a file");
+    let (backup, passphrase) = (text(&backup), text(&passphrase));
+    node.run(&["backup", "--out", backup, "--passphrase-file", passphrase]);
+    node.kill();
+    let restore = ["restore", backup, "--passphrase-file", passphrase];
+
+    let mut same = Node::new(&home, "same");
+    same.set("CURFEW_CLUSTER_SECRET", &format!("{NEW} {OLD}"));
+    assert!(same.run(&restore).contains("the CA is that of the backup"));
+    same.set("CURFEW_CLUSTER_SECRET", NEW);
+    same.start();
+    same.shows(&ca);
+
+    let mut other = Node::new(&home, "other");
+    other.set("CURFEW_CLUSTER_SECRET", NEW);
+    assert!(other.run(&restore).contains("do not decrypt the CA"));
+    other.start();
+    other.drops(&ca);
+    other.shows(&other.ca());
+}
