@@ -28,6 +28,7 @@ tests:
       - {series: 'curfew_connections_closed_total{job="curfew", instance="node-1", listener="api", reason="full"}', values: "0x100 1x19"}
       # 13 days after the time 0, at which a test begins.
       - {series: 'curfew_certificate_expiration_timestamp_seconds{job="curfew", instance="node-1", listener="api"}', values: "1123200x120"}
+      - {series: 'curfew_ca_expiration_timestamp_seconds{job="curfew", instance="node-1"}', values: "15465600x120"}
       - {series: 'curfew_log_lines_dropped_total{job="curfew", instance="node-1"}', values: "0x100 40x19"}
       - {series: 'curfew_http_requests_total{job="curfew", instance="node-1", listener="api", route="/v1/sessions", method="POST", status="201"}', values: "0+9x120"}
       - {series: 'curfew_http_requests_total{job="curfew", instance="node-1", listener="api", route="/v1/sessions", method="POST", status="503"}', values: "0+1x120"}
@@ -132,8 +133,16 @@ tests:
           - exp_labels: {severity: warning, job: curfew, instance: node-1, listener: api}
             exp_annotations:
               summary: "The certificate of the listener api of node-1 expires in less than 14 days."
-              description: "Replace the files of the certificate; the node reads them again by itself. `curfew config check` says whether it can."
+              description: "Replace the files of the certificate; the node reads them again by itself. `curfew config check` says whether it can. With node.tls, the log says what fails."
               runbook: docs/install.md#tls-for-api-and-admin
+      - alertname: CurfewCaExpires
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: curfew, instance: node-1}
+            exp_annotations:
+              summary: "The CA of node-1 expires in less than 180 days."
+              description: "Replace the CA, beginning with `curfew ca add`. Every client needs the new file."
+              runbook: docs/security.md#the-ca
       - alertname: CurfewLogLinesDropped
         eval_time: 10m
         exp_alerts:
@@ -240,6 +249,7 @@ tests:
       - {series: 'curfew_connections_closed_total{job="curfew", instance="node-1", listener="api", reason="idle"}', values: "0+1x120"}
       - {series: 'curfew_connections_closed_total{job="curfew", instance="node-1", listener="api", reason="full"}', values: "5x120"}
       - {series: 'curfew_certificate_expiration_timestamp_seconds{job="curfew", instance="node-1", listener="api"}', values: "1296000x120"}
+      - {series: 'curfew_ca_expiration_timestamp_seconds{job="curfew", instance="node-1"}', values: "15638400x120"}
       - {series: 'curfew_log_lines_dropped_total{job="curfew", instance="node-1"}', values: "40x120"}
       - {series: 'curfew_http_requests_total{job="curfew", instance="node-1", listener="api", route="/v1/sessions", method="POST", status="201"}', values: "0+999x120"}
       - {series: 'curfew_http_requests_total{job="curfew", instance="node-1", listener="api", route="/v1/sessions", method="POST", status="503"}', values: "0+1x120"}

@@ -114,8 +114,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The certificate of the listener {{ $labels.listener }} of {{ $labels.instance }} expires in less than 14 days."
-          description: "Replace the files of the certificate; the node reads them again by itself. `curfew config check` says whether it can."
+          description: "Replace the files of the certificate; the node reads them again by itself. `curfew config check` says whether it can. With node.tls, the log says what fails."
           runbook: docs/install.md#tls-for-api-and-admin
+
+      - alert: CurfewCaExpires
+        expr: curfew_ca_expiration_timestamp_seconds - time() < 180 * 86400
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The CA of {{ $labels.instance }} expires in less than 180 days."
+          description: "Replace the CA, beginning with `curfew ca add`. Every client needs the new file."
+          runbook: docs/security.md#the-ca
 
       - alert: CurfewLogLinesDropped
         expr: increase(curfew_log_lines_dropped_total[5m]) > 0

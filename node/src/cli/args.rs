@@ -329,7 +329,7 @@ pub(super) struct VerifierArgs {
     #[arg(long)]
     pub(super) off_loopback: bool,
     /// Accepted issuer of the JWTs (iss); repeat the flag while the cluster changes its issuer
-    /// [default: CURFEW_ISSUER, else http://127.0.0.1:7400]
+    /// [default: CURFEW_ISSUER, else that of a node with node.tls on this machine, else http://127.0.0.1:7400]
     #[arg(long, value_name = "URL")]
     #[allow(rustdoc::bare_urls, reason = "a terminal shows this text")]
     pub(super) issuer: Vec<String>,

@@ -5,7 +5,7 @@ use super::args::TargetArgs;
 use super::environment::value_in;
 use super::error::CliError;
 use super::trust::ServerTrust;
-use crate::config::{LocalListener, LocalNode, api_key_in, bare, decode};
+use crate::config::{Formed, LocalListener, LocalNode, api_key_in, bare, decode};
 use serde_json::Value;
 use std::ffi::OsString;
 use std::fs::File;
@@ -106,6 +106,23 @@ impl Sources<'_> {
             flag,
             &self.cas()?,
         )?])
+    }
+
+    /// The issuer of the node on this machine, if that has a certificate of the cluster's CA: the
+    /// default issuer does not fit such a cluster. `None` if `urls` or the environment name other nodes.
+    pub(super) fn local_issuer(self, urls: &[String]) -> Result<Option<String>, CliError> {
+        let is_local = urls.is_empty() && given(URL_VARIABLE).is_none();
+        let node = is_local.then(|| self.node()).transpose()?;
+        let Some(node) = node.filter(|node| node.api.ca_file.is_some()) else {
+            return Ok(None);
+        };
+        let issuer = Formed::read(&node.data_dir).and_then(|it| it.issuers.into_iter().next());
+        issuer.map(Some).ok_or_else(|| {
+            CliError::Usage(
+                "the node on this machine has not noted its issuer yet: try again, or set --issuer"
+                    .to_owned(),
+            )
+        })
     }
 
     /// The `admin` listener: the one at `url`, the value of `--admin-url`, if there is one.

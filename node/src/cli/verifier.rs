@@ -31,7 +31,7 @@ pub(super) fn settings(args: &VerifierArgs) -> Result<(SidecarSettings, LogSetti
             .map(str::to_owned),
         nodes: nodes.into_iter().map(|node| node.url).collect(),
         api_key: sources.api_key(args.key_file.as_deref())?,
-        issuers: issuers(args)?,
+        issuers: issuers(args, sources)?,
         audience: audience(args)?,
         leeway: Duration::from_secs(args.leeway_seconds),
         stale: stale(args)?,
@@ -51,12 +51,17 @@ pub(super) fn settings(args: &VerifierArgs) -> Result<(SidecarSettings, LogSetti
     ))
 }
 
-fn issuers(args: &VerifierArgs) -> Result<Vec<String>, CliError> {
+fn issuers(args: &VerifierArgs, sources: Sources<'_>) -> Result<Vec<String>, CliError> {
     if !args.issuer.is_empty() {
         return Ok(args.issuer.clone());
     }
+    if let Some(issuer) = given_text("CURFEW_ISSUER")? {
+        return Ok(vec![issuer]);
+    }
     let default = || Config::default().issuer_at_init();
-    Ok(vec![given_text("CURFEW_ISSUER")?.unwrap_or_else(default)])
+    Ok(vec![
+        sources.local_issuer(&args.node)?.unwrap_or_else(default),
+    ])
 }
 
 fn audience(args: &VerifierArgs) -> Result<String, CliError> {

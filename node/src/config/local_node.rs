@@ -25,6 +25,8 @@ pub struct LocalNode {
     pub admin: LocalListener,
     /// The file with the root API key, if this node has one.
     pub root_key_file: PathBuf,
+    /// The data directory.
+    pub data_dir: PathBuf,
 }
 
 /// A listener as this machine reaches it.
@@ -121,6 +123,7 @@ impl LocalNode {
             root_key_file: cluster
                 .root_key_file
                 .unwrap_or_else(|| node.data_dir.join(ROOT_KEY_FILE)),
+            data_dir: node.data_dir,
         }
     }
 }

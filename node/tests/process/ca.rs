@@ -1,10 +1,10 @@
 //! The cluster's CA: strict clients, its replacement, and its way through a restart, a change of the
 //! secret, a theft and a restore.
 
-use crate::backup::{TestFolders, text};
+use crate::backup::{ApiClient, TestFolders, text};
 use crate::node::{KeptConnection, free_address};
 use crate::tls::{handshake, wait_until};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -67,6 +67,9 @@ impl Node {
             .map(|(id, it)| format!("{{id={id},peer=\"{}\",api=\"{}\"}}", it.peer, it.api))
             .collect();
         for (id, node) in (1..).zip(&mut nodes) {
+            // A busy machine must not cause an election.
+            node.set("CURFEW__RAFT__ELECTION_MIN_MS", "500");
+            node.set("CURFEW__RAFT__ELECTION_MAX_MS", "750");
             node.set("CURFEW__NODE__ID", &format!("{id}"));
             node.set("CURFEW__CLUSTER__PEERS", &format!("[{}]", peers.join(",")));
         }
@@ -322,18 +325,21 @@ fn verifier_beside_the_node_needs_no_flag() {
     let listen = free_address();
     let mut verifier = Node::new(&home, "verifier");
     let mut command = node.command(&["verifier", "--listen", &listen.to_string()]);
-    command.args([
-        "--audience",
-        "curfew",
-        "--issuer",
-        &format!("https://{}", node.api),
-    ]);
+    let formed = node.data_dir.join("formed.json");
+    wait_until("the node has noted its issuer", || {
+        formed.exists().then_some(())
+    });
     verifier.process = Some(command.stdout(Stdio::null()).spawn().expect("it starts"));
     wait_until("the verifier is fresh", || {
         TcpStream::connect(listen).ok()?;
         let (head, _) = KeptConnection::open(listen).ask("GET", "/readyz");
         head.starts_with("HTTP/1.1 200").then_some(())
     });
+    let session = node.run(&["session", "start", "ada", "--json"]);
+    let session: Value = serde_json::from_str(&session).expect("JSON");
+    let body = json!({"jwt": session["session_jwt"]});
+    let (status, verified) = ApiClient::new(listen, "").post("/verify", &body);
+    assert_eq!(status, 200, "{verified}");
 }
 
 #[test]
@@ -448,10 +454,15 @@ fn replacement_refuses_no_client_until_the_retirement() {
     wait_until("the node listens", || TcpStream::connect(third.api).ok());
     under_requests(&all, &[&new], || third.drops(&old));
     wait_until("all nodes have the same state", || {
-        let status = first.run(&["cluster", "status", "--json"]);
-        let status: Value = serde_json::from_str(&status).expect("JSON");
-        let digest = |at: usize| status["members"][at]["digest"].as_str();
-        (digest(0)? == digest(1)? && digest(1)? == digest(2)?).then_some(())
+        let digests = [&*first, second, third].map(|node| {
+            let status = node.run(&["cluster", "status", "--json"]);
+            let status: Value = serde_json::from_str(&status).expect("JSON");
+            status["node"]["digest"]["sha256"]
+                .as_str()
+                .expect("a digest")
+                .to_owned()
+        });
+        digests.iter().all(|it| *it == digests[0]).then_some(())
     });
     wait_until("the audit log has the steps", || {
         let log = second.run(&["audit", "list", "--json"]);

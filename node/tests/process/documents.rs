@@ -290,6 +290,12 @@ const BEFORE: &[(&str, &str, &str)] = &[
          curfew serve --config curfew.toml  # machine 2
          curfew serve --config curfew.toml  # machine 3",
     ),
+    (
+        "docs/security.md",
+        "The CA",
+        "cat curfew.toml | sed 's/^\\[node]$/&\\ntls = true/' > tls.toml
+         curfew serve --config tls.toml",
+    ),
     ("docs/security.md", "Signing keys", "curfew keys rotate --force"),
     (
         "docs/verifiers.md",

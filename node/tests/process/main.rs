@@ -3,8 +3,8 @@
 mod api_keys;
 mod audit;
 mod backup;
-mod connect;
 mod ca;
+mod connect;
 mod connections;
 mod demo;
 mod documents;

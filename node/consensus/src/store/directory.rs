@@ -37,9 +37,10 @@ const MAGIC_LINE: &str = "curfew-store";
 /// Endings of names that a directory may hold before its store is created: secrets that were put
 /// there first, notes of a deleted store, the `lost+found` of an ext4 file system, and a store that
 /// was moved aside.
-const NEIGHBOURS: [&str; 8] = [
+const NEIGHBOURS: [&str; 9] = [
     ".key",
     ".secret",
+    "ca.pem",
     "joined.toml",
     "flags.toml",
     "formed.json",
