@@ -114,14 +114,24 @@ impl Node {
         }
     }
 
+    /// Runs a command. Repeats it during an election, in which it does nothing.
+    fn try_run(&self, args: &[&str]) -> Result<String, String> {
+        let is_election =
+            |error: &String| error.contains("no_leader") || error.contains("node_stale");
+        wait_until("the cluster has a leader", || {
+            Some(said(&mut self.command(args))).filter(|it| !it.as_ref().is_err_and(is_election))
+        })
+    }
+
     #[track_caller]
     fn run(&self, args: &[&str]) -> String {
-        said(&mut self.command(args)).unwrap_or_else(|error| panic!("{args:?}: {error}"))
+        self.try_run(args)
+            .unwrap_or_else(|error| panic!("{args:?}: {error}"))
     }
 
     #[track_caller]
     fn refuses(&self, args: &[&str], words: &str) {
-        let error = said(&mut self.command(args)).expect_err(words);
+        let error = self.try_run(args).expect_err(words);
         assert!(error.contains(words), "{error}");
     }
 
