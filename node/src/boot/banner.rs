@@ -111,7 +111,7 @@ fn started(
     // there too.
     let why = |listener: SocketAddr| {
         if !peer.ip().is_loopback() && listener.ip().is_loopback() {
-            "  (this machine only: it has no certificate and no TLS proxy)"
+            "  (this machine only: it has no TLS; --tls opens it)"
         } else {
             ""
         }

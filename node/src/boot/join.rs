@@ -88,6 +88,7 @@ fn keep(
         .set_cluster_id(code.cluster)
         .map_err(|error| failed(data_dir.join("cluster"), error))?;
     let kept = KeptFlags {
+        tls: own.tls.or(Some(inherited.tls)),
         redis: own.redis.or(Some(inherited.redis)),
         advertise: None,
     };

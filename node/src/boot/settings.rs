@@ -3,7 +3,7 @@
 
 use super::secrets::OwnRootKey;
 use super::{BootError, ListenAddresses};
-use crate::config::{Config, Formed, Listen, MemberFile, NodeAddress};
+use crate::config::{CertificateSource, Config, Formed, Listen, MemberFile, NodeAddress};
 use curfew_api::{ListenerTls, RedisListener, SentinelListener, actors};
 use curfew_base::clock::wait;
 use curfew_base::open_files::{Shares, Workers};
@@ -141,7 +141,7 @@ pub(super) fn raft_settings(
         commit: env!("CURFEW_COMMIT"),
         endpoints: client_endpoints(config, api.clone(), bound),
         inherited: Inherited {
-            tls: false,
+            tls: config.node.tls,
             redis: config.node.redis,
         },
         advertised: Advertised {
@@ -169,8 +169,9 @@ pub(super) fn raft_settings(
 }
 
 fn client_endpoints(config: &Config, api: String, bound: ListenAddresses) -> ClientEndpoints {
-    let encryption = |certificate: &Option<PathBuf>, is_proxied| match (certificate, is_proxied) {
-        (Some(_), _) => Encryption::CertificateFiles(()),
+    let encryption = |certificate, is_proxied| match (certificate, is_proxied) {
+        (Some(CertificateSource::Ca), _) => Encryption::ClusterCa(()),
+        (Some(CertificateSource::Files), _) => Encryption::CertificateFiles(()),
         (None, true) => Encryption::Proxy(()),
         (None, false) => Encryption::Plain(()),
     };
@@ -182,11 +183,11 @@ fn client_endpoints(config: &Config, api: String, bound: ListenAddresses) -> Cli
     ClientEndpoints {
         api: Endpoint {
             address: api,
-            encryption: encryption(&config.api.certificate_file, config.api.behind_tls_proxy),
+            encryption: encryption(config.api_certificate(), config.api.behind_tls_proxy),
         },
         redis: bound.redis.map(|bound| Endpoint {
             address: advertised(bound, &redis.advertise),
-            encryption: encryption(&redis.certificate_file, redis.behind_tls_proxy),
+            encryption: encryption(config.redis_certificate(), redis.behind_tls_proxy),
         }),
         sentinel: bound.sentinel.map(|bound| SentinelEndpoint {
             address: advertised(bound, &sentinel.advertise),

@@ -107,6 +107,11 @@ pub(super) struct ServeArgs {
     /// them to find its cluster if the addresses of most machines have changed
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     members: Vec<String>,
+    /// Speak TLS with certificates from the cluster's own CA, and serve other machines at
+    /// --advertise; overrides node.tls. Nodes that join inherit it. The node keeps it until you start
+    /// it with --tls=false
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    tls: Option<bool>,
     /// Serve Redis clients on port 7406, with a Sentinel on 7407; overrides node.redis. Nodes that
     /// join inherit it. The node keeps it until you start it with --redis=false
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -128,6 +133,7 @@ impl ServeArgs {
             data_dir,
             advertise,
             members,
+            tls,
             redis,
         } = self.clone();
         Flags {
@@ -135,6 +141,7 @@ impl ServeArgs {
             data_dir,
             advertise,
             members,
+            tls,
             redis,
         }
     }
@@ -160,7 +167,7 @@ impl ServeArgs {
                 format!("'{}'", text.replace('\'', r"'\''"))
             }
         };
-        let switches = [("--redis", self.redis)]
+        let switches = [("--tls", self.tls), ("--redis", self.redis)]
             .into_iter()
             .filter_map(|(flag, is_on)| Some(format!(" {flag}={}", is_on?)));
         flags

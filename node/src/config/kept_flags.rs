@@ -18,6 +18,8 @@ const FILE: &str = "flags.toml";
 /// The values of the flags. `None` leaves a kept value as it is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct KeptFlags {
+    /// `--tls`.
+    pub tls: Option<bool>,
     /// `--redis`.
     pub redis: Option<bool>,
     /// `--advertise`. It says where the other flags open their listeners, and is kept only with them.
@@ -37,6 +39,7 @@ impl KeptFlags {
     pub fn keep(self, data_dir: &Path) -> io::Result<()> {
         let before = Self::read(data_dir)?;
         let now = Self {
+            tls: self.tls.or(before.tls),
             redis: self.redis.or(before.redis),
             advertise: self.advertise.or_else(|| before.advertise.clone()),
         };
@@ -60,7 +63,7 @@ impl KeptFlags {
     /// `None` if there is nothing to keep.
     fn to_text(&self) -> Option<String> {
         let mut lines = String::new();
-        for (key, value) in [("redis", self.redis)] {
+        for (key, value) in [("tls", self.tls), ("redis", self.redis)] {
             if value == Some(true) {
                 let _ = write!(lines, "\n{key} = true");
             }
@@ -135,6 +138,8 @@ mod tests {
             (None, &proxy, closed),
             (Some("10.0.0.1"), &[], closed),
             (Some("10.0.0.1"), &proxy, open),
+            (None, &[("NODE__TLS", "true")], closed),
+            (Some("10.0.0.1"), &[("NODE__TLS", "true")], open),
             (Some("10.0.0.1"), &own, "127.0.0.2:6379 127.0.0.2:7407"),
         ] {
             let dir = tempfile::tempdir().unwrap();

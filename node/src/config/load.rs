@@ -33,6 +33,8 @@ pub struct Flags {
     pub advertise: Option<String>,
     /// `--members`: overrides `cluster.join`.
     pub members: Vec<String>,
+    /// `--tls`: overrides `node.tls`.
+    pub tls: Option<bool>,
     /// `--redis`: overrides `node.redis`.
     pub redis: Option<bool>,
 }
@@ -42,6 +44,7 @@ impl Flags {
     #[must_use]
     pub fn kept(&self) -> KeptFlags {
         KeptFlags {
+            tls: self.tls,
             redis: self.redis,
             advertise: self.advertise.clone(),
         }
@@ -140,7 +143,7 @@ pub(super) fn layers_of(
             flags.members.clone(),
         ));
     }
-    for (name, value) in [("redis", flags.redis)] {
+    for (name, value) in [("tls", flags.tls), ("redis", flags.redis)] {
         if let Some(is_on) = value {
             layers = layers.merge(GivenSetting::flag(name, &format!("node.{name}"), is_on));
         }

@@ -128,7 +128,7 @@ impl Config {
             0 => 0,
             port => port.saturating_add(usual - PEER_PORT),
         };
-        let is_encrypted = self.redis.certificate_file.is_some() || self.redis.behind_tls_proxy;
+        let is_encrypted = self.redis_certificate().is_some() || self.redis.behind_tls_proxy;
         let usual = match &self.node.advertise {
             Some(address) if is_encrypted && !address.is_loopback() => {
                 address.with_port(port_like(REDIS_PORT)).listener()

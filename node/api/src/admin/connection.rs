@@ -1,6 +1,7 @@
 //! What an application needs to connect to the cluster, as environment variables. The command line
 //! and the console only show it.
 
+use crate::ca::trusted_pem;
 use crate::request::context::ApiContext;
 use curfew_consensus::raft::{Encryption, Endpoint, MemberEndpoints, is_loopback};
 use schemars::JsonSchema;
@@ -18,7 +19,7 @@ const NODES_FOR_FAILOVER: usize = 3;
 pub struct ConnectionShape {
     /// Its environment variables.
     pub environment: Vec<VariableShape>,
-    /// The content of the file in `CURFEW_CA_FILE`; `null` if the cluster has no CA.
+    /// The content of the file in `CURFEW_CA_FILE`; `null` if no node uses the CA of the cluster.
     pub ca_pem: Option<String>,
     /// Why these values may not work on another machine, or after the loss of a node.
     pub warnings: Vec<String>,
@@ -43,9 +44,13 @@ impl ClusterAccess {
     pub(super) async fn gather(node: &ApiContext) -> Self {
         let members = node.cluster.client_endpoints().await;
         let issuer = node.cluster.view().read().issuer().map(str::to_owned);
+        // A CA file can replace the CAs of the system, so only an application that needs it gets it.
+        let uses_ca = |it: &Endpoint| it.encryption == Encryption::ClusterCa(());
+        let is_needed = members.iter().any(|member| has_listener(member, uses_ca));
+        let ca_pem = trusted_pem(node).filter(|_| is_needed);
         Self {
             members,
-            ca_pem: None,
+            ca_pem,
             issuer: issuer.unwrap_or_default(),
         }
     }
@@ -169,10 +174,7 @@ impl ClusterAccess {
 
     /// Names the members that have such a listener.
     fn nodes_with(&self, is_meant: impl Fn(&Endpoint) -> bool) -> Option<String> {
-        self.nodes(|member| {
-            let reported = member.reported.as_ref();
-            reported.is_some_and(|it| is_meant(&it.api) || it.redis.as_ref().is_some_and(&is_meant))
-        })
+        self.nodes(|member| has_listener(member, &is_meant))
     }
 
     /// Names these members; `None` if there are none.
@@ -185,6 +187,11 @@ impl ClusterAccess {
             _ => Some(format!("nodes {}", ids.join(", "))),
         }
     }
+}
+
+fn has_listener(member: &MemberEndpoints, is_meant: impl Fn(&Endpoint) -> bool) -> bool {
+    let reported = member.reported.as_ref();
+    reported.is_some_and(|it| is_meant(&it.api) || it.redis.as_ref().is_some_and(&is_meant))
 }
 
 fn has_tls(endpoint: &Endpoint) -> bool {
