@@ -1120,7 +1120,7 @@ pub(super) struct CreateKeyArgs {
 pub(super) struct KeepArgs {
     /// Write the key to this file instead of printing it. A new file gets the mode 0600; `rotate`
     /// also takes an existing one, which keeps its owner, its mode and its links [default: print
-    /// it]
+    /// it; into a pipe, `api-keys` prints only the key]
     #[arg(long, value_name = "FILE")]
     pub(super) out: Option<PathBuf>,
 }
