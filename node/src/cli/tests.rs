@@ -372,7 +372,7 @@ fn config_check_starts_nothing() {
 #[test]
 fn invitation_comes_from_file_or_standard_input() {
     let keyed = KeyFileDir::new();
-    let code = InvitationCode {
+    let code = curfew_consensus::raft::InvitationCode {
         cluster: ClusterId(7),
         id: InvitationId([1; 12]),
         secret: [2; 32],
