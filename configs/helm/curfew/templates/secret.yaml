@@ -1,0 +1,42 @@
+{{- /*
+The data on the volumes is useless without its cluster secret. So the chart creates one only when it has seen that there
+is neither a Secret nor a cluster.
+*/ -}}
+{{- $name := include "curfew.secretName" . -}}
+{{- $secret := lookup "v1" "Secret" .Release.Namespace $name -}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "curfew.name" .) -}}
+  {{- range .spec.template.spec.volumes -}}
+    {{- if and (eq .name "keys") (ne .secret.secretName $name) -}}
+      {{- $used := lookup "v1" "Secret" $.Release.Namespace .secret.secretName -}}
+      {{- if and $used (not (deepEqual $used.data $secret.data)) -}}
+        {{- fail (printf "the nodes use the Secret %s, and %s is no copy of it: set existingSecret=%[1]s" .secret.secretName $name) -}}
+      {{- end -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- if $secret -}}
+  {{- range list "cluster.secret" "root.key" -}}
+    {{- if not (get ($secret.data | default dict) .) -}}
+      {{- fail (printf "the Secret %s has no %s: add it, as values.yaml shows" $name .) -}}
+    {{- end -}}
+  {{- end -}}
+{{- else if not .Values.existingSecret -}}
+  {{- /* A server answers with a list, even if that has no items. Without a server, the result is empty. */ -}}
+  {{- if not (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "") -}}
+    {{- fail "without a connection to Kubernetes, as in `helm template` and Argo CD, the chart cannot see whether a cluster secret exists: create a Secret as values.yaml shows, and set existingSecret" -}}
+  {{- end -}}
+  {{- if or .Release.IsUpgrade (include "curfew.volumes" . | fromJsonArray) -}}
+    {{- fail (printf "the Secret %s is missing, and a new one would not open the data of this cluster: put it back, or set existingSecret. To give up the data, uninstall the release and delete its PersistentVolumeClaims" $name) -}}
+  {{- end -}}
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ $name }}
+  namespace: {{ .Release.Namespace | quote }}
+  annotations:
+    # A hook is no part of the release. So an uninstall keeps this Secret, and a rollback does not undo a change of it.
+    helm.sh/hook: pre-install
+stringData:
+  cluster.secret: {{ randAlphaNum 48 | quote }}
+  root.key: {{ randAlphaNum 48 | quote }}
+{{- end }}

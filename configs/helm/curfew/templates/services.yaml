@@ -1,0 +1,35 @@
+# For clients: the nodes that are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "curfew.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "curfew.labels" . | nindent 4 }}
+spec:
+  selector: {{- include "curfew.selector" . | nindent 4 }}
+  ports:
+    - { name: api, port: 443, targetPort: api }
+    {{- if .Values.redis.enabled }}
+    - { name: redis, port: 7406, targetPort: redis }
+    {{- end }}
+---
+# A name for each node. The nodes must find each other before they are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "curfew.name" . }}-nodes
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "curfew.labels" . | nindent 4 }}
+    app.kubernetes.io/component: nodes
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{- include "curfew.selector" . | nindent 4 }}
+  ports:
+    - { name: api, port: 7400 }
+    - { name: admin, port: 7401 }
+    - { name: peer, port: 7402 }
+    {{- if .Values.redis.enabled }}
+    - { name: redis, port: 7406 }
+    - { name: sentinel, port: 7407 }
+    {{- end }}

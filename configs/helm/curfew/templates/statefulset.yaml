@@ -1,0 +1,119 @@
+{{- include "curfew.checkReplicas" . -}}
+{{- $selector := include "curfew.selector" . | fromYaml -}}
+{{- $repository := required "image.repository is missing: push the image of scripts/image to your registry, and name it here" .Values.image.repository -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ include "curfew.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "curfew.labels" . | nindent 4 }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ include "curfew.name" . }}-nodes
+  # The ids of nodes start at 1.
+  ordinals: { start: 1 }
+  # A node is ready only after all have formed the cluster. Updates still replace one pod at a time.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {{- toYaml $selector | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- toYaml $selector | nindent 8 }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      # node.shutdown_delay_seconds, and at most 10 s to stop.
+      terminationGracePeriodSeconds: 30
+      # With this fsGroup, the node can read the secrets, and no other user can.
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 1000
+        runAsGroup: 1000
+        fsGroup: 1000
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ quote . }}
+        {{- end }}
+      {{- end }}
+      {{- range $field, $value := pick .Values "nodeSelector" "tolerations" "affinity" "priorityClassName" }}
+      {{- if $value }}
+      {{ $field }}: {{ toJson $value }}
+      {{- end }}
+      {{- end }}
+      {{- with .Values.topologySpreadConstraints }}
+      topologySpreadConstraints:
+        {{- range . }}
+        - {{ merge (dict "labelSelector" (dict "matchLabels" $selector)) . | toJson }}
+        {{- end }}
+      {{- end }}
+      containers:
+        - name: curfew
+          image: {{ printf "%s:%s" $repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          args: [serve]
+          env: {{- include "curfew.environment" . | nindent 12 }}
+          {{- with .Values.backup.existingSecret }}
+          envFrom:
+            - secretRef: { name: {{ quote . }} }
+          {{- end }}
+          ports:
+            - { name: api, containerPort: 7400 }
+            - { name: admin, containerPort: 7401 }
+            - { name: peer, containerPort: 7402 }
+            {{- if .Values.redis.enabled }}
+            - { name: redis, containerPort: 7406 }
+            - { name: sentinel, containerPort: 7407 }
+            {{- end }}
+          livenessProbe:
+            httpGet: { path: /livez, port: api, scheme: HTTPS }
+            timeoutSeconds: 5
+          readinessProbe:
+            httpGet: { path: /readyz, port: api, scheme: HTTPS }
+            periodSeconds: 2
+          resources: {{ .Values.resources | default dict | toJson }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: data, mountPath: /data }
+            - { name: keys, mountPath: /run/secrets/keys }
+            {{- if .Values.tls.existingSecret }}
+            - { name: tls, mountPath: /run/secrets/tls }
+            {{- end }}
+            {{- if .Values.backup.existingClaim }}
+            - { name: backups, mountPath: /backups }
+            {{- end }}
+      volumes:
+        # 256 is the mode 0400.
+        - name: keys
+          secret: { secretName: {{ include "curfew.secretName" . | quote }}, defaultMode: 256 }
+        {{- with .Values.tls.existingSecret }}
+        - name: tls
+          secret: { secretName: {{ quote . }}, defaultMode: 256 }
+        {{- end }}
+        {{- with .Values.backup.existingClaim }}
+        - name: backups
+          persistentVolumeClaim: { claimName: {{ quote . }} }
+        {{- end }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+        annotations:
+          # Kubernetes refuses every change of this template. So `replicas` cannot change where the chart does not see
+          # the cluster either: in a rollback, or with Argo CD.
+          curfew/replicas: {{ .Values.replicas | quote }}
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: { storage: {{ .Values.storage.size }} }
