@@ -56,6 +56,7 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "the commands after it need containers",
     ),
     ("docs/install.md", "kubectl", "it needs Kubernetes"),
+    ("docs/install.md", "helm ", "scripts/check-helm runs it"),
     ("docs/install.md", "sudo ", "it changes the machine"),
     (
         "docs/install.md",

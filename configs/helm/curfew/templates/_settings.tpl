@@ -35,6 +35,8 @@ sentinel.advertise: $(POD).{{ $domain }}:7407
 {{- end }}
 {{- else }}
 node.tls: true
+{{- /* This puts the name of the Service into each certificate. The node takes its own addresses from cluster.peers. */}}
+node.advertise: {{ include "curfew.host" . }}
 {{- end }}
 {{- with .Values.backup }}
 {{- if and .bucket .existingClaim }}

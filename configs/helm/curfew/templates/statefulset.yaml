@@ -69,6 +69,11 @@ spec:
             - { name: redis, containerPort: 7406 }
             - { name: sentinel, containerPort: 7407 }
             {{- end }}
+          # The CA gives a node its first certificate when it is in a cluster. A pod may wait for that for days.
+          startupProbe:
+            httpGet: { path: /livez, port: api, scheme: HTTPS }
+            periodSeconds: 2
+            failureThreshold: 1000000
           livenessProbe:
             httpGet: { path: /livez, port: api, scheme: HTTPS }
             timeoutSeconds: 5
