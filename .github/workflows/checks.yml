@@ -21,10 +21,9 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/setup-go@v6 # builds actionlint
+      - uses: mamba-org/setup-micromamba@v2 # installs actionlint, Helm and Kubernetes
         with:
-          go-version: stable
-          cache: false
+          init-shell: none
       - uses: dtolnay/rust-toolchain@stable # installs rustup
       - run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
