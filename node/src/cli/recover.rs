@@ -108,7 +108,7 @@ fn recover_quorum(console: &mut Console<'_>, args: &RecoverQuorumArgs) -> Result
         "node {node} is the only member of the new cluster {}",
         restored.cluster
     ))?;
-    warn_of_unreadable(console, &restored.encrypted);
+    warn_of_unreadable(console, &restored.encrypted, &restored.ca);
     let flags = args.serve.typed();
     console.note(&root_key_is(restored.root_key, &flags));
     console.note(&format!(

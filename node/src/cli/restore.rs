@@ -52,16 +52,11 @@ pub(super) fn run(console: &mut Console<'_>, args: &RestoreArgs) -> Result<(), C
              again: revoke them again"
         ),
     });
-    warn_of_unreadable(console, &encrypted);
-    match ca {
-        RestoredCa::Absent => {}
-        RestoredCa::Kept(name) => console.note(&format!(
+    warn_of_unreadable(console, &encrypted, &ca);
+    if let RestoredCa::Kept(name) = &ca {
+        console.note(&format!(
             "the CA is that of the backup, {name}; if you have replaced it since, replace it again"
-        )),
-        RestoredCa::Lost => console.note(
-            "warning: the cluster secrets do not decrypt the CA of the backup, so the node makes a new one, and every client needs its \
-             file. To keep the CA, restore again with the secret of the old cluster",
-        ),
+        ));
     }
     let flags = args.serve.typed();
     console.note(&root_key_is(root_key, &flags));
@@ -72,8 +67,18 @@ pub(super) fn run(console: &mut Console<'_>, args: &RestoreArgs) -> Result<(), C
     Ok(())
 }
 
-/// Says what the new cluster keeps, but cannot decrypt.
-pub(super) fn warn_of_unreadable(console: &mut Console<'_>, encrypted: &[EncryptedCount]) {
+/// Says what the new cluster cannot decrypt.
+pub(super) fn warn_of_unreadable(
+    console: &mut Console<'_>,
+    encrypted: &[EncryptedCount],
+    ca: &RestoredCa,
+) {
+    if *ca == RestoredCa::Lost {
+        console.note(
+            "warning: the cluster secrets do not decrypt the CA, so the node makes a new one, and every client needs its file. \
+             To keep the CA, restore a backup with the secret of the old cluster",
+        );
+    }
     for what in encrypted.iter().filter_map(EncryptedCount::unreadable_text) {
         console.note(&format!(
             "warning: {what}. The sessions work, but commands that need these values fail, such as SCAN and KEYS: \

@@ -49,7 +49,8 @@ fn replacement_ends_root_key_sessions_and_api_keys() {
     let plan = node
         .post(REPLACE, &json!({"dry_run": true, "rewrapped": true}))
         .expect(200, "");
-    let ended = json!({"signing_keys": 2, "sessions": 1, "api_keys": 2, "invitations": 0});
+    let ended =
+        json!({"signing_keys": 2, "sessions": 1, "api_keys": 2, "invitations": 0, "cas": 0});
     assert_eq!(
         (
             &plan.body["ended"],

@@ -339,7 +339,8 @@ fn verifier_beside_the_node_needs_no_flag() {
     wait_until("the node has noted its issuer", || {
         formed.exists().then_some(())
     });
-    verifier.process = Some(command.stdout(Stdio::null()).spawn().expect("it starts"));
+    command.stdout(Stdio::null()).stderr(Stdio::null());
+    verifier.process = Some(command.spawn().expect("it starts"));
     wait_until("the verifier is fresh", || {
         TcpStream::connect(listen).ok()?;
         let (head, _) = KeptConnection::open(listen).ask("GET", "/readyz");
