@@ -72,7 +72,7 @@ tests:
           - exp_labels: {severity: warning, job: curfew}
             exp_annotations:
               summary: "If one more node of curfew fails, nobody can log in."
-              description: "Run `curfew cluster status`. The line `may fail` names the node that does not answer, and says what to do."
+              description: "Run `curfew cluster status`. It names the node that does not answer, and says what to do."
               runbook: docs/cluster.md#how-many-machines-may-fail
       - alertname: CurfewLeaderUnstable
         eval_time: 10m

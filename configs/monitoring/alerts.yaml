@@ -48,7 +48,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "If one more node of {{ $labels.job }} fails, nobody can log in."
-          description: "Run `curfew cluster status`. The line `may fail` names the node that does not answer, and says what to do."
+          description: "Run `curfew cluster status`. It names the node that does not answer, and says what to do."
           runbook: docs/cluster.md#how-many-machines-may-fail
 
       - alert: CurfewLeaderUnstable

@@ -229,6 +229,22 @@ fn every_alert_says_what_to_do() {
     }
 }
 
+#[test]
+fn every_finding_is_documented_with_its_level() {
+    let page = read("docs/troubleshooting.md");
+    let (_, section) = page.split_once("\n## Findings\n").unwrap();
+    let rows = section.split("\n## ").next().unwrap().lines();
+    let documented: Vec<_> = rows
+        .filter_map(|row| row.strip_prefix("| `")?.split_once("` | "))
+        .map(|(name, rest)| (name, rest.split(' ').next().unwrap().to_owned()))
+        .collect();
+    let checks = curfew_api::types::Check::ALL.iter();
+    let in_code: Vec<_> = checks
+        .map(|check| (check.name(), format!("{:?}", check.level()).to_lowercase()))
+        .collect();
+    assert_eq!(documented, in_code);
+}
+
 /// The anchor of a heading, as Markdown pages are linked.
 fn anchor(heading: &str) -> String {
     let text = heading

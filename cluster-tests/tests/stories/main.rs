@@ -165,9 +165,9 @@ fn voters(machines: &NetworkMachines, machine: u64) -> Result<Vec<u64>, String> 
 fn reachable(machines: &NetworkMachines, machine: u64, node: u64) {
     wait_until(&format!("node {node} is reachable"), PATIENCE, || {
         let members = machines.members(machine)?;
-        let is_there = members
-            .iter()
-            .any(|member| member["node_id"] == node && member["reachable"] == true);
+        let is_there = members.iter().any(|member| {
+            member["node_id"] == node && member["reachable"] == true && member["lag_ms"].is_u64()
+        });
         if is_there {
             Ok(())
         } else {

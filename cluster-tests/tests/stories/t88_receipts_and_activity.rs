@@ -138,7 +138,8 @@ fn t88_every_node_tells_the_same() {
             let members = get(&cluster, *node, "/admin/v1/cluster")["members"].clone();
             alive
                 .iter()
-                .all(|id| of_node(&members, *id)["reachable"] == true)
+                .map(|id| of_node(&members, *id))
+                .all(|it| it["reachable"] == true && it["lag_ms"].is_u64())
                 .then_some(members)
         });
         let since = of_node(&members, dead)["unreachable_since"].clone();

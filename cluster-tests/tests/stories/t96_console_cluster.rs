@@ -186,6 +186,8 @@ fn is_cut_off_and_back(browser: &Browser, cluster: &TestCluster) {
     view(browser, "cluster", "Healthy: 3 of 3 nodes, 1 may fail");
     cluster.cut_off(1);
     browser.sees("Node 1 is cut off since");
+    browser.sees("nodes 2 and 3 do not answer");
+    browser.sees("Start node 2 again");
     browser.sees("Out of date");
     let page = browser.run("return document.querySelector('main').textContent");
     let page = page.as_str().expect("a text");

@@ -127,6 +127,12 @@ export async function readiness() {
   throw new Failure(status, 'unknown', value.detail ?? `The node answered ${status}.`);
 }
 
+/** The findings of a node that is cut off, and so refuses the cookie. There are none if it works again, or is silent. */
+export const findingsOfOutage = () =>
+  request('GET', '/findings')
+    .then((answer) => content(answer).findings?.filter(({ level }) => level !== 'ok') ?? [])
+    .catch(() => []);
+
 /** Asks something that changes nothing. The parameters are in the body, because they may be secret. */
 export const ask = async (path, body, { method = 'POST', patience } = {}) =>
   read(await request(method, path, { body, patience }));

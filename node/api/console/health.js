@@ -1,7 +1,7 @@
 // Asks the node every second how it and its cluster are. The header, the overview and the view of the cluster all
 // show this one answer, so they cannot contradict each other.
 
-import { get, isOutage, readiness } from './api.js';
+import { findingsOfOutage, get, isOutage, readiness } from './api.js';
 import { repeat } from './repeat.js';
 
 const EVERY_MS = 1000;
@@ -11,7 +11,7 @@ const NODES = 'curfew-console-nodes';
 /**
  * `outage` is `lost` if the node does not answer, `cutoff` if it does not reach a majority, `refused` if it answers
  * with another `error`, else `null`. During an outage, `cluster` is the last answer before it, and `outageSince` its
- * start if that is known. The event `checked` follows each answer.
+ * start if that is known. `findings` are never from before an outage. The event `checked` follows each answer.
  */
 export const health = Object.assign(new EventTarget(), {
   outage: null,
@@ -19,6 +19,7 @@ export const health = Object.assign(new EventTarget(), {
   error: null,
   cluster: null,
   conditions: [],
+  findings: [],
   nodeId: null,
 });
 
@@ -26,22 +27,25 @@ export const health = Object.assign(new EventTarget(), {
 export const watchHealth = () =>
   repeat(EVERY_MS, async (isWanted) => {
     const [cluster, ready] = await Promise.allSettled([get('/admin/v1/cluster'), readiness()]);
+    const outage = outageOf(cluster.reason);
+    const findings = outage === 'cutoff' ? await findingsOfOutage() : (cluster.value?.findings ?? []);
     if (!isWanted()) return;
     health.error = cluster.reason?.message;
     if (cluster.value) remember(cluster.value);
     health.cluster = cluster.value ?? health.cluster ?? JSON.parse(localStorage.getItem(NODES));
     health.nodeId = health.cluster?.node_id ?? null;
-    note(outageOf(cluster.reason), ready.value);
+    note(outage, ready.value, findings);
   });
 
-/** The same before the sign-in. The node then says only whether it is ready. */
+/** The same before the sign-in. The node then gives its findings only while it is cut off. */
 export const watchReadiness = () =>
   repeat(EVERY_MS, async (isWanted) => {
     const ready = await readiness().catch(() => null);
-    if (!isWanted()) return;
-    health.cluster = null;
     const isCutOff = ready?.failing.includes('fresh') && !ready.failing.includes('formed');
-    note(!ready ? 'lost' : isCutOff ? 'cutoff' : null, ready);
+    const findings = isCutOff ? await findingsOfOutage() : [];
+    if (!isWanted()) return;
+    Object.assign(health, { cluster: null, error: null });
+    note(!ready ? 'lost' : isCutOff ? 'cutoff' : null, ready, findings);
   });
 
 function outageOf(failure) {
@@ -61,14 +65,10 @@ function remember({ node_id, members }) {
 /** Whether this page has seen the node at work. Only then does it know when an outage began. */
 let hasWorked = false;
 
-function note(outage, ready) {
-  const conditions = ready?.conditions ?? [];
-  if (outage !== health.outage) {
-    const [, staleMs] = /staleness (\d+) ms/.exec(conditions.find(({ name }) => name === 'fresh')?.detail) ?? [];
-    health.outageSince = staleMs ? Date.now() - Number(staleMs) : hasWorked ? Date.now() : null;
-  }
+function note(outage, ready, findings) {
+  if (outage !== health.outage) health.outageSince = hasWorked ? Date.now() : null;
   hasWorked = !outage;
-  Object.assign(health, { outage, conditions });
+  Object.assign(health, { outage, conditions: ready?.conditions ?? [], findings });
   health.dispatchEvent(new Event('checked'));
 }
 

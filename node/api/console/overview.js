@@ -43,7 +43,7 @@ export const overview = {
         tile('Active sessions', number(activity.active_sessions), levels(activity)),
         tile(`Logins ${period(activity)}`, number(activity.logins), counts(activity, 'logins')),
         tile(`Logouts ${period(activity)}`, number(activity.logouts), counts(activity, 'logouts')),
-        health.cluster?.term && lastBackup(backups(health.cluster, Date.now())),
+        health.cluster?.term && lastBackup(backups(health.cluster)),
       ),
     health.cluster?.stored_sessions &&
       section('Sessions by the Redis protocol', {}, storedSessions(health.cluster.stored_sessions)),
@@ -68,8 +68,8 @@ async function withReceipts(activity) {
 export const period = ({ since, now }) =>
   Date.parse(now) - Date.parse(since) < HOUR_MS - 60000 ? `since ${clock(since)}` : 'in the last hour';
 
-function backupState({ isScheduled, isOld, failed }) {
-  if (failed.length > 0) return ['bad', 'The last try has failed.'];
+function backupState({ isScheduled, isOld, hasFailed }) {
+  if (hasFailed) return ['bad', 'The last try has failed.'];
   if (isOld) return ['warn', 'That is more than a day.'];
   return isScheduled ? ['good', 'The nodes make backups on a schedule.'] : ['plain', 'No node has a schedule.'];
 }

@@ -1,5 +1,7 @@
 //! The health of a process, and its metrics.
 
+use crate::error::Problem;
+use crate::findings::certificates::why_unusable;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::context::ApiContext;
 use crate::service::jwt;
@@ -8,9 +10,11 @@ use actix_web::HttpResponse;
 use actix_web::http::header::{AUTHORIZATION, RETRY_AFTER};
 use curfew_base::clock::{ACCEPT_COMMAND, ClockRejection, LongOutage, SET_BACK_COMMAND, STEP_MS};
 use curfew_base::telemetry::Telemetry;
-use curfew_consensus::raft::{Cluster, Freshness};
+use curfew_consensus::raft::{Cluster, Freshness, MemberHealth};
+use curfew_core::domain::Moment;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 /// Headers that a proxy adds to the request of another machine.
 const FORWARDED: [&str; 2] = ["forwarded", "x-forwarded-for"];
@@ -69,21 +73,50 @@ pub fn alive() -> HttpResponse {
     })
 }
 
-/// `GET /readyz`: whether this node should get requests. The details name other nodes and cluster
-/// secrets. So if other machines can reach the listener, the details need an API key.
+/// `GET /readyz`: whether this node should get requests.
 pub(crate) async fn readyz(call: Call) -> HandlerResult {
-    let mut verbose = call.query.get("verbose").is_some();
+    let verbose = call.query.get("verbose").is_some() && may_see_details(&call)?;
+    Ok(readiness(&conditions(&call.shared), verbose))
+}
+
+/// The details of a route without an API key name other nodes and cluster secrets. So if other
+/// machines can reach the listener, they need one.
+///
+/// # Errors
+/// When the request has such a key, and the node refuses it.
+pub(crate) fn may_see_details(call: &Call) -> Result<bool, Problem> {
     let is_forwarded = FORWARDED
         .iter()
         .any(|name| call.headers().contains_key(*name));
-    if verbose && (is_forwarded || !call.is_local) {
-        verbose = match call.identify_for(ApiScope::AdminRead) {
-            Err(problem) if call.headers().contains_key(AUTHORIZATION) => return Err(problem),
-            // A browser adds its cookie by itself, so a refused cookie counts like no cookie.
-            identified => identified.is_ok(),
-        };
+    if call.is_local && !is_forwarded {
+        return Ok(true);
     }
-    Ok(readiness(&conditions(&call.shared), verbose))
+    match call.identify_for(ApiScope::AdminRead) {
+        Err(problem) if call.headers().contains_key(AUTHORIZATION) => Err(problem),
+        // A browser adds its cookie by itself, so a refused cookie counts like no cookie.
+        identified => Ok(identified.is_ok()),
+    }
+}
+
+/// Lets every member learn the failing conditions and the listeners of this node.
+pub(crate) fn tell_members(shared: &Arc<ApiContext>) {
+    let node = Arc::downgrade(shared);
+    shared.cluster.report_health(move || {
+        let shared = node.upgrade()?;
+        let failing = conditions(&shared).into_iter().filter(|it| !it.ok);
+        Some(MemberHealth {
+            failing: failing.map(|it| (it.name, it.detail)).collect(),
+            certificates: shared.shown.certificates(),
+            redis: shared.shown.redis.clone(),
+            sentinel: shared.shown.sentinel.clone(),
+        })
+    });
+}
+
+/// The time by which a certificate or a backup is too old. The wall clock or cluster time can be in
+/// the future, and neither alone may take a node out of service.
+pub(crate) fn earliest_now(cluster: &Cluster) -> Moment {
+    cluster.now().min(Moment(cluster.clock().wall_ms()))
 }
 
 /// The response of `/readyz`.
@@ -158,6 +191,13 @@ fn conditions(shared: &ApiContext) -> Vec<Condition> {
                 !shared.draining(),
                 "this node accepts requests",
                 "this node is shutting down",
+            ),
+        ),
+        Condition::needed(
+            "certificate",
+            why_unusable(&shared.shown.certificates(), earliest_now(cluster)).map_or_else(
+                || Ok("no certificate for applications has expired".to_owned()),
+                Err,
             ),
         ),
         Condition::wanted(

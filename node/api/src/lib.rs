@@ -6,7 +6,7 @@
 //! (`request/kept_responses.rs`).
 //!
 //! The folders, each of which uses only those before it: `error`, `format`, `connection`,
-//! `service`, `request`, `sessions`, `oauth`, `admin`, `console`, `redis`.
+//! `findings`, `service`, `request`, `sessions`, `oauth`, `admin`, `console`, `redis`.
 
 #![forbid(unsafe_code)]
 
@@ -14,10 +14,12 @@ pub mod actors;
 #[expect(missing_docs, reason = "see `types`")]
 mod admin;
 mod ca;
+mod checkup;
 mod connection;
 mod console;
 #[expect(missing_docs, reason = "see `types`")]
 mod error;
+mod findings;
 mod format;
 #[expect(missing_docs, reason = "see `types`")]
 mod health;

@@ -2,7 +2,9 @@
 //! breaking a request.
 
 use crate::connection::server::RunningServer;
+use crate::connection::shown::ShownToClients;
 use crate::connection::tls::ListenerTls;
+use crate::health;
 use crate::redis::listener::{RedisListener, RunningRedis};
 use crate::request::context::{ApiContext, ApiDeps, HttpSettings};
 use crate::request::enter::enter;
@@ -67,6 +69,7 @@ pub struct Listeners {
     entrance: Arc<Entrance>,
     servers: [RunningServer; 2],
     redis: Option<RunningRedis>,
+    shown: Arc<ShownToClients>,
 }
 
 /// What answers the requests: `starting` until the node is complete, then `node`.
@@ -103,13 +106,18 @@ impl Listeners {
             starting,
             node: OnceLock::new(),
         });
+        let sentinel = redis.as_ref().and_then(|it| it.sentinel.as_ref());
+        let shown = ShownToClients::new(
+            redis.as_ref().map(|it| it.advertised.clone()),
+            sentinel.map(|it| it.advertised.clone()),
+        );
         let api_is_local = is_loopback(&api)? && !settings.api_is_proxied;
         let admin_is_local = is_loopback(&admin)? && !settings.admin_is_proxied;
         let api = listen(
             ListenerName::Api,
             api_is_local,
             api,
-            tls.api,
+            shown.follow("api", tls.api),
             settings.workers,
             shares.api,
             &entrance,
@@ -118,18 +126,22 @@ impl Listeners {
             ListenerName::Admin,
             admin_is_local,
             admin,
-            tls.admin,
+            shown.follow("admin", tls.admin),
             ADMIN_WORKERS,
             shares.admin,
             &entrance,
         )?;
         let redis = redis
-            .map(|redis| redis.start(shares.redis, redis_clock, settings.timing))
+            .map(|mut redis| {
+                redis.tls = shown.follow("redis", redis.tls.take());
+                redis.start(shares.redis, redis_clock, settings.timing)
+            })
             .transpose()?;
         Ok(Self {
             entrance,
             servers: [api, admin],
             redis,
+            shown,
         })
     }
 
@@ -143,7 +155,8 @@ impl Listeners {
     /// already.
     pub fn open(&self, deps: ApiDeps) {
         begin_metrics();
-        let node = Arc::new(ApiContext::new(deps));
+        let node = Arc::new(ApiContext::new(deps, self.shown.clone()));
+        health::tell_members(&node);
         if let Some(redis) = &self.redis {
             redis.open(&node.service);
         }

@@ -171,6 +171,7 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
 fn security(route: &Route) -> Value {
     match route.access {
         RouteAccess::Open => json!([]),
+        RouteAccess::AnyKey => json!([{"ApiKey": []}]),
         RouteAccess::Metrics => json!([{"ApiKey": ["admin:read"]}]),
         RouteAccess::Scope(scope) => json!([{"ApiKey": [scope.name()]}]),
         RouteAccess::Client(scope) => {

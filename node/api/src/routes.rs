@@ -25,6 +25,7 @@ use crate::admin::search::{SearchRequest, SearchResult};
 use crate::admin::secrets::Rewrapped;
 use crate::admin::sessions::{DeviceAnswer, DevicePage};
 use crate::admin::stolen::{ReplaceSecretRequest, SecretReplaced};
+use crate::checkup::{self, Checkup};
 use crate::console::sign_in::SignedIn;
 use crate::error::Kind;
 use crate::format::json::Nothing;
@@ -82,7 +83,7 @@ use ApiScope::{
     AdminKeys, AdminMembers, AdminRead, AdminWrite, RevocationsRead, SessionsRead, SessionsRevoke,
     SessionsWrite,
 };
-use RouteAccess::{Client, Metrics, Open, Proxy, Scope as Needs, User};
+use RouteAccess::{AnyKey, Client, Metrics, Open, Proxy, Scope as Needs, User};
 
 #[rustfmt::skip]
 routes! {
@@ -144,6 +145,10 @@ routes! {
         gives 200 Readiness;
     GET    "/readyz"                                 BOTH  Open,                   Watch, ["verbose"] => health::readyz,
         gives 200 Readiness, or [ApiKeyInvalid InsufficientScope];
+    GET    "/v1/findings"                            BOTH  AnyKey,                 Watch, [] => checkup::for_key,
+        gives 200 Checkup;
+    GET    "/findings"                               ADMIN Open,                   Watch, [] => checkup::without_key,
+        gives 200 Checkup, or [ApiKeyMissing ApiKeyInvalid InsufficientScope];
     GET    "/metrics"                                ADMIN Metrics,                Watch, [] => health::metrics,
         gives 200;
     GET    "/console"                                ADMIN Open,                   Watch, [] => console::page::page,
@@ -275,6 +280,7 @@ mod tests {
             "/ca.pem",
             "/livez",
             "/readyz",
+            "/findings",
             "/openapi.json",
             "/console",
             "/console/{file}",
@@ -291,6 +297,10 @@ mod tests {
                 }
                 User => {
                     assert!(route.pattern.starts_with("/v1/devices"));
+                    continue;
+                }
+                AnyKey => {
+                    assert_eq!(route.pattern, "/v1/findings");
                     continue;
                 }
                 RouteAccess::Metrics => ApiScope::AdminRead,
@@ -320,7 +330,8 @@ mod tests {
             let admin = matches!(
                 route.access,
                 Metrics | Needs(AdminRead | AdminWrite | AdminMembers | AdminKeys)
-            ) || route.pattern.starts_with("/console");
+            ) || route.pattern.starts_with("/console")
+                || route.pattern == "/findings";
             assert_eq!(route.listeners == ADMIN, admin, "{}", route.pattern);
             let again = ROUTES[at + 1..]
                 .iter()

@@ -15,7 +15,7 @@ pub use crate::admin::audit::{AuditLink, AuditPage, AuditShape, ChainEnd};
 pub use crate::admin::backup::{BackupRequest, StoredRequest};
 pub use crate::admin::ca::CaList;
 pub use crate::admin::cluster::{
-    ClusterShape, MembershipChanged, NewMemberRequest, ReplaceRequest, TransferRequest,
+    ClusterShape, MemberShape, MembershipChanged, NewMemberRequest, ReplaceRequest, TransferRequest,
 };
 pub use crate::admin::connection::{CA_FILE, ConnectionShape, KEY_PLACEHOLDER, VariableShape};
 pub use crate::admin::fields::{FieldsRequest, FieldsShape};
@@ -27,7 +27,9 @@ pub use crate::admin::keyring::{KeyringChanged, KeyringShape, RotateRequest, Wit
 pub use crate::admin::policy::{PolicyAnswer, SettingList, SettingShape};
 pub use crate::admin::secrets::{Rewrapped, SecretHolder};
 pub use crate::admin::stolen::{ReplaceSecretRequest, SecretReplaced};
+pub use crate::checkup::{Checkup, KeyFacts, NodeListeners};
 pub use crate::error::response::ProblemDocument;
+pub use crate::findings::check::{Check, Finding, Level};
 pub use crate::format::json::{DateTime, Nothing};
 pub use crate::health::Readiness;
 pub use crate::request::confirm::{ConfirmLevel, Confirmation, Unbounded, WaitedFor};

@@ -2,6 +2,7 @@
 //! `--help`.
 
 use super::bench_args::BenchArgs;
+use super::doctor_args::DoctorArgs;
 use crate::config::{Flags, Interval};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args as ClapArgs, Parser, Subcommand};
@@ -42,6 +43,9 @@ pub(super) enum CurfewCommand {
     Config(ConfigArgs),
     /// Ask a node whether it is ready for requests; for health checks. Needs no API key
     Health(HealthArgs),
+    /// Check the cluster and the way to it, on the machine of a node or of an application, and say
+    /// what to do. Exit code 1 if a check fails
+    Doctor(DoctorArgs),
     /// Show the cluster, and add, remove and invite nodes
     Cluster(ClusterArgs),
     /// Start, show, authenticate and end sessions.
@@ -411,7 +415,8 @@ pub(super) struct ClusterArgs {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ClusterVerb {
-    /// Show the members and the leader, as one node sees them
+    /// Show the members, the leader and the verdict, as one node sees them. Exit code 1 if a check
+    /// fails
     Status {
         /// Show them again every second, until Ctrl-C
         #[arg(long)]

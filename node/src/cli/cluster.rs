@@ -5,10 +5,10 @@ use super::error::{CliError, ErrorFormat};
 use super::fields::report_lines;
 use super::http::{NodeClient, segment};
 use super::show::{self, word};
-use super::{Console, ask};
+use super::{Console, ask, findings};
 use curfew_api::types::{
-    ClusterShape, InvitationCreated, InvitationList, InviteRequest, MembershipChanged,
-    NewMemberRequest, Nothing, ReplaceRequest, TransferRequest, WritePosition,
+    ClusterShape, Finding, InvitationCreated, InvitationList, InviteRequest, MemberShape,
+    MembershipChanged, NewMemberRequest, Nothing, ReplaceRequest, TransferRequest, WritePosition,
 };
 use curfew_base::clock::{Clock, wait};
 use curfew_core::domain::Moment;
@@ -32,7 +32,8 @@ pub(super) fn run(console: &mut Console<'_>, args: ClusterArgs) -> Result<(), Cl
     let client = NodeClient::new(args.target.admin()?, args.target.api_key()?);
     let changed = match args.verb {
         ClusterVerb::Status { .. } => {
-            return console.print(&status(&client, args.target.json)?);
+            let (text, found) = status(&client, args.target.json)?;
+            return findings::conclude(console.print(&text), &found);
         }
         ClusterVerb::Invite(args_of) => {
             return invite(console, &client, &args_of, args.target.json);
@@ -99,7 +100,7 @@ fn watch(console: &mut Console<'_>, client: &NodeClient, json: bool) -> Result<(
     }
     let mut gap = "";
     loop {
-        let answer = status(client, json);
+        let answer = status(client, json).map(|(text, _)| text);
         let now = Moment(Clock::system().wall_ms());
         match answer {
             Ok(text) if json => console.print(&text)?,
@@ -136,15 +137,20 @@ fn confirm_removal(console: &mut Console<'_>, node_id: u64, yes: bool) -> Result
     )
 }
 
-fn status(client: &NodeClient, json: bool) -> Result<String, CliError> {
+/// The text to print, and the findings in it.
+fn status(client: &NodeClient, json: bool) -> Result<(String, Vec<Finding>), CliError> {
     let answer = client.get(STATUS)?;
+    let status: ClusterShape = answer.read()?;
     if json {
-        return Ok(answer.text);
+        return Ok((answer.text, status.findings));
     }
-    let status = answer.read()?;
     let mut parts = vec![headline(&status), members(&status)];
     parts.extend(status.stored_sessions.iter().flat_map(report_lines));
-    Ok(parts.join("\n"))
+    parts.push(match status.findings.as_slice() {
+        [] => "This node has an earlier release, which gives no verdict.".to_owned(),
+        found => findings::text(found),
+    });
+    Ok((parts.join("\n"), status.findings))
 }
 
 fn headline(status: &ClusterShape) -> String {
@@ -156,11 +162,25 @@ fn headline(status: &ClusterShape) -> String {
     };
     let leader = match &status.leader {
         None => "none".to_owned(),
-        Some(leader) => format!("node {} at {}", leader.node_id, word(&leader.api)),
+        Some(leader) => {
+            let mut members = status.members.iter();
+            let is_silent =
+                members.any(|it| it.node_id == leader.node_id && it.reachable == Some(false));
+            let doubt = if is_silent {
+                ", which does not answer"
+            } else {
+                ""
+            };
+            format!("node {} at {}{doubt}", leader.node_id, word(&leader.api))
+        }
     };
-    let asked = format!("{} ({}, {freshness})", status.node_id, word(&node.role));
+    // A leader that has lost its majority keeps that role in Raft, but leads nobody.
+    let asked = match status.leader {
+        Some(_) => format!("{} ({}, {freshness})", status.node_id, word(&node.role)),
+        None => format!("{} ({freshness})", status.node_id),
+    };
     let (applied, committed) = (word(&node.applied_index), word(&node.committed_index));
-    let mut facts = vec![
+    let facts = [
         ("cluster", word(&status.cluster_id)),
         ("position", word(&status.position)),
         ("leader", leader),
@@ -170,28 +190,23 @@ fn headline(status: &ClusterShape) -> String {
         ("applied index", format!("{applied} of {committed}")),
         ("version", word(&node.version)),
     ];
-    if !status.earlier_releases.is_empty() {
-        let older = word(&status.earlier_releases);
-        let advice = "upgrade them: the cluster uses new features when all members know them";
-        facts.push(("earlier release", format!("node {older}; {advice}")));
-    }
     show::text(&show::facts(facts))
 }
 
-/// How many more machines may fail, and what to do if it is none.
+/// How many more machines may fail.
 fn may_fail(status: &ClusterShape) -> String {
     let Some(tolerance) = status.failure_tolerance else {
         return "unknown".to_owned();
     };
-    let voters = || status.members.iter().filter(|member| member.voter);
-    let of_voters = format!("{tolerance} of {} voters", voters().count());
-    let silent = voters().find(|member| member.reachable == Some(false));
-    match silent.map(|member| member.node_id) {
-        Some(id) => format!(
-            "{of_voters}, because node {id} does not answer: start it. If it is lost, run `curfew cluster remove {id}`"
-        ),
-        None => of_voters,
-    }
+    let voters = status.members.iter().filter(|member| member.voter);
+    format!("{tolerance} of {} voters", voters.count())
+}
+
+/// When the first certificate of a member expires.
+fn first_expiry(member: &MemberShape) -> String {
+    let certificates = member.certificates.iter().flatten();
+    let first = certificates.filter_map(|it| Some(it.expires_at?.0)).min();
+    word(&first.and_then(|at| Some(at.to_string().split_once('T')?.0.to_owned())))
 }
 
 fn members(status: &ClusterShape) -> String {
@@ -209,6 +224,7 @@ fn members(status: &ClusterShape) -> String {
             ("clock ms", |it| word(&it.clock_offset_ms)),
             ("version", |it| word(&it.version)),
             ("commit", |it| word(&it.commit)),
+            ("certificate until", first_expiry),
         ],
     )
 }

@@ -49,6 +49,9 @@ pub(super) enum CliError {
     /// A comparison found a difference; this is not a failure.
     #[error("something differs")]
     Differs,
+    /// The command has printed a finding that is a failure.
+    #[error("a check has failed")]
+    Unhealthy,
     /// The reader of the output has closed the pipe.
     #[error("the reader of the output has gone away")]
     ReaderGone,
@@ -64,6 +67,7 @@ impl CliError {
             | Self::Failed(_)
             | Self::Unreadable(_)
             | Self::Differs
+            | Self::Unhealthy
             | Self::ReaderGone => FAILED,
         }
     }
@@ -107,6 +111,7 @@ impl CliError {
             | Self::Failed(_)
             | Self::Unreadable(_)
             | Self::Differs
+            | Self::Unhealthy
             | Self::ReaderGone => "cli_failed",
         };
         json!({"code": code, "detail": self.to_string()})

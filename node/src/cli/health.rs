@@ -18,15 +18,26 @@ pub(super) fn run(console: &mut Console<'_>, args: &HealthArgs) -> Result<(), Cl
     }
     .admin(args.admin_url.as_ref())?;
     let client = NodeClient::without_key(ANSWER_TIMEOUT, server.clone());
-    let (status, text) = client.look("/readyz")?;
+    let (status, text) = client.look("/readyz?verbose")?;
     if status == 200 {
         return console.print("the node is ready");
     }
     Err(match serde_json::from_str::<Readiness>(&text) {
-        Ok(Readiness { failing, .. }) => CliError::Refused(format!(
-            "the node is not ready: {}",
-            super::show::clean(&failing.join(", "))
-        )),
+        Ok(readiness) => CliError::Refused(why_not_ready(readiness)),
         Err(_) => refusal(&server, status, &text),
     })
+}
+
+/// A node that other machines can reach names the failing conditions, but not their reasons.
+fn why_not_ready(readiness: Readiness) -> String {
+    let names = format!("the node is not ready: {}", readiness.failing.join(", "));
+    let conditions = readiness.conditions.into_iter().flatten();
+    let reasons = conditions
+        .filter(|it| it.needed && !it.ok)
+        .map(|it| format!("  {}", it.detail));
+    let lines = std::iter::once(names).chain(reasons);
+    lines
+        .map(|line| super::show::clean(&line))
+        .collect::<Vec<_>>()
+        .join("\n")
 }

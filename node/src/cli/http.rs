@@ -31,6 +31,25 @@ const DOWNLOAD_SILENCE_MAX: Duration = Duration::from_secs(660);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The largest response body that is read, bytes.
 const ANSWER_MAX_BYTES: usize = 64 * 1024 * 1024;
+/// The same for a server that may be no node.
+const EXAMINED_MAX_BYTES: usize = 4 * 1024 * 1024;
+
+/// Why a server has sent no response.
+pub(super) enum NoResponse {
+    Tls(TlsFault),
+    TimedOut,
+    Other(String),
+}
+
+impl NoResponse {
+    fn new(error: &reqwest::Error) -> Self {
+        match tls_fault(error) {
+            Some(fault) => Self::Tls(fault),
+            None if error.is_timeout() => Self::TimedOut,
+            None => Self::Other(cause(error)),
+        }
+    }
+}
 
 /// A client for one listener. Its requests block the caller.
 pub(super) struct NodeClient {
@@ -146,6 +165,27 @@ impl NodeClient {
     pub(super) fn look(&self, path: &str) -> Result<(u16, String), CliError> {
         let answer = self.send(Method::GET, path, &[], None)?;
         Ok((answer.status().as_u16(), self.text(answer)?))
+    }
+
+    /// Like [`Self::look`], for a caller that explains a failure itself. Reads at most
+    /// `EXAMINED_MAX_BYTES` of the body.
+    pub(super) fn examine(&self, path: &str) -> Result<(u16, String), NoResponse> {
+        let client = self.client.as_ref().map_err(NoResponse::new)?;
+        let mut request = client.get(format!("{}{path}", self.server.url));
+        if let Some(key) = &self.api_key {
+            request = request.bearer_auth(key);
+        }
+        let answer = self.runtime.block_on(async {
+            let (mut response, mut body) = (request.send().await?, Vec::new());
+            while body.len() < EXAMINED_MAX_BYTES
+                && let Some(bytes) = response.chunk().await?
+            {
+                body.extend_from_slice(&bytes);
+            }
+            let text = String::from_utf8_lossy(&body).into_owned();
+            Ok::<_, reqwest::Error>((response.status().as_u16(), text))
+        });
+        answer.map_err(|error| NoResponse::new(&error))
     }
 
     /// Sends a GET request. Returns the status and the body, which can have any length.

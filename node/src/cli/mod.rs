@@ -21,8 +21,11 @@ mod confirmed;
 mod console;
 mod demo;
 mod environment;
+mod doctor;
+mod doctor_args;
 mod error;
 mod fields;
+mod findings;
 mod health;
 mod help_files;
 mod http;
@@ -111,6 +114,7 @@ fn run_on(
         Some(CurfewCommand::Verifier(args)) => return serve_verifier(console, &args, errors),
         Some(CurfewCommand::Config(args)) => check::run(console, args),
         Some(CurfewCommand::Health(args)) => health::run(console, &args),
+        Some(CurfewCommand::Doctor(args)) => doctor::run(console, &args),
         Some(CurfewCommand::Cluster(args)) => cluster::run(console, args),
         Some(CurfewCommand::Session(args)) => session::run(console, args),
         Some(CurfewCommand::Import(args)) => import::run(console, &args),
@@ -203,7 +207,7 @@ fn finish(console: &mut Console<'_>, done: Result<(), CliError>, errors: ErrorFo
     match done {
         Ok(()) | Err(CliError::ReaderGone) => ExitCode::SUCCESS,
         // The command has already printed its result, so only the exit code remains.
-        Err(CliError::Differs) => ExitCode::from(CliError::Differs.exit_code()),
+        Err(error @ (CliError::Differs | CliError::Unhealthy)) => ExitCode::from(error.exit_code()),
         Err(error) => {
             console.report(errors, &error);
             ExitCode::from(error.exit_code())

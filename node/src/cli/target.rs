@@ -172,7 +172,7 @@ impl Sources<'_> {
     }
 
     /// The trusted CAs.
-    fn cas(self) -> Result<ServerTrust, CliError> {
+    pub(super) fn cas(self) -> Result<ServerTrust, CliError> {
         match (self.ca_file, given(CA_FILE_VARIABLE)) {
             (None, Some(file)) => ServerTrust::in_cas(CA_FILE_VARIABLE, Some(Path::new(&file))),
             (file, _) => ServerTrust::in_cas("--ca-file", file),
@@ -360,7 +360,7 @@ fn source_of(path: &Path) -> String {
     }
 }
 
-fn read_file(path: &Path) -> Result<String, CliError> {
+pub(super) fn read_file(path: &Path) -> Result<String, CliError> {
     let file = File::open(path)
         .map_err(|error| CliError::Usage(format!("{}: {error}", path.display())))?;
     read_bounded(file, &path.display().to_string())

@@ -314,7 +314,7 @@ fn health_is_good_only_if_node_is_ready() {
         );
         let seen = played.join().unwrap();
         assert!(
-            seen[0].line.starts_with("GET /readyz ") && seen[0].header("authorization").is_none(),
+            seen[0].line.starts_with("GET /readyz?verbose ") && seen[0].header("authorization").is_none(),
             "{seen:?}"
         );
     }
@@ -673,6 +673,24 @@ fn cluster_status() -> Value {
 }
 
 #[test]
+fn only_a_failure_ends_status_with_1() {
+    for (level, code) in [("ok", 0), ("warning", 0), ("failure", 1)] {
+        let mut status = cluster_status();
+        status["findings"] = json!([{"name": "of_a_later_release", "level": level, "summary": "", "title": "It is so",
+            "effect": "", "remedy": ["Do that."]}]);
+        for command in [&["cluster", "status"][..], &["cluster", "status", "--json"]] {
+            let (url, _) = server(vec![answer(200, &status)]);
+            let ran = KeyFileDir::new().run(&url, command, "");
+            assert_eq!((ran.code, ran.err.as_str()), (code, ""), "{ran:?}");
+            assert!(
+                ran.out.contains("It is so") && ran.out.contains("Do that."),
+                "{ran:?}"
+            );
+        }
+    }
+}
+
+#[test]
 fn cluster_status_fits_on_a_screen() {
     let (url, played) = server(vec![answer(200, &cluster_status())]);
     let ran = KeyFileDir::new().run(&url, &["cluster", "status"], "");
@@ -681,7 +699,8 @@ fn cluster_status_fits_on_a_screen() {
         "leader         node 1 at 127.0.0.1:7410",
         "2 (follower, fresh, 12 ms)",
         "4710 of 4711",
-        "0 of 2 voters, because node 3 does not",
+        "0 of 2 voters",
+        "gives no verdict",
         "1     leader ",
     ] {
         assert!(ran.out.contains(needle), "{:?} lacks {needle:?}", ran.out);

@@ -17,7 +17,10 @@ pub(crate) fn path(route: &Route) -> String {
 
 /// Whether the route takes the API key in `Authorization: Bearer` and nowhere else.
 fn takes_bearer(route: &Route) -> bool {
-    matches!(route.access, RouteAccess::Scope(_) | RouteAccess::Metrics)
+    matches!(
+        route.access,
+        RouteAccess::Scope(_) | RouteAccess::Metrics | RouteAccess::AnyKey
+    )
 }
 
 #[test]

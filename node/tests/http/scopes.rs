@@ -45,6 +45,7 @@ fn scope_of(route: &Route) -> Option<&'static str> {
         RouteAccess::Open | RouteAccess::Client(_) | RouteAccess::Proxy(_) | RouteAccess::User => {
             None
         }
+        RouteAccess::AnyKey => None,
         RouteAccess::Metrics => Some(ApiScope::AdminRead.name()),
         RouteAccess::Scope(scope) => Some(scope.name()),
     }

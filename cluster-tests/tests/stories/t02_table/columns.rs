@@ -58,6 +58,8 @@ const NO_WAY_IN: &[&str] = &[
     // Public keys, health and metrics.
     "RouteAccess::Open",
     "RouteAccess::Metrics",
+    "RouteAccess::AnyKey",
+    "checkup.rs",
     "health.rs",
     "openapi.rs",
     // What all routes share.

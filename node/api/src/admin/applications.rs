@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use std::slice;
 
 /// What the first API key of an application may do: all that its server and its verifiers need.
-const SCOPES: [ApiScope; 4] = [
+pub(crate) const SCOPES: [ApiScope; 4] = [
     ApiScope::SessionsRead,
     ApiScope::SessionsWrite,
     ApiScope::SessionsRevoke,

@@ -2,7 +2,10 @@
 //! session actors.
 
 use crate::error::{Kind, Problem, problems};
+use crate::findings::check::Finding;
+use crate::findings::cluster::ClusterFacts;
 use crate::format::json::JsonObject;
+use crate::health::earliest_now;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::freshness::strict_if_asked;
 use crate::request::handler::{Unwritten, WriteRequest};
@@ -13,7 +16,7 @@ use actix_web::{HttpResponse, HttpResponseBuilder};
 use curfew_base::as_text::AsText;
 use curfew_base::secret::hex;
 use curfew_consensus::raft::{
-    BackupStatus, ClusterStatus, LeaderSeen, MemberStatus, NewMember, NodeStatus, Role,
+    BackupStatus, ClusterStatus, LeaderSeen, MemberStatus, NewMember, NodeStatus, Role, Validity,
 };
 use curfew_core::domain::{ClusterId, LogIndex, Moment, NodeId, StoreUuid};
 use schemars::JsonSchema;
@@ -26,7 +29,7 @@ const ADDRESS_MAX_BYTES: usize = 255;
 /// the node answers even if there is no leader or no cluster.
 pub(crate) async fn cluster(call: Call) -> HandlerResult {
     strict_if_asked(&call).await?;
-    let mut shape = ClusterShape::from_status(&call.shared.cluster.status().await);
+    let mut shape = ClusterShape::current(&call).await;
     shape.stored_sessions = StoreReport::all(&call.service().state()).collect();
     Ok(HttpResponse::Ok().json(shape))
 }
@@ -50,9 +53,7 @@ impl WriteRequest for FormCluster {
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
         let at = position::at(&call.shared, written.noted())?;
-        let mut response = HttpResponse::Ok().json(ClusterShape::from_status(
-            &call.shared.cluster.status().await,
-        ));
+        let mut response = HttpResponse::Ok().json(ClusterShape::current(call).await);
         position::put(&mut response, at);
         Ok(response)
     }
@@ -412,9 +413,27 @@ pub struct ClusterShape {
     /// The applications that keep sessions by the Redis protocol.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stored_sessions: Vec<StoreReport>,
+    /// What is wrong with the cluster, the worst first; or the one finding `healthy`.
+    #[serde(default)]
+    #[schemars(!default)]
+    pub findings: Vec<Finding>,
 }
 
 impl ClusterShape {
+    async fn current(call: &Call) -> Self {
+        let cluster = &call.shared.cluster;
+        let status = cluster.status().await;
+        let facts = ClusterFacts {
+            status: &status,
+            now: earliest_now(cluster),
+            has_details: true,
+        };
+        Self {
+            findings: facts.verdict(),
+            ..Self::from_status(&status)
+        }
+    }
+
     fn from_status(status: &ClusterStatus) -> Self {
         let applied = status.node.applied_index.unwrap_or(0);
         let leader = status.leader.map(|id| LeaderShape {
@@ -452,6 +471,7 @@ impl ClusterShape {
             node: NodeShape::from_status(&status.node),
             waiting_for: status.waiting_for.clone(),
             stored_sessions: Vec::new(),
+            findings: Vec::new(),
         }
     }
 }
@@ -502,6 +522,28 @@ pub struct MemberShape {
     pub fresh: Option<bool>,
     pub staleness_ms: Option<u64>,
     pub backups: Option<BackupShape>,
+    /// The names of its conditions of `/readyz` that do not hold. This and `certificates` are `null`
+    /// if it did not answer, or has an earlier release.
+    pub failing: Option<Vec<String>>,
+    pub certificates: Option<Vec<CertificateShape>>,
+}
+
+/// The present certificate of a listener. A time is `null` if it cannot be read.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct CertificateShape {
+    pub listener: String,
+    pub valid_from: Option<AsText<Moment>>,
+    pub expires_at: Option<AsText<Moment>>,
+}
+
+impl CertificateShape {
+    fn new((listener, validity): (&String, &Validity)) -> Self {
+        Self {
+            listener: listener.clone(),
+            valid_from: validity.from.map(AsText),
+            expires_at: validity.until.map(AsText),
+        }
+    }
 }
 
 /// The backups of a member.
@@ -537,6 +579,7 @@ impl BackupShape {
 impl MemberShape {
     fn from_status(member: &MemberStatus) -> Self {
         let mut release = member.version.iter().flat_map(|it| it.splitn(2, '+'));
+        let health = member.health.as_ref();
         Self {
             node_id: member.node_id,
             role: role(member.role).to_owned(),
@@ -558,6 +601,9 @@ impl MemberShape {
             fresh: member.fresh,
             staleness_ms: member.staleness_ms,
             backups: member.backups.as_ref().map(BackupShape::from_status),
+            failing: health.map(|it| it.failing.keys().cloned().collect()),
+            certificates: health
+                .map(|it| it.certificates.iter().map(CertificateShape::new).collect()),
         }
     }
 }
@@ -618,7 +664,7 @@ fn role(role: Role) -> &'static str {
 mod tests {
     use super::*;
     use crate::format::json;
-    use curfew_consensus::raft::Freshness;
+    use curfew_consensus::raft::{Freshness, MemberHealth};
     use serde_json::{Value, json};
 
     const AT: Moment = Moment(1_767_261_600_000);
@@ -646,6 +692,18 @@ mod tests {
                 last_at: Some(AT),
                 failed_at: None,
                 failure: None,
+            }),
+            health: Some(MemberHealth {
+                failing: [("disk".to_owned(), "the disk is full".to_owned())].into(),
+                certificates: [(
+                    "api".to_owned(),
+                    Validity {
+                        from: None,
+                        until: Some(AT),
+                    },
+                )]
+                .into(),
+                ..MemberHealth::default()
             }),
         };
         let node = NodeStatus {
@@ -696,7 +754,9 @@ mod tests {
                 "reachable": true, "unreachable_since": null,
                 "matched_index": 4711, "lag_ms": 2, "clock_offset_ms": 1, "version": "0.1.0", "commit": "a3d5782a",
                 "secret_ids": ["1717171717171717"], "fresh": true, "staleness_ms": 12,
-                "backups": {"every_seconds": 86400, "last_at": "2026-01-01T10:00:00.000Z", "failed_at": null, "failure": null}}],
+                "backups": {"every_seconds": 86400, "last_at": "2026-01-01T10:00:00.000Z", "failed_at": null, "failure": null},
+                "failing": ["disk"], "certificates": [{"listener": "api", "valid_from": null, "expires_at": "2026-01-01T10:00:00.000Z"}]}],
+            "findings": [],
             "node": {"role": "follower", "last_log_index": 4711, "committed_index": 4711, "applied_index": 4711, "snapshot_index": 4000,
                 "fresh": true, "staleness_ms": 12, "digest": {"index": 4711, "sha256": "ab".repeat(32)},
                 "version": "0.1.0", "uptime_seconds": 61}});

@@ -1,5 +1,6 @@
 //! The certificate and private key of a listener.
 
+use curfew_consensus::raft::Validity;
 use curfew_core::domain::Moment;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier as _;
@@ -79,6 +80,14 @@ impl Certificate {
     #[must_use]
     pub fn expires_at(&self) -> Option<Moment> {
         self.expires_at.map(at)
+    }
+
+    /// When clients accept the certificate.
+    pub(crate) fn validity(&self) -> Validity {
+        Validity {
+            from: self.valid_from.map(at),
+            until: self.expires_at(),
+        }
     }
 
     /// Why clients refuse the certificate at `now`, or will soon; and what to do.

@@ -6,4 +6,5 @@ pub(crate) mod certificate;
 pub(crate) mod connections;
 pub(crate) mod refusal;
 pub(crate) mod server;
+pub(crate) mod shown;
 pub(crate) mod tls;

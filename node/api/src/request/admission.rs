@@ -115,6 +115,7 @@ impl Call {
         let shared = self.shared.clone();
         let (scope, caller) = match access {
             RouteAccess::Open => return Ok(Caller::NOBODY),
+            RouteAccess::AnyKey => return self.bearer_or_console().await,
             RouteAccess::User => return shared.identify_user(user_token(self.headers())?).await,
             RouteAccess::Metrics if shared.settings.metrics_public => return Ok(Caller::NOBODY),
             RouteAccess::Metrics => (ApiScope::AdminRead, self.bearer_or_console().await?),

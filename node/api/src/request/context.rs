@@ -4,6 +4,7 @@ use super::client_address::IpNetwork;
 use super::kept_responses::KeptResponses;
 use super::receipt_quota::ReceiptQuota;
 use crate::actors::Actors;
+use crate::connection::shown::ShownToClients;
 use crate::service::node::{Service, SigningKeySource};
 use curfew_base::clock::Clock;
 use curfew_base::secret::{LogKey, SecretRing};
@@ -86,6 +87,8 @@ pub(crate) struct ApiContext {
     pub(crate) scans: Arc<Semaphore>,
     /// Limits the writes of receipts.
     pub(crate) receipt_quota: ReceiptQuota,
+    /// The certificates and addresses of the listeners.
+    pub(crate) shown: Arc<ShownToClients>,
     draining: AtomicBool,
 }
 
@@ -98,7 +101,7 @@ impl Deref for ApiContext {
 }
 
 impl ApiContext {
-    pub(crate) fn new(deps: ApiDeps) -> Self {
+    pub(crate) fn new(deps: ApiDeps, shown: Arc<ShownToClients>) -> Self {
         Self {
             service: Arc::new(Service {
                 cluster: deps.cluster,
@@ -118,6 +121,7 @@ impl ApiContext {
             kept_responses: KeptResponses::default(),
             scans: Arc::new(Semaphore::new(SCANS_MAX)),
             receipt_quota: ReceiptQuota::default(),
+            shown,
             draining: AtomicBool::new(false),
         }
     }

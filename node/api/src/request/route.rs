@@ -44,6 +44,8 @@ impl fmt::Display for ListenerName {
 pub enum RouteAccess {
     /// Everybody.
     Open,
+    /// Callers with a valid API key, whatever its scopes are.
+    AnyKey,
     /// Callers whose API key has this scope.
     Scope(ApiScope),
     /// Callers with the scope `admin:read`; everybody if the setting `metrics_public` is on.

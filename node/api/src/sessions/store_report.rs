@@ -68,11 +68,15 @@ impl StoreReport {
         self.reading_again || self.unreadable > 0 || self.with_user < self.sessions
     }
 
+    pub(crate) fn sees_no_user(&self) -> bool {
+        !self.reading_again && self.with_user == 0 && self.sessions > 0
+    }
+
     fn warnings(&self, counts: StoredCounts) -> Vec<String> {
         let mut warnings = Vec::new();
         if self.reading_again {
             warnings.push("Curfew reads the sessions again. A revocation also ends those in which it finds the user later".to_owned());
-        } else if counts.with_user == 0 && counts.sessions > 0 {
+        } else if self.sees_no_user() {
             warnings.push(format!(
                 "Curfew sees no user. If users are logged in, a revocation misses them: run `curfew applications fields {}`",
                 self.application

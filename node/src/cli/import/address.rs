@@ -6,37 +6,37 @@ use reqwest::Url;
 use std::fmt;
 
 const PORT: u16 = 6379;
-const SENTINEL_PORT: u16 = 26379;
+pub(in crate::cli) const SENTINEL_PORT: u16 = 26379;
 pub(super) const SENTINEL_EXAMPLE: &str = "redis+sentinel://host-1:26379,host-2:26379/mymaster/0";
 
 /// Where a Redis listens, and how to log in.
-pub(super) struct RedisAddress {
+pub(in crate::cli) struct RedisAddress {
     /// One server, or at least one Sentinel.
-    pub(super) endpoints: Vec<Endpoint>,
+    pub(in crate::cli) endpoints: Vec<Endpoint>,
     /// The name of the master, if the endpoints are Sentinels.
-    pub(super) master_name: Option<String>,
-    pub(super) has_tls: bool,
-    pub(super) login: Login,
+    pub(in crate::cli) master_name: Option<String>,
+    pub(in crate::cli) has_tls: bool,
+    pub(in crate::cli) login: Login,
     pub(super) database: u16,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(super) struct Endpoint {
+pub(in crate::cli) struct Endpoint {
     /// An IPv6 address has no brackets.
-    pub(super) host: String,
-    pub(super) port: u16,
+    pub(in crate::cli) host: String,
+    pub(in crate::cli) port: u16,
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Login {
-    pub(super) user: Option<String>,
-    pub(super) password: Option<String>,
+pub(in crate::cli) struct Login {
+    pub(in crate::cli) user: Option<String>,
+    pub(in crate::cli) password: Option<String>,
 }
 
 impl RedisAddress {
     /// # Errors
     /// What is wrong. The text never has the URL, which may have a password.
-    pub(super) fn parse(text: &str) -> Result<Self, CliError> {
+    pub(in crate::cli) fn parse(text: &str) -> Result<Self, CliError> {
         Self::read(text.trim()).map_err(|what| {
             CliError::Usage(format!(
                 "the address of the Redis {what}: write it like redis://old-server:6379/0 or {SENTINEL_EXAMPLE}"
@@ -106,7 +106,7 @@ impl Endpoint {
         })
     }
 
-    fn in_url(text: &str, default_port: u16) -> Option<Self> {
+    pub(in crate::cli) fn in_url(text: &str, default_port: u16) -> Option<Self> {
         let url = Url::parse(&format!("redis://{text}")).ok()?;
         let host = url.host_str().filter(|host| !host.is_empty())?;
         Some(Self {

@@ -3,19 +3,19 @@
 //! A pass reads all keys of the Redis, and sends what is new or changed to a node. With `--follow`,
 //! passes follow each other while the servers of the application change over.
 
-mod address;
+pub(super) mod address;
 mod cluster;
 mod counts;
 mod interrupt;
 mod layout;
 mod pass;
-mod redis;
-mod reply;
+pub(super) mod redis;
+pub(super) mod reply;
 mod send;
 mod sentinel;
 mod servers;
 mod store;
-mod tls;
+pub(super) mod tls;
 mod values;
 
 use super::Console;

@@ -18,7 +18,7 @@ trait Connection: Read + Write {}
 impl<T: Read + Write> Connection for T {}
 
 /// A connection to a Redis.
-pub(super) struct Redis {
+pub(in crate::cli) struct Redis {
     stream: BufReader<Box<dyn Connection>>,
     endpoint: Endpoint,
 }
@@ -48,10 +48,29 @@ impl Redis {
         };
         let stream = stream
             .map_err(|error| CliError::NotSent(format!("{endpoint} cannot be reached: {error}")))?;
-        Ok(Self {
+        Ok(Self::over(stream, endpoint))
+    }
+
+    /// Like [`Self::connect`], but the certificate must be valid for the host, and the error has its
+    /// cause.
+    pub(in crate::cli) fn connect_to_host(
+        endpoint: &Endpoint,
+        tls: Option<&Tls>,
+        timeout: Duration,
+    ) -> io::Result<Self> {
+        let stream = open(endpoint, timeout)?;
+        let stream: Box<dyn Connection> = match tls {
+            Some(tls) => Box::new(tls.handshake(stream, &endpoint.host)?),
+            None => Box::new(stream),
+        };
+        Ok(Self::over(stream, endpoint))
+    }
+
+    fn over(stream: Box<dyn Connection>, endpoint: &Endpoint) -> Self {
+        Self {
             stream: BufReader::with_capacity(64 * 1024, stream),
             endpoint: endpoint.clone(),
-        })
+        }
     }
 
     pub(super) fn log_in(&mut self, login: &Login) -> Result<(), CliError> {
@@ -109,7 +128,7 @@ impl Redis {
         })
     }
 
-    fn exchange(&mut self, commands: &[Vec<&[u8]>]) -> io::Result<Vec<Reply>> {
+    pub(in crate::cli) fn exchange(&mut self, commands: &[Vec<&[u8]>]) -> io::Result<Vec<Reply>> {
         let mut request = Vec::new();
         for words in commands {
             write!(request, "*{}\r\n", words.len())?;
@@ -131,8 +150,7 @@ impl Redis {
 
 /// The error for a command that a server has refused.
 pub(super) fn refusal(endpoint: &Endpoint, command: &str, said: &str) -> CliError {
-    // A Redis repeats the arguments of an unknown command: a password, or the key of a session.
-    let said = clean(said.split(", with args").next().unwrap_or_default());
+    let said = without_arguments(said);
     let code = said.split(' ').next().unwrap_or_default();
     let advice = match code {
         "NOAUTH" | "WRONGPASS" => {
@@ -150,6 +168,11 @@ pub(super) fn refusal(endpoint: &Endpoint, command: &str, said: &str) -> CliErro
     }
 }
 
+/// A Redis repeats the arguments of an unknown command: a password, or the key of a session.
+pub(in crate::cli) fn without_arguments(error: &str) -> String {
+    clean(error.split(", with args").next().unwrap_or_default())
+}
+
 /// The error for a reply of another form than Redis gives.
 pub(super) fn unexpected(endpoint: &Endpoint, command: &str) -> CliError {
     CliError::Refused(format!(
@@ -158,7 +181,7 @@ pub(super) fn unexpected(endpoint: &Endpoint, command: &str) -> CliError {
 }
 
 /// A field of the reply to `INFO`.
-pub(super) fn info_field<'a>(info: &'a Reply, name: &str) -> Option<&'a str> {
+pub(in crate::cli) fn info_field<'a>(info: &'a Reply, name: &str) -> Option<&'a str> {
     let mut lines = info.text()?.lines();
     lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }

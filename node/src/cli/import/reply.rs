@@ -12,7 +12,7 @@ const DEPTH_MAX: u8 = 4;
 
 /// A reply.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Reply {
+pub(in crate::cli) enum Reply {
     Text(Vec<u8>),
     Number(i64),
     Nothing,
@@ -27,7 +27,7 @@ impl Reply {
         reply(stream, DEPTH_MAX)
     }
 
-    pub(super) fn text(&self) -> Option<&str> {
+    pub(in crate::cli) fn text(&self) -> Option<&str> {
         match self {
             Self::Text(text) => std::str::from_utf8(text).ok(),
             _ => None,
@@ -35,7 +35,7 @@ impl Reply {
     }
 
     /// The items of a list. Other replies have none.
-    pub(super) fn items(&self) -> &[Self] {
+    pub(in crate::cli) fn items(&self) -> &[Self] {
         match self {
             Self::List(items) => items,
             _ => &[],

@@ -6,9 +6,10 @@ use super::super::trust::ServerTrust;
 use super::address::RedisAddress;
 use crate::config::read_public_file;
 use curfew_api::crypto_provider;
+use rustls::client::WantsClientCert;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls::{ClientConfig, ClientConnection, ConfigBuilder, RootCertStore, StreamOwned};
 use rustls_platform_verifier::BuilderVerifierExt as _;
 use std::io;
 use std::net::TcpStream;
@@ -16,7 +17,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 #[derive(Clone)]
-pub(super) struct Tls {
+pub(in crate::cli) struct Tls {
     config: Arc<ClientConfig>,
     /// The hosts that the operator has named. Redis announces IP addresses, which certificates often
     /// lack, so a certificate for one of these hosts is valid for every server.
@@ -41,6 +42,14 @@ impl Tls {
             ));
         }
         Ok(None)
+    }
+
+    /// Without a certificate of the client. `None` if the CAs of the system cannot be used.
+    pub(in crate::cli) fn trusting(trust: &ServerTrust) -> Option<Self> {
+        Some(Self {
+            config: Arc::new(with_roots(trust).ok()?.with_no_client_auth()),
+            given_hosts: Vec::new(),
+        })
     }
 
     /// Tries each name that the certificate may have, on a connection of its own.
@@ -70,7 +79,7 @@ impl Tls {
         )))
     }
 
-    fn handshake(
+    pub(super) fn handshake(
         &self,
         mut stream: TcpStream,
         name: &str,
@@ -83,24 +92,28 @@ impl Tls {
     }
 }
 
-fn config(args: &ImportArgs) -> Result<ClientConfig, CliError> {
+fn with_roots(
+    trust: &ServerTrust,
+) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {
     let builder = ClientConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()
         .expect("the provider has the default versions");
-    let trust = ServerTrust::in_cas("--redis-ca-file", args.redis_ca_file.as_deref())?;
-    let builder = match trust.ca_pem() {
-        None => builder.with_platform_verifier().map_err(|error| {
-            CliError::Usage(format!(
-                "the CAs of this system cannot be used: {error}; set --redis-ca-file"
-            ))
-        })?,
-        Some(pem) => {
-            let mut roots = RootCertStore::empty();
-            let certificates = CertificateDer::pem_slice_iter(pem.as_bytes());
-            roots.add_parsable_certificates(certificates.filter_map(Result::ok));
-            builder.with_root_certificates(roots)
-        }
+    let Some(pem) = trust.ca_pem() else {
+        return builder.with_platform_verifier();
     };
+    let mut roots = RootCertStore::empty();
+    let certificates = CertificateDer::pem_slice_iter(pem.as_bytes());
+    roots.add_parsable_certificates(certificates.filter_map(Result::ok));
+    Ok(builder.with_root_certificates(roots))
+}
+
+fn config(args: &ImportArgs) -> Result<ClientConfig, CliError> {
+    let trust = ServerTrust::in_cas("--redis-ca-file", args.redis_ca_file.as_deref())?;
+    let builder = with_roots(&trust).map_err(|error| {
+        CliError::Usage(format!(
+            "the CAs of this system cannot be used: {error}; set --redis-ca-file"
+        ))
+    })?;
     let (Some(chain), Some(key)) = (&args.redis_certificate_file, &args.redis_private_key_file)
     else {
         return Ok(builder.with_no_client_auth());

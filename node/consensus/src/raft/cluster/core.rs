@@ -122,6 +122,7 @@ impl ClusterCore {
             announcer,
             followers,
             backups: Mutex::default(),
+            health: std::sync::OnceLock::new(),
         };
         Self {
             local: local.clone(),

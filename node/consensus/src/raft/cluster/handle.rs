@@ -13,7 +13,7 @@ use crate::feed::{AckError, Pulse};
 use crate::propose::{Done, ProposeError, WriteDeadline};
 use crate::raft::peers::invitation_code::InvitationCode;
 use crate::raft::peers::join::Admitted;
-use crate::raft::peers::wire::{Ack, NewLearner, PeerRequest, Replacement};
+use crate::raft::peers::wire::{Ack, MemberHealth, NewLearner, PeerRequest, Replacement};
 use curfew_base::clock::{Clock, ClockReading, ClockRejection, LongOutage};
 use curfew_core::command::Command;
 use curfew_core::domain::{
@@ -279,6 +279,13 @@ impl Cluster {
     #[must_use]
     pub fn node_status(&self) -> NodeStatus {
         self.0.status.node()
+    }
+
+    /// Sets where this node gets what it tells the members about its health. `source` runs on the
+    /// thread of Raft, so it must not wait.
+    pub fn report_health(&self, source: impl Fn() -> Option<MemberHealth> + Send + Sync + 'static) {
+        let set = self.0.status.health.set(Box::new(source));
+        debug_assert!(set.is_ok(), "a node starts once");
     }
 
     /// The status of the cluster as this node sees it. Asks the leader what it knows about the

@@ -10,13 +10,15 @@ use super::tolerance::failure_tolerance;
 use crate::raft::engine::types::Engine;
 use crate::raft::peers::calls::Calls;
 use crate::raft::peers::local::{Local, RELEASE};
-use crate::raft::peers::wire::{Answered, BackupStatus, MemberFacts, NodeFacts, PeerRequest};
+use crate::raft::peers::wire::{
+    Answered, BackupStatus, MemberFacts, MemberHealth, NodeFacts, PeerRequest,
+};
 use curfew_core::domain::{ClusterId, LogIndex, Moment, NodeId, StoreUuid};
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::alias::LogIdOf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 /// The role of a node in Raft.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,8 +50,8 @@ pub struct MemberStatus {
     pub api: String,
     /// The id of its store.
     pub store_uuid: StoreUuid,
-    /// Whether it has acknowledged the leader within the last second; `None` when the leader could
-    /// not be asked.
+    /// Whether it has acknowledged the leader within the last second. If the leader could not be
+    /// asked: whether it answers this node.
     pub reachable: Option<bool>,
     /// When it was last heard, by cluster time; `None` while it answers, or if that is not known.
     pub unreachable_since: Option<Moment>,
@@ -70,6 +72,8 @@ pub struct MemberStatus {
     pub staleness_ms: Option<u64>,
     /// Its backups.
     pub backups: Option<BackupStatus>,
+    /// Its readiness and its listeners. `None` also if it has an earlier release.
+    pub health: Option<MemberHealth>,
 }
 
 /// The status of one node.
@@ -126,6 +130,8 @@ pub struct ClusterStatus {
     pub waiting_for: Option<String>,
 }
 
+type HealthSource = Box<dyn Fn() -> Option<MemberHealth> + Send + Sync>;
+
 /// Reports the status of this node and of the cluster.
 pub(crate) struct StatusReporter {
     pub(crate) local: Arc<Local>,
@@ -137,6 +143,7 @@ pub(crate) struct StatusReporter {
     pub(crate) announcer: Arc<Announcer>,
     pub(crate) followers: Arc<FollowerCounts>,
     pub(crate) backups: Mutex<BackupStatus>,
+    pub(crate) health: OnceLock<HealthSource>,
 }
 
 impl StatusReporter {
@@ -173,33 +180,37 @@ impl StatusReporter {
     /// Adds what a member knows about itself. A member that does not answer the leader is not
     /// asked.
     async fn with_its_facts(&self, member: MemberStatus) -> MemberStatus {
-        let facts = if member.node_id == self.local.node_id() {
-            Some(self.facts())
+        let (facts, health) = if member.node_id == self.local.node_id() {
+            (Some(self.facts()), self.health())
         } else if member.reachable == Some(false) {
-            None
+            (None, None)
         } else {
-            match self
-                .calls
-                .ask(member.node_id, PeerRequest::Facts(()), MEMBERS_TIMEOUT_MS)
-                .await
-            {
-                Ok(Answered::Facts(facts)) => Some(facts),
-                _ => None,
+            let ask = |request| self.calls.ask(member.node_id, request, MEMBERS_TIMEOUT_MS);
+            match join(ask(PeerRequest::Facts(())), ask(PeerRequest::Health(()))).await {
+                (Ok(Answered::Facts(facts)), Ok(Answered::Health(health))) => (Some(facts), health),
+                (Ok(Answered::Facts(facts)), _) => (Some(facts), None),
+                _ => (None, None),
             }
         };
+        // Without a word from the leader, this answer decides.
+        let reachable = member.reachable.or(Some(facts.is_some()));
         let Some(NodeFacts {
             fresh,
             staleness_ms,
             backups,
         }) = facts
         else {
-            return member;
+            return MemberStatus {
+                reachable,
+                ..member
+            };
         };
         MemberStatus {
             fresh: Some(fresh),
             staleness_ms,
             backups: Some(backups),
-            // Without a word from the leader, this answer decides.
+            health,
+            reachable,
             unreachable_since: member
                 .unreachable_since
                 .filter(|_| member.reachable.is_some()),
@@ -238,6 +249,10 @@ impl StatusReporter {
             })
         });
         (membership.voter_ids().count(), tolerance)
+    }
+
+    pub(crate) fn health(&self) -> Option<MemberHealth> {
+        self.health.get().and_then(|source| source())
     }
 
     /// What this node knows about itself.
@@ -323,6 +338,7 @@ impl StatusReporter {
                 fresh: None,
                 staleness_ms: None,
                 backups: None,
+                health: None,
             }
         });
         status.collect()

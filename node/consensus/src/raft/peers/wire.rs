@@ -37,6 +37,8 @@ const CLOCK_SINCE: u32 = 14;
 const OLDER_VERIFIERS_SINCE: u32 = 17;
 /// The first version whose releases know [`PeerRequest::Redis`] and [`PeerRequest::Endpoints`].
 const REDIS_SINCE: u32 = 21;
+/// The first version whose releases know [`PeerRequest::Health`].
+const HEALTH_SINCE: u32 = 21;
 /// The longest frame, bytes. Appends are cut so that they fit.
 pub(crate) const FRAME_MAX_BYTES: usize = 12 * 1024 * 1024;
 /// The longest frame before the peer has proven itself, bytes.
@@ -335,6 +337,28 @@ pub(crate) struct NodeFacts {
     pub(crate) backups: BackupStatus,
 }
 
+/// What a node knows about its readiness and its listeners.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct MemberHealth {
+    /// The conditions of `/readyz` that do not hold, each with its reason.
+    pub failing: BTreeMap<String, String>,
+    /// The present certificates, by the name of their listener.
+    pub certificates: BTreeMap<String, Validity>,
+    /// The advertised address of its `redis` listener, if that is on.
+    pub redis: Option<String>,
+    /// The same for its Sentinel.
+    pub sentinel: Option<String>,
+}
+
+/// When clients accept a certificate. `None` if the time cannot be read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Validity {
+    /// The first moment.
+    pub from: Option<Moment>,
+    /// When it expires.
+    pub until: Option<Moment>,
+}
+
 /// Where a node serves Redis clients.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RedisEndpoint {
@@ -577,6 +601,8 @@ tagged! {
         26 => Redis(()),
         /// Asks where the receiver serves applications.
         29 => Endpoints(()),
+        /// Asks for the readiness and the listeners of the receiver.
+        30 => Health(()),
     }
 }
 
@@ -600,6 +626,7 @@ impl PeerRequest {
             Self::Clock(()) => Some(CLOCK_SINCE),
             Self::OlderVerifiers(()) => Some(OLDER_VERIFIERS_SINCE),
             Self::Redis(()) | Self::Endpoints(()) => Some(REDIS_SINCE),
+            Self::Health(()) => Some(HEALTH_SINCE),
             _ => None,
         }
     }
@@ -639,6 +666,8 @@ tagged! {
         26 => Redis(Option<RedisEndpoint>),
         /// Where the node serves applications.
         29 => Endpoints(ClientEndpoints),
+        /// `None` while the node starts or stops.
+        30 => Health(Option<MemberHealth>),
     }
 }
 

@@ -1,0 +1,151 @@
+//! The list of all checks, and the form of a finding. docs/troubleshooting.md has the same list.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// How bad a finding is.
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "FindingLevel")]
+pub enum Level {
+    /// Something does not work.
+    Failure,
+    /// Logins go on, but an operator should act.
+    Warning,
+    /// There is nothing to do.
+    Ok,
+}
+
+/// The result of a check. Text between backticks is a command or a name. Times are in RFC 3339.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Finding {
+    /// The name of the check. It is stable; the texts are not.
+    pub name: String,
+    /// How bad it is.
+    pub level: Level,
+    /// A few words, for a header.
+    pub summary: String,
+    /// What is the case.
+    pub title: String,
+    /// What that means for users.
+    pub effect: String,
+    /// What to do, in steps.
+    pub remedy: Vec<String>,
+}
+
+impl Finding {
+    /// Adds a step to the remedy.
+    #[must_use]
+    pub fn step(mut self, step: impl Into<String>) -> Self {
+        self.remedy.push(step.into());
+        self
+    }
+
+    pub(super) fn steps(mut self, steps: impl IntoIterator<Item = String>) -> Self {
+        self.remedy.extend(steps);
+        self
+    }
+
+    pub(super) fn in_short(mut self, summary: impl Into<String>) -> Self {
+        self.summary = summary.into();
+        self
+    }
+}
+
+macro_rules! checks {
+    ($( $variant:ident $name:literal $level:ident; )+) => {
+        /// What a finding is about.
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+        pub enum Check {
+            $( #[doc = $name] $variant ),+
+        }
+
+        impl Check {
+            /// All checks.
+            pub const ALL: &[Self] = &[$( Self::$variant ),+];
+
+            /// The name in a finding.
+            #[must_use]
+            pub fn name(self) -> &'static str {
+                match self { $( Self::$variant => $name ),+ }
+            }
+
+            /// The level of its findings.
+            #[must_use]
+            pub fn level(self) -> Level {
+                match self { $( Self::$variant => Level::$level ),+ }
+            }
+        }
+    };
+}
+
+checks! {
+    // The verdict on the cluster.
+    Healthy "healthy" Ok;
+    NotFormed "not_formed" Failure;
+    NoMajority "no_majority" Failure;
+    NoLeader "no_leader" Failure;
+    NodeNotReady "node_not_ready" Failure;
+    AllDisksFull "all_disks_full" Failure;
+    CertificateExpired "certificate_expired" Failure;
+    CertificateNotYetValid "certificate_not_yet_valid" Failure;
+    NodeDown "node_down" Warning;
+    NodeBehind "node_behind" Warning;
+    NodeStopping "node_stopping" Warning;
+    NodeNotReached "node_not_reached" Warning;
+    DiskFull "disk_full" Warning;
+    ClockWrong "clock_wrong" Warning;
+    CertificateExpires "certificate_expires" Warning;
+    BackupFailed "backup_failed" Warning;
+    BackupLate "backup_late" Warning;
+    UpgradeUnfinished "upgrade_unfinished" Warning;
+    // What production needs.
+    FewVoters "few_voters" Warning;
+    BackupMade "backup_made" Ok;
+    BackupMissing "backup_missing" Warning;
+    UsersSeen "users_seen" Ok;
+    UsersNotSeen "users_not_seen" Warning;
+    StoredSessionsDoubtful "stored_sessions_doubtful" Warning;
+    // What `curfew doctor` sees from its machine.
+    SettingWrong "setting_wrong" Failure;
+    AddressWorks "address_works" Ok;
+    AddressFails "address_fails" Warning;
+    NoAddressWorks "no_address_works" Failure;
+    SchemeWrong "scheme_wrong" Failure;
+    NotCurfew "not_curfew" Failure;
+    CertificateUntrusted "certificate_untrusted" Failure;
+    CertificateNameWrong "certificate_name_wrong" Failure;
+    NotChecked "not_checked" Warning;
+    KeyWorks "key_works" Ok;
+    KeyRefused "key_refused" Failure;
+    KeyUnfit "key_unfit" Failure;
+    KeyLacksScope "key_lacks_scope" Warning;
+    KeyTooWide "key_too_wide" Warning;
+    KeyExpires "key_expires" Warning;
+    JwtsFit "jwts_fit" Ok;
+    AudienceWrong "audience_wrong" Failure;
+    IssuerWrong "issuer_wrong" Failure;
+    ClockAgrees "clock_agrees" Ok;
+    ClockDiffers "clock_differs" Warning;
+    FailoverConfigured "failover_configured" Ok;
+    NodesMissing "nodes_missing" Warning;
+    NoSentinels "no_sentinels" Warning;
+}
+
+impl Check {
+    /// A finding of this check, still without a remedy.
+    #[must_use]
+    pub fn found(self, title: impl Into<String>, effect: impl Into<String>) -> Finding {
+        let title = title.into();
+        Finding {
+            name: self.name().to_owned(),
+            level: self.level(),
+            summary: title.clone(),
+            title,
+            effect: effect.into(),
+            remedy: Vec::new(),
+        }
+    }
+}

@@ -1,0 +1,282 @@
+//! The verdict on a cluster, as one node sees it.
+
+use super::backups::Backups;
+use super::certificates::check_certificates;
+use super::check::{Check, Finding};
+use super::words::{SEE_STATUS, count, nodes_with, since};
+use curfew_consensus::raft::{ClusterStatus, MemberHealth, MemberStatus};
+use curfew_core::domain::{Moment, NodeId};
+
+/// With fewer voters, no node may fail.
+const VOTERS_MIN: usize = 3;
+const ONE_ADDRESS: &str = " But an application that has only the Redis address of a node that is down has no sessions. Give it the Sentinels.";
+
+/// What the checks of a cluster look at.
+pub(crate) struct ClusterFacts<'a> {
+    pub(crate) status: &'a ClusterStatus,
+    pub(crate) now: Moment,
+    /// Whether the findings may have the addresses of peers, and the texts of members. These name
+    /// files and cluster secrets.
+    pub(crate) has_details: bool,
+}
+
+impl ClusterFacts<'_> {
+    /// What is wrong, the worst first; or else the one finding `healthy`.
+    pub(crate) fn verdict(&self) -> Vec<Finding> {
+        if self.status.cluster_id.is_none() {
+            return vec![self.not_formed()];
+        }
+        let mut findings: Vec<_> = self.availability().into_iter().flatten().collect();
+        findings.extend(self.all_disks_full());
+        for member in &self.status.members {
+            if let Some(health) = &member.health {
+                let id = member.node_id;
+                findings.extend(check_certificates(id, &health.certificates, self.now));
+                findings.extend(self.conditions(member, health));
+            }
+        }
+        findings.extend(self.backups().troubles(self.has_details));
+        findings.extend(self.upgrade_unfinished());
+        if findings.is_empty() {
+            findings.push(self.healthy());
+        }
+        findings.sort_by_key(|finding| finding.level);
+        findings
+    }
+
+    /// What production needs. A cluster for a trial is healthy without it.
+    pub(crate) fn provisions(&self) -> Vec<Finding> {
+        if self.status.cluster_id.is_none() {
+            return Vec::new();
+        }
+        let voters = self.voters().count();
+        let few = (voters < VOTERS_MIN).then(|| {
+            let title = format!("The cluster has only {}", count(voters, "voter"));
+            Check::FewVoters
+                .found(title, "Logins stop when one machine fails.")
+                .step("Add nodes until there are three: `curfew cluster invite`.")
+        });
+        few.into_iter().chain(self.backups().provision()).collect()
+    }
+
+    fn not_formed(&self) -> Finding {
+        let id = self.status.node_id;
+        let why = self.status.waiting_for.as_deref();
+        Check::NotFormed
+            .found(
+                format!("Node {id} belongs to no cluster yet"),
+                "It accepts no login and no session.",
+            )
+            .in_short("No cluster")
+            .step(self.says(id, why.unwrap_or("wait a moment")))
+    }
+
+    fn availability(&self) -> [Option<Finding>; 2] {
+        if self.voters().filter(|it| answers(it)).count() * 2 <= self.voters().count() {
+            return [Some(self.no_majority()), None];
+        }
+        match self.status.leader.and(self.status.failure_tolerance) {
+            None => [Some(self.no_leader()), None],
+            Some(spare) => [self.down(spare), self.behind()],
+        }
+    }
+
+    fn no_majority(&self) -> Finding {
+        let id = self.status.node_id;
+        let staleness_ms = self.status.node.freshness.staleness_ms;
+        // `u64::MAX`: the node has not been fresh since it started.
+        let began = self.now.0.checked_sub(staleness_ms).map(Moment);
+        let silent = nodes_with(&self.ids(|it| !answers(it)), "does", "do").to_lowercase();
+        let effect = "It does not reach a majority of the nodes, so it accepts no login and no session. Logins go on \
+                      only if a majority of the nodes reach each other.";
+        Check::NoMajority
+            .found(format!("Node {id} is cut off{}: {silent} not answer", since(began)), effect)
+            .in_short("Cut off")
+            .steps(self.restarts())
+            .step("If these nodes run, ask one of them: `curfew cluster status` on its machine, or its console.")
+            .step("If a majority of the machines is lost for good, continue with `curfew recover quorum`.")
+    }
+
+    fn no_leader(&self) -> Finding {
+        let title = format!("Node {} reaches no leader", self.status.node_id);
+        let effect = "Logins and logouts on this node wait until the nodes have elected one. That normally takes a few seconds.";
+        Check::NoLeader
+            .found(title, effect)
+            .in_short("No leader")
+            .steps(self.restarts())
+            .step("If it takes longer, look at the network between the nodes, and at their logs.")
+    }
+
+    fn down(&self, spare: usize) -> Option<Finding> {
+        let ids = self.ids(|it| !answers(it));
+        if ids.is_empty() {
+            return None;
+        }
+        let silent = self.status.members.iter().filter(|it| !answers(it));
+        let first = silent.filter_map(|it| it.unreachable_since).min();
+        let mut effect = match spare {
+            0 => "Logins go on. One more failure would stop them.".to_owned(),
+            _ => format!("Logins go on. {} may fail.", count(spare, "more node")),
+        };
+        let mut health = self.status.members.iter().flat_map(|it| &it.health);
+        if health.any(|it| it.redis.is_some()) {
+            effect.push_str(ONE_ADDRESS);
+        }
+        let summary = format!("{} down", nodes_with(&ids, "is", "are"));
+        let finding = Check::NodeDown
+            .found(format!("{summary}{}", since(first)), effect)
+            .in_short(summary)
+            .steps(self.restarts())
+            .step(format!(
+                "If its machine or its disk is lost for good, run `curfew cluster remove {}`, and let a new node join.",
+                ids[0]
+            ));
+        Some(finding.steps((spare == 0).then(|| "Restart no other node meanwhile.".to_owned())))
+    }
+
+    /// A step for each member that does not answer.
+    fn restarts(&self) -> impl Iterator<Item = String> {
+        let silent = self.status.members.iter().filter(|it| !answers(it));
+        silent.map(|member| {
+            let place = match self.has_details {
+                true => format!("`{}`", member.peer),
+                false => "it".to_owned(),
+            };
+            format!(
+                "Start node {} again, or repair the network to {place}. It catches up by itself.",
+                member.node_id
+            )
+        })
+    }
+
+    fn behind(&self) -> Option<Finding> {
+        let ids = self.ids(|it| it.fresh == Some(false));
+        (!ids.is_empty()).then(|| {
+            let effect = "A node accepts no session until it has caught up. Logins go on at the other nodes.";
+            Check::NodeBehind
+                .found(format!("{} behind", nodes_with(&ids, "is", "are")), effect)
+                .step("Wait a minute if the node has just started. Else look at its disk, its network and its log.")
+        })
+    }
+
+    /// The leadership moves to a voter with space, so one such voter is enough.
+    fn are_all_disks_full(&self) -> bool {
+        let is_full =
+            |it: &MemberStatus| it.health.iter().any(|it| it.failing.contains_key("disk"));
+        let mut answering = self.voters().filter(|it| answers(it)).peekable();
+        answering.peek().is_some() && answering.all(is_full)
+    }
+
+    fn all_disks_full(&self) -> Option<Finding> {
+        self.are_all_disks_full().then(|| {
+            let effect = "New logins fail. Existing sessions and logouts still work.";
+            Check::AllDisksFull
+                .found("The disk of every voter that answers is full", effect)
+                .in_short("Disk is full")
+                .step("Free some space on the disks with the data directories. The nodes need no restart.")
+        })
+    }
+
+    /// The conditions `fresh`, `leader` and `certificate` have findings of their own.
+    fn conditions(&self, member: &MemberStatus, health: &MemberHealth) -> Vec<Finding> {
+        const NOT_READY: &str = "It is not ready for requests. Only other nodes can accept logins.";
+        const GO_ON: &str = "Logins go on.";
+        let id = member.node_id;
+        let finding = |(name, why): (&String, &String)| {
+            let (check, what, effect) = match name.as_str() {
+                // A node that has just joined gets the keys when it has caught up.
+                "keys" if member.fresh == Some(false) => return None,
+                "keys" => (Check::NodeNotReady, "lacks the signing keys", NOT_READY),
+                "data" => (
+                    Check::NodeNotReady,
+                    "has data that does not fit the cluster",
+                    NOT_READY,
+                ),
+                "clock" if why.starts_with("clock_unconfirmed") => {
+                    (Check::NodeNotReady, "does not know the time", NOT_READY)
+                }
+                "clock" => (Check::ClockWrong, "has a clock that is in doubt", GO_ON),
+                "serving" => (Check::NodeStopping, "shuts down", NOT_READY),
+                "peers" => (
+                    Check::NodeNotReached,
+                    "cannot work with another node",
+                    "Fewer nodes may fail.",
+                ),
+                "address" => (
+                    Check::NodeNotReached,
+                    "is not reached at its address",
+                    "Fewer nodes may fail.",
+                ),
+                "disk" if self.are_all_disks_full() => return None,
+                "disk" => (
+                    Check::DiskFull,
+                    "has a full disk",
+                    "Logins go on while a majority of the nodes can write.",
+                ),
+                _ => return None,
+            };
+            let finding = check.found(format!("Node {id} {what}"), effect);
+            let finding = finding.in_short(format!("Node {id} needs attention"));
+            Some(finding.step(self.says(id, why)))
+        };
+        health.failing.iter().filter_map(finding).collect()
+    }
+
+    fn upgrade_unfinished(&self) -> Option<Finding> {
+        // The list also has the members that this node has never heard.
+        let earlier = &self.status.earlier_releases;
+        let ids = self.ids(|it| it.fresh.is_some() && earlier.contains(&it.node_id));
+        (!ids.is_empty()).then(|| {
+            let title = format!("{} an earlier release", nodes_with(&ids, "runs", "run"));
+            let effect = "The cluster uses new features when all members know them. These checks do not see the \
+                          certificates, the disk and the clock of such a node.";
+            Check::UpgradeUnfinished
+                .found(title, effect)
+                .in_short("Upgrade is unfinished")
+                .step("Finish the upgrade, one node at a time.")
+        })
+    }
+
+    fn healthy(&self) -> Finding {
+        let members = self.status.members.len();
+        let (spare, effect) = match self.status.failure_tolerance {
+            Some(spare @ 1..) => (spare.to_string(), "Every node answers and is up to date."),
+            _ => (
+                "none".to_owned(),
+                "Logins and logouts work. With three nodes that vote, they would also work while one is down.",
+            ),
+        };
+        let title = format!(
+            "Healthy: {members} of {}, {spare} may fail",
+            count(members, "node")
+        );
+        Check::Healthy.found(title, effect).in_short("Healthy")
+    }
+
+    fn says(&self, id: NodeId, text: &str) -> String {
+        match self.has_details {
+            true => format!("Node {id} says: {text}."),
+            false => SEE_STATUS.to_owned(),
+        }
+    }
+
+    fn backups(&self) -> Backups<'_> {
+        Backups {
+            members: &self.status.members,
+            now: self.now,
+        }
+    }
+
+    fn voters(&self) -> impl Iterator<Item = &MemberStatus> {
+        self.status.members.iter().filter(|it| it.voter)
+    }
+
+    fn ids(&self, is_meant: impl Fn(&MemberStatus) -> bool) -> Vec<NodeId> {
+        let meant = self.status.members.iter().filter(|it| is_meant(it));
+        meant.map(|it| it.node_id).collect()
+    }
+}
+
+fn answers(member: &MemberStatus) -> bool {
+    member.reachable == Some(true)
+}

@@ -1,0 +1,328 @@
+use super::certificates::why_unusable;
+use super::check::{Finding, Level};
+use super::cluster::ClusterFacts;
+use curfew_consensus::raft::{
+    BackupStatus, ClusterStatus, Freshness, MemberHealth, MemberStatus, NodeStatus, Role, Validity,
+};
+use curfew_core::domain::{ClusterId, Moment};
+
+const HOUR: u64 = 3_600_000;
+const DAY: u64 = 24 * HOUR;
+/// 2026-01-01T10:00:00Z
+const NOW: u64 = 1_767_261_600_000;
+
+fn member(node_id: u64) -> MemberStatus {
+    MemberStatus {
+        node_id,
+        role: Role::Follower,
+        voter: true,
+        peer: format!("10.0.0.{node_id}:7402"),
+        api: format!("10.0.0.{node_id}:7400"),
+        store_uuid: "01020304-0506-0708-090a-0b0c0d0e0f10".parse().unwrap(),
+        reachable: Some(true),
+        unreachable_since: None,
+        matched_index: None,
+        lag_ms: None,
+        clock_offset_ms: None,
+        version: None,
+        secret_ids: None,
+        fresh: Some(true),
+        staleness_ms: Some(12),
+        backups: Some(BackupStatus::default()),
+        health: Some(MemberHealth::default()),
+    }
+}
+
+/// Three healthy nodes, as node 1 sees them, after a change.
+fn three(change: impl FnOnce(&mut ClusterStatus)) -> ClusterStatus {
+    let mut status = ClusterStatus {
+        cluster_id: Some(ClusterId(7)),
+        node_id: 1,
+        leader: Some(1),
+        term: 3,
+        recent_leaders: Vec::new(),
+        failure_tolerance: Some(1),
+        earlier_releases: Vec::new(),
+        members: (1..=3).map(member).collect(),
+        node: NodeStatus {
+            role: Role::Leader,
+            last_log_index: None,
+            committed_index: None,
+            applied_index: None,
+            snapshot_index: None,
+            purged_index: None,
+            freshness: Freshness {
+                fresh: true,
+                staleness_ms: HOUR,
+                max_staleness_ms: 2000,
+            },
+            digest_index: 0,
+            digest: [0; 32],
+            version: "0",
+            uptime_seconds: 61,
+        },
+        waiting_for: None,
+    };
+    change(&mut status);
+    status
+}
+
+fn facts(status: &ClusterStatus) -> ClusterFacts<'_> {
+    ClusterFacts {
+        status,
+        now: Moment(NOW),
+        has_details: true,
+    }
+}
+
+fn verdict(change: impl FnOnce(&mut ClusterStatus)) -> Vec<Finding> {
+    facts(&three(change)).verdict()
+}
+
+/// Also checks that each finding has its remedy.
+fn names(findings: &[Finding]) -> Vec<&str> {
+    for finding in findings {
+        assert_eq!(
+            finding.remedy.is_empty(),
+            finding.level == Level::Ok,
+            "{finding:?}"
+        );
+    }
+    findings.iter().map(|it| it.name.as_str()).collect()
+}
+
+fn kill(status: &mut ClusterStatus, id: usize) {
+    status.failure_tolerance = Some(0);
+    let member = &mut status.members[id - 1];
+    (member.reachable, member.unreachable_since) = (Some(false), Some(Moment(NOW)));
+    (member.fresh, member.backups, member.health) = (None, None, None);
+}
+
+fn health(status: &mut ClusterStatus, id: usize) -> &mut MemberHealth {
+    status.members[id - 1].health.as_mut().unwrap()
+}
+
+fn fail(status: &mut ClusterStatus, id: usize, condition: &str, why: &str) {
+    let failing = &mut health(status, id).failing;
+    failing.insert(condition.to_owned(), why.to_owned());
+}
+
+fn valid(from: u64, until: u64) -> Validity {
+    Validity {
+        from: Some(Moment(from)),
+        until: Some(Moment(until)),
+    }
+}
+
+fn backups(every_seconds: Option<u64>, last: u64, failed: Option<u64>) -> Option<BackupStatus> {
+    Some(BackupStatus {
+        every_seconds,
+        last_at: Some(Moment(last)),
+        failed_at: failed.map(Moment),
+        failure: failed.map(|_| "/mnt/backups is gone".to_owned()),
+    })
+}
+
+#[test]
+fn healthy_cluster_has_one_finding() {
+    let found = verdict(|_| {});
+    assert_eq!(names(&found), ["healthy"]);
+    assert_eq!(found[0].title, "Healthy: 3 of 3 nodes, 1 may fail");
+}
+
+#[test]
+fn node_without_cluster_says_what_it_awaits() {
+    let found = verdict(|it| (it.cluster_id, it.waiting_for) = (None, Some("start node 2".into())));
+    assert_eq!(names(&found), ["not_formed"]);
+    assert_eq!(found[0].remedy, ["Node 1 says: start node 2."]);
+}
+
+#[test]
+fn one_dead_node_is_a_warning() {
+    let found = verdict(|it| kill(it, 3));
+    assert_eq!(names(&found), ["node_down"]);
+    assert_eq!(
+        found[0].title,
+        "Node 3 is down since 2026-01-01T10:00:00.000Z"
+    );
+    assert!(found[0].remedy[0].contains("`10.0.0.3:7402`"));
+}
+
+#[test]
+fn two_dead_nodes_are_named() {
+    for leader in [None, Some(1)] {
+        let found = verdict(|it| {
+            kill(it, 2);
+            kill(it, 3);
+            it.leader = leader;
+        });
+        assert_eq!(names(&found), ["no_majority"]);
+        let title = "Node 1 is cut off since 2026-01-01T09:00:00.000Z: nodes 2 and 3 do not answer";
+        assert_eq!(found[0].title, title);
+    }
+}
+
+#[test]
+fn learners_make_no_majority() {
+    let found = verdict(|it| {
+        it.members[1].voter = false;
+        kill(it, 3);
+    });
+    assert_eq!(names(&found), ["no_majority"]);
+}
+
+#[test]
+fn majority_without_a_leader_is_a_failure() {
+    assert_eq!(names(&verdict(|it| it.leader = None)), ["no_leader"]);
+    assert_eq!(
+        names(&verdict(|it| it.failure_tolerance = None)),
+        ["no_leader"]
+    );
+}
+
+#[test]
+fn node_that_catches_up_is_only_behind() {
+    let found = verdict(|it| {
+        it.members[2].fresh = Some(false);
+        for condition in ["formed", "keys", "fresh", "leader"] {
+            fail(it, 3, condition, "not yet");
+        }
+    });
+    assert_eq!(names(&found), ["node_behind"]);
+}
+
+#[test]
+fn conditions_of_another_member_count() {
+    for (condition, why, name) in [
+        ("keys", "no secret", "node_not_ready"),
+        ("data", "a copy", "node_not_ready"),
+        ("clock", "clock_unconfirmed: run NTP", "node_not_ready"),
+        ("clock", "clock_stepped: run NTP", "clock_wrong"),
+        ("serving", "it stops", "node_stopping"),
+        ("peers", "refused", "node_not_reached"),
+        ("address", "loopback", "node_not_reached"),
+        ("disk", "free some space", "disk_full"),
+    ] {
+        let found = verdict(|it| fail(it, 2, condition, why));
+        assert_eq!(names(&found), [name]);
+        assert_eq!(found[0].remedy, [format!("Node 2 says: {why}.")]);
+    }
+}
+
+#[test]
+fn full_disks_on_all_answering_voters_fail() {
+    let found = verdict(|it| {
+        fail(it, 1, "disk", "full");
+        fail(it, 2, "disk", "full");
+        kill(it, 3);
+    });
+    assert_eq!(names(&found), ["all_disks_full", "node_down"]);
+}
+
+#[test]
+fn certificates_are_judged_by_their_lifetime() {
+    for (validity, name) in [
+        (valid(NOW - DAY, NOW), "certificate_expired"),
+        (valid(NOW + 1, NOW + DAY), "certificate_not_yet_valid"),
+        (
+            valid(NOW - 300 * DAY, NOW + 13 * DAY),
+            "certificate_expires",
+        ),
+        (valid(NOW - 300 * DAY, NOW + 15 * DAY), "healthy"),
+        (valid(NOW - 4 * DAY, NOW + 2 * DAY), "healthy"),
+        (valid(NOW - 5 * DAY, NOW + DAY), "certificate_expires"),
+    ] {
+        let shared = ["api", "redis"].map(|listener| (listener.to_owned(), validity));
+        let found = verdict(|it| health(it, 3).certificates = shared.into());
+        assert_eq!(names(&found), [name], "{validity:?}");
+        assert!(name == "healthy" || found[0].title.contains("node 3 for api and redis"));
+    }
+}
+
+#[test]
+fn only_certificates_for_applications_decide_readiness() {
+    let is_unusable = |listener: &str, until| {
+        let certificates = [(listener.to_owned(), valid(0, until))].into();
+        why_unusable(&certificates, Moment(NOW)).is_some()
+    };
+    assert!(is_unusable("api", NOW) && is_unusable("redis", NOW));
+    assert!(!is_unusable("admin", NOW) && !is_unusable("api", NOW + 1));
+}
+
+#[test]
+fn failed_and_late_backups_are_found() {
+    let (day, week) = (Some(86_400), Some(7 * 86_400));
+    for (backups, in_verdict, in_provisions) in [
+        (
+            backups(day, NOW - HOUR, Some(NOW)),
+            "backup_failed",
+            &["backup_made"][..],
+        ),
+        (
+            backups(day, NOW, Some(NOW - HOUR)),
+            "healthy",
+            &["backup_made"],
+        ),
+        (backups(day, NOW - 26 * HOUR, None), "backup_late", &[]),
+        (
+            backups(week, NOW - 7 * DAY, None),
+            "healthy",
+            &["backup_made"],
+        ),
+        (
+            backups(None, NOW - 26 * HOUR, None),
+            "healthy",
+            &["backup_missing"],
+        ),
+    ] {
+        let status = three(|it| it.members[1].backups = backups);
+        assert_eq!(names(&facts(&status).verdict()), [in_verdict]);
+        assert_eq!(names(&facts(&status).provisions()), in_provisions);
+    }
+}
+
+#[test]
+fn two_voters_are_too_few_for_production() {
+    let status = three(|it| it.members[2].voter = false);
+    assert_eq!(
+        names(&facts(&status).provisions()),
+        ["few_voters", "backup_missing"]
+    );
+}
+
+#[test]
+fn only_answering_members_need_an_upgrade() {
+    let found = verdict(|it| {
+        it.earlier_releases = vec![2, 3];
+        kill(it, 3);
+    });
+    assert_eq!(names(&found), ["node_down", "upgrade_unfinished"]);
+    assert_eq!(found[1].title, "Node 2 runs an earlier release");
+}
+
+#[test]
+fn details_are_kept_from_applications() {
+    let status = three(|it| {
+        fail(it, 1, "keys", "lacks cluster secret 1717");
+        it.members[1].backups = backups(Some(60), NOW - HOUR, Some(NOW));
+        kill(it, 3);
+    });
+    for has_details in [true, false] {
+        let facts = ClusterFacts {
+            has_details,
+            ..facts(&status)
+        };
+        let found = facts.verdict();
+        assert_eq!(
+            names(&found),
+            ["node_not_ready", "node_down", "backup_failed"]
+        );
+        for detail in ["1717", "/mnt/backups", "10.0.0.3"] {
+            assert_eq!(
+                format!("{found:?}").contains(detail),
+                has_details,
+                "{detail}"
+            );
+        }
+    }
+}

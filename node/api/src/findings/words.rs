@@ -1,0 +1,35 @@
+//! Parts of the sentences in findings.
+
+use curfew_core::domain::Moment;
+use std::fmt::Display;
+
+/// Stands for a text that the caller may not see.
+pub(super) const SEE_STATUS: &str =
+    "For the reason, run `curfew cluster status` on a node's machine.";
+
+/// "2, 3 and 5".
+pub(super) fn listed(parts: &[impl Display]) -> String {
+    let parts: Vec<_> = parts.iter().map(ToString::to_string).collect();
+    match parts.split_last() {
+        Some((last, rest)) if !rest.is_empty() => format!("{} and {last}", rest.join(", ")),
+        _ => parts.concat(),
+    }
+}
+
+/// "1 node", "3 nodes".
+pub(super) fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// "Node 3 is", "Nodes 2 and 3 are", with the verb in its two forms.
+pub(super) fn nodes_with(ids: &[impl Display], one: &str, several: &str) -> String {
+    match ids {
+        [id] => format!("Node {id} {one}"),
+        _ => format!("Nodes {} {several}", listed(ids)),
+    }
+}
+
+/// " since" and the moment, if that is known.
+pub(super) fn since(moment: Option<Moment>) -> String {
+    moment.map_or_else(String::new, |at| format!(" since {at}"))
+}

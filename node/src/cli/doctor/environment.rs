@@ -1,0 +1,295 @@
+//! The settings of an application, from its environment or from a file of `NAME=VALUE` lines.
+
+use super::super::import::address::{Endpoint, Login, RedisAddress, SENTINEL_PORT};
+use super::super::target::{ListenerUrl, read_file};
+use super::super::trust::ServerTrust;
+use super::probe::{RedisTarget, Target};
+use crate::config::api_key_in;
+use curfew_base::tokens::API_KEY_PREFIX;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+const URL: &str = "CURFEW_URL";
+const API_KEY: &str = "CURFEW_API_KEY";
+const KEY_FILE: &str = "CURFEW_KEY_FILE";
+const AUDIENCE: &str = "CURFEW_AUDIENCE";
+const ISSUER: &str = "CURFEW_ISSUER";
+const CA_FILE: &str = "CURFEW_CA_FILE";
+const REDIS_URL: &str = "REDIS_URL";
+const SENTINELS: &str = "REDIS_SENTINELS";
+const SENTINEL_NAME: &str = "REDIS_SENTINEL_NAME";
+const NAMES: [&str; 9] = [
+    URL,
+    API_KEY,
+    KEY_FILE,
+    AUDIENCE,
+    ISSUER,
+    CA_FILE,
+    REDIS_URL,
+    SENTINELS,
+    SENTINEL_NAME,
+];
+
+/// The Sentinel of a node answers for any name.
+pub(super) const MASTER: &str = "curfew";
+/// The most addresses in a list. Each gets a thread.
+const ADDRESSES_MAX: usize = 32;
+
+/// The variables that matter here, without empty ones.
+pub(super) struct Variables(BTreeMap<&'static str, String>);
+
+/// What is wrong with the settings. It never quotes an address, which may have a password.
+pub(super) type WrongSetting = String;
+
+/// How an application reaches its cluster.
+pub(super) struct Application {
+    pub(super) urls: Vec<ListenerUrl>,
+    key: Option<String>,
+    pub(super) audience: Option<String>,
+    pub(super) issuer: Option<String>,
+    pub(super) redis: Option<RedisAccess>,
+}
+
+pub(super) struct RedisAccess {
+    server: Option<Endpoint>,
+    pub(super) sentinels: Vec<Endpoint>,
+    master_name: String,
+    login: Login,
+    /// `None` without TLS.
+    trust: Option<ServerTrust>,
+}
+
+impl Variables {
+    pub(super) fn from_process() -> Self {
+        let values = NAMES.into_iter().filter_map(|name| {
+            let value = std::env::var_os(name)?;
+            Some((name, value.to_string_lossy().trim().to_owned()))
+        });
+        Self::without_empty(values.collect())
+    }
+
+    /// Skips all other lines, such as comments and the PEM of a CA. The last line of a name counts.
+    pub(super) fn from_file(text: &str) -> Self {
+        let values = text.lines().filter_map(|line| {
+            let (name, value) = line.split_once('=')?;
+            let name = match *name.split_whitespace().collect::<Vec<_>>() {
+                [name] | ["export", name] => name,
+                _ => return None,
+            };
+            let name = NAMES.into_iter().find(|known| *known == name)?;
+            Some((name, value_in(value).to_owned()))
+        });
+        Self::without_empty(values.collect())
+    }
+
+    pub(super) fn name_a_server(&self) -> bool {
+        [URL, REDIS_URL, SENTINELS]
+            .iter()
+            .any(|name| self.0.contains_key(name))
+    }
+
+    fn without_empty(mut values: BTreeMap<&'static str, String>) -> Self {
+        values.retain(|_, value| !value.is_empty());
+        Self(values)
+    }
+
+    fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
+    /// The items of a list with commas or spaces between them.
+    fn list<T>(
+        &self,
+        name: &str,
+        example: &str,
+        read: impl Fn(&str) -> Option<T>,
+    ) -> Result<Vec<T>, WrongSetting> {
+        let items = self.get(name).unwrap_or_default().split([',', ' ']);
+        let items: Option<Vec<T>> = items.filter(|it| !it.is_empty()).map(read).collect();
+        items
+            .filter(|items| {
+                items.len() <= ADDRESSES_MAX && (!items.is_empty() || self.get(name).is_none())
+            })
+            .ok_or_else(|| {
+                format!("{name} is not a list of 1 to {ADDRESSES_MAX} addresses such as {example}")
+            })
+    }
+
+    /// A key in the wrong variable would be printed, or looked up as a host name.
+    fn must_keep_the_key_apart(&self) -> Result<(), WrongSetting> {
+        let key = self.get(API_KEY);
+        for (name, value) in self.0.iter().filter(|(name, _)| **name != API_KEY) {
+            let open = match *name {
+                REDIS_URL => value.rsplit('@').next().unwrap_or_default(),
+                _ => value,
+            };
+            if open.contains(API_KEY_PREFIX) || key == Some(open) {
+                return Err(format!("{name} has an API key where none belongs"));
+            }
+        }
+        Ok(())
+    }
+
+    fn key(&self) -> Result<Option<String>, WrongSetting> {
+        let (name, text) = match (self.get(API_KEY), self.get(KEY_FILE)) {
+            (Some(key), _) => (API_KEY, key.to_owned()),
+            (None, Some(file)) => {
+                let text = read_file(Path::new(file));
+                (
+                    KEY_FILE,
+                    text.map_err(|why| format!("{KEY_FILE} cannot be read: {why}"))?,
+                )
+            }
+            (None, None) => return Ok(None),
+        };
+        let key = api_key_in(&text).key;
+        if key.is_empty() || !key.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(format!("{name} does not have one API key"));
+        }
+        Ok(Some(key))
+    }
+}
+
+/// The text between quotes, or else before a comment.
+fn value_in(text: &str) -> &str {
+    let text = text.trim();
+    let quoted = ['"', '\'', '`'].into_iter().find_map(|quote| {
+        let (inside, _) = text.strip_prefix(quote)?.split_once(quote)?;
+        Some(inside)
+    });
+    let is_comment = |(at, _): &(usize, &str)| *at == 0 || text[..*at].ends_with([' ', '\t']);
+    let comment = text.match_indices('#').find(is_comment);
+    quoted
+        .unwrap_or(comment.map_or(text, |(at, _)| &text[..at]))
+        .trim()
+}
+
+impl Application {
+    pub(super) fn read(variables: &Variables) -> Result<Self, WrongSetting> {
+        if !variables.name_a_server() {
+            return Err(format!("None of {URL}, {REDIS_URL} and {SENTINELS} is set"));
+        }
+        variables.must_keep_the_key_apart()?;
+        let trust = ServerTrust::in_cas(CA_FILE, variables.get(CA_FILE).map(Path::new));
+        let trust = trust.map_err(|why| why.to_string())?;
+        let urls = variables.list(URL, "https://10.0.0.1:7400", |url| {
+            ListenerUrl::new(url, URL, &trust).ok()
+        })?;
+        let key = variables.key()?;
+        if key.is_none() && variables.get(REDIS_URL).is_none() {
+            return Err(format!("Neither {API_KEY} nor {KEY_FILE} is set"));
+        }
+        let has_https = urls.iter().any(|it| it.url.starts_with("https:"));
+        Ok(Self {
+            redis: RedisAccess::read(variables, key.as_ref(), has_https, trust)?,
+            urls,
+            key,
+            audience: variables.get(AUDIENCE).map(str::to_owned),
+            issuer: variables.get(ISSUER).map(str::to_owned),
+        })
+    }
+
+    /// The addresses in the settings.
+    pub(super) fn targets(&self) -> Vec<Target> {
+        let key = || self.key.clone().or_else(|| self.password_if_key());
+        let mut targets: Vec<_> = self
+            .urls
+            .iter()
+            .map(|it| Target::Http(it.clone(), key()))
+            .collect();
+        if let Some(redis) = &self.redis {
+            targets.extend(redis.server.clone().map(|it| redis.server_at(it)));
+            let sentinel =
+                |it: &Endpoint| Target::Sentinel(redis.at(it.clone()), redis.master_name.clone());
+            targets.extend(redis.sentinels.iter().map(sentinel));
+        }
+        targets
+    }
+
+    /// The servers that the Sentinels have named, without the one in the settings.
+    pub(super) fn masters(&self, named: BTreeSet<Endpoint>) -> Vec<Target> {
+        let Some(redis) = &self.redis else {
+            return Vec::new();
+        };
+        let others = named
+            .into_iter()
+            .filter(|it| Some(it) != redis.server.as_ref());
+        others.map(|it| redis.server_at(it)).collect()
+    }
+
+    /// Whether the Redis client uses the API key that the cluster was asked about.
+    pub(super) fn has_one_key(&self) -> bool {
+        let password = self
+            .redis
+            .as_ref()
+            .and_then(|it| it.login.password.as_ref());
+        password.is_some() && (self.key.is_none() || password == self.key.as_ref())
+    }
+
+    pub(super) fn secrets(&self) -> Vec<String> {
+        let password = self.redis.as_ref().and_then(|it| it.login.password.clone());
+        self.key.clone().into_iter().chain(password).collect()
+    }
+
+    /// The password of another Redis must not go to the cluster.
+    fn password_if_key(&self) -> Option<String> {
+        let password = self.redis.as_ref()?.login.password.clone();
+        password.filter(|it| it.starts_with(API_KEY_PREFIX))
+    }
+}
+
+impl RedisAccess {
+    /// Without `REDIS_URL`, the password is the API key, and TLS is as for HTTP.
+    fn read(
+        variables: &Variables,
+        key: Option<&String>,
+        has_https: bool,
+        trust: ServerTrust,
+    ) -> Result<Option<Self>, WrongSetting> {
+        let mut access = Self {
+            server: None,
+            sentinels: variables.list(SENTINELS, "10.0.0.1:26379", |it| {
+                Endpoint::in_url(it, SENTINEL_PORT).filter(|_| !it.contains(['/', '@']))
+            })?,
+            master_name: variables.get(SENTINEL_NAME).unwrap_or(MASTER).to_owned(),
+            login: Login {
+                user: None,
+                password: key.cloned(),
+            },
+            trust: (has_https || variables.get(CA_FILE).is_some()).then(|| trust.clone()),
+        };
+        let Some(url) = variables.get(REDIS_URL) else {
+            return Ok(Some(access).filter(|it| !it.sentinels.is_empty()));
+        };
+        let mut address = RedisAddress::parse(url)
+            .ok()
+            .filter(|it| it.endpoints.len() <= ADDRESSES_MAX)
+            .filter(|it| {
+                !it.login
+                    .user
+                    .as_ref()
+                    .is_some_and(|user| user.starts_with(API_KEY_PREFIX))
+            })
+            .ok_or_else(|| {
+                format!("{REDIS_URL} is not an address such as rediss://:API_KEY@10.0.0.1:6379")
+            })?;
+        match address.master_name {
+            Some(name) => (access.master_name, access.sentinels) = (name, address.endpoints),
+            None => access.server = address.endpoints.pop(),
+        }
+        access.login = address.login;
+        access.trust = address.has_tls.then_some(trust);
+        Ok(Some(access))
+    }
+
+    fn at(&self, endpoint: Endpoint) -> RedisTarget {
+        RedisTarget {
+            endpoint,
+            trust: self.trust.clone(),
+        }
+    }
+
+    fn server_at(&self, endpoint: Endpoint) -> Target {
+        Target::Redis(self.at(endpoint), Some(self.login.clone()))
+    }
+}

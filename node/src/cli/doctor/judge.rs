@@ -1,0 +1,370 @@
+//! Turns what the probes have seen into findings. These functions read no clock and ask no node.
+
+use super::environment::{Application, WrongSetting};
+use super::probe::{Fault, Probe, Protocol, TimedCheckup};
+use curfew_api::types::{Check, Finding, KeyFacts, Level, NodeListeners};
+use curfew_base::clock::STEP_MS;
+use curfew_core::domain::Moment;
+use curfew_verifier::TlsFault;
+
+/// Warnings begin this long before an API key expires, milliseconds: 14 days.
+const KEY_EXPIRES_SOON_MS: u64 = 14 * 86_400_000;
+/// What the packages expect without `CURFEW_AUDIENCE`.
+const DEFAULT_AUDIENCE: &str = "curfew";
+const CANNOT_USE: &str = "An application on this machine cannot use this address.";
+const ADD_APPLICATION: &str =
+    "`curfew applications add NAME` prints the settings of a new application, with its API key.";
+
+pub(super) fn setting_wrong(what: &WrongSetting) -> Finding {
+    Check::SettingWrong
+        .found(what, "The application cannot connect with these settings.")
+        .step(format!("Correct it. {ADD_APPLICATION}"))
+}
+
+/// The findings on the machine of an application.
+pub(super) fn application(application: &Application, probes: &[Probe]) -> Vec<Finding> {
+    let mut found = addresses(probes, true);
+    // A node that is ready knows more than one that is cut off.
+    let answered = probes.iter().filter(|it| it.checkup.is_some());
+    let best = answered.min_by_key(|it| it.fault.is_some());
+    let Some(timed) = best.and_then(|it| it.checkup.as_ref()) else {
+        found.extend(no_sentinels(application));
+        found.push(not_checked(
+            "Set CURFEW_URL and CURFEW_API_KEY, and repair the addresses above.",
+        ));
+        return found;
+    };
+    if let Some(key) = &timed.checkup.key {
+        found.extend(rights(key, application.has_one_key(), timed.checkup.now.0));
+        found.extend(jwts(key, application));
+    }
+    found.push(clock(timed));
+    found.extend(failover(application, probes, &timed.checkup.nodes));
+    found.extend(timed.checkup.findings.iter().cloned());
+    found
+}
+
+/// The findings on the machine of a node. `asked` is its `admin` listener.
+pub(super) fn node(asked: &Probe, probes: &[Probe], is_ca_given: bool) -> Vec<Finding> {
+    if let Some(timed) = &asked.checkup {
+        let mut found = addresses(probes, is_ca_given);
+        found.extend(timed.checkup.findings.iter().cloned());
+        return found;
+    }
+    let found = match &asked.fault {
+        None => not_checked("Run `curfew cluster status`."),
+        Some(Fault::Unreachable(why) | Fault::NotReady(why)) => Check::NoAddressWorks
+            .found(
+                format!("No node answers at {}: {why}", asked.address),
+                "Nothing was checked.",
+            )
+            .step("On the machine of a node: start the node, or name its settings with --config.")
+            .step("On the machine of an application: set its environment, or use --env-file."),
+        Some(_) => address(asked, true),
+    };
+    vec![found]
+}
+
+fn not_checked(remedy: &str) -> Finding {
+    let title = "No node has given its findings";
+    let effect =
+        "The rights of the API key, the clock, the failover and the cluster are not checked.";
+    Check::NotChecked
+        .found(title, effect)
+        .step(remedy)
+        .step("A node of an earlier release gives none: upgrade it.")
+}
+
+/// A finding for each address, and a failure for each protocol that works nowhere.
+fn addresses(probes: &[Probe], is_ca_given: bool) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for protocol in [Protocol::Http, Protocol::Redis, Protocol::Sentinel] {
+        let tried = probes.iter().filter(|it| it.protocol == protocol);
+        let each: Vec<_> = tried.map(|it| address(it, is_ca_given)).collect();
+        let all_fail =
+            !each.is_empty() && each.iter().all(|it| it.name == Check::AddressFails.name());
+        found.extend(each);
+        found.extend(all_fail.then(|| {
+            let title = format!("No node can be used by {}", name(protocol));
+            Check::NoAddressWorks
+                .found(
+                    title,
+                    "An application on this machine has no sessions this way.",
+                )
+                .step("Repair one of the addresses above.")
+        }));
+    }
+    found
+}
+
+fn name(protocol: Protocol) -> &'static str {
+    match protocol {
+        Protocol::Http => "HTTP",
+        Protocol::Redis => "Redis",
+        Protocol::Sentinel => "Sentinel",
+    }
+}
+
+fn address(probe: &Probe, is_ca_given: bool) -> Finding {
+    const FAILS_OVER: &str = "An application on this machine must use another node.";
+    let at = format!("{} at {}", name(probe.protocol), probe.address);
+    let (plain, secure) = match probe.protocol {
+        Protocol::Http => ("http://", "https://"),
+        Protocol::Redis | Protocol::Sentinel => ("redis://", "rediss://"),
+    };
+    let Some(fault) = &probe.fault else {
+        return Check::AddressWorks.found(format!("{at} answers"), "");
+    };
+    match fault {
+        Fault::Unreachable(why) => Check::AddressFails
+            .found(format!("{at} cannot be reached: {why}"), FAILS_OVER)
+            .step("Check that the node runs, that it listens at this address, and that no firewall is in between."),
+        Fault::NotReady(why) => Check::AddressFails
+            .found(format!("{at} is not ready: {why}"), FAILS_OVER)
+            .step("Run `curfew doctor` on the machine of that node."),
+        Fault::NeedsTls => Check::SchemeWrong
+            .found(format!("{at} speaks TLS, but the address says otherwise"), CANNOT_USE)
+            .step(format!("Begin the address with {secure}.")),
+        Fault::Tls(TlsFault::PlainHttp) => Check::SchemeWrong
+            .found(format!("{at} does not speak TLS"), CANNOT_USE)
+            .step(format!("Begin the address with {plain}, or give the node a certificate.")),
+        Fault::Tls(TlsFault::UnknownCa | TlsFault::NoSystemCa) if !is_ca_given => Check::NotChecked
+            .found(format!("{at} has a certificate of an unknown CA"), "This address is not checked.")
+            .step("Set CURFEW_CA_FILE to the certificate of that CA."),
+        Fault::Tls(fault) => certificate(&at, fault),
+        Fault::NotCurfew => Check::NotCurfew
+            .found(format!("{at} does not answer like that listener of Curfew"), CANNOT_USE)
+            .step("Check the host and the port. Another program may listen there, such as an earlier Redis."),
+        Fault::KeyRefused(why) => Check::KeyRefused
+            .found(format!("{at} refuses the API key: {why}"), CANNOT_USE)
+            .step("Check CURFEW_API_KEY, and the password in REDIS_URL. `curfew api-keys list` shows the valid keys."),
+        Fault::KeyUnfit(why) => Check::KeyUnfit
+            .found(format!("{at} refuses to read sessions: {why}"), CANNOT_USE)
+            .step(ADD_APPLICATION),
+    }
+}
+
+fn certificate(at: &str, fault: &TlsFault) -> Finding {
+    let (check, what, remedy) = match fault {
+        TlsFault::OtherName { asked, names } => (
+            Check::CertificateNameWrong,
+            format!("is for [{}], not for {asked}", names.join(", ")),
+            "Use a name from the certificate in the address, or give the node a certificate with this name.",
+        ),
+        TlsFault::Expired { at } => (
+            Check::CertificateExpired,
+            format!("expired at {at}"),
+            "Replace the certificate of the node, unless the clock of this machine is wrong.",
+        ),
+        TlsFault::NotYetValid { from } => (
+            Check::CertificateNotYetValid,
+            format!("is not valid before {from}"),
+            "Check the clock of this machine, and of the one that made the certificate.",
+        ),
+        TlsFault::UnknownCa | TlsFault::NoSystemCa => (
+            Check::CertificateUntrusted,
+            "is from a CA that this machine does not trust".to_owned(),
+            "Set CURFEW_CA_FILE to the certificate of that CA. That of the cluster is `ca.pem` in the data directory of each node.",
+        ),
+        other => (
+            Check::CertificateUntrusted,
+            format!("cannot be used: {other}"),
+            "Give the node another certificate.",
+        ),
+    };
+    check
+        .found(format!("The certificate of {at} {what}"), CANNOT_USE)
+        .step(remedy)
+}
+
+fn rights(key: &KeyFacts, is_for_redis: bool, now: Moment) -> Vec<Finding> {
+    let (name, mut found) = (&key.name, Vec::new());
+    let is_admin = |scope: &String| scope.starts_with("admin:");
+    let lacks = format!("The API key {name} lacks {}", key.lacks.join(", "));
+    let lacks_sessions = key.lacks.iter().any(|scope| scope.starts_with("sessions:"));
+    if key.scopes.iter().all(is_admin) || is_for_redis && lacks_sessions {
+        let finding = Check::KeyUnfit.found(
+            lacks,
+            "The application cannot keep its sessions with this key.",
+        );
+        found.push(finding.step(ADD_APPLICATION));
+    } else if !key.lacks.is_empty() {
+        let finding = Check::KeyLacksScope.found(lacks, "Calls that need such a scope fail.");
+        found.push(finding.step(format!(
+            "A service that only verifies JWTs can keep it. {ADD_APPLICATION}"
+        )));
+    }
+    if key.scopes.iter().any(is_admin) {
+        let title = format!("The API key {name} has scopes of an operator");
+        let finding = Check::KeyTooWide.found(
+            title,
+            "A thief of the application's settings gets them too.",
+        );
+        found.push(finding.step(ADD_APPLICATION));
+    }
+    let expires_at = key.expires_at.map(|at| at.0);
+    if let Some(at) = expires_at.filter(|at| at.ms_since(now) < KEY_EXPIRES_SOON_MS) {
+        let title = format!("The API key {name} is valid only until {at}");
+        let finding =
+            Check::KeyExpires.found(title, "From then on, the application has no sessions.");
+        found.push(finding.step(
+            "If the key was rotated, use its new secret. Else run `curfew api-keys create`.",
+        ));
+    }
+    or_else_ok(
+        found,
+        Check::KeyWorks,
+        format!("The API key {name} has the scopes of an application"),
+    )
+}
+
+fn jwts(key: &KeyFacts, application: &Application) -> Vec<Finding> {
+    const REFUSES: &str = "The application refuses every JWT.";
+    // An application with a Redis client and without the variable verifies no JWT.
+    let default = application.redis.is_none().then_some(DEFAULT_AUDIENCE);
+    let audiences = (
+        application.audience.as_deref().or(default),
+        key.audience.as_deref(),
+    );
+    let issuers = (application.issuer.as_deref(), key.issuer.as_deref());
+    let compared = [
+        (
+            Check::AudienceWrong,
+            "audience",
+            "CURFEW_AUDIENCE",
+            audiences,
+        ),
+        (Check::IssuerWrong, "issuer", "CURFEW_ISSUER", issuers),
+    ];
+    let (mut found, mut fitting) = (Vec::new(), Vec::new());
+    for (check, claim, variable, values) in compared {
+        match values {
+            (Some(expected), Some(real)) if expected != real => {
+                let title =
+                    format!("JWTs have the {claim} {real}, but the application expects {expected}");
+                found.push(
+                    check
+                        .found(title, REFUSES)
+                        .step(format!("Set `{variable}={real}`.")),
+                );
+            }
+            (_, Some(real)) => fitting.push(format!("the {claim} {real}")),
+            (_, None) => {}
+        }
+    }
+    if fitting.is_empty() {
+        return found;
+    }
+    or_else_ok(
+        found,
+        Check::JwtsFit,
+        format!("JWTs have {}", fitting.join(" and ")),
+    )
+}
+
+/// The node has read its clock at some time between the request and the response.
+fn clock(timed: &TimedCheckup) -> Finding {
+    let cluster = timed.checkup.now.0;
+    let (ms, side) = match timed.sent.ms_since(cluster) {
+        0 => (cluster.ms_since(timed.received), "behind"),
+        ms => (ms, "ahead of"),
+    };
+    if ms <= STEP_MS {
+        return Check::ClockAgrees.found("The clock of this machine agrees with the cluster", "");
+    }
+    let title = format!(
+        "The clock of this machine is {} s {side} the cluster",
+        ms / 1000
+    );
+    Check::ClockDiffers
+        .found(
+            title,
+            "This machine may misjudge when JWTs, cookies and certificates expire.",
+        )
+        .step("Run NTP on this machine, and on those of the nodes.")
+}
+
+fn failover(application: &Application, probes: &[Probe], nodes: &[NodeListeners]) -> Vec<Finding> {
+    if nodes.len() < 2 {
+        return Vec::new();
+    }
+    let by = |protocol| {
+        probes
+            .iter()
+            .filter(move |it| it.protocol == protocol)
+            .collect::<Vec<_>>()
+    };
+    let urls = nodes_missing("CURFEW_URL", &by(Protocol::Http), nodes, |it| Some(&it.api));
+    let sentinels = nodes_missing("REDIS_SENTINELS", &by(Protocol::Sentinel), nodes, |it| {
+        it.sentinel.as_ref()
+    });
+    let found = [urls, sentinels, no_sentinels(application)];
+    let title = "The settings name every node".to_owned();
+    or_else_ok(
+        found.into_iter().flatten().collect(),
+        Check::FailoverConfigured,
+        title,
+    )
+}
+
+fn no_sentinels(application: &Application) -> Option<Finding> {
+    application
+        .redis
+        .as_ref()
+        .filter(|it| it.sentinels.is_empty())?;
+    let effect = "When that node fails, the application has no sessions.";
+    let finding = Check::NoSentinels.found(
+        "The application has one Redis address, and no Sentinels",
+        effect,
+    );
+    Some(finding.step("Set REDIS_SENTINELS to the Sentinels of all nodes, unless a load balancer has this address."))
+}
+
+/// The nodes that a list of addresses lacks. The list may have other names for them than the cluster.
+fn nodes_missing(
+    variable: &str,
+    listed: &[&Probe],
+    nodes: &[NodeListeners],
+    advertised: fn(&NodeListeners) -> Option<&String>,
+) -> Option<Finding> {
+    let leads_to = |probe: &Probe, node: &NodeListeners| {
+        let answered_as = probe.checkup.as_ref().map(|it| it.checkup.node_id);
+        // A Sentinel that works names its own node.
+        let named = probe.master.as_ref().map(ToString::to_string);
+        match answered_as {
+            Some(id) => id == node.node_id,
+            None => {
+                probe.address.rsplit('/').next() == advertised(node).map(String::as_str)
+                    || named.is_some() && named == node.redis
+            }
+        }
+    };
+    let unlisted = nodes
+        .iter()
+        .filter(|node| !listed.iter().any(|it| leads_to(it, node)));
+    let missing: Vec<_> = unlisted
+        .filter_map(advertised)
+        .map(String::as_str)
+        .collect();
+    // An address that fails may be that of any node.
+    let unknown = listed
+        .iter()
+        .filter(|it| it.fault.is_some() && !nodes.iter().any(|node| leads_to(it, node)));
+    (!listed.is_empty() && missing.len() > unknown.count()).then(|| {
+        let title = match listed {
+            [_] => format!("{variable} has only one address"),
+            _ => format!("{variable} lacks nodes of the cluster"),
+        };
+        let effect = "When the nodes in the list fail, the application has no sessions, although the cluster may work.";
+        let remedy = format!("Add {}, unless a load balancer leads to them.", missing.join(", "));
+        Check::NodesMissing.found(title, effect).step(remedy)
+    })
+}
+
+fn or_else_ok(mut found: Vec<Finding>, check: Check, title: String) -> Vec<Finding> {
+    debug_assert_eq!(check.level(), Level::Ok);
+    if found.is_empty() {
+        found.push(check.found(title, ""));
+    }
+    found
+}

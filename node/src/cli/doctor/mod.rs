@@ -1,0 +1,165 @@
+//! `curfew doctor`: checks a cluster, and the way to it from this machine. It sends no write.
+//!
+//! `environment` reads the settings of an application, `probe` tries an address, and `judge` turns the
+//! results into findings. The findings about the cluster itself come from a node.
+
+mod environment;
+mod judge;
+mod probe;
+#[cfg(test)]
+mod tests;
+
+use super::doctor_args::DoctorArgs;
+use super::error::CliError;
+use super::http::NodeClient;
+use super::import::address::{Endpoint, Login};
+use super::target::{ListenerUrl, Sources, read_text};
+use super::trust::ServerTrust;
+use super::{Console, findings};
+use crate::config::certificates_in;
+use curfew_api::types::{Finding, Level, NodeListeners};
+use curfew_consensus::raft::is_loopback;
+use environment::{Application, Variables};
+use probe::{RedisTarget, Target};
+use serde::Serialize;
+use std::collections::BTreeSet;
+
+/// The output with `--json`.
+#[derive(Serialize)]
+struct Report<'a> {
+    /// The worst level of all findings.
+    level: Level,
+    findings: &'a [Finding],
+}
+
+pub(super) fn run(console: &mut Console<'_>, args: &DoctorArgs) -> Result<(), CliError> {
+    let variables = match &args.env_file {
+        Some(file) => Some(Variables::from_file(&read_text(console, file)?)),
+        None => {
+            Some(Variables::from_process()).filter(|it| it.name_a_server() && args.config.is_none())
+        }
+    };
+    let found = match variables {
+        Some(variables) => of_application(&variables),
+        None => of_node(Sources {
+            config: args.config.as_deref(),
+            ca_file: None,
+        })?,
+    };
+    let report = Report {
+        level: findings::worst(&found),
+        findings: &found,
+    };
+    let text = match args.json {
+        true => serde_json::to_string(&report).expect("findings are JSON"),
+        false => findings::text(&found),
+    };
+    findings::conclude(console.print(&text), &found)
+}
+
+/// Tries what the application would try: its URLs, its Redis, its Sentinels, and the nodes that these
+/// name.
+fn of_application(variables: &Variables) -> Vec<Finding> {
+    let application = match Application::read(variables) {
+        Ok(application) => application,
+        Err(wrong) => return vec![judge::setting_wrong(&wrong)],
+    };
+    let mut probes = probe::all(&application.targets());
+    let named: BTreeSet<_> = probes.iter().filter_map(|it| it.master.clone()).collect();
+    probes.extend(probe::all(&application.masters(named)));
+    without_secrets(
+        judge::application(&application, &probes),
+        &application.secrets(),
+    )
+}
+
+/// Asks the node on this machine, and tries the listeners of all members.
+fn of_node(sources: Sources<'_>) -> Result<Vec<Finding>, CliError> {
+    let (admin, cas) = (sources.admin(None)?, sources.cas()?);
+    // Only the first node has the root API key. The others show their findings to their own machine.
+    let key = sources.api_key(None).ok();
+    let asked = probe::admin(&admin, key.as_deref());
+    let is_ca_given = cas != ServerTrust::System;
+    let mut probes = Vec::new();
+    if let Some(timed) = &asked.checkup {
+        let trust = if is_ca_given { cas } else { cluster_ca(&admin) };
+        let is_here = admin
+            .url
+            .split_once("://")
+            .is_some_and(|(_, at)| is_loopback(at));
+        let nodes = timed.checkup.nodes.iter();
+        let targets = nodes.flat_map(|node| listeners(node, is_here, &trust, key.as_deref()));
+        probes = probe::all(&targets.collect::<Vec<_>>());
+    }
+    let found = judge::node(&asked, &probes, is_ca_given);
+    Ok(without_secrets(found, key.as_slice()))
+}
+
+/// The CA of the cluster if it has one, else the CAs of the system.
+fn cluster_ca(admin: &ListenerUrl) -> ServerTrust {
+    match NodeClient::without_key(probe::TIMEOUT, admin.clone()).examine("/ca.pem") {
+        Ok((200, pem)) => certificates_in(pem.as_bytes())
+            .map_or(ServerTrust::System, |pem| ServerTrust::Cas(pem.into())),
+        _ => ServerTrust::System,
+    }
+}
+
+/// The listeners of a member that this machine should reach. One without a certificate listens on
+/// loopback, or is behind a proxy about which the cluster knows nothing.
+fn listeners(
+    node: &NodeListeners,
+    is_here: bool,
+    trust: &ServerTrust,
+    key: Option<&str>,
+) -> Vec<Target> {
+    let tls_of = |address: &str, listener: &str| {
+        let has_tls = node.tls.as_ref()?.iter().any(|it| it == listener);
+        let is_open = if is_loopback(address) {
+            is_here && node.is_on_same_machine
+        } else {
+            has_tls
+        };
+        is_open.then_some(has_tls)
+    };
+    let api = tls_of(&node.api, "api").and_then(|has_tls| {
+        let url = format!("{}://{}", if has_tls { "https" } else { "http" }, node.api);
+        Some(Target::Http(
+            ListenerUrl::new(&url, "api.advertise", trust).ok()?,
+            None,
+        ))
+    });
+    let resp = |address: &Option<String>| {
+        let address = address.as_deref()?;
+        Some(RedisTarget {
+            trust: tls_of(address, "redis")?.then(|| trust.clone()),
+            endpoint: Endpoint::in_url(address, 0)?,
+        })
+    };
+    let login = key.map(|key| Login {
+        user: None,
+        password: Some(key.to_owned()),
+    });
+    let redis = resp(&node.redis).map(|it| Target::Redis(it, login));
+    let sentinel =
+        resp(&node.sentinel).map(|it| Target::Sentinel(it, environment::MASTER.to_owned()));
+    [api, redis, sentinel].into_iter().flatten().collect()
+}
+
+/// No check prints a secret, but a server may repeat one in its error.
+fn without_secrets(mut found: Vec<Finding>, secrets: &[String]) -> Vec<Finding> {
+    /// A shorter password is no API key, and may be part of an ordinary word.
+    const SECRET_MIN_BYTES: usize = 8;
+    for finding in &mut found {
+        let texts = [
+            &mut finding.summary,
+            &mut finding.title,
+            &mut finding.effect,
+        ];
+        for text in texts.into_iter().chain(&mut finding.remedy) {
+            for secret in secrets.iter().filter(|it| it.len() >= SECRET_MIN_BYTES) {
+                *text = text.replace(secret, "(the API key)");
+            }
+        }
+    }
+    found
+}

@@ -1,0 +1,282 @@
+//! Tries addresses as a client would, with requests that only read.
+
+use super::super::http::{NoResponse, NodeClient};
+use super::super::import::address::{Endpoint, Login};
+use super::super::import::redis::{Redis, info_field, without_arguments};
+use super::super::import::reply::Reply;
+use super::super::import::tls::Tls;
+use super::super::target::ListenerUrl;
+use super::super::trust::ServerTrust;
+use curfew_api::types::{Checkup, ProblemDocument, Readiness};
+use curfew_base::clock::Clock;
+use curfew_core::domain::Moment;
+use curfew_verifier::{TlsFault, tls_fault};
+use std::io::{self, ErrorKind};
+use std::thread;
+use std::time::Duration;
+
+/// Maximum time for each step. A node that waits for a dead member needs a second for its findings.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
+/// How a listener with TLS begins its refusal of a client without.
+const SPEAKS_TLS: &str = "this port speaks ";
+
+/// An address to try.
+pub(super) enum Target {
+    /// With an API key, the probe also asks for the findings.
+    Http(ListenerUrl, Option<String>),
+    /// Without a login, the probe only connects: the audit log would record a refused command.
+    Redis(RedisTarget, Option<Login>),
+    /// With the name of the master.
+    Sentinel(RedisTarget, String),
+}
+
+pub(super) struct RedisTarget {
+    pub(super) endpoint: Endpoint,
+    /// `None` without TLS.
+    pub(super) trust: Option<ServerTrust>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Protocol {
+    Http,
+    Redis,
+    Sentinel,
+}
+
+/// What an address has answered.
+pub(super) struct Probe {
+    pub(super) protocol: Protocol,
+    /// A URL, or a host and a port.
+    pub(super) address: String,
+    pub(super) fault: Option<Fault>,
+    pub(super) checkup: Option<TimedCheckup>,
+    /// The server that a Sentinel names.
+    pub(super) master: Option<Endpoint>,
+}
+
+/// A response, and what the clock of this machine showed before and after it.
+pub(super) struct TimedCheckup {
+    pub(super) checkup: Checkup,
+    pub(super) sent: Moment,
+    pub(super) received: Moment,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Fault {
+    Unreachable(String),
+    /// The node answers, but sends its clients away.
+    NotReady(String),
+    Tls(TlsFault),
+    NeedsTls,
+    NotCurfew,
+    KeyRefused(String),
+    KeyUnfit(String),
+}
+
+/// Tries all targets at the same time.
+pub(super) fn all(targets: &[Target]) -> Vec<Probe> {
+    thread::scope(|scope| {
+        let running: Vec<_> = targets
+            .iter()
+            .map(|it| scope.spawn(move || it.probe()))
+            .collect();
+        let ended = running.into_iter().map(|it| it.join());
+        ended
+            .map(|it| it.expect("a probe does not panic"))
+            .collect()
+    })
+}
+
+/// Asks the `admin` listener for the findings.
+pub(super) fn admin(server: &ListenerUrl, key: Option<&str>) -> Probe {
+    let mut probe = Probe::new(Protocol::Http, server.url.clone());
+    match checkup(server, key) {
+        Ok(checkup) => probe.checkup = checkup,
+        Err(fault) => probe.fault = Some(fault),
+    }
+    probe
+}
+
+impl Probe {
+    pub(super) fn new(protocol: Protocol, address: String) -> Self {
+        Self {
+            protocol,
+            address,
+            fault: None,
+            checkup: None,
+            master: None,
+        }
+    }
+}
+
+impl Target {
+    fn probe(&self) -> Probe {
+        match self {
+            Self::Http(server, key) => http(server, key.as_deref()),
+            Self::Redis(target, login) => Probe {
+                fault: redis(target, login.as_ref()).err(),
+                ..Probe::new(Protocol::Redis, target.endpoint.to_string())
+            },
+            Self::Sentinel(target, name) => {
+                let master = sentinel(target, name);
+                Probe {
+                    fault: master.clone().err(),
+                    master: master.ok(),
+                    ..Probe::new(Protocol::Sentinel, target.endpoint.to_string())
+                }
+            }
+        }
+    }
+}
+
+/// The API key goes only to a server that has answered like a node.
+fn http(server: &ListenerUrl, key: Option<&str>) -> Probe {
+    let mut probe = Probe::new(Protocol::Http, server.url.clone());
+    probe.fault = readiness(server).err();
+    if key.is_some() && matches!(probe.fault, None | Some(Fault::NotReady(_))) {
+        match checkup(server, key) {
+            Ok(checkup) => probe.checkup = checkup,
+            Err(refused @ Fault::KeyRefused(_)) => probe.fault = Some(refused),
+            Err(fault) => probe.fault = probe.fault.or(Some(fault)),
+        }
+    }
+    probe
+}
+
+fn readiness(server: &ListenerUrl) -> Result<(), Fault> {
+    let (status, text) = NodeClient::without_key(TIMEOUT, server.clone()).examine("/readyz")?;
+    match serde_json::from_str::<Readiness>(&text) {
+        Ok(_) if status == 200 => Ok(()),
+        Ok(it) => Err(Fault::NotReady(format!(
+            "/readyz names {}",
+            it.failing.join(", ")
+        ))),
+        Err(_) => Err(refusal(status, &text)),
+    }
+}
+
+/// `None` from a node of an earlier release.
+fn checkup(server: &ListenerUrl, key: Option<&str>) -> Result<Option<TimedCheckup>, Fault> {
+    let (client, path) = match key {
+        Some(key) => (
+            NodeClient::within(TIMEOUT, server.clone(), key.to_owned()),
+            "/v1/findings",
+        ),
+        None => (
+            NodeClient::without_key(TIMEOUT, server.clone()),
+            "/findings",
+        ),
+    };
+    let now = || Moment(Clock::system().wall_ms());
+    let (sent, (status, text), received) = (now(), client.examine(path)?, now());
+    match (status, serde_json::from_str(&text)) {
+        (200, Ok(checkup)) => Ok(Some(TimedCheckup {
+            checkup,
+            sent,
+            received,
+        })),
+        (404, _) if !problem(&text).code.is_empty() => Ok(None),
+        _ => Err(refusal(status, &text)),
+    }
+}
+
+fn problem(text: &str) -> ProblemDocument {
+    serde_json::from_str(text).unwrap_or_default()
+}
+
+fn refusal(status: u16, text: &str) -> Fault {
+    let ProblemDocument { code, detail, .. } = problem(text);
+    match status {
+        400 if detail.starts_with(SPEAKS_TLS) => Fault::NeedsTls,
+        502..=504 if code.is_empty() => Fault::Unreachable(format!("a proxy answers {status}")),
+        _ if code.is_empty() => Fault::NotCurfew,
+        400 | 401 => Fault::KeyRefused(detail),
+        500.. => Fault::NotReady(detail),
+        _ => Fault::NotCurfew,
+    }
+}
+
+fn redis(target: &RedisTarget, login: Option<&Login>) -> Result<(), Fault> {
+    let mut redis = connect(target)?;
+    let Some(Login { user, password }) = login else {
+        return Ok(());
+    };
+    if let Some(password) = password {
+        let words = ["AUTH"].into_iter().chain(user.as_deref());
+        ask(
+            &mut redis,
+            &words.chain([password.as_str()]).collect::<Vec<_>>(),
+        )?;
+    }
+    ask(&mut redis, &["PING"])?;
+    info_field(&ask(&mut redis, &["INFO"])?, "curfew_version").ok_or(Fault::NotCurfew)?;
+    // The first command that needs a scope and a leader.
+    ask(&mut redis, &["DBSIZE"]).map(drop)
+}
+
+fn sentinel(target: &RedisTarget, name: &str) -> Result<Endpoint, Fault> {
+    let question = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name];
+    let address = match ask(&mut connect(target)?, &question) {
+        // The Sentinel of a node needs no password.
+        Err(Fault::KeyRefused(_)) => return Err(Fault::NotCurfew),
+        other => other?,
+    };
+    let master = || match address.items() {
+        [host, port] => Some(Endpoint {
+            host: host.text()?.to_ascii_lowercase(),
+            port: port.text()?.parse().ok()?,
+        }),
+        _ => None,
+    };
+    master().ok_or(Fault::NotCurfew)
+}
+
+fn connect(target: &RedisTarget) -> Result<Redis, Fault> {
+    let tls = |trust| Tls::trusting(trust).ok_or(Fault::Tls(TlsFault::NoSystemCa));
+    let tls = target.trust.as_ref().map(tls).transpose()?;
+    Ok(Redis::connect_to_host(
+        &target.endpoint,
+        tls.as_ref(),
+        TIMEOUT,
+    )?)
+}
+
+fn ask(redis: &mut Redis, words: &[&str]) -> Result<Reply, Fault> {
+    let command = words.iter().map(|word| word.as_bytes()).collect();
+    let said = match redis.exchange(&[command])?.pop() {
+        Some(Reply::Error(said)) => without_arguments(&said),
+        reply => return reply.ok_or(Fault::NotCurfew),
+    };
+    let (code, why) = said.split_once(' ').unwrap_or((&said, ""));
+    Err(match code {
+        "WRONGPASS" | "NOAUTH" => Fault::KeyRefused(why.to_owned()),
+        "NOPERM" => Fault::KeyUnfit(why.to_owned()),
+        "ERR" if why.starts_with(SPEAKS_TLS) => Fault::NeedsTls,
+        // A Redis without a password, or without the command.
+        "ERR" if why.starts_with("AUTH ") || why.starts_with("unknown ") => Fault::NotCurfew,
+        _ => Fault::NotReady(why.to_owned()),
+    })
+}
+
+impl From<NoResponse> for Fault {
+    fn from(why: NoResponse) -> Self {
+        match why {
+            NoResponse::Tls(fault) => Self::Tls(fault),
+            NoResponse::TimedOut => {
+                Self::Unreachable(format!("no answer within {} s", TIMEOUT.as_secs()))
+            }
+            NoResponse::Other(cause) => Self::Unreachable(cause),
+        }
+    }
+}
+
+impl From<io::Error> for Fault {
+    fn from(error: io::Error) -> Self {
+        match (tls_fault(&error), error.kind()) {
+            (Some(fault), _) => Self::Tls(fault),
+            (None, ErrorKind::TimedOut | ErrorKind::WouldBlock) => NoResponse::TimedOut.into(),
+            (None, ErrorKind::InvalidData) => Self::NotCurfew,
+            (None, _) => Self::Unreachable(error.to_string()),
+        }
+    }
+}

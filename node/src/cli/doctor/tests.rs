@@ -1,0 +1,300 @@
+use super::environment::{Application, Variables};
+use super::probe::{Fault, Probe, Protocol, Target, TimedCheckup};
+use super::{judge, of_application, without_secrets};
+use curfew_api::types::{Check, Checkup, Finding, KeyFacts, Level, NodeListeners};
+use curfew_base::as_text::AsText;
+use curfew_core::domain::Moment;
+use curfew_verifier::TlsFault;
+
+const NOW: u64 = 1_767_261_600_000;
+const SETTINGS: &str = "CURFEW_URL=https://n1:7400,https://n2:7400\nCURFEW_API_KEY=cfk_hush-hush\nCURFEW_AUDIENCE=shop\n";
+const REDIS: &str = "REDIS_URL=rediss://:cfk_hush-hush@n1:6379\n";
+
+fn read(text: &str) -> Application {
+    Application::read(&Variables::from_file(text)).unwrap()
+}
+
+fn texts(all: &[&str]) -> Vec<String> {
+    all.iter().map(|it| (*it).to_owned()).collect()
+}
+
+/// The answer of a node in a cluster of two.
+fn answer(id: u64) -> Probe {
+    let node = |id| NodeListeners {
+        node_id: id,
+        api: format!("n{id}:7400"),
+        redis: Some(format!("n{id}:6379")),
+        sentinel: Some(format!("n{id}:26379")),
+        tls: None,
+        is_on_same_machine: false,
+    };
+    let key = KeyFacts {
+        name: "shop".to_owned(),
+        scopes: texts(&["sessions:read"]),
+        lacks: Vec::new(),
+        expires_at: None,
+        audience: Some("shop".to_owned()),
+        issuer: Some("https://n1:7400".to_owned()),
+    };
+    let checkup = Checkup {
+        node_id: id,
+        now: AsText(Moment(NOW)),
+        findings: Vec::new(),
+        nodes: vec![node(1), node(2)],
+        key: Some(key),
+    };
+    let (sent, received) = (Moment(NOW - 9_000), Moment(NOW + 9_000));
+    Probe {
+        checkup: Some(TimedCheckup {
+            checkup,
+            sent,
+            received,
+        }),
+        ..Probe::new(Protocol::Http, format!("https://n{id}:7400"))
+    }
+}
+
+fn failed(address: &str, fault: Fault) -> Probe {
+    Probe {
+        fault: Some(fault),
+        ..Probe::new(Protocol::Http, address.to_owned())
+    }
+}
+
+fn silent(address: &str) -> Probe {
+    failed(address, Fault::Unreachable(String::new()))
+}
+
+/// The names of the warnings and failures. Each must have its remedy.
+fn troubles(found: Vec<Finding>) -> Vec<String> {
+    let troubles = found.into_iter().filter(|it| it.level != Level::Ok);
+    troubles
+        .inspect(|it| assert!(!it.remedy.is_empty(), "{it:?}"))
+        .map(|it| it.name)
+        .collect()
+}
+
+fn troubles_with(more: &str, probes: &[Probe]) -> Vec<String> {
+    troubles(judge::application(
+        &read(&format!("{SETTINGS}{more}")),
+        probes,
+    ))
+}
+
+fn troubles_after(more: &str, change: impl FnOnce(&mut TimedCheckup)) -> Vec<String> {
+    let mut first = answer(1);
+    change(first.checkup.as_mut().unwrap());
+    troubles_with(more, &[first, answer(2)])
+}
+
+#[test]
+fn good_settings_get_only_ok_lines() {
+    let found = judge::application(&read(SETTINGS), &[answer(1), answer(2)]);
+    let names: Vec<_> = found.iter().map(|it| it.name.as_str()).collect();
+    let expected = [
+        "address_works",
+        "address_works",
+        "key_works",
+        "jwts_fit",
+        "clock_agrees",
+        "failover_configured",
+    ];
+    assert_eq!(names, expected);
+}
+
+#[test]
+fn each_fault_has_its_finding() {
+    let text = String::new;
+    for (fault, name) in [
+        (Fault::Unreachable(text()), "address_fails"),
+        (Fault::NotReady(text()), "address_fails"),
+        (Fault::NeedsTls, "scheme_wrong"),
+        (Fault::Tls(TlsFault::PlainHttp), "scheme_wrong"),
+        (Fault::Tls(TlsFault::UnknownCa), "certificate_untrusted"),
+        (Fault::Tls(TlsFault::CaAsServer), "certificate_untrusted"),
+        (
+            Fault::Tls(TlsFault::OtherName {
+                asked: text(),
+                names: Vec::new(),
+            }),
+            "certificate_name_wrong",
+        ),
+        (
+            Fault::Tls(TlsFault::Expired { at: text() }),
+            "certificate_expired",
+        ),
+        (
+            Fault::Tls(TlsFault::NotYetValid { from: text() }),
+            "certificate_not_yet_valid",
+        ),
+        (Fault::NotCurfew, "not_curfew"),
+        (Fault::KeyRefused(text()), "key_refused"),
+        (Fault::KeyUnfit(text()), "key_unfit"),
+    ] {
+        assert_eq!(
+            troubles_with("", &[answer(1), failed("https://n2:7400", fault)]),
+            [name]
+        );
+    }
+}
+
+#[test]
+fn protocol_that_works_nowhere_is_a_failure() {
+    let found = troubles_with("", &[silent("https://n1:7400"), silent("https://n2:7400")]);
+    assert_eq!(
+        found,
+        [
+            "address_fails",
+            "address_fails",
+            "no_address_works",
+            "not_checked"
+        ]
+    );
+    assert_eq!(
+        troubles(judge::node(&silent("http://n1:7401"), &[], false)),
+        ["no_address_works"]
+    );
+}
+
+#[test]
+fn node_without_the_ca_only_warns() {
+    let unknown = [failed("https://n2:7400", Fault::Tls(TlsFault::UnknownCa))];
+    assert_eq!(
+        troubles(judge::node(&answer(1), &unknown, false)),
+        ["not_checked"]
+    );
+    assert_eq!(
+        troubles(judge::node(&answer(1), &unknown, true)),
+        ["certificate_untrusted"]
+    );
+}
+
+#[test]
+fn rights_of_the_key_are_checked() {
+    let with = |more, change: fn(&mut KeyFacts)| {
+        troubles_after(more, |it| change(it.checkup.key.as_mut().unwrap()))
+    };
+    assert_eq!(
+        with("", |it| it.lacks = texts(&["sessions:write"])),
+        ["key_lacks_scope"]
+    );
+    assert_eq!(
+        with(REDIS, |it| it.lacks = texts(&["sessions:write"])),
+        ["key_unfit", "no_sentinels"]
+    );
+    assert_eq!(
+        with("", |it| it.scopes = texts(&["admin:read"])),
+        ["key_unfit", "key_too_wide"]
+    );
+    assert_eq!(
+        with("", |it| it.expires_at = Some(AsText(Moment(NOW + 1)))),
+        ["key_expires"]
+    );
+    assert!(with("", |it| it.expires_at = Some(AsText(Moment(2 * NOW)))).is_empty());
+}
+
+#[test]
+fn audience_and_issuer_must_match() {
+    let with = |more| troubles_after(more, |_| {});
+    assert_eq!(with("CURFEW_AUDIENCE=blog"), ["audience_wrong"]);
+    assert_eq!(with("CURFEW_AUDIENCE="), ["audience_wrong"]);
+    assert_eq!(with("CURFEW_ISSUER=https://n2:7400"), ["issuer_wrong"]);
+    assert!(with("CURFEW_ISSUER=https://n1:7400").is_empty());
+}
+
+#[test]
+fn clock_may_differ_by_five_seconds() {
+    for (here, is_wrong) in [
+        (NOW + 5_000, false),
+        (NOW + 5_001, true),
+        (NOW - 5_000, false),
+        (NOW - 5_001, true),
+    ] {
+        let found = troubles_after("", |it| {
+            (it.sent, it.received) = (Moment(here), Moment(here))
+        });
+        assert_eq!(
+            found,
+            texts(if is_wrong { &["clock_differs"] } else { &[] })
+        );
+    }
+}
+
+#[test]
+fn lists_must_name_every_node() {
+    assert_eq!(troubles_with("", &[answer(1)]), ["nodes_missing"]);
+    assert_eq!(
+        troubles_with("", &[answer(1), answer(1)]),
+        ["nodes_missing"]
+    );
+    assert_eq!(
+        troubles_with("", &[answer(1), silent("https://alias")]),
+        ["address_fails"]
+    );
+    let sentinel = Probe::new(Protocol::Sentinel, "n1:26379".to_owned());
+    let found = troubles_with("REDIS_SENTINELS=n1", &[answer(1), answer(2), sentinel]);
+    assert_eq!(found, ["nodes_missing"]);
+}
+
+#[test]
+fn files_are_read_as_people_write_them() {
+    let application = read(
+        "# CURFEW_URL=http://old\r\nexport\tCURFEW_URL=\"http://a:1, http://b:2/\" # both\r\n  CURFEW_API_KEY = 'cfk_a#b'\r\n\
+         -----BEGIN CERTIFICATE-----\r\nAA==\r\nCURFEW_AUDIENCE=old\r\nCURFEW_AUDIENCE=a#b # c\r\nCURFEW_ISSUER= # none\r\n",
+    );
+    let urls: Vec<_> = application.urls.iter().map(|it| it.url.as_str()).collect();
+    assert_eq!(urls, ["http://a:1", "http://b:2"]);
+    assert_eq!(application.secrets(), ["cfk_a#b"]);
+    assert_eq!(
+        (application.audience.as_deref(), application.issuer),
+        (Some("a#b"), None)
+    );
+}
+
+#[test]
+fn only_api_keys_go_to_the_cluster() {
+    for (password, is_sent) in [("cfk_hush", true), ("of-another-redis", false)] {
+        let targets = read(&format!(
+            "CURFEW_URL=http://a\nREDIS_URL=redis://:{password}@b"
+        ))
+        .targets();
+        assert!(matches!(&targets[0], Target::Http(_, key) if key.is_some() == is_sent));
+    }
+}
+
+#[test]
+fn wrong_settings_are_named_without_the_key() {
+    for wrong in [
+        "CURFEW_URL=",
+        "CURFEW_URL=,",
+        "CURFEW_URL=n1:7400",
+        "CURFEW_URL=https://me:hush@n1",
+        "CURFEW_API_KEY=",
+        "CURFEW_API_KEY=cfk_hush hush",
+        "CURFEW_AUDIENCE=cfk_hush",
+        "CURFEW_CA_FILE=/no/such/file",
+        "REDIS_URL=redis://cfk_hush",
+        "REDIS_URL=redis://cfk_hush@n1",
+        "REDIS_URL=http://:cfk_hush@n1",
+        "REDIS_SENTINELS=redis://:hush@n1",
+    ] {
+        let variables = Variables::from_file(&format!("{SETTINGS}{wrong}"));
+        assert!(Application::read(&variables).is_err(), "{wrong}");
+        let found = of_application(&variables);
+        let (name, _) = wrong.split_once('=').unwrap();
+        assert!(
+            found[0].title.contains(name) && !format!("{found:?}").contains("hush"),
+            "{found:?}"
+        );
+        assert_eq!(troubles(found), ["setting_wrong"]);
+    }
+}
+
+#[test]
+fn key_that_a_server_repeats_is_hidden() {
+    let said = Check::KeyRefused
+        .found("not cfk_hush-hush", "cfk_hush-hush")
+        .step("cfk_hush-hush");
+    let found = without_secrets(vec![said], &read(SETTINGS).secrets());
+    assert!(!format!("{found:?}").contains("hush"), "{found:?}");
+}
