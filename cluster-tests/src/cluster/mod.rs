@@ -95,6 +95,11 @@ impl TestCluster {
         self.with(id, |node| node.unset_environment("CURFEW_FAULT_PROTOCOL"));
     }
 
+    /// From its next start on, the node has this variable in its environment.
+    pub fn sets(&self, id: u64, name: &str, value: &str) {
+        self.with(id, |node| node.set_environment(name, value));
+    }
+
     /// From its next start on, the node runs this program. It must be a build with fault injection.
     pub fn runs(&self, id: u64, binary: &Path) {
         self.with(id, |node| node.set_binary(binary));

@@ -202,31 +202,31 @@ fn may_fail(status: &ClusterShape) -> String {
     format!("{tolerance} of {} voters", voters.count())
 }
 
-/// When the first certificate of a member expires.
-fn first_expiry(member: &MemberShape) -> String {
+/// The day on which the first certificate of a member expires.
+fn first_expiry(member: &MemberShape) -> Option<String> {
     let certificates = member.certificates.iter().flatten();
-    let first = certificates.filter_map(|it| Some(it.expires_at?.0)).min();
-    word(&first.and_then(|at| Some(at.to_string().split_once('T')?.0.to_owned())))
+    let first = certificates.filter_map(|it| Some(it.expires_at?.0)).min()?;
+    Some(first.to_string().split_once('T')?.0.to_owned())
 }
 
 fn members(status: &ClusterShape) -> String {
-    show::list(
-        &status.members,
-        &[
-            ("node", |it| word(&it.node_id)),
-            ("role", |it| word(&it.role)),
-            ("voter", |it| word(&it.voter)),
-            ("api", |it| word(&it.api)),
-            ("peer", |it| word(&it.peer)),
-            ("reachable", |it| word(&it.reachable)),
-            ("matched", |it| word(&it.matched_index)),
-            ("lag ms", |it| word(&it.lag_ms)),
-            ("clock ms", |it| word(&it.clock_offset_ms)),
-            ("version", |it| word(&it.version)),
-            ("commit", |it| word(&it.commit)),
-            ("certificate until", first_expiry),
-        ],
-    )
+    let mut columns: Vec<show::Column<'_, MemberShape>> = vec![
+        ("node", |it| word(&it.node_id)),
+        ("role", |it| word(&it.role)),
+        ("voter", |it| word(&it.voter)),
+        ("api", |it| word(&it.api)),
+        ("peer", |it| word(&it.peer)),
+        ("reachable", |it| word(&it.reachable)),
+        ("matched", |it| word(&it.matched_index)),
+        ("lag ms", |it| word(&it.lag_ms)),
+        ("clock ms", |it| word(&it.clock_offset_ms)),
+        ("version", |it| word(&it.version)),
+        ("commit", |it| word(&it.commit)),
+    ];
+    if status.members.iter().any(|it| first_expiry(it).is_some()) {
+        columns.push(("certificate until", |it| word(&first_expiry(it))));
+    }
+    show::list(&status.members, &columns)
 }
 
 const INVITATIONS: &str = "/admin/v1/cluster/invitations";

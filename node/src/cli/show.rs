@@ -11,7 +11,7 @@ pub(super) fn table(header: &[&str]) -> Table {
 }
 
 /// The heading of a column, and how an item gets its cell.
-type Column<'a, T> = (&'a str, fn(&T) -> String);
+pub(super) type Column<'a, T> = (&'a str, fn(&T) -> String);
 
 /// Renders a table with a row for each item.
 pub(super) fn list<T>(items: &[T], columns: &[Column<'_, T>]) -> String {

@@ -314,7 +314,8 @@ fn health_is_good_only_if_node_is_ready() {
         );
         let seen = played.join().unwrap();
         assert!(
-            seen[0].line.starts_with("GET /readyz?verbose ") && seen[0].header("authorization").is_none(),
+            seen[0].line.starts_with("GET /readyz?verbose ")
+                && seen[0].header("authorization").is_none(),
             "{seen:?}"
         );
     }

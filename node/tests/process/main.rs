@@ -7,6 +7,7 @@ mod ca;
 mod connect;
 mod connections;
 mod demo;
+mod doctor;
 mod documents;
 mod fields;
 mod ids;

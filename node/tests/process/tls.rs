@@ -22,7 +22,7 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A directory with a CA and the certificate that it issued.
-struct TestAuthority {
+pub(crate) struct TestAuthority {
     dir: tempfile::TempDir,
     ca: Issuer<'static, KeyPair>,
     ca_pem: String,
@@ -30,7 +30,7 @@ struct TestAuthority {
 
 impl TestAuthority {
     /// Makes a CA, and a certificate for 127.0.0.1.
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let (ca, ca_pem) = new_ca();
         let home = Self { dir, ca, ca_pem };
@@ -39,13 +39,13 @@ impl TestAuthority {
         home
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
     /// Issues another certificate, and replaces the files as ACME clients do: each new file is
     /// renamed to the name of the old one.
-    fn issue(&self, name: &str, until_year: i32) {
+    pub(crate) fn issue(&self, name: &str, until_year: i32) {
         let key = KeyPair::generate().expect("a key");
         let mut params = CertificateParams::new([name.to_owned()]).expect("a name");
         params.not_after = date_time_ymd(until_year, 1, 1);
@@ -62,7 +62,7 @@ impl TestAuthority {
     }
 
     /// Starts a node whose `api` speaks https; `admin` does not.
-    fn start(&self, command: Command) -> ServeProcess {
+    pub(crate) fn start(&self, command: Command) -> ServeProcess {
         let mut command = command;
         command
             .env("CURFEW__API__CERTIFICATE_FILE", self.path("server.pem"))
@@ -105,7 +105,7 @@ impl TestAuthority {
     }
 }
 
-fn new_ca() -> (Issuer<'static, KeyPair>, String) {
+pub(crate) fn new_ca() -> (Issuer<'static, KeyPair>, String) {
     let key = KeyPair::generate().expect("a key");
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -113,7 +113,7 @@ fn new_ca() -> (Issuer<'static, KeyPair>, String) {
     (Issuer::new(params, key), pem)
 }
 
-fn curfew() -> Command {
+pub(crate) fn curfew() -> Command {
     Command::new(env!("CARGO_BIN_EXE_curfew"))
 }
 

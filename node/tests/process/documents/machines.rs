@@ -69,6 +69,7 @@ all=("$@")
 default() { [[ " ${all[*]} " == *" $1 "* ]] || all+=("$1" "$2"); }
 case "$1 ${2:-}" in
 "api-keys reset-root" | "completions "* | "config "* | "join "* | "man "* | "recover "* | "restore "* | "serve "*) ;;
+"doctor "*) export CURFEW_ADMIN_URL="http://$MACHINE:7401" ;;
 "health "*) default --admin-url "http://$MACHINE:7401" ;;
 "verifier "*)
     default --node "http://$MACHINE:7400"

@@ -1,0 +1,225 @@
+//! `curfew cluster status` and `curfew doctor` find what is wrong with any member.
+//!
+//! 1. With the settings of three nodes, an application gets no warning, and the log does not grow.
+//!    With those of one node, it lacks a failover.
+//! 2. The backup of node 2 fails, and the clock of node 3 jumps. Node 1 reports both.
+//! 3. Two nodes die. The leader that is left names them, and no leader. It tells a stranger the
+//!    same, but without addresses.
+//! 4. In another cluster, node 3 has a full disk. Node 1 reports it.
+
+use cluster_tests::binary::{self, without_settings};
+use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::facts::wait_until;
+use cluster_tests::machines::said_by;
+use serde_json::{Value, json};
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::{Command, Output, Stdio};
+
+type Environment = Vec<(&'static str, String)>;
+
+fn curfew(args: &[&str], environment: &Environment) -> Output {
+    let mut command = Command::new(binary::plain());
+    without_settings(&mut command).env_remove("REDIS_URL");
+    command.args(args).envs(environment.clone());
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let child = binary::start(&mut command).expect("the program starts");
+    child.wait_with_output().expect("the program ends")
+}
+
+/// The machine of a node, without an API key.
+fn beside(cluster: &TestCluster, node: u64) -> Environment {
+    vec![(
+        "CURFEW_ADMIN_URL",
+        format!("http://{}", cluster.admin(node)),
+    )]
+}
+
+fn operator(cluster: &TestCluster, node: u64) -> Environment {
+    [
+        beside(cluster, node),
+        vec![("CURFEW_API_KEY", cluster.root_key().to_owned())],
+    ]
+    .concat()
+}
+
+/// Waits until a command ends with this code, and has these warnings and failures. Returns its JSON.
+#[track_caller]
+fn finds(args: &[&str], environment: &Environment, code: i32, expected: &[&str]) -> Value {
+    wait_until(&format!("{args:?} finds {expected:?}"), PATIENCE, || {
+        let output = curfew(&[args, &["--json"]].concat(), environment);
+        let report: Value = serde_json::from_slice(&output.stdout).map_err(|_| said_by(&output))?;
+        let findings = report["findings"].as_array().expect("findings").iter();
+        let names: Vec<_> = findings
+            .filter(|it| it["level"] != "ok")
+            .filter_map(|it| it["name"].as_str())
+            .collect();
+        if names == expected && output.status.code() == Some(code) {
+            Ok(report)
+        } else {
+            Err(said_by(&output))
+        }
+    })
+}
+
+const STATUS: &[&str] = &["cluster", "status"];
+const DOCTOR: &[&str] = &["doctor"];
+
+#[test]
+fn t77_one_node_reports_on_all() {
+    let cluster = TestCluster::planned(ClusterPlan::new("t77", 3).redis(&[]).sentinels());
+    let backups = cluster.config_file(2).with_file_name("t77-backups");
+    fs::create_dir(&backups).expect("a folder");
+    cluster.sets(2, "CURFEW__BACKUP__DIRECTORY", &backups.to_string_lossy());
+    cluster.start_all();
+    cluster.all_fresh();
+    let client = cluster.client("t77");
+    let key = wait_until("the application is added", PATIENCE, || {
+        let body = json!({"name": "shop"});
+        let answer = client.ask_admin(1, "POST", "/admin/v1/applications", Some(&body));
+        let answer = answer.map_err(|error| error.to_string())?;
+        answer.body["key"]
+            .as_str()
+            .map(str::to_owned)
+            .ok_or(answer.text)
+    });
+    let list = |nodes: &[u64], at: &dyn Fn(u64) -> String| {
+        nodes.iter().map(|id| at(*id)).collect::<Vec<_>>().join(",")
+    };
+    let shop = |urls: &[u64], sentinels: &[u64]| {
+        vec![
+            (
+                "CURFEW_URL",
+                list(urls, &|id| format!("http://{}", cluster.api(id))),
+            ),
+            ("CURFEW_API_KEY", key.clone()),
+            ("CURFEW_AUDIENCE", "shop".to_owned()),
+            ("REDIS_URL", format!("redis://:{key}@{}", cluster.redis(1))),
+            (
+                "REDIS_SENTINELS",
+                list(sentinels, &|id| cluster.sentinel(id).to_string()),
+            ),
+        ]
+    };
+    let all = shop(&[1, 2, 3], &[1, 2, 3]);
+
+    for environment in [&all, &beside(&cluster, 3)] {
+        let report = finds(DOCTOR, environment, 0, &[]).to_string();
+        assert_eq!(report.matches("address_works").count(), 9, "{report}");
+    }
+    // The cluster notes the first use of a key, and other entries may still be on their way.
+    wait_until("a check leaves the log as it is", PATIENCE, || {
+        let logged = || cluster.metric(1, "curfew_raft_last_log_index");
+        let before = logged();
+        finds(DOCTOR, &all, 0, &[]);
+        if logged() == before {
+            Ok(())
+        } else {
+            Err(format!("it has grown from {before}"))
+        }
+    });
+    finds(
+        DOCTOR,
+        &shop(&[1], &[]),
+        0,
+        &["nodes_missing", "no_sentinels"],
+    );
+    finds(
+        DOCTOR,
+        &shop(&[1, 2], &[3]),
+        0,
+        &["nodes_missing", "nodes_missing"],
+    );
+    let with_tls = format!("rediss://:{key}@{}", cluster.redis(1));
+    let mixed_up = [shop(&[1, 2, 3], &[]), vec![("REDIS_URL", with_tls)]].concat();
+    finds(DOCTOR, &mixed_up, 1, &["scheme_wrong", "no_sentinels"]);
+
+    cluster.kill(2);
+    fs::remove_dir_all(&backups).expect("removed");
+    finds(STATUS, &operator(&cluster, 1), 0, &["node_down"]);
+    cluster.start(2);
+    cluster.all_fresh();
+    cluster.step_wall_clock(3, 3_600_000);
+    let troubles = ["clock_wrong", "backup_failed"];
+    let of_operator = finds(STATUS, &operator(&cluster, 1), 0, &troubles).to_string();
+    let of_shop = finds(DOCTOR, &all, 0, &troubles).to_string();
+    assert!(
+        of_operator.contains("t77-backups") && !of_shop.contains("t77-backups"),
+        "{of_shop}"
+    );
+    cluster.step_wall_clock(3, 0);
+
+    let left = cluster.all_fresh();
+    let dead: Vec<u64> = (1..=3).filter(|id| *id != left).collect();
+    let stranger = || {
+        let request = ureq::get(format!("http://{}/findings", cluster.admin(left)))
+            .header("X-Forwarded-For", "192.0.2.1");
+        request
+            .call()
+            .map(|mut it| it.body_mut().read_to_string().expect("text"))
+    };
+    assert!(matches!(stranger(), Err(ureq::Error::StatusCode(401))));
+    dead.iter().for_each(|id| cluster.kill(*id));
+    let said = wait_until("the node has no leader", PATIENCE, || {
+        let output = curfew(STATUS, &operator(&cluster, left));
+        let said = said_by(&output)
+            .split_whitespace()
+            .collect::<Vec<_>>()
+            .join(" ");
+        if said.contains("leader none") && output.status.code() == Some(1) {
+            Ok(said)
+        } else {
+            Err(said)
+        }
+    });
+    let silent = format!("nodes {} and {} do not answer", dead[0], dead[1]);
+    assert!(
+        said.contains(&silent) && said.contains("curfew recover quorum"),
+        "{said}"
+    );
+    assert_eq!(said.matches("leader").count(), 1, "{said}");
+    let status = curfew(&["cluster", "status", "--json"], &operator(&cluster, left));
+    let status: Value = serde_json::from_slice(&status.stdout).expect("JSON");
+    for member in status["members"].as_array().expect("members") {
+        assert_eq!(member["reachable"], member["node_id"] == left, "{status}");
+    }
+    let told = stranger().expect("the verdict");
+    assert!(
+        told.contains(&silent) && !told.contains("127.0.0."),
+        "{told}"
+    );
+    for environment in [&all, &beside(&cluster, left)] {
+        let output = curfew(DOCTOR, environment);
+        assert!(
+            output.status.code() == Some(1) && said_by(&output).contains(&silent),
+            "{}",
+            said_by(&output)
+        );
+    }
+}
+
+#[test]
+fn t77_full_disk_of_another_member_is_found() {
+    const ALONE: &str = "unshare --user --map-root-user --mount";
+    let can_mount = format!("{ALONE} mount -t tmpfs tmpfs /mnt");
+    let tried =
+        binary::start(Command::new("sh").args(["-c", &can_mount])).and_then(|mut it| it.wait());
+    if !tried.is_ok_and(|status| status.success()) {
+        return test_skip::skip("this user may not mount a tmpfs in a namespace");
+    }
+    let cluster = TestCluster::planned(ClusterPlan::new("t77-disk", 3));
+    // The disk is smaller than the least free space of a leader. The last argument is the data directory.
+    let on_small_disk = format!(
+        "#!/bin/sh\nmkdir -p \"$5\"\nexec {ALONE} sh -c 'mount -t tmpfs -o size=60m,mode=700 tmpfs \"$5\" && exec \"$0\" \"$@\"' '{}' \"$@\"\n",
+        binary::with_faults().display()
+    );
+    let script = cluster.config_file(3).with_file_name("on-small-disk");
+    fs::write(&script, on_small_disk).expect("written");
+    fs::set_permissions(&script, Permissions::from_mode(0o700)).expect("a program");
+    cluster.runs(3, &script);
+    cluster.start_all();
+    cluster.all_fresh();
+    let status = finds(STATUS, &operator(&cluster, 1), 0, &["disk_full"]);
+    assert_eq!(status["findings"][0]["title"], "Node 3 has a full disk");
+    assert_eq!(status["members"][2]["failing"], json!(["disk"]));
+}

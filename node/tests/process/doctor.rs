@@ -1,0 +1,279 @@
+//! `curfew doctor` and `curfew health` with a node whose `api` and `redis` speak TLS.
+
+use crate::node::{ServeProcess, free_address};
+use crate::tls::{TestAuthority, curfew, new_ca, wait_until};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+use std::fs;
+use std::net::{SocketAddr, TcpListener};
+use std::process::Output;
+
+struct Stage {
+    node: ServeProcess,
+    home: TestAuthority,
+    redis: SocketAddr,
+    sentinel: SocketAddr,
+    /// The API key of the application `shop`.
+    key: String,
+}
+
+/// The exit code, and the names of the warnings and failures that a trial of one node does not have.
+type Found = (i32, Vec<String>);
+
+impl Stage {
+    fn new() -> Self {
+        let (home, redis, sentinel) = (TestAuthority::new(), free_address(), free_address());
+        let mut command = curfew();
+        command
+            .env("CURFEW__REDIS__LISTEN", redis.to_string())
+            .env("CURFEW__SENTINEL__LISTEN", sentinel.to_string())
+            .env("CURFEW__REDIS__CERTIFICATE_FILE", home.path("server.pem"))
+            .env("CURFEW__REDIS__PRIVATE_KEY_FILE", home.path("server.key"));
+        let (node, key) = (home.start(command), String::new());
+        let mut stage = Self {
+            node,
+            home,
+            redis,
+            sentinel,
+            key,
+        };
+        stage.key = stage.post("applications", &json!({"name": "shop"}));
+        stage
+    }
+
+    /// Returns the API key in the response, if it has one.
+    fn post(&self, path: &str, body: &Value) -> String {
+        let root = fs::read_to_string(self.home.path("data/root.key")).expect("the root key");
+        let answer = ureq::post(format!("http://{}/admin/v1/{path}", self.node.admin))
+            .header("Authorization", format!("Bearer {}", root.trim()))
+            .send_json(body);
+        let answer: Value = answer.expect(path).body_mut().read_json().expect("JSON");
+        answer["key"].as_str().unwrap_or_default().to_owned()
+    }
+
+    /// Runs the command with the settings of `shop`, in a file as Windows saves it, and more lines.
+    fn output(&self, more: &str, flags: &[&str]) -> Output {
+        let Self {
+            redis,
+            sentinel,
+            key,
+            ..
+        } = self;
+        let (api, file) = (self.node.api, self.home.path("shop.env"));
+        let lines = format!(
+            "\u{feff}export CURFEW_URL=\"https://{api}\"\nCURFEW_API_KEY='{key}'\nCURFEW_AUDIENCE=shop\nCURFEW_CA_FILE=ca.pem\n\
+             REDIS_URL=rediss://:{key}@{redis}\nREDIS_SENTINELS={sentinel}\n{more}\n"
+        );
+        fs::write(&file, lines.replace('\n', "\r\n")).expect("written");
+        let mut command = curfew();
+        command
+            .args(["doctor", "--env-file", "shop.env"])
+            .args(flags);
+        let output = command
+            .current_dir(self.home.path(""))
+            .output()
+            .expect("the program runs");
+        assert!(!format!("{output:?}").contains("cfk_"), "{output:?}");
+        output
+    }
+
+    fn doctor(&self, more: &str) -> Found {
+        found(&self.output(more, &["--json"]))
+    }
+
+    /// Runs a command on the machine of the node.
+    fn beside(&self, args: &[&str]) -> Output {
+        let mut command = curfew();
+        command
+            .env("CURFEW__ADMIN__LISTEN", self.node.admin.to_string())
+            .env("CURFEW__NODE__DATA_DIR", self.home.path("data"))
+            .env("CURFEW_CA_FILE", self.home.path("ca.pem"))
+            .env_remove("REDIS_URL");
+        command.args(args).output().expect("the program runs")
+    }
+}
+
+fn found(output: &Output) -> Found {
+    let report: Value =
+        serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
+    let findings = report["findings"].as_array().expect("findings").iter();
+    let names = findings
+        .filter(|it| it["level"] != "ok")
+        .filter_map(|it| it["name"].as_str());
+    let names = names.filter(|name| !["few_voters", "backup_missing"].contains(name));
+    (
+        output.status.code().expect("a code"),
+        names.map(str::to_owned).collect(),
+    )
+}
+
+fn expect(code: i32, names: &str) -> Found {
+    (code, names.split_whitespace().map(str::to_owned).collect())
+}
+
+#[test]
+fn doctor_names_each_mistake_of_an_application() {
+    let stage = Stage::new();
+    let Stage {
+        redis,
+        sentinel,
+        key,
+        ..
+    } = &stage;
+    let (api, admin) = (stage.node.api, stage.node.admin);
+    fs::write(stage.home.path("other.pem"), new_ca().1).expect("written");
+    let reader = stage.post(
+        "api-keys",
+        &json!({"name": "reader", "scopes": ["revocations:read"]}),
+    );
+    let (closed, by_name) = (free_address(), format!("localhost:{}", api.port()));
+    for (more, code, names) in [
+        (String::new(), 0, ""),
+        (
+            "CURFEW_CA_FILE=other.pem".to_owned(),
+            1,
+            "certificate_untrusted certificate_untrusted certificate_untrusted not_checked",
+        ),
+        (
+            format!("CURFEW_URL=https://{api},https://{by_name}"),
+            1,
+            "certificate_name_wrong",
+        ),
+        (
+            format!("CURFEW_URL=https://{api},http://{api},https://{admin}"),
+            1,
+            "scheme_wrong scheme_wrong",
+        ),
+        (
+            format!("REDIS_URL=redis://:{key}@{redis}"),
+            1,
+            "scheme_wrong scheme_wrong",
+        ),
+        (
+            format!("CURFEW_URL=https://{api},https://{closed}"),
+            0,
+            "address_fails",
+        ),
+        (
+            format!("REDIS_SENTINELS={closed}"),
+            1,
+            "address_fails no_address_works",
+        ),
+        (format!("REDIS_SENTINELS={redis}"), 1, "not_curfew"),
+        (
+            format!("REDIS_URL=rediss://:{key}@{sentinel}"),
+            1,
+            "not_curfew",
+        ),
+        (format!("REDIS_URL=rediss://:{key}@{api}"), 1, "not_curfew"),
+        (
+            "CURFEW_API_KEY=cfk_unknown".to_owned(),
+            1,
+            "key_refused not_checked",
+        ),
+        (
+            format!("REDIS_URL=rediss://:cfk_unknown@{redis}"),
+            1,
+            "key_refused",
+        ),
+        (format!("REDIS_URL=rediss://{redis}"), 1, "key_refused"),
+        (
+            format!("REDIS_URL=rediss://:{reader}@{redis}"),
+            1,
+            "key_unfit",
+        ),
+        (format!("CURFEW_API_KEY={reader}"), 0, "key_lacks_scope"),
+        (
+            "CURFEW_AUDIENCE=blog\nCURFEW_ISSUER=https://other".to_owned(),
+            1,
+            "audience_wrong issuer_wrong",
+        ),
+    ] {
+        assert_eq!(stage.doctor(&more), expect(code, names), "{more}");
+    }
+    let said = String::from_utf8(stage.output("CURFEW_AUDIENCE=blog", &[]).stdout).expect("text");
+    for line in [
+        format!("ok       Redis at {redis} answers\n"),
+        "failure  JWTs have the audience shop, but the application expects blog [audience_wrong]\n"
+            .to_owned(),
+        "         - Set `CURFEW_AUDIENCE=shop`.\n".to_owned(),
+    ] {
+        assert!(said.contains(&line), "{said}");
+    }
+}
+
+#[test]
+fn silent_addresses_are_tried_at_once() {
+    let stage = Stage::new();
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let (at, clock) = (
+        silent.local_addr().expect("bound"),
+        curfew_base::clock::Clock::system(),
+    );
+    let urls = format!(",https://{at}").repeat(8);
+    let more = format!(
+        "CURFEW_URL=https://{}{urls}\nREDIS_SENTINELS={},{at}",
+        stage.node.api, stage.sentinel
+    );
+    let began = clock.boot();
+    assert_eq!(stage.doctor(&more), expect(0, &"address_fails ".repeat(9)));
+    // One after the other, they would take 27 s.
+    assert!(clock.boot().ms_since(began) < 15_000);
+}
+
+#[test]
+fn application_sees_only_its_own_sessions() {
+    let stage = Stage::new();
+    stage.post("applications", &json!({"name": "blog"}));
+    let store = |application: &str| {
+        let session = json!({"key": STANDARD.encode(format!("sess:{application}")), "value": STANDARD.encode("{}")});
+        stage.post(
+            "sessions/import",
+            &json!({"application": application, "sessions": [session]}),
+        );
+    };
+    store("blog");
+    let output = stage.output("", &["--json"]);
+    assert_eq!(found(&output), expect(0, ""));
+    assert!(!format!("{output:?}").contains("blog"), "{output:?}");
+    store("shop");
+    assert_eq!(stage.doctor(""), expect(0, "users_not_seen"));
+    let of_operator = found(&stage.beside(&["doctor", "--json"]));
+    assert_eq!(of_operator, expect(0, "users_not_seen users_not_seen"));
+}
+
+#[test]
+fn node_with_expired_certificate_is_not_ready() {
+    let stage = Stage::new();
+    let status = || found(&stage.beside(&["cluster", "status", "--json"]));
+    assert_eq!(status(), expect(0, ""));
+    stage.home.issue("127.0.0.1", 2020);
+    wait_until("both listeners show the expired certificate", || {
+        let said = stage.beside(&["cluster", "status"]).stdout;
+        String::from_utf8_lossy(&said)
+            .contains("for api and redis expired")
+            .then_some(())
+    });
+    assert_eq!(status(), expect(1, "certificate_expired"));
+    let health = stage.beside(&["health"]);
+    let said = String::from_utf8_lossy(&health.stderr);
+    assert_eq!(health.status.code(), Some(1), "{said}");
+    assert!(
+        said.contains("not ready: certificate\n") && said.contains("of api expired at 2020-01-01"),
+        "{said}"
+    );
+    assert_eq!(
+        stage.doctor(""),
+        expect(1, &("certificate_expired ".repeat(3) + "not_checked"))
+    );
+    assert_eq!(
+        found(&stage.beside(&["doctor", "--json"])),
+        expect(1, &"certificate_expired ".repeat(4))
+    );
+
+    stage.home.issue("127.0.0.1", 2100);
+    wait_until("the node is ready again", || {
+        stage.beside(&["health"]).status.success().then_some(())
+    });
+}
