@@ -4,15 +4,14 @@
 use crate::admin::applications::SCOPES;
 use crate::error::{Kind, Problem};
 use crate::findings::check::{Check, Finding};
-use crate::findings::cluster::ClusterFacts;
-use crate::health::{earliest_now, may_see_details};
+use crate::health::{self, may_see_details};
 use crate::request::call::{Call, HandlerResult};
 use crate::service::caller::Caller;
 use crate::service::scope::ApiScope;
 use crate::sessions::store_report::StoreReport;
 use actix_web::HttpResponse;
 use curfew_base::as_text::AsText;
-use curfew_consensus::raft::{MemberStatus, is_loopback};
+use curfew_consensus::raft::{ClusterStatus, Encryption, MemberEndpoints, is_loopback};
 use curfew_core::domain::{Moment, NodeId};
 use curfew_core::state::State;
 use schemars::JsonSchema;
@@ -44,7 +43,7 @@ pub struct NodeListeners {
     pub redis: Option<String>,
     /// The same for its Sentinel.
     pub sentinel: Option<String>,
-    /// The listeners that have a certificate; `null` if the member did not answer.
+    /// Which of `api` and `redis` have a certificate; `null` if the member did not answer.
     pub tls: Option<Vec<String>>,
     /// Whether it runs on the machine of the node that answers.
     pub is_on_same_machine: bool,
@@ -101,19 +100,15 @@ pub(crate) async fn without_key(call: Call) -> HandlerResult {
 /// The verdict, and apart from it the findings about what production needs.
 async fn look(call: &Call, has_details: bool) -> (Checkup, Vec<Finding>) {
     let cluster = &call.shared.cluster;
-    let status = cluster.status().await;
-    let facts = ClusterFacts {
-        status: &status,
-        now: earliest_now(cluster),
-        has_details,
-    };
-    let members = status.members.iter();
+    let (status, members) = futures::join!(cluster.status(), cluster.client_endpoints());
+    let facts = health::facts(cluster, &status, has_details);
     let checkup = Checkup {
         node_id: status.node_id,
         now: AsText(cluster.now()),
         findings: facts.verdict(),
         nodes: members
-            .map(|it| NodeListeners::new(it, status.node_id))
+            .into_iter()
+            .map(|it| NodeListeners::new(it, &status))
             .collect(),
         key: None,
     };
@@ -139,15 +134,33 @@ fn check_stored(report: StoreReport) -> Option<Finding> {
 }
 
 impl NodeListeners {
-    fn new(member: &MemberStatus, asked: NodeId) -> Self {
-        let health = member.health.as_ref();
+    fn new(member: MemberEndpoints, status: &ClusterStatus) -> Self {
+        let MemberEndpoints {
+            node_id,
+            recorded_api,
+            reported,
+        } = member;
+        let tls = reported.as_ref().map(|it| {
+            let listeners = [("api", Some(&it.api)), ("redis", it.redis.as_ref())];
+            let with_certificate = listeners.into_iter().filter(|(_, endpoint)| {
+                let encryption = endpoint.map(|it| it.encryption);
+                matches!(
+                    encryption,
+                    Some(Encryption::ClusterCa(()) | Encryption::CertificateFiles(()))
+                )
+            });
+            with_certificate.map(|(name, _)| name.to_owned()).collect()
+        });
+        let mut members = status.members.iter();
+        let has_local_peer = members.any(|it| it.node_id == node_id && is_loopback(&it.peer));
+        let reported = reported.as_ref();
         Self {
-            node_id: member.node_id,
-            api: member.api.clone(),
-            redis: health.and_then(|it| it.redis.clone()),
-            sentinel: health.and_then(|it| it.sentinel.clone()),
-            tls: health.map(|it| it.certificates.keys().cloned().collect()),
-            is_on_same_machine: member.node_id == asked || is_loopback(&member.peer),
+            node_id,
+            api: reported.map_or(recorded_api, |it| it.api.address.clone()),
+            redis: reported.and_then(|it| Some(it.redis.as_ref()?.address.clone())),
+            sentinel: reported.and_then(|it| Some(it.sentinel.as_ref()?.address.clone())),
+            tls,
+            is_on_same_machine: node_id == status.node_id || has_local_peer,
         }
     }
 }

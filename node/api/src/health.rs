@@ -2,6 +2,7 @@
 
 use crate::error::Problem;
 use crate::findings::certificates::why_unusable;
+use crate::findings::cluster::ClusterFacts;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::context::ApiContext;
 use crate::service::jwt;
@@ -10,7 +11,7 @@ use actix_web::HttpResponse;
 use actix_web::http::header::{AUTHORIZATION, RETRY_AFTER};
 use curfew_base::clock::{ACCEPT_COMMAND, ClockRejection, LongOutage, SET_BACK_COMMAND, STEP_MS};
 use curfew_base::telemetry::Telemetry;
-use curfew_consensus::raft::{Cluster, Freshness, MemberHealth};
+use curfew_consensus::raft::{Cluster, ClusterStatus, Freshness, MemberHealth};
 use curfew_core::domain::Moment;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -98,7 +99,7 @@ pub(crate) fn may_see_details(call: &Call) -> Result<bool, Problem> {
     }
 }
 
-/// Lets every member learn the failing conditions and the listeners of this node.
+/// Lets every member learn the failing conditions and the certificates of this node.
 pub(crate) fn tell_members(shared: &Arc<ApiContext>) {
     let node = Arc::downgrade(shared);
     shared.cluster.report_health(move || {
@@ -106,16 +107,28 @@ pub(crate) fn tell_members(shared: &Arc<ApiContext>) {
         let failing = conditions(&shared).into_iter().filter(|it| !it.ok);
         Some(MemberHealth {
             failing: failing.map(|it| (it.name, it.detail)).collect(),
-            certificates: shared.shown.certificates(),
-            redis: shared.shown.redis.clone(),
-            sentinel: shared.shown.sentinel.clone(),
+            certificates: shared.shown.by_listener(),
         })
     });
 }
 
+/// What the checks look at.
+pub(crate) fn facts<'a>(
+    cluster: &Cluster,
+    status: &'a ClusterStatus,
+    has_details: bool,
+) -> ClusterFacts<'a> {
+    ClusterFacts {
+        status,
+        now: earliest_now(cluster),
+        has_details,
+        has_stored_sessions: !cluster.view().read().stored_counts().is_empty(),
+    }
+}
+
 /// The time by which a certificate or a backup is too old. The wall clock or cluster time can be in
 /// the future, and neither alone may take a node out of service.
-pub(crate) fn earliest_now(cluster: &Cluster) -> Moment {
+fn earliest_now(cluster: &Cluster) -> Moment {
     cluster.now().min(Moment(cluster.clock().wall_ms()))
 }
 
@@ -195,7 +208,7 @@ fn conditions(shared: &ApiContext) -> Vec<Condition> {
         ),
         Condition::needed(
             "certificate",
-            why_unusable(&shared.shown.certificates(), earliest_now(cluster)).map_or_else(
+            why_unusable(&shared.shown.by_listener(), earliest_now(cluster)).map_or_else(
                 || Ok("no certificate for applications has expired".to_owned()),
                 Err,
             ),

@@ -2,7 +2,7 @@
 //! breaking a request.
 
 use crate::connection::server::RunningServer;
-use crate::connection::shown::ShownToClients;
+use crate::connection::shown::ShownCertificates;
 use crate::connection::tls::ListenerTls;
 use crate::health;
 use crate::redis::listener::{RedisListener, RunningRedis};
@@ -69,7 +69,7 @@ pub struct Listeners {
     entrance: Arc<Entrance>,
     servers: [RunningServer; 2],
     redis: Option<RunningRedis>,
-    shown: Arc<ShownToClients>,
+    shown: Arc<ShownCertificates>,
 }
 
 /// What answers the requests: `starting` until the node is complete, then `node`.
@@ -106,11 +106,7 @@ impl Listeners {
             starting,
             node: OnceLock::new(),
         });
-        let sentinel = redis.as_ref().and_then(|it| it.sentinel.as_ref());
-        let shown = ShownToClients::new(
-            redis.as_ref().map(|it| it.advertised.clone()),
-            sentinel.map(|it| it.advertised.clone()),
-        );
+        let shown = Arc::new(ShownCertificates::default());
         let api_is_local = is_loopback(&api)? && !settings.api_is_proxied;
         let admin_is_local = is_loopback(&admin)? && !settings.admin_is_proxied;
         let api = listen(

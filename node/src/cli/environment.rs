@@ -50,13 +50,27 @@ impl Environment {
     }
 }
 
-/// The value of a variable, if `text` has such lines.
+/// The value of a variable, if `text` has such lines. The last line with the name counts.
 pub(super) fn value_in<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().rev().find_map(|line| {
-        let line = line.trim();
-        let assignment = line.strip_prefix("export ").unwrap_or(line);
-        assignment.strip_prefix(name)?.strip_prefix('=')
+        let (before, value) = line.split_once('=')?;
+        let words: Vec<_> = before.split_whitespace().collect();
+        (words == [name] || words == ["export", name]).then(|| unquoted(value))
     })
+}
+
+/// The text between quotes, or else before a comment.
+fn unquoted(text: &str) -> &str {
+    let text = text.trim();
+    let quoted = ['"', '\'', '`'].into_iter().find_map(|quote| {
+        let (inside, _) = text.strip_prefix(quote)?.split_once(quote)?;
+        Some(inside)
+    });
+    let is_comment = |(at, _): &(usize, &str)| *at == 0 || text[..*at].ends_with([' ', '\t']);
+    let comment = text.match_indices('#').find(is_comment);
+    quoted
+        .unwrap_or(comment.map_or(text, |(at, _)| &text[..at]))
+        .trim()
 }
 
 fn is_plain(value: &str) -> bool {

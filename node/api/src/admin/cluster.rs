@@ -3,9 +3,8 @@
 
 use crate::error::{Kind, Problem, problems};
 use crate::findings::check::Finding;
-use crate::findings::cluster::ClusterFacts;
 use crate::format::json::JsonObject;
-use crate::health::earliest_now;
+use crate::health;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::freshness::strict_if_asked;
 use crate::request::handler::{Unwritten, WriteRequest};
@@ -423,13 +422,8 @@ impl ClusterShape {
     async fn current(call: &Call) -> Self {
         let cluster = &call.shared.cluster;
         let status = cluster.status().await;
-        let facts = ClusterFacts {
-            status: &status,
-            now: earliest_now(cluster),
-            has_details: true,
-        };
         Self {
-            findings: facts.verdict(),
+            findings: health::facts(cluster, &status, true).verdict(),
             ..Self::from_status(&status)
         }
     }
@@ -703,7 +697,6 @@ mod tests {
                     },
                 )]
                 .into(),
-                ..MemberHealth::default()
             }),
         };
         let node = NodeStatus {

@@ -1,4 +1,4 @@
-//! What the listeners of this node show to clients: their present certificates, and their addresses.
+//! The certificates that the listeners of this node show to their clients at present.
 
 use super::certificate::Certificate;
 use super::tls::ListenerTls;
@@ -6,23 +6,10 @@ use curfew_consensus::raft::Validity;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-pub(crate) struct ShownToClients {
-    /// The advertised address of the `redis` listener, if it is on.
-    pub(crate) redis: Option<String>,
-    /// The same for the Sentinel. It has the certificate of `redis`.
-    pub(crate) sentinel: Option<String>,
-    certificates: Mutex<BTreeMap<String, Validity>>,
-}
+#[derive(Default)]
+pub(crate) struct ShownCertificates(Mutex<BTreeMap<String, Validity>>);
 
-impl ShownToClients {
-    pub(crate) fn new(redis: Option<String>, sentinel: Option<String>) -> Arc<Self> {
-        Arc::new(Self {
-            redis,
-            sentinel,
-            certificates: Mutex::default(),
-        })
-    }
-
+impl ShownCertificates {
     /// Notes the certificate of a listener, and each one that replaces it.
     pub(crate) fn follow(
         self: &Arc<Self>,
@@ -42,8 +29,7 @@ impl ShownToClients {
         Some(tls)
     }
 
-    /// By the name of the listener.
-    pub(crate) fn certificates(&self) -> BTreeMap<String, Validity> {
+    pub(crate) fn by_listener(&self) -> BTreeMap<String, Validity> {
         self.lock().clone()
     }
 
@@ -53,8 +39,6 @@ impl ShownToClients {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Validity>> {
-        self.certificates
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

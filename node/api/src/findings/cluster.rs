@@ -18,6 +18,8 @@ pub(crate) struct ClusterFacts<'a> {
     /// Whether the findings may have the addresses of peers, and the texts of members. These name
     /// files and cluster secrets.
     pub(crate) has_details: bool,
+    /// Whether an application keeps sessions by the Redis protocol.
+    pub(crate) has_stored_sessions: bool,
 }
 
 impl ClusterFacts<'_> {
@@ -118,8 +120,7 @@ impl ClusterFacts<'_> {
             0 => "Logins go on. One more failure would stop them.".to_owned(),
             _ => format!("Logins go on. {} may fail.", count(spare, "more node")),
         };
-        let mut health = self.status.members.iter().flat_map(|it| &it.health);
-        if health.any(|it| it.redis.is_some()) {
+        if self.has_stored_sessions {
             effect.push_str(ONE_ADDRESS);
         }
         let summary = format!("{} down", nodes_with(&ids, "is", "are"));

@@ -72,6 +72,7 @@ fn facts(status: &ClusterStatus) -> ClusterFacts<'_> {
         status,
         now: Moment(NOW),
         has_details: true,
+        has_stored_sessions: true,
     }
 }
 
@@ -146,6 +147,7 @@ fn one_dead_node_is_a_warning() {
         "Node 3 is down since 2026-01-01T10:00:00.000Z"
     );
     assert!(found[0].remedy[0].contains("`10.0.0.3:7402`"));
+    assert!(found[0].effect.ends_with("Give it the Sentinels."));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use super::client_address::IpNetwork;
 use super::kept_responses::KeptResponses;
 use super::receipt_quota::ReceiptQuota;
 use crate::actors::Actors;
-use crate::connection::shown::ShownToClients;
+use crate::connection::shown::ShownCertificates;
 use crate::service::node::{Service, SigningKeySource};
 use curfew_base::clock::Clock;
 use curfew_base::secret::{LogKey, SecretRing};
@@ -87,8 +87,8 @@ pub(crate) struct ApiContext {
     pub(crate) scans: Arc<Semaphore>,
     /// Limits the writes of receipts.
     pub(crate) receipt_quota: ReceiptQuota,
-    /// The certificates and addresses of the listeners.
-    pub(crate) shown: Arc<ShownToClients>,
+    /// The certificates of the listeners.
+    pub(crate) shown: Arc<ShownCertificates>,
     draining: AtomicBool,
 }
 
@@ -101,7 +101,7 @@ impl Deref for ApiContext {
 }
 
 impl ApiContext {
-    pub(crate) fn new(deps: ApiDeps, shown: Arc<ShownToClients>) -> Self {
+    pub(crate) fn new(deps: ApiDeps, shown: Arc<ShownCertificates>) -> Self {
         Self {
             service: Arc::new(Service {
                 cluster: deps.cluster,

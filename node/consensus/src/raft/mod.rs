@@ -42,5 +42,5 @@ pub use peers::invitation_code::{InvalidInvitation, InvitationCode, PREFIX as IN
 pub use peers::join::{Admitted, JoinError, NewNode, join};
 pub use peers::local::{Advertised, ConsensusSettings, Peer};
 pub use peers::tls::NodeKey;
-pub use peers::wire::{ClientEndpoints, Encryption, Endpoint, Inherited, SentinelEndpoint};
 pub use peers::wire::{BackupStatus, MemberHealth, RedisEndpoint, Validity};
+pub use peers::wire::{ClientEndpoints, Encryption, Endpoint, Inherited, SentinelEndpoint};

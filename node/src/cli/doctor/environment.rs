@@ -1,5 +1,6 @@
 //! The settings of an application, from its environment or from a file of `NAME=VALUE` lines.
 
+use super::super::environment::value_in;
 use super::super::import::address::{Endpoint, Login, RedisAddress, SENTINEL_PORT};
 use super::super::target::{ListenerUrl, read_file};
 use super::super::trust::ServerTrust;
@@ -68,17 +69,11 @@ impl Variables {
         Self::without_empty(values.collect())
     }
 
-    /// Skips all other lines, such as comments and the PEM of a CA. The last line of a name counts.
+    /// Skips all other lines, such as comments and the PEM of a CA.
     pub(super) fn from_file(text: &str) -> Self {
-        let values = text.lines().filter_map(|line| {
-            let (name, value) = line.split_once('=')?;
-            let name = match *name.split_whitespace().collect::<Vec<_>>() {
-                [name] | ["export", name] => name,
-                _ => return None,
-            };
-            let name = NAMES.into_iter().find(|known| *known == name)?;
-            Some((name, value_in(value).to_owned()))
-        });
+        let values = NAMES
+            .into_iter()
+            .filter_map(|name| Some((name, value_in(text, name)?.to_owned())));
         Self::without_empty(values.collect())
     }
 
@@ -148,20 +143,6 @@ impl Variables {
         }
         Ok(Some(key))
     }
-}
-
-/// The text between quotes, or else before a comment.
-fn value_in(text: &str) -> &str {
-    let text = text.trim();
-    let quoted = ['"', '\'', '`'].into_iter().find_map(|quote| {
-        let (inside, _) = text.strip_prefix(quote)?.split_once(quote)?;
-        Some(inside)
-    });
-    let is_comment = |(at, _): &(usize, &str)| *at == 0 || text[..*at].ends_with([' ', '\t']);
-    let comment = text.match_indices('#').find(is_comment);
-    quoted
-        .unwrap_or(comment.map_or(text, |(at, _)| &text[..at]))
-        .trim()
 }
 
 impl Application {

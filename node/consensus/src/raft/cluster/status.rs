@@ -72,7 +72,7 @@ pub struct MemberStatus {
     pub staleness_ms: Option<u64>,
     /// Its backups.
     pub backups: Option<BackupStatus>,
-    /// Its readiness and its listeners. `None` also if it has an earlier release.
+    /// Its readiness and its certificates. `None` also if it has an earlier release.
     pub health: Option<MemberHealth>,
 }
 

@@ -337,17 +337,13 @@ pub(crate) struct NodeFacts {
     pub(crate) backups: BackupStatus,
 }
 
-/// What a node knows about its readiness and its listeners.
+/// What a node knows about its readiness and its certificates.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct MemberHealth {
     /// The conditions of `/readyz` that do not hold, each with its reason.
     pub failing: BTreeMap<String, String>,
     /// The present certificates, by the name of their listener.
     pub certificates: BTreeMap<String, Validity>,
-    /// The advertised address of its `redis` listener, if that is on.
-    pub redis: Option<String>,
-    /// The same for its Sentinel.
-    pub sentinel: Option<String>,
 }
 
 /// When clients accept a certificate. `None` if the time cannot be read.
@@ -601,7 +597,7 @@ tagged! {
         26 => Redis(()),
         /// Asks where the receiver serves applications.
         29 => Endpoints(()),
-        /// Asks for the readiness and the listeners of the receiver.
+        /// Asks for the readiness and the certificates of the receiver.
         30 => Health(()),
     }
 }
