@@ -9,7 +9,7 @@ export const CONDITIONS = {
   data: ['Data fits the cluster', 'Data does not fit the cluster'],
   fresh: ['Up to date', 'Out of date'],
   serving: ['Accepts requests', 'Shuts down'],
-  certificate: ['No certificate has expired', 'A certificate has expired'],
+  certificate: ['Certificates are valid', 'Lacks a valid certificate'],
   leader: ['Knows the leader', 'Knows no leader'],
   peers: ['Accepted by the others', 'Refused by another node'],
   address: ['Reached by the others', 'Not reached by another node'],

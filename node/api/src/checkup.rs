@@ -11,7 +11,7 @@ use crate::service::scope::ApiScope;
 use crate::sessions::store_report::StoreReport;
 use actix_web::HttpResponse;
 use curfew_base::as_text::AsText;
-use curfew_consensus::raft::{ClusterStatus, Encryption, MemberEndpoints, is_loopback};
+use curfew_consensus::raft::{ClusterStatus, MemberEndpoints, is_loopback};
 use curfew_core::domain::{Moment, NodeId};
 use curfew_core::state::State;
 use schemars::JsonSchema;
@@ -43,7 +43,7 @@ pub struct NodeListeners {
     pub redis: Option<String>,
     /// The same for its Sentinel.
     pub sentinel: Option<String>,
-    /// Which of `api` and `redis` have a certificate; `null` if the member did not answer.
+    /// The listeners that speak TLS; `null` if the member did not answer.
     pub tls: Option<Vec<String>>,
     /// Whether it runs on the machine of the node that answers.
     pub is_on_same_machine: bool,
@@ -140,26 +140,16 @@ impl NodeListeners {
             recorded_api,
             reported,
         } = member;
-        let tls = reported.as_ref().map(|it| {
-            let listeners = [("api", Some(&it.api)), ("redis", it.redis.as_ref())];
-            let with_certificate = listeners.into_iter().filter(|(_, endpoint)| {
-                let encryption = endpoint.map(|it| it.encryption);
-                matches!(
-                    encryption,
-                    Some(Encryption::ClusterCa(()) | Encryption::CertificateFiles(()))
-                )
-            });
-            with_certificate.map(|(name, _)| name.to_owned()).collect()
-        });
-        let mut members = status.members.iter();
-        let has_local_peer = members.any(|it| it.node_id == node_id && is_loopback(&it.peer));
+        let known = status.members.iter().find(|it| it.node_id == node_id);
+        let health = known.and_then(|it| it.health.as_ref());
+        let has_local_peer = known.is_some_and(|it| is_loopback(&it.peer));
         let reported = reported.as_ref();
         Self {
             node_id,
             api: reported.map_or(recorded_api, |it| it.api.address.clone()),
             redis: reported.and_then(|it| Some(it.redis.as_ref()?.address.clone())),
             sentinel: reported.and_then(|it| Some(it.sentinel.as_ref()?.address.clone())),
-            tls,
+            tls: health.map(|it| it.certificates.keys().cloned().collect()),
             is_on_same_machine: node_id == status.node_id || has_local_peer,
         }
     }

@@ -209,7 +209,7 @@ fn conditions(shared: &ApiContext) -> Vec<Condition> {
         Condition::needed(
             "certificate",
             why_unusable(&shared.shown.by_listener(), earliest_now(cluster)).map_or_else(
-                || Ok("no certificate for applications has expired".to_owned()),
+                || Ok("no certificate for applications is missing or has expired".to_owned()),
                 Err,
             ),
         ),

@@ -106,7 +106,7 @@ impl Listeners {
             starting,
             node: OnceLock::new(),
         });
-        let shown = Arc::new(ShownCertificates::default());
+        let mut shown = ShownCertificates::default();
         let api_is_local = is_loopback(&api)? && !settings.api_is_proxied;
         let admin_is_local = is_loopback(&admin)? && !settings.admin_is_proxied;
         let api = listen(
@@ -137,7 +137,7 @@ impl Listeners {
             entrance,
             servers: [api, admin],
             redis,
-            shown,
+            shown: Arc::new(shown),
         })
     }
 

@@ -277,3 +277,35 @@ fn node_with_expired_certificate_is_not_ready() {
         stage.beside(&["health"]).status.success().then_some(())
     });
 }
+
+#[test]
+fn certificates_of_the_cluster_ca_need_no_flag() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (data_dir, mut command) = (folder.path().join("data"), curfew());
+    command
+        .env("CURFEW__NODE__TLS", "true")
+        .env("CURFEW__REDIS__LISTEN", free_address().to_string())
+        .env("CURFEW__SENTINEL__LISTEN", free_address().to_string());
+    let mut node = ServeProcess::start_by(command, &data_dir);
+    node.wait_for("is ready");
+    let beside = |args: &[&str]| {
+        let mut command = curfew();
+        command
+            .env("CURFEW__ADMIN__LISTEN", node.admin.to_string())
+            .env("CURFEW__NODE__DATA_DIR", &data_dir)
+            .env_remove("REDIS_URL");
+        command.args(args).output().expect("the program runs")
+    };
+    wait_until("the node has its certificate", || {
+        beside(&["health"]).status.success().then_some(())
+    });
+    let output = beside(&["doctor", "--json"]);
+    assert_eq!(found(&output), expect(0, ""), "{output:?}");
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        said.matches("address_works").count() == 3 && said.contains("HTTP at https://"),
+        "{said}"
+    );
+    let status = beside(&["cluster", "status"]).stdout;
+    assert!(String::from_utf8_lossy(&status).contains("certificate until"));
+}

@@ -522,7 +522,8 @@ pub struct MemberShape {
     pub certificates: Option<Vec<CertificateShape>>,
 }
 
-/// The present certificate of a listener. A time is `null` if it cannot be read.
+/// The present certificate of a listener. A time is `null` if it cannot be read, or the listener
+/// has no certificate yet.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct CertificateShape {
     pub listener: String,
@@ -531,11 +532,11 @@ pub struct CertificateShape {
 }
 
 impl CertificateShape {
-    fn new((listener, validity): (&String, &Validity)) -> Self {
+    fn new((listener, validity): (&String, &Option<Validity>)) -> Self {
         Self {
             listener: listener.clone(),
-            valid_from: validity.from.map(AsText),
-            expires_at: validity.until.map(AsText),
+            valid_from: validity.and_then(|it| it.from).map(AsText),
+            expires_at: validity.and_then(|it| it.until).map(AsText),
         }
     }
 }
@@ -691,10 +692,10 @@ mod tests {
                 failing: [("disk".to_owned(), "the disk is full".to_owned())].into(),
                 certificates: [(
                     "api".to_owned(),
-                    Validity {
+                    Some(Validity {
                         from: None,
                         until: Some(AT),
-                    },
+                    }),
                 )]
                 .into(),
             }),

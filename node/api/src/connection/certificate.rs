@@ -17,7 +17,7 @@ use std::time::Duration;
 const HTTP_1: &[u8] = b"http/1.1";
 
 /// Warnings begin this long before a certificate expires, milliseconds: 14 days, like the alert.
-const EXPIRES_SOON_MS: u64 = 14 * 86_400_000;
+pub(crate) const EXPIRES_SOON_MS: u64 = 14 * 86_400_000;
 
 /// The cryptography provider of all TLS connections.
 pub fn crypto_provider() -> Arc<CryptoProvider> {

@@ -2,27 +2,31 @@
 
 use super::check::{Check, Finding};
 use super::words::listed;
+use crate::connection::certificate::EXPIRES_SOON_MS;
 use curfew_consensus::raft::Validity;
 use curfew_core::domain::{Moment, NodeId};
 use std::collections::BTreeMap;
 
-/// Warnings begin at most this long before a certificate expires, milliseconds: 14 days, like the alert.
-const EXPIRES_SOON_MS: u64 = 14 * 86_400_000;
 /// Warnings begin only in this last part of the lifetime. A certificate that renews itself has been
 /// replaced by then, however short its life is.
 const LAST_PART: u64 = 4;
 /// The listener that applications do not use.
 const FOR_OPERATORS: &str = "admin";
+const WHEN_ISSUED: &str = "the node issues one when its cluster has a leader and a CA";
 
 /// Why clients refuse a certificate, or will soon.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Doubt {
+    Missing,
     Expired(Moment),
     NotYetValid(Moment),
     Expires(Moment),
 }
 
-fn doubt(Validity { from, until }: Validity, now: Moment) -> Option<Doubt> {
+fn doubt(validity: Option<Validity>, now: Moment) -> Option<Doubt> {
+    let Some(Validity { from, until }) = validity else {
+        return Some(Doubt::Missing);
+    };
     if let Some(from) = from.filter(|from| now < *from) {
         return Some(Doubt::NotYetValid(from));
     }
@@ -34,15 +38,18 @@ fn doubt(Validity { from, until }: Validity, now: Moment) -> Option<Doubt> {
     }
 }
 
-/// Why a node with these certificates is not ready; `None` if none for applications has expired.
+/// Why a node with these certificates is not ready; `None` if none for applications is missing or has
+/// expired.
 pub(crate) fn why_unusable(
-    certificates: &BTreeMap<String, Validity>,
+    certificates: &BTreeMap<String, Option<Validity>>,
     now: Moment,
 ) -> Option<String> {
     certificates
         .iter()
         .find_map(|(listener, validity)| match doubt(*validity, now) {
-            Some(Doubt::Expired(at)) if listener != FOR_OPERATORS => Some(format!(
+            _ if listener == FOR_OPERATORS => None,
+            Some(Doubt::Missing) => Some(format!("{listener} has no certificate yet: {WHEN_ISSUED}")),
+            Some(Doubt::Expired(at)) => Some(format!(
                 "the certificate of {listener} expired at {at}, and clients refuse it: replace the certificate"
             )),
             _ => None,
@@ -52,7 +59,7 @@ pub(crate) fn why_unusable(
 /// Listeners often share a certificate, and then get one finding.
 pub(super) fn check_certificates(
     id: NodeId,
-    certificates: &BTreeMap<String, Validity>,
+    certificates: &BTreeMap<String, Option<Validity>>,
     now: Moment,
 ) -> Vec<Finding> {
     let mut doubts: BTreeMap<Doubt, Vec<&str>> = BTreeMap::new();
@@ -75,6 +82,17 @@ fn finding(id: NodeId, listeners: &[&str], doubt: Doubt) -> Finding {
     };
     let refused = format!("Node {id} is closed to {clients}, because they refuse it.");
     let finding = match doubt {
+        Doubt::Missing => {
+            return Check::CertificateMissing
+                .found(
+                    format!("{which} is not issued yet"),
+                    format!("Node {id} is closed to {clients}."),
+                )
+                .in_short("No certificate")
+                .step(format!(
+                    "Wait a moment: {WHEN_ISSUED}. Else look for the reason in its log."
+                ));
+        }
         Doubt::Expired(at) => Check::CertificateExpired
             .found(format!("{which} expired at {at}"), refused)
             .in_short("Certificate expired"),

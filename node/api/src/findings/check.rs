@@ -89,6 +89,7 @@ checks! {
     NoLeader "no_leader" Failure;
     NodeNotReady "node_not_ready" Failure;
     AllDisksFull "all_disks_full" Failure;
+    CertificateMissing "certificate_missing" Failure;
     CertificateExpired "certificate_expired" Failure;
     CertificateNotYetValid "certificate_not_yet_valid" Failure;
     NodeDown "node_down" Warning;

@@ -33,7 +33,10 @@ impl ClusterFacts<'_> {
         for member in &self.status.members {
             if let Some(health) = &member.health {
                 let id = member.node_id;
-                findings.extend(check_certificates(id, &health.certificates, self.now));
+                let mut certificates = health.certificates.clone();
+                // A node that has just joined gets its certificate when it has caught up.
+                certificates.retain(|_, it| it.is_some() || member.fresh == Some(true));
+                findings.extend(check_certificates(id, &certificates, self.now));
                 findings.extend(self.conditions(member, health));
             }
         }

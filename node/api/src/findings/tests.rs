@@ -108,11 +108,11 @@ fn fail(status: &mut ClusterStatus, id: usize, condition: &str, why: &str) {
     failing.insert(condition.to_owned(), why.to_owned());
 }
 
-fn valid(from: u64, until: u64) -> Validity {
-    Validity {
+fn valid(from: u64, until: u64) -> Option<Validity> {
+    Some(Validity {
         from: Some(Moment(from)),
         until: Some(Moment(until)),
-    }
+    })
 }
 
 fn backups(every_seconds: Option<u64>, last: u64, failed: Option<u64>) -> Option<BackupStatus> {
@@ -186,6 +186,7 @@ fn majority_without_a_leader_is_a_failure() {
 fn node_that_catches_up_is_only_behind() {
     let found = verdict(|it| {
         it.members[2].fresh = Some(false);
+        health(it, 3).certificates.insert("api".to_owned(), None);
         for condition in ["formed", "keys", "fresh", "leader"] {
             fail(it, 3, condition, "not yet");
         }
@@ -224,6 +225,7 @@ fn full_disks_on_all_answering_voters_fail() {
 #[test]
 fn certificates_are_judged_by_their_lifetime() {
     for (validity, name) in [
+        (None, "certificate_missing"),
         (valid(NOW - DAY, NOW), "certificate_expired"),
         (valid(NOW + 1, NOW + DAY), "certificate_not_yet_valid"),
         (
@@ -247,6 +249,7 @@ fn only_certificates_for_applications_decide_readiness() {
         let certificates = [(listener.to_owned(), valid(0, until))].into();
         why_unusable(&certificates, Moment(NOW)).is_some()
     };
+    assert!(why_unusable(&[("api".to_owned(), None)].into(), Moment(NOW)).is_some());
     assert!(is_unusable("api", NOW) && is_unusable("redis", NOW));
     assert!(!is_unusable("admin", NOW) && !is_unusable("api", NOW + 1));
 }

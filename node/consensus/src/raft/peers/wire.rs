@@ -342,8 +342,9 @@ pub(crate) struct NodeFacts {
 pub struct MemberHealth {
     /// The conditions of `/readyz` that do not hold, each with its reason.
     pub failing: BTreeMap<String, String>,
-    /// The present certificates, by the name of their listener.
-    pub certificates: BTreeMap<String, Validity>,
+    /// The present certificates, by the name of their listener. `None` if the cluster's CA has not
+    /// issued one yet.
+    pub certificates: BTreeMap<String, Option<Validity>>,
 }
 
 /// When clients accept a certificate. `None` if the time cannot be read.
