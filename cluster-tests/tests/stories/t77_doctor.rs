@@ -16,6 +16,9 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Output, Stdio};
 
+/// An election that the story has not caused would be a finding too.
+const STEADY: &str = "[raft]\nheartbeat_ms = 250\nelection_min_ms = 1200\nelection_max_ms = 1700\n[policy]\nmax_staleness_ms = 6000";
+
 type Environment = Vec<(&'static str, String)>;
 
 fn curfew(args: &[&str], environment: &Environment) -> Output {
@@ -67,7 +70,12 @@ const DOCTOR: &[&str] = &["doctor"];
 
 #[test]
 fn t77_one_node_reports_on_all() {
-    let cluster = TestCluster::planned(ClusterPlan::new("t77", 3).redis(&[]).sentinels());
+    let cluster = TestCluster::planned(
+        ClusterPlan::new("t77", 3)
+            .settings(STEADY)
+            .redis(&[])
+            .sentinels(),
+    );
     let backups = cluster.config_file(2).with_file_name("t77-backups");
     fs::create_dir(&backups).expect("a folder");
     cluster.sets(2, "CURFEW__BACKUP__DIRECTORY", &backups.to_string_lossy());
@@ -152,7 +160,7 @@ fn t77_one_node_reports_on_all() {
     let left = cluster.all_fresh();
     let dead: Vec<u64> = (1..=3).filter(|id| *id != left).collect();
     let stranger = || {
-        let request = ureq::get(format!("http://{}/findings", cluster.admin(left)))
+        let request = ureq::get(format!("http://{}/verdict", cluster.admin(left)))
             .header("X-Forwarded-For", "192.0.2.1");
         request
             .call()
@@ -207,7 +215,7 @@ fn t77_full_disk_of_another_member_is_found() {
     if !tried.is_ok_and(|status| status.success()) {
         return test_skip::skip("this user may not mount a tmpfs in a namespace");
     }
-    let cluster = TestCluster::planned(ClusterPlan::new("t77-disk", 3));
+    let cluster = TestCluster::planned(ClusterPlan::new("t77-disk", 3).settings(STEADY));
     // The disk is smaller than the least free space of a leader. The last argument is the data directory.
     let on_small_disk = format!(
         "#!/bin/sh\nmkdir -p \"$5\"\nexec {ALONE} sh -c 'mount -t tmpfs -o size=60m,mode=700 tmpfs \"$5\" && exec \"$0\" \"$@\"' '{}' \"$@\"\n",

@@ -129,7 +129,7 @@ export async function readiness() {
 
 /** The findings of a node that is cut off, and so refuses the cookie. There are none if it works again, or is silent. */
 export const findingsOfOutage = () =>
-  request('GET', '/findings')
+  request('GET', '/verdict')
     .then((answer) => content(answer).findings?.filter(({ level }) => level !== 'ok') ?? [])
     .catch(() => []);
 

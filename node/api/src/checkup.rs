@@ -80,7 +80,7 @@ pub(crate) async fn for_key(call: Call) -> HandlerResult {
     Ok(HttpResponse::Ok().json(checkup))
 }
 
-/// `GET /findings`. A node that is not fresh refuses the cookie of every console. So it tells anybody
+/// `GET /verdict`. A node that is not fresh refuses the cookie of every console. So it tells anybody
 /// who reaches `admin` why, without details.
 pub(crate) async fn without_key(call: Call) -> HandlerResult {
     let has_details = may_see_details(&call)?;

@@ -147,7 +147,7 @@ routes! {
         gives 200 Readiness, or [ApiKeyInvalid InsufficientScope];
     GET    "/v1/findings"                            BOTH  AnyKey,                 Watch, [] => checkup::for_key,
         gives 200 Checkup;
-    GET    "/findings"                               ADMIN Open,                   Watch, [] => checkup::without_key,
+    GET    "/verdict"                                ADMIN Open,                   Watch, [] => checkup::without_key,
         gives 200 Checkup, or [ApiKeyMissing ApiKeyInvalid InsufficientScope];
     GET    "/metrics"                                ADMIN Metrics,                Watch, [] => health::metrics,
         gives 200;
@@ -280,7 +280,7 @@ mod tests {
             "/ca.pem",
             "/livez",
             "/readyz",
-            "/findings",
+            "/verdict",
             "/openapi.json",
             "/console",
             "/console/{file}",
@@ -331,7 +331,7 @@ mod tests {
                 route.access,
                 Metrics | Needs(AdminRead | AdminWrite | AdminMembers | AdminKeys)
             ) || route.pattern.starts_with("/console")
-                || route.pattern == "/findings";
+                || route.pattern == "/verdict";
             assert_eq!(route.listeners == ADMIN, admin, "{}", route.pattern);
             let again = ROUTES[at + 1..]
                 .iter()

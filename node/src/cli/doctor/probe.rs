@@ -164,7 +164,7 @@ fn checkup(server: &ListenerUrl, key: Option<&str>) -> Result<Option<TimedChecku
         ),
         None => (
             NodeClient::without_key(TIMEOUT, server.clone()),
-            "/findings",
+            "/verdict",
         ),
     };
     let now = || Moment(Clock::system().wall_ms());
