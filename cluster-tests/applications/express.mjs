@@ -51,12 +51,17 @@ app.get("/rename", async (request, response, next) => {
 
 // The JWT with which the browser calls other services.
 app.get("/jwt", async (request, response) => {
-  const answer = await fetch(`${process.env.CURFEW_URL}/v1/sessions/authenticate`, {
-    method: "POST",
-    headers: { authorization: `Bearer ${process.env.CURFEW_API_KEY}`, "content-type": "application/json" },
-    body: JSON.stringify({ session_token: store.prefix + request.sessionID }),
-  });
-  const { session_jwt, code } = await answer.json();
-  response.status(answer.status).send(session_jwt ?? code);
+  for (const node of process.env.CURFEW_URL.split(",")) {
+    const answer = await fetch(`${node}/v1/sessions/authenticate`, {
+      method: "POST",
+      headers: { authorization: `Bearer ${process.env.CURFEW_API_KEY}`, "content-type": "application/json" },
+      body: JSON.stringify({ session_token: store.prefix + request.sessionID }),
+      signal: AbortSignal.timeout(3000),
+    }).catch(console.error);
+    if (!answer || answer.status >= 500) continue;
+    const { session_jwt, code } = await answer.json();
+    return response.status(answer.status).send(session_jwt ?? code);
+  }
+  response.sendStatus(503);
 });
 app.listen(process.env.PORT, "127.0.0.1");

@@ -111,8 +111,8 @@ function readApiKey(setting: string | undefined, env: NodeJS.ProcessEnv): string
   if (key === undefined) {
     const isTest = [env.JEST_WORKER_ID, env.VITEST, env.NODE_TEST_CONTEXT].some(Boolean) || env.NODE_ENV === "test";
     const message =
-      "no API key; run `curfew applications add NAME --out FILE`, then set CURFEW_KEY_FILE to the file " +
-      "(or CURFEW_API_KEY to its content), and CURFEW_AUDIENCE to the name" +
+      "no API key in CURFEW_API_KEY or CURFEW_KEY_FILE; run `curfew applications add NAME > NAME.env`, " +
+      "then start the application with these variables, as in `node --env-file=NAME.env`" +
       (isTest ? '. A test needs no key if it imports "curfew/testing" before the application' : "");
     throw new ApiKeyRefused(message, { code: "api_key_missing", status: 401 });
   }

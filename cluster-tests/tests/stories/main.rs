@@ -64,6 +64,7 @@ mod t72_rewrap_of_stored_sessions;
 mod t73_fields_under_a_new_leader;
 mod t74_sentinels;
 mod t77_doctor;
+mod t79_six_commands;
 mod t80_no_faults_in_a_release;
 mod t81_the_sync_is_real;
 mod t82_bench;

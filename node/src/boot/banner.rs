@@ -166,7 +166,7 @@ fn ready(
             text,
             "  this node does not have the root API key: it is on the node that formed the cluster or last reset the key"
         );
-        return text;
+        return text + next_step(cluster, addresses);
     }
     match root_key.take_made() {
         Some(key) if std::io::stdout().is_terminal() => {
@@ -181,12 +181,29 @@ fn ready(
             let _ = writeln!(text, "  root API key in {}", root_key.place());
         }
     }
+    text += next_step(cluster, addresses);
     // With a certificate, only the operator knows the host name and the CA with which the examples
     // would work.
     if schemes.api == "http" {
         text + &examples(addresses, &root_key.shell_source())
     } else {
         text
+    }
+}
+
+/// The next command on the way to the first application.
+fn next_step(cluster: &Cluster, addresses: ListenAddresses) -> &'static str {
+    if cluster.view().read().applications().next().is_some() {
+        return "";
+    }
+    match cluster.member_addresses().len() {
+        1 if !addresses.peer.ip().is_loopback() => {
+            "  next: `curfew cluster invite --uses 2` here, then `curfew join` on two more machines\n"
+        }
+        2 => "  next: `curfew join` on a third machine\n",
+        _ => {
+            "  next: `curfew applications add shop > shop.env`, with the root API key, connects an application\n"
+        }
     }
 }
 

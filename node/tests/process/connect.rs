@@ -36,7 +36,11 @@ struct Started(Child, String);
 
 impl Started {
     fn until(command: &mut Command, line: &str, last: &str) -> Self {
-        let spawned = command.args(line.split(' ')).stdout(Stdio::piped()).spawn();
+        let spawned = command
+            .args(line.split(' '))
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn();
         let mut started = Self(spawned.expect("it starts"), String::new());
         let mut output = BufReader::new(started.0.stdout.as_mut().expect("a pipe"));
         while !started.1.contains(last) {
@@ -64,7 +68,8 @@ impl Drop for Started {
 fn joined_node_inherits_and_keeps_redis() {
     let folder = tempfile::tempdir().expect("a folder");
     let curfew = || curfew(folder.path());
-    let first = Started::until(&mut curfew(), "serve --redis", "is ready");
+    let first = Started::until(&mut curfew(), "serve --redis", "next: ");
+    assert!(first.1.contains("applications add"), "{}", first.1);
     let admin = first.listener("admin").expect("it is on");
     let ask = |line: &str| run(curfew().env("CURFEW_ADMIN_URL", admin), line);
     let [invitation, _] = ask("cluster invite");

@@ -174,13 +174,8 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ),
     (
         "docs/redis.md",
-        "CURFEW__REDIS__LISTEN",
-        "node/tests/http/redis.rs starts a node with this listener",
-    ),
-    (
-        "docs/redis.md",
-        "[sentinel]",
-        "cluster-tests/tests/stories/t74_sentinels.rs starts nodes with these listeners",
+        "serve --redis",
+        "node/tests/process/connect.rs starts a node with this flag",
     ),
     (
         "docs/redis.md",

@@ -24,8 +24,8 @@ LEEWAY_MAX_SECONDS = 10
 STAND_IN_KEY = "key-of-the-stand-in"
 """What is made under a stand-in needs no API key. This one is never sent to a node."""
 _CREATE_KEY = (
-    "run `curfew applications add NAME --out FILE`, then set CURFEW_KEY_FILE to the file "
-    "(or CURFEW_API_KEY to its content), and CURFEW_AUDIENCE to the name"
+    "run `curfew applications add NAME`, then set the variables that it prints "
+    "(CURFEW_KEY_FILE can name a file with the key, in place of CURFEW_API_KEY)"
 )
 
 

@@ -3,11 +3,14 @@
 
 mod browser;
 mod catalog;
+mod express;
 mod failover;
 mod journey;
 mod programs;
 mod server;
 mod way_back;
+
+pub use express::install_express;
 
 use super::ExampleResult;
 use crate::cluster::{ClusterPlan, TestCluster};
@@ -208,6 +211,7 @@ fn read(file: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
+    use super::server::SENTINELS_VARIABLE;
     use super::{PAGE, Route, catalog, programs, read};
     use crate::interop::page::code;
 
@@ -239,7 +243,8 @@ mod tests {
             if let Route::Sentinels(blocks) = application.route {
                 let set_up = programs::set_up(blocks);
                 for node in ["node-1", "node-2", "node-3"] {
-                    assert!(set_up.contains(node), "{node} is not in:\n{set_up}");
+                    let is_named = set_up.contains(node) || set_up.contains(SENTINELS_VARIABLE);
+                    assert!(is_named, "{node} is not in:\n{set_up}");
                 }
             }
         }

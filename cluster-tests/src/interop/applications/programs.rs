@@ -1,7 +1,7 @@
 //! Makes the commands that run the applications in `cluster-tests/applications`, and installs the
 //! packages that they need.
 
-use super::server::ApplicationStart;
+use super::server::{ApplicationStart, SENTINELS_VARIABLE};
 use super::{Application, PAGE, Route, read};
 use crate::binary;
 use crate::cluster::TestCluster;
@@ -71,6 +71,11 @@ fn program(start: &ApplicationStart<'_>) -> String {
         write(&start.folder, "sessions.yaml", &set_up);
         return text;
     }
+    with_store(&text, &set_up)
+}
+
+/// The source text of an application with these lines in place of its store.
+pub(super) fn with_store(text: &str, set_up: &str) -> String {
     let (before, rest) = text.split_once(STORE_BEGIN).expect("the store is marked");
     let (_, after) = rest.split_once(STORE_END).expect("the store is marked");
     format!("{before}\n{set_up}{after}")
@@ -84,6 +89,9 @@ pub(super) fn set_up(blocks: &[(&str, &str)]) -> String {
 
 /// Replaces the host of each node, and the port after it, by the address of this run.
 fn with_sentinels(set_up: String, cluster: &TestCluster) -> String {
+    if set_up.contains(SENTINELS_VARIABLE) {
+        return set_up;
+    }
     // From the end, so that the search for a port never sees a port of this run.
     (1..=3).rev().fold(set_up, |text, node| {
         let (before, after) = text
@@ -215,7 +223,7 @@ fn go(start: &ApplicationStart<'_>, packages: &str) -> Result<Command, ExampleRe
 }
 
 /// A folder in the target directory that has packages. Its file `installed` lists them.
-fn folder_of_packages(name: &str) -> PathBuf {
+pub(super) fn folder_of_packages(name: &str) -> PathBuf {
     binary::target_dir().join("applications").join(name)
 }
 

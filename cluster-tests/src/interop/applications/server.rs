@@ -1,7 +1,7 @@
 //! Starts and ends the server of an application.
 
 use super::browser::CookieBrowser;
-use super::{Application, programs, read};
+use super::{Application, Route, programs, read};
 use crate::binary;
 use crate::cluster::{PATIENCE, TestCluster};
 use crate::facts::wait_for;
@@ -14,6 +14,9 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The variable with the addresses of the Sentinels.
+pub(super) const SENTINELS_VARIABLE: &str = "REDIS_SENTINELS";
 
 /// The id of the next user. No two applications share a user.
 static NEXT_USER: AtomicU64 = AtomicU64::new(4701);
@@ -79,6 +82,12 @@ impl ApplicationServer {
         let listen = free_port();
         let log = File::create(start.folder.join("log")).expect("there is room for a file");
         let mut command = programs::command(start, listen)?;
+        if matches!(start.application.route, Route::Sentinels(_)) {
+            let sentinels = [1, 2, 3].map(|node| start.cluster.sentinel(node).to_string());
+            command
+                .env(SENTINELS_VARIABLE, sentinels.join(","))
+                .env("REDIS_SENTINEL_NAME", "curfew");
+        }
         command
             .current_dir(&start.folder)
             .env("PORT", listen.port().to_string())
