@@ -36,6 +36,7 @@ const PACKAGES: &[(&str, &str, &[&str])] = &[
     ("src", "clap", &["cli"]),
     ("src", "figment", &["config"]),
     ("src", "http_body_util", &["bucket"]),
+    ("src", "icu_properties", &["cli"]),
     ("src", "jsonwebtoken", &["demo"]),
     ("src", "md5", &["bucket"]),
     ("src", "nix", &["boot"]),

@@ -36,6 +36,7 @@ pub use crate::request::confirm::{ConfirmLevel, Confirmation, Unbounded, WaitedF
 pub use crate::request::freshness::Consistency;
 pub use crate::request::position::WritePosition;
 pub use crate::sessions::authenticate::AuthenticateRequest;
+pub use crate::sessions::device::describe_device;
 pub use crate::sessions::end::RevokeRequest;
 pub use crate::sessions::ended::SessionsEnded;
 pub use crate::sessions::explain::{ExplainRequest, Explained};

@@ -15,6 +15,7 @@ use curfew_consensus::store::{
     undo_interrupted,
 };
 use curfew_core::domain::NodeId;
+use curfew_core::state::Census;
 use std::path::PathBuf;
 
 /// What a surviving node has, and which members it lacks.
@@ -25,7 +26,7 @@ pub struct Remains {
     /// The last entry of its log.
     pub last: LogPos,
     /// How many sessions are active.
-    pub sessions: u64,
+    pub sessions: Census,
     /// The other members, with the addresses of their peer listeners.
     pub others: Vec<(NodeId, String)>,
 }
@@ -82,7 +83,7 @@ pub fn examine(config: &Config) -> Result<Remains, BootError> {
     Ok(Remains {
         node_id,
         last,
-        sessions: survivor.state.active_sessions(),
+        sessions: survivor.state.active_census(),
         others,
         survivor,
     })

@@ -19,7 +19,7 @@ use curfew_consensus::store::{
 use curfew_core::domain::{
     AllScope, ApiKeyId, AuditRecord, Ca, ClusterId, Fingerprint, Moment, Owner, RevocationScope,
 };
-use curfew_core::state::{LoadError, Loader, NewCluster, OldSessions, State};
+use curfew_core::state::{Census, LoadError, Loader, NewCluster, OldSessions, State};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::fs::File;
@@ -36,7 +36,7 @@ pub struct Restored {
     /// Its id.
     pub cluster: ClusterId,
     /// How many sessions of the backup were active. They have ended, unless they were to be kept.
-    pub sessions: u64,
+    pub sessions: Census,
     /// Where the root API key is, if the settings have the right one.
     pub root_key: Option<String>,
     /// The encrypted values. The first cluster secret encrypts all that could be decrypted.
@@ -115,7 +115,7 @@ pub(super) fn begin_cluster(
             "the clock of this machine shows {now}, before this release was built: set it right first"
         )));
     }
-    let sessions = state.active_sessions();
+    let sessions = state.active_census();
     check_cluster_settings(config, &state)?;
     if kept == KeptState::Everything {
         can_sign(&found, &state)?;

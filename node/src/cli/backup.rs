@@ -241,8 +241,14 @@ fn show(
         ("encrypted_with", json!(protection)),
     ];
     if let Some(state) = state {
+        let active = state.active_census();
+        if is_json {
+            facts.push(("active_sessions", json!(active.sessions)));
+            facts.push(("active_visitors", json!(active.visitors)));
+        } else {
+            facts.push(("active_sessions", json!(active.to_string())));
+        }
         facts.extend([
-            ("active_sessions", json!(state.active_sessions())),
             (
                 "api_keys",
                 json!(state.api_keys_after(None, usize::MAX).len()),

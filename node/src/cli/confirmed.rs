@@ -206,7 +206,7 @@ mod tests {
         );
         assert_eq!(
             waited_for(&json!({"node_id": 2, "why": "new\u{1b}[2J"})),
-            "waited for leases to expire: node 2: new\u{fffd}[2J",
+            "waited for leases to expire: node 2: new<U+001B>[2J",
             "nothing of an answer moves the terminal"
         );
     }

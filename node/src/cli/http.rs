@@ -510,7 +510,7 @@ mod tests {
         );
         assert_eq!(
             said(r#"{"title":"Conf\u001b[2Jlict"}"#),
-            "Conf\u{fffd}[2Jlict (409)"
+            "Conf<U+001B>[2Jlict (409)"
         );
         assert!(said("<html>").contains("responded with 409, but not like a Curfew node; check the address, or set another one with --url"));
     }

@@ -45,6 +45,7 @@ mod show;
 mod target;
 mod trust;
 mod verifier;
+mod visible;
 
 use crate::boot::serve::Launch;
 use crate::config::{Config, Flags};

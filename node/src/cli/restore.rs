@@ -31,7 +31,7 @@ pub(super) fn run(console: &mut Console<'_>, args: &RestoreArgs) -> Result<(), C
     };
     let Restored {
         cluster,
-        sessions,
+        sessions: census,
         root_key,
         encrypted,
         ca,
@@ -41,14 +41,19 @@ pub(super) fn run(console: &mut Console<'_>, args: &RestoreArgs) -> Result<(), C
         "{data_dir} has the new cluster {cluster}, with the state of {}",
         header.at
     ))?;
+    let visitors = match census.visitors {
+        0 => String::new(),
+        visitors => format!(", {visitors} of them of visitors"),
+    };
+    let sessions = census.sessions;
     console.note(&match kept {
         KeptState::Nothing => format!(
-            "the sessions of the backup have ended ({sessions} were active), so users must log in again; API keys that were revoked after the \
+            "the sessions of the backup have ended ({sessions} were active{visitors}), so users must log in again; API keys that were revoked after the \
              backup are valid again: revoke them again"
         ),
         KeptState::Sessions(until) => format!("sessions and API keys that ended until {until} stay ended; revoke again what you have revoked later"),
         KeptState::Everything => format!(
-            "the sessions of the backup stay active ({sessions}); sessions, API keys and signing keys that were revoked after the backup are valid \
+            "the sessions of the backup stay active ({sessions}{visitors}); sessions, API keys and signing keys that were revoked after the backup are valid \
              again: revoke them again"
         ),
     });

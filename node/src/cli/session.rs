@@ -11,7 +11,7 @@ use super::target::{SESSION_JWT, SESSION_TOKEN, read_credential};
 use super::{Console, ask, confirmed};
 use curfew_api::types::{
     AuthenticateRequest, Consistency, DateTime, ExplainRequest, Explained, RevokeRequest,
-    RevokedShape, SessionAnswer, SessionPage, SessionsEnded, StartRequest,
+    RevokedShape, SessionAnswer, SessionPage, SessionsEnded, StartRequest, describe_device,
 };
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
@@ -164,8 +164,9 @@ fn revoke(
             ..RevokeRequest::default()
         };
         let number = sessions(&client.post(PATH, &count)?.read()?);
-        let question =
-            format!("This ends {number}: all sessions of all users that started before {before}.");
+        let question = format!(
+            "This ends {number}: all sessions of all users and visitors that started before {before}."
+        );
         ask::confirm(console, &question)?;
     }
     client.post_under(args.again.idempotency_key.as_deref(), PATH, &body)
@@ -219,6 +220,7 @@ fn show_list(console: &mut Console<'_>, page: &SessionPage<'_>) -> Result<(), Cl
             ("last seen", |it| word(&it.last_seen_at)),
             ("expires", |it| word(&it.expires_at)),
             ("idle until", |it| word(&it.idle_expires_at)),
+            ("device", |it| word(&describe_device(it.attributes.get()))),
         ],
     );
     console.print_page(&table, page.next_cursor.as_deref())?;

@@ -1,8 +1,11 @@
 //! Formats responses as tables.
 
+use super::visible;
 use comfy_table::{Table, presets};
 use serde::Serialize;
 use serde_json::Value;
+
+pub(super) use visible::text as clean;
 
 pub(super) fn table(header: &[&str]) -> Table {
     let mut table = empty();
@@ -58,26 +61,13 @@ pub(super) fn text(table: &Table) -> String {
 pub(super) fn word(value: &impl Serialize) -> String {
     match serde_json::to_value(value).unwrap_or_else(|error| error.to_string().into()) {
         Value::Null => "-".to_owned(),
-        Value::String(text) => clean(&text),
+        Value::String(text) => visible::value(&text),
         Value::Bool(yes) => if yes { "yes" } else { "no" }.to_owned(),
         Value::Array(items) if items.is_empty() => "-".to_owned(),
         Value::Array(items) => items.iter().map(word).collect::<Vec<_>>().join(", "),
         Value::Object(members) if members.is_empty() => "-".to_owned(),
         other => clean(&other.to_string()),
     }
-}
-
-/// Replaces control characters, which could move the cursor of the terminal.
-pub(super) fn clean(text: &str) -> String {
-    text.chars()
-        .map(|c| {
-            if c.is_control() {
-                char::REPLACEMENT_CHARACTER
-            } else {
-                c
-            }
-        })
-        .collect()
 }
 
 #[cfg(test)]
@@ -91,7 +81,7 @@ mod tests {
         assert_eq!(word(&json!(true)), "yes");
         assert_eq!(word(&json!(["a", "b"])), "a, b");
         assert_eq!(word(&json!({"a": 1})), r#"{"a":1}"#);
-        assert_eq!(word(&json!("\u{1b}]0;x\u{7}")), "\u{fffd}]0;x\u{fffd}");
+        assert_eq!(word(&json!("\u{1b}]0;x\u{7}")), "<U+001B>]0;x<U+0007>");
     }
 
     #[test]

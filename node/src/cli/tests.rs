@@ -643,6 +643,42 @@ fn lists_are_pages() {
 }
 
 #[test]
+fn list_shows_devices() {
+    let agent = "Mozilla/5.0 (Windows NT 10.0; rv:133.0) Gecko/20100101 Firefox/133.0";
+    let known =
+        json!({"device_name": "Desk", "user_agent": agent, "ip": "192.0.2.7", "place": "Graz"});
+    let sessions = [json!({ "attributes": known }), json!({})].map(session);
+    let page = json!({"sessions": sessions, "next_cursor": null});
+    let (url, _) = server(vec![answer(200, &page)]);
+    let ran = KeyFileDir::new().run(&url, &["session", "list", "u"], "");
+    let last_cells: Vec<_> = ran
+        .out
+        .lines()
+        .flat_map(|it| it.rsplit("  ").next())
+        .collect();
+    assert_eq!(
+        last_cells,
+        ["device", "Desk, Firefox on Windows, 192.0.2.7, Graz", "-"]
+    );
+}
+
+#[test]
+fn only_json_has_invisible_characters() {
+    let user = "evil\u{202e}gnp.exe";
+    let shown =
+        json!({"session": session(json!({"user_id": user, "attributes": {"place": user}}))});
+    let (url, _) = server(vec![answer(200, &shown), answer(200, &shown)]);
+    let table = KeyFileDir::new().run(&url, &["session", "show", SESSION_ID], "");
+    assert_eq!(
+        table.out.matches("evil<U+202E>gnp.exe").count(),
+        2,
+        "{table:?}"
+    );
+    let json = KeyFileDir::new().run(&url, &["session", "show", SESSION_ID, "--json"], "");
+    assert_eq!(serde_json::from_str::<Value>(&json.out).unwrap(), shown);
+}
+
+#[test]
 fn dots_as_an_id_send_no_request() {
     // A request would fail with the exit code 1, because nothing listens there.
     let (closed, played) = server(vec![]);

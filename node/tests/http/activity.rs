@@ -67,3 +67,35 @@ fn activity_shows_logins_and_logouts() {
         json!([5, [], []])
     );
 }
+
+#[test]
+fn visitors_are_counted_apart_from_users() {
+    let (node, _stopper) = start_in("http-activity-visitors");
+    let added = node.post("/admin/v1/applications", &json!({"name": "shop"}));
+    let key = added.expect(201, "").text_of("/key");
+    let start = |body| {
+        let started = node.ask_as(&key, "POST", "/v1/sessions", Some(&body));
+        started.expect(201, "");
+    };
+    let of_shop = || {
+        let shown = node.get("/admin/v1/applications/shop").expect(200, "").body;
+        ["sessions", "sessions_with_user"].map(|name| shown["application"][name].clone())
+    };
+    node.start("of another application");
+    assert_eq!(of_shop(), [0, 0]);
+    (0..3).for_each(|_| start(json!({"user_id": null})));
+    assert_eq!(of_shop(), [3, 0]);
+    start(json!({"user_id": "ann"}));
+    let shown = node.get("/admin/v1/activity").expect(200, "").body;
+    let last = shown["points"].as_array().and_then(|it| it.last()).unwrap();
+    assert_eq!(
+        [&shown["active_sessions"], &shown["active_visitors"]],
+        [5, 3]
+    );
+    assert_eq!([&last["active"], &last["visitors"]], [5, 3]);
+
+    // A first user who has logged out again has still arrived.
+    node.post("/v1/sessions/revoke", &json!({"user_id": "ann"}))
+        .expect(200, "");
+    assert_eq!(of_shop(), [4, 1]);
+}

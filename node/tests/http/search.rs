@@ -66,13 +66,34 @@ fn users_are_found_by_their_beginning() {
     assert_eq!(each(&found["users"], "ended_sessions"), json!([0, 0, 1, 0]));
     assert_eq!(found["more_users"], true);
     assert_eq!(
-        search(node, &json!({"text": "FIND-ä", "limit": 5}))["more_users"],
+        search(node, &json!({"text": "FIND-ä", "limit": 6}))["more_users"],
         false
     );
     assert_eq!(
         search(node, &json!({"text": "find-c"})),
         json!({"users": [], "more_users": false, "addresses": []})
     );
+}
+
+#[test]
+fn users_are_found_by_any_part() {
+    let node = node();
+    let best_first = [
+        "Lövelace",
+        "lövelace-2",
+        "ada.LÖVELACE@example.com",
+        "xlövelace+lövelace",
+        "AdaLövelace",
+        "zlövelace",
+    ];
+    for at in [4, 1, 5, 3, 0, 2] {
+        node.start(best_first[at]);
+    }
+    for limit in 1..=best_first.len() {
+        let found = search(node, &json!({"text": "löveLace", "limit": limit}));
+        assert_eq!(each(&found["users"], "user_id"), json!(best_first[..limit]));
+        assert_eq!(found["more_users"], limit < best_first.len());
+    }
 }
 
 #[test]

@@ -69,15 +69,18 @@ impl ReadRequest for ShowActivity {
                          logouts,
                      }: &ActivityPoint| PointShape {
             at,
-            active,
+            active: active.sessions,
+            visitors: active.visitors,
             logins,
             logouts,
             jwts: call.shared.actors.signed_in_step(at),
         };
+        let active = found.points.last().map(|it| it.active).unwrap_or_default();
         Ok(HttpResponse::Ok().json(ActivityShape {
             now: found.now,
             since: found.since,
-            active_sessions: found.points.last().map_or(0, |point| point.active),
+            active_sessions: active.sessions,
+            active_visitors: active.visitors,
             logins: found.points.iter().map(|point| point.logins).sum(),
             logouts: found.points.iter().map(|point| point.logouts).sum(),
             step_seconds: ACTIVITY_STEP_MS / 1000,
@@ -121,6 +124,8 @@ pub(crate) struct ActivityShape<'a> {
     #[schemars(with = "String")]
     since: Moment,
     active_sessions: u64,
+    /// How many of the active sessions have no user.
+    active_visitors: u64,
     logins: u64,
     logouts: u64,
     step_seconds: u64,
@@ -139,6 +144,8 @@ struct PointShape {
     at: Moment,
     /// The active sessions at the end of the step.
     active: u64,
+    /// How many of them have no user.
+    visitors: u64,
     logins: u64,
     logouts: u64,
     /// The JWTs that this node has signed.

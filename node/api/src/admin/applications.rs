@@ -48,6 +48,14 @@ pub struct ApplicationShape {
     pub reached_by: Vec<String>,
     /// The names of the other API keys that can start sessions with its audience.
     pub audience_named_by: Vec<String>,
+    /// How many of its sessions the cluster has, active or ended.
+    #[serde(default)]
+    #[schemars(!default)]
+    pub sessions: u64,
+    /// How many of these have a user.
+    #[serde(default)]
+    #[schemars(!default)]
+    pub sessions_with_user: u64,
     /// When it was added.
     pub created_at: String,
     /// The name of the API key that added it.
@@ -59,6 +67,7 @@ impl ApplicationShape {
         let sharing = state
             .applications()
             .filter(|it| it.users == application.users && it.index != application.index);
+        let records = state.records_of_application(&application.name);
         let mut shape = Self {
             name: application.name.clone(),
             audience: application.audience.clone(),
@@ -66,6 +75,8 @@ impl ApplicationShape {
             api_keys: Vec::new(),
             reached_by: Vec::new(),
             audience_named_by: Vec::new(),
+            sessions: records.sessions,
+            sessions_with_user: records.with_user(),
             created_at: application.created_at.to_string(),
             created_by: application.created_by.clone(),
         };

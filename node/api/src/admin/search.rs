@@ -1,4 +1,4 @@
-//! Finds users by the beginning of their id, and addresses. The text may be a credential that an
+//! Finds users by a part of their id, and addresses. The text may be a credential that an
 //! operator has pasted, so it comes in the body and goes into no log.
 
 use super::scan::{self, Scan};
@@ -25,7 +25,7 @@ pub(super) const ADDRESS_COUNTED_MAX: u64 = 100_000;
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SearchRequest {
-    /// The beginning of a user id, or an IP address.
+    /// A part of a user id, or an IP address.
     text: String,
     /// The most users to show.
     limit: Option<usize>,
@@ -86,26 +86,53 @@ pub(crate) async fn search(mut call: Call) -> HandlerResult {
     Ok(HttpResponse::Ok().json(result.await?))
 }
 
-/// The first user ids that begin with a text, case ignored: the text itself, then in the order of
-/// their lower case.
+/// Where a user id has the text, the best place first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Place {
+    Beginning,
+    BeginningOfWord,
+    Inside,
+}
+
+fn place_in(id: &str, wanted: &str) -> Option<Place> {
+    if id.starts_with(wanted) {
+        return Some(Place::Beginning);
+    }
+    // Most ids lack the text, and `contains` finds that out faster than `match_indices`.
+    if !id.contains(wanted) {
+        return None;
+    }
+    let begins_word = |(at, _): (usize, &str)| !id[..at].ends_with(char::is_alphanumeric);
+    Some(if id.match_indices(wanted).any(begins_word) {
+        Place::BeginningOfWord
+    } else {
+        Place::Inside
+    })
+}
+
+/// The first user ids that contain a text, case ignored: the text itself, then by their [`Place`],
+/// then in the order of their lower case.
 fn first_user_ids(scan: &Scan, text: &str, most: usize) -> Vec<String> {
-    let (mut beginning, mut lower) = (String::new(), String::new());
-    write_lower_case(text, &mut beginning);
-    let with_consoles = beginning.starts_with("console");
-    // The lower case of an id, whether the id differs from the text, and the id.
-    let mut first = BTreeSet::<(String, bool, String)>::new();
-    let mut last: Option<String> = None;
+    let (mut wanted, mut lower) = (String::new(), String::new());
+    write_lower_case(text, &mut wanted);
+    let with_consoles = wanted.starts_with("console");
+    // The place, the lower case of an id, whether the id differs from the text, and the id.
+    let mut first = BTreeSet::<(Place, String, bool, String)>::new();
+    let mut last: Option<(Place, String)> = None;
     scan.all(|_, stored| {
         let id = stored.user();
         write_lower_case(id, &mut lower);
-        let matches = !id.is_empty() && lower.starts_with(&beginning);
-        if matches && last.as_ref().is_none_or(|last| lower <= *last) {
+        if let Some(place) = place_in(&lower, &wanted).filter(|_| !id.is_empty())
+            && (last.as_ref()).is_none_or(|last| (place, &lower) <= (last.0, &last.1))
+        {
             if with_consoles || stored.client_id() != CONSOLE_CLIENT_ID {
-                first.insert((lower.clone(), id != text, id.to_owned()));
+                first.insert((place, lower.clone(), id != text, id.to_owned()));
             }
             if first.len() > most {
                 first.pop_last();
-                last = first.last().map(|(lower, ..)| lower.clone());
+                last = first
+                    .last()
+                    .map(|(place, lower, ..)| (*place, lower.clone()));
             }
         }
         ControlFlow::Continue(())

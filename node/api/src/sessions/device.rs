@@ -1,6 +1,6 @@
 //! What the attributes of a session say about its device, and how operators see a session.
 
-use super::device_name::{browser, model, system};
+use super::device_name::{browser, device_name, model, system};
 use super::shape::{RevokedShape, ended_at, revoked, status_name};
 use crate::format::display::{display, display_if_there};
 use curfew_core::domain::{Moment, Position, Session, SessionId, SessionStatus};
@@ -44,7 +44,10 @@ pub(super) struct DeviceFacts {
 
 impl DeviceFacts {
     pub(super) fn from_session(session: &Session) -> Self {
-        let attributes = Attributes::parse(&session.attributes);
+        Self::from_attributes(Attributes::parse(&session.attributes))
+    }
+
+    fn from_attributes(attributes: Attributes) -> Self {
         let user_agent = attributes.text("user_agent");
         let name = attributes
             .text("device_name")
@@ -58,6 +61,18 @@ impl DeviceFacts {
             attributes: attributes.0,
         }
     }
+}
+
+/// What the JSON of a session's attributes says about its device, in one line: "Pixel 9, Chrome on
+/// Android, 203.0.113.69, Lisbon". `None` if it says nothing.
+#[must_use]
+pub fn describe_device(attributes: &str) -> Option<String> {
+    let attributes = Attributes::parse(attributes);
+    let program = attributes.text("user_agent").and_then(device_name);
+    let facts = DeviceFacts::from_attributes(attributes);
+    let parts = [facts.name, program, facts.ip_address, facts.place];
+    let parts: Vec<String> = parts.into_iter().flatten().collect();
+    (!parts.is_empty()).then(|| parts.join(", "))
 }
 
 /// Who acts as the user, and why.

@@ -5,6 +5,7 @@
 //! them. Sessions of the console never count.
 
 use super::State;
+use super::census::Census;
 use super::keys_read::was_deleted;
 use super::live::UserHash;
 use super::rows::{Cutoff, Reach};
@@ -24,7 +25,7 @@ pub struct ActivityPoint {
     /// When the step begins.
     pub at: Moment,
     /// The active sessions at its end.
-    pub active: u64,
+    pub active: Census,
     /// The sessions of users that started in it.
     pub logins: u64,
     /// The sessions that revocations ended in it.
@@ -72,7 +73,7 @@ struct Step {
     /// Cluster time divided by [`ACTIVITY_STEP_MS`].
     number: u64,
     /// The active sessions before the first entry of the step.
-    active_before: u64,
+    active_before: Census,
     logins: u64,
     logouts: u64,
 }
@@ -169,11 +170,12 @@ impl State {
         }
     }
 
-    /// As [`State::active_sessions`], without the sessions of the console.
-    #[must_use]
-    pub fn active_sessions_of_applications(&self) -> u64 {
+    /// As [`State::active_census`], without the sessions of the console.
+    fn active_sessions_of_applications(&self) -> Census {
         let consoles = self.indexes.active_consoles(None, LogIndex::MAX);
-        self.active_sessions().saturating_sub(consoles)
+        let mut census = self.active_census();
+        census.sessions = census.sessions.saturating_sub(consoles);
+        census
     }
 
     /// From when on this state has counted; `None` before the first entry of the log.

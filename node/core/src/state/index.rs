@@ -3,6 +3,7 @@
 
 use super::api_key_index::ApiKeyIndex;
 use super::bounds::SessionBytes;
+use super::census::RecordsByApplication;
 use super::live::{LiveRevs, UserHash, UserIndex};
 use super::load::LoadError;
 use super::receipts::ReceiptShares;
@@ -47,6 +48,9 @@ pub(super) struct Indexes {
     /// The sessions of visitors without an ending in their record. Those that were never changed
     /// come first, the oldest of them at the beginning.
     pub(super) visitors: BTreeSet<(bool, LogIndex)>,
+    /// The same sessions, to count those that a wide revocation covers.
+    visitor_revs: LiveRevs,
+    pub(super) records: RecordsByApplication,
     /// The sessions in which a user acts as another, without an ending in their record: the start
     /// indexes of the actor's own session and of the acting one.
     pub(super) acting: BTreeSet<(LogIndex, LogIndex)>,
@@ -163,7 +167,12 @@ impl Indexes {
             bytes,
             data_bytes,
             stored,
+            records,
         } = found;
+        self.records = records;
+        for (_, rev) in &visitors {
+            self.visitor_revs.insert(*rev);
+        }
         live.iter().for_each(|(_, rev)| self.live.insert(*rev));
         (self.by_id, self.by_token, self.bytes) = (
             RevsByPrefix::from_entries(ids),
@@ -221,6 +230,7 @@ impl Indexes {
 
     pub(super) fn started(&mut self, session: &Session) {
         self.users.started(session);
+        self.records.add(session);
         self.set_times(session);
         self.live.insert(session.rev);
         self.by_id.insert(&session.id.0, session.rev);
@@ -232,6 +242,7 @@ impl Indexes {
     pub(super) fn changed(&mut self, old: &Session, new: &Session) -> Vec<LogIndex> {
         self.unset_times(old);
         self.set_times(new);
+        self.records.change(old, new);
         if old.token != new.token {
             self.by_token.remove(&old.token.0, old.rev);
             self.by_token.insert(&new.token.0, new.rev);
@@ -301,6 +312,12 @@ impl Indexes {
         live.strict_sub(self.users.waiting_within(floor, rev))
     }
 
+    /// How many sessions of visitors have no ending in their record and no cutoff that covers them.
+    pub(super) fn active_visitors(&self) -> u64 {
+        let covered = self.visitor_revs.below(self.wide.floor());
+        self.visitor_revs.len().strict_sub(covered)
+    }
+
     /// How many sessions of the console have no ending in their record and no cutoff that covers
     /// them: of one user id, or of all. Only those below the start index `rev` count.
     pub(super) fn active_consoles(&self, user: Option<UserHash>, rev: LogIndex) -> u64 {
@@ -327,6 +344,7 @@ impl Indexes {
     /// Removes a tombstone.
     pub(super) fn forgotten(&mut self, session: &Session) {
         self.users.forgotten(session);
+        self.records.remove(session);
         self.unset_times(session);
         self.by_id.remove(&session.id.0, session.rev);
         self.by_token.remove(&session.token.0, session.rev);
@@ -339,7 +357,10 @@ impl Indexes {
             (Some(ending), None) => self.ends.insert((ending.at, rev)),
             (None, _) => self.deadlines.insert((session.deadline().at, rev)),
         };
-        self.visitors.extend(visitor_place(session));
+        if let Some(place) = visitor_place(session) {
+            self.visitors.insert(place);
+            self.visitor_revs.insert(rev);
+        }
         self.acting.extend(acting_place(session));
         self.consoles.extend(console_place(session));
         self.stored.add(session);
@@ -356,6 +377,7 @@ impl Indexes {
         self.stored.remove(session);
         if let Some(place) = visitor_place(session) {
             self.visitors.remove(&place);
+            self.visitor_revs.remove(rev);
         }
         if let Some(place) = acting_place(session) {
             self.acting.remove(&place);
@@ -384,6 +406,7 @@ pub(super) struct FoundSessions {
     bytes: SessionBytes,
     data_bytes: u64,
     stored: StoredIndex,
+    records: RecordsByApplication,
 }
 
 impl FoundSessions {
@@ -406,6 +429,7 @@ impl FoundSessions {
             self.deadlines.push((session.deadline().at, rev));
         }
         self.bytes.add(session, bytes);
+        self.records.add(session);
         self.stored.add(session);
     }
 

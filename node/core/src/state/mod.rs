@@ -10,6 +10,7 @@ mod api_key_index;
 mod applications;
 mod apply;
 mod bounds;
+mod census;
 mod chunks;
 mod encrypted;
 mod exclusions;
@@ -45,6 +46,7 @@ pub(crate) use bounds::{
     API_KEYS_MAX, AUDIT_ENTRIES_DEFAULT, COUNTED_EXACTLY_MAX, EARLIER_ISSUERS_MAX, INVITATIONS_MAX,
     KEYS_IN_USE_MAX, RETIRED_NODES_MAX, REVOCATIONS_MAX, TOUCHES_MAX, USER_COUNTED_EXACTLY_MAX,
 };
+pub use census::Census;
 pub use encrypted::{Encrypted, EncryptedSlice};
 pub use ledger::{Row, digest_of};
 pub use load::{LoadError, Loader};

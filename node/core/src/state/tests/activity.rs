@@ -9,7 +9,7 @@ impl World {
     fn points(&self) -> Vec<(u64, u64, u64)> {
         let points = self.state.activity(self.now).into_iter();
         points
-            .map(|it| (it.active, it.logins, it.logouts))
+            .map(|it| (it.active.sessions, it.logins, it.logouts))
             .collect()
     }
 
@@ -79,6 +79,35 @@ fn consoles_visitors_and_expiry_do_not_count() {
         (world.points(), world.logouts()),
         (vec![(0, 2, 2)], vec![(LogoutScope::All, 2)])
     );
+}
+
+#[test]
+fn visitors_are_counted_apart() {
+    let mut world = World::new();
+    let visit = |world: &mut World, n| {
+        world.run(Command::Start(Start {
+            user_id: None,
+            ..start("", n)
+        }))
+    };
+    visit(&mut world, 1);
+    visit(&mut world, 2);
+    world.start("ann", 3);
+    let active = world.state.active_census().to_string();
+    assert_eq!(active, "3 (1 of users, 2 of visitors)");
+    world.wait(10 * SECOND);
+    // No record has this ending yet.
+    world.run(revoke(Selector::IssuedBefore(world.now)));
+    assert_eq!(world.state.active_census().to_string(), "0");
+    visit(&mut world, 4);
+    let points = world.state.activity(world.now).into_iter();
+    let points = points.map(|it| (it.active.with_user(), it.active.visitors));
+    assert_eq!(points.collect::<Vec<_>>(), [(1, 2), (0, 1)]);
+
+    world.reap(10);
+    world.state.assert_consistent();
+    let records = ["shop", "forum"].map(|it| world.state.records_of_application(it).to_string());
+    assert_eq!(records, ["4 (1 of users, 3 of visitors)", "0"]);
 }
 
 #[test]
