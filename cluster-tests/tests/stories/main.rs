@@ -75,6 +75,7 @@ mod t86_pages_without_a_leader;
 mod t87_acting;
 mod t88_receipts_and_activity;
 mod t89_applications_lose_their_node;
+mod t90_console_first_application;
 mod t91_withdrawal;
 mod t92_api_keys;
 mod t93_after_a_theft;

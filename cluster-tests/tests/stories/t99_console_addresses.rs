@@ -102,7 +102,7 @@ fn finds_everything(browser: &Browser, client: &RecordingClient) {
     browser.types("what", "gone\n");
     browser.sees("This user has no active session.");
     browser.types("what", "nobody\n");
-    browser.sees("No such user. No user id begins with this text");
+    browser.sees("No such user. No user id contains this text");
     browser.waits("document.activeElement.name === 'what'");
     browser.presses(ESCAPE);
     view(browser, "sessions/BOB", "No such user");
@@ -267,17 +267,21 @@ fn adds_and_removes_applications(browser: &Browser, cluster: &TestCluster) {
     browser.sees("<b>shop</b>");
     browser.sees("Can read, change or end its sessions: help desk");
     looks.check(browser, "a new application");
-    let key = browser.run("return document.querySelector('dialog pre').innerText");
+    let key =
+        "return /^CURFEW_API_KEY=(.*)$/m.exec(document.querySelector('dialog pre').innerText)[1]";
+    let key = browser.run(key);
+    browser.sees("CURFEW_AUDIENCE='<b>shop</b>'");
     browser.clicks("I have stored it");
-    browser.waits(closed);
+    browser.sees("Waiting for the first session");
+    browser.back();
 
     browser.clicks("Add an application");
     browser.types("name", "forum");
     let _ = browser.run("document.querySelector('[name=shares_users_with]').value = 'shop'");
     browser.clicks("Add the application");
     browser.clicks("I have stored it");
-    browser.waits(closed);
-    browser.sees("shares its users with shop");
+    browser.sees("Waiting for the first session");
+    view(browser, "api-keys", "shares its users with shop");
     looks.check(browser, "applications");
 
     let key = key.as_str().expect("the API key");

@@ -58,10 +58,10 @@ export function goToDialog(name, parameters) {
   tell();
 }
 
-/** Takes the dialog out of the address. */
-export function leaveDialog() {
+/** Takes the dialog out of the address. With `next`, that address takes the place of the dialog. */
+export function leaveDialog(next) {
   if (!here().dialog) return;
-  if (history.state?.isOverPage) return history.back();
-  history.replaceState(history.state, '', here().page);
+  if (!next && history.state?.isOverPage) return history.back();
+  history.replaceState(next ? {} : history.state, '', next ?? here().page);
   tell();
 }

@@ -1,7 +1,7 @@
 // The API keys, without their secrets, by what each is for. The applications stand above them.
 
 import { change, get } from './api.js';
-import { APPLICATION_SCOPES, applicationTable, loadApplications } from './applications.js';
+import { APPLICATION_SCOPES, addButton, applicationTable, loadApplications } from './applications.js';
 import { can } from './caller.js';
 import { secret } from './dialog.js';
 import { h } from './dom.js';
@@ -44,8 +44,7 @@ export const apiKeys = {
     heading(
       'API keys',
       'Give each program and each person a key with only the rights that it needs.',
-      can('admin:write', ...APPLICATION_SCOPES) &&
-        opens('Add an application …', 'add-application', {}, { class: 'main' }),
+      addButton(),
     ),
     section(
       'Applications',

@@ -12,6 +12,7 @@ import { field, problem } from './parts.js';
 import { startRouter, stopRouter, unlessChanged } from './router.js';
 import { DIALOGS, VIEWS } from './routes.js';
 import { verdictCard } from './status.js';
+import { nameTab } from './tab.js';
 
 const IDLE_MAX_MS = 30 * 60 * 1000;
 const ENDED = 'Your session of the console has ended. Sign in again.';
@@ -32,7 +33,7 @@ function show(content, keepsReceipts) {
 
 /** Shows the form for signing in. `note` says why the reader sees it. */
 function showSignIn(note, keepsReceipts = false) {
-  document.title = 'Sign in – Curfew';
+  nameTab('Sign in');
   const error = h('div', {}, note && h('p', { class: 'note', role: 'status' }, note));
   const button = h('button', { class: 'main' }, 'Sign in');
   const submit = async (event) => {

@@ -1,20 +1,51 @@
 // The applications, each with its API keys and with the other keys that reach its sessions.
 
+import { href } from './address.js';
 import { change, get } from './api.js';
 import { can } from './caller.js';
+import { caDownload, environmentFile, environmentLines, warnings } from './connection.js';
+import { line } from './device.js';
 import { secret } from './dialog.js';
 import { h } from './dom.js';
 import { count, number } from './format.js';
+import { icon } from './icons.js';
 import { badge, check, choice, empty, facts, field, named, opens, table } from './parts.js';
 
 const PATH = '/admin/v1/applications';
 /** A list shows so many names, and counts the rest. */
 const NAMES_MAX = 10;
 
+const pathOf = (name) => `${PATH}/${encodeURIComponent(name)}`;
+
 /** The scopes of the first API key of an application. */
 export const APPLICATION_SCOPES = ['sessions:read', 'sessions:write', 'sessions:revoke', 'revocations:read'];
 
 export const loadApplications = async () => (await get(PATH)).applications;
+
+export const loadApplication = (name) => get(pathOf(name));
+
+export const addButton = () =>
+  can('admin:write', ...APPLICATION_SCOPES) && opens('Add an application …', 'add-application', {}, { class: 'main' });
+
+/** For the overview of a cluster without users: the way to the first one. */
+export function firstSteps(all) {
+  if (all.some((one) => one.sessions_with_user > 0)) return null;
+  const newest = all.at(-1)?.name;
+  const picture = h('span', { class: 'avatar' }, icon('code'));
+  const add = addButton() || h('code', {}, 'curfew applications add shop');
+  return h(
+    'div',
+    { class: 'card row invitation', 'data-key': 'first steps' },
+    newest === undefined
+      ? line(picture, 'Connect your first application', ['You get its settings and its lines of code to paste.'], add)
+      : line(
+          picture,
+          [named(newest), ' has no user yet'],
+          ['Its page has the settings and the lines of code to paste.'],
+          h('a', { class: 'button', href: href('application', newest) }, 'Connect it'),
+        ),
+  );
+}
 
 export const applicationTable = (all) =>
   all.length > 0
@@ -26,7 +57,10 @@ function row(application) {
   const remove = { class: 'small danger', 'aria-label': `Remove ${name}` };
   return [
     name,
-    [h('strong', {}, named(name)), sharing.length > 0 && h('small', {}, 'shares its users with ', names(sharing))],
+    [
+      h('a', { href: href('application', name) }, h('strong', {}, named(name))),
+      sharing.length > 0 && h('small', {}, 'shares its users with ', names(sharing)),
+    ],
     named(audience),
     keys.length > 0 ? names(keys) : 'None',
     otherKeys(application),
@@ -52,6 +86,7 @@ function otherKeys({ reached_by: reaching, audience_named_by: naming }) {
 
 export async function addApplication() {
   const others = (await loadApplications()).map(({ name }) => [name, name]);
+  let added;
   return {
     title: 'Add an application',
     content: [
@@ -67,32 +102,29 @@ export async function addApplication() {
       check('It gives each login a new session id', { name: 'new_key_at_login' }, 'Only for the Redis protocol.'),
     ],
     button: 'Add the application',
+    leadsTo: () => added && href('application', added),
     async act(form) {
-      const { application, key } = await change('POST', PATH, {
+      const { application, connection } = await change('POST', PATH, {
         name: form.get('name').trim(),
         audience: form.get('audience').trim() || undefined,
         shares_users_with: form.get('shares_users_with') || undefined,
         new_key_at_login: form.has('new_key_at_login'),
       });
+      added = application.name;
+      const file = h('code', {}, environmentFile(added));
       return secret(
-        'You see its API key only once. Store it before you close this dialog.',
-        key,
-        facts([
-          [
-            'Audience',
-            named(application.audience),
-            h('small', {}, 'Give it to the verifiers and the packages, as audience or CURFEW_AUDIENCE.'),
-          ],
-          ['Other keys', otherKeys(application)],
-        ]),
+        ['You see its API key only once. Store these lines as ', file, '. The next page has the code.'],
+        environmentLines(connection),
+        caDownload(connection),
+        warnings(connection),
+        facts([['Other keys', otherKeys(application)]]),
       );
     },
   };
 }
 
 export async function removeApplication({ application }) {
-  const path = `${PATH}/${encodeURIComponent(application)}`;
-  const { name, api_keys: keys } = (await get(path)).application;
+  const { name, api_keys: keys } = (await loadApplication(application)).application;
   const title = ['Remove ', named(name), '?'];
   if (keys.length > 0) return { title, content: ['Revoke its API keys first: ', names(keys), '.'] };
   return {
@@ -100,6 +132,6 @@ export async function removeApplication({ application }) {
     content: 'Its name and its audience become free. The node refuses this while the application has active sessions.',
     button: 'Remove',
     danger: true,
-    act: async () => void (await change('DELETE', path)),
+    act: async () => void (await change('DELETE', pathOf(name))),
   };
 }

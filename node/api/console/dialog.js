@@ -141,7 +141,7 @@ function showFailure(form, failure) {
   const name = failure.field ?? /^\w*/.exec(failure.message)[0];
   const place = form.querySelector(`#field-${name}-error`);
   if (!place) return form.querySelector('.failure').append(problem(failure));
-  place.append(sentence(failure.message.replace(/^\w+: /, '')));
+  fill(place, sentence(failure.message.replace(/^\w+: /, '')));
   const input = form.querySelector(`#field-${name}`);
   input.setAttribute('aria-invalid', 'true');
   input.focus();

@@ -1,16 +1,27 @@
-// Builds the elements of the page. Texts become text nodes, so no text from outside can become HTML.
+// Builds the elements of the page. Texts become text nodes, so no text from outside can become HTML. Their
+// invisible characters become escapes.
 
+import { escaped } from './visible.js';
+
+/** The attributes that a person reads or hears. */
+const WORDED = ['title', 'aria-label'];
 const HANDLERS = ['onclick', 'onsubmit', 'onchange', 'oninput', 'onkeydown', 'onpointerdown'];
 
 function filled(element, attributes, children) {
   const isThere = (value) => value !== null && value !== undefined && value !== false;
   for (const [name, value] of Object.entries(attributes)) {
     if (HANDLERS.includes(name)) element[name] = value;
+    else if (WORDED.includes(name) && typeof value === 'string') element.setAttribute(name, escaped(value).join(''));
     else if (isThere(value)) element.setAttribute(name, value === true ? '' : value);
   }
-  element.append(...children.flat(Infinity).filter(isThere));
+  const shown = (child) => (typeof child === 'string' ? visible(child) : child);
+  element.append(...children.flat(Infinity).filter(isThere).flatMap(shown));
   return element;
 }
+
+/** A text with its escapes. They have a colour, so a user id that only spells an escape looks different. */
+export const visible = (text, isWhole) =>
+  escaped(text, isWhole).map((part, at) => (at % 2 ? h('span', { class: 'escape' }, part) : part));
 
 /** Creates an element. It leaves out attributes and children that are `null` or `false`. */
 export const h = (tag, attributes = {}, ...children) => filled(document.createElement(tag), attributes, children);

@@ -6,7 +6,7 @@ import { caller } from './caller.js';
 import { showDevice } from './details.js';
 import { deviceFacts, deviceIcon, deviceName, line } from './device.js';
 import { h } from './dom.js';
-import { ago, exactly } from './format.js';
+import { ZONE, ago, exactly } from './format.js';
 import { field, named, sessionCount } from './parts.js';
 import { byApplication, receipt } from './receipt.js';
 import { renameDialog } from './router.js';
@@ -120,7 +120,7 @@ export function endOlder({ user }) {
       field(
         'Started before',
         { name: 'before', type: 'datetime-local', step: 1, required: true, max: '9999-12-30T00:00' },
-        'In the time zone of this browser. Sessions that started at this moment or later stay.',
+        `In the time zone of this browser, ${ZONE}. Sessions that started at this moment or later stay.`,
       ),
       h('button', { type: 'button', class: 'small', onclick: setNow }, 'Now'),
     ],

@@ -23,7 +23,7 @@ const cleaned = (text) =>
     .replace(/^(authorization:\s*)?bearer\s+(?=cft_|eyJ)/i, '')
     .replace(/^(["'])((?:cft_|eyJ|ses_).*)\1$/, '$2');
 
-/** Users whose id begins with `text`, and sessions from the address `text`. */
+/** Users whose id contains `text`, and sessions from the address `text`. */
 export const search = (text, limit) => ask('/admin/v1/search', { text, limit }, SCAN);
 
 export const activeSessions = (number) => (number ? count(number, 'active session') : 'No active session');
@@ -58,7 +58,7 @@ async function find(text) {
   // A session token that an application has chosen looks like any other text.
   const own = hits.length === 0 && /^[!-~]{20,256}$/.test(text) && (await ofCredential(text));
   if (own?.hits?.length) return own;
-  const none = 'No such user. No user id begins with this text, and no session has it as its address.';
+  const none = 'No such user. No user id contains this text, and no session has it as its address.';
   return { hits, none: unseenUsers() ? `${none} But Curfew may not see all users: the overview says why.` : none };
 }
 
@@ -133,7 +133,8 @@ export function searchBox() {
       })
       .then((found) => {
         if (latest !== mine) return false;
-        [hits, marked, note.textContent] = [found.hits, 0, found.hits.length > 0 ? '' : found.none];
+        [hits, marked] = [found.hits, 0];
+        fill(note, hits.length === 0 && found.none);
         draw(document.activeElement === input);
         return true;
       });

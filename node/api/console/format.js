@@ -55,13 +55,17 @@ export function elapsed(microseconds) {
   return `${ms < 1 ? Math.max(0.1, ms).toFixed(1) : Math.round(ms)} ms`;
 }
 
-const LOCAL = new Intl.DateTimeFormat(undefined, { dateStyle: 'medium', timeStyle: 'medium' });
-const DAY = new Intl.DateTimeFormat(undefined, { dateStyle: 'medium' });
-const CLOCK = new Intl.DateTimeFormat(undefined, { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' });
+// The page is in English. Other languages put invisible characters into a date, which would show as escapes.
+const LOCAL = new Intl.DateTimeFormat('en-GB', { dateStyle: 'medium', timeStyle: 'long' });
+const DAY = new Intl.DateTimeFormat('en-GB', { dateStyle: 'medium' });
+const CLOCK = new Intl.DateTimeFormat('en-GB', { hour: '2-digit', minute: '2-digit', timeZoneName: 'short' });
+
+/** The reader's time zone: "Europe/Lisbon". */
+export const ZONE = LOCAL.resolvedOptions().timeZone;
 
 export const utc = (moment) => `${new Date(moment).toISOString().slice(0, 19).replace('T', ' ')} UTC`;
 
-/** "08:15" in the reader's time zone, with the date if that is not today. */
+/** "08:15 CET" in the reader's time zone, with the date if that is not today. */
 export function clock(moment) {
   const date = new Date(moment);
   const isToday = date.toDateString() === new Date().toDateString();

@@ -30,6 +30,18 @@ function drawFrame() {
   document.body.classList.toggle('outage', Boolean(health.outage));
 }
 
+const opener = () => document.querySelector('.opener');
+const isMenuOpen = () => opener()?.getAttribute('aria-expanded') === 'true';
+
+/** On a phone, the menu is behind a button. */
+const showMenu = (isOpen) => opener()?.setAttribute('aria-expanded', isOpen);
+
+function closeMenuOnEscape({ key }) {
+  if (key !== 'Escape' || !isMenuOpen()) return;
+  showMenu(false);
+  opener().focus();
+}
+
 /** Returns the elements of the frame, with an empty `main`. */
 export function frame(signOut) {
   const skip = (event) => {
@@ -38,19 +50,24 @@ export function frame(signOut) {
   };
   return h(
     'div',
-    { class: 'frame' },
+    { class: 'frame', onkeydown: closeMenuOnEscape },
     h(
       'header',
       {},
       h('a', { class: 'skip', href: '#main', onclick: skip }, 'Skip to the content'),
-      h('a', { class: 'brand', href: href('overview') }, logo(), 'Curfew'),
+      h('a', { class: 'brand', href: href('overview') }, logo(), h('span', {}, 'Curfew')),
       can('sessions:read') && searchBox(),
       h('div', { id: 'status' }, statusLink()),
+      h(
+        'button',
+        { class: 'opener', 'aria-label': 'Menu', 'aria-expanded': 'false', onclick: () => showMenu(!isMenuOpen()) },
+        icon('menu'),
+      ),
     ),
     h(
       'nav',
       { class: 'menu', 'aria-label': 'Views' },
-      h('ul', { id: 'menu' }, menu()),
+      h('ul', { id: 'menu', onclick: () => showMenu(false) }, menu()),
       h(
         'div',
         { class: 'who' },
@@ -63,4 +80,5 @@ export function frame(signOut) {
 }
 
 address.addEventListener('moved', drawFrame);
+address.addEventListener('moved', () => showMenu(false));
 health.addEventListener('checked', drawFrame);

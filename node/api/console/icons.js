@@ -17,6 +17,7 @@ const PATHS = {
   policy: `M4 8h8M18 8h2M4 16h2M12 16h8${ring(15, 8, 2.5)}${ring(9, 16, 2.5)}`,
   code: 'M8 7l-5 5 5 5M16 7l5 5-5 5',
   log: `${box(5, 3, 14, 18)}M9 8h6M9 12h6M9 16h3`,
+  menu: 'M4 7h16M4 12h16M4 17h16',
   search: `${ring(11, 11, 6.5)}M16 16l4.5 4.5`,
   laptop: `${box(4, 5, 16, 11)}M2 19.5h20`,
   phone: `${box(7, 3, 10, 18)}M11 17.5h2`,

@@ -1,6 +1,7 @@
 // The first page: one verdict, the last hour, and the newest logins and logouts.
 
 import { get, isOutage } from './api.js';
+import { firstSteps, loadApplications } from './applications.js';
 import { can } from './caller.js';
 import { deviceFacts, deviceIcon, deviceName, endedBy, line } from './device.js';
 import { h } from './dom.js';
@@ -28,6 +29,7 @@ export const overview = {
   async load() {
     const asked = get('/admin/v1/activity')
       .then(withReceipts)
+      .then(withApplications)
       .catch((failure) => (isOutage(failure) ? last : Promise.reject(failure)));
     [last] = await Promise.all([asked, firstCheck()]);
     return last;
@@ -35,12 +37,14 @@ export const overview = {
   draw: (activity) => [
     heading('Overview'),
     verdictCard(true),
+    activity?.applications && !health.outage && firstSteps(activity.applications),
     activity && health.outage && h('p', { class: 'quiet' }, `The figures below are from ${clock(activity.now)}.`),
     activity &&
       h(
         'div',
         { class: 'tiles', 'data-key': 'tiles' },
-        tile('Active sessions', number(activity.active_sessions), levels(activity)),
+        level('Sessions of users', activity, ofUsers),
+        activity.points.some(ofVisitors) && level('Sessions of visitors', activity, ofVisitors),
         tile(`Logins ${period(activity)}`, number(activity.logins), counts(activity, 'logins')),
         tile(`Logouts ${period(activity)}`, number(activity.logouts), counts(activity, 'logouts')),
         health.cluster?.term && lastBackup(backups(health.cluster)),
@@ -52,6 +56,18 @@ export const overview = {
       h('div', { class: 'halves', 'data-key': 'newest' }, newestLogins(activity), newestLogouts(activity)),
   ],
 };
+
+const ofVisitors = ({ visitors }) => visitors;
+const ofUsers = ({ active, visitors }) => active - visitors;
+
+const level = (name, activity, levelOf) =>
+  tile(name, number(levelOf(activity.points.at(-1))), levels(activity, levelOf));
+
+/** A cluster that has seen no user for an hour may be new. Only then does the page ask for its applications. */
+async function withApplications(activity) {
+  const isUnused = activity.logins === 0 && !activity.points.some(ofUsers);
+  return { ...activity, applications: isUnused && (await loadApplications()) };
+}
 
 /** Gives the newest logouts their receipts. A receipt never changes, so those of the last answer serve again. */
 async function withReceipts(activity) {
@@ -76,14 +92,14 @@ function backupState({ isScheduled, isOld, hasFailed }) {
 
 function lastBackup(known) {
   const { newest } = known;
-  const [level, text] = backupState(known);
+  const [state, text] = backupState(known);
   return tile(
     'Last backup',
     newest ? ago(newest) : 'None yet',
     h(
       'p',
       { class: 'quiet state' },
-      h('i', { class: `dot ${level}` }),
+      h('i', { class: `dot ${state}` }),
       h('span', {}, text, !newest && [' Run ', h('code', {}, 'curfew backup --out FILE'), '.']),
     ),
   );

@@ -1,7 +1,7 @@
 // The parts that all views are made of.
 
 import { goToDialog, here, href, withQuery } from './address.js';
-import { h } from './dom.js';
+import { h, visible } from './dom.js';
 import { count, number, sentence } from './format.js';
 
 /** The heading of a view, with a sentence below it and buttons beside it. */
@@ -44,12 +44,18 @@ export const problem = (failure) => h('p', { class: 'problem', role: 'alert' }, 
 export const shortId = (text) => h('code', { class: 'cut', title: text }, text);
 
 /** A text from outside. Its writing direction does not change the words around it. */
-export const named = (text) => h('bdi', {}, text);
+export const named = (text) => h('bdi', {}, typeof text === 'string' ? visible(text, true) : text);
 
 export const userLink = (id) => (id === null ? 'a visitor' : h('a', { href: href('sessions', id) }, named(id)));
 
 /** Parts of a line, with a dot between them. */
 export const dotted = (...parts) => parts.filter(Boolean).map((part, at) => [at > 0 && ' · ', part]);
+
+/** A text of the node, with its commands set as code. */
+export const withCode = (text) =>
+  sentence(text)
+    .split('`')
+    .map((part, at) => (at % 2 ? h('code', {}, part) : part));
 
 /** A button that opens the dialog `name`. */
 export const opens = (text, name, parameters = {}, attributes = {}) =>

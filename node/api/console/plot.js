@@ -73,10 +73,10 @@ export const counts = (activity, name) =>
     (time) => `in ${time}`,
   );
 
-/** The active sessions at the end of each column. */
-export const levels = (activity) =>
+/** The active sessions at the end of each column. `levelOf` counts them in a point. */
+export const levels = (activity, levelOf) =>
   columns(
     activity,
-    (points) => points.at(-1).active,
+    (points) => levelOf(points.at(-1)),
     () => 'active',
   );

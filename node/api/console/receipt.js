@@ -89,7 +89,7 @@ export function receipt(ended) {
       { class: 'share' },
       h('a', { class: 'cut', href: link }, link),
       copies('Copy link', link),
-      copies('Copy as text', [...text, `Ended by ${ended.by} at ${utc(ended.at)}.`, link].join('\n')),
+      copies('Copy as text', [...text, `Ended by ${named(ended.by).textContent} at ${utc(ended.at)}.`, link].join('\n')),
     ),
   );
   return element;

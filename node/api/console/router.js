@@ -8,7 +8,8 @@
 // - `followsFeed(address)`: whether it loads again at once after a revocation.
 // - `hasChanges()` and `discard()`, if it has a form that the reader may leave unsaved.
 //
-// A dialog is a function. It gets its parameters from the address, and returns what `openDialog` takes.
+// A dialog is a function. It gets its parameters from the address, and returns what `openDialog` takes. With
+// `leadsTo()`, it can name the address that follows when it closes.
 
 import { address, go, here, leaveDialog, withDialog } from './address.js';
 import { Failure, events, isOutage } from './api.js';
@@ -19,6 +20,7 @@ import { feed } from './feed.js';
 import { health } from './health.js';
 import { empty, heading, problem } from './parts.js';
 import { repeat } from './repeat.js';
+import { nameTab } from './tab.js';
 
 const EVERY_MS = 3000;
 /** The router keeps the data of so many pages, so that Back shows them at once. */
@@ -125,7 +127,7 @@ export function redraw() {
   fill(main(), content(page));
   main().removeAttribute('aria-busy');
   document.body.classList.toggle('shows-health', Boolean(view.showsHealth));
-  document.title = `${view.title} – Curfew`;
+  nameTab(view.title);
   if (before !== at)
     main()
       .querySelectorAll('form')
@@ -150,7 +152,7 @@ async function showDialog(parameters, key) {
   }
   if (page !== opened || dialogKey !== key) return;
   removeDialogs();
-  openDialog({ ...wanted, onClose: () => here().page === opened.at.page && leaveDialog() });
+  openDialog({ ...wanted, onClose: () => here().page === opened.at.page && leaveDialog(wanted.leadsTo?.()) });
 }
 
 /** The dialog with the parameters `from` has become another one. If it is still open, the address names that one. */

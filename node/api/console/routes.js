@@ -4,6 +4,7 @@ import { apiKeys, newApiKey, revokeApiKey, rotateApiKey } from './apikeys.js';
 import { APPLICATION_SCOPES, addApplication, removeApplication } from './applications.js';
 import { audit } from './audit.js';
 import { cluster } from './cluster.js';
+import { application } from './connect.js';
 import { session } from './details.js';
 import { end, endOlder } from './end.js';
 import { keys, rotateKey, withdrawKey } from './keys.js';
@@ -28,6 +29,7 @@ export const VIEWS = {
   policy: { view: policy, scopes: [], menu: 'policy' },
   keys: { view: keys, scopes: [], menu: 'key' },
   'api-keys': { view: apiKeys, scopes: [], menu: 'code' },
+  application: { view: application, scopes: [], under: 'api-keys' },
   audit: { view: audit, scopes: [], menu: 'log' },
 };
 

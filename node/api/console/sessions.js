@@ -38,7 +38,7 @@ const list = (filter, query) =>
     filter.ip_address && SCAN,
   );
 
-/** `#/sessions/<user id>` shows a user, `#/sessions?q=<text>` the users whose id begins with a text. */
+/** `#/sessions/<user id>` shows a user, `#/sessions?q=<text>` the users whose id contains a text. */
 export const sessions = {
   title: 'Sessions',
   everyMs: ({ query }) => (query.q ? SCAN_EVERY_MS : 5000),
@@ -65,7 +65,7 @@ export const ofAddress = {
 const isUnknown = (found) => found.active_sessions + found.ended_sessions === 0;
 
 function start(activity) {
-  const what = 'A user by the beginning of the id, an IP address, a session id, a session token or a JWT.';
+  const what = 'A user by a part of the id, an IP address, a session id, a session token or a JWT.';
   return [
     heading('Sessions', 'Find a user, and end the session of a device everywhere.'),
     h(
@@ -105,10 +105,10 @@ const userList = (found) =>
 
 const users = (text, found) => [
   heading(
-    ['Users that begin with “', named(text), '”'],
+    ['Users with “', named(text), '”'],
     found.more_users && `These are the first ${USERS_MAX}. Type more of the id to find the others.`,
   ),
-  found.users.length > 0 ? userList(found.users) : empty('No such user', 'No user id begins with this text.'),
+  found.users.length > 0 ? userList(found.users) : empty('No such user', 'No user id contains this text.'),
   found.users.length === 0 && unseenUsers(),
 ];
 

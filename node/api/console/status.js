@@ -8,7 +8,7 @@ import { sign } from './icons.js';
 import { quiet } from './parts.js';
 import { verdict } from './verdict.js';
 
-const present = () => verdict(health);
+export const present = () => verdict(health);
 
 /** A step, with its commands set as code. */
 const step = (text) =>

@@ -1,20 +1,11 @@
 // What Curfew sees in the sessions that applications keep by the Redis protocol.
 
 import { h } from './dom.js';
-import { sentence } from './format.js';
 import { health } from './health.js';
 import { sign } from './icons.js';
-import { named } from './parts.js';
+import { named, withCode } from './parts.js';
 
-/** A warning, with its commands set as code. */
-const warning = (text) =>
-  h(
-    'p',
-    { class: 'quiet' },
-    sentence(text)
-      .split('`')
-      .map((part, at) => (at % 2 ? h('code', {}, part) : part)),
-  );
+const warning = (text) => h('p', { class: 'quiet' }, withCode(text));
 
 const report = ({ summary, warnings }) =>
   h(

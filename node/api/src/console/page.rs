@@ -39,6 +39,8 @@ files! {
     "audit.js" SCRIPT;
     "caller.js" SCRIPT;
     "cluster.js" SCRIPT;
+    "connect.js" SCRIPT;
+    "connection.js" SCRIPT;
     "details.js" SCRIPT;
     "device.js" SCRIPT;
     "dialog.js" SCRIPT;
@@ -57,6 +59,7 @@ files! {
     "parts.js" SCRIPT;
     "plot.js" SCRIPT;
     "policy.js" SCRIPT;
+    "programs.js" SCRIPT;
     "receipt.js" SCRIPT;
     "repeat.js" SCRIPT;
     "router.js" SCRIPT;
@@ -65,8 +68,10 @@ files! {
     "settings.js" SCRIPT;
     "status.js" SCRIPT;
     "stored.js" SCRIPT;
+    "tab.js" SCRIPT;
     "values.js" SCRIPT;
     "verdict.js" SCRIPT;
+    "visible.js" SCRIPT;
 }
 
 /// `GET /console`

@@ -1,0 +1,337 @@
+// The lines of code for each framework. They are copies of programs in `docs/clients.md` and
+// `docs/existing-application.md`, which other tests run. The story t90 fails if a copy differs.
+
+const EXPRESS = `// shop.js
+import express from "express";
+import { curfew, requireLogin } from "curfew/express";
+
+const app = express();
+app.use(curfew());
+
+app.post("/login", async (req, res) => {
+  await req.curfew.login("ada"); // Check the password first.
+  res.redirect("/account");
+});
+app.post("/logout", (req, res) => req.curfew.logout().then(() => res.redirect("/")));
+app.post("/logout-everywhere", (req, res) => req.curfew.logoutEverywhere().then(() => res.redirect("/")));
+
+app.get("/", (req, res) => res.send("Welcome"));
+app.get("/account", requireLogin(), (req, res) => res.send(\`Hello \${req.curfew.userId}\`));
+app.listen(process.env.PORT ?? 8080);`;
+
+const FASTIFY = `// fastify-shop.js
+import fastify from "fastify";
+import { curfew, requireLogin } from "curfew/fastify";
+
+const app = fastify();
+await app.register(curfew);
+
+app.post("/login", async (request, reply) => {
+  await request.curfew.login("ada"); // Check the password first.
+  return reply.redirect("/account", 303);
+});
+app.post("/logout", async (request, reply) => {
+  await request.curfew.logout();
+  return reply.redirect("/", 303);
+});
+app.get("/account", { preHandler: requireLogin() }, (request) => \`Hello \${request.curfew.userId}\`);
+
+await app.listen({ port: process.env.PORT ?? 8080 });`;
+
+const NEXT_LOGIN = `// app/page.js
+import { redirect } from "next/navigation";
+import { curfew } from "curfew/next";
+
+async function login() {
+  "use server";
+  const session = await curfew();
+  await session.login("ada"); // Check the password first.
+  redirect("/account");
+}
+
+export default function Page() {
+  return <form action={login}><button>Log in</button></form>;
+}`;
+
+const NEXT_ACCOUNT = `// app/account/page.js
+import { redirect } from "next/navigation";
+import { curfew } from "curfew/next";
+
+async function logout() {
+  "use server";
+  const session = await curfew();
+  await session.logout();
+  redirect("/");
+}
+
+export default async function Page() {
+  const session = await curfew();
+  return <form action={logout}>Hello {session.userId} <button>Log out</button></form>;
+}`;
+
+const FASTAPI = `# fastapi_app.py
+from curfew.fastapi import CurfewMiddleware, Session, UserId
+from fastapi import FastAPI
+
+app = FastAPI()
+app.add_middleware(CurfewMiddleware)
+
+
+@app.post("/login")
+async def login(session: Session) -> None:
+    await session.login("ada", factors=["pwd"])  # Check the password first.
+
+
+@app.post("/logout")
+async def logout(session: Session) -> None:
+    await session.logout()
+
+
+@app.post("/logout-everywhere")
+async def logout_everywhere(session: Session) -> None:
+    await session.logout_everywhere()
+
+
+@app.get("/")
+async def hello(user_id: UserId) -> str:
+    return f"Hello {user_id}"`;
+
+const DJANGO_SETTINGS = `# settings.py
+MIDDLEWARE += ["curfew.django.CurfewMiddleware"]`;
+
+const DJANGO_URLS = `# urls.py
+from curfew.django import Request, login_required
+from django.http import HttpResponse
+from django.urls import path
+from django.views.decorators.http import require_POST
+
+
+@require_POST
+def login(request: Request) -> HttpResponse:
+    request.curfew.login("ada", factors=["pwd"])  # Check the password first.
+    return HttpResponse()
+
+
+@require_POST
+async def logout(request: Request) -> HttpResponse:
+    await request.curfew.alogout()
+    return HttpResponse()
+
+
+@require_POST
+def logout_everywhere(request: Request) -> HttpResponse:
+    request.curfew.logout_everywhere()
+    return HttpResponse()
+
+
+@login_required
+def hello(request: Request) -> HttpResponse:
+    return HttpResponse(f"Hello {request.curfew.user_id}")
+
+
+urlpatterns = [
+    path("", hello),
+    path("login", login),
+    path("logout", logout),
+    path("logout-everywhere", logout_everywhere),
+]`;
+
+const FLASK = `# flask_app.py
+from curfew.flask import Curfew, login_required
+from flask import Flask, g
+
+app = Flask(__name__)
+Curfew(app)
+
+
+@app.post("/login")
+def login() -> str:
+    g.curfew.login("ada", factors=["pwd"])  # Check the password first.
+    return ""
+
+
+@app.post("/logout")
+def logout() -> str:
+    g.curfew.logout()
+    return ""
+
+
+@app.post("/logout-everywhere")
+def logout_everywhere() -> str:
+    g.curfew.logout_everywhere()
+    return ""
+
+
+@app.get("/")
+@login_required
+def hello() -> str:
+    return f"Hello {g.curfew.user_id}"`;
+
+const NODE_CLIENT = `import { createSentinel } from "redis";
+
+const client = createSentinel({
+  name: "curfew",
+  sentinelRootNodes: [{ host: "node-1", port: 7407 }, { host: "node-2", port: 7407 }, { host: "node-3", port: 7407 }],
+  sentinelClientOptions: { pingInterval: 100, socket: { connectTimeout: 300, socketTimeout: 400 } },
+  nodeClientOptions: { password: process.env.CURFEW_API_KEY, socket: { connectTimeout: 500 } },
+  reserveClient: true,
+});
+client.on("error", console.error);
+await client.connect();`;
+
+const FASTIFY_STORE = `app.register(session, {
+  store,
+  secret: "a secret of the application, 32 characters or more",
+  cookie: { secure: false, maxAge: 86_400_000 },
+});`;
+
+const PYTHON_CLIENT = `import redis
+from redis.backoff import ConstantBackoff, NoBackoff
+from redis.retry import Retry
+from redis.sentinel import Sentinel, SentinelManagedConnection
+
+
+class FailoverConnection(SentinelManagedConnection):
+    def send_packed_command(self, *args, **kwargs):
+        self.connect()
+        super().send_packed_command(*args, **kwargs)
+
+
+nodes = [("node-1", 7407), ("node-2", 7407), ("node-3", 7407)]
+ask_once = {"socket_timeout": 0.3, "socket_connect_timeout": 0.3, "retry": Retry(NoBackoff(), 0)}
+sentinels = Sentinel(nodes, sentinel_kwargs=ask_once)
+errors = (redis.ConnectionError, redis.TimeoutError)
+options = {
+    "connection_class": FailoverConnection,
+    "password": os.environ["CURFEW_API_KEY"],
+    "socket_connect_timeout": 0.3,
+    "socket_timeout": 1.5,
+    "retry": Retry(ConstantBackoff(0.1), 100, errors),
+    "retry_on_error": errors,
+}`;
+
+const DJANGO_STORE = `pool = {"service_name": "curfew", "sentinel_manager": sentinels, **options}
+CACHES = {
+    "default": {"BACKEND": "django.core.cache.backends.locmem.LocMemCache"},
+    "sessions": {
+        "BACKEND": "django.core.cache.backends.redis.RedisCache",
+        "LOCATION": "redis://curfew",
+        "OPTIONS": {"pool_class": "redis.sentinel.SentinelConnectionPool", **pool},
+    },
+}
+SESSION_CACHE_ALIAS = "sessions"
+SESSION_ENGINE = "django.contrib.sessions.backends.cache"`;
+
+const FLASK_STORE = `app.config["SESSION_TYPE"] = "redis"
+app.config["SESSION_REDIS"] = sentinels.master_for("curfew", **options)`;
+
+const REPOSITORY = 'with the URL of the repository of Curfew.';
+const NPM = `Run \`npm install "git+URL"\`, ${REPOSITORY}`;
+const PIP = `Run \`pip install "git+URL#subdirectory=clients/python"\`, ${REPOSITORY}`;
+const start = (command) => `Load the environment with \`set -a; . ./ENV_FILE; set +a\`, then run \`${command}\`.`;
+
+/**
+ * The two ways to connect. A way that `needs` a variable says `otherwise` how to get it. Each listing has its place and
+ * its text. `ENV_FILE` stands for the file with the environment.
+ */
+export const WAYS = [
+  {
+    title: 'With the package',
+    about: 'For a new login. The application checks each session in memory.',
+    frameworks: [
+      {
+        id: 'express',
+        title: 'Express',
+        before: NPM,
+        listings: [['shop.js', EXPRESS]],
+        after: 'Run `node --env-file=ENV_FILE shop.js`.',
+      },
+      {
+        id: 'fastify',
+        title: 'Fastify',
+        before: NPM,
+        listings: [['fastify-shop.js', FASTIFY]],
+        after: 'Run `node --env-file=ENV_FILE fastify-shop.js`.',
+      },
+      {
+        id: 'next',
+        title: 'Next.js',
+        before: NPM,
+        listings: [
+          ['app/page.js', NEXT_LOGIN],
+          ['app/account/page.js', NEXT_ACCOUNT],
+        ],
+        after: start('npx next dev'),
+      },
+      {
+        id: 'fastapi',
+        title: 'FastAPI',
+        before: PIP,
+        listings: [['fastapi_app.py', FASTAPI]],
+        after: start('uvicorn fastapi_app:app'),
+      },
+      {
+        id: 'django',
+        title: 'Django',
+        before: PIP,
+        listings: [
+          ['settings.py', DJANGO_SETTINGS],
+          ['urls.py', DJANGO_URLS],
+        ],
+        after: start('python manage.py runserver'),
+      },
+      {
+        id: 'flask',
+        title: 'Flask',
+        before: PIP,
+        listings: [['flask_app.py', FLASK]],
+        after: start('flask --app flask_app run'),
+      },
+    ],
+  },
+  {
+    title: 'With the Redis address',
+    about: 'For an application that has sessions already. Only its store changes.',
+    needs: 'REDIS_SENTINELS',
+    otherwise: 'These lines need the Redis protocol and its Sentinels. Start each node with `curfew serve --redis`.',
+    frameworks: [
+      {
+        id: 'redis-express',
+        title: 'Express',
+        before: 'With `express-session`, `connect-redis` and `redis`.',
+        listings: [['The client', NODE_CLIENT]],
+        after: 'The store is `new RedisStore({ client })`. Start the application with `node --env-file=ENV_FILE`.',
+      },
+      {
+        id: 'redis-fastify',
+        title: 'Fastify',
+        before: 'With `@fastify/session`, `connect-redis` and `redis`. `store` is `new RedisStore({ client })`.',
+        listings: [
+          ['The client', NODE_CLIENT],
+          ['The sessions', FASTIFY_STORE],
+        ],
+        after: 'Start the application with `node --env-file=ENV_FILE`.',
+      },
+      {
+        id: 'redis-django',
+        title: 'Django',
+        before: 'With `redis`. The sessions need a cache of their own, and the engine `cache`.',
+        listings: [
+          ['The client, in settings.py', PYTHON_CLIENT],
+          ['The sessions, below it', DJANGO_STORE],
+        ],
+        after: start('python manage.py runserver'),
+      },
+      {
+        id: 'redis-flask',
+        title: 'Flask',
+        before: 'With `Flask-Session` and `redis`.',
+        listings: [
+          ['The client', PYTHON_CLIENT],
+          ['The sessions, before Session(app)', FLASK_STORE],
+        ],
+        after: start('flask run'),
+      },
+    ],
+  },
+];

@@ -1,0 +1,49 @@
+// Finds the characters that a reader cannot see. They could turn the direction of a line, or make two user ids look
+// the same. So the page shows them as escapes: `evil<U+202E>gnp.exe`.
+//
+// The command line has the same rule in `visible.rs`. `node/tests/visible.json` has the cases for both.
+
+const { raw } = String;
+
+/** The last two are the empty Braille pattern, and the object replacement character. */
+const INVISIBLE = raw`[\p{Cc}\p{Cf}\p{Z}\p{Default_Ignorable_Code_Point}\u2800\ufffc]`;
+const PICTURE = raw`\p{Extended_Pictographic}`;
+/** Arabic and its neighbours, and the scripts of South Asia, are spelled with joiners. */
+const JOINING = raw`(?=[\u0620-\u0dff])`;
+const tags = (letters) => String.fromCodePoint(...[...letters].map((letter) => 0xe0000 + letter.codePointAt(0)));
+
+/** Where an emoji or a word needs an invisible character. */
+const SPELLING = [
+  raw`(?<=${JOINING}\p{M})[\u200c\u200d]`,
+  raw`(?<=${JOINING}\p{L})[\u200c\u200d](?=${JOINING}[\p{L}\p{M}])`,
+  raw`(?<=${PICTURE}[\ufe0f\p{Emoji_Modifier}]?)\u200d(?=${PICTURE})`,
+  raw`(?<=${PICTURE})[\ufe0e\ufe0f]`,
+  raw`(?<=[\d#*])\ufe0f(?=\u20e3)`,
+  // The flags of England, Scotland and Wales.
+  raw`\u{1f3f4}(?:${['gbeng', 'gbsct', 'gbwls'].map(tags).join('|')})\u{e007f}`,
+  // Japanese names choose the form of an ideograph, and have a wide space.
+  raw`(?<=\p{Ideographic})[\ufe00-\ufe02\u{e0100}-\u{e01ef}]`,
+  raw`(?<=\p{L})\u3000(?=\p{L})`,
+  // The selectors and the vowel separator of Mongolian, after one of its letters.
+  raw`(?<=[\u1820-\u18aa])[\u180b-\u180f]`,
+].join('|');
+
+const hiddenExcept = (space) => new RegExp(`${SPELLING}|${space}|(${INVISIBLE})`, 'gu');
+const IN_TEXT = hiddenExcept('[ \\n]');
+const IN_VALUE = hiddenExcept('(?<!^) (?!$)');
+
+/**
+ * Splits a text: the parts at odd places are escapes. With `isWhole`, the text is a whole value, such as a user id.
+ * Then a line break gets an escape too, and so does a space at its beginning or its end.
+ */
+export function escaped(text, isWhole = false) {
+  if (!isWhole && /^[ -~]*$/.test(text)) return [text];
+  const parts = [];
+  let from = 0;
+  for (const { 1: hidden, index } of text.matchAll(isWhole ? IN_VALUE : IN_TEXT)) {
+    if (!hidden) continue;
+    parts.push(text.slice(from, index), `<U+${hidden.codePointAt(0).toString(16).toUpperCase().padStart(4, '0')}>`);
+    from = index + hidden.length;
+  }
+  return [...parts, text.slice(from)];
+}
