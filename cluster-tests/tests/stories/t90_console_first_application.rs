@@ -82,6 +82,7 @@ fn has_the_programs_of_the_documents(browser: &Browser) {
     let links = "return [...document.querySelectorAll('main nav a')].map((it) => [it.hash.slice(2), it.innerText])";
     let links: Vec<(String, String)> = serde_json::from_value(browser.run(links)).expect("links");
     assert_eq!(links.len(), 10);
+    let _ = browser.run("scrollTo(0, 100)");
     for (address, framework) in links {
         let page = match address.contains("code=redis-") {
             true => "existing-application.md",
@@ -90,6 +91,7 @@ fn has_the_programs_of_the_documents(browser: &Browser) {
         let path = format!("{}/../docs/{page}", env!("CARGO_MANIFEST_DIR"));
         let text = std::fs::read_to_string(path).expect("the page");
         view(browser, &address, "Code");
+        assert_eq!(browser.run("return scrollY"), json!(100));
         let shown = "return [...document.querySelectorAll('[data-key=Code] pre')].map((it) => it.textContent)";
         let shown: Vec<String> = serde_json::from_value(browser.run(shown)).expect("programs");
         let has = |text: &str, program: &String| {

@@ -11,6 +11,7 @@ import { WAYS } from './programs.js';
 
 export const application = {
   title: 'Application',
+  keepsScroll: true,
   everyMs: () => 2000,
   load: ({ id }) => loadApplication(id),
   draw: ({ application: shown, connection }, { query }) => [

@@ -61,6 +61,9 @@ export const withCode = (text) =>
 export const opens = (text, name, parameters = {}, attributes = {}) =>
   h('button', { type: 'button', onclick: () => goToDialog(name, parameters), ...attributes }, text);
 
+/** What the buttons say for a moment after they have copied, by their text. A live view draws them again meanwhile. */
+const copied = new Map();
+
 /** A button that copies a text. */
 export function copies(label, text) {
   const copy = async ({ currentTarget: button }) => {
@@ -69,11 +72,13 @@ export function copies(label, text) {
       () => false,
     );
     button.textContent = isCopied ? 'Copied' : 'The browser did not copy it';
+    copied.set(text, button.textContent);
     setTimeout(() => {
+      copied.delete(text);
       button.textContent = label;
     }, 2000);
   };
-  return h('button', { type: 'button', onclick: copy, 'aria-live': 'polite' }, label);
+  return h('button', { type: 'button', onclick: copy, 'aria-live': 'polite' }, copied.get(text) ?? label);
 }
 
 /**

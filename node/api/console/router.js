@@ -5,6 +5,7 @@
 // - `load(address, loadedBefore)`: asks the node, every `everyMs(address)`.
 // - `draw(loaded, address)`: returns the content.
 // - `showsHealth`: it shows the verdict, and the router draws it again after each check.
+// - `keepsScroll`: another query changes only a part of it, so the page stays where it is.
 // - `followsFeed(address)`: whether it loads again at once after a revocation.
 // - `hasChanges()` and `discard()`, if it has a form that the reader may leave unsaved.
 //
@@ -132,7 +133,7 @@ export function redraw() {
     main()
       .querySelectorAll('form')
       .forEach((form) => form.reset());
-  if (before && before !== at) scrollTo(0, page.top);
+  if (before && before !== at && (isOtherThing || !view.keepsScroll)) scrollTo(0, page.top);
   const isFocusLost = hadFocus && document.activeElement === document.body;
   const isTyping = focused.matches('header input') && focused.value !== '';
   const isMoved = before && isOtherThing && !isTyping;

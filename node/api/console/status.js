@@ -22,7 +22,7 @@ const step = (text) =>
 export function statusLink() {
   const { level, short, title } = present();
   return [
-    h('a', { href: href('overview'), title }, h('i', { class: `dot ${level}` }), short),
+    h('a', { href: href('overview'), title }, h('i', { class: `dot ${level}` }), h('span', { class: 'cut' }, short)),
     health.nodeId && quiet(`You are on node ${health.nodeId}`),
   ];
 }
