@@ -2,7 +2,7 @@
 //! not installed.
 //!
 //! 1. The overview of an empty cluster leads to a new application. The dialog has its environment.
-//! 2. The page of the application has the programs of the documents.
+//! 2. The page of the application has the programs of the documents. Its link saves a CA as a file.
 //! 3. A session without a user arrives at the pasted Redis address, then a user. The page shows both.
 //! 4. The overview counts the visitor apart, and its times have their zone.
 //! 5. The search finds a user by a word of the id. The page shows escapes, and ends the right session.
@@ -12,7 +12,8 @@
 use super::console::{ESCAPE, close, sign_in, view};
 use cluster_tests::browser::Browser;
 use cluster_tests::client::ReadLevel;
-use cluster_tests::cluster::{ClusterPlan, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::facts::wait_until;
 use cluster_tests::looks::Looks;
 use cluster_tests::redis_client::{RedisAnswer, RedisClient};
 use serde_json::{Value, json};
@@ -53,6 +54,7 @@ fn t90_console_connects_the_first_application() {
     browser.clicks("Connect it");
     browser.sees("Waiting for the first user");
     has_the_programs_of_the_documents(&browser);
+    saves_a_ca(&browser);
 
     let address = address.parse().expect("an address");
     let mut redis = RedisClient::connect(address, key).expect("the pasted URL works");
@@ -110,6 +112,29 @@ fn has_the_programs_of_the_documents(browser: &Browser) {
         let last = shown.last().expect("a program");
         assert!(has(own.expect("a section"), last), "{address}:\n{last}");
     }
+}
+
+/// This cluster has no CA, because the harness speaks no TLS. So the story adds the link itself.
+fn saves_a_ca(browser: &Browser) {
+    let pem = "-----BEGIN CERTIFICATE-----\na+b/c==\n-----END CERTIFICATE-----\n";
+    let variable = json!({"name": "CURFEW_CA_FILE", "value": "curfew-ca.pem"});
+    let connection = json!({"environment": [variable], "ca_pem": pem});
+    let folder = tempfile::tempdir().expect("a folder");
+    let allowed = json!({"behavior": "allow", "downloadPath": folder.path()});
+    browser.devtools("Browser.setDownloadBehavior", &allowed);
+    let _ = browser.run(&format!(
+        "return import('/console/connection.js').then(({{ caDownload }}) => document.body.prepend(caDownload({connection})))"
+    ));
+    browser.clicks("Download curfew-ca.pem");
+    wait_until(
+        "the file has the CA",
+        PATIENCE,
+        || match std::fs::read_to_string(folder.path().join("curfew-ca.pem")) {
+            Ok(text) if text == pem => Ok(()),
+            other => Err(format!("{other:?}")),
+        },
+    );
+    let _ = browser.run("document.querySelector('.download').remove()");
 }
 
 fn counts_visitors_apart(browser: &Browser) {

@@ -167,13 +167,17 @@ def logout_everywhere() -> str:
 def hello() -> str:
     return f"Hello {g.curfew.user_id}"`;
 
-const NODE_CLIENT = `import { createSentinel } from "redis";
+const NODE_CLIENT = `import { readFileSync } from "node:fs";
+import { createSentinel } from "redis";
 
+const { CURFEW_API_KEY, CURFEW_CA_FILE, REDIS_SENTINEL_NAME, REDIS_SENTINELS, REDIS_URL } = process.env;
+const tls = REDIS_URL.startsWith("rediss:") ? { tls: true, ca: CURFEW_CA_FILE && readFileSync(CURFEW_CA_FILE) } : {};
+const addresses = REDIS_SENTINELS.split(",").map((address) => address.match(/^\\[?(.+?)\\]?:(\\d+)$/));
 const client = createSentinel({
-  name: "curfew",
-  sentinelRootNodes: [{ host: "node-1", port: 7407 }, { host: "node-2", port: 7407 }, { host: "node-3", port: 7407 }],
-  sentinelClientOptions: { pingInterval: 100, socket: { connectTimeout: 300, socketTimeout: 400 } },
-  nodeClientOptions: { password: process.env.CURFEW_API_KEY, socket: { connectTimeout: 500 } },
+  name: REDIS_SENTINEL_NAME,
+  sentinelRootNodes: addresses.map(([, host, port]) => ({ host, port: Number(port) })),
+  sentinelClientOptions: { pingInterval: 100, socket: { ...tls, connectTimeout: 300, socketTimeout: 400 } },
+  nodeClientOptions: { password: CURFEW_API_KEY, socket: { ...tls, connectTimeout: 500 } },
   reserveClient: true,
 });
 client.on("error", console.error);
@@ -185,23 +189,31 @@ const FASTIFY_STORE = `app.register(session, {
   cookie: { secure: false, maxAge: 86_400_000 },
 });`;
 
-const PYTHON_CLIENT = `import redis
+const PYTHON_CLIENT = `import os
+
+import redis
 from redis.backoff import ConstantBackoff, NoBackoff
 from redis.retry import Retry
-from redis.sentinel import Sentinel, SentinelManagedConnection
+from redis.sentinel import Sentinel, SentinelManagedConnection, SentinelManagedSSLConnection
+
+has_tls = os.environ["REDIS_URL"].startswith("rediss:")
+tls = {"ssl_ca_certs": os.environ.get("CURFEW_CA_FILE"), "ssl_check_hostname": True} if has_tls else {}
 
 
-class FailoverConnection(SentinelManagedConnection):
+class FailoverConnection(SentinelManagedSSLConnection if has_tls else SentinelManagedConnection):
     def send_packed_command(self, *args, **kwargs):
         self.connect()
         super().send_packed_command(*args, **kwargs)
 
 
-nodes = [("node-1", 7407), ("node-2", 7407), ("node-3", 7407)]
+addresses = [address.rpartition(":") for address in os.environ["REDIS_SENTINELS"].split(",")]
+nodes = [(host.strip("[]"), int(port)) for host, _, port in addresses]
 ask_once = {"socket_timeout": 0.3, "socket_connect_timeout": 0.3, "retry": Retry(NoBackoff(), 0)}
-sentinels = Sentinel(nodes, sentinel_kwargs=ask_once)
+sentinels = Sentinel(nodes, sentinel_kwargs={"ssl": has_tls, **tls, **ask_once})
+service = os.environ["REDIS_SENTINEL_NAME"]
 errors = (redis.ConnectionError, redis.TimeoutError)
 options = {
+    **tls,
     "connection_class": FailoverConnection,
     "password": os.environ["CURFEW_API_KEY"],
     "socket_connect_timeout": 0.3,
@@ -210,7 +222,7 @@ options = {
     "retry_on_error": errors,
 }`;
 
-const DJANGO_STORE = `pool = {"service_name": "curfew", "sentinel_manager": sentinels, **options}
+const DJANGO_STORE = `pool = {"service_name": service, "sentinel_manager": sentinels, **options}
 CACHES = {
     "default": {"BACKEND": "django.core.cache.backends.locmem.LocMemCache"},
     "sessions": {
@@ -223,11 +235,12 @@ SESSION_CACHE_ALIAS = "sessions"
 SESSION_ENGINE = "django.contrib.sessions.backends.cache"`;
 
 const FLASK_STORE = `app.config["SESSION_TYPE"] = "redis"
-app.config["SESSION_REDIS"] = sentinels.master_for("curfew", **options)`;
+app.config["SESSION_REDIS"] = sentinels.master_for(service, **options)`;
 
 const REPOSITORY = 'with the URL of the repository of Curfew.';
 const NPM = `Run \`npm install "git+URL"\`, ${REPOSITORY}`;
 const PIP = `Run \`pip install "git+URL#subdirectory=clients/python"\`, ${REPOSITORY}`;
+const logIn = (port) => ` Log in with \`curl -X POST localhost:${port}/login\`.`;
 const start = (command) => `Load the environment with \`set -a; . ./ENV_FILE; set +a\`, then run \`${command}\`.`;
 
 /**
@@ -244,14 +257,14 @@ export const WAYS = [
         title: 'Express',
         before: NPM,
         listings: [['shop.js', EXPRESS]],
-        after: 'Run `node --env-file=ENV_FILE shop.js`.',
+        after: 'Run `node --env-file=ENV_FILE shop.js`.' + logIn(8080),
       },
       {
         id: 'fastify',
         title: 'Fastify',
         before: NPM,
         listings: [['fastify-shop.js', FASTIFY]],
-        after: 'Run `node --env-file=ENV_FILE fastify-shop.js`.',
+        after: 'Run `node --env-file=ENV_FILE fastify-shop.js`.' + logIn(8080),
       },
       {
         id: 'next',
@@ -268,7 +281,7 @@ export const WAYS = [
         title: 'FastAPI',
         before: PIP,
         listings: [['fastapi_app.py', FASTAPI]],
-        after: start('uvicorn fastapi_app:app'),
+        after: start('uvicorn fastapi_app:app') + logIn(8000),
       },
       {
         id: 'django',
@@ -285,7 +298,7 @@ export const WAYS = [
         title: 'Flask',
         before: PIP,
         listings: [['flask_app.py', FLASK]],
-        after: start('flask --app flask_app run'),
+        after: start('flask --app flask_app run') + logIn(5000),
       },
     ],
   },
