@@ -16,6 +16,7 @@ use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
 use cluster_tests::facts::wait_until;
 use cluster_tests::looks::Looks;
 use cluster_tests::redis_client::{RedisAnswer, RedisClient};
+use cluster_tests::stored::login_value;
 use serde_json::{Value, json};
 
 const PHONE: (u32, u32) = (360, 640);
@@ -66,7 +67,7 @@ fn t90_console_connects_the_first_application() {
     browser.sees("The first session has arrived");
     browser.sees("curfew applications fields shop");
     looks.check(&browser, "an application");
-    save("sess:2", json!({"passport": {"user": "ann"}}));
+    save("sess:2", login_value("ann", 1));
     save("sess:3", json!({"cart": 2}));
     browser.sees("The first user has arrived");
     browser.waits("!document.body.innerText.includes('applications fields')");
