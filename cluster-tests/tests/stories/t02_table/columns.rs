@@ -71,6 +71,7 @@ const NO_WAY_IN: &[&str] = &[
     "admin/api_keys.rs",
     "admin/applications.rs",
     "admin/backup.rs",
+    "admin/ca.rs",
     "admin/cluster.rs",
     "admin/export.rs",
     "admin/fields.rs",
