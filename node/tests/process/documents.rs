@@ -33,6 +33,13 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "cargo test --workspace",
         "scripts/verify runs it",
     ),
+    ("README.md", "uvx --from", "scripts/check-pack runs it"),
+    ("README.md", "npx -y", "scripts/check-pack runs it"),
+    (
+        "README.md",
+        "node --env-file",
+        "the story t79_six_commands_connect_an_application runs it",
+    ),
     (
         "docs/guarantees.md",
         "cargo test --workspace",
