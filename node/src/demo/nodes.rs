@@ -26,6 +26,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 const READY_MAX: Duration = Duration::from_secs(2);
 /// How long the cluster may take to create an API key.
 const KEY_MAX: Duration = Duration::from_secs(15);
+const KEY_ATTEMPTS: u32 = 20;
+const KEY_RETRY: Duration = Duration::from_millis(500);
 /// How long the client keeps an unused connection. The shop closes one after 5 seconds.
 const IDLE_MAX: Duration = Duration::from_secs(3);
 
@@ -273,18 +275,24 @@ impl DemoNodes {
             scopes: scopes.iter().map(|&scope| scope.to_owned()).collect(),
             ..NewKeyRequest::default()
         };
-        let request = self
-            .client
-            .post(url)
-            .bearer_auth(root_key)
-            .header(CONTENT_TYPE, "application/json")
-            .timeout(KEY_MAX);
         let failed = |error: reqwest::Error| DemoError::Answer(error.to_string());
-        let answer = request
-            .body(serde_json::to_string(&body).expect("a request is JSON"))
-            .send()
-            .await
-            .map_err(failed)?;
+        // On a busy machine, the nodes may elect another leader meanwhile.
+        let mut attempts = 1..KEY_ATTEMPTS;
+        let answer = loop {
+            let request = self.client.post(&url).bearer_auth(&root_key);
+            let answer = request
+                .header(CONTENT_TYPE, "application/json")
+                .header("Idempotency-Key", format!("demo-key-{name}"))
+                .timeout(KEY_MAX)
+                .body(serde_json::to_string(&body).expect("a request is JSON"))
+                .send()
+                .await
+                .map_err(failed)?;
+            if !matches!(answer.status().as_u16(), 503 | 504) || attempts.next().is_none() {
+                break answer;
+            }
+            wait::sleep(KEY_RETRY).await;
+        };
         let text = answer.bytes().await.map_err(failed)?;
         let shown = serde_json::from_slice::<ApiKeyShown>(&text).ok();
         shown.and_then(|shown| shown.key).ok_or_else(|| {
