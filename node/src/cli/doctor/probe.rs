@@ -162,10 +162,7 @@ fn checkup(server: &ListenerUrl, key: Option<&str>) -> Result<Option<TimedChecku
             NodeClient::within(TIMEOUT, server.clone(), key.to_owned()),
             "/v1/findings",
         ),
-        None => (
-            NodeClient::without_key(TIMEOUT, server.clone()),
-            "/verdict",
-        ),
+        None => (NodeClient::without_key(TIMEOUT, server.clone()), "/verdict"),
     };
     let now = || Moment(Clock::system().wall_ms());
     let (sent, (status, text), received) = (now(), client.examine(path)?, now());
