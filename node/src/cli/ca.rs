@@ -31,7 +31,7 @@ pub(super) fn run(
         CaVerb::Retire { yes } => {
             confirm(
                 yes,
-                "This retires the previous CA: clients that trust only that one cannot connect any more. It cannot be undone.",
+                "This retires the previous CA: clients that trust only that one cannot connect any more. Most read the file only at their start: copy the new file and restart each application first. It cannot be undone.",
             )?;
             step("retire")?
         }
@@ -48,7 +48,7 @@ pub(super) fn run(
     }
     let list: CaList = answer.read()?;
     if matches!(verb, CaVerb::Reset { .. }) {
-        console.note("the CA is deleted; give every client the new one: `curfew ca show --pem`");
+        console.note("the CA is deleted; copy the new one (`curfew ca show --pem`) to each application, and restart it");
         return Ok(());
     }
     let Some(trusted) = list.cas.iter().find(|ca| ca.trusted) else {
@@ -83,10 +83,10 @@ fn table(list: &CaList) -> String {
 fn next_step(list: &CaList) -> Option<&'static str> {
     list.cas.iter().find_map(|ca| match ca.state.as_str() {
         "next" => Some(
-            "next: give every client the new file (`curfew ca show --pem`), and run `curfew ca activate`",
+            "next: copy the new file (`curfew ca show --pem`) to each application and restart it, then run `curfew ca activate`",
         ),
         "previous" => Some(
-            "next: when every client has the new file (`curfew ca show --pem`), run `curfew ca retire`",
+            "next: when each application has the new file (`curfew ca show --pem`) and was restarted with it, run `curfew ca retire`",
         ),
         _ => None,
     })

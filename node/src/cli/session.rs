@@ -47,7 +47,7 @@ pub(super) fn run(console: &mut Console<'_>, args: SessionArgs) -> Result<(), Cl
         return console.print(&answer.text);
     }
     match &args.verb {
-        SessionVerb::List(_) => show_list(console, &answer.read()?),
+        SessionVerb::List(args) => show_list(console, &answer.read()?, args),
         SessionVerb::Why(_) => show_why(console, &answer.read()?),
         SessionVerb::Revoke(args) => show_revoked(console, &answer.read()?, args),
         _ => show_session(console, &answer.read()?),
@@ -209,7 +209,21 @@ fn revoked_by(revoked: &RevokedShape<'_>) -> String {
     ))
 }
 
-fn show_list(console: &mut Console<'_>, page: &SessionPage<'_>) -> Result<(), CliError> {
+/// For a user without sessions, whose id may have been copied from a table.
+fn note_escape(console: &mut Console<'_>, user_id: &str) {
+    if user_id.contains("<U+") {
+        console.note("in Curfew's output, <U+..> stands for one character that cannot be seen, and is not a part of the id: `curfew session show SESSION_ID --json` has the real id");
+    }
+}
+
+fn show_list(
+    console: &mut Console<'_>,
+    page: &SessionPage<'_>,
+    args: &ListArgs,
+) -> Result<(), CliError> {
+    if page.sessions.is_empty() {
+        note_escape(console, args.user_id());
+    }
     let table = show::list(
         &page.sessions,
         &[
@@ -237,7 +251,8 @@ fn show_revoked(
     if ended.revoked == 0 && args.which.application.is_some() && args.which.user.is_none() {
         console.note("check the name of the application: `curfew api-keys list` shows those that have an API key");
     }
-    if ended.revoked == 0 && args.which.user.is_some() {
+    if let Some(user_id) = args.which.user.as_deref().filter(|_| ended.revoked == 0) {
+        note_escape(console, user_id);
         console.note("if the user is logged in, Curfew has another id: `curfew session why --token-file FILE` shows it for a session token or a Redis key");
     }
     let number = sessions(ended);

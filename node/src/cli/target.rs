@@ -345,11 +345,23 @@ pub(super) fn read_credential(
 /// Reads a small text file, or standard input for `-`. Accepts UTF-8 and UTF-16, and removes a
 /// byte-order mark.
 pub(super) fn read_text(console: &mut Console<'_>, path: &Path) -> Result<String, CliError> {
-    if path == Path::new(STANDARD_INPUT) {
-        read_bounded(&mut *console.input, &source_of(path))
+    read_marked_text(console, path).map(|(text, _)| text)
+}
+
+/// Like [`read_text`]. Also says whether the bytes had a byte-order mark, or were UTF-16.
+pub(super) fn read_marked_text(
+    console: &mut Console<'_>,
+    path: &Path,
+) -> Result<(String, bool), CliError> {
+    let source = source_of(path);
+    let bytes = if path == Path::new(STANDARD_INPUT) {
+        bounded_bytes(&mut *console.input, &source)?
     } else {
-        read_file(path)
-    }
+        bounded_bytes(open(path)?, &source)?
+    };
+    let text = text_of(&bytes, &source)?;
+    let is_marked = text.as_bytes() != bytes.as_slice();
+    Ok((text, is_marked))
 }
 
 fn source_of(path: &Path) -> String {
@@ -361,12 +373,18 @@ fn source_of(path: &Path) -> String {
 }
 
 pub(super) fn read_file(path: &Path) -> Result<String, CliError> {
-    let file = File::open(path)
-        .map_err(|error| CliError::Usage(format!("{}: {error}", path.display())))?;
-    read_bounded(file, &path.display().to_string())
+    read_bounded(open(path)?, &path.display().to_string())
+}
+
+fn open(path: &Path) -> Result<File, CliError> {
+    File::open(path).map_err(|error| CliError::Usage(format!("{}: {error}", path.display())))
 }
 
 fn read_bounded(from: impl Read, source: &str) -> Result<String, CliError> {
+    text_of(&bounded_bytes(from, source)?, source)
+}
+
+fn bounded_bytes(from: impl Read, source: &str) -> Result<Vec<u8>, CliError> {
     let mut bytes = Vec::new();
     from.take(TEXT_MAX_BYTES + 1)
         .read_to_end(&mut bytes)
@@ -376,7 +394,7 @@ fn read_bounded(from: impl Read, source: &str) -> Result<String, CliError> {
             "{source} is larger than {TEXT_MAX_BYTES} bytes"
         )));
     }
-    text_of(&bytes, source)
+    Ok(bytes)
 }
 
 pub(super) fn text_of(bytes: &[u8], source: &str) -> Result<String, CliError> {

@@ -643,6 +643,16 @@ fn lists_are_pages() {
 }
 
 #[test]
+fn escape_in_an_id_without_sessions_is_explained() {
+    let page = json!({"sessions": [], "next_cursor": null});
+    for (user, is_explained) in [("ad<U+00AD>min", true), ("admin", false)] {
+        let (url, _) = server(vec![answer(200, &page)]);
+        let ran = KeyFileDir::new().run(&url, &["session", "list", user], "");
+        assert_eq!(ran.err.contains("one character"), is_explained, "{ran:?}");
+    }
+}
+
+#[test]
 fn list_shows_devices() {
     let agent = "Mozilla/5.0 (Windows NT 10.0; rv:133.0) Gecko/20100101 Firefox/133.0";
     let known =

@@ -127,7 +127,7 @@ impl Config {
         advertised(host).ok().filter(NodeAddress::is_loopback)?;
         Some(format!(
             "the issuer of the JWTs is {issuer}, but clients reach `api` with HTTPS, and other machines find no public keys there: \
-             {remedy} with the https URL of `api`"
+             {remedy} with the https URL of `api`, then give each application the new CURFEW_ISSUER"
         ))
     }
 

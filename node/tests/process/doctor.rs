@@ -52,7 +52,7 @@ impl Stage {
         answer["key"].as_str().unwrap_or_default().to_owned()
     }
 
-    /// Runs the command with the settings of `shop`, in a file as Windows saves it, and more lines.
+    /// Runs the command with the settings of `shop`, in a file with CRLF line ends, and more lines.
     fn output(&self, more: &str, flags: &[&str]) -> Output {
         let Self {
             redis,
@@ -62,8 +62,8 @@ impl Stage {
         } = self;
         let (api, file) = (self.node.api, self.home.path("shop.env"));
         let lines = format!(
-            "\u{feff}export CURFEW_URL=\"https://{api}\"\nCURFEW_API_KEY='{key}'\nCURFEW_AUDIENCE=shop\nCURFEW_CA_FILE=ca.pem\n\
-             REDIS_URL=rediss://:{key}@{redis}\nREDIS_SENTINELS={sentinel}\n{more}\n"
+            "export CURFEW_URL=\"https://{api}\"\nCURFEW_API_KEY='{key}'\nCURFEW_AUDIENCE=shop\nCURFEW_CA_FILE=ca.pem\n\
+             REDIS_URL=rediss://:{key}@{redis}\nREDIS_SENTINELS={sentinel}\nREDIS_SENTINEL_NAME=curfew\n{more}\n"
         );
         fs::write(&file, lines.replace('\n', "\r\n")).expect("written");
         let mut command = curfew();
@@ -170,20 +170,34 @@ fn doctor_names_each_mistake_of_an_application() {
         (
             "CURFEW_API_KEY=cfk_unknown".to_owned(),
             1,
-            "key_refused not_checked",
+            "setting_wrong key_refused not_checked",
         ),
         (
             format!("REDIS_URL=rediss://:cfk_unknown@{redis}"),
             1,
-            "key_refused",
+            "setting_wrong key_refused",
         ),
         (format!("REDIS_URL=rediss://{redis}"), 1, "key_refused"),
         (
             format!("REDIS_URL=rediss://:{reader}@{redis}"),
             1,
-            "key_unfit",
+            "setting_wrong key_unfit",
         ),
-        (format!("CURFEW_API_KEY={reader}"), 0, "key_lacks_scope"),
+        (
+            format!("CURFEW_API_KEY={reader}\nREDIS_URL=\nREDIS_SENTINELS="),
+            0,
+            "key_lacks_scope",
+        ),
+        (format!("CURFEW_URL=http://{admin}"), 1, "not_curfew"),
+        ("CURFEW_API_KEY=".to_owned(), 1, "setting_wrong"),
+        ("CURFEW_AUDIENCE=".to_owned(), 1, "audience_wrong"),
+        ("CURFEW_ISSUER=".to_owned(), 0, ""),
+        ("REDIS_SENTINEL_NAME=".to_owned(), 1, "setting_wrong"),
+        (
+            "REDIS_SENTINEL_NAME=unlisted".to_owned(),
+            1,
+            "setting_wrong",
+        ),
         (
             "CURFEW_AUDIENCE=blog\nCURFEW_ISSUER=https://other".to_owned(),
             1,
@@ -201,6 +215,36 @@ fn doctor_names_each_mistake_of_an_application() {
     ] {
         assert!(said.contains(&line), "{said}");
     }
+    let output = stage.output("CURFEW_API_KEY=YOUR_API_KEY", &[]);
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        said.contains("the placeholder YOUR_API_KEY") && !said.contains("reset-root"),
+        "{said}"
+    );
+}
+
+#[test]
+fn marks_of_a_windows_file_are_noticed() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = folder.path().join("shop.env");
+    fs::write(&file, "\u{feff}CURFEW_URL=no-address\n").expect("written");
+    let output = curfew()
+        .args(["doctor", "--json", "--env-file"])
+        .arg(&file)
+        .output();
+    assert_eq!(
+        found(&output.expect("the program runs")),
+        expect(1, "setting_doubtful setting_wrong")
+    );
+    let output = curfew()
+        .arg("doctor")
+        .env("CURFEW_URL", "no-address\r")
+        .output();
+    let said = String::from_utf8(output.expect("the program runs").stdout).expect("text");
+    assert!(
+        said.contains("CURFEW_URL ends with a carriage return"),
+        "{said}"
+    );
 }
 
 #[test]

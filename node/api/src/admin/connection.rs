@@ -163,6 +163,12 @@ impl ClusterAccess {
             .into_iter()
             .filter_map(|(nodes, problem)| Some(format!("{}: {problem}", nodes?)))
             .collect();
+        if self.has_outgrown_its_issuer() {
+            warnings.push(format!(
+                "the issuer is {}, so discovery names URLs that other machines cannot reach. Run `curfew policy set issuer=URL` with the URL of a node, then give each application the new CURFEW_ISSUER",
+                self.issuer
+            ));
+        }
         if self.members.len() < NODES_FOR_FAILOVER {
             warnings.push(format!(
                 "the cluster needs {NODES_FOR_FAILOVER} nodes to survive the loss of one, and has {}. Add nodes with `curfew cluster invite`, then run `curfew applications show`",
@@ -170,6 +176,13 @@ impl ClusterAccess {
             ));
         }
         warnings
+    }
+
+    /// Whether the issuer is a loopback URL, although a node serves other machines.
+    fn has_outgrown_its_issuer(&self) -> bool {
+        let mut reported = self.members.iter().filter_map(|it| it.reported.as_ref());
+        self.issuer.split('/').nth(2).is_some_and(is_loopback)
+            && reported.any(|it| !is_loopback(&it.api.address))
     }
 
     /// Names the members that have such a listener.
@@ -306,6 +319,8 @@ mod tests {
         let mut access = three_nodes();
         access.members.pop();
         assert!(access.warnings()[0].contains("and has 2"));
+        access.issuer = "http://127.0.0.1:7400".to_owned();
+        assert!(access.warnings()[0].contains("the new CURFEW_ISSUER"));
     }
 
     #[test]

@@ -111,9 +111,11 @@ checks! {
     StoredSessionsDoubtful "stored_sessions_doubtful" Warning;
     // What `curfew doctor` sees from its machine.
     SettingWrong "setting_wrong" Failure;
+    SettingDoubtful "setting_doubtful" Warning;
     AddressWorks "address_works" Ok;
     AddressFails "address_fails" Warning;
     NoAddressWorks "no_address_works" Failure;
+    MasterUnreachable "master_unreachable" Failure;
     SchemeWrong "scheme_wrong" Failure;
     NotCurfew "not_curfew" Failure;
     CertificateUntrusted "certificate_untrusted" Failure;

@@ -98,7 +98,7 @@ impl ClusterFacts<'_> {
             .found(format!("Node {id} is cut off{}: {silent} not answer", since(began)), effect)
             .in_short("Cut off")
             .steps(self.restarts())
-            .step("If these nodes run, ask one of them: `curfew cluster status` on its machine, or its console.")
+            .step("If these nodes run, ask one of them: `curfew doctor` on its machine, or its console.")
             .step("If a majority of the machines is lost for good, continue with `curfew recover quorum`.")
     }
 

@@ -15,7 +15,7 @@ const API_KEY: &str = "CURFEW_API_KEY";
 const KEY_FILE: &str = "CURFEW_KEY_FILE";
 const AUDIENCE: &str = "CURFEW_AUDIENCE";
 const ISSUER: &str = "CURFEW_ISSUER";
-const CA_FILE: &str = "CURFEW_CA_FILE";
+pub(super) const CA_FILE: &str = "CURFEW_CA_FILE";
 const REDIS_URL: &str = "REDIS_URL";
 const SENTINELS: &str = "REDIS_SENTINELS";
 const SENTINEL_NAME: &str = "REDIS_SENTINEL_NAME";
@@ -31,13 +31,15 @@ const NAMES: [&str; 9] = [
     SENTINEL_NAME,
 ];
 
-/// The Sentinel of a node answers for any name.
-pub(super) const MASTER: &str = "curfew";
 /// The most addresses in a list. Each gets a thread.
 const ADDRESSES_MAX: usize = 32;
 
 /// The variables that matter here, without empty ones.
-pub(super) struct Variables(BTreeMap<&'static str, String>);
+pub(super) struct Variables {
+    values: BTreeMap<&'static str, String>,
+    /// A variable of the process whose value ends with a carriage return.
+    with_return: Option<&'static str>,
+}
 
 /// What is wrong with the settings. It never quotes an address, which may have a password.
 pub(super) type WrongSetting = String;
@@ -54,7 +56,7 @@ pub(super) struct Application {
 pub(super) struct RedisAccess {
     server: Option<Endpoint>,
     pub(super) sentinels: Vec<Endpoint>,
-    master_name: String,
+    master_name: Option<String>,
     login: Login,
     /// `None` without TLS.
     trust: Option<ServerTrust>,
@@ -66,7 +68,13 @@ impl Variables {
             let value = std::env::var_os(name)?;
             Some((name, value.to_string_lossy().trim().to_owned()))
         });
-        Self::without_empty(values.collect())
+        let has_return = |name: &&str| {
+            std::env::var_os(name).is_some_and(|it| it.to_string_lossy().ends_with('\r'))
+        };
+        Self {
+            with_return: NAMES.into_iter().find(has_return),
+            ..Self::without_empty(values.collect())
+        }
     }
 
     /// Skips all other lines, such as comments and the PEM of a CA.
@@ -80,16 +88,19 @@ impl Variables {
     pub(super) fn name_a_server(&self) -> bool {
         [URL, REDIS_URL, SENTINELS]
             .iter()
-            .any(|name| self.0.contains_key(name))
+            .any(|name| self.values.contains_key(name))
     }
 
     fn without_empty(mut values: BTreeMap<&'static str, String>) -> Self {
         values.retain(|_, value| !value.is_empty());
-        Self(values)
+        Self {
+            values,
+            with_return: None,
+        }
     }
 
     fn get(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str)
+        self.values.get(name).map(String::as_str)
     }
 
     /// The items of a list with commas or spaces between them.
@@ -113,7 +124,7 @@ impl Variables {
     /// A key in the wrong variable would be printed, or looked up as a host name.
     fn must_keep_the_key_apart(&self) -> Result<(), WrongSetting> {
         let key = self.get(API_KEY);
-        for (name, value) in self.0.iter().filter(|(name, _)| **name != API_KEY) {
+        for (name, value) in self.values.iter().filter(|(name, _)| **name != API_KEY) {
             let open = match *name {
                 REDIS_URL => value.rsplit('@').next().unwrap_or_default(),
                 _ => value,
@@ -150,6 +161,11 @@ impl Application {
         if !variables.name_a_server() {
             return Err(format!("None of {URL}, {REDIS_URL} and {SENTINELS} is set"));
         }
+        if let Some(name) = variables.with_return {
+            return Err(format!(
+                "The value of {name} ends with a carriage return: its file needs LF line ends, not CRLF"
+            ));
+        }
         variables.must_keep_the_key_apart()?;
         let trust = ServerTrust::in_cas(CA_FILE, variables.get(CA_FILE).map(Path::new));
         let trust = trust.map_err(|why| why.to_string())?;
@@ -168,6 +184,33 @@ impl Application {
             audience: variables.get(AUDIENCE).map(str::to_owned),
             issuer: variables.get(ISSUER).map(str::to_owned),
         })
+    }
+
+    /// What breaks the application, although its addresses can be tried.
+    pub(super) fn mistakes(&self) -> Vec<WrongSetting> {
+        let mut mistakes = Vec::new();
+        match (&self.key, self.password_if_key()) {
+            (None, _) if !self.urls.is_empty() => {
+                mistakes.push(format!(
+                    "{URL} is set, but neither {API_KEY} nor {KEY_FILE}"
+                ));
+            }
+            (Some(key), Some(password)) if *key != password => {
+                mistakes.push(format!("{REDIS_URL} has another API key than {API_KEY}"));
+            }
+            _ => {}
+        }
+        let lacks_name = |it: &RedisAccess| !it.sentinels.is_empty() && it.master_name.is_none();
+        if self.redis.as_ref().is_some_and(lacks_name) {
+            mistakes.push(format!("{SENTINELS} is set, but {SENTINEL_NAME} is not"));
+        }
+        mistakes
+    }
+
+    /// Whether an application without HTTP has Sentinels, and its API key only in `REDIS_URL`.
+    pub(super) fn has_sentinels_without_key(&self) -> bool {
+        let has_both = |it: &RedisAccess| it.server.is_some() && !it.sentinels.is_empty();
+        self.key.is_none() && self.urls.is_empty() && self.redis.as_ref().is_some_and(has_both)
     }
 
     /// The addresses in the settings.
@@ -232,7 +275,7 @@ impl RedisAccess {
             sentinels: variables.list(SENTINELS, "10.0.0.1:26379", |it| {
                 Endpoint::in_url(it, SENTINEL_PORT).filter(|_| !it.contains(['/', '@']))
             })?,
-            master_name: variables.get(SENTINEL_NAME).unwrap_or(MASTER).to_owned(),
+            master_name: variables.get(SENTINEL_NAME).map(str::to_owned),
             login: Login {
                 user: None,
                 password: key.cloned(),
@@ -255,7 +298,7 @@ impl RedisAccess {
                 format!("{REDIS_URL} is not an address such as rediss://:API_KEY@10.0.0.1:6379")
             })?;
         match address.master_name {
-            Some(name) => (access.master_name, access.sentinels) = (name, address.endpoints),
+            Some(name) => (access.master_name, access.sentinels) = (Some(name), address.endpoints),
             None => access.server = address.endpoints.pop(),
         }
         access.login = address.login;

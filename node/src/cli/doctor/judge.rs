@@ -1,9 +1,10 @@
 //! Turns what the probes have seen into findings. These functions read no clock and ask no node.
 
-use super::environment::{Application, WrongSetting};
+use super::environment::{Application, CA_FILE, WrongSetting};
 use super::probe::{Fault, Probe, Protocol, TimedCheckup};
-use curfew_api::types::{Check, Finding, KeyFacts, Level, NodeListeners};
+use curfew_api::types::{Check, Finding, KEY_PLACEHOLDER, KeyFacts, Level, NodeListeners};
 use curfew_base::clock::STEP_MS;
+use curfew_consensus::raft::is_loopback;
 use curfew_core::domain::Moment;
 use curfew_verifier::TlsFault;
 
@@ -16,14 +17,67 @@ const ADD_APPLICATION: &str =
     "`curfew applications add NAME` prints the settings of a new application, with its API key.";
 
 pub(super) fn setting_wrong(what: &WrongSetting) -> Finding {
+    let remedy = if what.starts_with(CA_FILE) {
+        "Copy the file of the CA to this path. `curfew ca show --pem` prints it on the machine of a node."
+    } else {
+        "Correct it. `curfew applications show NAME` prints the settings of an application, without its API key."
+    };
     Check::SettingWrong
         .found(what, "The application cannot connect with these settings.")
-        .step(format!("Correct it. {ADD_APPLICATION}"))
+        .step(remedy)
+}
+
+pub(super) fn file_marked() -> Finding {
+    Check::SettingDoubtful
+        .found(
+            "The file has a byte-order mark, or is UTF-16",
+            "Some programs misread it: Node.js 20 loses the first line.",
+        )
+        .step("Save it as UTF-8 without a byte-order mark.")
+}
+
+fn settings(application: &Application) -> Vec<Finding> {
+    let mut found: Vec<_> = application.mistakes().iter().map(setting_wrong).collect();
+    if application.has_sentinels_without_key() {
+        let finding = Check::SettingDoubtful.found(
+            "REDIS_SENTINELS is set, but CURFEW_API_KEY is not",
+            "A Sentinel client that takes its password from there cannot log in.",
+        );
+        found.push(finding.step("Set CURFEW_API_KEY to the API key in REDIS_URL."));
+    }
+    found
+}
+
+/// A Sentinel that works names its own node, so its clients do not change to another one.
+fn dead_end(sentinel: &Probe, probes: &[Probe]) -> Option<Finding> {
+    let master = sentinel.master.as_ref()?.to_string();
+    let is_blocked = probes.iter().any(|it| {
+        it.protocol == Protocol::Redis
+            && it.address == master
+            && matches!(it.fault, Some(Fault::Unreachable(_)))
+    });
+    is_blocked.then(|| {
+        let title = format!(
+            "The Sentinel at {} names {master}, which cannot be reached",
+            sentinel.address
+        );
+        Check::MasterUnreachable
+            .found(title, "A client that asks this Sentinel has no sessions, and does not change to another node.")
+            .step("Open that Redis port for this machine, or take the Sentinel out of REDIS_SENTINELS.")
+    })
+}
+
+/// Whether nothing answers at a loopback address.
+fn is_silent_loopback(probe: &Probe) -> bool {
+    matches!(probe.fault, Some(Fault::Unreachable(_)))
+        && probe.address.rsplit("://").next().is_some_and(is_loopback)
 }
 
 /// The findings on the machine of an application.
 pub(super) fn application(application: &Application, probes: &[Probe]) -> Vec<Finding> {
-    let mut found = addresses(probes, true);
+    let mut found = settings(application);
+    found.extend(addresses(probes, true));
+    found.extend(probes.iter().filter_map(|it| dead_end(it, probes)));
     // A node that is ready knows more than one that is cut off.
     let answered = probes.iter().filter(|it| it.checkup.is_some());
     let best = answered.min_by_key(|it| it.fault.is_some());
@@ -38,7 +92,10 @@ pub(super) fn application(application: &Application, probes: &[Probe]) -> Vec<Fi
         found.extend(rights(key, application.has_one_key(), timed.checkup.now.0));
         found.extend(jwts(key, application));
     }
-    found.push(clock(timed));
+    // The cluster time of a node that is not fresh may be outdated.
+    if best.is_some_and(|it| it.fault.is_none()) {
+        found.push(clock(timed));
+    }
     found.extend(failover(application, probes, &timed.checkup.nodes));
     found.extend(timed.checkup.findings.iter().cloned());
     found
@@ -60,6 +117,12 @@ pub(super) fn node(asked: &Probe, probes: &[Probe], is_ca_given: bool) -> Vec<Fi
             )
             .step("On the machine of a node: start the node, or name its settings with --config.")
             .step("On the machine of an application: set its environment, or use --env-file."),
+        Some(Fault::KeyRefused(why)) => Check::KeyRefused
+            .found(
+                format!("The node at {} refuses the API key: {why}", asked.address),
+                "Nothing was checked.",
+            )
+            .step("Check CURFEW_API_KEY, and the file with the API key."),
         Some(_) => address(asked, true),
     };
     vec![found]
@@ -86,12 +149,18 @@ fn addresses(probes: &[Probe], is_ca_given: bool) -> Vec<Finding> {
         found.extend(each);
         found.extend(all_fail.then(|| {
             let title = format!("No node can be used by {}", name(protocol));
+            let mut tried = probes.iter().filter(|it| it.protocol == protocol);
+            let remedy = if tried.all(is_silent_loopback) {
+                "These are loopback addresses. If the nodes run on another machine, start them with `--advertise ADDRESS --tls`, and take the addresses from `curfew applications show NAME`."
+            } else {
+                "Repair one of the addresses above."
+            };
             Check::NoAddressWorks
                 .found(
                     title,
                     "An application on this machine has no sessions this way.",
                 )
-                .step("Repair one of the addresses above.")
+                .step(remedy)
         }));
     }
     found
@@ -135,13 +204,30 @@ fn address(probe: &Probe, is_ca_given: bool) -> Finding {
         Fault::NotCurfew => Check::NotCurfew
             .found(format!("{at} does not answer like that listener of Curfew"), CANNOT_USE)
             .step("Check the host and the port. Another program may listen there, such as an earlier Redis."),
-        Fault::KeyRefused(why) => Check::KeyRefused
-            .found(format!("{at} refuses the API key: {why}"), CANNOT_USE)
-            .step("Check CURFEW_API_KEY, and the password in REDIS_URL. `curfew api-keys list` shows the valid keys."),
+        Fault::AdminListener => Check::NotCurfew
+            .found(format!("{at} is the `admin` listener, not `api`"), CANNOT_USE)
+            .step("Put the port of `api` into CURFEW_URL. `curfew applications show NAME` prints it."),
+        Fault::OtherMasters(names) => Check::SettingWrong
+            .found(format!("{at} does not list the name of the master in the settings"), "Clients such as redis-py find no node.")
+            .step(format!("Set REDIS_SENTINEL_NAME to one of: {}.", names.join(", "))),
+        Fault::KeyRefused(why) => key_refused(&at, why),
         Fault::KeyUnfit(why) => Check::KeyUnfit
             .found(format!("{at} refuses to read sessions: {why}"), CANNOT_USE)
             .step(ADD_APPLICATION),
     }
+}
+
+fn key_refused(at: &str, why: &str) -> Finding {
+    // A node answers an unknown key with advice for an operator who has lost the root API key.
+    let why = if why.contains("reset-root") {
+        format!("it is unknown, revoked, or the placeholder {KEY_PLACEHOLDER}")
+    } else {
+        why.to_owned()
+    };
+    Check::KeyRefused
+        .found(format!("{at} refuses the API key: {why}"), CANNOT_USE)
+        .step("Check CURFEW_API_KEY, and the password in REDIS_URL. `curfew api-keys list` shows the valid keys.")
+        .step("For a new key, run `curfew api-keys create NAME --application APPLICATION --scope sessions:read --scope sessions:write --scope sessions:revoke --scope revocations:read`.")
 }
 
 fn certificate(at: &str, fault: &TlsFault) -> Finding {
@@ -220,10 +306,8 @@ fn rights(key: &KeyFacts, is_for_redis: bool, now: Moment) -> Vec<Finding> {
 
 fn jwts(key: &KeyFacts, application: &Application) -> Vec<Finding> {
     const REFUSES: &str = "The application refuses every JWT.";
-    // An application with a Redis client and without the variable verifies no JWT.
-    let default = application.redis.is_none().then_some(DEFAULT_AUDIENCE);
     let audiences = (
-        application.audience.as_deref().or(default),
+        application.audience.as_deref().or(Some(DEFAULT_AUDIENCE)),
         key.audience.as_deref(),
     );
     let issuers = (application.issuer.as_deref(), key.issuer.as_deref());

@@ -13,11 +13,11 @@ use super::doctor_args::DoctorArgs;
 use super::error::CliError;
 use super::http::NodeClient;
 use super::import::address::{Endpoint, Login};
-use super::target::{ListenerUrl, Sources, read_text};
+use super::target::{ListenerUrl, Sources, read_marked_text};
 use super::trust::ServerTrust;
 use super::{Console, findings};
 use crate::config::certificates_in;
-use curfew_api::types::{Finding, Level, NodeListeners};
+use curfew_api::types::{Finding, KEY_PLACEHOLDER, Level, NodeListeners};
 use curfew_consensus::raft::is_loopback;
 use environment::{Application, Variables};
 use probe::{RedisTarget, Target};
@@ -33,19 +33,24 @@ struct Report<'a> {
 }
 
 pub(super) fn run(console: &mut Console<'_>, args: &DoctorArgs) -> Result<(), CliError> {
+    let mut found: Vec<Finding> = Vec::new();
     let variables = match &args.env_file {
-        Some(file) => Some(Variables::from_file(&read_text(console, file)?)),
+        Some(file) => {
+            let (text, is_marked) = read_marked_text(console, file)?;
+            found.extend(is_marked.then(judge::file_marked));
+            Some(Variables::from_file(&text))
+        }
         None => {
             Some(Variables::from_process()).filter(|it| it.name_a_server() && args.config.is_none())
         }
     };
-    let found = match variables {
+    found.extend(match variables {
         Some(variables) => of_application(&variables),
         None => of_node(Sources {
             config: args.config.as_deref(),
             ca_file: None,
         })?,
-    };
+    });
     let report = Report {
         level: findings::worst(&found),
         findings: &found,
@@ -140,8 +145,7 @@ fn listeners(
         password: Some(key.to_owned()),
     });
     let redis = resp(&node.redis).map(|it| Target::Redis(it, login));
-    let sentinel =
-        resp(&node.sentinel).map(|it| Target::Sentinel(it, environment::MASTER.to_owned()));
+    let sentinel = resp(&node.sentinel).map(|it| Target::Sentinel(it, None));
     [api, redis, sentinel].into_iter().flatten().collect()
 }
 
@@ -149,6 +153,7 @@ fn listeners(
 fn without_secrets(mut found: Vec<Finding>, secrets: &[String]) -> Vec<Finding> {
     /// A shorter password is no API key, and may be part of an ordinary word.
     const SECRET_MIN_BYTES: usize = 8;
+    let is_secret = |it: &&String| it.len() >= SECRET_MIN_BYTES && it.as_str() != KEY_PLACEHOLDER;
     for finding in &mut found {
         let texts = [
             &mut finding.summary,
@@ -156,7 +161,7 @@ fn without_secrets(mut found: Vec<Finding>, secrets: &[String]) -> Vec<Finding> 
             &mut finding.effect,
         ];
         for text in texts.into_iter().chain(&mut finding.remedy) {
-            for secret in secrets.iter().filter(|it| it.len() >= SECRET_MIN_BYTES) {
+            for secret in secrets.iter().filter(is_secret) {
                 *text = text.replace(secret, "(the API key)");
             }
         }

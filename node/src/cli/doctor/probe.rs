@@ -19,6 +19,8 @@ use std::time::Duration;
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 /// How a listener with TLS begins its refusal of a client without.
 const SPEAKS_TLS: &str = "this port speaks ";
+/// The Sentinel of a node gives its address for any name.
+const ANY_MASTER: &str = "curfew";
 
 /// An address to try.
 pub(super) enum Target {
@@ -26,8 +28,8 @@ pub(super) enum Target {
     Http(ListenerUrl, Option<String>),
     /// Without a login, the probe only connects: the audit log would record a refused command.
     Redis(RedisTarget, Option<Login>),
-    /// With the name of the master.
-    Sentinel(RedisTarget, String),
+    /// With the name of the master, if the Sentinel must list it.
+    Sentinel(RedisTarget, Option<String>),
 }
 
 pub(super) struct RedisTarget {
@@ -69,6 +71,10 @@ pub(super) enum Fault {
     Tls(TlsFault),
     NeedsTls,
     NotCurfew,
+    /// The `admin` listener answers in place of `api`.
+    AdminListener,
+    /// The Sentinel lists only these names of the master.
+    OtherMasters(Vec<String>),
     KeyRefused(String),
     KeyUnfit(String),
 }
@@ -118,7 +124,7 @@ impl Target {
                 ..Probe::new(Protocol::Redis, target.endpoint.to_string())
             },
             Self::Sentinel(target, name) => {
-                let master = sentinel(target, name);
+                let master = sentinel(target, name.as_deref());
                 Probe {
                     fault: master.clone().err(),
                     master: master.ok(),
@@ -140,7 +146,16 @@ fn http(server: &ListenerUrl, key: Option<&str>) -> Probe {
             Err(fault) => probe.fault = probe.fault.or(Some(fault)),
         }
     }
+    if probe.checkup.is_some() && is_admin_listener(server) {
+        probe.fault = Some(Fault::AdminListener);
+    }
     probe
+}
+
+/// Both listeners give the findings, but only `api` has the public keys.
+fn is_admin_listener(server: &ListenerUrl) -> bool {
+    let answer = NodeClient::without_key(TIMEOUT, server.clone()).examine("/.well-known/jwks.json");
+    answer.is_ok_and(|(status, text)| status == 404 && !problem(&text).code.is_empty())
 }
 
 fn readiness(server: &ListenerUrl) -> Result<(), Fault> {
@@ -211,13 +226,27 @@ fn redis(target: &RedisTarget, login: Option<&Login>) -> Result<(), Fault> {
     ask(&mut redis, &["DBSIZE"]).map(drop)
 }
 
-fn sentinel(target: &RedisTarget, name: &str) -> Result<Endpoint, Fault> {
-    let question = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name];
-    let address = match ask(&mut connect(target)?, &question) {
+fn sentinel(target: &RedisTarget, name: Option<&str>) -> Result<Endpoint, Fault> {
+    let question = [
+        "SENTINEL",
+        "GET-MASTER-ADDR-BY-NAME",
+        name.unwrap_or(ANY_MASTER),
+    ];
+    let mut redis = connect(target)?;
+    let address = match ask(&mut redis, &question) {
         // The Sentinel of a node needs no password.
         Err(Fault::KeyRefused(_)) => return Err(Fault::NotCurfew),
         other => other?,
     };
+    // redis-py looks for its name in this list.
+    if let Some(name) = name {
+        let masters = ask(&mut redis, &["SENTINEL", "MASTERS"])?;
+        let names = masters.items().iter().filter_map(|it| it.field("name"));
+        let names: Vec<String> = names.map(str::to_owned).collect();
+        if !names.iter().any(|it| it.as_str() == name) {
+            return Err(Fault::OtherMasters(names));
+        }
+    }
     let master = || match address.items() {
         [host, port] => Some(Endpoint {
             host: host.text()?.to_ascii_lowercase(),

@@ -1,3 +1,4 @@
+use super::super::import::address::Endpoint;
 use super::environment::{Application, Variables};
 use super::probe::{Fault, Probe, Protocol, Target, TimedCheckup};
 use super::{judge, of_application, without_secrets};
@@ -9,6 +10,7 @@ use curfew_verifier::TlsFault;
 const NOW: u64 = 1_767_261_600_000;
 const SETTINGS: &str = "CURFEW_URL=https://n1:7400,https://n2:7400\nCURFEW_API_KEY=cfk_hush-hush\nCURFEW_AUDIENCE=shop\n";
 const REDIS: &str = "REDIS_URL=rediss://:cfk_hush-hush@n1:6379\n";
+const SENTINEL: &str = "REDIS_SENTINELS=n1\nREDIS_SENTINEL_NAME=curfew\n";
 
 fn read(text: &str) -> Application {
     Application::read(&Variables::from_file(text)).unwrap()
@@ -128,6 +130,8 @@ fn each_fault_has_its_finding() {
             "certificate_not_yet_valid",
         ),
         (Fault::NotCurfew, "not_curfew"),
+        (Fault::AdminListener, "not_curfew"),
+        (Fault::OtherMasters(Vec::new()), "setting_wrong"),
         (Fault::KeyRefused(text()), "key_refused"),
         (Fault::KeyUnfit(text()), "key_unfit"),
     ] {
@@ -198,6 +202,10 @@ fn audience_and_issuer_must_match() {
     let with = |more| troubles_after(more, |_| {});
     assert_eq!(with("CURFEW_AUDIENCE=blog"), ["audience_wrong"]);
     assert_eq!(with("CURFEW_AUDIENCE="), ["audience_wrong"]);
+    assert_eq!(
+        troubles_after(&format!("{REDIS}CURFEW_AUDIENCE="), |_| {}),
+        ["audience_wrong", "no_sentinels"]
+    );
     assert_eq!(with("CURFEW_ISSUER=https://n2:7400"), ["issuer_wrong"]);
     assert!(with("CURFEW_ISSUER=https://n1:7400").is_empty());
 }
@@ -232,7 +240,7 @@ fn lists_must_name_every_node() {
         ["address_fails"]
     );
     let sentinel = Probe::new(Protocol::Sentinel, "n1:26379".to_owned());
-    let found = troubles_with("REDIS_SENTINELS=n1", &[answer(1), answer(2), sentinel]);
+    let found = troubles_with(SENTINEL, &[answer(1), answer(2), sentinel]);
     assert_eq!(found, ["nodes_missing"]);
 }
 
@@ -297,4 +305,50 @@ fn key_that_a_server_repeats_is_hidden() {
         .step("cfk_hush-hush");
     let found = without_secrets(vec![said], &read(SETTINGS).secrets());
     assert!(!format!("{found:?}").contains("hush"), "{found:?}");
+}
+
+#[test]
+fn one_protocol_needs_only_its_own_variables() {
+    for settings in [SETTINGS, REDIS] {
+        assert!(read(settings).mistakes().is_empty(), "{settings}");
+    }
+    let found = judge::application(&read(&format!("{REDIS}{SENTINEL}")), &[]);
+    assert_eq!(troubles(found), ["setting_doubtful", "not_checked"]);
+}
+
+#[test]
+fn sentinel_must_name_a_reachable_node() {
+    let sentinel = Probe {
+        master: Endpoint::in_url("n1:6379", 0),
+        ..Probe::new(Protocol::Sentinel, "n1:26379".to_owned())
+    };
+    let blocked = Probe {
+        protocol: Protocol::Redis,
+        ..silent("n1:6379")
+    };
+    let open = Probe::new(Protocol::Redis, "n2:6379".to_owned());
+    assert_eq!(
+        troubles_with(SENTINEL, &[answer(1), answer(2), sentinel, blocked, open]),
+        ["address_fails", "master_unreachable", "nodes_missing"]
+    );
+}
+
+#[test]
+fn clock_is_not_compared_with_a_stale_node() {
+    let mut stale = answer(1);
+    stale.fault = Some(Fault::NotReady(String::new()));
+    stale.checkup.as_mut().unwrap().checkup.now = AsText(Moment(NOW - 60_000));
+    assert_eq!(
+        troubles_with("", &[stale, silent("https://n2:7400")]),
+        ["address_fails", "address_fails", "no_address_works"]
+    );
+}
+
+#[test]
+fn advice_fits_the_mistake() {
+    let said = |probe: Probe| format!("{:?}", judge::application(&read(SETTINGS), &[probe]));
+    assert!(said(silent("https://127.0.0.1:7400")).contains("--advertise"));
+    assert!(!said(silent("https://n1:7400")).contains("--advertise"));
+    let without_ca = Variables::from_file(&format!("{SETTINGS}CURFEW_CA_FILE=/no/such/file"));
+    assert!(of_application(&without_ca)[0].remedy[0].contains("curfew ca show --pem"));
 }

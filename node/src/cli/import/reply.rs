@@ -43,7 +43,7 @@ impl Reply {
     }
 
     /// The text after `name` in a list of names and values.
-    pub(super) fn field(&self, name: &str) -> Option<&str> {
+    pub(in crate::cli) fn field(&self, name: &str) -> Option<&str> {
         let mut pairs = self.items().chunks_exact(2);
         pairs.find(|pair| pair[0].text() == Some(name))?[1].text()
     }
