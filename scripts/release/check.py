@@ -139,7 +139,7 @@ def launcher_finds_the_package_of_the_platform(user: User, packed: Files) -> Non
     install: Command = ["npm", "install", "--prefix", ".", "--no-audit", "--ignore-scripts"]
     launcher = user.folder / "node_modules/.bin/curfew"
     user.run(*install, packed.npm_launcher)
-    assert f"{NAME}-{HOST} is missing" in user.run(launcher, code=1)
+    assert f"npm install --save-dev ./{NAME}-{HOST}-*.tgz" in user.run(launcher, code=1)
     windows = 'Object.defineProperty(process, "platform", { value: "win32" })'
     musl = windows.replace("win32", "linux") + "; process.report.getReport = () => ({ header: {} })"
     for pretence, advice in ((windows, "WSL"), (musl, "Alpine")):

@@ -1,23 +1,21 @@
 from __future__ import annotations
 
 import os
+import re
 import runpy
 import socket
 import subprocess
 import sys
-from typing import TYPE_CHECKING
+from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
 from cluster import PROGRAM, wait_until
 from page import programs
 
-from curfew import Client
+from curfew import Client, Verifier
 from curfew.testing import StandIn, start_node
 from curfew.testing import node as module
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 pytestmark = pytest.mark.skipif(not PROGRAM.exists(), reason="there is no program curfew; run `cargo build`")
 
@@ -51,8 +49,25 @@ def test_node_restarts_and_leaves_nothing(tmp_path: Path, monkeypatch: pytest.Mo
         with socket.create_connection((address.hostname, address.port or 0), 20) as redis:
             redis.sendall(f"*2\r\n$4\r\nAUTH\r\n${len(address.password or '')}\r\n{address.password}\r\n".encode())
             assert redis.recv(100) == b"+OK\r\n"
+        host, port = node.environment["REDIS_SENTINELS"].split(":")
+        name = node.environment["REDIS_SENTINEL_NAME"]
+        with socket.create_connection((host, int(port)), 20) as sentinel:
+            question = f"*3\r\n$8\r\nSENTINEL\r\n$23\r\nget-master-addr-by-name\r\n${len(name)}\r\n{name}\r\n"
+            sentinel.sendall(question.encode())
+            assert sentinel.recv(100).endswith(f"\r\n{address.port}\r\n".encode())
     assert not is_open(node.url)
     assert not list(tmp_path.iterdir())
+
+
+def test_environment_replaces_that_of_a_real_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+    page = (Path(__file__).parents[3] / "docs/applications.md").read_text()
+    names = {"CURFEW_KEY_FILE", *re.findall(r"`((?:CURFEW|REDIS)_\w+)", page)}
+    with start_node(program=PROGRAM, settings={"CURFEW__CLUSTER__DEFAULT_AUDIENCE": "tests"}) as node:
+        assert node.environment.keys() == names
+        for name, value in node.environment.items():
+            monkeypatch.setenv(name, value)
+        with Client() as client, Verifier() as verifier:
+            assert verifier.verify(client.start("ada")["session_jwt"]).user_id == "ada"
 
 
 def test_node_ends_with_a_killed_process(tmp_path: Path) -> None:
@@ -83,7 +98,7 @@ def test_program_is_found_in_the_documented_order(tmp_path: Path, monkeypatch: p
 
     monkeypatch.delenv("CURFEW_BIN", raising=False)
     monkeypatch.setenv("PATH", str(tmp_path / "path"))
-    with pytest.raises(FileNotFoundError, match="Install the wheel of curfew-server"):
+    with pytest.raises(FileNotFoundError, match=r"pip install \./curfew_server-\*\.whl"):
         start_node()
     fake_program(tmp_path / "path/curfew", "path")
     runs("path")

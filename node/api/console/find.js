@@ -8,6 +8,7 @@ import { count, sentence } from './format.js';
 import { icon } from './icons.js';
 import { named } from './parts.js';
 import { unseenUsers } from './stored.js';
+import { unescaped } from './visible.js';
 
 /** The search waits so long for the next keystroke. */
 const PAUSE_MS = 100;
@@ -23,16 +24,27 @@ const cleaned = (text) =>
     .replace(/^(authorization:\s*)?bearer\s+(?=cft_|eyJ)/i, '')
     .replace(/^(["'])((?:cft_|eyJ|ses_).*)\1$/, '$2');
 
-/** Users whose id contains `text`, and sessions from the address `text`. */
-export const search = (text, limit) => ask('/admin/v1/search', { text, limit }, SCAN);
+/**
+ * Users whose id contains `text` or is shown with it, and sessions from the address `text`. An escape may stand for a
+ * hidden character or for itself: `isAmbiguous` says that there are users of both kinds.
+ */
+export async function search(text, limit) {
+  const containing = (part) => ask('/admin/v1/search', { text: part, limit }, SCAN);
+  const literal = await containing(text);
+  if (unescaped(text) === text) return literal;
+  const shown = await containing(unescaped(text));
+  const users = [...new Map([...shown.users, ...literal.users].map((user) => [user.user_id, user])).values()];
+  const isAmbiguous = users.length > 1 && shown.users.length > 0 && literal.users.length > 0;
+  return { ...literal, users, more_users: shown.more_users || literal.more_users, isAmbiguous };
+}
 
 export const activeSessions = (number) => (number ? count(number, 'active session') : 'No active session');
 
-/** Returns what the text names: `hits`, and `none`, which says why there is none. */
+/** Returns what the text names: `hits`, `none`, which says why there is none, and `doubt`, why none is marked. */
 async function find(text) {
   if (text.startsWith('cft_') || isJwt(text)) return ofCredential(text);
   if (text.startsWith('cfk_')) return { hits: [], none: 'This is an API key. The search finds users and sessions.' };
-  const fits = new TextEncoder().encode(text).length <= USER_ID_MAX_BYTES;
+  const fits = new TextEncoder().encode(unescaped(text)).length <= USER_ID_MAX_BYTES;
   const found = fits ? await search(text, SHOWN_MAX) : { users: [], addresses: [] };
   const hits = [
     ...found.users.map(({ user_id: id, active_sessions: active }) => ({
@@ -55,6 +67,7 @@ async function find(text) {
   if (found.more_users) {
     hits.push({ kind: 'search', title: 'More users …', about: '', to: href('sessions', '', { q: text }) });
   }
+  if (found.isAmbiguous) return { hits, doubt: 'Choose a user. Only a highlighted <U+…> is a hidden character.' };
   // A session token that an application has chosen looks like any other text.
   const own = hits.length === 0 && /^[!-~]{20,256}$/.test(text) && (await ofCredential(text));
   if (own?.hits?.length) return own;
@@ -78,7 +91,7 @@ async function ofCredential(text) {
   }
 }
 
-/** The field with its list of hits. Enter opens the marked hit, which is the best one at first. */
+/** The field with its list of hits. Enter opens the marked hit, which is the best one at first, unless in doubt. */
 export function searchBox() {
   let [hits, marked, timer, latest] = [[], 0, null, null];
   let running = Promise.resolve();
@@ -91,7 +104,7 @@ export function searchBox() {
     popup.hidden = !isOpen;
     list.hidden = !hasHits;
     input.setAttribute('aria-expanded', hasHits);
-    if (hasHits) input.setAttribute('aria-activedescendant', `hit-${marked}`);
+    if (hasHits && marked >= 0) input.setAttribute('aria-activedescendant', `hit-${marked}`);
     else input.removeAttribute('aria-activedescendant');
     fill(
       list,
@@ -133,8 +146,8 @@ export function searchBox() {
       })
       .then((found) => {
         if (latest !== mine) return false;
-        [hits, marked] = [found.hits, 0];
-        fill(note, hits.length === 0 && found.none);
+        [hits, marked] = [found.hits, found.doubt ? -1 : 0];
+        fill(note, hits.length === 0 ? found.none : found.doubt);
         draw(document.activeElement === input);
         return true;
       });
@@ -149,14 +162,14 @@ export function searchBox() {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     if (event.key === 'Escape') clear();
     if (step && hits.length > 0) {
-      marked = (marked + step + hits.length) % hits.length;
+      marked = marked < 0 ? 0 : (marked + step + hits.length) % hits.length;
       draw(true);
     }
     if (step || (event.key === '/' && input.value === '')) event.preventDefault();
   };
   const submit = async (event) => {
     event.preventDefault();
-    if ((await look()) && hits.length > 0) open(hits[marked]);
+    if ((await look()) && hits[marked]) open(hits[marked]);
   };
 
   const input = h('input', {

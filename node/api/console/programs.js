@@ -237,9 +237,10 @@ SESSION_ENGINE = "django.contrib.sessions.backends.cache"`;
 const FLASK_STORE = `app.config["SESSION_TYPE"] = "redis"
 app.config["SESSION_REDIS"] = sentinels.master_for(service, **options)`;
 
-const REPOSITORY = 'with the URL of the repository of Curfew.';
-const NPM = `Run \`npm install "git+URL"\`, ${REPOSITORY}`;
-const PIP = `Run \`pip install "git+URL#subdirectory=clients/python"\`, ${REPOSITORY}`;
+const REPOSITORY = 'URL is that of the Git repository of Curfew, or `file:///PATH` for a clone on this machine.';
+const npmInstall = (packages) => `Run \`npm install ${packages}\`. ${REPOSITORY}`;
+const AS_MODULE = ' The code is an ES module: in a new project, run `npm pkg set type=module`.';
+const PIP = `Run \`pip install "git+URL#subdirectory=clients/python"\`. ${REPOSITORY}`;
 const logIn = (port) => ` Log in with \`curl -X POST localhost:${port}/login\`.`;
 const start = (command) => `Load the environment with \`set -a; . ./ENV_FILE; set +a\`, then run \`${command}\`.`;
 
@@ -255,21 +256,21 @@ export const WAYS = [
       {
         id: 'express',
         title: 'Express',
-        before: NPM,
+        before: npmInstall('express "git+URL"') + AS_MODULE,
         listings: [['shop.js', EXPRESS]],
         after: 'Run `node --env-file=ENV_FILE shop.js`.' + logIn(8080),
       },
       {
         id: 'fastify',
         title: 'Fastify',
-        before: NPM,
+        before: npmInstall('fastify "git+URL"') + AS_MODULE,
         listings: [['fastify-shop.js', FASTIFY]],
         after: 'Run `node --env-file=ENV_FILE fastify-shop.js`.' + logIn(8080),
       },
       {
         id: 'next',
         title: 'Next.js',
-        before: NPM,
+        before: npmInstall('"git+URL"'),
         listings: [
           ['app/page.js', NEXT_LOGIN],
           ['app/account/page.js', NEXT_ACCOUNT],
@@ -311,14 +312,15 @@ export const WAYS = [
       {
         id: 'redis-express',
         title: 'Express',
-        before: 'With `express-session`, `connect-redis` and `redis`.',
+        before: 'With `express-session`, `connect-redis` and `redis`.' + AS_MODULE,
         listings: [['The client', NODE_CLIENT]],
         after: 'The store is `new RedisStore({ client })`. Start the application with `node --env-file=ENV_FILE`.',
       },
       {
         id: 'redis-fastify',
         title: 'Fastify',
-        before: 'With `@fastify/session`, `connect-redis` and `redis`. `store` is `new RedisStore({ client })`.',
+        before:
+          'With `@fastify/session`, `connect-redis` and `redis`. `store` is `new RedisStore({ client })`.' + AS_MODULE,
         listings: [
           ['The client', NODE_CLIENT],
           ['The sessions', FASTIFY_STORE],

@@ -47,3 +47,12 @@ export function escaped(text, isWhole = false) {
   }
   return [...parts, text.slice(from)];
 }
+
+const IS_INVISIBLE = new RegExp(INVISIBLE, 'u');
+
+/** The text that the page shows as `shown`. */
+export const unescaped = (shown) =>
+  shown.replace(/<U\+((?:10|[\dA-F])?[\dA-F]{4})>/g, (escape, digits) => {
+    const character = String.fromCodePoint(parseInt(digits, 16));
+    return IS_INVISIBLE.test(character) ? character : escape;
+  });

@@ -24,7 +24,7 @@ function findProgram() {
   try {
     return require.resolve(`${name}/curfew`);
   } catch (cause) {
-    throw new Error(whyUnsupported() ?? `the package ${name} is missing; install it, or install curfew-server again without --omit=optional`, { cause });
+    throw new Error(whyUnsupported() ?? `the package ${name} is missing; run \`npm install --save-dev ./${name}-*.tgz\` with that file of the release`, { cause });
   }
 }
 

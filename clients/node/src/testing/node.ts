@@ -18,7 +18,7 @@ rm -rf "$0" || { sleep 1; rm -rf "$0"; }
 `;
 
 export interface NodeOptions {
-  /** Opens the listener for clients of Redis too. */
+  /** Opens the listener for clients of Redis too, and its Sentinel. */
   readonly redis?: boolean;
   /** The path of `curfew`. Else `CURFEW_BIN` counts, then the package `curfew-server`, then `PATH`. */
   readonly program?: string;
@@ -32,6 +32,7 @@ interface Addresses {
   readonly admin: string;
   readonly peer: string;
   readonly redis?: string;
+  readonly sentinel?: string;
 }
 
 /**
@@ -53,6 +54,7 @@ export class RunningNode {
   readonly apiKey: string;
   /** The address for clients of Redis, with the API key. `null` without the option `redis`. */
   readonly redisUrl: string | null;
+  readonly #sentinel: string | undefined;
   readonly #program: string;
   readonly #environment: NodeJS.ProcessEnv;
   readonly #folder = fs.mkdtempSync(path.join(tmpdir(), "curfew-node-"));
@@ -61,20 +63,31 @@ export class RunningNode {
   #isStopped = false;
 
   /** @internal */
-  constructor(program: string, { api, admin, redis }: Addresses, environment: NodeJS.ProcessEnv) {
+  constructor(program: string, { api, admin, redis, sentinel }: Addresses, environment: NodeJS.ProcessEnv) {
     this.url = `http://${api}`;
     this.adminUrl = `http://${admin}`;
     this.apiKey = environment.CURFEW_ROOT_KEY ?? "";
     this.redisUrl = redis === undefined ? null : `redis://:${this.apiKey}@${redis}`;
+    this.#sentinel = sentinel;
     this.#program = program;
     this.#environment = environment;
     this.#watchdog.unref();
     slot.realNodes = (slot.realNodes ?? 0) + 1;
   }
 
-  /** The variables that connect an application: `CURFEW_URL`, `CURFEW_API_KEY`, and with `redis` also `REDIS_URL`. */
+  /** All variables that connect an application. Those that do not apply are empty, so none of a real cluster stays in force. */
   get environment(): Record<string, string> {
-    return { CURFEW_URL: this.url, CURFEW_API_KEY: this.apiKey, ...(this.redisUrl === null ? {} : { REDIS_URL: this.redisUrl }) };
+    return {
+      CURFEW_URL: this.url,
+      CURFEW_API_KEY: this.apiKey,
+      CURFEW_KEY_FILE: "",
+      CURFEW_AUDIENCE: this.#environment.CURFEW__CLUSTER__DEFAULT_AUDIENCE ?? "curfew",
+      CURFEW_ISSUER: this.#environment.CURFEW__CLUSTER__ISSUER ?? "",
+      CURFEW_CA_FILE: "",
+      REDIS_URL: this.redisUrl ?? "",
+      REDIS_SENTINELS: this.#sentinel ?? "",
+      REDIS_SENTINEL_NAME: this.#sentinel === undefined ? "" : "curfew",
+    };
   }
 
   /** Sends a signal, such as `SIGSTOP`. */
@@ -165,9 +178,9 @@ export async function startNodes(count: number, options: NodeOptions = {}): Prom
 }
 
 async function nodesOnFreePorts(count: number, program: string, { redis = false, settings }: NodeOptions): Promise<RunningNode[]> {
-  const ports = await freePorts(4 * count);
+  const ports = await freePorts(5 * count);
   const free = (): string => `127.0.0.1:${ports.pop() ?? 0}`;
-  const members = Array.from({ length: count }, () => ({ api: free(), admin: free(), peer: free(), ...(redis ? { redis: free() } : {}) }));
+  const members = Array.from({ length: count }, () => ({ api: free(), admin: free(), peer: free(), ...(redis ? { redis: free(), sentinel: free() } : {}) }));
   const shared = {
     ...Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("CURFEW_"))),
     CURFEW_ROOT_KEY: `cfk_${randomBytes(24).toString("hex")}`,

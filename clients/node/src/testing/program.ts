@@ -1,6 +1,8 @@
 import { SettingsError } from "../errors.js";
 import { createRequire, fs, path } from "./builtins.js";
 
+const PLATFORM_PACKAGE = `curfew-server-${process.platform}-${process.arch}`;
+
 /** The path of `curfew`: from the option, `CURFEW_BIN`, the package `curfew-server`, or `PATH`. */
 export function findProgram(option: string | undefined): string {
   if (process.platform === "win32") throw new SettingsError("a node does not run on Windows; run the tests in WSL");
@@ -8,13 +10,16 @@ export function findProgram(option: string | undefined): string {
   const found = named === undefined ? (fromPackage() ?? which("curfew")) : which(named);
   if (found !== undefined) return found;
   if (named !== undefined) throw new SettingsError(`${option === undefined ? "CURFEW_BIN" : "`program`"} names ${named}, which is no program`);
-  throw new SettingsError("the program curfew is missing. Install the package curfew-server (docs/install.md of Curfew says how), or set CURFEW_BIN to the program");
+  throw new SettingsError(
+    `the program curfew is missing. Run \`npm install --save-dev ./${PLATFORM_PACKAGE}-*.tgz\` with that file of a release ` +
+      "(see docs/install.md of Curfew), or set CURFEW_BIN to the program",
+  );
 }
 
 /** A project that installs from a file has only the package of its platform. */
 function fromPackage(): string | undefined {
   const load = createRequire(path.resolve("package.json"));
-  for (const name of [`curfew-server-${process.platform}-${process.arch}`, "curfew-server"]) {
+  for (const name of [PLATFORM_PACKAGE, "curfew-server"]) {
     try {
       return (load(name) as { findProgram: () => string }).findProgram();
     } catch (error) {

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
+import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
@@ -40,11 +40,34 @@ test("a node replaces the stand-in, and leaves nothing", { skip: noNode }, async
   redis.write(`*2\r\n$4\r\nAUTH\r\n$${password.length}\r\n${password}\r\n`);
   assert.equal(String((await once(redis, "data"))[0]), "+OK\r\n");
   redis.destroy();
+  const { REDIS_SENTINELS = "", REDIS_SENTINEL_NAME = "" } = node.environment;
+  const sentinel = connect(Number(REDIS_SENTINELS.split(":")[1]), "127.0.0.1");
+  sentinel.write(`*3\r\n$8\r\nSENTINEL\r\n$23\r\nget-master-addr-by-name\r\n$${REDIS_SENTINEL_NAME.length}\r\n${REDIS_SENTINEL_NAME}\r\n`);
+  assert.ok(String((await once(sentinel, "data"))[0]).endsWith(`\r\n${port}\r\n`));
+  sentinel.destroy();
   client.close();
   await node.stop();
   assert.ok(await isGone(node.url));
   await new Client().start({ user_id: "later" });
   assert.deepEqual(cluster.sessions().map((session) => session.user_id), ["earlier", "later"]);
+});
+
+test("the environment replaces that of a real cluster", { skip: noNode }, async (t) => {
+  const page = readFileSync(join(__dirname, "../../../../../docs/applications.md"), "utf8");
+  const names = ["CURFEW_KEY_FILE", ...(page.match(/(?<=`)(CURFEW|REDIS)_\w+/g) ?? [])];
+  const node = await startNode({ program, settings: { CURFEW__CLUSTER__DEFAULT_AUDIENCE: "tests" } });
+  t.after(() => node.stop());
+  assert.deepEqual(new Set(Object.keys(node.environment)), new Set(names));
+  const code = `
+    const { Client, Verifier } = require(process.argv[1]);
+    const verifier = new Verifier();
+    Promise.all([new Client().start({ user_id: "ada" }), verifier.ready()]).then(async ([{ session_jwt }]) => {
+      console.log((await verifier.verify(session_jwt)).userId, Object.values(process.env).includes("real"));
+      process.exit();
+    });`;
+  const file = write("shop.env", names.map((name) => `${name}=real\n`).join(""));
+  const command = [`--env-file=${file}`, "-e", code, require.resolve("../../src/index.js")];
+  assert.equal(execFileSync(process.execPath, command, { env: node.environment, encoding: "utf8" }), "ada false\n");
 });
 
 for (const ending of ["is killed", "forgets to stop it"]) {
@@ -67,7 +90,7 @@ test("the program is found in the documented order", async () => {
   process.chdir(folder);
   delete process.env.CURFEW_BIN;
   process.env.PATH = "";
-  await assert.rejects(startNode(), /Install the package curfew-server/);
+  await assert.rejects(startNode(), /npm install --save-dev \.\/curfew-server-\w+-\w+-\*\.tgz/);
   process.env.PATH = `${dirname(fake("bin/curfew", "path"))}:${path}`;
   await runs("path");
   for (const name of ["curfew-server", `curfew-server-${process.platform}-${process.arch}`]) {

@@ -40,7 +40,7 @@ def start_node(
     """Starts a real node, and waits until it is ready. It ends with its ``with`` block, or else with this process.
 
     Args:
-        redis: Opens the listener for clients of Redis too.
+        redis: Opens the listener for clients of Redis too, and its Sentinel.
         program: The path of ``curfew``. Else ``CURFEW_BIN`` counts, then the package ``curfew-server``, then ``PATH``.
         settings: Environment variables for the node, such as ``CURFEW__LOG__LEVEL``. It inherits none of Curfew's.
 
@@ -67,6 +67,7 @@ class RunningNode:
         self.url, self.admin_url = f"http://127.0.0.1:{ports['api']}", f"http://127.0.0.1:{ports['admin']}"
         self.api_key = environment["CURFEW_ROOT_KEY"]
         self.redis_url = f"redis://:{self.api_key}@127.0.0.1:{ports['redis']}" if "redis" in ports else None
+        self._sentinel = f"127.0.0.1:{ports['sentinel']}" if "sentinel" in ports else ""
         self._program, self._admin_port, self._environment = program, ports["admin"], environment
         self._folder = Path(tempfile.mkdtemp(prefix="curfew-node-"))
         self._process: subprocess.Popen[bytes] | None = None
@@ -87,9 +88,21 @@ class RunningNode:
 
     @property
     def environment(self) -> dict[str, str]:
-        """The variables that connect an application: ``CURFEW_URL``, ``CURFEW_API_KEY``, and ``REDIS_URL``."""
-        redis = {"REDIS_URL": self.redis_url} if self.redis_url else {}
-        return {"CURFEW_URL": self.url, "CURFEW_API_KEY": self.api_key, **redis}
+        """All variables that connect an application.
+
+        Those that do not apply are empty, so none of a real cluster stays in force.
+        """
+        return {
+            "CURFEW_URL": self.url,
+            "CURFEW_API_KEY": self.api_key,
+            "CURFEW_KEY_FILE": "",
+            "CURFEW_AUDIENCE": self._environment.get("CURFEW__CLUSTER__DEFAULT_AUDIENCE", "curfew"),
+            "CURFEW_ISSUER": self._environment["CURFEW__CLUSTER__ISSUER"],
+            "CURFEW_CA_FILE": "",
+            "REDIS_URL": self.redis_url or "",
+            "REDIS_SENTINELS": self._sentinel,
+            "REDIS_SENTINEL_NAME": "curfew" if self._sentinel else "",
+        }
 
     def signal(self, number: int) -> None:
         """Sends a signal, such as ``SIGSTOP``."""
@@ -173,7 +186,7 @@ def start_nodes(
 
 
 def _start_on_free_ports(count: int, program: str, redis: bool, settings: Mapping[str, str]) -> list[RunningNode]:
-    listeners = ["api", "admin", "peer", *(["redis"] if redis else [])]
+    listeners = ["api", "admin", "peer", *(["redis", "sentinel"] if redis else [])]
     free = free_ports(count * len(listeners))
     members = {number: {name: free.pop() for name in listeners} for number in range(1, count + 1)}
     peers = (f'{{id={n},peer="127.0.0.1:{it["peer"]}",api="127.0.0.1:{it["api"]}"}}' for n, it in members.items())
@@ -225,6 +238,7 @@ def _find_program(option: str | os.PathLike[str] | None) -> str:
     if found := shutil.which("curfew"):
         return found
     raise FileNotFoundError(
-        "the program curfew is missing. Install the wheel of curfew-server (docs/install.md of Curfew says how), "
-        "or set CURFEW_BIN to the program. The package `curfew` on PyPI is another project"
+        "the program curfew is missing. Run `pip install ./curfew_server-*.whl` with that file of a release "
+        "(see docs/install.md of Curfew), or set CURFEW_BIN to the program. "
+        "The package `curfew` on PyPI is another project"
     )
