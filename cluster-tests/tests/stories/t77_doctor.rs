@@ -103,6 +103,7 @@ fn t77_one_node_reports_on_all() {
             ("CURFEW_API_KEY", key.clone()),
             ("CURFEW_AUDIENCE", "shop".to_owned()),
             ("REDIS_URL", format!("redis://:{key}@{}", cluster.redis(1))),
+            ("REDIS_SENTINEL_NAME", "curfew".to_owned()),
             (
                 "REDIS_SENTINELS",
                 list(sentinels, &|id| cluster.sentinel(id).to_string()),
