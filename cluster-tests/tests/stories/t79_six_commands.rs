@@ -92,6 +92,27 @@ fn t79_six_commands_connect_an_application() {
     assert!(!holds(&bytes, key.expect("a key")) && !holds(&bytes, "user-who-leaves"));
 }
 
+#[test]
+fn t79_readme_has_the_commands_of_this_story() {
+    let readme = include_str!("../../../README.md");
+    let (_, section) = readme
+        .split_once("Six commands to production")
+        .expect("the heading");
+    let block = section.split("```").nth(1).expect("a block");
+    let lines = block.lines().filter_map(|line| line.split('#').next());
+    assert_eq!(
+        lines.map(str::trim).collect::<Vec<_>>(),
+        [
+            "sh",
+            "curfew serve --advertise 10.0.0.1 --tls --redis",
+            "curfew cluster invite --uses 2",
+            "curfew join",
+            "curfew applications add shop > shop.env",
+            "node --env-file=shop.env app.js",
+        ]
+    );
+}
+
 /// Runs the fifth command, and copies its files. Returns the lines.
 fn add_application(machines: &NetworkMachines) -> String {
     let added = machines.curfew(1, &["applications", "add", "shop"]);

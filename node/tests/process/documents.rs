@@ -36,11 +36,6 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ("README.md", "uvx --from", "scripts/check-pack runs it"),
     ("README.md", "npx -y", "scripts/check-pack runs it"),
     (
-        "README.md",
-        "node --env-file",
-        "the story t79_six_commands_connect_an_application runs it",
-    ),
-    (
         "docs/guarantees.md",
         "cargo test --workspace",
         "scripts/verify runs it, among all tests",
@@ -211,6 +206,10 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
 const OTHER_TESTS: &[(&str, &str)] = &[
     ("README.md", "clients/node/test/web/support/page.ts"),
     ("README.md", "clients/python/tests/web/page.py"),
+    (
+        "README.md",
+        "cluster-tests/tests/stories/t79_six_commands.rs",
+    ),
     ("docs/clients.md", "cluster-tests/src/interop/languages.rs"),
     ("docs/clients.md", "clients/node/test/web/support/page.ts"),
     ("docs/clients.md", "clients/python/tests/web/page.py"),
