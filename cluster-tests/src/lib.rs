@@ -42,6 +42,7 @@ pub mod machines;
 pub mod mill;
 pub mod pictures;
 pub mod proxy;
+mod readable;
 pub mod redis_client;
 pub mod secrets;
 pub mod service;

@@ -9,8 +9,7 @@ use super::NoFigure;
 use super::figure::percentile;
 use super::process;
 use crate::clock::{now_us, park};
-use rustix::buffer::spare_capacity;
-use rustix::event::epoll;
+use crate::readable::ReadableSockets;
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -110,29 +109,19 @@ fn write_all(mut sockets: Vec<TcpStream>, told: &Receiver<()>) {
 /// Ends when all sockets are closed.
 fn read_all(sockets: &[TcpStream], left: &AtomicUsize, last: &Sender<u64>) {
     let watch = || -> std::io::Result<_> {
-        let poll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
+        let poll = ReadableSockets::new()?;
         for (nth, socket) in sockets.iter().enumerate() {
-            epoll::add(
-                &poll,
-                socket,
-                epoll::EventData::new_u64(nth as u64),
-                epoll::EventFlags::IN,
-            )?;
+            poll.add(socket, nth)?;
         }
         Ok(poll)
     };
     let Ok(poll) = watch() else { return };
     let (mut open, mut events, mut frame) = (sockets.len(), Vec::with_capacity(256), FRAME);
-    while open > 0 && epoll::wait(&poll, spare_capacity(&mut events), None).is_ok() {
-        for event in events.drain(..) {
-            let Some(mut socket) = usize::try_from(event.data.u64())
-                .ok()
-                .and_then(|nth| sockets.get(nth))
-            else {
-                return;
-            };
+    while open > 0 && poll.wait(None, &mut events).is_ok() {
+        for nth in events.drain(..) {
+            let mut socket = &sockets[nth];
             if socket.read_exact(&mut frame).is_err() {
-                let _ = epoll::delete(&poll, socket);
+                poll.remove(socket);
                 open -= 1;
             } else if left.fetch_sub(1, Ordering::AcqRel) == 1 {
                 let _ = last.send(now_us());

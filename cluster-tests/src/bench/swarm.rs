@@ -5,12 +5,10 @@ use super::NoFigure;
 use super::figure::percentile;
 use super::wire::read_head;
 use crate::clock::{now_us, park};
-use rustix::buffer::spare_capacity;
-use rustix::event::{Timespec, epoll};
+use crate::readable::ReadableSockets;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::ops::Range;
-use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -19,10 +17,7 @@ const GIVE_UP: Duration = Duration::from_secs(15);
 /// The pause before a refused request is sent again.
 const PAUSE: Duration = Duration::from_millis(2);
 /// The longest wait until the clients look for requests that are due.
-const TICK: Timespec = Timespec {
-    tv_sec: 0,
-    tv_nsec: 1_000_000,
-};
+const TICK: Duration = Duration::from_millis(1);
 /// The largest accepted response.
 const RESPONSE_BYTES_MAX: usize = 16 * 1_024;
 
@@ -42,7 +37,7 @@ pub enum Protocol<'a> {
 #[derive(Debug)]
 pub struct Swarm<'a> {
     protocol: Protocol<'a>,
-    poll: OwnedFd,
+    poll: ReadableSockets,
     clients: Vec<Client>,
 }
 
@@ -82,12 +77,10 @@ impl<'a> Swarm<'a> {
     /// # Errors
     /// When a connection cannot be opened, or the server refuses the password.
     pub fn open(to: SocketAddr, clients: u64, protocol: Protocol<'a>) -> Result<Self, NoFigure> {
-        let poll = epoll::create(epoll::CreateFlags::CLOEXEC).map_err(std::io::Error::from)?;
+        let poll = ReadableSockets::new()?;
         let connect = |nth| {
             let client = Client::connect(to, protocol)?;
-            let data = epoll::EventData::new_u64(nth);
-            epoll::add(&poll, &client.socket, data, epoll::EventFlags::IN)
-                .map_err(std::io::Error::from)?;
+            poll.add(&client.socket, nth as usize)?;
             Ok(client)
         };
         let clients = (0..clients).map(connect).collect::<Result<_, NoFigure>>()?;
@@ -152,12 +145,8 @@ impl<'a> Swarm<'a> {
                 self.clients[nth].send(request(sent))?;
                 sent += 1;
             }
-            match epoll::wait(&self.poll, spare_capacity(&mut events), Some(&TICK)) {
-                Ok(_) | Err(rustix::io::Errno::INTR) => {}
-                Err(error) => return Err(std::io::Error::from(error).into()),
-            }
-            for event in events.drain(..) {
-                let nth = usize::try_from(event.data.u64()).expect("the index of a client");
+            self.poll.wait(Some(TICK), &mut events)?;
+            for nth in events.drain(..) {
                 let client = &mut self.clients[nth];
                 match client.receive(self.protocol, &mut buffer)? {
                     Response::Incomplete => {}

@@ -8,12 +8,10 @@ use crate::bench::ours::{self, AUTHENTICATE, REVOKE, START};
 use crate::bench::wire::post;
 use crate::clock::park;
 use crate::cluster::TestCluster;
-use rustix::buffer::spare_capacity;
-use rustix::event::{Timespec, epoll};
+use crate::readable::ReadableSockets;
 use serde_json::{Value, json};
 use std::collections::VecDeque;
 use std::io;
-use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 /// The lifetime of a session of the load: the shortest that a policy allows.
@@ -48,7 +46,7 @@ pub(super) fn run(
     let mut load = Load {
         cluster,
         journal,
-        poll: epoll::create(epoll::CreateFlags::CLOEXEC)?,
+        poll: ReadableSockets::new()?,
         clients: (0..clients).map(|_| Client::default()).collect(),
         idle: VecDeque::new(),
         follow_ups: VecDeque::new(),
@@ -56,10 +54,7 @@ pub(super) fn run(
     };
     let mut pace = rate.map(|rate| Pace { rate, used: 0 });
     let mut events = Vec::with_capacity(load.clients.len());
-    let longest_wait = Timespec {
-        tv_sec: 0,
-        tv_nsec: if pace.is_some() { 0 } else { 1_000_000 },
-    };
+    let longest_wait = Duration::from_millis(u64::from(pace.is_none()));
     let mut upkeep_us = 0;
     loop {
         let now_us = journal.elapsed_us();
@@ -70,13 +65,9 @@ pub(super) fn run(
             upkeep_us = now_us + UPKEEP_US;
             load.keep_up(now_us)?;
         }
-        events.clear();
-        match epoll::wait(&load.poll, spare_capacity(&mut events), Some(&longest_wait)) {
-            Ok(_) | Err(rustix::io::Errno::INTR) => {}
-            Err(error) => return Err(error.into()),
-        }
-        for event in &events {
-            load.receive(event.data.u64() as usize);
+        load.poll.wait(Some(longest_wait), &mut events)?;
+        for nth in events.drain(..) {
+            load.receive(nth);
         }
         load.send(pace.as_mut(), now_us);
         if pace.is_some() {
@@ -139,7 +130,7 @@ struct FollowUp {
 struct Load<'a> {
     cluster: &'a TestCluster,
     journal: &'a Journal,
-    poll: OwnedFd,
+    poll: ReadableSockets,
     clients: Vec<Client>,
     /// The clients with a connection and without a pending request, the longest idle first.
     idle: VecDeque<usize>,
@@ -175,8 +166,7 @@ impl Load<'_> {
         self.close(nth, "moved");
         match Connection::open(node, ours::api(self.cluster, node)) {
             Ok(connection) => {
-                let data = epoll::EventData::new_u64(nth as u64);
-                epoll::add(&self.poll, &connection.socket, data, epoll::EventFlags::IN)?;
+                self.poll.add(&connection.socket, nth)?;
                 self.clients[nth].connection = Some(connection);
                 self.idle.push_back(nth);
             }
@@ -195,7 +185,7 @@ impl Load<'_> {
         } = std::mem::take(&mut self.clients[nth]);
         if let Some(connection) = connection {
             // A node that is being started has a copy of the socket, which would keep it registered.
-            let _ = epoll::delete(&self.poll, &connection.socket);
+            self.poll.remove(&connection.socket);
         }
         match pending {
             Some((operation, _)) => self

@@ -18,7 +18,6 @@ use crate::clock::{now_us, park};
 use crate::cluster::{PATIENCE, TestCluster};
 use crate::facts::wait_until;
 use serde_json::{Value, json};
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -97,7 +96,8 @@ fn start_from_copies(cluster: &TestCluster) -> Result<(), NoFigure> {
         copy(&copy_of(cluster, id), cluster.data_dir(id))?;
     }
     // Otherwise the kernel would write the copies while the nodes sync their logs.
-    rustix::fs::syncfs(File::open(cluster.data_dir(1))?).map_err(std::io::Error::from)?;
+    #[cfg(target_os = "linux")]
+    rustix::fs::syncfs(std::fs::File::open(cluster.data_dir(1))?).map_err(std::io::Error::from)?;
     cluster.start_all();
     cluster.all_fresh();
     calm(&ours::pids(cluster));
