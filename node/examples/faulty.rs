@@ -2,12 +2,12 @@
 
 #![forbid(unsafe_code)]
 
-use mimalloc::MiMalloc;
 use std::process::ExitCode;
 
 /// The same allocator as in `curfew`.
+#[cfg(target_os = "linux")]
 #[global_allocator]
-static ALLOCATOR: MiMalloc = MiMalloc;
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     if let Err(why) = curfew_base::faults::enable() {
