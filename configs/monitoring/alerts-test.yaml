@@ -49,7 +49,7 @@ tests:
             exp_annotations:
               summary: "node-1 does not answer Prometheus."
               description: "Run `systemctl start curfew` on its machine. If the process ends again, `journalctl -u curfew` says why."
-              runbook: docs/troubleshooting.md#the-node-does-not-start
+              runbook: docs/run/troubleshooting.md#the-node-does-not-start
       - alertname: CurfewNodeStale
         eval_time: 10m
         exp_alerts:
@@ -57,7 +57,7 @@ tests:
             exp_annotations:
               summary: "node-1 refuses reads, because it may lack recent revocations."
               description: "Run `curl 'http://127.0.0.1:7401/readyz?verbose'` on its machine. The response names what fails, and what helps."
-              runbook: docs/troubleshooting.md#the-node-does-not-become-ready
+              runbook: docs/run/troubleshooting.md#the-node-does-not-become-ready
       - alertname: CurfewNoLeader
         eval_time: 10m
         exp_alerts:
@@ -65,7 +65,7 @@ tests:
             exp_annotations:
               summary: "The cluster curfew has no leader and refuses writes."
               description: "Run `curfew cluster status` on a machine whose node runs, and start the nodes that are not reachable. A majority must run."
-              runbook: docs/troubleshooting.md#requests-fail
+              runbook: docs/run/troubleshooting.md#requests-fail
       - alertname: CurfewNoSpareNode
         eval_time: 10m
         exp_alerts:
@@ -73,7 +73,7 @@ tests:
             exp_annotations:
               summary: "If one more node of curfew fails, nobody can log in."
               description: "Run `curfew cluster status`. It names the node that does not answer, and says what to do."
-              runbook: docs/cluster.md#how-many-machines-may-fail
+              runbook: docs/run/cluster.md#how-many-machines-may-fail
       - alertname: CurfewLeaderUnstable
         eval_time: 10m
         exp_alerts:
@@ -81,7 +81,7 @@ tests:
             exp_annotations:
               summary: "The leader of curfew has changed more than 3 times in 10 minutes."
               description: "Run `journalctl -u curfew` on each machine. The log says why a leader gave up: look for a bad network or a slow disk."
-              runbook: docs/cluster.md#leadership
+              runbook: docs/run/cluster.md#leadership
       - alertname: CurfewMemberBehind
         eval_time: 10m
         exp_alerts:
@@ -89,7 +89,7 @@ tests:
             exp_annotations:
               summary: "Node 3 lacks 20k log entries."
               description: "Run `curfew cluster status` to see whether it catches up. If not, look at its disk and its network."
-              runbook: docs/cluster.md#snapshots
+              runbook: docs/run/cluster.md#snapshots
       - alertname: CurfewClockWrong
         eval_time: 10m
         exp_alerts:
@@ -97,12 +97,12 @@ tests:
             exp_annotations:
               summary: "The clock of node-1 disagrees with the time of the cluster."
               description: "Run `timedatectl` on its machine, and set the clock right. `curl 'http://127.0.0.1:7401/readyz?verbose'` says what else helps."
-              runbook: docs/troubleshooting.md#the-clock-is-wrong
+              runbook: docs/run/troubleshooting.md#the-clock-is-wrong
           - exp_labels: {severity: warning, job: curfew, instance: node-2}
             exp_annotations:
               summary: "The clock of node-2 disagrees with the time of the cluster."
               description: "Run `timedatectl` on its machine, and set the clock right. `curl 'http://127.0.0.1:7401/readyz?verbose'` says what else helps."
-              runbook: docs/troubleshooting.md#the-clock-is-wrong
+              runbook: docs/run/troubleshooting.md#the-clock-is-wrong
       - alertname: CurfewDiskAlmostFull
         eval_time: 10m
         exp_alerts:
@@ -110,7 +110,7 @@ tests:
             exp_annotations:
               summary: "node-1 has only 100MiB of free disk space, and will soon refuse writes."
               description: "Run `df -h` on its machine, and free some space on the file system of the data directory."
-              runbook: docs/troubleshooting.md#the-disk-is-full
+              runbook: docs/run/troubleshooting.md#the-disk-is-full
       - alertname: CurfewBackupMissing
         eval_time: 10m
         exp_alerts:
@@ -118,7 +118,7 @@ tests:
             exp_annotations:
               summary: "No node of curfew has made a backup for 25 hours."
               description: "Run `curfew backup --out FILE` now. If the nodes make backups by themselves, `journalctl -u curfew` says why one failed."
-              runbook: docs/backup.md#make-one-every-day
+              runbook: docs/run/backup.md#make-one-every-day
       - alertname: CurfewConnectionsFull
         eval_time: 10m
         exp_alerts:
@@ -126,7 +126,7 @@ tests:
             exp_annotations:
               summary: "The listener api of node-1 closes idle connections to make room for new ones."
               description: "Let clients close connections that they do not use, or raise the limit of open files with `systemctl edit curfew`."
-              runbook: docs/policy.md#requests
+              runbook: docs/reference/policy.md#requests
       - alertname: CurfewCertificateExpires
         eval_time: 10m
         exp_alerts:
@@ -134,7 +134,7 @@ tests:
             exp_annotations:
               summary: "The certificate of the listener api of node-1 expires in less than 14 days."
               description: "Replace the files of the certificate; the node reads them again by itself. `curfew config check` says whether it can. With node.tls, the log says what fails."
-              runbook: docs/install.md#tls-for-api-and-admin
+              runbook: docs/run/node.md#tls
       - alertname: CurfewCaExpires
         eval_time: 10m
         exp_alerts:
@@ -142,7 +142,7 @@ tests:
             exp_annotations:
               summary: "The CA of node-1 expires in less than 180 days."
               description: "Replace the CA, beginning with `curfew ca add`. Every client needs the new file."
-              runbook: docs/security.md#the-ca
+              runbook: docs/run/secrets.md#the-ca
       - alertname: CurfewLogLinesDropped
         eval_time: 10m
         exp_alerts:
@@ -150,7 +150,7 @@ tests:
             exp_annotations:
               summary: "node-1 drops log lines, because the program that reads its standard error is too slow."
               description: "Look at the program that reads the log, for example with `systemctl status systemd-journald`."
-              runbook: docs/monitoring.md#logs
+              runbook: docs/run/monitoring.md#logs
       - alertname: CurfewRequestsFail
         eval_time: 10m
         exp_alerts:
@@ -158,7 +158,7 @@ tests:
             exp_annotations:
               summary: "node-1 answers 10% of its requests with a status from 500 up."
               description: "Run `journalctl -u curfew` on its machine, and look up the error code of the failed requests."
-              runbook: docs/troubleshooting.md#requests-fail
+              runbook: docs/run/troubleshooting.md#requests-fail
       - alertname: CurfewFeedResync
         eval_time: 10m
         exp_alerts:
@@ -166,7 +166,7 @@ tests:
             exp_annotations:
               summary: "node-1 could not continue the feed of a subscriber, which must fetch all revocations again."
               description: "Run `curfew cluster status` to see whether a node is behind. If not, the log of the subscriber says why it was away."
-              runbook: docs/policy.md#revocations-and-the-feed
+              runbook: docs/reference/policy.md#revocations-and-the-feed
       - alertname: CurfewRevocationNotAcknowledged
         eval_time: 10m
         exp_alerts:
@@ -174,7 +174,7 @@ tests:
             exp_annotations:
               summary: "A node or verifier did not acknowledge a revocation, so the request to node-1 had to wait."
               description: "Run `curfew cluster status` and start the nodes that are not reachable. `waited_for` in the response names the verifier."
-              runbook: docs/sessions.md#the-response
+              runbook: verifier/docs/confirmation.md#the-response-to-a-confirmed-revocation
       - alertname: CurfewSigningKeyOld
         eval_time: 10m
         exp_alerts:
@@ -182,7 +182,7 @@ tests:
             exp_annotations:
               summary: "The signing key of curfew was not rotated in time."
               description: "Run `curfew keys rotate`. If it fails, it says why."
-              runbook: docs/security.md#signing-keys
+              runbook: docs/run/secrets.md#signing-keys
       - alertname: CurfewWithdrawnKeyUsed
         eval_time: 10m
         exp_alerts:
@@ -190,7 +190,7 @@ tests:
             exp_annotations:
               summary: "A client still sends JWTs of a withdrawn signing key to node-1."
               description: "Find the client: it may be an attacker. `curfew keys list` shows when the key was withdrawn."
-              runbook: docs/security.md#a-signing-key-has-leaked
+              runbook: docs/run/secrets.md#a-signing-key-has-leaked
       - alertname: CurfewSessionsAlmostFull
         eval_time: 10m
         exp_alerts:
@@ -198,7 +198,7 @@ tests:
             exp_annotations:
               summary: "curfew has 4.6M active sessions, and will soon refuse new ones."
               description: "Raise the limit with `curfew policy set sessions_max=N`, or end sessions."
-              runbook: docs/policy.md#sessions
+              runbook: docs/reference/policy.md#sessions
       - alertname: CurfewUsersNotSeen
         eval_time: 10m
         exp_alerts:
@@ -206,7 +206,7 @@ tests:
             exp_annotations:
               summary: "Curfew sees no user in the sessions of shop, so a revocation by user misses them."
               description: "Run `curfew applications fields shop`."
-              runbook: docs/applications.md#fields
+              runbook: docs/use/applications.md#fields
       - alertname: CurfewVerifierStale
         eval_time: 10m
         exp_alerts:
@@ -214,7 +214,7 @@ tests:
             exp_annotations:
               summary: "The verifier shop may lack recent revocations, and refuses JWTs unless --stale says otherwise."
               description: "Run `curl 'http://127.0.0.1:7404/readyz?verbose'` on its machine. The response says whether the nodes or its API key are the cause."
-              runbook: docs/verifiers.md#while-the-verifier-is-stale
+              runbook: docs/use/verifiers.md#while-the-verifier-is-stale
       - alertname: CurfewVerifierResync
         eval_time: 10m
         exp_alerts:
@@ -222,7 +222,7 @@ tests:
             exp_annotations:
               summary: "The verifier shop lost its position in the feed, and fetched all revocations again."
               description: "Run `curfew cluster status` to see whether a node is behind. If not, the log of the verifier says why it was away."
-              runbook: docs/policy.md#revocations-and-the-feed
+              runbook: docs/reference/policy.md#revocations-and-the-feed
 
   - name: healthy processes raise no alert
     interval: 5s

@@ -1,4 +1,4 @@
-# Prometheus alert rules for Curfew. docs/monitoring.md shows how to load them, and lists them with what to do.
+# Prometheus alert rules for Curfew. docs/run/monitoring.md shows how to load them, and lists them with what to do.
 #
 # The rules need scrape jobs whose names begin with `curfew`, one job for each cluster and one for its verifiers.
 # `critical`: users are affected, or will be soon. `warning`: act within a day.
@@ -17,7 +17,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer Prometheus."
           description: "Run `systemctl start curfew` on its machine. If the process ends again, `journalctl -u curfew` says why."
-          runbook: docs/troubleshooting.md#the-node-does-not-start
+          runbook: docs/run/troubleshooting.md#the-node-does-not-start
 
       - alert: CurfewNodeStale
         expr: curfew_raft_fresh == 0
@@ -26,7 +26,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses reads, because it may lack recent revocations."
           description: "Run `curl 'http://127.0.0.1:7401/readyz?verbose'` on its machine. The response names what fails, and what helps."
-          runbook: docs/troubleshooting.md#the-node-does-not-become-ready
+          runbook: docs/run/troubleshooting.md#the-node-does-not-become-ready
 
       # A leader that has lost its followers still has the role, but is not fresh. If all nodes are down, the expression
       # finds the cluster for an hour by its earlier samples; CurfewProcessDown goes on.
@@ -39,7 +39,7 @@ groups:
         annotations:
           summary: "The cluster {{ $labels.job }} has no leader and refuses writes."
           description: "Run `curfew cluster status` on a machine whose node runs, and start the nodes that are not reachable. A majority must run."
-          runbook: docs/troubleshooting.md#requests-fail
+          runbook: docs/run/troubleshooting.md#requests-fail
 
       # Only the leader knows how many voters may fail. A cluster of one voter never has a spare one.
       - alert: CurfewNoSpareNode
@@ -49,7 +49,7 @@ groups:
         annotations:
           summary: "If one more node of {{ $labels.job }} fails, nobody can log in."
           description: "Run `curfew cluster status`. It names the node that does not answer, and says what to do."
-          runbook: docs/cluster.md#how-many-machines-may-fail
+          runbook: docs/run/cluster.md#how-many-machines-may-fail
 
       - alert: CurfewLeaderUnstable
         expr: max by (job) (increase(curfew_raft_leader_changes_total[10m])) > 3
@@ -58,7 +58,7 @@ groups:
         annotations:
           summary: "The leader of {{ $labels.job }} has changed more than 3 times in 10 minutes."
           description: "Run `journalctl -u curfew` on each machine. The log says why a leader gave up: look for a bad network or a slow disk."
-          runbook: docs/cluster.md#leadership
+          runbook: docs/run/cluster.md#leadership
 
       - alert: CurfewMemberBehind
         expr: curfew_raft_replication_lag_entries > 10000
@@ -67,7 +67,7 @@ groups:
         annotations:
           summary: "Node {{ $labels.peer }} lacks {{ $value | humanize }} log entries."
           description: "Run `curfew cluster status` to see whether it catches up. If not, look at its disk and its network."
-          runbook: docs/cluster.md#snapshots
+          runbook: docs/run/cluster.md#snapshots
 
       - alert: CurfewClockWrong
         expr: curfew_raft_clock_stepped == 1 or abs(curfew_raft_clock_offset_seconds) > 1
@@ -76,7 +76,7 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.instance }} disagrees with the time of the cluster."
           description: "Run `timedatectl` on its machine, and set the clock right. `curl 'http://127.0.0.1:7401/readyz?verbose'` says what else helps."
-          runbook: docs/troubleshooting.md#the-clock-is-wrong
+          runbook: docs/run/troubleshooting.md#the-clock-is-wrong
 
       # Twice the default of store.free_space_floor_bytes, in bytes.
       - alert: CurfewDiskAlmostFull
@@ -86,7 +86,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has only {{ $value | humanize1024 }}B of free disk space, and will soon refuse writes."
           description: "Run `df -h` on its machine, and free some space on the file system of the data directory."
-          runbook: docs/troubleshooting.md#the-disk-is-full
+          runbook: docs/run/troubleshooting.md#the-disk-is-full
 
       # A node forgets the time at a restart, so this looks back over two days.
       - alert: CurfewBackupMissing
@@ -96,7 +96,7 @@ groups:
         annotations:
           summary: "No node of {{ $labels.job }} has made a backup for 25 hours."
           description: "Run `curfew backup --out FILE` now. If the nodes make backups by themselves, `journalctl -u curfew` says why one failed."
-          runbook: docs/backup.md#make-one-every-day
+          runbook: docs/run/backup.md#make-one-every-day
 
       - alert: CurfewConnectionsFull
         expr: increase(curfew_connections_closed_total{reason="full"}[5m]) > 0
@@ -105,7 +105,7 @@ groups:
         annotations:
           summary: "The listener {{ $labels.listener }} of {{ $labels.instance }} closes idle connections to make room for new ones."
           description: "Let clients close connections that they do not use, or raise the limit of open files with `systemctl edit curfew`."
-          runbook: docs/policy.md#requests
+          runbook: docs/reference/policy.md#requests
 
       # The value is 0 if the expiry of the certificate cannot be read.
       - alert: CurfewCertificateExpires
@@ -115,7 +115,7 @@ groups:
         annotations:
           summary: "The certificate of the listener {{ $labels.listener }} of {{ $labels.instance }} expires in less than 14 days."
           description: "Replace the files of the certificate; the node reads them again by itself. `curfew config check` says whether it can. With node.tls, the log says what fails."
-          runbook: docs/install.md#tls-for-api-and-admin
+          runbook: docs/run/node.md#tls
 
       - alert: CurfewCaExpires
         expr: curfew_ca_expiration_timestamp_seconds - time() < 180 * 86400
@@ -124,7 +124,7 @@ groups:
         annotations:
           summary: "The CA of {{ $labels.instance }} expires in less than 180 days."
           description: "Replace the CA, beginning with `curfew ca add`. Every client needs the new file."
-          runbook: docs/security.md#the-ca
+          runbook: docs/run/secrets.md#the-ca
 
       - alert: CurfewLogLinesDropped
         expr: increase(curfew_log_lines_dropped_total[5m]) > 0
@@ -133,7 +133,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} drops log lines, because the program that reads its standard error is too slow."
           description: "Look at the program that reads the log, for example with `systemctl status systemd-journald`."
-          runbook: docs/monitoring.md#logs
+          runbook: docs/run/monitoring.md#logs
 
       # /readyz answers 503 on purpose.
       - alert: CurfewRequestsFail
@@ -145,7 +145,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} answers {{ $value | humanizePercentage }} of its requests with a status from 500 up."
           description: "Run `journalctl -u curfew` on its machine, and look up the error code of the failed requests."
-          runbook: docs/troubleshooting.md#requests-fail
+          runbook: docs/run/troubleshooting.md#requests-fail
 
       - alert: CurfewFeedResync
         expr: increase(curfew_feed_resyncs_total[5m]) > 0
@@ -154,7 +154,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} could not continue the feed of a subscriber, which must fetch all revocations again."
           description: "Run `curfew cluster status` to see whether a node is behind. If not, the log of the subscriber says why it was away."
-          runbook: docs/policy.md#revocations-and-the-feed
+          runbook: docs/reference/policy.md#revocations-and-the-feed
 
       - alert: CurfewRevocationNotAcknowledged
         expr: increase(curfew_revocation_confirms_total{path="timer"}[10m]) > 0
@@ -163,7 +163,7 @@ groups:
         annotations:
           summary: "A node or verifier did not acknowledge a revocation, so the request to {{ $labels.instance }} had to wait."
           description: "Run `curfew cluster status` and start the nodes that are not reachable. `waited_for` in the response names the verifier."
-          runbook: docs/sessions.md#the-response
+          runbook: verifier/docs/confirmation.md#the-response-to-a-confirmed-revocation
 
       # A day more than the default of the policy's key_rotation_seconds. Change both together.
       - alert: CurfewSigningKeyOld
@@ -173,7 +173,7 @@ groups:
         annotations:
           summary: "The signing key of {{ $labels.job }} was not rotated in time."
           description: "Run `curfew keys rotate`. If it fails, it says why."
-          runbook: docs/security.md#signing-keys
+          runbook: docs/run/secrets.md#signing-keys
 
       - alert: CurfewWithdrawnKeyUsed
         expr: increase(curfew_jwt_rejected_total{reason="withdrawn_key"}[5m]) > 0
@@ -182,7 +182,7 @@ groups:
         annotations:
           summary: "A client still sends JWTs of a withdrawn signing key to {{ $labels.instance }}."
           description: "Find the client: it may be an attacker. `curfew keys list` shows when the key was withdrawn."
-          runbook: docs/security.md#a-signing-key-has-leaked
+          runbook: docs/run/secrets.md#a-signing-key-has-leaked
 
       # 90 % of the default of the policy's sessions_max. Change both together.
       - alert: CurfewSessionsAlmostFull
@@ -192,7 +192,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has {{ $value | humanize }} active sessions, and will soon refuse new ones."
           description: "Raise the limit with `curfew policy set sessions_max=N`, or end sessions."
-          runbook: docs/policy.md#sessions
+          runbook: docs/reference/policy.md#sessions
 
       - alert: CurfewUsersNotSeen
         expr: max by (job, application) (curfew_stored_sessions) >= 100 and max by (job, application) (curfew_stored_sessions_with_user) == 0
@@ -201,7 +201,7 @@ groups:
         annotations:
           summary: "Curfew sees no user in the sessions of {{ $labels.application }}, so a revocation by user misses them."
           description: "Run `curfew applications fields {{ $labels.application }}`."
-          runbook: docs/applications.md#fields
+          runbook: docs/use/applications.md#fields
 
   - name: curfew-verifiers
     interval: 5s
@@ -213,7 +213,7 @@ groups:
         annotations:
           summary: "The verifier {{ $labels.instance }} may lack recent revocations, and refuses JWTs unless --stale says otherwise."
           description: "Run `curl 'http://127.0.0.1:7404/readyz?verbose'` on its machine. The response says whether the nodes or its API key are the cause."
-          runbook: docs/verifiers.md#while-the-verifier-is-stale
+          runbook: docs/use/verifiers.md#while-the-verifier-is-stale
 
       - alert: CurfewVerifierResync
         expr: increase(curfew_verifier_resyncs_total[5m]) > 0
@@ -222,4 +222,4 @@ groups:
         annotations:
           summary: "The verifier {{ $labels.instance }} lost its position in the feed, and fetched all revocations again."
           description: "Run `curfew cluster status` to see whether a node is behind. If not, the log of the verifier says why it was away."
-          runbook: docs/policy.md#revocations-and-the-feed
+          runbook: docs/reference/policy.md#revocations-and-the-feed

@@ -1,4 +1,4 @@
-//! Checks the files in `configs/monitoring/` and the tables of docs/monitoring.md against the
+//! Checks the files in `configs/monitoring/` and the lists of metrics and findings in `docs/` against the
 //! metrics of the node.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
@@ -184,10 +184,9 @@ fn rules_and_dashboard_use_existing_metrics() {
 
 #[test]
 fn every_alert_says_what_to_do() {
-    let (rules, tests, page) = (
+    let (rules, tests) = (
         read("configs/monitoring/alerts.yaml"),
         read("configs/monitoring/alerts-test.yaml"),
-        read("docs/monitoring.md"),
     );
     let rules: Vec<&str> = rules.split("- alert: ").skip(1).collect();
     assert!(!rules.is_empty());
@@ -219,10 +218,6 @@ fn every_alert_says_what_to_do() {
             .any(|line| line.starts_with('#') && anchor(line) == section);
         assert!(has_section, "{name}: {file} has no section #{section}");
         assert!(
-            page.contains(&format!("| `{name}` |")),
-            "{name} is not in docs/monitoring.md"
-        );
-        assert!(
             tests.contains(&format!("alertname: {name}\n")),
             "{name} is not in alerts-test.yaml"
         );
@@ -231,12 +226,11 @@ fn every_alert_says_what_to_do() {
 
 #[test]
 fn every_finding_is_documented_with_its_level() {
-    let page = read("docs/troubleshooting.md");
-    let (_, section) = page.split_once("\n## Findings\n").unwrap();
-    let rows = section.split("\n## ").next().unwrap().lines();
-    let documented: Vec<_> = rows
-        .filter_map(|row| row.strip_prefix("| `")?.split_once("` | "))
-        .map(|(name, rest)| (name, rest.split(' ').next().unwrap().to_owned()))
+    let page = read("docs/reference/findings.md");
+    let documented: Vec<_> = page
+        .lines()
+        .filter_map(|row| row.strip_prefix("- `")?.split_once("` ("))
+        .map(|(name, rest)| (name, rest.split(')').next().unwrap().to_owned()))
         .collect();
     let checks = curfew_api::types::Check::ALL.iter();
     let in_code: Vec<_> = checks
@@ -259,17 +253,10 @@ fn anchor(heading: &str) -> String {
 
 #[test]
 fn every_metric_is_documented_with_its_labels() {
-    let page = read("docs/monitoring.md");
-    let (_, tables) = page.split_once("\n## Metrics\n").unwrap();
-    let tables = tables.split("\n## ").next().unwrap();
-    let names = tables
-        .lines()
-        .filter_map(|line| line.strip_prefix("| `")?.split(" | ").next());
-    let documented: BTreeSet<String> = names
-        .flat_map(|cell| cell.split(['`', ' ', ';']))
-        .filter(|name| name.len() > 1)
-        .map(str::to_owned)
-        .collect();
+    let page = read("docs/reference/metrics.md");
+    let (_, lists) = page.split_once("\n- ").unwrap();
+    let names = lists.split('`').skip(1).step_by(2);
+    let documented: BTreeSet<String> = names.map(str::to_owned).collect();
     let name = |metric: &Metric| match metric.labels {
         [] => metric.name.replacen("curfew_", "", 1),
         labels => format!(

@@ -206,18 +206,23 @@ fn example_nodes_differ_only_where_they_must() {
 }
 
 #[test]
-fn policy_page_has_every_setting_and_its_bounds() {
-    let page = std::fs::read_to_string(configs().join("../docs/policy.md")).unwrap();
+fn every_policy_setting_is_described_with_its_bounds() {
+    let read = |path| std::fs::read_to_string(configs().join(path)).unwrap();
+    let (file, page) = (read("reference.toml"), read("../docs/reference/policy.md"));
     for setting in SETTINGS.iter().chain(SETTINGS_BESIDE) {
-        let row = page
-            .lines()
-            .find(|line| line.starts_with(&format!("| `{}` |", setting.name)))
-            .unwrap_or_else(|| panic!("docs/policy.md lacks {}", setting.name));
+        let variable = format!("CURFEW__POLICY__{}\n", setting.name.to_uppercase());
+        let in_file = file.split("\n\n").find(|part| part.contains(&variable));
+        // Some settings cannot stand in a file.
+        let item = format!("- `{}`:", setting.name);
+        let row = in_file
+            .or_else(|| page.lines().find(|line| line.starts_with(&item)))
+            .unwrap_or_else(|| panic!("configs/reference.toml lacks {}", setting.name));
         let bounds = setting.number.as_ref().map(|number| &number.range);
         if let Some(bounds) = bounds.filter(|bounds| *bounds.end() < u64::MAX) {
             let named = [bounds.start(), bounds.end()].map(u64::to_string);
             assert!(
-                row.contains(&named[1]) && (row.contains(&named[0]) || row.contains("`key_lead")),
+                row.contains(&named[1])
+                    && (row.contains(&named[0]) || row.contains("key_lead_seconds to")),
                 "{row} does not say {named:?}"
             );
         }

@@ -19,7 +19,7 @@ const DAY: u64 = 24 * HOUR;
 
 /// How long caches may keep a JWKS, by its `Cache-Control`.
 const CACHED_MS: u64 = 300 * SECOND;
-/// `docs/security.md` asks verifiers to get the keys once a day. The time in caches and the
+/// `docs/run/secrets.md` asks verifiers to get the keys once a day. The time in caches and the
 /// staleness of the node are part of that day.
 const FETCH_EVERY_MS: u64 = DAY - CACHED_MS - 2 * SECOND;
 

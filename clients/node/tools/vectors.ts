@@ -1,5 +1,5 @@
 /**
- * Runs the test vectors of docs/feed-protocol.md, each twice: with the texts of the stream whole, and byte by byte.
+ * Runs the test vectors of verifier/docs/feed-protocol.md, each twice: with the texts of the stream whole, and byte by byte.
  *
  *     npm run vectors -- ../../verifier/tests/vectors
  */

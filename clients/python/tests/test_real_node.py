@@ -60,7 +60,7 @@ def test_node_restarts_and_leaves_nothing(tmp_path: Path, monkeypatch: pytest.Mo
 
 
 def test_environment_replaces_that_of_a_real_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
-    page = (Path(__file__).parents[3] / "docs/applications.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/use/applications.md").read_text()
     names = {"CURFEW_KEY_FILE", *re.findall(r"`((?:CURFEW|REDIS)_\w+)", page)}
     with start_node(program=PROGRAM, settings={"CURFEW__CLUSTER__DEFAULT_AUDIENCE": "tests"}) as node:
         assert node.environment.keys() == names

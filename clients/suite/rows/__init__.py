@@ -1,1 +1,1 @@
-"""The rows, by the sections of docs/web-integration.md."""
+"""The rows, by the sections of docs/use/packages.md."""

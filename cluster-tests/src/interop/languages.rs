@@ -1,7 +1,6 @@
-//! Runs the programs of `docs/clients.md` that use no package of Curfew. The tests in `clients/` run the
-//! others.
+//! Runs the programs of `clients/examples/` and `docs/use/http.md`, which use no package of Curfew.
 
-use super::page::code;
+use super::page::{code, example};
 use super::{
     ExampleResult, ExampleRun, GO_PACKAGES, Running, api_key, fetched, installed, printed_by, write,
 };
@@ -12,7 +11,6 @@ use std::fs::File;
 use std::path::Path;
 use std::process::Command;
 
-const PAGE: &str = "clients.md";
 pub(super) const USER: &str = "ada";
 
 /// What a program gets in its environment.
@@ -72,7 +70,7 @@ fn with(given: &ProgramEnvironment, mut command: Command) -> Result<String, Exam
 
 fn go(given: &ProgramEnvironment, folder: &Path) -> Result<String, ExampleResult> {
     let go = installed("go")?;
-    let program = code(PAGE, "Go", "go");
+    let program = example("clients/examples/verify.go");
     let mut command = Command::new(&go);
     command.env("HOME", folder).current_dir(folder);
     // Debian packages an earlier version of the library, with a shorter import path and the same
@@ -108,7 +106,11 @@ fn go(given: &ProgramEnvironment, folder: &Path) -> Result<String, ExampleResult
 fn java(given: &ProgramEnvironment, folder: &Path) -> Result<String, ExampleResult> {
     const PACKAGE: &str = "-Dartifact=com.nimbusds:nimbus-jose-jwt:10.5";
     let (java, maven) = (installed("java")?, installed("mvn")?);
-    let program = write(folder, "Verify.java", &code(PAGE, "Java", "java"));
+    let program = write(
+        folder,
+        "Verify.java",
+        &example("clients/examples/Verify.java"),
+    );
     fetched(
         Command::new(maven)
             .args([
@@ -131,7 +133,7 @@ fn java(given: &ProgramEnvironment, folder: &Path) -> Result<String, ExampleResu
 /// Revokes sessions until the program prints a revocation.
 fn feed(cluster: &TestCluster, folder: &Path) -> Result<(), ExampleResult> {
     let node = installed("node")?;
-    let program = write(folder, "feed.mjs", &code(PAGE, "The feed", "js"));
+    let program = write(folder, "feed.mjs", &code("http.md", "The feed", "js"));
     fetched(
         Command::new(installed("npm")?)
             .args(["install", "--silent", "eventsource"])

@@ -1,17 +1,22 @@
-//! Reads the code examples in the pages of `docs/`.
+//! Reads the examples of the manual: blocks of code in the pages of `docs/use/`, and whole files.
 
 use std::path::Path;
+
+/// The text of a file, by its path from the root of the repository.
+///
+/// # Panics
+/// When the file cannot be read.
+pub(super) fn example(path: &str) -> String {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path);
+    std::fs::read_to_string(file).unwrap_or_else(|error| panic!("{path}: {error}"))
+}
 
 /// The first code block in this language under this heading.
 ///
 /// # Panics
 /// When the page cannot be read, or has no such block.
 pub(super) fn code(page: &str, heading: &str, language: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../docs")
-        .join(page);
-    let text = std::fs::read_to_string(path).expect("the page can be read");
-    let text = text.replace("\n### ", "\n## ");
+    let text = example(&format!("docs/use/{page}")).replace("\n### ", "\n## ");
     let section = text
         .split("\n## ")
         .find(|section| section.lines().next() == Some(heading));

@@ -1,7 +1,7 @@
-//! Runs the proxy configurations of `docs/verifiers.md`, which ask a `curfew verifier`.
+//! Runs the files of `configs/proxies/` that ask a `curfew verifier`.
 
 use super::languages::{ProgramEnvironment, USER, given};
-use super::page::code;
+use super::page::example;
 use super::proxies::application;
 use super::{
     ExampleResult, ExampleRun, Running, api_key, free_port, installed, installed_or_fetched,
@@ -21,7 +21,10 @@ pub(super) const ALL: &[(&str, ExampleRun)] =
 
 fn nginx(cluster: &TestCluster, folder: &Path) -> Result<(), ExampleResult> {
     let (program, listen, verifier) = (installed("nginx")?, free_port(), free_port());
-    let server = format!("server {{\nlisten {listen};\n{}}}", part("nginx", verifier));
+    let server = format!(
+        "server {{\nlisten {listen};\n{}}}",
+        part("verifier-nginx.conf", verifier)
+    );
     let config = write(folder, "nginx.conf", &whole_nginx(folder, &server));
     guards(
         cluster,
@@ -39,7 +42,7 @@ fn caddy(cluster: &TestCluster, folder: &Path) -> Result<(), ExampleResult> {
     );
     let site = format!(
         "{{\n\tadmin off\n}}\nhttp://{listen} {{\n{}reverse_proxy {}\n}}\n",
-        part("caddyfile", verifier),
+        part("verifier.Caddyfile", verifier),
         application()
     );
     let config = write(folder, "Caddyfile", &site);
@@ -54,9 +57,9 @@ fn caddy(cluster: &TestCluster, folder: &Path) -> Result<(), ExampleResult> {
     )
 }
 
-/// The part of a configuration file that the page shows, with the addresses of this run.
-fn part(language: &str, verifier: SocketAddr) -> String {
-    let text = code("verifiers.md", "Behind a proxy", language);
+/// A part of a configuration file, with the addresses of this run.
+fn part(name: &str, verifier: SocketAddr) -> String {
+    let text = example(&format!("configs/proxies/{name}"));
     text.replace("127.0.0.1:7404", &verifier.to_string())
         .replace("127.0.0.1:8080", &application().to_string())
 }

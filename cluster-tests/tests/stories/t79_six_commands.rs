@@ -20,7 +20,7 @@ use cluster_tests::machines::{NetworkMachines, holds, said_by};
 use std::path::Path;
 
 const APPLICATIONS: u64 = 4;
-/// The user of the program in `docs/clients.md`.
+/// The user of the program in `docs/use/node.md`.
 const ADA: &str = "ada";
 /// The address of the application that uses the Redis protocol.
 const BY_REDIS: &str = "http://localhost:8081";

@@ -1,6 +1,6 @@
 //! An application loses its node. No user is logged out, and the pages go on.
 //!
-//! Express and Django have the set-ups of `docs/existing-application.md`, which ask the Sentinels.
+//! Express and Django have the set-ups of `docs/use/redis-clients.md`, which ask the Sentinels.
 //!
 //! 1. A user logs in to each. The browser reloads and saves every 100 ms.
 //! 2. The node that serves both is the leader. It is restarted, killed, paused, and cut off.

@@ -87,9 +87,10 @@ fn has_the_programs_of_the_documents(browser: &Browser) {
     assert_eq!(links.len(), 10);
     let _ = browser.run("scrollTo(0, 100)");
     for (address, framework) in links {
-        let page = match address.contains("code=redis-") {
-            true => "existing-application.md",
-            false => "clients.md",
+        let page = match &*framework {
+            _ if address.contains("code=redis-") => "use/redis-clients.md",
+            "Express" | "Fastify" | "Next.js" => "use/node.md",
+            _ => "use/python.md",
         };
         let path = format!("{}/../docs/{page}", env!("CARGO_MANIFEST_DIR"));
         let text = std::fs::read_to_string(path).expect("the page");

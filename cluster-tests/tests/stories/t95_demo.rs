@@ -6,7 +6,7 @@
 //!    wait for the lease of that node.
 //! 3. A second tab shows the same story. There the visitor does the same with the leader's cable.
 //! 4. With two nodes gone, the page says so. No session is lost.
-//! 5. The page has a program of `docs/clients.md`. Its API key opens the console, and ends a session.
+//! 5. The page has a program of the manual. Its API key opens the console, and ends a session.
 //! 6. Ctrl-C leaves no process and no file behind, and the page says that the demo has ended.
 
 use cluster_tests::browser::Browser;
@@ -129,7 +129,10 @@ fn two_nodes_fail(page: DemoPage<'_>) {
 }
 
 fn programs_are_those_of_the_document(page: DemoPage<'_>) {
-    let document = include_str!("../../../docs/clients.md");
+    let document = concat!(
+        include_str!("../../../docs/use/node.md"),
+        include_str!("../../../docs/use/python.md")
+    );
     for (framework, import) in [("Express", "curfew/express"), ("Flask", "curfew.flask")] {
         page.0.clicks(framework);
         let program = page.shows("#program", import);

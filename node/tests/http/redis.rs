@@ -525,7 +525,7 @@ fn browser_gets_an_http_answer() {
 
 #[test]
 fn page_has_every_command() {
-    let page = include_str!("../../../docs/redis.md");
+    let page = include_str!("../../../docs/reference/redis.md");
     let listed = RedisClient::new().say("COMMAND LIST").to_uppercase();
     let names: Vec<_> = listed.lines().skip(2).step_by(2).collect();
     assert!(names.len() > 30);

@@ -4,6 +4,7 @@
 //! The commands of a page run from top to bottom, on [`DocumentMachines`] of its own. Every block
 //! of code is checked, here or by another test, or [`NOT_RUN`] says why not.
 
+mod links;
 mod machines;
 mod page;
 mod rust;
@@ -33,243 +34,186 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "cargo test --workspace",
         "scripts/verify runs it",
     ),
+    (
+        "README.md",
+        "cargo run -- demo",
+        "cluster-tests/tests/stories/t95_demo.rs runs it",
+    ),
     ("README.md", "uvx --from", "scripts/check-pack runs it"),
     ("README.md", "npx -y", "scripts/check-pack runs it"),
+    ("README.md", "browser --", "it is a drawing"),
     (
-        "docs/guarantees.md",
-        "cargo test --workspace",
-        "scripts/verify runs it, among all tests",
-    ),
-    (
-        "docs/install.md",
-        "cargo build --release",
+        "docs/run/install.md",
+        "cargo install",
         "the test runs the program that cargo has built for it",
     ),
     (
-        "docs/install.md",
+        "docs/run/install.md",
         "scripts/package",
         "it builds a release; scripts/check-package tries the package",
     ),
-    ("docs/install.md", "scripts/image", "it builds a release"),
-    ("docs/install.md", "podman", "it needs containers"),
     (
-        "docs/install.md",
-        "cd configs/container",
-        "the commands after it need containers",
+        "docs/run/install.md",
+        "scripts/image",
+        "it builds a release",
     ),
-    ("docs/install.md", "kubectl", "it needs Kubernetes"),
-    ("docs/install.md", "helm ", "scripts/check-helm runs it"),
-    ("docs/install.md", "sudo ", "it changes the machine"),
+    ("docs/run/install.md", "podman", "it needs containers"),
+    ("docs/run/install.md", "kubectl", "it needs Kubernetes"),
+    ("docs/run/install.md", "helm ", "scripts/check-helm runs it"),
+    ("docs/run/install.md", "sudo ", "it changes the machine"),
+    ("docs/run/cluster.md", "sudo ", "it changes the machine"),
     (
-        "docs/install.md",
-        "--key-file alice.key",
-        "it needs the API key that a command with sudo has created",
-    ),
-    ("docs/cluster.md", "sudo ", "it changes the machine"),
-    (
-        "docs/cluster.md",
+        "docs/run/cluster.md",
         "10.0.1.",
         "it needs machines with new addresses; cluster-tests/tests/stories/t65_renumbered_machines.rs has them",
     ),
     (
-        "docs/audit.md",
-        "| jq ",
-        "it needs jq; node/core/src/domain/audit.rs compares the hash of such a text",
-    ),
-    ("docs/backup.md", "15 3 * * *", "cron runs it"),
-    (
-        "docs/backup.md",
-        "directory = \"s3://",
-        "it needs S3-compatible storage; node/tests/process/s3.rs has a server",
-    ),
-    (
-        "docs/backup.md",
-        "curfew restore curfew.backup --revocations",
-        "node/tests/process/kept_sessions.rs restores with an export",
-    ),
-    (
-        "docs/backup.md",
-        "the revocations reach until",
-        "the output of the same command",
-    ),
-    (
-        "docs/backup.md",
-        "curfew recover quorum",
-        "it needs a lost majority; cluster-tests/tests/stories/t34_lost_majority.rs has one",
-    ),
-    (
-        "docs/backup.md",
-        "active sessions 2\nother members",
-        "the output of the same command",
-    ),
-    (
-        "docs/benchmarks.md",
-        "sudo apt install",
-        "it changes the machine",
-    ),
-    (
-        "docs/benchmarks.md",
-        "scripts/bench",
-        "it takes minutes, and needs other programs",
-    ),
-    (
-        "docs/benchmarks.md",
-        "scripts/soak",
-        "it takes an hour; cluster-tests/tests/stories/t83_soak.rs runs a short one",
-    ),
-    (
-        "docs/benchmarks.md",
-        "curfew bench revocation",
-        "it takes 30 s; cluster-tests/tests/stories/t82_bench.rs runs it for 2 s",
-    ),
-    ("docs/clients.md", "spring:", "it needs Spring Boot"),
-    ("docs/console.md", "ssh -N", "it needs another machine"),
-    (
-        "docs/existing-application.md",
-        "export REDIS_URL",
-        "cluster-tests/src/interop/applications/mod.rs gives such an address to each application",
-    ),
-    (
-        "docs/import.md",
-        "CURFEW_IMPORT_PASSWORD",
-        "the password of the next command",
-    ),
-    (
-        "docs/import.md",
-        "curfew import",
-        "it needs a Redis; node/tests/http/import.rs imports sessions",
-    ),
-    (
-        "docs/feed-protocol.md",
-        "{\"revocations\":[",
-        "verifier/tests/vectors/main.rs reads it",
-    ),
-    (
-        "docs/feed-protocol.md",
-        "as_of =",
-        "these are formulas; the test vectors check them",
-    ),
-    (
-        "docs/freshness.md",
-        "cargo test -p lease-tests",
-        "scripts/verify runs these tests",
-    ),
-    (
-        "docs/http-api.md",
-        "event: progress",
-        "node/tests/http/confirm.rs reads such a response",
-    ),
-    (
-        "docs/monitoring.md",
-        "chown prometheus",
-        "it needs Prometheus",
-    ),
-    (
-        "docs/monitoring.md",
-        "cp configs/monitoring/alerts.yaml",
-        "it needs Prometheus",
-    ),
-    (
-        "docs/monitoring.md",
+        "docs/run/monitoring.md",
         "scrape_configs:",
         "it needs Prometheus",
     ),
     (
-        "docs/redis.md",
-        "serve --redis",
-        "node/tests/process/connect.rs starts a node with this flag",
+        "docs/reference/benchmarks.md",
+        "sudo apt install",
+        "it changes the machine",
     ),
     (
-        "docs/redis.md",
-        "redis-cli -p",
-        "it needs a program of Redis",
+        "docs/reference/benchmarks.md",
+        "scripts/bench",
+        "it takes minutes, and needs other programs",
     ),
     (
-        "docs/security.md",
-        "securityContext:",
-        "it needs Kubernetes",
+        "docs/reference/benchmarks.md",
+        "curfew bench revocation",
+        "it takes 30 s; cluster-tests/tests/stories/t82_bench.rs runs it for 2 s",
     ),
     (
-        "docs/troubleshooting.md",
-        "curfew recover clock",
-        "it needs wrong clocks; cluster-tests/tests/stories/t71_recover_clock.rs has them",
+        "docs/use/import.md",
+        "CURFEW_IMPORT_PASSWORD",
+        "the password of the next command",
     ),
     (
-        "docs/verifiers.md",
-        "[dependencies]",
-        "it is for the Cargo.toml of a service",
+        "docs/use/import.md",
+        "curfew import",
+        "it needs a Redis; node/tests/http/import.rs imports sessions",
+    ),
+    ("docs/use/node.md", "npm ", "it installs packages"),
+    (
+        "docs/use/node.md",
+        "node --env-file",
+        "clients/node/test/web/page.test.ts runs the program",
+    ),
+    ("docs/use/python.md", "pip install", "it installs packages"),
+    (
+        "docs/use/python.md",
+        ". ./shop.env",
+        "the environment of the next command",
+    ),
+    (
+        "docs/use/python.md",
+        "uvicorn fastapi_app",
+        "the tests in clients/python/tests/web run the program",
+    ),
+    (
+        "verifier/docs/feed-protocol.md",
+        "{\"revocations\":[",
+        "verifier/tests/vectors/main.rs reads it",
+    ),
+    (
+        "verifier/docs/feed-protocol.md",
+        "as_of =",
+        "these are formulas; the test vectors check them",
+    ),
+    (
+        "verifier/docs/freshness.md",
+        "cargo test -p lease-tests",
+        "scripts/verify runs these tests",
     ),
 ];
 
 /// Other tests that read blocks of a page. They name the heading and the language of each block, or
 /// read all blocks of a language.
 const OTHER_TESTS: &[(&str, &str)] = &[
-    ("README.md", "clients/node/test/web/support/page.ts"),
-    ("README.md", "clients/python/tests/web/page.py"),
     (
         "README.md",
         "cluster-tests/tests/stories/t79_six_commands.rs",
     ),
-    ("docs/clients.md", "cluster-tests/src/interop/languages.rs"),
-    ("docs/clients.md", "clients/node/test/web/support/page.ts"),
-    ("docs/clients.md", "clients/python/tests/web/page.py"),
-    ("docs/node.md", "clients/node/test/web/support/page.ts"),
-    ("docs/python.md", "clients/python/tests/web/page.py"),
     (
-        "docs/existing-application.md",
+        "docs/use/verifiers.md",
+        "clients/node/test/web/support/page.ts",
+    ),
+    ("docs/use/verifiers.md", "clients/python/tests/web/page.py"),
+    ("docs/use/node.md", "clients/node/test/web/support/page.ts"),
+    ("docs/use/python.md", "clients/python/tests/web/page.py"),
+    ("docs/use/http.md", "cluster-tests/src/interop/languages.rs"),
+    (
+        "docs/use/redis.md",
         "cluster-tests/src/interop/applications/mod.rs",
     ),
     (
-        "docs/existing-application.md",
+        "docs/use/redis-clients.md",
+        "cluster-tests/src/interop/applications/mod.rs",
+    ),
+    (
+        "docs/use/redis-clients.md",
         "cluster-tests/src/interop/applications/programs.rs",
     ),
-    ("docs/http-api.md", "node/tests/http/documented.rs"),
     (
-        "docs/import.md",
+        "docs/use/import.md",
         "cluster-tests/src/interop/applications/mod.rs",
     ),
-    ("docs/proxies.md", "cluster-tests/src/interop/balancer.rs"),
-    ("docs/proxies.md", "cluster-tests/src/interop/proxies.rs"),
-    ("docs/verifiers.md", "cluster-tests/src/interop/sidecar.rs"),
 ];
 
 /// The pages whose own commands start the nodes. The others begin with a cluster of three.
-const START_NODES: &[&str] = &["README.md", "docs/install.md", "docs/cluster.md"];
+const START_NODES: &[&str] = &["README.md", "docs/run/node.md", "docs/run/cluster.md"];
 
 /// Commands that run before a section, because the text of the section assumes their result.
 const BEFORE: &[(&str, &str, &str)] = &[
-    ("README.md", "Verify JWTs in a service", "curfew session start user-123"),
-    ("docs/install.md", "The command line in scripts", "curfew serve"),
     (
-        "docs/audit.md",
+        "docs/concepts/guarantees.md",
+        "Wait until nobody accepts the session",
+        "curfew session start user-123",
+    ),
+    (
+        "docs/run/audit.md",
         "The audit log",
         "curfew api-keys create billing --scope sessions:read,sessions:revoke --out billing.key
          curfew session revoke --user ann --reason logout --key-file billing.key",
     ),
-    ("docs/backup.md", "Check it", "export CURFEW_CLUSTER_SECRET=$(cat cluster.secret)"),
-    ("docs/backup.md", "Restore", "rm -rf curfew-data  # machines 1, 2 and 3"),
-    ("docs/cluster.md", "Form a cluster from configuration files", "rm -rf curfew-data  # machines 1, 2 and 3"),
     (
-        "docs/cluster.md",
+        "docs/run/backup.md",
+        "Check it",
+        "export CURFEW_CLUSTER_SECRET=$(cat cluster.secret)",
+    ),
+    (
+        "docs/run/backup.md",
+        "Restore",
+        "rm -rf curfew-data  # machines 1, 2 and 3",
+    ),
+    (
+        "docs/run/cluster.md",
+        "Form a cluster from configuration files",
+        "rm -rf curfew-data  # machines 1, 2 and 3",
+    ),
+    (
+        "docs/run/cluster.md",
         "After `curfew join`",
         "rm -rf curfew-data  # machines 1, 2, 3 and 4
          curfew serve --config curfew.toml  # machines 1, 2 and 3",
     ),
     (
-        "docs/cluster.md",
+        "docs/run/cluster.md",
         "With the settings of the node",
         "rm -rf curfew-data  # machine 3
          curfew serve --config curfew.toml  # machine 3",
     ),
     (
-        "docs/security.md",
+        "docs/run/secrets.md",
         "An API key has leaked",
-        "curfew api-keys create billing-prod --application billing --scope sessions:write --out old.key
-         curfew session start ada --key-file old.key
-         curfew session start eve --key-file old.key",
+        "curfew session start ada --key-file billing.key",
     ),
     (
-        "docs/security.md",
+        "docs/run/secrets.md",
         "Changing the cluster secret",
         "curfew secret new --out new.secret
          cat ../1/new.secret >> cluster.secret  # machines 1, 2 and 3
@@ -282,7 +226,7 @@ const BEFORE: &[(&str, &str, &str)] = &[
          curfew serve --config curfew.toml  # machine 3",
     ),
     (
-        "docs/security.md",
+        "docs/run/secrets.md",
         "After a theft",
         "curfew api-keys create shop-prod --scope sessions:write --out shop.key
          curfew secret new --out after-theft.secret
@@ -293,19 +237,18 @@ const BEFORE: &[(&str, &str, &str)] = &[
          curfew serve --config curfew.toml  # machine 3",
     ),
     (
-        "docs/security.md",
+        "docs/run/secrets.md",
         "The CA",
         "cat curfew.toml | sed 's/^\\[node]$/&\\ntls = true/' > tls.toml
          curfew serve --config tls.toml",
     ),
-    ("docs/security.md", "Signing keys", "curfew keys rotate --force"),
     (
-        "docs/verifiers.md",
-        "Verifying JWTs in a service",
+        "docs/use/verifiers.md",
+        "Verify JWTs in a service",
         "curfew applications add shop --out shop.key",
     ),
     (
-        "docs/verifiers.md",
+        "docs/use/verifiers.md",
         "The process `curfew verifier`",
         "curfew policy set issuer=http://127.0.0.1:7410
          curfew session start user-123 --key-file shop.key",
@@ -318,16 +261,9 @@ fn root() -> PathBuf {
 
 /// The path of each page from the root of the repository.
 fn pages() -> Vec<String> {
-    let files = std::fs::read_dir(root().join("docs"))
-        .expect("the folder is there")
-        .map(|file| file.expect("a file").file_name());
-    let names = files
-        .filter_map(|name| name.into_string().ok())
-        .filter(|name| name.ends_with(".md"));
-    names
-        .map(|name| format!("docs/{name}"))
-        .chain(["README.md".to_owned()])
-        .collect()
+    let is_page =
+        |file: &String| file.ends_with(".md") && (file.contains("docs/") || file == "README.md");
+    links::files().into_iter().filter(is_page).collect()
 }
 
 /// The sections of a page with what is to be checked here.
@@ -411,7 +347,7 @@ fn check_page(page: &str) -> Result<(), String> {
     }
     let mut machines = DocumentMachines::new();
     if !START_NODES.contains(&page) {
-        let (page, mut forming) = ("docs/cluster.md", self::sections("docs/cluster.md"));
+        let (page, mut forming) = ("docs/run/cluster.md", self::sections("docs/run/cluster.md"));
         forming.retain(|section| section.heading == "Form a cluster from configuration files");
         check(page, forming, &mut machines)?;
     }

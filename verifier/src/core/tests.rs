@@ -623,7 +623,7 @@ fn another_cluster_starts_from_nothing() {
     assert_eq!(story.verdict(&jwt), STALE, "its keys have not come yet");
 }
 
-/// Tests the rules for JWTs in docs/feed-protocol.md in this crate alone. The nodes run the whole
+/// Tests the rules for JWTs in verifier/docs/feed-protocol.md in this crate alone. The nodes run the whole
 /// corpus of attacks through the same code.
 #[test]
 fn strict_rules_hold_for_each_algorithm() {

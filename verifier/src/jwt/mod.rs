@@ -3,7 +3,7 @@
 //!
 //! Only this module and `keys` use `jsonwebtoken`. The caller passes in the keys, the time and the
 //! expectations: this module reads no clock and no network, and does not know whether a session is
-//! active. Its rules are in docs/feed-protocol.md. They are stricter than those of that library,
+//! active. Its rules are in verifier/docs/feed-protocol.md. They are stricter than those of that library,
 //! which accepts an unknown `crit`, any `typ`, an array as `iss` and more.
 
 mod claims;

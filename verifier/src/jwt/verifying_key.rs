@@ -1,7 +1,7 @@
 //! A public key with its only algorithm.
 //!
 //! `jsonwebtoken` checks the signatures, except those of RSA keys: it parses the key again for every
-//! signature, which costs too much for these. docs/decisions.md has the figures.
+//! signature, which costs too much for these. docs/contribute/decisions.md has the figures.
 //!
 //! The provider is always named. The default provider of the process belongs to the service: a
 //! single use would fix it, and it panics if the service has enabled a second one.

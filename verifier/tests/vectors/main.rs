@@ -1,4 +1,4 @@
-//! The test vectors of `docs/feed-protocol.md`: stories as text, which a verifier in any language
+//! The test vectors of `verifier/docs/feed-protocol.md`: stories as text, which a verifier in any language
 //! can run. This test runs our own verifier.
 //!
 //! To write the files again, with new random keys that are not stored, run
@@ -93,7 +93,7 @@ fn files_match_the_stories_in_code() {
 #[test]
 fn examples_in_the_documentation_are_readable() {
     let page =
-        std::fs::read_to_string(folder().join("../../../docs/feed-protocol.md")).expect("the page");
+        std::fs::read_to_string(folder().join("../../docs/feed-protocol.md")).expect("the page");
     let block = page
         .split("```")
         .map(|block| block.trim_start_matches("text\n"))

@@ -12,7 +12,7 @@ export function findProgram(option: string | undefined): string {
   if (named !== undefined) throw new SettingsError(`${option === undefined ? "CURFEW_BIN" : "`program`"} names ${named}, which is no program`);
   throw new SettingsError(
     `the program curfew is missing. Run \`npm install --save-dev ./${PLATFORM_PACKAGE}-*.tgz\` with that file of a release ` +
-      "(see docs/install.md of Curfew), or set CURFEW_BIN to the program",
+      "(see docs/run/install.md of Curfew), or set CURFEW_BIN to the program",
   );
 }
 

@@ -135,7 +135,7 @@ export class SessionChecker {
     return claims !== null && [claims.aud].flat().includes(this.#audience) && this.#verifier.core.mayBeIssuer(claims.iss);
   }
 
-  /** "Ask a node" of docs/feed-protocol.md. The node also exchanges JWTs that have expired, or are from before a change. */
+  /** "Ask a node" of verifier/docs/feed-protocol.md. The node also exchanges JWTs that have expired, or are from before a change. */
   async #askAboutJwt(jwt: string): Promise<ActiveSession> {
     const { core } = this.#verifier;
     try {

@@ -53,7 +53,7 @@ test("a node replaces the stand-in, and leaves nothing", { skip: noNode }, async
 });
 
 test("the environment replaces that of a real cluster", { skip: noNode }, async (t) => {
-  const page = readFileSync(join(__dirname, "../../../../../docs/applications.md"), "utf8");
+  const page = readFileSync(join(__dirname, "../../../../../docs/use/applications.md"), "utf8");
   const names = ["CURFEW_KEY_FILE", ...(page.match(/(?<=`)(CURFEW|REDIS)_\w+/g) ?? [])];
   const node = await startNode({ program, settings: { CURFEW__CLUSTER__DEFAULT_AUDIENCE: "tests" } });
   t.after(() => node.stop());

@@ -1,4 +1,4 @@
-// The application of the test in docs/node.md.
+// The application of the test in README.md.
 import { curfew, requireLogin } from "curfew/express";
 import express from "express";
 

@@ -1,4 +1,4 @@
-/** Builds and runs the application for Next.js of docs/node.md. */
+/** Builds and runs the application for Next.js of docs/use/node.md and README.md. */
 import assert from "node:assert/strict";
 import { type ChildProcess, execFile, spawn } from "node:child_process";
 import { mkdir, rm, writeFile } from "node:fs/promises";

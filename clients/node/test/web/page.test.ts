@@ -1,4 +1,4 @@
-/** Runs each program of docs/clients.md and docs/node.md, as it stands there. */
+/** Runs each program of docs/use/node.md and README.md, as it stands there. */
 import assert from "node:assert/strict";
 import { type ChildProcess, execFile, spawn } from "node:child_process";
 import { cp, readFile, writeFile } from "node:fs/promises";
@@ -10,7 +10,7 @@ import { WebSocket } from "ws";
 import { freePorts } from "../../src/testing/node.js";
 import { Cluster, noNode, program, until } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
-import { isOfNext, readmeProgram, writePrograms } from "./support/page.js";
+import { isOfNext, verifierProgram, writePrograms } from "./support/page.js";
 
 const FOLDER = resolve("build/page");
 const exec = promisify(execFile);
@@ -138,10 +138,10 @@ describe("programs of the pages", { skip: noNode, timeout: 120_000 }, () => {
     assert.ok(lines.filter((line) => /curfew|requireLogin/.test(line)).length <= 10);
   });
 
-  test("the program of README.md", async () => {
+  test("the program of docs/use/verifiers.md", async () => {
     const { session_jwt } = await cluster.client.start({ user_id: "eve" });
-    await writeFile(join(FOLDER, "readme.js"), `const jwt = process.env.JWT;\n${await readmeProgram()}`);
-    assert.equal(await output(run("readme.js", { JWT: session_jwt })), "hello eve\n");
+    await writeFile(join(FOLDER, "service.js"), `const jwt = process.env.JWT;\n${await verifierProgram()}`);
+    assert.equal(await output(run("service.js", { JWT: session_jwt })), "hello eve\n");
   });
 
   test("each program has a test", () => {

@@ -1,4 +1,4 @@
-"""Runs the test vectors of docs/feed-protocol.md: ``python -m curfew.vectors DIR``.
+"""Runs the test vectors of verifier/docs/feed-protocol.md: ``python -m curfew.vectors DIR``.
 
 Each story runs twice: with the texts of the stream as they are, and byte by byte.
 """

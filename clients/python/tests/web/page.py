@@ -1,4 +1,4 @@
-"""The programs in docs/clients.md and docs/python.md. The tests run them as they stand there."""
+"""The programs in docs/use/python.md and README.md. The tests run them as they stand there."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 
 ROOT = Path(__file__).parents[4]
-PAGES = (ROOT / "docs" / "clients.md", ROOT / "docs" / "python.md")
+PAGES = (ROOT / "docs/use/python.md", ROOT / "clients/python/README.md")
 _PROGRAM = re.compile(r"^```python\n# (\w+\.py)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 
 
@@ -21,12 +21,11 @@ def programs() -> dict[str, str]:
     return found
 
 
-def readme_program() -> str:
-    """The program in README.md, which expects a variable ``jwt``."""
-    found = re.search(
-        r"^```python\n(.*?)^```$", (ROOT / "README.md").read_text(encoding="utf-8"), re.DOTALL | re.MULTILINE
-    )
-    assert found, "README.md has no program in Python"
+def verifier_program() -> str:
+    """The program in docs/use/verifiers.md, which expects a variable ``jwt``."""
+    page = (ROOT / "docs/use/verifiers.md").read_text(encoding="utf-8")
+    found = re.search(r"^```python\n(.*?)^```$", page, re.DOTALL | re.MULTILINE)
+    assert found, "the page has no program in Python"
     return found[1]
 
 

@@ -7,7 +7,7 @@ import subprocess
 import sys
 from typing import TYPE_CHECKING
 
-from page import readme_program, write_programs
+from page import verifier_program, write_programs
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -35,7 +35,7 @@ def run(folder: Path, cluster: Cluster, *command: str, **environment: str) -> st
 
 def test_program_of_the_readme_verifies_a_jwt(cluster: Cluster, tmp_path: Path) -> None:
     jwt = cluster.start_session("eve")["session_jwt"]
-    assert run(tmp_path, cluster, "-c", f"jwt = {jwt!r}\n{readme_program()}") == "hello eve"
+    assert run(tmp_path, cluster, "-c", f"jwt = {jwt!r}\n{verifier_program()}") == "hello eve"
 
 
 def test_server_without_api_key_does_not_start(cluster: Cluster, tmp_path: Path) -> None:

@@ -10,8 +10,8 @@ use std::process::Command;
 /// The package for Node.
 const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../clients/node");
 
-/// Writes `app.js`, which has the store of `docs/existing-application.md`, and `shop.js` of
-/// `docs/clients.md`, with their packages. Fetches nothing.
+/// Writes `app.js`, which has the store of `docs/use/redis-clients.md`, and `shop.js` of
+/// `docs/use/node.md`, with their packages. Fetches nothing.
 ///
 /// # Errors
 /// Skipped if the packages are not installed; failed if the package for Node cannot be built.
@@ -29,7 +29,7 @@ pub fn install_express(folder: &Path) -> Result<(), ExampleResult> {
         "app.js",
         &programs::with_store(&source, &programs::set_up(blocks)),
     );
-    write(folder, "shop.js", &code("clients.md", "Express", "js"));
+    write(folder, "shop.js", &code("node.md", "Express", "js"));
     write(folder, "package.json", r#"{"type": "module"}"#);
 
     let own = folder.join("node_modules/curfew");

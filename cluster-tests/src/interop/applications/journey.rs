@@ -62,7 +62,7 @@ pub(super) struct Journey<'a> {
 }
 
 impl Journey<'_> {
-    /// Checks each promise of `docs/existing-application.md` about the end of a session.
+    /// Checks each promise of `docs/use/redis.md` about the end of a session.
     pub(super) fn run(&self) -> Result<(), String> {
         let mut browser = CookieBrowser::new(self.listen);
         wait_until("the application answers", PATIENCE, || browser.open("/"));

@@ -1,4 +1,4 @@
-//! Runs the applications of `docs/existing-application.md`. Each is written as the users of its
+//! Runs the applications of `docs/use/redis-clients.md`. Each is written as the users of its
 //! framework write theirs, and keeps its sessions in Curfew.
 
 mod browser;
@@ -20,7 +20,7 @@ use programs::Runtime;
 use server::{ApplicationServer, ApplicationStart};
 use std::path::Path;
 
-const PAGE: &str = "existing-application.md";
+const PAGE: &str = "redis-clients.md";
 
 /// The fields in which applications without a login library keep the user.
 const USER_FIELDS: &[&str] = &["userId", "user_id"];
@@ -219,7 +219,7 @@ mod tests {
     const SHOWN: &[(&str, &str, &str, &str)] = &[
         (PAGE, "Fastify", "js", "fastify.mjs"),
         (PAGE, "Go", "go", "scs.go"),
-        (PAGE, "JWTs for other services", "js", "express.mjs"),
+        ("redis.md", "JWTs for other services", "js", "express.mjs"),
         ("import.md", "The way back", "python", "to-redis.py"),
     ];
 

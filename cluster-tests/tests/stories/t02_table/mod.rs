@@ -1,7 +1,7 @@
 //! The table: every way in keeps every guarantee, and every rule that crosses features.
 //!
 //! A row is one test with one cluster. A column is a [`Way`]. A cell runs, or says why it does not
-//! apply. `docs/guarantees.md` has the table.
+//! apply. README.md has the table.
 //!
 //! - A new row is a line below. A new way does not compile until each row has its cell.
 //! - A row fails if it checks nothing in a cell that should run ([`cells`]).
@@ -159,11 +159,12 @@ fn documents_have_the_table() {
     // The test runner would hide what `println!` prints.
     writeln!(std::io::stderr(), "\n{table}").expect("standard error is open");
     assert!(
-        columns::read("docs/guarantees.md").contains(&format!("\n\n{table}\n")),
-        "docs/guarantees.md has another table; copy the printed one there"
+        columns::read("cluster-tests/tests/stories/t02_table/README.md")
+            .contains(&format!("\n\n{table}\n")),
+        "README.md of this story has another table; copy the printed one there"
     );
-    let architecture = columns::read("ARCHITECTURE.md");
-    let names = architecture
+    let page = columns::read("docs/concepts/guarantees.md");
+    let names = page
         .lines()
         .filter_map(|line| line.strip_prefix("| ")?.split(' ').next());
     let guarantees: Vec<_> = names

@@ -17,7 +17,7 @@
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
   {{- $formed := dig "metadata" "annotations" "curfew/replicas" "" (first .spec.volumeClaimTemplates) -}}
   {{- if and $formed (ne (atoi $formed) $replicas) -}}
-    {{- fail (printf "replicas is %d, but the cluster has %s nodes: set replicas=%s, or add nodes as docs/install.md shows" $replicas $formed $formed) -}}
+    {{- fail (printf "replicas is %d, but the cluster has %s nodes: set replicas=%s, or add nodes as docs/run/install.md shows" $replicas $formed $formed) -}}
   {{- end -}}
 {{- end -}}
 {{- range include "curfew.volumes" . | fromJsonArray -}}

@@ -2,7 +2,7 @@
 //!
 //! `jsonwebtoken` signs with ES256 and EdDSA. Its signer holds the parsed key but is not `Send`, so
 //! each thread makes its own. Its RSA signer parses the key for every signature, so RS256 calls
-//! aws-lc directly. docs/decisions.md has the figures.
+//! aws-lc directly. docs/contribute/decisions.md has the figures.
 
 use super::public;
 use aws_lc_rs::rand::SystemRandom;

@@ -20,7 +20,7 @@
 //!    `SessionShape` (`shape.rs`). A shown value must follow from the record, because
 //!    `api/src/request/kept_responses.rs` repeats responses.
 //! 5. Add a sample to the test of the level in `tests/golden.rs`, and the member to
-//!    `docs/http-api.md`.
+//!    `docs/reference/openapi.json`.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::cell::Cell;

@@ -11,7 +11,7 @@
 //! 2. Add a line to [`SETTINGS`]. If the setting is not a number, also extend `NamedSettings` in
 //!    `api/src/admin/policy/settings.rs`. Rules that compare settings are in
 //!    `core/src/domain/policy_rules.rs`.
-//! 3. Describe it in `docs/policy.md` and `configs/reference.toml`.
+//! 3. Describe it in `configs/reference.toml`.
 
 use super::{LimitMode, Policy, SessionLimit};
 use std::ops::RangeInclusive;

@@ -7,14 +7,14 @@ export function isOfNext(name: string): boolean {
   return name.startsWith("app/") || name === "proxy.js";
 }
 
-/** Writes programs of docs/clients.md and docs/node.md into an empty folder, with the built package beside them. Returns their names. */
+/** Writes programs of docs/use/node.md and README.md into an empty folder, with the built package beside them. Returns their names. */
 export async function writePrograms(folder: string, isWanted: (name: string) => boolean): Promise<string[]> {
   await rm(folder, { recursive: true, force: true });
   const installed = join(folder, "node_modules/curfew");
   await cp("package.json", join(installed, "package.json"));
   await cp("dist", join(installed, "dist"), { recursive: true });
   await writeFile(join(folder, "package.json"), '{ "type": "module" }');
-  const pages = await Promise.all(["clients.md", "node.md"].map((page) => readFile(`../../docs/${page}`, "utf8")));
+  const pages = await Promise.all(["../../docs/use/node.md", "README.md"].map((page) => readFile(page, "utf8")));
   const programs = pages.flatMap(readPrograms).filter(([name]) => isWanted(name));
   for (const [name, text] of programs) {
     await mkdir(dirname(join(folder, name)), { recursive: true });
@@ -23,14 +23,14 @@ export async function writePrograms(folder: string, isWanted: (name: string) => 
   return programs.map(([name]) => name);
 }
 
-/** The program of README.md, which expects a variable `jwt`. */
-export async function readmeProgram(): Promise<string> {
-  const [program] = blocks(await readFile("../../README.md", "utf8"));
-  assert.ok(program !== undefined, "README.md has no program for Node");
+/** The program of docs/use/verifiers.md, which expects a variable `jwt`. */
+export async function verifierProgram(): Promise<string> {
+  const [program] = blocks(await readFile("../../docs/use/verifiers.md", "utf8"));
+  assert.ok(program !== undefined, "the page has no program for Node");
   return program;
 }
 
-/** The programs by the names in their first lines. One without a name needs no package of ours: `scripts/interop` runs it. */
+/** The programs by the names in their first lines. One without a name imports no package of ours: it is only a part. */
 function readPrograms(page: string): [name: string, text: string][] {
   const ours = blocks(page).filter((text) => text.includes('"curfew'));
   return ours.map((text) => {

@@ -239,6 +239,6 @@ def _find_program(option: str | os.PathLike[str] | None) -> str:
         return found
     raise FileNotFoundError(
         "the program curfew is missing. Run `pip install ./curfew_server-*.whl` with that file of a release "
-        "(see docs/install.md of Curfew), or set CURFEW_BIN to the program. "
+        "(see docs/run/install.md of Curfew), or set CURFEW_BIN to the program. "
         "The package `curfew` on PyPI is another project"
     )

@@ -39,7 +39,7 @@ LOOK_SECONDS = 1.0
 
 
 class LoginOptions(TypedDict, total=False):
-    """What else a new session gets; docs/http-api.md explains the members."""
+    """What else a new session gets; docs/reference/openapi.json explains the members."""
 
     factors: Iterable[str | FactorRequest]
     """The factors that you have verified, such as ``["pwd"]``."""

@@ -112,7 +112,7 @@ const ACK_TIMEOUT_MS: u64 = 500;
 
 /// Records and forwards acknowledgements of subscribers. A proxy may send an acknowledgement to any
 /// node. That node forwards it to the node that serves the subscriber's stream
-/// (docs/feed-protocol.md).
+/// (verifier/docs/feed-protocol.md).
 pub(crate) struct Acks {
     pub(crate) node_id: NodeId,
     pub(crate) calls: Arc<Calls>,

@@ -1,0 +1,64 @@
+# Envoy asks a node about each request: see docs/use/proxies.md. Write the API key below, and let only Envoy's user
+# read this file.
+
+static_resources:
+  listeners:
+    - address: { socket_address: { address: 127.0.0.1, port_value: 8000 } }
+      filter_chains:
+        - filters:
+            - name: envoy.filters.network.http_connection_manager
+              typed_config:
+                "@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
+                stat_prefix: web
+                common_http_protocol_options: { headers_with_underscores_action: DROP_HEADER }
+                local_reply_config:
+                  mappers:
+                    - filter: { status_code_filter: { comparison: { value: { default_value: 503, runtime_key: unavailable } } } }
+                      headers_to_add: [{ header: { key: retry-after, value: "1" }, append_action: ADD_IF_ABSENT }]
+                route_config:
+                  virtual_hosts:
+                    - name: application
+                      domains: ["*"]
+                      request_headers_to_remove: [curfew-api-key]
+                      routes:
+                        - match: { prefix: "/", headers: [{ name: ":method", string_match: { exact: OPTIONS } }] }
+                          route: { cluster: application }
+                          request_headers_to_remove: [x-session-user, x-session-id]
+                          typed_per_filter_config:
+                            envoy.filters.http.ext_authz:
+                              "@type": type.googleapis.com/envoy.extensions.filters.http.ext_authz.v3.ExtAuthzPerRoute
+                              disabled: true
+                        - match: { prefix: "/" }
+                          route: { cluster: application }
+                http_filters:
+                  - name: envoy.filters.http.ext_authz
+                    typed_config:
+                      "@type": type.googleapis.com/envoy.extensions.filters.http.ext_authz.v3.ExtAuthz
+                      transport_api_version: V3
+                      status_on_error: { code: ServiceUnavailable }
+                      allowed_headers: { patterns: [{ exact: cookie }] }
+                      http_service:
+                        path_prefix: /v1/forward-auth
+                        server_uri: { uri: http://127.0.0.1:7400, cluster: curfew, timeout: 1s }
+                        authorization_request:
+                          headers_to_add:
+                            - { key: curfew-api-key, value: cfk_... }
+                            - { key: curfew-cookie, value: session }
+                            - { key: curfew-unavailable-status, value: "503" }
+                        authorization_response:
+                          allowed_upstream_headers: { patterns: [{ prefix: x-session- }] }
+                          allowed_client_headers: { patterns: [{ exact: retry-after }, { exact: www-authenticate }] }
+                  - name: envoy.filters.http.router
+                    typed_config:
+                      "@type": type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
+  clusters:
+    - name: application
+      connect_timeout: 1s
+      load_assignment:
+        cluster_name: application
+        endpoints: [{ lb_endpoints: [{ endpoint: { address: { socket_address: { address: 127.0.0.1, port_value: 8080 } } } }] }]
+    - name: curfew
+      connect_timeout: 1s
+      load_assignment:
+        cluster_name: curfew
+        endpoints: [{ lb_endpoints: [{ endpoint: { address: { socket_address: { address: 127.0.0.1, port_value: 7400 } } } }] }]
