@@ -67,6 +67,7 @@ def test_environment_replaces_that_of_a_real_cluster(monkeypatch: pytest.MonkeyP
         for name, value in node.environment.items():
             monkeypatch.setenv(name, value)
         with Client() as client, Verifier() as verifier:
+            verifier.ready()
             assert verifier.verify(client.start("ada")["session_jwt"]).user_id == "ada"
 
 

@@ -1,7 +1,6 @@
 //! The Rust code of the pages, so that the compiler checks it.
 
 use curfew_verifier::{BuildError, Refused, Verifier};
-use std::error::Error;
 
 /// Checks that the code of a page is in this file, apart from what a formatter changes: line breaks
 /// and trailing commas.
@@ -24,20 +23,6 @@ pub(super) fn check(code: &str) -> Result<(), String> {
                 .to_owned(),
         )
     }
-}
-
-#[expect(dead_code, reason = "it only has to compile")]
-async fn readme(key: String, jwt: String) -> Result<(), Box<dyn Error>> {
-    let node = "http://127.0.0.1:7400";
-    let verifier = Verifier::builder()
-        .nodes([node])
-        .api_key(key)
-        .issuer(node)
-        .start()?;
-    verifier.ready().await;
-    let verified = verifier.verify(&jwt)?;
-    println!("hello {}", verified.claims().user_id);
-    Ok(())
 }
 
 #[expect(dead_code, reason = "it only has to compile")]
