@@ -60,6 +60,9 @@ pub use format::json::{canonical, read_value};
 // A scheduled backup is made like one that is requested.
 pub use admin::backup::{begin_backup, note_backup};
 
+// The page of the demo shows the same programs as the console.
+pub use console::page::console_file;
+
 // The sidecar gives the same responses.
 pub use connection::server::{RunningServer, answering};
 pub use format::query::Query;

@@ -8,7 +8,6 @@ mod browser;
 mod cables;
 mod cookies;
 mod error;
-mod examples;
 mod nodes;
 mod ordinary;
 mod page;

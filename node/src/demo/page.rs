@@ -1,9 +1,9 @@
 //! The files of the page, and the routes that its script calls.
 
-use super::examples;
 use super::nodes::COUNT;
 use super::story::Story;
 use actix_web::{HttpResponse, web};
+use curfew_api::console_file;
 use serde_json::json;
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
@@ -27,16 +27,13 @@ const FILES: &[(&str, &str, &str)] = &[
 ];
 
 pub(super) fn routes(config: &mut web::ServiceConfig) {
-    for &(path, media_type, text) in FILES {
+    let (media_type, text) = console_file("programs.js").expect("the console has this file");
+    for &(path, media_type, text) in FILES.iter().chain(&[("/programs.js", media_type, text)]) {
         let file = move || async move { HttpResponse::Ok().content_type(media_type).body(text) };
         config.route(path, web::get().to(file));
     }
     config
         .route("/story", web::get().to(show))
-        .route(
-            "/examples",
-            web::get().to(async || web::Json(examples::all())),
-        )
         .route("/console-key", web::post().to(console_key))
         .route("/devices/{name}/{action}", web::post().to(use_device))
         .route("/nodes", web::get().to(nodes))

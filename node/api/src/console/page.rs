@@ -23,7 +23,7 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 macro_rules! files {
     ($($name:literal $type:expr;)+) => {
         /// The name, the content type and the text of each file.
-        const FILES: &[(&str, &str, &str)] = &[$(($name, $type, include_str!(concat!("../../console/", $name)))),+];
+        static FILES: &[(&str, &str, &str)] = &[$(($name, $type, include_str!(concat!("../../console/", $name)))),+];
     };
 }
 
@@ -85,10 +85,16 @@ pub(crate) async fn file(call: Call) -> HandlerResult {
     show(&call, &call.part("file")?)
 }
 
+/// The content type and the text of a file of the console.
+#[must_use]
+pub fn console_file(name: &str) -> Option<(&'static str, &'static str)> {
+    let &(_, media_type, text) = FILES.iter().find(|(file, ..)| *file == name)?;
+    Some((media_type, text))
+}
+
 fn show(call: &Call, name: &str) -> HandlerResult {
-    let found = FILES.iter().find(|(file, ..)| *file == name);
-    let (_, media_type, text) =
-        found.ok_or_else(|| Problem::new(Kind::NoRoute, "the console has no such file"))?;
+    let (media_type, text) = console_file(name)
+        .ok_or_else(|| Problem::new(Kind::NoRoute, "the console has no such file"))?;
     let etag = format!(
         "\"{}\"",
         URL_SAFE_NO_PAD.encode(digest(&SHA256, text.as_bytes()))
@@ -118,8 +124,8 @@ fn show(call: &Call, name: &str) -> HandlerResult {
         return Ok(response.finish());
     }
     Ok(response
-        .insert_header((CONTENT_TYPE, *media_type))
-        .body(*text))
+        .insert_header((CONTENT_TYPE, media_type))
+        .body(text))
 }
 
 #[cfg(test)]

@@ -1,15 +1,20 @@
 // The end of the page: the programs for the visitor's application, and the way into the console.
 
 import { LOGIN, works } from './guide.js';
+import { WAYS } from './programs.js';
+
+const FRAMEWORKS = ['express', 'fastify', 'fastapi', 'flask'];
+const EXAMPLES = WAYS.flatMap((way) => way.frameworks)
+  .filter(({ id }) => FRAMEWORKS.includes(id))
+  .map(({ title, listings: [[, code]] }) => ({ framework: title, code }));
 
 const byId = (id) => document.getElementById(id);
-const read = (path, method) => fetch(path, { method }).then((answer) => answer.json());
 
 export async function showWaysOn(act) {
-  const [examples, { key }] = await Promise.all([read('/examples', 'GET'), read('/console-key', 'POST')]);
-  byId('frameworks').append(...examples.map(choice));
+  const { key } = await fetch('/console-key', { method: 'POST' }).then((answer) => answer.json());
+  byId('frameworks').append(...EXAMPLES.map(choice));
   byId('frameworks').querySelector('input').checked = true;
-  showProgram(examples[0].code);
+  showProgram(EXAMPLES[0].code);
   byId('key').value = key;
   byId('key').onfocus = () => byId('key').select();
   byId('console').onclick = () => {
