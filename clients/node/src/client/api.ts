@@ -14,6 +14,7 @@ export interface components {
             reason: string;
             session_id?: string | null;
             session_jwt?: string | null;
+            /** @description Names the staff member's session. Send this, `session_jwt` or `session_id`. That session must be active, and have another user. */
             session_token?: string | null;
         };
         /** @description The staff member who acts as the user. */
@@ -29,39 +30,53 @@ export interface components {
          * @description A date and time in RFC 3339, such as `2026-01-01T10:00:00.000Z`.
          */
         At: string;
-        /** @description The credential to check, and further requirements. */
+        /** @description The credential to check, and further requirements. Send `session_token` or `session_jwt`. */
         AuthenticateRequest: {
+            /** @description The default is `local`. */
             consistency?: components["schemas"]["Consistency"] | null;
-            /** Format: uint64 */
+            /**
+             * Format: uint64
+             * @description Also extends the session, so that it ends this many seconds from now. This shortens a session only after `session_ttl_max_seconds` was lowered. The API key also needs the scope `sessions:write`.
+             */
             extend_seconds?: number | null;
-            /** Format: uint64 */
+            /**
+             * Format: uint64
+             * @description The highest age of the newest factor. If the user has no factor that is recent enough, the response is 401 `reauthentication_required`.
+             */
             max_factor_age_seconds?: number | null;
+            /** @description The level that the user must have reached. Otherwise the response is 401 `reauthentication_required`. */
             required_acr?: components["schemas"]["AcrName"] | null;
+            /** @description You can exchange an expired JWT for as long as the policy's `refresh_by_expired_jwt` says. */
             session_jwt?: string | null;
             session_token?: string | null;
+            /** @description `true`: the response also has `data` and `data_version`, if the session has data. The node then asks a majority first, unless you send `consistency`. */
             with_data?: boolean | null;
         };
         /** @description The changes to a session. */
         ChangeRequest: {
+            /**
+             * @description The session also gets a new session token, and the old one is no longer valid. Put the new token into the cookie. The policy's `rotate_on_reauthentication` can switch this off.
+             *
+             *     A session that a web framework keeps by the Redis protocol stays under its key. A visitor's session takes no factor.
+             */
             add_factor?: components["schemas"]["FactorRequest"] | null;
             apply?: components["schemas"]["Apply"];
+            /** @description A merge patch (RFC 7396): `null` removes a member. */
             attributes?: {
                 [key: string]: unknown;
             } | null;
+            /** @description A merge patch, like `attributes`. */
             claims?: {
                 [key: string]: unknown;
             } | null;
-            /** @description When the node responds; only with `"apply": "now"`. */
+            /** @description When the node responds; only with `"apply": "now"`. The default is `quorum`. */
             confirm?: components["schemas"]["Confirm"];
         };
         /** @description How far a revocation must have spread before the response. */
         Confirm: "quorum" | "everywhere";
         /** @description Which nodes and verifiers have acknowledged a revocation. */
         Confirmation: {
-            /**
-             * @description `true`: every node and every verifier is accounted for. `false`: the request waited until
-             *     the longest lease had expired.
-             */
+            /** @description `true`: every node and every verifier is accounted for. `false`: the request waited until the longest lease had expired. */
             early: boolean;
             /**
              * Format: uint64
@@ -69,10 +84,7 @@ export interface components {
              */
             elapsed_us: number;
             nodes: components["schemas"]["Nodes"];
-            /**
-             * @description Verifiers that accept while stale and did not acknowledge the revocation. They may still
-             *     accept what was revoked.
-             */
+            /** @description Verifiers that accept while stale and did not acknowledge the revocation. They may still accept what was revoked. */
             unbounded: components["schemas"]["Unbounded"][];
             /**
              * Format: uint64
@@ -80,17 +92,16 @@ export interface components {
              */
             unbounded_more?: number;
             verifiers: components["schemas"]["Verifiers"];
-            /**
-             * @description Nodes and verifiers that did not acknowledge the revocation. The request waited until their
-             *     leases had expired, so they do not accept what was revoked.
-             */
+            /** @description Nodes and verifiers that did not acknowledge the revocation. The request waited until their leases had expired, so they do not accept what was revoked. */
             waited_for: components["schemas"]["WaitedFor"][];
         };
         /** @description How recent the data in the answer must be. */
         Consistency: "local" | "strict";
         /** @description A factor with which the user has authenticated. */
         FactorRequest: {
+            /** @description When your application verified the factor. The default is now. */
             at?: components["schemas"]["At"] | null;
+            /** @description The method, such as `pwd` or `otp`. */
             method: string;
         };
         FactorShape: {
@@ -99,19 +110,18 @@ export interface components {
         };
         /** @description What one node has reported while a confirmation runs. */
         NodeProgress: {
-            /** @description Whether the node refuses what was revoked; `null` if it has not answered. */
+            /** @description Whether the node has applied the revocation; `null` if it has not answered. */
             applied: boolean | null;
             /**
              * Format: uint64
-             * @description Microseconds from the request until the node reported that it has applied the revocation.
+             * @description Microseconds from the request until the node reported that it has applied the revocation. The node holds that report back for its verifiers, at most 0.5 s.
              */
             applied_after_us: number | null;
             /** Format: uint64 */
             node_id: number;
             /**
              * Format: uint64
-             * @description Microseconds from the request until the node reported that its verifiers refuse too, except
-             *     unbounded ones. `null` if it has not reported that.
+             * @description Microseconds from the request until the node reported that its verifiers refuse too, except unbounded ones. `null` if that report never came: then the leases had expired after `confirmed.elapsed_us`.
              */
             refused_after_us: number | null;
             /** @description The verifiers that follow the node; `null` before it has applied the revocation. */
@@ -125,6 +135,7 @@ export interface components {
             /** Format: uint64 */
             total: number;
         };
+        /** @description An error (RFC 9457). Branch on `code`. `docs/reference/http-api.md` says what to do for each code. */
         Problem: {
             code: string;
             detail: string;
@@ -136,21 +147,40 @@ export interface components {
         };
         /** @description The sessions to revoke, and options. */
         RevokeRequest: {
+            /**
+             * @description Ends all sessions that the API keys of this application have started. Use it after a key has leaked, and revoke that key first. For another application than its own, the API key also needs `admin:write`.
+             *
+             *     Beside `user_id`, it must be an added application. The user's sessions then end there, and in the applications that share its users.
+             */
             application?: string | null;
+            /** @description When the node responds. The default is `quorum`. */
             confirm?: components["schemas"]["Confirm"] | null;
+            /** @description `true`: only counts the sessions. With the parameter `consistency=local`, the node counts those that it knows. */
             dry_run?: boolean | null;
+            /** @description With `user_id`: this session goes on. */
             except_session_id?: string | null;
+            /** @description Ends the sessions of all users that started before this time. The API key also needs `admin:write`. Beside `user_id`, it ends only sessions of that user, and the key does not need `admin:write`. */
             issued_before?: components["schemas"]["At"] | null;
+            /** @description Why the sessions end. The feed shows it to verifiers. */
             reason?: string | null;
+            /** @description Ends one session. Send only one of `session_id`, `session_token`, `session_jwt`, `user_id`, `application` and `issued_before`. Only `user_id` may have the last two beside it. */
             session_id?: string | null;
+            /** @description Ends the session of this JWT. */
             session_jwt?: string | null;
+            /** @description Ends the session of this token. */
             session_token?: string | null;
+            /** @description Ends all sessions of this user. */
             user_id?: string | null;
         };
+        /** @description Who has revoked a session, and why. */
         RevokedShape: {
             at: string;
+            /** @description The name of the API key, or the id of a session. That is the newer session that took the place of this one, the session with which the user ended it, or the staff member's session with which it ended. */
             by: string;
-            /** Format: uint64 */
+            /**
+             * Format: uint64
+             * @description The index of the log entry.
+             */
             index: number;
             reason: string | null;
         };
@@ -160,7 +190,10 @@ export interface components {
             confirmed?: components["schemas"]["Confirmation"] | null;
             /** @description The data beside the session, in Base64. Only if the request asks for it. */
             data?: string | null;
-            /** Format: uint64 */
+            /**
+             * Format: uint64
+             * @description The version of `data`.
+             */
             data_version?: number | null;
             /** Format: uint64 */
             elapsed_ms?: number;
@@ -169,22 +202,20 @@ export interface components {
             jwt_expires_at?: string | null;
             /**
              * Format: uint64
-             * @description The number of verifiers of earlier releases. They accept the JWTs from before the change
-             *     until these expire. `null` if a node did not answer.
+             * @description The number of verifiers of earlier releases. They accept the JWTs from before the change until these expire. `null` if a node did not answer.
              */
             older_verifiers?: number | null;
             position?: string;
             session: components["schemas"]["SessionShape"];
+            /** @description Absent for the session of a visitor. */
             session_jwt?: string | null;
+            /** @description Only after a start, and after a new factor has replaced the token. */
             session_token?: string | null;
         };
         SessionPage: {
             next_cursor: string | null;
             sessions: components["schemas"]["SessionShape"][];
-            /**
-             * @description If the list is empty: the applications whose stored sessions may have logins of the user that
-             *     Curfew does not see.
-             */
+            /** @description If the list is empty: the applications whose stored sessions may have logins of the user that Curfew does not see. */
             stored_sessions?: components["schemas"]["StoreReport"][];
         };
         /** @description A session. */
@@ -198,23 +229,29 @@ export interface components {
             claims: {
                 [key: string]: unknown;
             };
+            /** @description Only after the end of the session. */
             ended_at?: string | null;
             expires_at: string;
             factors: components["schemas"]["FactorShape"][];
             idle_expires_at: string | null;
             last_seen_at: string;
+            /** @description Only if the session was revoked. */
             revoked?: components["schemas"]["RevokedShape"] | null;
             session_id: string;
             started_at: string;
+            /** @description `active`, `expired` or `revoked`. */
             status: string;
             /** @description `null`: the visitor has not logged in. */
             user_id: string | null;
-            /** Format: uint64 */
+            /**
+             * Format: uint64
+             * @description The version that `ETag` shows, for `If-Match`.
+             */
             version: number;
         };
         /** @description The result of a revocation. */
         SessionsEnded: {
-            /** @description How many of them each application had; only for the sessions of a user. */
+            /** @description How many of them each application had; only for the sessions of a user. The sum is below `revoked` if the node has not applied the revocation yet, or if the user has more than 100,000 records. */
             applications?: {
                 [key: string]: number;
             } | null;
@@ -225,35 +262,72 @@ export interface components {
             elapsed_ms: number;
             /** Format: uint64 */
             index: number;
-            /** @description What each node has reported; only with `confirm=everywhere`. */
+            /** @description The last report of each node; only with `confirm=everywhere`. */
             nodes?: components["schemas"]["NodeProgress"][] | null;
             position: string;
-            /** @description The position of the receipt; only if the cluster will keep one. */
+            /** @description The position for `GET /admin/v1/receipts/{position}`; only if the cluster will keep a receipt. */
             receipt?: string | null;
-            /** Format: uint64 */
+            /**
+             * Format: uint64
+             * @description How many sessions have ended; in a dry run, how many would end.
+             */
             revoked: number;
             /** @description The applications whose stored sessions may have logins of the user that Curfew does not see. */
             stored_sessions?: components["schemas"]["StoreReport"][];
         };
         /** @description The session to start. */
         StartRequest: {
+            /**
+             * @description A staff member who acts as the user, to see what the user sees. Your application decides whether the staff member may do that. The session shows `actor` in each response. Its JWT has the staff member's user id as `act.sub` (RFC 8693), so your services can refuse what only the user may do.
+             *
+             *     The session lives for an hour at most. It ends with the staff member's own session, whatever ends that one: a revocation, a newer login, the expiry or the idle time-out.
+             *
+             *     It does not count for the limit of sessions per user. It has no factors, so it does not reach `aal2`. It cannot list or end the user's devices, but the user sees it among them. The audit log records the start, with the reason. A cluster has at most 1,000 such sessions at a time.
+             */
             actor?: components["schemas"]["ActorRequest"] | null;
+            /** @description Data that your application stores with the session, up to 4,096 bytes. JWTs do not have it. */
             attributes?: {
                 [key: string]: unknown;
             } | null;
+            /** @description The services that the JWTs are for. The default is the audience of the cluster. The sessions of an added application always have its audience, and no other. */
             audience?: string[] | null;
+            /** @description Claims for each JWT, up to 4,096 bytes. The node refuses names that JWTs use themselves. */
             claims?: {
                 [key: string]: unknown;
             } | null;
+            /** @description Bytes that your application stores beside the session, in Base64. The policy's `session_data_max_bytes` limits them. */
             data?: string | null;
+            /** @description The factors that your application has verified, at most 16. */
             factors?: components["schemas"]["FactorRequest"][] | null;
-            /** Format: uint64 */
+            /**
+             * Format: uint64
+             * @description The idle time-out. The policy has the default and the cap.
+             */
             idle_timeout_seconds?: number | null;
+            /**
+             * @description The session token of the browser's earlier login. That session ends in the same write, and does not count for the limit of sessions. If the node refuses the start, that session goes on. An unknown or ended session is no error.
+             *
+             *     The API key also needs the scope `sessions:revoke`, and the audit log records the call. While a member runs an earlier release, the response is 400.
+             */
             replaces_token?: string | null;
+            /**
+             * @description A token of your own, such as the session id of your web framework: 20 to 256 visible ASCII characters, drawn at random. By default, Curfew makes one.
+             *
+             *     Your token can stand wherever a session token can. It must not begin with `cft_`, `cfk_` or `ses_`. If another active session has it, the response is 409 `session_token_taken`. After the end of that session, you can use it again.
+             */
             session_token?: string | null;
-            /** Format: uint64 */
+            /**
+             * Format: uint64
+             * @description The lifetime. The policy has the default and the cap.
+             */
             ttl_seconds?: number | null;
+            /**
+             * @description The user, up to 255 bytes. Without it, the session belongs to a visitor, for example to keep a basket until the login.
+             *
+             *     A visitor's session has no JWT. It lives for `visitor_ttl_seconds` of the policy at most, even if you ask for more. `authenticate` accepts it; `forward-auth` and `introspect` do not.
+             */
             user_id?: string | null;
+            /** @description The session token of the visitor who logs in. That session ends in the same write. Its data goes on in the new session, unless you send `data`. If the visitor's session has ended before, the new session starts without its data. */
             visitor_token?: string | null;
         };
         /** @description The sessions that one application keeps by the Redis protocol. */
@@ -301,10 +375,7 @@ export interface components {
         VerifierProgress: {
             /** Format: uint64 */
             acked: number;
-            /**
-             * @description The names of the API keys of those that have not acknowledged; not of all, if there are
-             *     many.
-             */
+            /** @description The names of the API keys of those that have not acknowledged; not of all, if there are many. */
             api_keys: string[];
             /** Format: uint64 */
             lease_expired: number;
@@ -332,8 +403,7 @@ export interface components {
             node_id: number;
             /**
              * Format: uint64
-             * @description The number of verifiers. For a node that did not answer: how many followed it when it last
-             *     answered. Absent if unknown.
+             * @description The number of verifiers. For a node that did not answer: how many followed it when it last answered. Absent if unknown.
              */
             verifiers?: number | null;
             why: string;

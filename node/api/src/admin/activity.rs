@@ -119,19 +119,25 @@ pub(crate) struct ActivityShape<'a> {
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
     now: Moment,
-    /// From when on this node has counted.
+    /// From when on this node has counted. It keeps the figures in memory, so it begins again when
+    /// it starts, or installs a snapshot.
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
     since: Moment,
+    /// This includes the sessions of visitors. Sessions of the console count nowhere.
     active_sessions: u64,
     /// How many of the active sessions have no user.
     active_visitors: u64,
+    /// The sessions that started for a user, except imported ones.
     logins: u64,
+    /// The sessions that ended as `revoked`, also by the limit per user.
     logouts: u64,
     step_seconds: u64,
-    /// Oldest first. The last step is still running.
+    /// At most 360 steps, oldest first. The last step is still running.
     points: Vec<PointShape>,
+    /// At most 8.
     newest_logins: Vec<SessionDevice<'a>>,
+    /// At most 8.
     newest_logouts: Vec<LogoutShape<'a>>,
 }
 
@@ -148,10 +154,11 @@ struct PointShape {
     visitors: u64,
     logins: u64,
     logouts: u64,
-    /// The JWTs that this node has signed.
+    /// The JWTs that this node has signed. All other figures are the same on every node.
     jwts: u64,
 }
 
+/// A revocation, and how many sessions it has ended.
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "Logout")]
 struct LogoutShape<'a> {
@@ -164,6 +171,7 @@ struct LogoutShape<'a> {
     #[serde(serialize_with = "display_if_there")]
     #[schemars(with = "Option<String>")]
     receipt: Option<Position>,
+    /// With the scope `session`: that session, while its record is kept.
     device: Option<SessionDevice<'a>>,
 }
 

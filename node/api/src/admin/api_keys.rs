@@ -299,6 +299,7 @@ fn handed_over(
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct ApiKeyShown {
     pub api_key: ApiKeyShape,
+    /// The secret. Only the responses to a creation and to a rotation have it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
 }
@@ -399,11 +400,21 @@ impl CheckedApiKey {
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewKeyRequest {
+    /// A unique name. It appears in records, such as the audit log.
     pub name: String,
+    /// The `client_id` of the sessions that the key starts. The default is the name. A key for an
+    /// added application always has `own_sessions`, and no scope that begins with `admin`.
     pub application: Option<String>,
     pub scopes: Vec<String>,
+    /// `true`: the key can act only on sessions that its own application has started. For this key,
+    /// all others do not exist. Only the revocation feed shows the revocations of all sessions. The
+    /// key can have no scope that begins with `admin`.
     pub own_sessions: Option<bool>,
+    /// `true`: your application gives each login a new session id. Then a request that is still
+    /// running cannot bring an ended login back. For applications that keep their sessions in
+    /// Curfew by the Redis protocol.
     pub new_key_at_login: Option<bool>,
+    /// When the key expires. Send this or `expires_at`. By default, the key never expires.
     pub expires_in_seconds: Option<u64>,
     pub expires_at: Option<DateTime>,
 }

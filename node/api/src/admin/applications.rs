@@ -46,9 +46,10 @@ pub struct ApplicationShape {
     /// The names of the other API keys that can read, change or end its sessions. The root key always
     /// can.
     pub reached_by: Vec<String>,
-    /// The names of the other API keys that can start sessions with its audience.
+    /// The names of the other API keys that can start sessions with its audience. The root key
+    /// always can.
     pub audience_named_by: Vec<String>,
-    /// How many of its sessions the cluster has, active or ended.
+    /// How many of its sessions are active, or have ended and still have a record.
     #[serde(default)]
     #[schemars(!default)]
     pub sessions: u64,
@@ -189,13 +190,15 @@ impl ReadRequest for ShowApplication {
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ApplicationRequest {
-    /// The `client_id` of its sessions.
+    /// A unique name: the `client_id` of its sessions. Sessions that have this `client_id` already
+    /// belong to it.
     pub name: String,
-    /// `aud` of its JWTs; by default the name.
+    /// `aud` of its JWTs. The default is the name. It cannot be the audience of another
+    /// application, or the cluster's default.
     pub audience: Option<String>,
     /// An application in which a user id means the same person.
     pub shares_users_with: Option<String>,
-    /// Whether each login gets a new key for its stored session.
+    /// The option `new_key_at_login` of its first API key: each login gets a new session id.
     pub new_key_at_login: Option<bool>,
 }
 

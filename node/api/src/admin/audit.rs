@@ -22,7 +22,7 @@ pub struct AuditPage<Entry = AuditShape> {
     pub entries: Vec<Entry>,
     /// The last entry of the whole log.
     pub head: ChainEnd,
-    /// The last entry that was deleted; index 0 if none was.
+    /// The last entry that was deleted because of the policy; index 0 if none was.
     pub deleted: ChainEnd,
     pub next_cursor: Option<String>,
 }
@@ -39,24 +39,38 @@ pub struct ChainEnd {
 pub struct AuditShape {
     #[serde(flatten)]
     pub link: AuditLink,
+    /// The cluster time of the response.
     pub at: AsText<Moment>,
+    /// The name of the API key; `-` for an unknown one. If a user ends devices, this is the user's
+    /// session id.
     pub key_name: String,
+    /// `null` for an unknown API key, and for the root key.
     pub key_id: Option<AsText<ApiKeyId>>,
+    /// The address of the client, or of a proxy that is not trusted.
     pub client: String,
+    /// The method of the route, or `REDIS`.
     pub method: String,
+    /// The path of the route, or the Redis command. Braces stand for a value that was no valid id.
     pub path: String,
+    /// What the call selected, such as `user_id ann` or the changed settings.
     pub target: Option<String>,
+    /// The caller's reason.
     pub reason: Option<String>,
     pub request_id: String,
+    /// The HTTP status, also for Redis. 499: the client left first, so the outcome is unknown.
     pub status: u16,
+    /// The error code.
     pub code: Option<String>,
+    /// The number of equal calls that the entry stands for.
     pub count: u64,
 }
 
 // The members that put an entry into the chain.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct AuditLink {
+    /// The place of the entry in the audit log, from 1.
     pub index: u64,
+    /// The hash of the previous entry.
     pub previous: String,
     pub hash: String,
 }

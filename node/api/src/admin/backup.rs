@@ -34,6 +34,7 @@ const PARTS_WAITING_MAX: usize = 2;
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BackupRequest {
+    /// At least 12 characters.
     #[schemars(length(min = PASSPHRASE_MIN_CHARS, max = PASSPHRASE_MAX_BYTES))]
     pub passphrase: Option<String>,
 }
@@ -108,7 +109,7 @@ pub(crate) async fn make(mut call: Call) -> HandlerResult {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StoredRequest {
-    /// Its position, as the header of the backup has it.
+    /// Its position, as `curfew backup check` shows it.
     pub position: String,
 }
 

@@ -278,13 +278,16 @@ async fn noted(call: &Call, index: LogIndex) -> AppliedWrite {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReplaceRequest {
+    /// The id of that node.
     pub by: NodeId,
 }
 
-/// The voter that becomes the leader. Without `node_id` it is the voter with the most recent log.
+/// The voter that becomes the leader.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TransferRequest {
+    /// The default is the voter with the most complete log. Voters with a bad disk or a wrong clock
+    /// then come last.
     pub node_id: Option<NodeId>,
 }
 
@@ -345,8 +348,11 @@ fn member_id(call: &Call) -> Result<NodeId, Problem> {
 #[serde(deny_unknown_fields)]
 pub struct NewMemberRequest {
     pub node_id: NodeId,
+    /// The host and the port of its `peer` listener.
     pub peer: String,
+    /// The host and the port of its `api` listener.
     pub api: String,
+    /// The cluster then admits only the disk with this id.
     pub store_uuid: Option<String>,
 }
 
@@ -396,23 +402,26 @@ pub struct ClusterShape {
     pub node_id: NodeId,
     pub leader: Option<LeaderShape>,
     pub term: u64,
-    /// The leaders that this node has seen since it started, the newest first.
+    /// The leaders that this node has seen since it started: the newest first, at most 16.
     #[serde(default)]
     #[schemars(!default)]
     pub recent_leaders: Vec<LeaderSeenShape>,
     /// How many more voters may fail before the cluster stops; `null` if no leader answered.
     pub failure_tolerance: Option<usize>,
-    /// The members that must be upgraded before the cluster uses what is new in this release.
+    /// The members that run an earlier release, or that this node has never heard. Until they are
+    /// upgraded, the cluster uses nothing that they could not read. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier_releases: Vec<NodeId>,
     pub members: Vec<MemberShape>,
     pub node: NodeShape,
+    /// Why the node belongs to no cluster yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<String>,
-    /// The applications that keep sessions by the Redis protocol.
+    /// A report for each application that keeps sessions by the Redis protocol. Absent if there are
+    /// none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stored_sessions: Vec<StoreReport>,
-    /// What is wrong with the cluster, the worst first; or the one finding `healthy`.
+    /// The verdict: what is wrong with the cluster, the worst first; or the one finding `healthy`.
     #[serde(default)]
     #[schemars(!default)]
     pub findings: Vec<Finding>,
@@ -501,8 +510,11 @@ pub struct MemberShape {
     pub peer: String,
     pub api: String,
     pub store_uuid: AsText<StoreUuid>,
+    /// Whether the member answers the leader. If no leader answered: whether it answers this node.
     pub reachable: Option<bool>,
-    /// When the member was last heard; `null` while it answers, or if that is not known.
+    /// When the member was last heard, to about a second; `null` while it answers, or if that is
+    /// not known. If neither the leader nor this node has heard it, this is when this node first
+    /// saw the leader.
     pub unreachable_since: Option<AsText<Moment>>,
     pub matched_index: Option<LogIndex>,
     pub lag_ms: Option<u64>,
@@ -511,8 +523,8 @@ pub struct MemberShape {
     /// The commit from which its program was built; `null` for a release before 0.2.0.
     pub commit: Option<String>,
     pub secret_ids: Option<Vec<String>>,
-    /// Whether the member is fresh. This, `staleness_ms` and `backups` are `null` if it did not
-    /// answer.
+    /// Whether the member is fresh. The member itself reports this, `staleness_ms` and `backups`.
+    /// They are `null` if it did not answer, or has an earlier release.
     pub fresh: Option<bool>,
     pub staleness_ms: Option<u64>,
     pub backups: Option<BackupShape>,

@@ -22,7 +22,7 @@ const PATHS_MAX: usize = 16;
 const WALK_WAIT_MAX: Duration = Duration::from_secs(2);
 const WALK_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Lists of paths. In a request, a missing list stays as it is.
+/// Lists of at most 16 paths each. A missing list stays as it is.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FieldsRequest {
@@ -47,11 +47,11 @@ pub struct FieldsShape {
     pub default_user: Vec<String>,
     /// What Curfew sees in its sessions.
     pub stored: StoreReport,
-    /// How many sessions were read for `names`.
+    /// How many sessions were read for `names`, at most 10,000.
     pub sampled: u64,
     /// The fields in these sessions, the most frequent first.
     pub names: Vec<FieldName>,
-    /// Whether the sessions have further fields.
+    /// `true`: the sessions have more than the 200 paths that `names` shows.
     pub has_more_names: bool,
     /// The fields that look like the user and the device.
     pub proposed: ProposedFields,

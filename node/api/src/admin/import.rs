@@ -25,16 +25,24 @@ const SHOWN_MAX: usize = 10;
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ImportRequest {
+    /// The application that the sessions will belong to. It must have an API key. The default is
+    /// the application of the caller's API key; the root key has none.
     pub application: Option<String>,
+    /// The position of an earlier response. The node does not take over the sessions of users who
+    /// were revoked after it.
     pub read_after: Option<String>,
-    /// The name of the old store. A later run asks for the sessions of this source.
+    /// A name of the other store. Send it, so that logouts count across runs. A later run finds the
+    /// logouts in the other store with `GET /admin/v1/applications/{application}/imported`.
     pub source: Option<String>,
     /// The number of the Redis database, as the label of the sessions.
     pub database: Option<u16>,
     /// `true`: the logouts since an earlier import do not count.
     pub anew: Option<bool>,
+    /// At most 1,000 sessions. The request may have 4 MiB in all.
     #[serde(default)]
     pub sessions: Vec<SessionToImport>,
+    /// The SHA-256 hashes, in Base64, of at most 1,000 keys that were deleted in the other store.
+    /// Their sessions end. A session that came without `source` stays if it has changed here.
     #[serde(default)]
     pub removed: Vec<String>,
 }
@@ -42,16 +50,21 @@ pub struct ImportRequest {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SessionToImport {
+    /// In Base64.
     pub key: String,
+    /// In Base64.
     pub value: String,
+    /// Without it, the policy decides.
     pub ttl_ms: Option<u64>,
 }
 
-/// What became of them.
+/// The result of an import.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct ImportAnswer {
+    /// A word for each session of the request.
     pub sessions: Vec<ImportResult>,
     pub removed: u64,
+    /// Why a session was not taken over.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// The application whose logouts the cluster remembers. Only for a request with `source`, and only if
@@ -61,6 +74,20 @@ pub struct ImportAnswer {
     pub position: String,
 }
 
+/// What became of a session.
+///
+/// `stored`, `unchanged`: the session is here.
+///
+/// `ended_here`, `changed_here`: a session under this key has ended here, or the application has
+/// changed it here. It stays as it is.
+///
+/// `revoked`: the sessions of this user were revoked after `read_after`. With `source`, every
+/// revocation since the first request counts.
+///
+/// `retry`: the cluster had no leader, or too much to do.
+///
+/// `refused`: a limit of the policy is reached, or the key belongs to another application. `error`
+/// says why.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ImportResult {
@@ -157,7 +184,7 @@ pub struct ImportedPage {
     pub keys: Vec<String>,
     /// How many sessions on this page come from another source.
     pub of_other_sources: u64,
-    /// Continues the list. A page before the last may be empty.
+    /// Send it as `cursor` until it is `null`. A page before the last may be empty.
     pub next_cursor: Option<String>,
 }
 

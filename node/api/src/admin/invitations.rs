@@ -31,7 +31,9 @@ const EXPIRES_IN_SECONDS: u64 = 1_800;
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct InviteRequest {
+    /// 1 to 32, by default 1.
     pub uses: Option<u64>,
+    /// At most 7 days, by default 30 minutes.
     pub expires_in_seconds: Option<u64>,
 }
 
@@ -223,6 +225,7 @@ fn made(command: command::CreateInvitation, index: LogIndex, now: Moment) -> Inv
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct InvitationCreated {
     pub invitation: InvitationShape,
+    /// The secret for `curfew join`. Only this response shows it.
     pub code: String,
     pub addresses: Vec<String>,
 }
@@ -231,6 +234,7 @@ pub struct InvitationCreated {
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct InvitationShape {
     pub id: AsText<InvitationId>,
+    /// `open`, `used` or `expired`.
     pub status: String,
     pub uses: u64,
     pub used: usize,

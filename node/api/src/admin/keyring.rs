@@ -26,10 +26,12 @@ const TRIES_MAX: usize = 16;
 /// How long the response to a write waits until this node has applied the write.
 const SHOWN_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Options for replacing the signing key. `force` ignores the lead time of the next key.
+/// Options for replacing the signing key.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RotateRequest {
+    /// `true` also allows a next key that is younger than the policy's `key_lead_seconds`.
+    /// Verifiers may not know such a key yet.
     pub force: Option<bool>,
 }
 
@@ -267,7 +269,8 @@ pub struct SigningKey {
     pub alg: String,
     pub state: String,
     pub created_at: AsText<Moment>,
-    /// When the key began to sign; for the next key, when it may begin.
+    /// When the key began to sign. For the next key, this is only the earliest time for a rotation
+    /// without `force`.
     pub signs_from: Option<AsText<Moment>>,
     pub signed_until: Option<AsText<Moment>>,
     pub unpublished_at: Option<AsText<Moment>>,

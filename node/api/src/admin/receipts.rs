@@ -84,7 +84,8 @@ fn unknown(position: Position) -> Problem {
     )
 }
 
-/// The receipt of a confirmed revocation.
+/// The receipt of a confirmed revocation. `confirmed` and `nodes` are those of the response to the
+/// revocation. Their lists are cut if the receipt would have more than 16 KiB.
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "Receipt")]
 pub(crate) struct ReceiptShape<'a> {

@@ -25,18 +25,24 @@ pub(super) const ADDRESS_COUNTED_MAX: u64 = 100_000;
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SearchRequest {
-    /// A part of a user id, or an IP address.
+    /// A part of a user id, or an IP address. The text goes into no log, so it does no harm if it
+    /// is a credential.
     text: String,
-    /// The most users to show.
+    /// The most users to show: 1 to 100, by default 10.
     limit: Option<usize>,
 }
 
 /// The users and addresses that match a text.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct SearchResult {
+    /// The users whose id contains the text, case ignored. First come the ids that begin with it,
+    /// then those in which a word does. A user is found while the record of one session is kept,
+    /// active or ended. Only a text that begins with `console` finds the users of the console.
     users: Vec<UserMatch>,
     /// Whether more users match than `limit` allows.
     more_users: bool,
+    /// The text, if it is an IP address that sessions have. The spelling of an IPv6 address does
+    /// not matter.
     addresses: Vec<AddressMatch>,
 }
 
@@ -44,12 +50,14 @@ pub(crate) struct SearchResult {
 struct UserMatch {
     user_id: String,
     active_sessions: u64,
+    /// The node counts up to 100,000.
     ended_sessions: u64,
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
     last_seen_at: Moment,
 }
 
+/// The sessions with an address. The node counts up to 100,000.
 #[derive(Serialize, JsonSchema)]
 struct AddressMatch {
     ip_address: String,

@@ -31,7 +31,8 @@ pub struct Rewrapped {
     pub kids: Vec<String>,
     /// The ids of the keys that this request moved from another secret.
     pub rewrapped: Vec<String>,
-    /// Whether the other cluster secrets may be removed from the nodes.
+    /// `true`: the other cluster secrets may be removed from the nodes. The status 200 alone does
+    /// not say that.
     #[serde(default)]
     #[schemars(!default)]
     pub complete: bool,

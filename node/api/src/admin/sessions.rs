@@ -57,7 +57,8 @@ impl ReadRequest for ShowDevice {
 pub(crate) struct DevicePage<'a> {
     sessions: Vec<SessionDevice<'a>>,
     next_cursor: Option<String>,
-    /// This and `ended_sessions` count all pages, whatever `status` is.
+    /// This and `ended_sessions` count all pages, whatever `status` is. They have the bounds of a
+    /// search: 100,000 for an address, and 100,000 ended sessions for a user.
     active_sessions: u64,
     ended_sessions: u64,
 }

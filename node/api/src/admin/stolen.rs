@@ -36,12 +36,17 @@ const SHOWN_WAIT_MAX: Duration = Duration::from_secs(2);
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReplaceSecretRequest {
-    /// The SHA-256 of the new root API key, in base64url. Needed unless `dry_run` is set.
+    /// The SHA-256 of the new root API key, in base64url. Do not send the key itself. Needed unless
+    /// `dry_run` is set.
     pub root_key_hash: Option<String>,
+    /// `true`: the sessions stay valid. Sessions that the old secret gives away end anyway:
+    /// `given_away` in the response counts them.
     pub keep_sessions: Option<bool>,
+    /// `true`: the API keys stay valid.
     pub keep_api_keys: Option<bool>,
-    /// The signing keys were rewrapped already, so the secret that encrypts them is the new one.
+    /// `true`: the signing keys are already encrypted with the new secret.
     pub rewrapped: Option<bool>,
+    /// `true`: only shows what would end.
     pub dry_run: Option<bool>,
 }
 
@@ -74,7 +79,8 @@ pub struct EndedCounts {
     pub sessions: u64,
     pub api_keys: u64,
     pub invitations: u64,
-    /// The nodes make a new CA if none is left. Every client then needs its certificate.
+    /// The nodes make a new CA if none is left. If this is not 0, clients need the present
+    /// `/ca.pem`.
     #[serde(default)]
     #[schemars(!default)]
     pub cas: u64,

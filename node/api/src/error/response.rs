@@ -34,6 +34,8 @@ pub(crate) enum ErrorRecipient {
     },
 }
 
+/// An error (RFC 9457). Branch on `code`. `docs/reference/http-api.md` says what to do for each
+/// code.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "Problem", !default)]

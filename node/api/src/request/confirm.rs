@@ -27,12 +27,12 @@ const NAMED_MAX: usize = 64;
 #[schemars(rename = "Confirm")]
 #[serde(rename_all = "snake_case")]
 pub enum ConfirmLevel {
-    /// The revocation is stored on a majority of the nodes. Strict requests refuse what was
-    /// revoked, on any node.
+    /// The revocation is durable: a majority of the nodes has stored it. Strict requests refuse
+    /// what was revoked, on any node.
     #[default]
     Quorum,
     /// No node and no verifier accepts what was revoked, except verifiers that accept while stale:
-    /// `unbounded` lists them.
+    /// `unbounded` lists them. The node responds after `max_staleness` at the latest.
     Everywhere,
 }
 
@@ -202,14 +202,16 @@ pub struct Confirmation {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct NodeProgress {
     pub node_id: NodeId,
-    /// Whether the node refuses what was revoked; `null` if it has not answered.
+    /// Whether the node has applied the revocation; `null` if it has not answered.
     pub applied: Option<bool>,
     /// The verifiers that follow the node; `null` before it has applied the revocation.
     pub verifiers: Option<VerifierProgress>,
     /// Microseconds from the request until the node reported that it has applied the revocation.
+    /// The node holds that report back for its verifiers, at most 0.5 s.
     pub applied_after_us: Option<u64>,
     /// Microseconds from the request until the node reported that its verifiers refuse too, except
-    /// unbounded ones. `null` if it has not reported that.
+    /// unbounded ones. `null` if that report never came: then the leases had expired after
+    /// `confirmed.elapsed_us`.
     pub refused_after_us: Option<u64>,
 }
 

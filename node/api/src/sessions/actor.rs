@@ -12,6 +12,8 @@ use std::borrow::Cow;
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ActorRequest {
+    /// Names the staff member's session. Send this, `session_jwt` or `session_id`. That session
+    /// must be active, and have another user.
     pub session_token: Option<String>,
     pub session_jwt: Option<String>,
     pub session_id: Option<String>,

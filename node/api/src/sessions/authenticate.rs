@@ -88,17 +88,28 @@ fn ok(body: Bytes) -> HttpResponse {
         .body(body)
 }
 
-/// The credential to check, and further requirements.
+/// The credential to check, and further requirements. Send `session_token` or `session_jwt`.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AuthenticateRequest {
     pub session_token: Option<String>,
+    /// You can exchange an expired JWT for as long as the policy's `refresh_by_expired_jwt` says.
     pub session_jwt: Option<String>,
+    /// The default is `local`.
     pub consistency: Option<Consistency>,
+    /// Also extends the session, so that it ends this many seconds from now. This shortens a
+    /// session only after `session_ttl_max_seconds` was lowered. The API key also needs the scope
+    /// `sessions:write`.
     #[schemars(range(min = 1))]
     pub extend_seconds: Option<u64>,
+    /// The highest age of the newest factor. If the user has no factor that is recent enough, the
+    /// response is 401 `reauthentication_required`.
     pub max_factor_age_seconds: Option<u64>,
+    /// The level that the user must have reached. Otherwise the response is 401
+    /// `reauthentication_required`.
     pub required_acr: Option<AcrName>,
+    /// `true`: the response also has `data` and `data_version`, if the session has data. The node
+    /// then asks a majority first, unless you send `consistency`.
     pub with_data: Option<bool>,
 }
 

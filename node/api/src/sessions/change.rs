@@ -89,10 +89,13 @@ impl Merge {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 enum Apply {
-    /// The next JWT has them. JWTs from before the change stay valid until they expire.
+    /// The next JWT has them. A service may accept a JWT from before the change until it expires,
+    /// by default up to 5 minutes later.
     #[default]
     NextJwt,
-    /// At once: verifiers refuse the JWTs from before the change.
+    /// At once: within milliseconds, verifiers refuse the JWTs from before the change, with the
+    /// code `session_changed`. The session continues: the client exchanges the JWT, or its session
+    /// token, for a new JWT.
     Now,
 }
 
@@ -100,16 +103,23 @@ enum Apply {
 #[derive(Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ChangeRequest {
+    /// A merge patch (RFC 7396): `null` removes a member.
     #[serde(default, deserialize_with = "Merge::read")]
     #[schemars(with = "Option<Map<String, Value>>")]
     attributes: Merge,
+    /// A merge patch, like `attributes`.
     #[serde(default, deserialize_with = "Merge::read")]
     #[schemars(with = "Option<Map<String, Value>>")]
     claims: Merge,
+    /// The session also gets a new session token, and the old one is no longer valid. Put the new
+    /// token into the cookie. The policy's `rotate_on_reauthentication` can switch this off.
+    ///
+    /// A session that a web framework keeps by the Redis protocol stays under its key. A visitor's
+    /// session takes no factor.
     add_factor: Option<FactorRequest>,
     #[serde(default)]
     apply: Apply,
-    /// When the node responds; only with `"apply": "now"`.
+    /// When the node responds; only with `"apply": "now"`. The default is `quorum`.
     #[serde(default, skip_serializing_if = "is_default")]
     confirm: ConfirmLevel,
 }

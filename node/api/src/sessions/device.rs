@@ -33,8 +33,11 @@ impl Attributes {
 pub(super) struct DeviceFacts {
     /// The attribute `device_name`, else `device`, else the model that `user_agent` names.
     pub(super) name: Option<String>,
+    /// From the attribute `user_agent`.
     pub(super) browser: Option<String>,
+    /// From the attribute `user_agent`.
     pub(super) system: Option<String>,
+    /// The attribute `place`.
     pub(super) place: Option<String>,
     /// The attribute `ip_address`, else `ip`.
     pub(super) ip_address: Option<String>,

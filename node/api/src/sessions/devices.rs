@@ -41,7 +41,9 @@ pub(crate) struct DeviceList {
     devices: Vec<DeviceShape>,
 }
 
-/// An active session, as its user sees it.
+/// An active session, as its user sees it. `device`, `place` and `ip_address` come from the
+/// attributes that your application stored with the session. Each is `null` if its attribute is no
+/// text. Escape all of them in a web page.
 #[derive(Serialize, JsonSchema)]
 struct DeviceShape {
     #[serde(serialize_with = "display")]

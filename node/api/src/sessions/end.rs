@@ -200,6 +200,7 @@ impl RevokeTarget {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct EndRequest {
+    /// Why the session ends. The feed shows it to verifiers.
     reason: Option<String>,
     confirm: Option<ConfirmLevel>,
 }
@@ -208,15 +209,34 @@ pub(crate) struct EndRequest {
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RevokeRequest {
+    /// Ends one session. Send only one of `session_id`, `session_token`, `session_jwt`, `user_id`,
+    /// `application` and `issued_before`. Only `user_id` may have the last two beside it.
     pub session_id: Option<String>,
+    /// Ends the session of this token.
     pub session_token: Option<String>,
+    /// Ends the session of this JWT.
     pub session_jwt: Option<String>,
+    /// Ends all sessions of this user.
     pub user_id: Option<String>,
+    /// With `user_id`: this session goes on.
     pub except_session_id: Option<String>,
+    /// Ends all sessions that the API keys of this application have started. Use it after a key has
+    /// leaked, and revoke that key first. For another application than its own, the API key also
+    /// needs `admin:write`.
+    ///
+    /// Beside `user_id`, it must be an added application. The user's sessions then end there, and
+    /// in the applications that share its users.
     pub application: Option<String>,
+    /// Ends the sessions of all users that started before this time. The API key also needs
+    /// `admin:write`. Beside `user_id`, it ends only sessions of that user, and the key does not
+    /// need `admin:write`.
     pub issued_before: Option<DateTime>,
+    /// Why the sessions end. The feed shows it to verifiers.
     pub reason: Option<String>,
+    /// When the node responds. The default is `quorum`.
     pub confirm: Option<ConfirmLevel>,
+    /// `true`: only counts the sessions. With the parameter `consistency=local`, the node counts
+    /// those that it knows.
     pub dry_run: Option<bool>,
 }
 

@@ -30,8 +30,11 @@ use tokio::sync::watch;
 /// The result of a revocation.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct SessionsEnded {
+    /// How many sessions have ended; in a dry run, how many would end.
     pub revoked: u64,
-    /// How many of them each application had; only for the sessions of a user.
+    /// How many of them each application had; only for the sessions of a user. The sum is below
+    /// `revoked` if the node has not applied the revocation yet, or if the user has more than
+    /// 100,000 records.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub applications: Option<BTreeMap<String, u64>>,
     /// The applications whose stored sessions may have logins of the user that Curfew does not see.
@@ -42,10 +45,11 @@ pub struct SessionsEnded {
     /// Which nodes and verifiers have acknowledged the revocation; only with `confirm=everywhere`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub confirmed: Option<Confirmation>,
-    /// What each node has reported; only with `confirm=everywhere`.
+    /// The last report of each node; only with `confirm=everywhere`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nodes: Option<Vec<NodeProgress>>,
-    /// The position of the receipt; only if the cluster will keep one.
+    /// The position for `GET /admin/v1/receipts/{position}`; only if the cluster will keep a
+    /// receipt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub receipt: Option<String>,
     pub elapsed_ms: u64,

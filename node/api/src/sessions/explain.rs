@@ -86,13 +86,15 @@ enum ExplainSubject {
     Jwt(String, SessionId),
 }
 
-/// The session or the credential to explain.
+/// The session or the credential to explain. Send one of `session_id`, `session_token` and
+/// `session_jwt`.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ExplainRequest {
     pub session_id: Option<String>,
     pub session_token: Option<String>,
     pub session_jwt: Option<String>,
+    /// Only with `session_jwt`: the audience to check.
     pub audience: Option<String>,
 }
 
@@ -262,12 +264,16 @@ pub struct Explained<'a> {
     pub session_id: AsText<SessionId>,
     pub user_id: Option<Cow<'a, str>>,
     pub status: Cow<'static, str>,
+    /// The rule that decides. For a session: `absolute`, `idle`, `revoked` or `limit_eviction`. For
+    /// a JWT also: `jwt_expired`, `jwt_invalid`, `wrong_audience`, `clock`, `key_withdrawn` or
+    /// `key_retired`.
     pub rule: Cow<'static, str>,
+    /// When the rule has ended the session or the JWT, or when it will.
     pub at: Option<AsText<Moment>>,
     pub detail: Cow<'a, str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revoked: Option<RevokedShape<'a>>,
-    /// How many saves were dropped because they came after the end of the session.
+    /// How many late saves the cluster has dropped: they came after the end of the session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dropped_writes: Option<u32>,
     /// When the last of them came.

@@ -96,25 +96,66 @@ impl NewSession {
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StartRequest<Object = Map<String, Value>> {
+    /// The user, up to 255 bytes. Without it, the session belongs to a visitor, for example to keep
+    /// a basket until the login.
+    ///
+    /// A visitor's session has no JWT. It lives for `visitor_ttl_seconds` of the policy at most,
+    /// even if you ask for more. `authenticate` accepts it; `forward-auth` and `introspect` do not.
     #[schemars(length(min = 1, max = 255))]
     pub user_id: Option<String>,
+    /// A token of your own, such as the session id of your web framework: 20 to 256 visible ASCII
+    /// characters, drawn at random. By default, Curfew makes one.
+    ///
+    /// Your token can stand wherever a session token can. It must not begin with `cft_`, `cfk_` or
+    /// `ses_`. If another active session has it, the response is 409 `session_token_taken`. After
+    /// the end of that session, you can use it again.
     #[schemars(length(min = OWN_TOKEN_CHARS_MIN, max = OWN_TOKEN_CHARS_MAX))]
     pub session_token: Option<String>,
+    /// The session token of the visitor who logs in. That session ends in the same write. Its data
+    /// goes on in the new session, unless you send `data`. If the visitor's session has ended
+    /// before, the new session starts without its data.
     pub visitor_token: Option<String>,
+    /// The session token of the browser's earlier login. That session ends in the same write, and
+    /// does not count for the limit of sessions. If the node refuses the start, that session goes
+    /// on. An unknown or ended session is no error.
+    ///
+    /// The API key also needs the scope `sessions:revoke`, and the audit log records the call.
+    /// While a member runs an earlier release, the response is 400.
     // A node of an earlier release refuses the member, even with `null`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces_token: Option<String>,
+    /// The lifetime. The policy has the default and the cap.
     #[schemars(range(min = 1))]
     pub ttl_seconds: Option<u64>,
+    /// The idle time-out. The policy has the default and the cap.
     #[schemars(range(min = 1))]
     pub idle_timeout_seconds: Option<u64>,
+    /// Data that your application stores with the session, up to 4,096 bytes. JWTs do not have it.
     pub attributes: Option<Object>,
+    /// Claims for each JWT, up to 4,096 bytes. The node refuses names that JWTs use themselves.
     pub claims: Option<Object>,
+    /// The factors that your application has verified, at most 16.
     pub factors: Option<Vec<FactorRequest>>,
+    /// The services that the JWTs are for. The default is the audience of the cluster. The sessions
+    /// of an added application always have its audience, and no other.
     #[schemars(length(min = 1, max = AUDIENCE_MAX))]
     pub audience: Option<Vec<String>>,
+    /// Bytes that your application stores beside the session, in Base64. The policy's
+    /// `session_data_max_bytes` limits them.
     #[schemars(extend("contentEncoding" = "base64"))]
     pub data: Option<String>,
+    /// A staff member who acts as the user, to see what the user sees. Your application decides
+    /// whether the staff member may do that. The session shows `actor` in each response. Its JWT
+    /// has the staff member's user id as `act.sub` (RFC 8693), so your services can refuse what
+    /// only the user may do.
+    ///
+    /// The session lives for an hour at most. It ends with the staff member's own session, whatever
+    /// ends that one: a revocation, a newer login, the expiry or the idle time-out.
+    ///
+    /// It does not count for the limit of sessions per user. It has no factors, so it does not
+    /// reach `aal2`. It cannot list or end the user's devices, but the user sees it among them. The
+    /// audit log records the start, with the reason. A cluster has at most 1,000 such sessions at a
+    /// time.
     pub actor: Option<ActorRequest>,
     /// The error for an integer that was rounded. It is reported after all other errors.
     #[serde(skip)]
@@ -177,8 +218,10 @@ fn must_suit_a_visitor(factors: &[Factor], names_visitor: bool) -> Result<(), Pr
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FactorRequest {
+    /// The method, such as `pwd` or `otp`.
     #[schemars(length(min = 1, max = METHOD_MAX_CHARS))]
     pub method: String,
+    /// When your application verified the factor. The default is now.
     pub at: Option<DateTime>,
 }
 

@@ -261,11 +261,15 @@ pub(crate) async fn ack(mut call: Call) -> HandlerResult {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct AckRequest {
+    /// The id from the event `hello` of the stream.
     #[schemars(length(min = 1, max = SUBSCRIBER_MAX))]
     subscriber: String,
+    /// The verifier has applied all revocations up to this index.
     index: LogIndex,
+    /// The response repeats this value.
     #[schemars(length(min = 1, max = NONCE_MAX))]
     nonce: Option<String>,
+    /// How long the verifier has had the index.
     held_ms: Option<u64>,
 }
 

@@ -30,8 +30,10 @@ const BODY_BYTES: usize = 640;
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct SessionAnswer<'a> {
     pub session: SessionShape<'a>,
+    /// Only after a start, and after a new factor has replaced the token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session_token: Option<String>,
+    /// Absent for the session of a visitor.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session_jwt: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -39,6 +41,7 @@ pub struct SessionAnswer<'a> {
     /// The data beside the session, in Base64. Only if the request asks for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data: Option<String>,
+    /// The version of `data`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data_version: Option<u64>,
     /// Only for a change that applies at once.
@@ -166,6 +169,7 @@ pub struct SessionShape<'a> {
     pub session_id: AsText<SessionId>,
     /// `null`: the visitor has not logged in.
     pub user_id: Option<Cow<'a, str>>,
+    /// `active`, `expired` or `revoked`.
     pub status: Cow<'static, str>,
     pub started_at: AsText<Moment>,
     pub last_seen_at: AsText<Moment>,
@@ -180,9 +184,12 @@ pub struct SessionShape<'a> {
     /// A staff member who acts as the user in this session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub actor: Option<ActorShape<'a>>,
+    /// The version that `ETag` shows, for `If-Match`.
     pub version: u64,
+    /// Only after the end of the session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<AsText<Moment>>,
+    /// Only if the session was revoked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revoked: Option<RevokedShape<'a>>,
 }
@@ -228,11 +235,16 @@ impl<'a> FactorShape<'a> {
     }
 }
 
+/// Who has revoked a session, and why.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct RevokedShape<'a> {
     pub reason: Option<Cow<'a, str>>,
+    /// The name of the API key, or the id of a session. That is the newer session that took the
+    /// place of this one, the session with which the user ended it, or the staff member's session
+    /// with which it ended.
     pub by: String,
     pub at: AsText<Moment>,
+    /// The index of the log entry.
     pub index: LogIndex,
 }
 

@@ -38,12 +38,12 @@ pub struct ExportPart {
     pub position: AsText<Position>,
     /// This part and the earlier ones contain everything that was acknowledged before this time.
     pub until: AsText<Moment>,
-    /// The revocations, in the order of the log.
+    /// The revocations in the order of the log: as in the feed, without times and reasons.
     pub revocations: Vec<ExportedRevocation>,
     /// Sessions whose token or claims may have changed in this part.
     pub sessions: Vec<ChangedSession>,
-    /// A restore must end all stored sessions that started before this log index: the answer to a theft has
-    /// ended them, or the backup does not know their users.
+    /// A restore must end all stored sessions that started before this log index. Only after the
+    /// answer to a theft has ended them, or after Curfew has found other users in them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stored_sessions_below: Option<LogIndex>,
     /// All API keys that exist now. Absent in a line of the file if they are the same as in the
@@ -114,8 +114,8 @@ pub struct ExportedPolicy {
     pub session_ttl_max_ms: u64,
     /// The longest idle time-out of an extended session.
     pub idle_timeout_max_ms: Option<u64>,
-    /// `true`: these are the lowest limits of all policies since the part before. `false`: these
-    /// are the limits of the current policy.
+    /// `true`: these are the lowest limits of all policies since `after`. `false`: the node does
+    /// not know all of those, and these are the limits of the current policy.
     #[serde(default)]
     pub of_all: bool,
 }
