@@ -1,5 +1,5 @@
 //! The bodies of requests and responses that the node and the command line share. Each is defined
-//! beside its route, and docs/http-api.md describes its members.
+//! beside its route, and its doc comments describe the members in the OpenAPI document.
 //!
 //! The command line also reads the responses of earlier releases. So a new member of a response is
 //! an `Option`, or has `#[serde(default)]`, with `#[schemars(!default)]` if the node always sends

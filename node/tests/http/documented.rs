@@ -1,75 +1,103 @@
-//! Checks docs/http-api.md against the node. Every route and every error code is documented, and
-//! every example gets the response that the page shows.
+//! Checks the OpenAPI document and docs/reference/http-api.md against the node. Every route and every
+//! error code is documented, and every example gets the response that the document shows.
 
 use crate::client::HttpReply;
-use crate::node::{HttpNode, node, start_in};
+use crate::node::{HttpNode, KEY, node, start_in};
 use curfew_api::{Kind, ROUTES, RouteAccess};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+const REFERENCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference");
 
 fn page() -> String {
-    std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/http-api.md"))
-        .expect("the page is there")
+    std::fs::read_to_string(format!("{REFERENCE}/http-api.md")).expect("the page is there")
+}
+
+/// The OpenAPI document that a node serves.
+fn document() -> Value {
+    let reply = crate::client::send(node().api, "GET", "/openapi.json", &[], b"");
+    reply.expect(200, "").body
+}
+
+fn operation<'a>(document: &'a Value, method: &str, pattern: &str) -> &'a Value {
+    &document["paths"][pattern][method.to_lowercase()]
+}
+
+fn parameters(operation: &Value) -> &[Value] {
+    operation["parameters"].as_array().expect("a list")
+}
+
+#[test]
+fn copy_of_the_document_is_current() {
+    let path = format!("{REFERENCE}/openapi.json");
+    let served = format!("{:#}\n", document());
+    if std::env::var_os("UPDATE_OPENAPI").is_some() {
+        std::fs::write(&path, &served).expect("the copy can be written");
+    }
+    assert!(
+        std::fs::read_to_string(&path).is_ok_and(|copy| copy == served),
+        "docs/reference/openapi.json differs from /openapi.json; write it again with \
+         `UPDATE_OPENAPI=1 cargo test --workspace --test http documented`"
+    );
 }
 
 #[test]
 fn every_route_documents_its_scope_and_parameters() {
-    let page = page();
-    let sections: BTreeMap<&str, &str> = page
-        .split("\n### `")
-        .skip(1)
-        .filter_map(|section| section.split_once('`'))
-        .collect();
+    let document = document();
     for route in ROUTES {
         let name = format!("{} {}", route.method, route.pattern);
-        let section = sections
-            .get(name.as_str())
-            .unwrap_or_else(|| panic!("{name} is not documented"));
+        let operation = operation(&document, route.method.as_str(), route.pattern);
+        let text = |member: &str| operation[member].as_str().unwrap_or_default();
+        let summary = text("summary");
+        assert!(
+            !summary.is_empty() && !summary.contains(". "),
+            "the summary of {name} must be one sentence"
+        );
         let scope = match route.access {
-            RouteAccess::Scope(scope) | RouteAccess::Client(scope) | RouteAccess::Proxy(scope)
-                if !section.contains("every scope") =>
-            {
+            RouteAccess::Scope(scope) | RouteAccess::Client(scope) | RouteAccess::Proxy(scope) => {
                 scope.name()
             }
             RouteAccess::Metrics => "admin:read",
             _ => "",
         };
-        // An alias refers to the route that it stands for.
-        let is_alias = section.contains("The same");
         assert!(
-            is_alias || section.contains(scope),
+            text("description").contains(scope)
+                && operation["security"].to_string().contains(scope),
             "{name} does not name {scope}"
         );
-        for parameter in route.parameters.iter().filter(|_| !is_alias) {
+        for parameter in route.parameters {
+            let describes = |it: &Value| it["name"] == *parameter && it["description"] != "";
             assert!(
-                section.contains(parameter),
-                "{name} does not name the parameter {parameter}"
+                parameters(operation).iter().any(describes),
+                "{name} does not describe the parameter {parameter}"
             );
         }
     }
-    for documented in sections.keys() {
-        assert!(
-            ROUTES
-                .iter()
-                .any(|route| format!("{} {}", route.method, route.pattern) == *documented),
-            "{documented} is no route"
-        );
+}
+
+#[test]
+fn page_names_only_real_routes() {
+    let page = page();
+    let quoted = page.split('`').skip(1).step_by(2);
+    let named: Vec<_> = quoted.filter_map(|text| text.split_once(" /")).collect();
+    assert!(named.len() > 20, "there are {}", named.len());
+    for (method, path) in named {
+        let is_named =
+            |route: &curfew_api::Route| route.method == method && route.pattern[1..] == *path;
+        assert!(ROUTES.iter().any(is_named), "{method} /{path} is no route");
     }
 }
 
 #[test]
 fn every_code_is_documented_with_its_status() {
     let page = page();
-    let (_, errors) = page.split_once("\n## Errors\n").expect("a table of errors");
+    let (_, errors) = page.split_once("\n## Errors\n").expect("a list of errors");
     for kind in Kind::ALL {
-        let (code, status) = (
-            format!("`{}`", kind.code()),
-            format!("| {} |", kind.status()),
-        );
+        let (code, status) = (format!("`{}`", kind.code()), format!("{} ", kind.status()));
         assert!(
             errors
-                .lines()
-                .any(|line| line.contains(&code) && line.contains(&status)),
+                .split("\n- ")
+                .any(|item| item.starts_with(&status) && item.contains(&code)),
             "{kind:?} is not documented"
         );
     }
@@ -159,66 +187,120 @@ fn openapi_document_is_served() {
     );
 }
 
-/// A request of the page, and the response that the page shows.
-struct Example<'a> {
-    request: &'a str,
-    answer: Value,
+/// The routes that have an example. Each example may need the state that the earlier ones leave.
+const EXAMPLES: &[(&str, &str)] = &[
+    ("POST", "/v1/sessions"),
+    ("POST", "/v1/sessions/authenticate"),
+    ("GET", "/v1/sessions/{session_id}"),
+    ("GET", "/v1/users/{user_id}/sessions"),
+    ("PATCH", "/v1/sessions/{session_id}"),
+    ("DELETE", "/v1/sessions/{session_id}"),
+    ("POST", "/v1/sessions/revoke"),
+    ("GET", "/v1/sessions/{session_id}/explain"),
+    ("POST", "/v1/sessions/explain"),
+    ("GET", "/v1/devices"),
+    ("POST", "/v1/devices/end"),
+    ("GET", "/.well-known/jwks.json"),
+    ("GET", "/v1/revocations"),
+    ("GET", "/v1/revocations/export"),
+    ("GET", "/.well-known/oauth-authorization-server"),
+    ("POST", "/oauth2/introspect"),
+    ("POST", "/oauth2/revoke"),
+    ("GET", "/livez"),
+    ("GET", "/readyz"),
+    ("GET", "/v1/findings"),
+    ("GET", "/admin/v1/cluster"),
+    ("POST", "/admin/v1/cluster/invitations"),
+    ("POST", "/admin/v1/cluster/snapshots"),
+    ("GET", "/admin/v1/policy"),
+    ("GET", "/admin/v1/policy/settings"),
+    ("PATCH", "/admin/v1/policy"),
+    ("POST", "/admin/v1/applications"),
+    ("POST", "/admin/v1/api-keys"),
+    ("POST", "/admin/v1/sessions/import"),
+    ("GET", "/admin/v1/audit"),
+    ("POST", "/admin/v1/search"),
+    ("GET", "/admin/v1/sessions"),
+    ("GET", "/admin/v1/activity"),
+];
+
+/// The members of responses whose values later requests need, and their values in the examples.
+const PLACEHOLDERS: [(&str, &str); 3] = [
+    ("session_id", "ses_HsTA2AI3JSeru_YkMBu4qw"),
+    ("session_token", "cft_..."),
+    ("session_jwt", "eyJ..."),
+];
+
+/// The example of the response of an operation.
+fn shown_response(operation: &Value) -> Option<&Value> {
+    let mut responses = operation["responses"].as_object()?.values();
+    responses.find_map(|response| response["content"]["application/json"].get("example"))
 }
 
-fn examples(page: &str) -> Vec<Example<'_>> {
-    let blocks = page.split("```http\n").skip(1);
-    let example = |block| {
-        let (request, rest) = str::split_once(block, "```").expect("the end of the request");
-        let answer = rest
-            .trim_start()
-            .strip_prefix("```json\n")
-            .and_then(|rest| rest.split_once("```"))
-            .expect("an answer follows")
-            .0;
-        Example {
-            request: request.trim(),
-            answer: serde_json::from_str(answer)
-                .unwrap_or_else(|error| panic!("{error} in {answer}")),
-        }
-    };
-    blocks.map(example).collect()
+/// The example of the request of an operation: the request line, then the body.
+fn shown_request(operation: &Value, method: &str, pattern: &str) -> String {
+    let mut request = format!("{method} {pattern}");
+    for parameter in parameters(operation) {
+        let Some(example) = parameter.get("example") else {
+            continue;
+        };
+        let name = parameter["name"].as_str().expect("a name");
+        let value = example.to_string().replace('"', "");
+        request = match parameter["in"].as_str() {
+            Some("path") => request.replace(&format!("{{{name}}}"), &value),
+            _ if request.contains('?') => format!("{request}&{name}={value}"),
+            _ => format!("{request}?{name}={value}"),
+        };
+    }
+    let content = &operation["requestBody"]["content"];
+    let token = content["application/x-www-form-urlencoded"]["example"]["token"].as_str();
+    match (content["application/json"].get("example"), token) {
+        (Some(body), _) => format!("{request}\n{body}"),
+        (None, Some(token)) => format!("{request}\ntoken={token}"),
+        (None, None) => request,
+    }
+}
+
+#[test]
+fn every_example_is_in_the_list() {
+    let document = document();
+    let routes = ROUTES
+        .iter()
+        .map(|route| (route.method.as_str(), route.pattern));
+    let with_example: BTreeSet<_> = routes
+        .filter(|(method, pattern)| shown_response(operation(&document, method, pattern)).is_some())
+        .collect();
+    assert_eq!(with_example, EXAMPLES.iter().copied().collect());
 }
 
 #[test]
 fn every_example_is_answered_as_it_shows() {
     // Other tests revoke sessions too, and some examples show the first revocation.
-    let ((node, stopper), page) = (start_in("http-documented"), page());
-    let mut known: BTreeMap<String, String> = BTreeMap::new();
-    let examples = examples(&page);
-    assert!(examples.len() > 20, "there are {}", examples.len());
-    for Example { request, answer } in examples {
-        let is_of_user = request.contains(" /v1/devices");
-        if (is_of_user || request.contains("{live_token}")) && !known.contains_key("live_token") {
-            known.insert(
-                "live_token".to_owned(),
-                node.start_with(&json!({"user_id": "eve"})).token,
-            );
+    let ((node, stopper), document) = (start_in("http-documented"), document());
+    let mut known: BTreeMap<&str, String> = BTreeMap::new();
+    for (method, pattern) in EXAMPLES {
+        if *pattern == "/v1/devices" {
+            // The first session has ended, and the examples from here on need an active one.
+            known.insert("cft_...", node.start_with(&json!({"user_id": "eve"})).token);
         }
-        let request = known
-            .iter()
-            .fold(request.to_owned(), |text, (name, value)| {
-                text.replace(&format!("{{{name}}}"), value)
-            });
-        let key = if is_of_user {
-            &known["live_token"]
-        } else {
-            crate::node::KEY
-        };
+        let operation = operation(&document, method, pattern);
+        let request = known.iter().fold(
+            shown_request(operation, method, pattern),
+            |text, (placeholder, value)| text.replace(placeholder, value),
+        );
+        let is_of_user = pattern.starts_with("/v1/devices");
+        let key = if is_of_user { &known["cft_..."] } else { KEY };
         let reply = ask(node, key, &request);
         assert!((200..300).contains(&reply.status), "{request}: {reply:?}");
-        compare(&request, "", &answer, &reply.body);
-        for name in ["session_id", "session_token", "session_jwt"] {
+        let shown = shown_response(operation).expect("an example");
+        compare(&request, "", shown, &reply.body);
+        for (name, placeholder) in PLACEHOLDERS {
             let value = reply
                 .body
                 .get(name)
                 .or_else(|| reply.body["session"].get(name))
                 .and_then(Value::as_str);
-            known.extend(value.map(|value| (name.to_owned(), value.to_owned())));
+            known.extend(value.map(|value| (placeholder, value.to_owned())));
         }
     }
     stopper.stop().expect("the node stops");
@@ -253,7 +335,7 @@ fn compare(request: &str, at: &str, shown: &Value, real: &Value) {
             };
             assert!(
                 free || names(shown) == names(real),
-                "{request}: {at} has {:?}, the page shows {:?}",
+                "{request}: {at} has {:?}, the example shows {:?}",
                 names(real),
                 names(shown)
             );
@@ -270,7 +352,7 @@ fn compare(request: &str, at: &str, shown: &Value, real: &Value) {
         _ => assert_eq!(
             std::mem::discriminant(shown),
             std::mem::discriminant(real),
-            "{request}: {at} is {real}, the page shows {shown}"
+            "{request}: {at} is {real}, the example shows {shown}"
         ),
     }
 }

@@ -1,4 +1,5 @@
-//! The list of all checks, and the form of a finding. docs/troubleshooting.md has the same list.
+//! The list of all checks, and the form of a finding. docs/run/troubleshooting.md has the same
+//! list.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

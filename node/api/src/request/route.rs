@@ -62,6 +62,10 @@ pub enum RouteAccess {
 
 /// One route.
 pub struct Route {
+    /// The name of the route's group: its tag in the OpenAPI document.
+    pub(crate) group: &'static str,
+    /// The route's doc comment in the table: a summary, then the details.
+    pub(crate) about: &'static str,
     /// The HTTP method. `HEAD` is answered like `GET`.
     pub method: Method,
     /// The path. Parts in braces are parameters.
@@ -196,7 +200,7 @@ impl PathRoutes {
     /// takes the method.
     pub(crate) fn find(&self, method: &Method) -> Result<&'static Route, Problem> {
         if self.routes.is_empty() {
-            let detail = "there is no such resource on this listener; docs/http-api.md lists the routes of each listener";
+            let detail = "there is no such resource on this listener; docs/reference/http-api.md lists the routes of each listener";
             return Err(Problem::new(Kind::NoRoute, detail));
         }
         self.route(method)

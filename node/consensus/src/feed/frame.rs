@@ -254,7 +254,10 @@ impl JsonSchema for ListedRevocation {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-#[expect(missing_docs, reason = "docs/feed-protocol.md describes the members")]
+#[expect(
+    missing_docs,
+    reason = "verifier/docs/feed-protocol.md describes the members"
+)]
 pub struct RevocationShape<'a> {
     pub index: LogIndex,
     pub scope: Cow<'static, str>,
