@@ -7,10 +7,6 @@ folder=""
 driver=""
 failed=false
 
-fail() {
-    printf 'error: %s\n' "$*" >&2
-    exit 1
-}
 usage() { sed -n '2,/^set /{/^set /d;s/^# \{0,1\}//p}' "$0"; }
 
 # Ends the driver and all that it started: they are one process group.

@@ -15,8 +15,8 @@
 //! - [`browser`] drives a real browser. [`looks`] checks its pages, and [`pictures`] keeps them for
 //!   the documents. [`demo`] runs `curfew demo`.
 //! - [`machines`] creates network namespaces, for tests that need more than one machine.
-//! - [`failover`] and [`mod@bench`] measure times and assert nothing. [`interop`] runs the examples
-//!   of the documentation. [`soak`] runs a cluster under load for an hour.
+//! - [`mod@bench`] measures times and asserts nothing. [`interop`] runs the examples of the
+//!   documentation. [`soak`] runs a cluster under load for an hour.
 
 #![forbid(unsafe_code)]
 
@@ -30,7 +30,6 @@ pub mod clock;
 pub mod cluster;
 pub mod demo;
 pub mod facts;
-pub mod failover;
 pub mod feed;
 pub mod history;
 pub mod http;

@@ -1,55 +1,40 @@
-//! Runs the bare actix-web server of `benches/bare.rs` with as many workers as a node. It shows
-//! what HTTP and JSON cost without Curfew.
+//! Runs the bare actix-web server of `examples/bare.rs`. It shows what HTTP and JSON cost without
+//! Curfew.
 
 use super::NoFigure;
-use super::process::ServerProcess;
-use super::wire::{Wire, WireReply};
+use super::program::{self, Program};
+use super::requests::succeed;
+use super::wire::Wire;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
-const UP_WITHIN: Duration = Duration::from_secs(10);
+/// How much the lengths of the two responses may differ.
+const LENGTH_DIFFERENCE_BYTES_MAX: usize = 16;
 
-/// A running bare server.
 #[derive(Debug)]
-pub struct BareServer {
-    /// The address on which the server listens.
-    pub at: SocketAddr,
-    server: ServerProcess,
+pub(super) struct BareServer {
+    pub(super) at: SocketAddr,
+    pub(super) program: Program,
 }
 
 impl BareServer {
-    /// Starts a server that answers every POST with the headers and the JSON of `like`, so that its
-    /// responses have the same length.
-    ///
-    /// # Errors
-    /// When the server does not start in time.
-    pub fn start(
-        program: &Path,
-        folder: &Path,
-        workers: u64,
-        like: &WireReply,
-    ) -> Result<Self, NoFigure> {
-        let answer_file = folder.join("bare.answer");
-        std::fs::write(&answer_file, like.on_the_wire())?;
-        let at = super::process::free_addresses(1)?[0];
-        let mut command = Command::new(program);
-        command
-            .arg("--listen")
-            .arg(at.to_string())
-            .arg("--workers")
-            .arg(workers.to_string())
-            .arg("--like")
-            .arg(answer_file);
-        let mut server = ServerProcess::start("bare", folder, &mut command)?;
-        server.until_up(UP_WITHIN, || Wire::open(at).is_ok())?;
-        Ok(Self { at, server })
-    }
-
-    /// The process id of the server.
-    #[must_use]
-    pub fn pid(&self) -> u32 {
-        self.server.pid()
+    /// Starts a server that answers every request as `node` answers `request`.
+    pub(super) fn start(folder: &Path, node: SocketAddr, request: &[u8]) -> Result<Self, NoFigure> {
+        let ask = |at| succeed(&mut Wire::open(at)?, request).map(|it| it.on_the_wire());
+        let (response, response_file) = (ask(node)?, folder.join("bare.response"));
+        std::fs::write(&response_file, &response)?;
+        let at = program::free_addresses(1)?[0];
+        let mut command = Command::new(std::env::current_exe()?.with_file_name("bare"));
+        command.arg(at.to_string()).arg(response_file);
+        let mut program = Program::start("bare", folder, &mut command)?;
+        program.wait_until(|| Wire::open(at).is_ok())?;
+        let (node_bytes, bare_bytes) = (response.len(), ask(at)?.len());
+        if node_bytes.abs_diff(bare_bytes) > LENGTH_DIFFERENCE_BYTES_MAX {
+            return Err(NoFigure::because(format!(
+                "the bare server answers with {bare_bytes} bytes, but the node with {node_bytes}"
+            )));
+        }
+        Ok(Self { at, program })
     }
 }

@@ -1,78 +1,68 @@
-//! Benchmarks that compare Curfew with a peer: another program on the same machine, measured in the
-//! same run.
+//! The driver of `scripts/bench`. It compares Curfew with a peer: another program on the same
+//! machine, measured in the same run. `examples/bench.rs` has its `main`.
 //!
-//! `scripts/bench` builds and starts this; `examples/bench.rs` has its `main`. Most figures are
-//! ratios, because absolute figures change with the speed of the machine. Curfew and the peer are
-//! measured alternately for several rounds, and the table shows the medians and the spread. The
-//! released program is measured with its default settings; only ids, ports and directories are set.
-//! This is not a test: `cargo test` asserts no time.
-//!
-//! - [`rows`] has the measurements.
-//! - [`figure`] computes medians and ratios. [`report`] makes the table. [`growth`] has the figures
-//!   of `--growth`, and [`picture`] draws them.
-//! - [`wire`], [`crowd`], [`swarm`] and [`wrk`] send requests.
-//! - [`revocations`] and [`followers`] run verifiers.
-//! - [`process`] starts and ends programs. [`cost`] computes what a request cost them.
-//! - [`disk`], [`setting`] and [`noise`] describe the machine.
-//! - [`etcd`], [`redis`], [`bare`] and [`sockets`] are the peers. [`ours`] is Curfew's side.
+//! - `rows` has the measurements. `rounds` lets Curfew and the peer take turns. `report` makes the
+//!   table.
+//! - `nodes` starts Curfew. `etcd`, `redis`, `bare` and `sockets` are the peers.
+//! - `wrk`, `session_store`, `crowd` and [`wire`] send requests.
+//! - [`revocations`] runs `curfew bench revocation`. [`fleet`] runs verifiers that lose their node.
+//! - `program` starts and ends other programs. `machine`, `usage` and [`disk`] read what the system
+//!   reports.
 
-pub mod bare;
-pub mod cost;
-pub mod crowd;
+mod bare;
+mod crowd;
 pub mod disk;
-pub mod etcd;
-pub mod figure;
+mod etcd;
 pub mod fleet;
-pub mod followers;
-pub mod growth;
-pub mod noise;
-pub mod options;
-pub mod ours;
-pub mod picture;
-pub mod process;
-pub mod progress;
-pub mod redis;
-pub mod report;
+mod full_node;
+mod line;
+mod machine;
+pub(crate) mod nodes;
+mod options;
+mod program;
+pub(crate) mod progress;
+mod redis;
+mod report;
+pub(crate) mod requests;
 pub mod revocations;
-pub mod rows;
-pub mod setting;
-pub mod sockets;
-pub mod swarm;
+mod rounds;
+mod rows;
+mod session_store;
+mod sockets;
+pub(crate) mod spread;
+pub(crate) mod usage;
 pub mod watchdog;
 pub mod wire;
-pub mod wrk;
+mod wrk;
 
+pub use options::BenchOptions;
+pub use report::BenchReport;
+pub use rows::measure;
+
+use serde::Serialize;
 use std::fmt;
 
-/// Why a row has no figure. The table shows this text.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// Why a row has no figure.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
 pub enum NoFigure {
     /// The peer, or a tool, is not installed.
-    Missing(String),
+    Skipped(String),
     /// The measurement failed.
     Failed(String),
 }
 
 impl NoFigure {
-    /// The measurement failed for this reason.
-    #[must_use]
-    pub fn because(why: impl Into<String>) -> Self {
+    fn because(why: impl Into<String>) -> Self {
         Self::Failed(why.into())
-    }
-
-    /// The program is not installed. This Debian package contains it.
-    #[must_use]
-    pub fn not_installed(program: &str, package: &str) -> Self {
-        Self::Missing(format!(
-            "{program} is not installed: apt-get install {package}"
-        ))
     }
 }
 
 impl fmt::Display for NoFigure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Missing(why) | Self::Failed(why) => f.write_str(why),
+            Self::Skipped(why) => write!(f, "skipped: {why}"),
+            Self::Failed(why) => write!(f, "failed: {why}"),
         }
     }
 }
@@ -80,5 +70,11 @@ impl fmt::Display for NoFigure {
 impl From<std::io::Error> for NoFigure {
     fn from(error: std::io::Error) -> Self {
         Self::Failed(error.to_string())
+    }
+}
+
+impl From<serde_json::Error> for NoFigure {
+    fn from(error: serde_json::Error) -> Self {
+        Self::Failed(format!("unexpected JSON: {error}"))
     }
 }

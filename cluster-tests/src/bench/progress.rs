@@ -2,57 +2,27 @@
 
 use crate::clock::now_us;
 
-/// How often a long phase reports its progress, microseconds.
-const TELL_EVERY_US: u64 = 10_000_000;
-
 /// Prints the progress of a run.
 #[derive(Debug, Clone, Copy)]
-pub struct ProgressPrinter {
+pub(crate) struct ProgressPrinter {
     began_us: u64,
 }
 
 impl ProgressPrinter {
     /// Begins to count the seconds.
-    #[must_use]
-    pub fn begin() -> Self {
+    pub(crate) fn begin() -> Self {
         Self { began_us: now_us() }
     }
 
     /// Prints one line.
-    pub fn say(&self, what: &str) {
-        eprintln!("[{:4} s] {what}", self.seconds());
-    }
-
-    /// Whole seconds since the beginning.
-    #[must_use]
-    pub fn seconds(&self) -> u64 {
-        (now_us() - self.began_us) / 1_000_000
-    }
-
-    /// Returns a function that prints every ten seconds how many of `total` are done.
-    pub fn counter(self, what: &str, total: u64) -> impl FnMut(u64) + use<> {
-        let (what, began) = (what.to_owned(), now_us());
-        let mut told = began;
-        move |done| {
-            let now = now_us();
-            if now - told >= TELL_EVERY_US {
-                told = now;
-                let per_second = done * 1_000_000 / (now - began).max(1);
-                self.say(&format!(
-                    "{what}: {} of {} ({} %), {}/s",
-                    grouped(done),
-                    grouped(total),
-                    done * 100 / total.max(1),
-                    grouped(per_second)
-                ));
-            }
-        }
+    pub(crate) fn say(&self, what: &str) {
+        let seconds = (now_us() - self.began_us) / 1_000_000;
+        eprintln!("[{seconds:4} s] {what}");
     }
 }
 
 /// A whole number with commas between the thousands: 1,234,567.
-#[must_use]
-pub fn grouped(number: u64) -> String {
+pub(crate) fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();
     for (at, digit) in digits.chars().enumerate() {

@@ -1,13 +1,13 @@
-//! The peer of P5. It writes as many bytes as a revocation has to as many loopback sockets as P5
-//! has verifiers, and reads them there. It does so without HTTP, the feed or the verification of a
-//! JWT.
+//! Bare sockets, the peer of the verifiers. One thread for each node writes as many bytes as a
+//! revocation has to its share of the sockets, and other threads read them. There is no HTTP, no
+//! heartbeat and no JWT.
 //!
-//! Its time counts from the first byte. Curfew's time counts from the acknowledgement, when some
-//! verifiers already have the revocation. So the ratio is slightly in Curfew's favour.
+//! The time counts from the signal to the writers. Curfew's time counts from the acknowledgement,
+//! when the nodes may have begun to send. So the ratio is slightly in Curfew's favour.
 
-use super::NoFigure;
-use super::figure::percentile;
-use super::process;
+use super::revocations::Delays;
+use super::spread::RoundSpread;
+use super::{NoFigure, program};
 use crate::clock::{now_us, park};
 use crate::readable::ReadableSockets;
 use std::io::{Read as _, Write as _};
@@ -18,67 +18,49 @@ use std::time::Duration;
 
 /// About as many bytes as the feed writes for the revocation of a session.
 const FRAME: [u8; 330] = [b'.'; 330];
-/// Threads that read: as many as the verifiers of P5 have on two processors.
-const READERS: usize = 2;
-/// The pause between two rounds.
+/// The pause between two messages.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The time limit of a round.
-const WITHIN: Duration = Duration::from_secs(10);
+const READ_WITHIN: Duration = Duration::from_secs(10);
 
-/// What the bare sockets do, for the notes of the report.
-#[must_use]
-pub fn in_words() -> String {
-    format!(
-        "Bare sockets: one thread for each node writes {} bytes to its share of as many TCP connections on loopback as there are verifiers, and \
-         {READERS} threads read them with epoll; as many messages as revocations, {} ms apart. They have no HTTP, heartbeat, acknowledgement or \
-         JWT. Their time counts from the signal to the writers; ours counts from the acknowledgement, when the nodes may have begun to send. \
-         The nodes run meanwhile, without verifiers.",
-        FRAME.len(),
-        PAUSE.as_millis()
-    )
-}
-
-/// Measures the time from the signal to the writers until the last socket was read. Returns the
-/// 99th percentile of the rounds, microseconds.
-///
-/// # Errors
-/// When the sockets cannot be opened, or a round takes too long.
-pub fn p99_us(sockets: usize, writers: usize, rounds: usize) -> Result<u64, NoFigure> {
-    process::allow_many_files();
+/// Sends messages to all sockets, and measures when the last socket was read.
+pub(super) fn run(sockets: usize, writers: usize, messages: u64) -> Result<Delays, NoFigure> {
+    program::allow_many_files();
     let (near, far) = connected(sockets)?;
-    let (last, lasts) = channel();
-    let left = AtomicUsize::new(0);
+    let readers = std::thread::available_parallelism().map_or(1, usize::from);
+    let (last_read, last_reads) = channel();
+    let unread = AtomicUsize::new(0);
     std::thread::scope(|scope| {
-        for part in far.chunks(sockets.div_ceil(READERS)) {
-            let (left, last) = (&left, last.clone());
-            scope.spawn(move || read_all(part, left, &last));
+        for part in far.chunks(sockets.div_ceil(readers)) {
+            let (unread, last_read) = (&unread, last_read.clone());
+            scope.spawn(move || read_all(part, unread, &last_read));
         }
         let mut near = near.into_iter();
-        let writers: Vec<Sender<()>> = (0..writers)
-            .map(|_| {
-                let (tell, told) = channel();
-                let part = near.by_ref().take(sockets.div_ceil(writers)).collect();
-                scope.spawn(move || write_all(part, &told));
-                tell
-            })
-            .collect();
-        // `writers` is dropped however this returns. Then the writing threads end and close their
-        // sockets, and that ends the reading threads.
-        let mut times = Vec::with_capacity(rounds);
-        for _ in 0..rounds {
+        let start_writer = |_| {
+            let (signal, signals) = channel();
+            let part = near.by_ref().take(sockets.div_ceil(writers)).collect();
+            scope.spawn(move || write_all(part, &signals));
+            signal
+        };
+        // Dropping these ends the writers. They close their sockets, and that ends the readers.
+        let signals: Vec<Sender<()>> = (0..writers).map(start_writer).collect();
+        let mut times_ms = Vec::new();
+        for _ in 0..messages {
             park(PAUSE);
-            left.store(sockets, Ordering::Release);
-            let began = now_us();
-            writers.iter().for_each(|tell| {
-                let _ = tell.send(());
-            });
-            let over: u64 = lasts
-                .recv_timeout(WITHIN)
-                .map_err(|_| NoFigure::because("a bare socket was not read in time"))?;
-            times.push(over - began);
+            unread.store(sockets, Ordering::Release);
+            let began_us = now_us();
+            for signal in &signals {
+                signal.send(()).expect("the writer waits for signals");
+            }
+            let ended_us: u64 = last_reads
+                .recv_timeout(READ_WITHIN)
+                .map_err(|_| NoFigure::because("a socket was not read in time"))?;
+            times_ms.push((ended_us - began_us) as f64 / 1_000.0);
         }
-        times.sort_unstable();
-        percentile(&times, 99).ok_or_else(|| NoFigure::because("there was no round"))
+        let times = RoundSpread::from_rounds(times_ms).expect("a run has messages");
+        Ok(Delays {
+            p50_ms: times.median,
+            max_ms: times.max,
+        })
     })
 }
 
@@ -95,9 +77,9 @@ fn connected(sockets: usize) -> std::io::Result<(Vec<TcpStream>, Vec<TcpStream>)
     (0..sockets).map(pair).collect()
 }
 
-/// Writes one frame to each socket for each message on `told`. Ends when the channel is closed.
-fn write_all(mut sockets: Vec<TcpStream>, told: &Receiver<()>) {
-    while told.recv().is_ok() {
+/// Writes one frame to each socket for each signal. Ends when the channel is closed.
+fn write_all(mut sockets: Vec<TcpStream>, signals: &Receiver<()>) {
+    while signals.recv().is_ok() {
         for socket in &mut sockets {
             // Ignore an error: the reader notices that bytes are missing.
             let _ = socket.write_all(&FRAME);
@@ -105,9 +87,9 @@ fn write_all(mut sockets: Vec<TcpStream>, told: &Receiver<()>) {
     }
 }
 
-/// Reads a frame from each socket, and sends the time when the last socket of the round was read.
+/// Reads a frame from each socket, and sends the time when the last socket of a message was read.
 /// Ends when all sockets are closed.
-fn read_all(sockets: &[TcpStream], left: &AtomicUsize, last: &Sender<u64>) {
+fn read_all(sockets: &[TcpStream], unread: &AtomicUsize, last_read: &Sender<u64>) {
     let watch = || -> std::io::Result<_> {
         let poll = ReadableSockets::new()?;
         for (nth, socket) in sockets.iter().enumerate() {
@@ -123,8 +105,8 @@ fn read_all(sockets: &[TcpStream], left: &AtomicUsize, last: &Sender<u64>) {
             if socket.read_exact(&mut frame).is_err() {
                 poll.remove(socket);
                 open -= 1;
-            } else if left.fetch_sub(1, Ordering::AcqRel) == 1 {
-                let _ = last.send(now_us());
+            } else if unread.fetch_sub(1, Ordering::AcqRel) == 1 {
+                let _ = last_read.send(now_us());
             }
         }
     }
@@ -136,6 +118,6 @@ mod tests {
 
     #[test]
     fn all_sockets_are_read_and_threads_end() {
-        assert!(p99_us(7, 3, 3).expect("a figure") > 0);
+        assert!(run(7, 3, 3).unwrap().p50_ms > 0.0);
     }
 }

@@ -1,260 +1,112 @@
-//! Runs wrk, which makes the load of the throughput rows. Curfew and the peer get the same
-//! requests, connections and threads.
+//! Runs wrk, which makes the load on HTTP servers.
 
 use super::NoFigure;
-use super::process;
+use super::program::{self, Program};
+use super::rounds::Turn;
 use serde::Deserialize;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-/// A placeholder in `fresh` requests. The script replaces it with a unique number of the same
-/// length, 12 characters.
-pub const UNIQUE: &str = "############";
+/// In a single request, wrk's script replaces this with another number of the same length each time.
+pub(super) const UNIQUE: &str = "############";
+const THREADS: &str = "2";
 /// How much longer than planned a run may take.
 const GRACE: Duration = Duration::from_secs(15);
-/// Seconds after which wrk counts a response as late.
-const TIMEOUT_SECONDS: u64 = 10;
-const SCRIPT: &str = include_str!("../../benches/replay.lua");
 
-/// The paths of wrk and its script, and the directory for files with requests.
+/// wrk with a number of clients. Each client sends one request at a time.
 #[derive(Debug)]
-pub struct Wrk {
-    program: PathBuf,
-    script: PathBuf,
-    folder: PathBuf,
+pub(super) struct Wrk<'a> {
+    folder: &'a Path,
+    clients: u64,
 }
 
-/// The load of a run.
-#[derive(Debug, Clone, Copy)]
-pub struct Drive {
-    /// Threads of wrk.
-    pub threads: u64,
-    /// Connections of all threads together. Each connection sends one request at a time.
-    pub connections: u64,
-    /// The duration of the run.
-    pub seconds: u64,
+/// The line that `replay.lua` prints at the end.
+#[derive(Debug, Deserialize)]
+pub(super) struct WrkResult {
+    requests: u64,
+    us: u64,
+    p99_us: u64,
+    /// Responses with a status of 400 or more.
+    refused: u64,
+    /// Timeouts, and connections that failed.
+    unanswered: u64,
 }
 
-/// Requests in a file.
-#[derive(Debug, Clone)]
-pub struct Requests {
-    file: PathBuf,
-    mode: &'static str,
-}
-
-/// The result of a run.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-pub struct WrkResult {
-    /// Responses that arrived.
-    pub requests: u64,
-    /// The duration of the run, microseconds.
-    pub us: u64,
-    /// The median latency, microseconds.
-    pub p50_us: u64,
-    /// The 99th percentile, microseconds.
-    pub p99_us: u64,
-    /// Connections that could not be opened.
-    pub connect: u64,
-    /// Connections that broke while reading.
-    pub read: u64,
-    /// Connections that broke while writing.
-    pub write: u64,
-    /// Responses that arrived too late.
-    pub timeout: u64,
-    /// Responses with a status other than success.
-    pub status: u64,
-}
-
-impl Wrk {
-    /// Finds wrk, and writes its script to `folder`.
-    ///
-    /// # Errors
-    /// When it is not installed, or the script cannot be written to `folder`.
-    pub fn installed(folder: &Path) -> Result<Self, NoFigure> {
-        let program = process::find("wrk").ok_or_else(|| NoFigure::not_installed("wrk", "wrk"))?;
-        let script = folder.join("replay.lua");
-        std::fs::write(&script, SCRIPT)?;
-        Ok(Self {
-            program,
-            script,
-            folder: folder.to_owned(),
-        })
+impl<'a> Wrk<'a> {
+    pub(super) fn new(folder: &'a Path, clients: u64) -> Result<Self, NoFigure> {
+        program::require("wrk", "wrk")?;
+        std::fs::write(folder.join("replay.lua"), include_str!("replay.lua"))?;
+        Ok(Self { folder, clients })
     }
 
-    /// Writes requests to a file. A run sends them one after the other, again and again.
-    ///
-    /// # Errors
-    /// When the file cannot be written.
-    pub fn replay(&self, name: &str, requests: &[Vec<u8>]) -> Result<Requests, NoFigure> {
-        self.file(name, &requests.join(&0), "replay")
-    }
-
-    /// Writes one request to a file. It must contain [`UNIQUE`] once, which a run replaces with
-    /// another number each time.
-    ///
-    /// # Errors
-    /// When the file cannot be written.
-    pub fn fresh(&self, name: &str, request: &[u8]) -> Result<Requests, NoFigure> {
-        self.file(name, request, "fresh")
-    }
-
-    fn file(&self, name: &str, bytes: &[u8], mode: &'static str) -> Result<Requests, NoFigure> {
-        let file = self.folder.join(format!("{name}.requests"));
-        std::fs::write(&file, bytes)?;
-        Ok(Requests { file, mode })
-    }
-
-    /// Sends requests to a server for a while. Every response must be a success.
-    ///
-    /// # Errors
-    /// When wrk fails, or the run has an error: such a run is not a result.
-    pub fn drive(
+    /// Sends the requests again and again during the turn. Every response must be a success.
+    pub(super) fn run(
         &self,
-        drive: Drive,
+        turn: Turn,
         to: SocketAddr,
-        requests: &Requests,
+        requests: &[Vec<u8>],
     ) -> Result<WrkResult, NoFigure> {
-        let mut command = Command::new(&self.program);
+        std::fs::write(self.folder.join("wrk.requests"), requests.join(&0))?;
+        let mut command = Command::new("wrk");
         command
-            .args([
-                "--threads",
-                &drive.threads.to_string(),
-                "--connections",
-                &drive.connections.to_string(),
-            ])
-            .args([
-                "--duration",
-                &format!("{}s", drive.seconds),
-                "--timeout",
-                &format!("{TIMEOUT_SECONDS}s"),
-            ])
-            .args(["--latency", "--script"])
-            .arg(&self.script)
-            .arg(format!("http://{to}/"))
-            .arg("--")
-            .arg(&requests.file)
-            .args([&drive.threads.to_string(), requests.mode]);
-        let text = process::run(
-            "wrk",
-            &mut command,
-            Duration::from_secs(drive.seconds) + GRACE,
-        )?;
-        let outcome = parse(&text).ok_or_else(|| {
-            NoFigure::because(format!("wrk said nothing of use: {}", text.trim()))
-        })?;
-        outcome.faultless()
+            .current_dir(self.folder)
+            .args(["--threads", THREADS, "--timeout", "10s"])
+            .args(["--connections", &self.clients.to_string()])
+            .args(["--duration", &format!("{}s", turn.seconds)])
+            .args(["--script", "replay.lua", &format!("http://{to}/")])
+            .args(["--", "wrk.requests", THREADS]);
+        let wrk = Program::start("wrk", self.folder, &mut command)?;
+        WrkResult::parse(&wrk.finish(Duration::from_secs(turn.seconds) + GRACE)?)
     }
-}
-
-/// Finds the line of JSON that the script prints at the end.
-fn parse(text: &str) -> Option<WrkResult> {
-    text.lines()
-        .rev()
-        .find(|line| line.starts_with('{'))
-        .and_then(|line| serde_json::from_str(line).ok())
 }
 
 impl WrkResult {
-    /// Responses per second.
-    #[must_use]
-    #[expect(
-        clippy::cast_precision_loss,
-        reason = "a run has far fewer than 2^52 answers and microseconds"
-    )]
-    pub fn per_second(&self) -> f64 {
-        self.requests as f64 * 1e6 / self.us.max(1) as f64
+    pub(super) fn per_second(&self) -> f64 {
+        self.requests as f64 * 1e6 / self.us as f64
     }
 
-    fn faultless(self) -> Result<Self, NoFigure> {
-        let Self {
-            connect,
-            read,
-            write,
-            timeout,
-            status,
-            ..
-        } = self;
-        if self.requests == 0 {
-            return Err(NoFigure::because("no answer came"));
+    pub(super) fn p99_ms(&self) -> f64 {
+        self.p99_us as f64 / 1_000.0
+    }
+
+    fn parse(output: &str) -> Result<Self, NoFigure> {
+        let result: Self = serde_json::from_str(output.lines().last().unwrap_or_default())?;
+        if result.requests > 0 && result.refused + result.unanswered == 0 {
+            return Ok(result);
         }
-        if connect + read + write + timeout + status > 0 {
-            return Err(NoFigure::because(format!(
-                "errors among {} answers: {status} without success, {timeout} late; {connect} connections refused, {} broken",
-                self.requests,
-                read + write
-            )));
-        }
-        Ok(self)
+        Err(NoFigure::because(format!(
+            "{} of {} responses were errors, and {} requests had no response",
+            result.refused, result.requests, result.unanswered
+        )))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
-    /// The output of wrk 4.1 with the script.
-    const TOLD: &str = "Running 1s test @ http://127.0.0.1:40000/\n  2 threads and 64 connections\n  Thread Stats   Avg      Stdev     Max   +/- Stdev\n\
-        \x20   Latency     1.21ms    1.55ms  34.57ms   95.22%\n  Latency Distribution\n     50%    0.87ms\n     99%    6.93ms\n\
-        \x20 66035 requests in 1.10s, 88.10MB read\nRequests/sec:  60021.71\n\n\
-        {\"requests\":66035,\"us\":1100210,\"p50_us\":870,\"p99_us\":6930,\"connect\":0,\"read\":0,\"write\":0,\"timeout\":0,\"status\":0}\n";
-
-    #[test]
-    fn the_last_line_is_what_counts() {
-        let outcome = parse(TOLD).expect("there is a line");
-        assert_eq!(
-            (outcome.requests, outcome.p50_us, outcome.p99_us),
-            (66_035, 870, 6_930)
-        );
-        assert!(
-            (outcome.per_second() - 60_020.4).abs() < 1.0,
-            "{}",
-            outcome.per_second()
-        );
-        assert_eq!(
-            parse("unable to connect to 127.0.0.1:1 Connection refused\n"),
-            None
-        );
+    fn parse(requests: u64, refused: u64, unanswered: u64) -> Result<WrkResult, NoFigure> {
+        let line = json!({
+            "requests": requests, "us": 2_000_000, "p99_us": 6_500,
+            "refused": refused, "unanswered": unanswered,
+        });
+        WrkResult::parse(&format!("Running 2s test\nRequests/sec: 1.00\n\n{line}\n"))
     }
 
     #[test]
-    fn a_run_with_errors_is_no_result() {
-        let well = parse(TOLD).expect("there is a line");
-        assert!(well.clone().faultless().is_ok());
-        let refused = WrkResult {
-            status: 3,
-            ..well.clone()
-        }
-        .faultless()
-        .expect_err("three were refused");
-        assert!(
-            refused.to_string().contains("3 without success"),
-            "{refused}"
-        );
-        for bad in [
-            WrkResult {
-                timeout: 1,
-                ..well.clone()
-            },
-            WrkResult {
-                read: 1,
-                ..well.clone()
-            },
-            WrkResult {
-                write: 1,
-                ..well.clone()
-            },
-            WrkResult {
-                connect: 1,
-                ..well.clone()
-            },
-            WrkResult {
-                requests: 0,
-                ..well
-            },
-        ] {
-            assert!(bad.faultless().is_err());
-        }
+    fn last_line_has_the_figures() {
+        let result = parse(9_000, 0, 0).unwrap();
+        assert_eq!((result.per_second(), result.p99_ms()), (4_500.0, 6.5));
+    }
+
+    #[test]
+    fn run_with_errors_is_no_result() {
+        assert!(parse(9_000, 1, 0).is_err());
+        assert!(parse(9_000, 0, 1).is_err());
+        assert!(parse(0, 0, 0).is_err());
+        assert!(WrkResult::parse("unable to connect\n").is_err());
     }
 }

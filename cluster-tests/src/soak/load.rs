@@ -4,7 +4,8 @@
 use super::connection::{Connection, Response};
 use super::journal::Journal;
 use super::options::SECOND_US;
-use crate::bench::ours::{self, AUTHENTICATE, REVOKE, START};
+use crate::bench::nodes;
+use crate::bench::requests::{AUTHENTICATE, REVOKE, START, credentials};
 use crate::bench::wire::post;
 use crate::clock::park;
 use crate::cluster::TestCluster;
@@ -20,7 +21,7 @@ pub(super) const SESSION_TTL_SECONDS: u64 = 60;
 pub(super) const AUTHENTICATE_EVERY: u64 = 10;
 /// One of this many sessions is revoked.
 pub(super) const REVOKE_EVERY: u64 = 500;
-/// The most connections: as many as in row P3 of the benchmark.
+/// The most connections: as many as in the row `login` of the benchmark.
 pub(super) const CONNECTIONS_MAX: u64 = 256;
 /// A paced load sends what is due once in this time, so that one wake-up serves many requests.
 const TICK_US: u64 = 1_000;
@@ -164,7 +165,7 @@ impl Load<'_> {
             return Ok(());
         }
         self.close(nth, "moved");
-        match Connection::open(node, ours::api(self.cluster, node)) {
+        match Connection::open(node, nodes::api(self.cluster, node)) {
             Ok(connection) => {
                 self.poll.add(&connection.socket, nth)?;
                 self.clients[nth].connection = Some(connection);
@@ -219,7 +220,7 @@ impl Load<'_> {
                 .connection
                 .as_mut()
                 .expect("an idle client has a connection");
-            let to = ours::api(self.cluster, connection.node);
+            let to = nodes::api(self.cluster, connection.node);
             let request = post(
                 to,
                 operation.describe().1,
@@ -241,14 +242,11 @@ impl Load<'_> {
             (Ok(None), _) => {}
             (Ok(Some(response)), Some((operation, sent_us))) => {
                 let follow_up = count(self.journal, operation, &response);
-                self.follow_ups.extend(
-                    follow_up.map(|operation| FollowUp {
-                        operation,
-                        body: json!({"session_token": ours::credentials(response.body).token})
-                            .to_string(),
-                        started_us: sent_us,
-                    }),
-                );
+                self.follow_ups.extend(follow_up.map(|operation| FollowUp {
+                    operation,
+                    body: json!({"session_token": credentials(response.body).token}).to_string(),
+                    started_us: sent_us,
+                }));
                 let node = connection.node;
                 client.pending = None;
                 // A busy client is never idle at the upkeep. So it lets go of a wrong node here.

@@ -1,7 +1,7 @@
 //! Measures what each node uses.
 
 use super::journal::Journal;
-use crate::bench::process::{resident_bytes, usage};
+use crate::bench::usage::{cpu_us, resident_bytes};
 use crate::client::RecordingClient;
 use crate::cluster::{TestCluster, metric_value};
 use serde::Serialize;
@@ -103,7 +103,7 @@ pub(super) fn take(cluster: &TestCluster, client: &RecordingClient, journal: &Jo
         ];
         let sample = NodeSample {
             pid,
-            cpu_us: usage(&[pid]).map(|usage| usage.cpu_us),
+            cpu_us: cpu_us(pid),
             figures: figures
                 .into_iter()
                 .filter_map(|(figure, value)| Some((figure, value?)))

@@ -4,7 +4,7 @@
 //! each window counts with its median. The slope is the median of the slopes between all pairs of
 //! windows (the Theil-Sen estimator).
 
-use crate::bench::figure::RoundSpread;
+use crate::bench::spread::RoundSpread;
 use serde::Serialize;
 
 const WINDOWS: usize = 10;

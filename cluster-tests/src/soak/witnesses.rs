@@ -3,7 +3,7 @@
 
 use super::journal::{Journal, retry};
 use super::{NODES, SoakOptions, expect_status};
-use crate::bench::ours::{self, AUTHENTICATE, Credentials, REVOKE, START};
+use crate::bench::requests::{AUTHENTICATE, Credentials, REVOKE, START, credentials};
 use crate::client::RecordingClient;
 use crate::clock::park;
 use crate::cluster::TestCluster;
@@ -113,7 +113,7 @@ fn start_pair(
     let start = |is_revoked| {
         let body = json!({"user_id": format!("witness-{second}"), "ttl_seconds": ttl_seconds});
         write(START, 201, body, &[]).map(|answer| Witness {
-            credentials: ours::credentials(&answer.text),
+            credentials: credentials(&answer.text),
             is_revoked,
         })
     };

@@ -1,10 +1,8 @@
-//! A bare actix-web server, the peer of rows P1 and P2. It parses a JSON body and answers with
-//! JSON, and has no state.
+//! A bare actix-web server, which `scripts/bench` compares with `authenticate`. It parses a JSON
+//! body and answers with JSON, and has no state. Like a node, it has one worker for each core.
 //!
-//! Usage: `bare --listen ADDRESS --workers N --like FILE`. FILE contains a whole HTTP response. The
-//! server answers every POST with status 200 and the headers and the JSON value of that response,
-//! which it serializes again each time. `scripts/bench` starts it. Under `cargo bench` it prints
-//! its usage and ends.
+//! Usage: `bare ADDRESS FILE`. FILE contains a whole HTTP response. The server answers every POST
+//! with the headers and the JSON value of that response, which it serializes again each time.
 
 #![forbid(unsafe_code)]
 
@@ -12,7 +10,11 @@ use actix_web::http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use actix_web::{App, HttpResponse, HttpServer, web};
 use serde::Deserialize;
 use serde_json::Value;
-use std::io::{Error, ErrorKind, Result};
+use std::io::{Error, Result};
+
+#[cfg(target_os = "linux")]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The body of an authentication, with the same types as in the node.
 #[derive(Deserialize)]
@@ -30,30 +32,18 @@ struct Like {
 
 #[actix_web::main]
 async fn main() -> Result<()> {
-    let given = |name: &str| std::env::args().skip_while(|it| it != name).nth(1);
-    let (Some(listen), Some(workers), Some(file)) =
-        (given("--listen"), given("--workers"), given("--like"))
-    else {
-        println!(
-            "bare: the server beside which scripts/bench measures; usage: bare --listen ADDRESS --workers N --like FILE"
-        );
-        return Ok(());
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let [listen, file] = arguments.as_slice() else {
+        return Err(Error::other("usage: bare ADDRESS FILE"));
     };
     let like = Like::read(&std::fs::read_to_string(file)?)
-        .ok_or_else(|| Error::new(ErrorKind::InvalidData, "the file holds no answer"))?;
-    let workers = workers
-        .parse()
-        .map_err(|e| Error::new(ErrorKind::InvalidInput, format!("--workers: {e}")))?;
+        .ok_or_else(|| Error::other("the file contains no HTTP response with JSON"))?;
     let app = move || {
         App::new()
             .app_data(web::Data::new(like.clone()))
             .default_service(web::post().to(answer))
     };
-    HttpServer::new(app)
-        .workers(workers)
-        .bind(listen)?
-        .run()
-        .await
+    HttpServer::new(app).bind(listen)?.run().await
 }
 
 async fn answer(ask: web::Json<AuthenticateBody>, like: web::Data<Like>) -> HttpResponse {

@@ -1,0 +1,39 @@
+//! The time from the acknowledgement of a revocation until the last of many verifiers refuses the
+//! session. `curfew bench revocation` measures it. The peer is as many bare sockets.
+
+use crate::bench::line::{Line, Unit};
+use crate::bench::nodes::Nodes;
+use crate::bench::progress::grouped;
+use crate::bench::rounds::{Bench, Side};
+use crate::bench::{NoFigure, revocations, sockets};
+
+const NODES: u64 = 3;
+const VERIFIERS: u64 = 1_000;
+/// Revocations are rare, so a turn is this many times as long as in other rows.
+const TURN_FACTOR: u64 = 2;
+
+pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<Line>, NoFigure> {
+    let nodes = Nodes::form(bench.options, NODES);
+    let rounds = bench.alternate("bare sockets", &nodes.pids(), |turn| {
+        let seconds = turn.seconds * TURN_FACTOR;
+        match turn.side {
+            Side::Curfew => revocations::run(bench.options, &nodes, VERIFIERS, seconds),
+            Side::Peer => {
+                let messages = seconds * revocations::PER_SECOND;
+                sockets::run(VERIFIERS as usize, NODES as usize, messages)
+            }
+        }
+    })?;
+    let verifiers = grouped(VERIFIERS);
+    let what = format!(
+        "From an acknowledged revocation until the last of {verifiers} verifiers refuses, p50"
+    );
+    Ok(vec![
+        rounds.line(&what, Unit::Milliseconds, |it| it.p50_ms),
+        rounds.line(
+            "The same, the slowest of a round",
+            Unit::Milliseconds,
+            |it| it.max_ms,
+        ),
+    ])
+}

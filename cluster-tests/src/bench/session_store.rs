@@ -1,0 +1,105 @@
+//! Reads and writes the sessions of a web framework, in Redis or at the `redis` listener of a node.
+
+use super::program::Program;
+use super::rounds::{Turn, median_ms};
+use super::{NoFigure, crowd};
+use crate::redis_client::{RedisAnswer, RedisClient};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+pub(super) const DATA_BYTES: usize = 500;
+/// redis-benchmark replaces this with a random number of 12 digits.
+pub(super) const RANDOM: &str = "__rand_int__";
+const BENCHMARK_WITHIN: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct SessionStore<'a> {
+    pub(super) at: SocketAddr,
+    pub(super) password: &'a str,
+    pub(super) sessions: u64,
+}
+
+impl SessionStore<'_> {
+    /// Stores all sessions, and checks that no limit has ended any of them.
+    pub(super) fn fill(self) -> Result<(), NoFigure> {
+        let store = |client: &mut RedisClient, nth| {
+            let number = format!("{nth:012}");
+            match client.ask_surely(&["SET", &key(&number), &data(&number)]) {
+                RedisAnswer::Word(_) => Ok(None::<()>),
+                other => Err(NoFigure::because(format!("SET returned {other:?}"))),
+            }
+        };
+        crowd::send(self.sessions, || self.connect(), store)?;
+        match self.connect()?.ask(&["DBSIZE"])? {
+            RedisAnswer::Number(count) if count as u64 == self.sessions => Ok(()),
+            other => Err(NoFigure::because(format!(
+                "{} sessions were stored, but DBSIZE returned {other:?}",
+                self.sessions
+            ))),
+        }
+    }
+
+    /// The median time of a read by one client. redis-benchmark reports times in steps of 8
+    /// microseconds, which is too coarse for that.
+    pub(super) fn read_ms(self, turn: Turn) -> Result<f64, NoFigure> {
+        let mut client = self.connect()?;
+        let numbers = (0..self.sessions).cycle();
+        let keys = numbers.map(|nth| key(&format!("{nth:012}")));
+        median_ms(turn, keys, |key| match client.ask(&["GET", &key])? {
+            RedisAnswer::Value(Some(data)) if data.len() == DATA_BYTES => Ok(()),
+            other => Err(NoFigure::because(format!("GET returned {other:?}"))),
+        })
+    }
+
+    /// Sends a command with redis-benchmark, which fails at the first error response. Returns the
+    /// requests per second.
+    pub(super) fn benchmark(
+        self,
+        folder: &Path,
+        clients: u64,
+        requests: u64,
+        words: &[&str],
+    ) -> Result<f64, NoFigure> {
+        let mut command = Command::new("redis-benchmark");
+        command
+            .args(["-h", &self.at.ip().to_string()])
+            .args(["-p", &self.at.port().to_string(), "-a", self.password])
+            .args(["-c", &clients.to_string(), "-n", &requests.to_string()])
+            .args(["-r", &self.sessions.to_string(), "--csv"])
+            .args(words);
+        let benchmark = Program::start("redis-benchmark", folder, &mut command)?;
+        per_second(&benchmark.finish(BENCHMARK_WITHIN)?)
+            .ok_or(NoFigure::because("redis-benchmark printed no rate"))
+    }
+
+    fn connect(self) -> std::io::Result<RedisClient> {
+        RedisClient::connect(self.at, self.password)
+    }
+}
+
+pub(super) fn key(number: &str) -> String {
+    format!("sess:{number}")
+}
+
+pub(super) fn data(number: &str) -> String {
+    format!("{:x<DATA_BYTES$}", format!("visits={number};"))
+}
+
+/// The second cell of the last line.
+fn per_second(csv: &str) -> Option<f64> {
+    csv.lines().last()?.split('"').nth(3)?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rate_follows_the_command() {
+        let csv = "\"test\",\"rps\",\"avg_latency_ms\"\n\"GET sess:1\",\"1500.50\",\"0.6\"\n";
+        assert_eq!(per_second(csv), Some(1_500.5));
+        assert_eq!(per_second("Could not connect\n"), None);
+    }
+}
