@@ -5,8 +5,10 @@
 //! 2. Each verifier refuses each session. None goes on accepting, none is stale, no stream is lost,
 //!    and the exit code is 0.
 //! 3. The figures are written as JSON and as a picture, and agree with each other.
+//!    `scripts/bench` can read the JSON.
 //! 4. With more verifiers than a node allows, the command names the setting that limits them.
 
+use cluster_tests::bench::revocations::Delays;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use serde_json::Value;
 use std::path::Path;
@@ -81,6 +83,8 @@ fn t82_every_verifier_refuses_and_the_figures_are_kept() {
         "each verifier refused in each round"
     );
     assert_eq!(told["acknowledged_to_last_refusal"]["count"], rounds);
+    let delays = Delays::parse(&text).expect("scripts/bench can read the figures");
+    assert!(delays.p50_ms <= delays.max_ms, "{delays:?}");
     let svg = std::fs::read_to_string(folder.path().join("curfew-bench-revocation.svg"))
         .expect("the picture is kept");
     assert!(
