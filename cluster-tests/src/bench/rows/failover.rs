@@ -9,7 +9,7 @@ const NODES: u64 = 3;
 
 pub(super) fn measure(bench: &Bench<'_>) -> Vec<Line> {
     let nodes = Nodes::form(bench.options, NODES);
-    let kills = bench.options.rounds() * bench.options.size(4, 1);
+    let kills = bench.options.rounds() * bench.options.size(4, 2);
     let times_ms = (0..kills).map(|_| kill_to_write_ms(&nodes)).collect();
     let what = format!("From the kill of the leader to the next write, {kills} kills");
     vec![Line::new(what, Unit::Milliseconds, times_ms)]

@@ -13,7 +13,7 @@ const PEER: &str = "one Redis";
 /// The number of sessions that the reads and writes choose from.
 const SESSIONS: u64 = 10_000;
 /// The rate that sizes the warm-up.
-const GUESSED_PER_SECOND: f64 = 20_000.0;
+const GUESSED_PER_SECOND: f64 = 5_000.0;
 
 pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<Line>, NoFigure> {
     program::require("redis-server", "redis-server")?;
