@@ -41,7 +41,8 @@ pub fn measure(options: &BenchOptions) -> BenchReport {
         no_figure
             .iter()
             .for_each(|it| progress.say(&it.to_string()));
-        let ticks = MachineTicks::now().zip(before);
+        let is_skipped = matches!(no_figure, Some(NoFigure::Skipped(_)));
+        let ticks = MachineTicks::now().zip(before).filter(|_| !is_skipped);
         rows.push(RowResult {
             row,
             lines,
