@@ -8,23 +8,23 @@ use crate::bench::rounds::{Bench, Side};
 use crate::bench::{NoFigure, revocations, sockets};
 
 const NODES: u64 = 3;
-const VERIFIERS: u64 = 1_000;
 /// Revocations are rare, so a turn is this many times as long as in other rows.
 const TURN_FACTOR: u64 = 2;
 
 pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<Line>, NoFigure> {
+    let verifiers = bench.options.size(1_000, 100);
     let nodes = Nodes::form(bench.options, NODES);
     let rounds = bench.alternate("bare sockets", &nodes.pids(), |turn| {
         let seconds = turn.seconds * TURN_FACTOR;
         match turn.side {
-            Side::Curfew => revocations::run(bench.options, &nodes, VERIFIERS, seconds),
+            Side::Curfew => revocations::run(bench.options, &nodes, verifiers, seconds),
             Side::Peer => {
                 let messages = seconds * revocations::PER_SECOND;
-                sockets::run(VERIFIERS as usize, NODES as usize, messages)
+                sockets::run(verifiers as usize, NODES as usize, messages)
             }
         }
     })?;
-    let verifiers = grouped(VERIFIERS);
+    let verifiers = grouped(verifiers);
     let what = format!(
         "From an acknowledged revocation until the last of {verifiers} verifiers refuses, p50"
     );
