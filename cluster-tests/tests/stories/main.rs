@@ -37,6 +37,7 @@ mod t44_late_responses;
 mod t45_everywhere_under_faults;
 mod t46_two_protocols_under_partitions;
 mod t47_accepting_while_stale;
+mod t48_far_apart;
 mod t50_feed_over_a_snapshot;
 mod t51_feed_under_leader_kills;
 mod t52_ack_on_any_node;

@@ -59,14 +59,20 @@ function members(all) {
   return table('Nodes of the cluster', ['Node', 'State', 'Address', 'Log', 'Last backup', 'Actions'], all.map(row));
 }
 
-function replication({ matched_index: matched, lag_ms: lag, clock_offset_ms: offset }, head) {
+function replication({ matched_index: matched, lag_ms: lag, clock_offset_ms: offset, round_trip_us: trip }, head) {
   const missing = head - (matched ?? head);
   return [
     missing > 0 ? `${number(missing)} behind` : 'Complete',
     h(
       'small',
       {},
-      [lag !== null && `lag ${lag} ms`, offset !== null && `clock ${offset} ms`].filter(Boolean).join(', '),
+      [
+        lag !== null && `lag ${lag} ms`,
+        offset !== null && `clock ${offset} ms`,
+        trip >= 1000 && `round trip ${Math.round(trip / 1000)} ms`,
+      ]
+        .filter(Boolean)
+        .join(', '),
     ),
   ];
 }

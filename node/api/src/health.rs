@@ -114,12 +114,14 @@ pub(crate) fn tell_members(shared: &Arc<ApiContext>) {
 
 /// What the checks look at.
 pub(crate) fn facts<'a>(
-    cluster: &Cluster,
+    shared: &ApiContext,
     status: &'a ClusterStatus,
     has_details: bool,
 ) -> ClusterFacts<'a> {
+    let cluster = &shared.cluster;
     ClusterFacts {
         status,
+        timing: shared.settings.timing,
         now: earliest_now(cluster),
         has_details,
         has_stored_sessions: !cluster.view().read().stored_counts().is_empty(),

@@ -159,6 +159,8 @@ pub(super) fn raft_settings(
         heartbeat_ms: from.heartbeat_ms,
         election_min_ms: from.election_min_ms,
         election_max_ms: from.election_max_ms,
+        elections_follow_distance: from.has_default_elections(),
+        leader_priority: from.leader_priority,
         refresh_interval_ms: from.refresh_interval_ms,
         snapshot_min_entries: from.snapshot_min_entries,
         snapshot_state_share_percent: from.snapshot_state_share_percent,

@@ -222,6 +222,10 @@ fn members(status: &ClusterShape) -> String {
         ("clock ms", |it| word(&it.clock_offset_ms)),
         ("version", |it| word(&it.version)),
         ("commit", |it| word(&it.commit)),
+        ("round trip ms", |it| {
+            let in_ms = |us| format!("{}.{}", us / 1000, us % 1000 / 100);
+            word(&it.round_trip_us.map(in_ms))
+        }),
     ];
     if status.members.iter().any(|it| first_expiry(it).is_some()) {
         columns.push(("certificate until", |it| word(&first_expiry(it))));

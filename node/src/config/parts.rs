@@ -20,8 +20,10 @@ pub struct RaftSettings {
     /// The shortest election time-out: how long a follower hears no leader before it starts an
     /// election, milliseconds.
     pub election_min_ms: u64,
-    /// The longest election time-out, and the length of the leader's lease, milliseconds.
+    /// The longest election time-out, milliseconds. A node that has had a leader first waits as long.
     pub election_max_ms: u64,
+    /// The leader transfers the leadership to a voter with a higher value.
+    pub leader_priority: u64,
     /// Interval between the checks that the node is fresh, milliseconds.
     pub refresh_interval_ms: u64,
     /// Minimum number of new log entries before a snapshot.
@@ -39,6 +41,7 @@ impl Default for RaftSettings {
             heartbeat_ms: 50,
             election_min_ms: 150,
             election_max_ms: 300,
+            leader_priority: 0,
             refresh_interval_ms: 100,
             snapshot_min_entries: 50_000,
             snapshot_state_share_percent: 50,
@@ -48,6 +51,14 @@ impl Default for RaftSettings {
 }
 
 impl RaftSettings {
+    /// Whether the operator has left both election time-outs as they are.
+    #[must_use]
+    pub fn has_default_elections(&self) -> bool {
+        let default = Self::default();
+        self.election_min_ms == default.election_min_ms
+            && self.election_max_ms == default.election_max_ms
+    }
+
     /// The longest time that a change of leader can take on a healthy network, milliseconds: the
     /// lease, an election and a margin.
     #[must_use]

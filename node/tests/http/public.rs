@@ -275,7 +275,7 @@ fn operators_see_cluster_actors_and_metrics() {
         names("/members/0"),
         sorted(
             "node_id role voter peer api store_uuid reachable unreachable_since matched_index lag_ms \
-             clock_offset_ms version commit secret_ids fresh staleness_ms backups failing certificates"
+             clock_offset_ms round_trip_us version commit secret_ids fresh staleness_ms backups failing certificates"
         )
     );
     assert_eq!(

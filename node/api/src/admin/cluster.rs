@@ -432,7 +432,7 @@ impl ClusterShape {
         let cluster = &call.shared.cluster;
         let status = cluster.status().await;
         Self {
-            findings: health::facts(cluster, &status, true).verdict(),
+            findings: health::facts(&call.shared, &status, true).verdict(),
             ..Self::from_status(&status)
         }
     }
@@ -519,6 +519,9 @@ pub struct MemberShape {
     pub matched_index: Option<LogIndex>,
     pub lag_ms: Option<u64>,
     pub clock_offset_ms: Option<i64>,
+    /// The round trip from the node that answers to this member, microseconds; `null` for that node
+    /// itself, and for a member that it has not measured.
+    pub round_trip_us: Option<u64>,
     pub version: Option<String>,
     /// The commit from which its program was built; `null` for a release before 0.2.0.
     pub commit: Option<String>,
@@ -599,6 +602,7 @@ impl MemberShape {
             matched_index: member.matched_index,
             lag_ms: member.lag_ms,
             clock_offset_ms: member.clock_offset_ms,
+            round_trip_us: member.round_trip_us,
             version: release.next().map(str::to_owned),
             commit: release.next().map(str::to_owned),
             secret_ids: member
@@ -690,6 +694,7 @@ mod tests {
             matched_index: Some(4711),
             lag_ms: Some(2),
             clock_offset_ms: Some(1),
+            round_trip_us: Some(230),
             version: Some("0.1.0+a3d5782a".to_owned()),
             secret_ids: Some(vec![[0x17; 8]]),
             fresh: Some(true),
@@ -743,6 +748,7 @@ mod tests {
             recent_leaders,
             failure_tolerance: Some(0),
             earlier_releases: vec![3],
+            leader_change_added_ms: 0,
             members: vec![member],
             node,
             waiting_for: None,
@@ -758,7 +764,7 @@ mod tests {
             "recent_leaders": [{"node_id": 1, "term": 3, "at": "2026-01-01T10:00:00.000Z"}], "failure_tolerance": 0,
             "earlier_releases": [3], "members": [{"node_id": 1, "role": "leader", "voter": true, "peer": "127.0.0.1:7412", "api": "127.0.0.1:7410", "store_uuid": UUID,
                 "reachable": true, "unreachable_since": null,
-                "matched_index": 4711, "lag_ms": 2, "clock_offset_ms": 1, "version": "0.1.0", "commit": "a3d5782a",
+                "matched_index": 4711, "lag_ms": 2, "clock_offset_ms": 1, "round_trip_us": 230, "version": "0.1.0", "commit": "a3d5782a",
                 "secret_ids": ["1717171717171717"], "fresh": true, "staleness_ms": 12,
                 "backups": {"every_seconds": 86400, "last_at": "2026-01-01T10:00:00.000Z", "failed_at": null, "failure": null},
                 "failing": ["disk"], "certificates": [{"listener": "api", "valid_from": null, "expires_at": "2026-01-01T10:00:00.000Z"}]}],

@@ -1,4 +1,4 @@
-//! The list of all checks, and the form of a finding. docs/run/troubleshooting.md has the same
+//! The list of all checks, and the form of a finding. docs/reference/findings.md has the same
 //! list.
 
 use schemars::JsonSchema;
@@ -103,6 +103,7 @@ checks! {
     BackupFailed "backup_failed" Warning;
     BackupLate "backup_late" Warning;
     UpgradeUnfinished "upgrade_unfinished" Warning;
+    LeaderChangeTooSlow "leader_change_too_slow" Warning;
     // What production needs.
     FewVoters "few_voters" Warning;
     BackupMade "backup_made" Ok;

@@ -5,7 +5,7 @@ use super::certificates::check_certificates;
 use super::check::{Check, Finding};
 use super::words::{SEE_STATUS, count, nodes_with, since};
 use curfew_consensus::raft::{ClusterStatus, MemberHealth, MemberStatus};
-use curfew_core::domain::{Moment, NodeId};
+use curfew_core::domain::{Moment, NodeId, NodeTiming};
 
 /// With fewer voters, no node may fail.
 const VOTERS_MIN: usize = 3;
@@ -14,6 +14,7 @@ const ONE_ADDRESS: &str = " But an application that has only the Redis address o
 /// What the checks of a cluster look at.
 pub(crate) struct ClusterFacts<'a> {
     pub(crate) status: &'a ClusterStatus,
+    pub(crate) timing: NodeTiming,
     pub(crate) now: Moment,
     /// Whether the findings may have the addresses of peers, and the texts of members. These name
     /// files and cluster secrets.
@@ -42,6 +43,7 @@ impl ClusterFacts<'_> {
         }
         findings.extend(self.backups().troubles(self.has_details));
         findings.extend(self.upgrade_unfinished());
+        findings.extend(self.leader_change_too_slow());
         if findings.is_empty() {
             findings.push(self.healthy());
         }
@@ -238,6 +240,26 @@ impl ClusterFacts<'_> {
                 .found(title, effect)
                 .in_short("Upgrade is unfinished")
                 .step("Finish the upgrade, one node at a time.")
+        })
+    }
+
+    fn leader_change_too_slow(&self) -> Option<Finding> {
+        let added_ms = self.status.leader_change_added_ms;
+        let needed_ms = self.timing.staleness_needed_ms().saturating_add(added_ms);
+        let allowed_ms = self.status.node.freshness.max_staleness_ms;
+        (added_ms > 0 && needed_ms > allowed_ms).then(|| {
+            let enough_ms = needed_ms.next_multiple_of(500);
+            let title = "The voters are too far apart to change their leader within `max_staleness`";
+            let effect = "Everything works now. When the leader is lost, nodes and verifiers may answer 503 \
+                          for some seconds. No revoked session is accepted.";
+            Check::LeaderChangeTooSlow
+                .found(title, effect)
+                .in_short("Failover is slow")
+                .step(format!(
+                    "To avoid these errors, run `curfew policy set max_staleness_ms={enough_ms}`. During a \
+                     fault, a revocation may then take that long."
+                ))
+                .step("Or keep the voters closer together, and let far nodes be learners.")
         })
     }
 

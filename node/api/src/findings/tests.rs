@@ -4,7 +4,7 @@ use super::cluster::ClusterFacts;
 use curfew_consensus::raft::{
     BackupStatus, ClusterStatus, Freshness, MemberHealth, MemberStatus, NodeStatus, Role, Validity,
 };
-use curfew_core::domain::{ClusterId, Moment};
+use curfew_core::domain::{ClusterId, Moment, NodeTiming};
 
 const HOUR: u64 = 3_600_000;
 const DAY: u64 = 24 * HOUR;
@@ -24,6 +24,7 @@ fn member(node_id: u64) -> MemberStatus {
         matched_index: None,
         lag_ms: None,
         clock_offset_ms: None,
+        round_trip_us: None,
         version: None,
         secret_ids: None,
         fresh: Some(true),
@@ -43,6 +44,7 @@ fn three(change: impl FnOnce(&mut ClusterStatus)) -> ClusterStatus {
         recent_leaders: Vec::new(),
         failure_tolerance: Some(1),
         earlier_releases: Vec::new(),
+        leader_change_added_ms: 0,
         members: (1..=3).map(member).collect(),
         node: NodeStatus {
             role: Role::Leader,
@@ -70,6 +72,11 @@ fn three(change: impl FnOnce(&mut ClusterStatus)) -> ClusterStatus {
 fn facts(status: &ClusterStatus) -> ClusterFacts<'_> {
     ClusterFacts {
         status,
+        timing: NodeTiming {
+            refresh_interval_ms: 100,
+            feed_heartbeat_ms: 250,
+            leader_change_ms: 700,
+        },
         now: Moment(NOW),
         has_details: true,
         has_stored_sessions: true,
@@ -330,4 +337,25 @@ fn details_are_kept_from_applications() {
             );
         }
     }
+}
+
+#[test]
+fn far_voters_get_the_staleness_that_they_need() {
+    assert_eq!(
+        names(&verdict(|it| it.leader_change_added_ms = 950)),
+        ["healthy"]
+    );
+    let found = verdict(|it| it.leader_change_added_ms = 1_600);
+    assert_eq!(names(&found), ["leader_change_too_slow"]);
+    assert!(
+        found[0].remedy[0].contains("max_staleness_ms=3000`"),
+        "{found:?}"
+    );
+    let widened = verdict(|it| {
+        (
+            it.leader_change_added_ms,
+            it.node.freshness.max_staleness_ms,
+        ) = (1_600, 3_000);
+    });
+    assert_eq!(names(&widened), ["healthy"]);
 }

@@ -29,6 +29,7 @@ pub use cluster::handle::Cluster;
 pub use cluster::leadership::LeaderSeen;
 pub use cluster::membership::NewMember;
 pub use cluster::membership_error::MembershipError;
+pub use cluster::pair_read::{PairLeader, PairVote};
 pub use cluster::reads::{BarrierError, CatchUpError, Freshness, Lease, Question};
 pub use cluster::rewrap::{Holders, Rewrap, RewrapError};
 pub use cluster::start::Parts;

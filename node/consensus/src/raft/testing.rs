@@ -284,6 +284,8 @@ impl TestNode {
                 heartbeat_ms: 50,
                 election_min_ms: 500,
                 election_max_ms: 1_000,
+                elections_follow_distance: false,
+                leader_priority: 0,
                 refresh_interval_ms: 100,
                 snapshot_min_entries: 1_000_000,
                 snapshot_state_share_percent: 0,

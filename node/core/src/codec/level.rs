@@ -19,8 +19,8 @@
 //! 4. Read it in `api/src/sessions/input.rs`, pass it on in `start.rs`, and show it in
 //!    `SessionShape` (`shape.rs`). A shown value must follow from the record, because
 //!    `api/src/request/kept_responses.rs` repeats responses.
-//! 5. Add a sample to the test of the level in `tests/golden.rs`, and the member to
-//!    `docs/reference/openapi.json`.
+//! 5. Add a sample to the test of the level in `tests/golden.rs`. Describe the member in its doc
+//!    comment, and write `docs/reference/openapi.json` again (CONTRIBUTING.md).
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::cell::Cell;

@@ -35,6 +35,16 @@ pub struct NodeTiming {
     pub leader_change_ms: u64,
 }
 
+impl NodeTiming {
+    /// The least `max_staleness` under which verifiers stay fresh during a change of leader, milliseconds.
+    #[must_use]
+    pub fn staleness_needed_ms(&self) -> u64 {
+        self.refresh_interval_ms
+            .saturating_add(self.feed_heartbeat_ms)
+            .saturating_add(self.leader_change_ms)
+    }
+}
+
 impl Policy {
     /// Every rule that this policy breaks; empty if the policy can be used. `preset` is the preset
     /// that the operator named.
@@ -178,9 +188,7 @@ impl Rules<'_> {
             feed_heartbeat_ms,
             leader_change_ms,
         } = *timing;
-        let needed = refresh_interval_ms
-            .saturating_add(feed_heartbeat_ms)
-            .saturating_add(leader_change_ms);
+        let needed = timing.staleness_needed_ms();
         if needed > value {
             let message = format!(
                 "{value} is too short: raft.refresh_interval_ms ({refresh_interval_ms}) + feed.heartbeat_ms ({feed_heartbeat_ms}) + \

@@ -109,6 +109,7 @@ impl Check<'_> {
             raft.election_max_ms,
             raft.election_min_ms.saturating_add(1)..=120_000,
         );
+        self.within("raft.leader_priority", raft.leader_priority, 0..=100);
         self.within("feed.heartbeat_ms", config.feed.heartbeat_ms, 50..=10_000);
     }
 

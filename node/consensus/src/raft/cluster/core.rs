@@ -72,6 +72,7 @@ impl ClusterCore {
             followers: followers.clone(),
             writes: writes.clone(),
             compared: Mutex::default(),
+            comparing: tokio::sync::Mutex::default(),
         });
         let confirmations = Confirmations::new(
             local.clone(),

@@ -1,5 +1,5 @@
 //! Transfers of the leadership. A leader whose disk is full or slow, or whose wall clock is wrong,
-//! transfers it to a fitter member.
+//! transfers it to a fitter member. A fit leader transfers it to a fit voter in a better place.
 //!
 //! The leader learns about the disks of the other members with a `Propose` request that contains no
 //! command. A node of an older release responds with an empty list, and counts as fit.
@@ -7,6 +7,7 @@
 use super::disk_pace::DiskPace;
 use super::membership_error::{Changed, MembershipError, not_a_member};
 use super::monitor::MemberMonitor;
+use super::placement::BetterPlace;
 use super::reads::Reads;
 use crate::raft::engine::Raft;
 use crate::raft::engine::types::Engine;
@@ -83,6 +84,7 @@ pub(crate) struct Leadership {
     leader_changes: AtomicU64,
     /// The last leaders, the newest first.
     leaders: Mutex<VecDeque<LeaderSeen>>,
+    better_place: Mutex<BetterPlace>,
 }
 
 impl Leadership {
@@ -100,6 +102,7 @@ impl Leadership {
             disk_slow_looks: AtomicU32::new(0),
             leader_changes: AtomicU64::new(0),
             leaders: Mutex::default(),
+            better_place: Mutex::default(),
         }
     }
 
@@ -128,14 +131,22 @@ impl Leadership {
     /// If this node leads and should not: the fitter member that should lead instead. `last` is the
     /// time of the last transfer.
     pub(crate) async fn fitter_leader(&self, last: &mut Option<BootTime>) -> Option<NodeId> {
-        let now = self.local.clock.boot();
+        let (now, placed) = (self.local.clock.boot(), self.better_placed());
         if !self.local.is_leader() || last.is_some_and(|at| now.ms_since(at) < TRANSFER_PAUSE_MS) {
             return None;
         }
-        let own = self.disk_fault(SLOW_CHECKS).max(self.clock_fault())?;
+        let Some(own) = self.disk_fault(SLOW_CHECKS).max(self.clock_fault()) else {
+            let to = placed?;
+            self.fittest(Some(to))
+                .await
+                .filter(|(fault, _)| fault.is_none())?;
+            *last = Some(now);
+            tracing::info!(to, "transferring the leadership to a better place");
+            return Some(to);
+        };
         // Among members with the same fault, the leadership would move in circles.
         let (_, to) = self
-            .fittest_other()
+            .fittest(None)
             .await
             .filter(|(fault, _)| *fault < Some(own))?;
         *last = Some(now);
@@ -144,6 +155,17 @@ impl Leadership {
         }
         tracing::warn!(to, reason = %own, "transferring the leadership");
         Some(to)
+    }
+
+    /// On the leader: a voter that has long been a better place than this node.
+    fn better_placed(&self) -> Option<NodeId> {
+        let local = &self.local;
+        let voters = local.other_voters().into_iter();
+        let others = voters
+            .filter(|_| local.is_leader())
+            .filter_map(|id| Some((id, local.known_peers.place(id)?)));
+        let mut better = (self.better_place.lock()).unwrap_or_else(PoisonError::into_inner);
+        better.look(local.place(), others, local.clock.boot())
     }
 
     /// Transfers the leadership to a voter; without `to`, to the fittest one.
@@ -164,7 +186,7 @@ impl Leadership {
             }
             Some(id) => id,
             None => {
-                self.fittest_other()
+                self.fittest(None)
                     .await
                     .ok_or_else(|| {
                         MembershipError::Refused("no other voter is reachable".to_owned())
@@ -184,7 +206,8 @@ impl Leadership {
                 }
             }
         };
-        timeout(Duration::from_millis(TRANSFER_WAIT_MS), moved)
+        let wait_ms = TRANSFER_WAIT_MS + 2 * self.local.slack_ms();
+        timeout(Duration::from_millis(wait_ms), moved)
             .await
             .map_err(|_| MembershipError::Unknown)?;
         tracing::info!(to = target, "transferred the leadership");
@@ -208,22 +231,19 @@ impl Leadership {
             .store(pace.look(committed, applied), Ordering::Relaxed);
     }
 
-    /// Keeps this node out of elections while its disk is bad, unless it has heard no leader for
-    /// [`STAND_BACK_MS`].
-    pub(crate) fn campaign_if_fit(&self) {
-        let Some(raft) = self.local.raft() else {
-            return;
-        };
+    /// Whether this node may start an election. It stands back while its disk is bad, unless it has
+    /// heard no leader for [`STAND_BACK_MS`].
+    pub(crate) fn may_campaign(&self) -> bool {
         let reading = self.local.clock.reading();
         let silent_ms = self
             .reads
             .freshness_at(reading)
             .staleness_ms
             .min(reading.boot.ms_since(self.local.started));
-        let fit = self.disk_fault(SLOW_CHECKS).is_none() || silent_ms >= STAND_BACK_MS;
+        let fit = self.disk_fault(SLOW_CHECKS).is_none()
+            || silent_ms >= STAND_BACK_MS + self.local.slack_ms();
         // A member with a newer disk must lead, so that the cluster keeps what only that disk has.
-        raft.runtime_config()
-            .elect(fit && !self.local.disks.went_back());
+        fit && !self.local.disks.went_back()
     }
 
     /// Responds to a `Propose` request without commands: with what is wrong with the disk.
@@ -243,13 +263,15 @@ impl Leadership {
 
     /// On the leader: the reachable voter that should lead instead, and the reason why it is not
     /// fully fit, if there is one. Among equal voters, it is the one that lacks the fewest entries.
-    async fn fittest_other(&self) -> Option<(Option<Unfit>, NodeId)> {
+    /// With `only`, no other voter is considered.
+    async fn fittest(&self, only: Option<NodeId>) -> Option<(Option<Unfit>, NodeId)> {
         let membership = self.local.effective_membership()?;
         let facts = self.monitor.facts();
         let clocks: Vec<_> = facts.iter().filter_map(|one| one.clock_offset_ms).collect();
         let others = facts
             .iter()
-            .filter(|one| one.reachable && one.node_id != self.local.node_id());
+            .filter(|one| one.reachable && one.node_id != self.local.node_id())
+            .filter(|one| only.is_none_or(|id| id == one.node_id));
         let voters = others.filter(|one| membership.voter_ids().any(|id| id == one.node_id));
         let judged = voters.map(async |one| {
             let wrong_clock = one

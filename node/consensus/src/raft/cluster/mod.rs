@@ -3,6 +3,7 @@
 pub(crate) mod admission;
 pub(crate) mod announce;
 pub(crate) mod backup;
+mod barriers;
 pub(crate) mod changes;
 pub(crate) mod client_endpoints;
 pub(crate) mod clock_recovery;
@@ -20,6 +21,9 @@ mod long_outage;
 pub(crate) mod membership;
 pub(crate) mod membership_error;
 pub(crate) mod monitor;
+pub(crate) mod pair_read;
+mod pings;
+mod placement;
 pub(crate) mod purge;
 pub(crate) mod read_index;
 pub(crate) mod reads;
@@ -31,6 +35,7 @@ pub(crate) mod start;
 pub(crate) mod status;
 #[cfg(test)]
 mod tests;
+mod timers;
 pub(crate) mod tolerance;
 pub(crate) mod upkeep;
 pub(crate) mod write_queues;

@@ -62,7 +62,8 @@ impl MemberMonitor {
             let announced = self.local.announced(id);
             MemberFacts {
                 node_id: id,
-                reachable: lag_ms.is_some_and(|lag| lag < REACHABLE_MS),
+                reachable: lag_ms
+                    .is_some_and(|lag| lag < REACHABLE_MS + self.local.round_trips.slack_ms_to(id)),
                 matched: if id == me {
                     metrics.last_log_index
                 } else {

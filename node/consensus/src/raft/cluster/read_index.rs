@@ -6,14 +6,14 @@
 
 use super::monitor::OFFSET_AGE_MAX_MS;
 use crate::raft::peers::wire::{
-    Answered, AskReadIndex, CallRefusal, DISKS_SINCE, Hello, LeaderState, PeerRequest,
-    REFUSED_CLOCK, REFUSED_NOT_LEADER, REFUSED_NOT_MEMBER, ReadIndex,
+    Answered, AskReadIndex, CallRefusal, DISKS_SINCE, DISTANCE_SINCE, Hello, LeaderState,
+    PeerRequest, REFUSED_CLOCK, REFUSED_NOT_LEADER, REFUSED_NOT_MEMBER, ReadIndex,
 };
 use curfew_base::clock::wait::timeout;
 use curfew_base::clock::{BootTime, LeaderTime};
 use curfew_core::domain::{LogIndex, Stamp};
 use openraft::async_runtime::WatchReceiver;
-use openraft::{LinearizerOption, ReadPolicy};
+use openraft::{LinearizerOption, RaftState, ReadPolicy, ServerState};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -21,14 +21,17 @@ use std::time::Duration;
 use super::followers::FollowerCounts;
 use super::long_outage::confirm_time;
 use super::monitor::MemberMonitor;
+use super::pair_read::{PairLeader, PairVote};
 use super::writes::Writes;
 use crate::raft::engine::state_machine::AppliedIndex;
+use crate::raft::engine::types::{Engine, pos, to_vote};
 use crate::raft::peers::calls::Calls;
 use crate::raft::peers::local::Local;
+use crate::store::Vote;
 use curfew_core::domain::NodeId;
 
-/// How long one round may take, milliseconds.
-pub(crate) const ROUND_MS: u64 = 700;
+/// How long one round may take within one LAN, milliseconds.
+const ROUND_MS: u64 = 700;
 /// How long the leader may take to respond in a round, milliseconds. This is shorter than the
 /// round: a silent connection is given up only when the request on it times out, so that must
 /// happen before the round ends.
@@ -48,6 +51,8 @@ pub(crate) struct ReadIndexRounds {
     pub(crate) followers: Arc<FollowerCounts>,
     pub(crate) writes: Arc<Writes>,
     pub(crate) compared: Mutex<Option<Compared>>,
+    /// The round that compares the states holds it.
+    pub(crate) comparing: tokio::sync::Mutex<()>,
 }
 
 /// The last comparison of this node's state with that of a leader.
@@ -60,9 +65,16 @@ pub(crate) struct Compared {
 
 impl ReadIndexRounds {
     /// Responds to the read-index request of a member.
-    pub(crate) async fn respond(&self, hello: &Hello, asked: &AskReadIndex) -> Answered {
+    pub(crate) async fn respond(
+        &self,
+        hello: &Hello,
+        asked: &AskReadIndex,
+        vote: Option<Vote>,
+    ) -> Answered {
         let now = self.local.clock.boot();
-        self.monitor.note_wall(hello.node_id, asked.wall_ms, now);
+        let one_way_ms = self.local.round_trips.ms_to(hello.node_id).unwrap_or(0) / 2;
+        self.monitor
+            .note_wall(hello.node_id, asked.wall_ms.saturating_add(one_way_ms), now);
         self.followers
             .last_counts()
             .note(hello.node_id, asked.followers, now);
@@ -72,7 +84,11 @@ impl ReadIndexRounds {
                 detail: detail.to_owned(),
             })
         };
-        let Some(index) = self.own().await else {
+        let index = match self.proven_by_pair(hello.node_id, vote).await {
+            None => self.own().await,
+            proven => proven,
+        };
+        let Some(index) = index else {
             return refused(
                 REFUSED_NOT_LEADER,
                 "this node could not confirm that it leads",
@@ -104,26 +120,52 @@ impl ReadIndexRounds {
         })
     }
 
+    /// The read index, if this leader and the follower with this vote prove it alone.
+    async fn proven_by_pair(&self, follower: NodeId, vote: Option<Vote>) -> Option<LogIndex> {
+        // A disk that went back may have forgotten a later vote.
+        let vote = vote.filter(|_| !self.local.disks.went_back())?;
+        // openraft's metrics can lag behind its state.
+        let asked = move |state: &RaftState<Engine>| pair_index(state, follower, vote);
+        self.local.raft()?.with_raft_state(asked).await.ok()?
+    }
+
+    /// The same for a read of this leader. openraft sends a voter one heartbeat at a time, so at a
+    /// distance a read would first wait for the last one.
+    async fn proven_with_nearest(&self) -> Option<LogIndex> {
+        let others = Some(self.local.other_voters()).filter(|others| others.len() <= 2)?;
+        let trip = |id| Some((self.local.round_trips.ms_to(id)?, id));
+        let nearest = others.into_iter().filter_map(trip).min();
+        let (_, id) = nearest.filter(|(ms, _)| *ms > 0)?;
+        match self.calls.ask(id, PeerRequest::Ping(()), ASK_MS).await {
+            Ok(Answered::Pong(pong)) => self.proven_by_pair(id, pong.vote).await,
+            _ => None,
+        }
+    }
+
     /// The read index, if a majority confirms that this node leads.
     async fn own(&self) -> Option<LogIndex> {
         let raft = self.local.raft()?;
-        let option = LinearizerOption::from(ReadPolicy::ReadIndex)
-            .with_wait_timeout(Duration::from_millis(ROUND_MS));
-        let linearizer = timeout(
-            Duration::from_millis(ROUND_MS),
-            raft.get_read_linearizer(option),
-        )
-        .await
-        .ok()?
-        .ok()?;
-        Some(linearizer.read_log_id().index())
+        let patience = Duration::from_millis(ROUND_MS + self.local.slack_ms());
+        let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(patience);
+        let linearizer = timeout(patience, raft.get_read_linearizer(option));
+        Some(linearizer.await.ok()?.ok()?.read_log_id().index())
     }
 
     /// Runs one round: gets the read index, and waits until this node has applied it.
     pub(crate) async fn run(&self) -> Option<LogIndex> {
+        let patience = Duration::from_millis(ROUND_MS + 2 * self.local.slack_ms());
+        timeout(patience, self.round()).await.ok()?
+    }
+
+    async fn round(&self) -> Option<LogIndex> {
         let leader = self.local.leader()?;
         let index = if leader == self.local.node_id() {
-            let index = self.own().await?;
+            let index = tokio::select! {
+                index = self.own() => index?,
+                Some(index) = self.proven_with_nearest() => index,
+            };
+            // A leader that has removed itself leads for a moment longer. No confirmation waits for it (G4).
+            self.local.member(leader)?;
             self.note_served().await;
             // A committed entry may carry a later time than the entries that are applied here.
             self.applied.at_least(index).await;
@@ -185,11 +227,14 @@ impl ReadIndexRounds {
             wall_ms: before.wall_ms,
             followers: self.followers.own(),
         };
-        let answered = self
-            .calls
-            .ask(leader, PeerRequest::ReadIndex(asked), ASK_MS)
-            .await
-            .ok()?;
+        let is_older = (self.local.known_peers).speaks_less_than(leader, DISTANCE_SINCE);
+        let request = match self.local.reliable_vote().await.filter(|_| !is_older) {
+            Some(vote) => PeerRequest::PairRead((asked, vote)),
+            None => PeerRequest::ReadIndex(asked),
+        };
+        // The leader may have to ask the farthest voter.
+        let ask_ms = ASK_MS + self.local.slack_ms();
+        let answered = self.calls.ask(leader, request, ask_ms).await.ok()?;
         let Answered::ReadIndex(read) = answered else {
             return None;
         };
@@ -274,6 +319,11 @@ impl ReadIndexRounds {
         if trusted.is_some_and(|last| now.ms_since(last.at) < COMPARE_INTERVAL_MS) {
             return true;
         }
+        // Rounds overlap, and only one of them is to wait for the repeated comparison.
+        let comparing = self.comparing.try_lock();
+        if trusted.is_some() && comparing.is_err() {
+            return true;
+        }
         let state = match self
             .calls
             .ask(leader, PeerRequest::LeaderState(()), ASK_MS)
@@ -307,6 +357,27 @@ impl ReadIndexRounds {
             None => trusted.is_some(),
         }
     }
+}
+
+fn pair_index(state: &RaftState<Engine>, follower: NodeId, vote: Vote) -> Option<LogIndex> {
+    let whole = |vote: Vote| PairVote {
+        term: vote.term,
+        node: vote.node,
+        is_committed: vote.committed,
+    };
+    let (committed, memberships) = (pos(state.local_committed()?), &state.membership_state);
+    // A member that was just removed must get no lease (G4).
+    memberships.effective().get_node(&follower)?;
+    let leader = PairLeader {
+        leads_under: (state.server_state == ServerState::Leader)
+            .then(|| whole(to_vote(state.vote_ref()))),
+        committed_term: committed.term,
+        committed_index: committed.index,
+        is_membership_committed: memberships.committed().log_id()
+            == memberships.effective().log_id(),
+        voters: memberships.effective().membership().get_joint_config(),
+    };
+    leader.read_index(follower, whole(vote))
 }
 
 fn not_leading() -> CallRefusal {

@@ -1,25 +1,33 @@
-//! Read barriers and freshness. One loop of read-index rounds serves both.
+//! Read barriers and freshness. One loop of read-index rounds serves both; the rounds may overlap.
 //!
 //! In each round this node asks the leader for its read index, at a time `t0` of its own clock.
 //! When this node has applied that index, every strict read that has waited since before `t0` may
 //! read the state, and the node is fresh as of `t0`. Freshness counts from the request, never from
 //! the response (G2, G3).
 
-use super::read_index::{ROUND_MS, ReadIndexRounds};
+use super::barriers::{Barriers, WAITERS_MAX, Waiter};
+use super::read_index::ReadIndexRounds;
 use crate::raft::engine::state_machine::AppliedIndex;
 use crate::raft::peers::local::Local;
 use arc_swap::ArcSwapOption;
-use curfew_base::clock::wait::{sleep, ticks, timeout};
+use curfew_base::clock::wait::{Deadline, ticks, timeout, timeout_at};
 use curfew_base::clock::{BootTime, ClockReading, DRIFT_PPM};
 use curfew_core::domain::{LogIndex, NodeId};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
 /// How long a strict read may wait for its barrier, milliseconds.
 const BARRIER_WAIT_MS: u64 = 2_000;
-/// How many reads may wait for a barrier. Further ones are refused.
-const WAITERS_MAX: usize = 16_384;
+/// How many rounds may run at the same time.
+const ROUNDS_MAX: usize = 64;
+/// How many rounds reads may begin within one round trip. A read waits for that share of it longer.
+const ROUNDS_PER_TRIP: u64 = 16;
+/// The least time between two rounds that overlap, milliseconds. Within one LAN a round ends sooner, and
+/// the reads that came meanwhile share the next one.
+const OVERLAP_MIN_MS: u64 = 2;
 /// How long to wait after a failed round while reads are waiting, milliseconds.
 const ROUND_RETRY_MS: u64 = 20;
 
@@ -47,8 +55,6 @@ pub enum CatchUpError {
     #[error("this node did not reach the position in time")]
     TimedOut,
 }
-
-pub(crate) type Waiter = oneshot::Sender<Result<LogIndex, BarrierError>>;
 
 /// Reads of the replicated state.
 pub(crate) struct Reads {
@@ -115,7 +121,7 @@ impl Reads {
             .try_send(reply)
             .map_err(|_| BarrierError::Overloaded)?;
         match timeout(Duration::from_millis(BARRIER_WAIT_MS), answer).await {
-            Ok(Ok(answer)) => answer,
+            Ok(Ok(index)) => Ok(index),
             Ok(Err(_)) | Err(_) => Err(BarrierError::Stale),
         }
     }
@@ -156,53 +162,57 @@ impl Reads {
     }
 }
 
-/// Takes waiting reads from the channel, up to the limit. With those still in the channel, at most
-/// twice [`WAITERS_MAX`] reads wait in total.
-fn take_waiters(waiters: &mut mpsc::Receiver<Waiter>, waiting: &mut Vec<Waiter>) {
-    while waiting.len() < WAITERS_MAX
-        && let Ok(waiter) = waiters.try_recv()
-    {
-        waiting.push(waiter);
-    }
-}
-
-/// Runs rounds without end: one per refresh interval, and at once while reads are waiting.
+/// Runs rounds without end: one per refresh interval, and more while reads are waiting.
 async fn refresh(reads: Arc<Reads>, mut waiters: mpsc::Receiver<Waiter>) {
+    let after_ms = |ms| Deadline::after(Duration::from_millis(ms));
     let mut tick = ticks(Duration::from_millis(
         reads.local.settings.refresh_interval_ms,
     ));
-    let mut waiting: Vec<Waiter> = Vec::new();
-    loop {
-        if waiting.is_empty() {
-            tokio::select! {
-                () = tick.next() => {}
-                waiter = waiters.recv() => match waiter {
-                    Some(waiter) => waiting.push(waiter),
-                    None => return,
-                },
-            }
-        }
-        take_waiters(&mut waiters, &mut waiting);
+    let (mut barriers, mut rounds) = (Barriers::default(), FuturesUnordered::new());
+    // When reads may begin the next round, and the round that gave the lease.
+    let (mut next_due, mut leased) = (after_ms(0), None);
+    let run = async |round: u64| {
         let question = Question::new(reads.local.clock.reading(), reads.max_staleness_ms());
-        match timeout(Duration::from_millis(ROUND_MS), reads.rounds.run())
-            .await
-            .ok()
-            .flatten()
+        (round, question, reads.rounds.run().await)
+    };
+    loop {
+        let has_room = rounds.len() < ROUNDS_MAX;
+        let mut is_due = false;
+        tokio::select! {
+            Some((round, question, index)) = rounds.next() => {
+                if let Some(index) = index {
+                    if leased < Some(round) {
+                        let lease = Question::answered(question, index, reads.applied.get());
+                        reads.lease.store(lease.map(Arc::new));
+                        leased = Some(round);
+                    }
+                    barriers.round_succeeded(round, index);
+                    if rounds.is_empty() {
+                        next_due = after_ms(0);
+                    }
+                } else if leased < Some(round) {
+                    // No later round has released its reads.
+                    barriers.round_failed();
+                    next_due = after_ms(ROUND_RETRY_MS);
+                }
+            }
+            // While a round is needed anyway, further reads need not wake this task.
+            waiter = waiters.recv(), if !barriers.needs_round() && barriers.has_room() => match waiter {
+                Some(waiter) => barriers.add(waiter),
+                None => return,
+            },
+            () = tick.next(), if has_room => is_due = true,
+            _ = timeout_at(next_due, std::future::pending::<()>()), if has_room && barriers.needs_round() => {}
+        }
+        while barriers.has_room()
+            && let Ok(waiter) = waiters.try_recv()
         {
-            Some(index) => {
-                reads
-                    .lease
-                    .store(question.answered(index, reads.applied.get()).map(Arc::new));
-                for waiter in waiting.drain(..) {
-                    let _ = waiter.send(Ok(index));
-                }
-            }
-            None => {
-                waiting.retain(|waiter| !waiter.is_closed());
-                if !waiting.is_empty() {
-                    sleep(Duration::from_millis(ROUND_RETRY_MS)).await;
-                }
-            }
+            barriers.add(waiter);
+        }
+        if is_due || barriers.needs_round() && next_due.has_passed() && rounds.len() < ROUNDS_MAX {
+            rounds.push(run(barriers.begin_round()));
+            let share_ms = reads.local.farthest_voter_ms() / ROUNDS_PER_TRIP;
+            next_due = after_ms(share_ms.max(OVERLAP_MIN_MS));
         }
     }
 }
@@ -298,22 +308,6 @@ impl Lease {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn waiting_reads_are_bounded_while_rounds_fail() {
-        let (send, mut waiters) = mpsc::channel(WAITERS_MAX);
-        let mut waiting = Vec::new();
-        let mut kept = Vec::new();
-        for _ in 0..3 {
-            while let Ok(place) = send.try_reserve() {
-                let (reply, answer) = oneshot::channel();
-                place.send(reply);
-                kept.push(answer);
-            }
-            take_waiters(&mut waiters, &mut waiting);
-        }
-        assert_eq!((waiting.len(), kept.len()), (WAITERS_MAX, 2 * WAITERS_MAX));
-    }
 
     fn at(boot_ms: u64, jumps: u64) -> ClockReading {
         ClockReading {

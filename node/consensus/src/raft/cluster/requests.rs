@@ -22,7 +22,10 @@ const LAST_CALLS_MS: u64 = 10_000;
 impl Handler for ClusterCore {
     async fn respond(&self, from: &Hello, call: PeerRequest) -> Answered {
         match call {
-            PeerRequest::ReadIndex(asked) => self.reads.rounds.respond(from, &asked).await,
+            PeerRequest::ReadIndex(asked) => self.reads.rounds.respond(from, &asked, None).await,
+            PeerRequest::PairRead((asked, vote)) => {
+                self.reads.rounds.respond(from, &asked, Some(vote)).await
+            }
             PeerRequest::LeaderState(()) => self.reads.rounds.respond_state(),
             PeerRequest::Propose(requests) if requests.is_empty() => {
                 self.changes.leadership.respond_disk_fault()

@@ -5,7 +5,8 @@ use super::core::{ClusterCore, MakeInit};
 use super::forming::form_or_wait;
 use super::handle::Cluster;
 use super::leadership::watch_leader;
-use super::upkeep::{self, hear_members, keep_disk_history};
+use super::upkeep::{self, keep_disk_history};
+use super::{pings, timers};
 use crate::feed::Hub;
 use crate::raft::engine::Raft;
 use crate::raft::engine::log_storage::LogStorage;
@@ -110,7 +111,8 @@ impl Cluster {
         }
         tokio::spawn(keep_disk_history(local.clone(), core.reads.clone()));
         tokio::spawn(watch_leader(core.changes.leadership.clone()));
-        tokio::spawn(hear_members(local));
+        tokio::spawn(timers::run(local.clone(), core.changes.leadership.clone()));
+        tokio::spawn(pings::run(local, calls));
         tokio::spawn(announce::run(core.changes.announcer.clone()));
         tokio::spawn(upkeep::record_when_due(core.clone()));
         tokio::spawn(upkeep::run(core.clone(), init));
@@ -199,21 +201,15 @@ async fn start_engine(
 fn engine_config(settings: &ConsensusSettings) -> Result<Config, String> {
     let config = Config {
         cluster_name: "curfew".to_owned(),
-        heartbeat_interval: settings.heartbeat_ms,
-        election_timeout_min: settings.election_min_ms,
-        election_timeout_max: settings.election_max_ms,
         max_payload_entries: APPEND_ENTRIES_MAX,
         snapshot_policy: SnapshotPolicy::Never,
         // openraft purges nothing by itself; the module `purge` does.
         max_in_snapshot_log_to_keep: u64::MAX,
-        // A node that wakes from a pause must not depose a leader that the other members still
-        // follow.
-        enable_pre_vote: Some(true),
         // A leader that resumed its leadership after a restart could lead with a stale committed
         // marker.
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),
-        ..Config::default()
+        ..timers::engine_timers(settings)
     };
     config.validate().map_err(|error| error.to_string())
 }

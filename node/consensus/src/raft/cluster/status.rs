@@ -61,6 +61,8 @@ pub struct MemberStatus {
     pub lag_ms: Option<u64>,
     /// How far its wall clock is ahead of the leader's, milliseconds.
     pub clock_offset_ms: Option<i64>,
+    /// The round trip to it from the node that reports this, microseconds.
+    pub round_trip_us: Option<u64>,
     /// Its release.
     pub version: Option<String>,
     /// The ids of the cluster secrets that it last announced. The first one wraps keys.
@@ -122,6 +124,8 @@ pub struct ClusterStatus {
     /// The members that run an earlier release, or that this node has never heard. Until they run
     /// this release, the cluster writes nothing that they could not read.
     pub earlier_releases: Vec<NodeId>,
+    /// How much longer than within one LAN the loss of the leader may take, milliseconds.
+    pub leader_change_added_ms: u64,
     /// All members.
     pub members: Vec<MemberStatus>,
     /// The status of the node that reports this.
@@ -166,6 +170,7 @@ impl StatusReporter {
             recent_leaders: self.leadership.recent_leaders(),
             failure_tolerance: facts.as_ref().and_then(tolerance),
             earlier_releases: self.local.earlier_releases(),
+            leader_change_added_ms: super::timers::leader_change_added_ms(&self.local),
             members: join_all(
                 members
                     .into_iter()
@@ -328,6 +333,7 @@ impl StatusReporter {
                 unreachable_since: self.last_heard(*id, known).filter(|_| !answers),
                 matched_index: known.and_then(|one| one.matched),
                 lag_ms: known.and_then(|one| one.lag_ms),
+                round_trip_us: self.local.round_trips.us_to(*id),
                 clock_offset_ms: known.and_then(|one| one.clock_offset_ms),
                 version: known
                     .and_then(|one| one.release.clone())

@@ -7,16 +7,12 @@ use super::disk_pace::DiskPace;
 use super::purge::{clean_from, purge_log};
 use super::reads::Reads;
 use super::tolerance::ToleranceLog;
-use crate::raft::peers::handshake::dial;
 use crate::raft::peers::local::Local;
-use crate::raft::peers::wire::ConnectionKind;
 use curfew_base::clock::{BootTime, wait};
 use curfew_base::dice;
 use curfew_core::codec;
 use curfew_core::command::{Command, Init, Outcome};
-use curfew_core::domain::NodeId;
 use openraft::async_runtime::WatchReceiver;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -59,7 +55,6 @@ pub(crate) async fn run(core: Arc<ClusterCore>, init: MakeInit) {
         learners.look_after().await;
         tolerance.look(&core.local, &core.monitor);
         core.changes.leadership.look_at_disk(&mut pace);
-        core.changes.leadership.campaign_if_fit();
         core.changes.transfer_if_unfit(&mut last_transfer).await;
     }
 }
@@ -237,36 +232,6 @@ async fn snapshot_when_due(local: &Local, last_snapshot: &mut Option<u64>) {
     }
 }
 
-/// How long to wait before the next attempt to connect to members that this node has never heard.
-const UNHEARD_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// After how many attempts the node logs which members it has not heard. A node that joins is a
-/// member a few seconds before it answers.
-const UNHEARD_CHECKS: u32 = 10;
-
-/// Connects to the members that this node has never heard, until this node stops. Followers do not
-/// connect to each other otherwise, and a new leader must know which log entries each member can
-/// read.
-pub(crate) async fn hear_members(local: Arc<Local>) {
-    let mut attempts: BTreeMap<NodeId, u32> = BTreeMap::new();
-    while !local.is_draining() {
-        for (id, address) in local.unheard_members() {
-            let attempts = attempts.entry(id).or_default();
-            *attempts += 1;
-            if dial(&local, Some(id), &address, ConnectionKind::Calls(()))
-                .await
-                .is_err()
-                && *attempts >= UNHEARD_CHECKS
-            {
-                let reason = format!(
-                    "this node has never heard node {id} at {address}, which may run an earlier release"
-                );
-                local.warn_of_peer(&address, &reason, "if this node leads, the audit log and invitations wait; start that member, or remove it");
-            }
-        }
-        wait::sleep(UNHEARD_CHECK_INTERVAL).await;
-    }
-}
-
 /// How often a node stores which entries the members have acknowledged, milliseconds.
 const DISKS_INTERVAL_MS: u64 = 5_000;
 
@@ -291,7 +256,7 @@ mod tests {
     use super::*;
     use crate::raft::testing::{PATIENCE, Plan, TestNode, root_key_of, wait_for};
     use curfew_base::clock::Clock;
-    use curfew_core::domain::SecretHash;
+    use curfew_core::domain::{NodeId, SecretHash};
     use std::sync::atomic::{AtomicBool, Ordering};
 
     /// Forms a cluster of three, and moves the leadership to node 2. A node can make the root key

@@ -1,9 +1,9 @@
 //! Requests to other nodes. One connection per node carries many requests at once, and responses
 //! arrive in any order. Large writes have a second connection: a vote must not wait for a megabyte.
 
-use super::handshake::dial;
+use super::handshake::dial_member;
 use super::local::Local;
-use super::wire::{Answered, ConnectionKind, Numbered, PeerRequest, WireError, write_queued};
+use super::wire::{Answered, ConnectionKind, Numbered, PeerRequest, Pong, WireError, write_queued};
 use bytes::{Bytes, BytesMut};
 use curfew_base::clock::wait::{Deadline, timeout, timeout_at};
 use curfew_core::codec;
@@ -14,11 +14,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::{Mutex as AsyncMutex, mpsc, oneshot};
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, mpsc, oneshot};
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
 /// How many requests may wait to be written to one connection.
 const OUTBOX_MAX: usize = 1024;
+/// How long a ping may take within one LAN, milliseconds.
+const PING_TIMEOUT_MS: u64 = 1_000;
 
 /// Why a request has no response.
 #[derive(Debug, thiserror::Error)]
@@ -62,15 +64,18 @@ pub(crate) struct Calls {
 }
 
 struct CallLine {
-    connection: AsyncMutex<Option<Connection>>,
+    /// It stays locked while it connects.
+    connection: Arc<AsyncMutex<Option<Connection>>>,
     number: AtomicU64,
 }
 
 impl CallLine {
     /// Drops the connection if no response at all has arrived since `responses` was read: it may
     /// have died unnoticed.
-    async fn give_up(&self, responses: u64) {
-        let mut connection = self.connection.lock().await;
+    fn give_up(&self, responses: u64) {
+        let Ok(mut connection) = self.connection.try_lock() else {
+            return;
+        };
         let Some(open) = connection.as_ref() else {
             return;
         };
@@ -88,7 +93,8 @@ impl Calls {
         }
     }
 
-    /// Sends a request to a member and waits for the response, at most `ms` milliseconds in total.
+    /// Sends a request to a member and waits for the response, at most `ms` milliseconds in total,
+    /// and what the distance to that member adds.
     ///
     /// # Errors
     /// See [`CallError`]. After [`CallError::NotSent`], a write was certainly not done.
@@ -101,11 +107,12 @@ impl Calls {
         let not_sent = |why: &str| CallError::NotSent(to, WireError::Refused(why.to_owned()));
         let address = self.local.member(to).map(|member| member.peer);
         let address = address.ok_or_else(|| not_sent("it is not a member"))?;
+        let ms = ms + self.local.round_trips.slack_ms_to(to);
         let line = self.line(to, call.is_large());
         let deadline = Deadline::after(Duration::from_millis(ms));
         let sent = timeout(
             Duration::from_millis(ms),
-            self.send(&line, to, &address, call),
+            self.send(&line, to, address, call),
         )
         .await;
         let sent = sent.map_err(|_| not_sent("connecting took too long"))?;
@@ -114,10 +121,24 @@ impl Calls {
             Ok(Ok(answered)) => Ok(answered),
             Ok(Err(_)) => Err(CallError::NoAnswer(to)),
             Err(_) => {
-                line.give_up(sent.responses).await;
+                line.give_up(sent.responses);
                 Err(CallError::NoAnswer(to))
             }
         }
+    }
+
+    /// Connects to a member if there is no connection, and measures the round trip.
+    pub(crate) async fn ping(&self, to: NodeId) -> Option<Pong> {
+        let (line, address) = (self.line(to, false), self.local.member(to)?.peer);
+        drop(self.connected(&line, to, address).await.ok()?);
+        let sent = self.local.clock.boot();
+        let answered = self.ask(to, PeerRequest::Ping(()), PING_TIMEOUT_MS).await;
+        let Ok(Answered::Pong(pong)) = answered else {
+            return None;
+        };
+        let took_us = self.local.clock.boot().us_since(sent);
+        self.local.round_trips.note(to, took_us);
+        Some(pong)
     }
 
     fn line(&self, to: NodeId, is_large: bool) -> Arc<CallLine> {
@@ -126,7 +147,7 @@ impl Calls {
             .entry((to, is_large))
             .or_insert_with(|| {
                 Arc::new(CallLine {
-                    connection: AsyncMutex::new(None),
+                    connection: Arc::default(),
                     number: 0.into(),
                 })
             })
@@ -137,19 +158,13 @@ impl Calls {
         &self,
         line: &CallLine,
         to: NodeId,
-        address: &str,
+        address: String,
         call: PeerRequest,
     ) -> Result<Sent, WireError> {
         let number = line.number.fetch_add(1, Ordering::Relaxed);
         let needs_protocol = call.needs_protocol();
         let frame = Bytes::from(codec::encode(&Numbered { number, body: call }));
-        let mut connection = line.connection.lock().await;
-        if connection
-            .as_ref()
-            .is_none_or(|open| open.outbox.is_closed())
-        {
-            *connection = Some(self.connect(to, address).await?);
-        }
+        let connection = self.connected(line, to, address).await?;
         // A node that cannot read a request closes the connection, and other requests would fail
         // with it.
         if needs_protocol
@@ -163,11 +178,25 @@ impl Calls {
         open.post(number, frame)
     }
 
-    async fn connect(&self, to: NodeId, address: &str) -> Result<Connection, WireError> {
-        let frames = dial(&self.local, Some(to), address, ConnectionKind::Calls(()))
-            .await?
-            .frames;
-        Ok(Connection::over(frames))
+    /// The open connection of a line. A new one is made in a task of its own: at a distance, that takes
+    /// longer than a request may wait.
+    async fn connected(
+        &self,
+        line: &CallLine,
+        to: NodeId,
+        address: String,
+    ) -> Result<OwnedMutexGuard<Option<Connection>>, WireError> {
+        let mut connection = line.connection.clone().lock_owned().await;
+        if connection.as_ref().is_some_and(|it| !it.outbox.is_closed()) {
+            return Ok(connection);
+        }
+        let local = self.local.clone();
+        let connecting = tokio::spawn(async move {
+            let frames = dial_member(&local, to, &address, ConnectionKind::Calls(())).await?;
+            *connection = Some(Connection::over(frames));
+            Ok(connection)
+        });
+        connecting.await.unwrap_or(Err(WireError::Closed))
     }
 }
 

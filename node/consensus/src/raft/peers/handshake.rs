@@ -5,6 +5,7 @@
 //! with another uuid or key is refused. An empty disk under an old id must neither vote nor be
 //! counted, and the cluster secret alone does not make a node a member (G1).
 
+use super::distance::{EARTH_MS, slack_ms};
 use super::known_peers::Announced;
 use super::local::Local;
 use super::tls::Secured;
@@ -20,10 +21,14 @@ use futures::FutureExt as _;
 use futures::future::select_ok;
 use tokio::net::{TcpStream, lookup_host};
 
-/// How long connecting may take, milliseconds.
-pub(crate) const CONNECT_TIMEOUT_MS: u64 = 500;
-/// How long a handshake may take, milliseconds.
-pub(crate) const HANDSHAKE_TIMEOUT_MS: u64 = 1_000;
+/// How long connecting may take within one LAN, milliseconds.
+const LAN_CONNECT_MS: u64 = 500;
+/// How long a handshake may take within one LAN, milliseconds.
+const LAN_HANDSHAKE_MS: u64 = 1_000;
+/// How long connecting may take at an unknown distance, milliseconds.
+pub(crate) const CONNECT_TIMEOUT_MS: u64 = LAN_CONNECT_MS + slack_ms(EARTH_MS);
+/// How long a handshake may take at an unknown distance, milliseconds.
+pub(crate) const HANDSHAKE_TIMEOUT_MS: u64 = LAN_HANDSHAKE_MS + slack_ms(EARTH_MS);
 /// Part of the text that refuses a removed node. A verdict has no code, so this text is part of the
 /// protocol. Only [`refused_by_peer`] reads it.
 const WAS_REMOVED: &str = "was removed from the cluster";
@@ -69,13 +74,32 @@ pub(crate) async fn dial(
     dialled
 }
 
+/// Connects to a member, unless the last attempt has failed a moment ago.
+///
+/// # Errors
+/// As [`dial`].
+pub(crate) async fn dial_member(
+    local: &Local,
+    id: NodeId,
+    address: &str,
+    connection_kind: ConnectionKind,
+) -> Result<Frames, WireError> {
+    local.backoff.attempt(id).map_err(WireError::BackingOff)?;
+    let dialled = dial(local, Some(id), address, connection_kind).await;
+    dialled
+        .map(|proven| proven.frames)
+        .inspect_err(|error| local.backoff.note_failure(id, error.to_string()))
+}
+
 async fn dial_at(
     local: &Local,
     expected: Option<NodeId>,
     address: &str,
     connection_kind: ConnectionKind,
 ) -> Result<ProvenPeer, WireError> {
-    let stream = within(CONNECT_TIMEOUT_MS, connect(address)).await?;
+    let round_trip_ms = expected.and_then(|id| local.round_trips.ms_to(id));
+    let slack_ms = slack_ms(round_trip_ms.unwrap_or(EARTH_MS));
+    let stream = within(LAN_CONNECT_MS + slack_ms, connect(address)).await?;
     let shaking = async {
         initiate(
             local,
@@ -85,7 +109,7 @@ async fn dial_at(
         )
         .await
     };
-    within(HANDSHAKE_TIMEOUT_MS, shaking).await
+    within(LAN_HANDSHAKE_MS + slack_ms, shaking).await
 }
 
 /// Resolves the name each time, because a node may have moved. Uses the first address that accepts
@@ -297,6 +321,7 @@ async fn conclude(
         .await
         .map_err(WireError::Refused)?;
     adopt(local, &theirs).await?;
+    local.backoff.note_reached(theirs.node_id);
     local.known_peers.note_announced(
         theirs.node_id,
         Announced {

@@ -1,7 +1,7 @@
 //! What this node knows of other nodes: what each has announced in its last handshake, why one side
 //! refused the other, and which members receive a snapshot from this node.
 
-use super::wire::WireError;
+use super::wire::{Place, WireError};
 use curfew_base::clock::{BootTime, Clock};
 use curfew_core::domain::{NodeId, StoreUuid};
 use std::collections::BTreeMap;
@@ -17,11 +17,12 @@ pub(crate) struct Announced {
     pub(crate) secret_ids: Vec<[u8; 8]>,
 }
 
-/// The results of the last handshakes.
+/// The results of the last handshakes and pings.
 #[derive(Default)]
 pub(crate) struct KnownPeers {
     announced: Mutex<BTreeMap<NodeId, Announced>>,
     refusals: Mutex<BTreeMap<NodeId, PeerRefusal>>,
+    places: Mutex<BTreeMap<NodeId, Option<Place>>>,
 }
 
 /// Why the last handshake with a peer failed.
@@ -49,6 +50,15 @@ impl KnownPeers {
     pub(crate) fn speaks_less_than(&self, id: NodeId, protocol: u32) -> bool {
         self.announced_protocol(id)
             .is_some_and(|newest| newest < protocol)
+    }
+
+    pub(crate) fn note_place(&self, id: NodeId, place: Option<Place>) {
+        lock(&self.places).insert(id, place);
+    }
+
+    /// How well a node suits as the leader; `None` if it did not answer the last ping, or stops.
+    pub(crate) fn place(&self, id: NodeId) -> Option<Place> {
+        *lock(&self.places).get(&id)?
     }
 
     /// Records whether one side refused the other in a connection attempt.

@@ -2,17 +2,19 @@
 //! and openraft once it runs.
 
 use super::addresses::MovedMembers;
+use super::backoff::Backoff;
 use super::disks::Disks;
+use super::distance::{RoundTrips, slack_ms, write_us};
 use super::former_cluster::FormerCluster;
 use super::known_peers::{Announced, KnownPeers, SnapshotReceivers};
 use super::peer_warnings::PeerWarnings;
 use super::tls::Tls;
-use super::wire::{ClientEndpoints, Inherited};
+use super::wire::{ClientEndpoints, Inherited, Place};
 use super::wire::{DISKS_SINCE, OLDEST_PROTOCOL, PROTOCOL};
 use crate::raft::engine::Raft;
 use crate::raft::engine::contradiction::Contradiction;
-use crate::raft::engine::types::{Engine, Member};
-use crate::store::Opened;
+use crate::raft::engine::types::{Engine, Member, to_vote};
+use crate::store::{Opened, Vote};
 use curfew_base::clock::{BootTime, Clock, ClusterClock};
 use curfew_base::faults;
 use curfew_base::secret::SecretRing;
@@ -51,8 +53,12 @@ pub struct ConsensusSettings {
     pub heartbeat_ms: u64,
     /// The shortest election timeout, milliseconds.
     pub election_min_ms: u64,
-    /// The longest election timeout, milliseconds. The leader's lease lasts as long.
+    /// The longest election timeout, milliseconds. A node that has had a leader first waits as long.
     pub election_max_ms: u64,
+    /// Whether the round trips between the voters lengthen these two.
+    pub elections_follow_distance: bool,
+    /// The leader transfers the leadership to a voter with a higher value.
+    pub leader_priority: u64,
     /// Milliseconds between two read-index requests that keep this node fresh.
     pub refresh_interval_ms: u64,
     /// A snapshot is due only when the log has at least this many entries since the last one.
@@ -112,6 +118,8 @@ pub(crate) struct Local {
     pub(crate) draining: AtomicBool,
     pub(crate) snapshot_receivers: SnapshotReceivers,
     pub(crate) known_peers: KnownPeers,
+    pub(crate) backoff: Backoff,
+    pub(crate) round_trips: RoundTrips,
     peer_warnings: PeerWarnings,
     pub(crate) disks: Disks,
     /// Whether the data of this node contradicts the cluster.
@@ -146,6 +154,8 @@ impl Local {
             draining: AtomicBool::new(false),
             snapshot_receivers: SnapshotReceivers::default(),
             known_peers: KnownPeers::default(),
+            backoff: Backoff::default(),
+            round_trips: RoundTrips::default(),
             peer_warnings: PeerWarnings::default(),
             former_cluster: FormerCluster::default(),
             moved_members: MovedMembers::default(),
@@ -251,6 +261,45 @@ impl Local {
     pub(crate) fn member(&self, id: NodeId) -> Option<Member> {
         self.effective_membership()
             .and_then(|stored| stored.get_node(&id).cloned())
+    }
+
+    /// The voters of the effective membership, without this node.
+    pub(crate) fn other_voters(&self) -> Vec<NodeId> {
+        self.effective_membership().map_or_else(Vec::new, |stored| {
+            let voters = stored.voter_ids();
+            voters.filter(|id| *id != self.node_id()).collect()
+        })
+    }
+
+    /// The longest round trip to a voter that this node has measured, milliseconds.
+    pub(crate) fn farthest_voter_ms(&self) -> u64 {
+        let voters = self.other_voters().into_iter();
+        let trips = voters.filter_map(|id| self.round_trips.ms_to(id));
+        trips.max().unwrap_or(0)
+    }
+
+    /// How well this node suits as the leader.
+    pub(crate) fn place(&self) -> Place {
+        let voters = self.other_voters().into_iter();
+        let trips: Option<_> = voters
+            .map(|id| self.round_trips.certain_us_to(id))
+            .collect();
+        Place {
+            priority: self.settings.leader_priority,
+            write_us: trips.map(write_us),
+        }
+    }
+
+    /// The vote of this node now; `None` if its disk went back, and may have forgotten a later one.
+    pub(crate) async fn reliable_vote(&self) -> Option<Vote> {
+        let raft = self.raft().filter(|_| !self.disks.went_back())?;
+        let vote = raft.with_raft_state(|state| to_vote(state.vote_ref()));
+        vote.await.ok()
+    }
+
+    /// What the distance adds to the time-out of a step that needs a majority, milliseconds.
+    pub(crate) fn slack_ms(&self) -> u64 {
+        slack_ms(self.farthest_voter_ms())
     }
 
     /// The leader, as far as this node knows.

@@ -1,8 +1,10 @@
 //! The protocol between nodes: TLS, the handshake, requests, openraft's messages, and invitations.
 
 pub(crate) mod addresses;
+pub(crate) mod backoff;
 pub(crate) mod calls;
 pub(crate) mod disks;
+pub(crate) mod distance;
 pub(crate) mod former_cluster;
 pub(crate) mod handshake;
 pub(crate) mod invitation_code;

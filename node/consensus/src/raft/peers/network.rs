@@ -2,7 +2,7 @@
 //! single requests, and snapshots are sent in chunks of limited size.
 
 use super::calls::{CallError, Calls};
-use super::handshake::dial;
+use super::handshake::{dial, dial_member};
 use super::local::Local;
 use super::wire::{
     Answered, Append, Appended, ConnectionKind, FRAME_MAX_BYTES, Frames, PeerRequest,
@@ -17,7 +17,7 @@ use bytes::Bytes;
 use curfew_base::clock::wait::{Deadline, timeout_at};
 use curfew_core::domain::NodeId;
 use futures::stream::{BoxStream, unfold};
-use futures::{FutureExt, Stream, StreamExt};
+use futures::{FutureExt, SinkExt, Stream, StreamExt};
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{
@@ -30,6 +30,7 @@ use std::collections::VecDeque;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::JoinHandle;
 
 /// How many appends may be in flight on one connection.
 const PIPELINE_MAX: usize = 64;
@@ -62,6 +63,10 @@ pub(crate) struct PeerClient {
     target: NodeId,
     address: String,
     appends: Option<Frames>,
+    /// openraft cancels a call that takes long. The connection that it waited for serves the next one.
+    connecting: Option<JoinHandle<Result<Frames, WireError>>>,
+    /// How many appends of a cancelled call have no response yet, and until when they may get one.
+    abandoned: (usize, Deadline),
 }
 
 impl RaftNetworkFactory<Engine> for Network {
@@ -74,6 +79,8 @@ impl RaftNetworkFactory<Engine> for Network {
             target,
             address: node.peer.clone(),
             appends: None,
+            connecting: None,
+            abandoned: (0, Deadline::after(Duration::ZERO)),
         }
     }
 }
@@ -89,11 +96,6 @@ impl From<CallError> for RPCError<Engine> {
             CallError::NoAnswer(_) => RPCError::Network(NetworkError::from_string(error)),
         }
     }
-}
-
-/// The deadline for the next response, if an append is sent or a response arrives now.
-fn answer_due() -> Deadline {
-    Deadline::after(Duration::from_millis(APPEND_TIMEOUT_MS))
 }
 
 type AppendStep = Result<StreamAppendResult<Engine>, RPCError<Engine>>;
@@ -124,16 +126,8 @@ impl<S: Stream<Item = AppendEntriesRequest<Engine>> + Unpin + Send> AppendRun<'_
             if self.client.appends.is_none() {
                 // Take the first request before connecting, so that openraft's backoff can work.
                 let request = self.input.next().await?;
-                match dial(
-                    &self.client.local,
-                    Some(self.client.target),
-                    &self.client.address(),
-                    ConnectionKind::Appends(()),
-                )
-                .await
-                {
-                    Ok(proven) => self.client.appends = Some(proven.frames),
-                    Err(error) => return Some(Err(unreachable(&error))),
+                if let Err(error) = self.client.connect().await {
+                    return Some(Err(unreachable(&error)));
                 }
                 if let Err(error) = self.post(request).await {
                     return Some(Err(self.broken(&error)));
@@ -150,7 +144,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Engine>> + Unpin + Send> AppendRun<'_
                 biased;
                 answer = timeout_at(self.answer_due, receive::<Appended>(frames)), if !self.under_way.is_empty() => {
                     self.under_way.pop_front();
-                    self.answer_due = answer_due();
+                    self.answer_due = self.client.due_in(APPEND_TIMEOUT_MS);
                     return Some(match answer {
                         Ok(Ok(Appended::Upto(_))) if self.next_is_empty() => continue,
                         Ok(Ok(appended)) => Ok(self.concluded(appended)),
@@ -189,13 +183,15 @@ impl<S: Stream<Item = AppendEntriesRequest<Engine>> + Unpin + Send> AppendRun<'_
             has_entries: !append.entries.is_empty(),
             bytes: append.entries.iter().map(|entry| entry.payload.len()).sum(),
         };
-        let frames = self.client.appends.as_mut().ok_or(WireError::Closed)?;
-        within(APPEND_TIMEOUT_MS, send(frames, &append)).await?;
         if self.under_way.is_empty() {
-            self.answer_due = answer_due();
+            self.answer_due = self.client.due_in(APPEND_TIMEOUT_MS);
         }
+        // Before it is sent, because the call may be cancelled meanwhile.
         self.under_way.push_back(sent);
-        Ok(())
+        let due = self.client.due_in(APPEND_TIMEOUT_MS);
+        let frames = self.client.appends.as_mut().ok_or(WireError::Closed)?;
+        let sent = timeout_at(due, send(frames, &append)).await;
+        sent.unwrap_or(Err(WireError::TimedOut(APPEND_TIMEOUT_MS)))
     }
 
     fn concluded(&mut self, appended: Appended) -> StreamAppendResult<Engine> {
@@ -225,11 +221,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Engine>> + Unpin + Send> AppendRun<'_
 
 impl<S> Drop for AppendRun<'_, S> {
     fn drop(&mut self) {
-        // Otherwise, the response to an abandoned request would count as the response to the next
-        // request.
-        if !self.under_way.is_empty() {
-            self.client.appends = None;
-        }
+        self.client.abandoned = (self.under_way.len(), self.client.due_in(0));
     }
 }
 
@@ -269,18 +261,22 @@ impl RaftNetworkV2<Engine> for PeerClient {
     where
         S: Stream<Item = AppendEntriesRequest<Engine>> + Send + Unpin + 'static,
     {
-        let run = AppendRun {
-            client: self,
-            input,
-            input_ended: false,
-            under_way: VecDeque::new(),
-            answer_due: answer_due(),
-        };
-        let answers = unfold(run, |mut run| async move {
-            run.step().await.map(|answer| (answer, run))
-        });
-        // openraft may poll the stream again after its end.
-        async move { Ok(answers.fuse().boxed()) }.boxed()
+        async move {
+            self.skip_abandoned().await;
+            let run = AppendRun {
+                answer_due: self.due_in(APPEND_TIMEOUT_MS),
+                client: self,
+                input,
+                input_ended: false,
+                under_way: VecDeque::new(),
+            };
+            let answers = unfold(run, |mut run| async move {
+                run.step().await.map(|answer| (answer, run))
+            });
+            // openraft may poll the stream again after its end.
+            Ok(answers.fuse().boxed())
+        }
+        .boxed()
     }
 
     async fn vote(
@@ -357,6 +353,42 @@ impl PeerClient {
         self.local
             .member(self.target)
             .map_or_else(|| self.address.clone(), |member| member.peer)
+    }
+
+    /// The deadline for something that may take `ms` milliseconds within one LAN.
+    fn due_in(&self, ms: u64) -> Deadline {
+        let slack_ms = self.local.round_trips.slack_ms_to(self.target);
+        Deadline::after(Duration::from_millis(ms + slack_ms))
+    }
+
+    async fn connect(&mut self) -> Result<(), WireError> {
+        let (local, target, address) = (self.local.clone(), self.target, self.address());
+        let connecting = self.connecting.get_or_insert_with(|| {
+            tokio::spawn(async move {
+                dial_member(&local, target, &address, ConnectionKind::Appends(())).await
+            })
+        });
+        let connected = connecting.await;
+        self.connecting = None;
+        self.appends = Some(connected.unwrap_or(Err(WireError::Closed))?);
+        Ok(())
+    }
+
+    /// Discards the responses to a cancelled call, or else the connection. They would count as responses
+    /// to the next requests (G2, G3).
+    async fn skip_abandoned(&mut self) {
+        while self.abandoned.0 > 0
+            && let Some(frames) = &mut self.appends
+        {
+            let next = async {
+                SinkExt::<Bytes>::flush(frames).await?;
+                receive::<Appended>(frames).await
+            };
+            match timeout_at(self.abandoned.1, next).await {
+                Ok(Ok(Appended::Upto(_))) => self.abandoned.0 -= 1,
+                _ => self.appends = None,
+            }
+        }
     }
 
     async fn ballot(&self, call: PeerRequest) -> Result<VoteResponse<Engine>, RPCError<Engine>> {

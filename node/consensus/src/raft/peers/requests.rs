@@ -5,8 +5,9 @@ use super::handshake::known;
 use super::join::Decision;
 use super::local::Local;
 use super::wire::{
-    Answered, CallRefusal, Frames, Hello, Newcomer, Numbered, PeerRequest, REFUSED_NOT_MEMBER,
-    REFUSED_UNAVAILABLE, Transfer, VoteAnswer, VoteCall, WireError, write_queued,
+    Answered, CallRefusal, Frames, Hello, Newcomer, Numbered, PeerRequest, Pong,
+    REFUSED_NOT_MEMBER, REFUSED_UNAVAILABLE, Transfer, VoteAnswer, VoteCall, WireError,
+    write_queued,
 };
 use crate::raft::engine::types::{from_vote, log_id, pos, to_vote};
 use bytes::Bytes;
@@ -102,6 +103,10 @@ async fn respond(
         return refuse(REFUSED_UNAVAILABLE, "this node is not in the cluster");
     }
     match call {
+        PeerRequest::Ping(()) => Answered::Pong(Pong {
+            vote: local.reliable_vote().await,
+            place: (!local.is_draining()).then(|| local.place()),
+        }),
         // Requests about votes need no committed membership. But a removed node is refused, because
         // its connection may be older than its removal. All other requests are for members only.
         PeerRequest::Vote(_) | PeerRequest::PreVote(_) | PeerRequest::Transfer(_)

@@ -39,6 +39,8 @@ const OLDER_VERIFIERS_SINCE: u32 = 17;
 const REDIS_SINCE: u32 = 21;
 /// The first version whose releases know [`PeerRequest::Health`].
 const HEALTH_SINCE: u32 = 21;
+/// The first version whose releases know [`PeerRequest::Ping`] and [`PeerRequest::PairRead`].
+pub(crate) const DISTANCE_SINCE: u32 = 21;
 /// The longest frame, bytes. Appends are cut so that they fit.
 pub(crate) const FRAME_MAX_BYTES: usize = 12 * 1024 * 1024;
 /// The longest frame before the peer has proven itself, bytes.
@@ -72,6 +74,9 @@ pub(crate) enum WireError {
     /// The peer refuses this node, because the cluster has removed it.
     #[error("{0}")]
     Removed(String),
+    /// The next attempt to connect is not due. Contains why the last one failed.
+    #[error("{0}")]
+    BackingOff(String),
 }
 
 impl WireError {
@@ -301,6 +306,25 @@ pub(crate) struct ReadIndex {
     pub(crate) offsets_ms: Vec<i64>,
     /// How many verifiers follow each member that was heard recently.
     pub(crate) followers: Vec<(NodeId, Followers)>,
+}
+
+/// How well a node suits as the leader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Place {
+    /// `raft.leader_priority`
+    pub(crate) priority: u64,
+    /// What the network would add to a write at an average voter if this node led, microseconds.
+    /// `None` until it has measured all voters.
+    pub(crate) write_us: Option<u64>,
+}
+
+/// The response to [`PeerRequest::Ping`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Pong {
+    /// The vote after the request arrived; `None` if the disk may have forgotten a later one.
+    pub(crate) vote: Option<Vote>,
+    /// `None` while the node stops.
+    pub(crate) place: Option<Place>,
 }
 
 /// What a member's clocks show.
@@ -600,6 +624,10 @@ tagged! {
         29 => Endpoints(()),
         /// Asks for the readiness and the certificates of the receiver.
         30 => Health(()),
+        /// Measures the round trip, and asks for the vote and the place of the receiver.
+        31 => Ping(()),
+        /// As `ReadIndex`, with the vote that the sender had after its read began.
+        32 => PairRead((AskReadIndex, Vote)),
     }
 }
 
@@ -624,6 +652,7 @@ impl PeerRequest {
             Self::OlderVerifiers(()) => Some(OLDER_VERIFIERS_SINCE),
             Self::Redis(()) | Self::Endpoints(()) => Some(REDIS_SINCE),
             Self::Health(()) => Some(HEALTH_SINCE),
+            Self::Ping(()) | Self::PairRead(_) => Some(DISTANCE_SINCE),
             _ => None,
         }
     }
@@ -665,6 +694,7 @@ tagged! {
         29 => Endpoints(ClientEndpoints),
         /// `None` while the node starts or stops.
         30 => Health(Option<MemberHealth>),
+        31 => Pong(Pong),
     }
 }
 

@@ -1,0 +1,98 @@
+//! G2, G3: with the default settings, a cluster works across oceans.
+//!
+//! 1. Three nodes form their cluster with round trips of 90, 160 and 240 ms. Node 1 forms it, but is far
+//!    from both others, so the leadership moves.
+//! 2. Each node takes logins and logouts. A strict read at another node refuses the ended session.
+//! 3. Meanwhile, the leader stays, and the status shows the round trips. It also says that the loss of
+//!    the leader takes longer than `max_staleness`, and which value is enough.
+//! 4. The leader's region is cut off. The others elect a leader, and end a session.
+//!
+//! A second story moves the leader to the node that the operator prefers.
+
+use cluster_tests::client::ReadLevel;
+use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::facts::{self, holds_for, wait_for};
+use cluster_tests::proxy::LinkState;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// Two nodes, and the round trip between them, milliseconds.
+const ROUND_TRIPS: [(u64, u64, u64); 3] = [(1, 2, 240), (1, 3, 160), (2, 3, 90)];
+
+#[test]
+fn t48_far_nodes_keep_their_leader() {
+    let cluster = TestCluster::planned(ClusterPlan::new("t48", 3));
+    let move_apart = || {
+        for (a, b, ms) in ROUND_TRIPS {
+            cluster.set_links(a, b, LinkState::Delay(ms / 2));
+        }
+    };
+    move_apart();
+    cluster.start_all();
+    cluster.all_fresh();
+    let client = cluster.client("t48");
+    let status = || {
+        let answer = client.ask_admin(1, "GET", "/admin/v1/cluster", None);
+        answer.expect("an answer").body
+    };
+
+    let finding = wait_for("the finding about the distance", PATIENCE, || {
+        let findings = status()["findings"].as_array()?.clone();
+        let is_wanted = |it: &Value| it["name"] == "leader_change_too_slow";
+        findings.into_iter().find(is_wanted)
+    });
+    assert!(
+        finding.to_string().contains("max_staleness_ms="),
+        "{finding}"
+    );
+    let members = status()["members"].clone();
+    for (member, least_us) in [(1, 240_000), (2, 160_000)] {
+        let measured = members[member]["round_trip_us"].as_u64();
+        assert!(measured >= Some(least_us), "{members}");
+    }
+
+    wait_for("a better placed leader", 2 * PATIENCE, || {
+        cluster.leader().filter(|id| *id != 1)
+    });
+    let leader = cluster.all_fresh();
+    let term = cluster.status(leader).expect("a status").term;
+    for node in 1..=3 {
+        let session = client.start(node, "ada").done("a login");
+        client.revoke(node, &session).done("a logout");
+        let read = client.authenticate(1 + node % 3, &session, ReadLevel::Strict);
+        assert!(read.is_no("session_revoked"), "{read:?}");
+    }
+    holds_for("all stay fresh in one term", Duration::from_secs(3), || {
+        let mut statuses = (1..=3).map(|node| cluster.status(node));
+        statuses.all(|it| it.is_some_and(|it| it.term == term && it.node.fresh))
+    });
+
+    let session = client.start_surely(leader, "eve");
+    cluster.cut_off(leader);
+    let new = cluster.fresh(&[1 + leader % 3, 1 + (leader + 1) % 3]);
+    client.revoke_surely(new, &session);
+    let read = client.authenticate(leader, &session, ReadLevel::Strict);
+    assert!(!read.is_active(), "{read:?}");
+    move_apart();
+    facts::happy_end(&cluster);
+}
+
+#[test]
+fn t48_leader_moves_to_the_preferred_node() {
+    let cluster = TestCluster::planned(ClusterPlan::new("t48p", 3));
+    cluster.sets(3, "CURFEW__RAFT__LEADER_PRIORITY", "1");
+    cluster.start_all();
+    cluster.all_fresh();
+    let client = cluster.client("t48p");
+    wait_for("node 1 leads", PATIENCE, || {
+        let to = json!({"node_id": 1});
+        client
+            .admin(1, "POST", "/admin/v1/cluster/leader/transfer", Some(&to))
+            .ok()
+    });
+    wait_for("node 3 leads", 2 * PATIENCE, || {
+        cluster.leader().filter(|id| *id == 3)
+    });
+    assert!(cluster.log(1).contains("to a better place"));
+    facts::happy_end(&cluster);
+}

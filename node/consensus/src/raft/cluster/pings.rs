@@ -1,0 +1,57 @@
+//! Keeps a connection to each member open, and measures the round trip on it. So a vote waits for no
+//! handshake, and a new leader knows which log entries each member can read.
+
+use crate::raft::peers::calls::Calls;
+use crate::raft::peers::local::Local;
+use curfew_base::clock::wait::ticks;
+use curfew_core::domain::NodeId;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+const INTERVAL: Duration = Duration::from_millis(500);
+/// After how many intervals the node logs which members it has never heard. A node that joins is a
+/// member a few seconds before it answers.
+const UNHEARD_INTERVALS: u32 = 20;
+
+/// Runs until this node stops. A member that hangs delays the pings of no other.
+pub(crate) async fn run(local: Arc<Local>, calls: Arc<Calls>) {
+    let (mut tick, mut pings) = (ticks(INTERVAL), FuturesUnordered::new());
+    let (mut under_way, mut unheard) = (BTreeSet::new(), BTreeMap::new());
+    let ping = async |id| {
+        let place = calls.ping(id).await.and_then(|pong| pong.place);
+        local.known_peers.note_place(id, place);
+        id
+    };
+    while !local.is_draining() {
+        tokio::select! {
+            Some(id) = pings.next() => {
+                under_way.remove(&id);
+            }
+            () = tick.next() => {
+                for (id, _) in local.members() {
+                    if id != local.node_id() && under_way.insert(id) {
+                        pings.push(ping(id));
+                    }
+                }
+                warn_of_unheard(&local, &mut unheard);
+            }
+        }
+    }
+}
+
+fn warn_of_unheard(local: &Local, intervals: &mut BTreeMap<NodeId, u32>) {
+    for (id, address) in local.unheard_members() {
+        let intervals = intervals.entry(id).or_default();
+        *intervals = intervals.saturating_add(1);
+        if *intervals >= UNHEARD_INTERVALS {
+            let reason = format!(
+                "this node has never heard node {id} at {address}, which may run an earlier release"
+            );
+            let what = "if this node leads, the audit log and invitations wait; start that member, or remove it";
+            local.warn_of_peer(&address, &reason, what);
+        }
+    }
+}

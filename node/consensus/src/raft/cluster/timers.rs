@@ -1,0 +1,136 @@
+//! Sends the leader's heartbeats, and starts elections.
+//!
+//! openraft cannot change its timers while it runs, and it also uses them as time-outs: it cancels a
+//! heartbeat after one heartbeat interval, and a vote after the shortest election time-out. So it gets
+//! values that are long enough for every distance on earth, and this module decides when to act.
+
+use super::leadership::Leadership;
+use crate::raft::engine::types::Engine;
+use crate::raft::peers::distance::slack_ms;
+use crate::raft::peers::local::{ConsensusSettings, Local};
+use curfew_base::clock::wait::sleep;
+use curfew_base::dice;
+use openraft::type_config::TypeConfigExt as _;
+use openraft::type_config::alias::InstantOf;
+use openraft::{Config, Instant as _, RaftState, ServerState};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The lease that lets a heartbeat or a vote travel round the earth, milliseconds.
+const EARTH_LEASE_MS: u64 = 450;
+/// How many round trips a new leader needs until the others are fresh: the pre-vote, the vote, four for
+/// its connections, its first entry, and two for a read.
+const TAKE_OVER_ROUND_TRIPS: u64 = 9;
+
+/// openraft's settings with our timers. No member votes during the lease, so the lease is at most as
+/// long as the shortest silence before an election.
+pub(crate) fn engine_timers(settings: &ConsensusSettings) -> Config {
+    let (min, max) = (settings.election_min_ms, settings.election_max_ms);
+    let lease = (max + min).min(EARTH_LEASE_MS).max(max);
+    Config {
+        heartbeat_interval: (lease.min(EARTH_LEASE_MS) - 2).max(settings.heartbeat_ms),
+        election_timeout_min: lease - 1,
+        election_timeout_max: lease,
+        enable_elect: false,
+        ..Config::default()
+    }
+}
+
+/// The least and the most that a round trip adds to an election time-out, milliseconds. The range
+/// grows too, so that two candidates seldom start before they hear each other.
+fn added_ms(settings: &ConsensusSettings, round_trip_ms: u64) -> (u64, u64) {
+    match settings.elections_follow_distance {
+        true => (
+            slack_ms(round_trip_ms),
+            slack_ms(round_trip_ms) + 2 * round_trip_ms,
+        ),
+        false => (0, 0),
+    }
+}
+
+/// How much longer than in one LAN the loss of the leader may take, milliseconds.
+pub(crate) fn leader_change_added_ms(local: &Local) -> u64 {
+    let voters = local.other_voters().into_iter();
+    let trips = voters.filter_map(|id| local.round_trips.certain_us_to(id));
+    let round_trip_ms = trips.max().unwrap_or(0) / 1000;
+    added_ms(&local.settings, round_trip_ms).1 + TAKE_OVER_ROUND_TRIPS * round_trip_ms
+}
+
+/// What the timers need of openraft's state.
+struct Seen {
+    is_leader: bool,
+    is_only_voter: bool,
+    follows_a_leader: bool,
+    /// When this node last heard its leader, or voted.
+    heard: Option<InstantOf<Engine>>,
+}
+
+impl Seen {
+    fn new(state: &RaftState<Engine>, me: u64) -> Self {
+        Self {
+            is_leader: state.server_state == ServerState::Leader,
+            is_only_voter: state.membership_state.effective().voter_ids().eq([me]),
+            follows_a_leader: state.vote_ref().committed,
+            heard: state.vote_last_modified(),
+        }
+    }
+}
+
+/// The wait for the next election.
+struct ElectionTimer {
+    /// When this node started, or last campaigned.
+    since: InstantOf<Engine>,
+    /// Chooses the time-out within its range.
+    chance: u64,
+}
+
+impl ElectionTimer {
+    fn new() -> Self {
+        Self {
+            since: Engine::now(),
+            chance: u64::from_le_bytes(dice::bytes()),
+        }
+    }
+
+    fn left(&self, local: &Local, seen: &Seen) -> Duration {
+        let settings = &local.settings;
+        let (least, most) = added_ms(settings, local.farthest_voter_ms());
+        let (min, max) = (
+            settings.election_min_ms + least,
+            settings.election_max_ms + most,
+        );
+        let heard = seen.heard.filter(|heard| *heard > self.since);
+        let lease_ms = match heard {
+            Some(_) if seen.follows_a_leader => settings.election_max_ms,
+            _ => 0,
+        };
+        let timeout = Duration::from_millis(lease_ms + min + 1 + self.chance % (max - min));
+        timeout.saturating_sub(heard.unwrap_or(self.since).elapsed())
+    }
+}
+
+/// Runs until openraft stops.
+pub(crate) async fn run(local: Arc<Local>, leadership: Arc<Leadership>) {
+    let (me, mut timer) = (local.node_id(), ElectionTimer::new());
+    while let Some(raft) = local.raft()
+        && let Ok(seen) = raft.with_raft_state(move |it| Seen::new(it, me)).await
+    {
+        let mut pause = Duration::from_millis(local.settings.heartbeat_ms);
+        // A single voter waits for no other node. openraft elects it, and waits for its disk.
+        raft.runtime_config()
+            .elect(seen.is_only_voter && !seen.is_leader && leadership.may_campaign());
+        if seen.is_leader {
+            let _ = raft.trigger().heartbeat().await;
+        } else if !seen.is_only_voter {
+            let left = timer.left(&local, &seen);
+            if !left.is_zero() {
+                pause = pause.min(left);
+            } else if leadership.may_campaign() {
+                // With a pre-vote, so that this node deposes no leader that the others still follow.
+                let _ = raft.trigger().elect(true).await;
+                timer = ElectionTimer::new();
+            }
+        }
+        sleep(pause).await;
+    }
+}

@@ -1,0 +1,85 @@
+//! Limits how often this node tries to connect to a node that it cannot reach. All kinds of
+//! connections share the limit.
+
+use curfew_base::clock::wait::Deadline;
+use curfew_core::domain::NodeId;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
+/// A node that starts connects to the others, which ends the pause. Only a network that heals has to
+/// wait this long.
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+struct Unreached {
+    pause: Duration,
+    next_attempt: Deadline,
+    why: String,
+}
+
+/// The nodes that the last attempt did not reach.
+#[derive(Default)]
+pub(crate) struct Backoff(Mutex<BTreeMap<NodeId, Unreached>>);
+
+impl Backoff {
+    /// Allows an attempt. The pause counts from now, so an attempt that times out needs none after it.
+    ///
+    /// # Errors
+    /// Why the last attempt failed, if the next one is not due.
+    pub(crate) fn attempt(&self, id: NodeId) -> Result<(), String> {
+        let mut all = self.lock();
+        let Some(unreached) = all.get_mut(&id) else {
+            return Ok(());
+        };
+        if !unreached.next_attempt.has_passed() {
+            return Err(unreached.why.clone());
+        }
+        unreached.pause = (unreached.pause * 2).min(PAUSE_MAX);
+        unreached.next_attempt = Deadline::after(unreached.pause);
+        Ok(())
+    }
+
+    pub(crate) fn note_failure(&self, id: NodeId, why: String) {
+        let mut all = self.lock();
+        let unreached = all.entry(id).or_insert_with(|| Unreached {
+            pause: FIRST_PAUSE,
+            next_attempt: Deadline::after(FIRST_PAUSE),
+            why: String::new(),
+        });
+        unreached.why = why;
+    }
+
+    /// Ends the pause, after a handshake that either side has begun.
+    pub(crate) fn note_reached(&self, id: NodeId) {
+        self.lock().remove(&id);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Unreached>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use curfew_base::clock::wait::sleep;
+
+    #[tokio::test]
+    async fn dead_node_gets_few_attempts_until_it_calls() {
+        let (backoff, mut attempts) = (Backoff::default(), 0);
+        let end = Deadline::after(Duration::from_secs(1));
+        while !end.has_passed() {
+            if backoff.attempt(2).is_ok() {
+                attempts += 1;
+                backoff.note_failure(2, "refused".to_owned());
+            }
+            sleep(Duration::from_millis(1)).await;
+        }
+        // After 0, 20, 60, 140, 300 and 620 ms.
+        assert!((2..=7).contains(&attempts), "{attempts}");
+        assert_eq!(backoff.attempt(3), Ok(()), "another node");
+        backoff.note_reached(2);
+        assert_eq!((backoff.attempt(2), backoff.attempt(2)), (Ok(()), Ok(())));
+    }
+}
