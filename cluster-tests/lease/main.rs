@@ -25,6 +25,7 @@ mod history;
 mod machine;
 mod mistakes;
 mod node;
+mod pair;
 mod queue;
 #[path = "../../verifier/tests/support/signer.rs"]
 mod signer;

@@ -1,0 +1,378 @@
+//! One schedule: three to five nodes, a network that delays, reorders and loses messages, and the reads.
+
+use super::Omission;
+use super::raft::{Entry, Membership, Message, NODES_MAX, Node, NodeSet, Role, is_at_least};
+use crate::dice::Dice;
+use curfew_consensus::raft::{PairLeader, PairVote};
+use curfew_core::domain::{LogIndex, NodeId};
+use std::collections::BTreeSet;
+
+const STEPS: usize = 500;
+
+#[derive(Default, Debug)]
+pub(super) struct ReadCounts {
+    pub(super) by_pair: u64,
+    /// Of `by_pair`: a later leader had been elected when the leader responded.
+    pub(super) by_replaced_leader: u64,
+    /// Of `by_pair`: the membership was joint or not committed.
+    pub(super) by_pair_during_change: u64,
+    pub(super) by_round: u64,
+    /// The leaders that have committed an entry.
+    pub(super) leaders: u64,
+    /// The committed memberships.
+    pub(super) memberships: u64,
+}
+
+enum Packet {
+    Raft(Message),
+    /// `needed` is the last entry that was committed when the read began. Only the check uses it.
+    Read {
+        vote: Option<PairVote>,
+        needed: usize,
+    },
+}
+
+/// A read that waits for a round of heartbeats.
+struct WaitingRead {
+    vote: PairVote,
+    round: u64,
+    index: usize,
+    needed: usize,
+}
+
+struct Machine {
+    node: Node,
+    /// An earlier state of the node.
+    metrics: Node,
+    /// The state to which the disk may go back.
+    copy: Node,
+    /// Such a node takes no part in Raft, but it still reads.
+    went_back: bool,
+    waiting: Vec<WaitingRead>,
+}
+
+pub(super) struct World<'a> {
+    dice: Dice,
+    omitted: &'static [Omission],
+    counts: &'a mut ReadCounts,
+    machines: Vec<Machine>,
+    /// Each with its sender and its receiver.
+    packets: Vec<(usize, usize, Packet)>,
+    /// The nodes on one side of the partition.
+    side: NodeSet,
+    last_round: u64,
+    /// Every entry that a leader has committed.
+    committed: Vec<Entry>,
+    violation: Option<String>,
+}
+
+impl<'a> World<'a> {
+    pub(super) fn new(seed: u64, omitted: &'static [Omission], counts: &'a mut ReadCounts) -> Self {
+        let mut dice = Dice::new(seed);
+        let size = 3 + dice.below(NODES_MAX - 2);
+        let voters = dice.pick(&[0b111, 0b111, (1 << size) - 1]);
+        let machine = |id| Machine {
+            node: Node::new(id, voters),
+            metrics: Node::new(id, voters),
+            copy: Node::new(id, voters),
+            went_back: false,
+            waiting: Vec::new(),
+        };
+        Self {
+            dice,
+            omitted,
+            counts,
+            machines: (0..size).map(machine).collect(),
+            packets: Vec::new(),
+            side: 0,
+            last_round: 0,
+            committed: Node::new(0, voters).log,
+            violation: None,
+        }
+    }
+
+    /// Returns the first stale read.
+    pub(super) fn run(mut self) -> Option<String> {
+        self.campaign(0);
+        (0..STEPS).find_map(|_| {
+            self.step();
+            self.violation.take()
+        })
+    }
+
+    fn step(&mut self) {
+        let id = self.dice.below(self.machines.len());
+        let is_leader = self.machines[id].node.is_leader();
+        match self.dice.below(1000) {
+            0..10 => self.partition(),
+            10..14 => self.side = 0,
+            14..20 => self.restart(id),
+            20..26 => self.put_disk_back(id),
+            26..42 if !is_leader => self.campaign(id),
+            46..90 => self.machines[id].metrics = self.machines[id].node.clone(),
+            90..120 if is_leader => self.change_membership(id),
+            130..220 if is_leader => self.propose(id, self.machines[id].node.membership()),
+            220..300 if is_leader => self.replicate(id),
+            300..600 => self.begin_read(id),
+            _ => {}
+        }
+        self.note_commits(id);
+        self.finish_rounds(id);
+        for _ in 0..self.dice.below(4).min(self.packets.len()) {
+            let id = self.deliver();
+            self.note_commits(id);
+            self.finish_rounds(id);
+        }
+    }
+
+    /// Also copies the disks: a copy from this moment knows nothing of a leader on the other side.
+    fn partition(&mut self) {
+        self.side = self.dice.below(1 << self.machines.len()) as NodeSet;
+        for machine in &mut self.machines {
+            machine.copy = machine.node.clone();
+        }
+    }
+
+    fn omits(&self, condition: Omission) -> bool {
+        self.omitted.contains(&condition)
+    }
+
+    fn broadcast(&mut self, from: usize, message: &Message) {
+        let others = (0..self.machines.len()).filter(|to| *to != from);
+        self.packets
+            .extend(others.map(|to| (from, to, Packet::Raft(message.clone()))));
+    }
+
+    fn restart(&mut self, id: usize) {
+        let Machine { node, waiting, .. } = &mut self.machines[id];
+        node.restart(node.committed.saturating_sub(self.dice.below(3)));
+        waiting.clear();
+    }
+
+    /// At most one disk goes back, and only one that then forgets a term. The node may move to the
+    /// other side of the partition.
+    fn put_disk_back(&mut self, id: usize) {
+        let is_first = self.machines.iter().all(|machine| !machine.went_back);
+        let machine = &mut self.machines[id];
+        if is_first && (1..machine.node.vote.term).contains(&machine.copy.vote.term) {
+            (machine.node, machine.went_back) = (machine.copy.clone(), true);
+            self.side ^= NodeSet::from(self.dice.chance(50)) << id;
+            self.restart(id);
+        }
+    }
+
+    fn campaign(&mut self, id: usize) {
+        if !self.machines[id].went_back {
+            let request = self.machines[id].node.campaign();
+            self.broadcast(id, &request);
+        }
+    }
+
+    /// Begins a joint membership with any new voters, or ends it.
+    fn change_membership(&mut self, id: usize) {
+        let node = &self.machines[id].node;
+        let (last, index) = (node.membership(), node.log.len());
+        let new = match last.is_joint() {
+            true => last.new,
+            false => self.dice.between(1, 1 << self.machines.len()) as NodeSet,
+        };
+        if node.is_membership_committed() {
+            self.propose(
+                id,
+                Membership {
+                    old: last.new,
+                    new,
+                    index,
+                },
+            );
+        }
+    }
+
+    fn propose(&mut self, id: usize, membership: Membership) {
+        self.machines[id].node.propose(membership);
+        self.replicate(id);
+    }
+
+    fn replicate(&mut self, id: usize) {
+        let node = &self.machines[id].node;
+        let last = (node.log.len() - 1).saturating_sub(self.dice.pick(&[0, 0, 0, 1, 2]));
+        let append = node.replicate(last, self.last_round);
+        self.broadcast(id, &append);
+    }
+
+    /// Delivers or loses any one packet. Returns its receiver.
+    fn deliver(&mut self) -> usize {
+        let (from, to, packet) = self
+            .packets
+            .swap_remove(self.dice.below(self.packets.len()));
+        // Reads have their own connections, which may still work.
+        let is_cut = (self.side >> from ^ self.side >> to) & 1 != 0
+            && (matches!(packet, Packet::Raft(_)) || self.dice.chance(50));
+        if is_cut || self.dice.chance(3) {
+            return to;
+        }
+        let response = match packet {
+            Packet::Read { vote, needed } => {
+                self.respond(to, from, vote, needed);
+                None
+            }
+            Packet::Raft(message) if self.machines[to].went_back => {
+                self.receive_on_old_disk(to, &message)
+            }
+            Packet::Raft(message) => self.machines[to].node.receive(from, message),
+        };
+        self.packets
+            .extend(response.map(|response| (to, from, Packet::Raft(response))));
+        to
+    }
+
+    fn receive_on_old_disk(&self, id: usize, message: &Message) -> Option<Message> {
+        let Message::Append { vote, round, .. } = *message else {
+            return None;
+        };
+        let confirms = self.omits(Omission::SoundDiskInRound)
+            && is_at_least(vote, self.machines[id].node.vote);
+        confirms.then_some(Message::Appended {
+            vote,
+            matched: 0,
+            round,
+        })
+    }
+
+    /// The follower asks the leader that it knows, or any node.
+    fn begin_read(&mut self, id: usize) {
+        let Machine {
+            node,
+            metrics,
+            went_back,
+            ..
+        } = &self.machines[id];
+        let vote = if self.omits(Omission::VoteIsFresh) {
+            metrics.vote
+        } else {
+            node.vote
+        };
+        let vote = (!went_back || self.omits(Omission::SoundDisk)).then_some(vote);
+        let (known, any) = (
+            node.vote.node as usize,
+            self.dice.below(self.machines.len()),
+        );
+        let leader = self
+            .dice
+            .pick(&[known, known, known, metrics.vote.node as usize, any]);
+        let needed = self.committed.len() - 1;
+        self.packets
+            .push((id, leader, Packet::Read { vote, needed }));
+    }
+
+    fn respond(&mut self, id: usize, follower: usize, vote: Option<PairVote>, needed: usize) {
+        let node = &self.machines[id].node;
+        if let Some(index) = vote.and_then(|vote| self.pair_index(id, follower, vote)) {
+            let is_later =
+                |other: &Machine| other.node.is_leader() && other.node.vote.term > node.vote.term;
+            let is_changing = node.membership().is_joint() || !node.is_membership_committed();
+            self.counts.by_pair += 1;
+            self.counts.by_replaced_leader += u64::from(self.machines.iter().any(is_later));
+            self.counts.by_pair_during_change += u64::from(is_changing);
+            self.check("pair", index as usize, needed);
+        } else if let Role::Leader(progress) = &node.role {
+            self.last_round += 1;
+            let index = node.committed.max(progress.first_index);
+            let read = WaitingRead {
+                vote: node.vote,
+                round: self.last_round,
+                index,
+                needed,
+            };
+            self.machines[id].waiting.push(read);
+            // Otherwise a later heartbeat serves this round too.
+            if self.dice.chance(25) {
+                self.replicate(id);
+            }
+        }
+    }
+
+    /// Calls the shipping code, with a false input for each omitted condition.
+    fn pair_index(&self, id: usize, follower: usize, vote: PairVote) -> Option<LogIndex> {
+        let Machine { node, metrics, .. } = &self.machines[id];
+        let node = if self.omits(Omission::StateIsFresh) {
+            metrics
+        } else {
+            node
+        };
+        let leads =
+            node.is_leader() || self.omits(Omission::StillLeads) && node.vote.node == id as NodeId;
+        let own = PairVote {
+            is_committed: true,
+            ..node.vote
+        };
+        let membership = node.membership();
+        let voters = if self.omits(Omission::Majority) && !membership.is_joint() {
+            vec![ids(1 << id | 1 << follower)]
+        } else if self.omits(Omission::NotJoint) || !membership.is_joint() {
+            vec![ids(membership.new)]
+        } else {
+            vec![ids(membership.old), ids(membership.new)]
+        };
+        let leader = PairLeader {
+            leads_under: leads.then_some(own),
+            committed_term: match self.omits(Omission::OwnEntry) {
+                true => own.term,
+                false => node.log[node.committed].term,
+            },
+            committed_index: node.committed as LogIndex,
+            is_membership_committed: node.is_membership_committed()
+                || self.omits(Omission::MembershipIsCommitted),
+            voters: &voters,
+        };
+        let vote = if self.omits(Omission::VotesAreEqual) {
+            own
+        } else {
+            vote
+        };
+        leader.read_index(follower as NodeId, vote)
+    }
+
+    fn finish_rounds(&mut self, id: usize) {
+        let Machine { node, waiting, .. } = &mut self.machines[id];
+        waiting.retain(|read| read.vote == node.vote);
+        let count = waiting
+            .iter()
+            .take_while(|read| node.is_confirmed(read.round))
+            .count();
+        for read in waiting.drain(..count).collect::<Vec<_>>() {
+            self.counts.by_round += 1;
+            self.check("round", read.index, read.needed);
+        }
+    }
+
+    fn check(&mut self, way: &str, index: usize, needed: usize) {
+        if index < needed {
+            self.violation = Some(format!(
+                "a {way} gave index {index}, but entry {needed} was committed before the read"
+            ));
+        }
+    }
+
+    /// Also checks the model itself: a stale read must not come from a fault in its Raft.
+    fn note_commits(&mut self, id: usize) {
+        let node = &self.machines[id].node;
+        let shared = node.committed.min(self.committed.len() - 1);
+        assert_eq!(
+            node.log[shared], self.committed[shared],
+            "committed logs differ"
+        );
+        for index in shared + 1..=node.committed {
+            let entry = node.log[index];
+            self.counts.leaders += u64::from(entry.term > node.log[index - 1].term);
+            self.counts.memberships += u64::from(entry.membership.index == index);
+            self.committed.push(entry);
+        }
+    }
+}
+
+fn ids(set: NodeSet) -> BTreeSet<NodeId> {
+    (0..NODES_MAX as NodeId)
+        .filter(|id| set & (1 << id) != 0)
+        .collect()
+}
