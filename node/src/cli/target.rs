@@ -313,7 +313,7 @@ fn first_readable(files: [PathBuf; 2]) -> Result<PathBuf, CliError> {
             )
         }
         _ => format!(
-            "there is no API key: {remedy}. This node has no {}",
+            "there is no API key: {remedy}. This node has no {}; if the root API key is lost, run `curfew api-keys reset-root`",
             own.display()
         ),
     };

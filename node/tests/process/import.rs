@@ -71,6 +71,7 @@ fn sentinels_are_followed_through_failover() {
     site.fails(&format!("{}/1", sentinel.url()), &[], "redis+sentinel://");
     let (_, _, said) = site.run(&replica.url(), &["--match", "none:*"]);
     assert!(said.contains("is a replica and may lack"), "{said}");
+    assert!(said.contains("no key of the Redis fits"), "{said}");
 
     sentinel.must("ACL SETUSER watcher on >hush +@all");
     fs::write(site.dir.path().join("password"), "hush\n").expect("written");

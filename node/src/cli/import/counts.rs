@@ -61,6 +61,18 @@ pub(super) fn show_counts(
     let others: Vec<_> = others
         .map(|(name, count)| format!("{count} of type {name}"))
         .collect();
+    let seen = [
+        stored,
+        unchanged,
+        ended_here,
+        changed_here,
+        revoked,
+        refused,
+        too_long,
+    ];
+    if others.is_empty() && seen.iter().all(|count| **count == 0) {
+        console.note("warning: no key of the Redis fits the pattern; check --match, and the number of the database");
+    }
     if is_json {
         let shown = json!({
             "stored": stored, "unchanged": unchanged, "ended_here": ended_here,
