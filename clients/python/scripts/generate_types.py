@@ -25,7 +25,7 @@ OPERATIONS = [
 POSITIONAL = {"StartRequest": {"user_id"}}
 """Members that a method takes as a parameter of their own, so they are absent from its options."""
 HEAD = '''\
-"""The requests and responses of the HTTP API, as docs/http-api.md describes them.
+"""The requests and responses of the HTTP API, as docs/reference/openapi.json describes them.
 
 scripts/generate_types.py has made this file from a node's ``/openapi.json``. In a response, a member that is
 ``NotRequired`` is absent, and not ``None``, unless its description says so.

@@ -43,6 +43,11 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ("README.md", "npx -y", "scripts/check-pack runs it"),
     ("README.md", "browser --", "it is a drawing"),
     (
+        "README.md",
+        "new Verifier()",
+        "it is a part of the program in docs/use/verifiers.md",
+    ),
+    (
         "docs/run/install.md",
         "cargo install",
         "the test runs the program that cargo has built for it",
