@@ -5,6 +5,7 @@
 //! command. A node of an older release responds with an empty list, and counts as fit.
 
 use super::disk_pace::DiskPace;
+use super::membership::PROMOTE_LAG_MAX;
 use super::membership_error::{Changed, MembershipError, not_a_member};
 use super::monitor::MemberMonitor;
 use super::placement::BetterPlace;
@@ -157,12 +158,14 @@ impl Leadership {
         Some(to)
     }
 
-    /// On the leader: a voter that has long been a better place than this node.
+    /// On the leader: a voter that has long been a better place than this node, and has caught up. A
+    /// transfer to one that lags would fail, and stop the writes until an election.
     fn better_placed(&self) -> Option<NodeId> {
-        let local = &self.local;
+        let (local, lags) = (&self.local, self.monitor.replication_lags());
+        let has_caught_up = |id| lags.iter().any(|it| it.0 == id && it.1 <= PROMOTE_LAG_MAX);
         let voters = local.other_voters().into_iter();
         let others = voters
-            .filter(|_| local.is_leader())
+            .filter(|id| local.is_leader() && has_caught_up(*id))
             .filter_map(|id| Some((id, local.known_peers.place(id)?)));
         let mut better = (self.better_place.lock()).unwrap_or_else(PoisonError::into_inner);
         better.look(local.place(), others, local.clock.boot())
@@ -232,16 +235,18 @@ impl Leadership {
     }
 
     /// Whether this node may start an election. It stands back while its disk is bad, unless it has
-    /// heard no leader for [`STAND_BACK_MS`].
-    pub(crate) fn may_campaign(&self) -> bool {
+    /// heard no leader for [`STAND_BACK_MS`]. `unheard` is the time since the last heartbeat: a leader
+    /// whose transfer has failed still answers reads, but takes no writes.
+    pub(crate) fn may_campaign(&self, unheard: Duration) -> bool {
         let reading = self.local.clock.reading();
         let silent_ms = self
             .reads
             .freshness_at(reading)
             .staleness_ms
             .min(reading.boot.ms_since(self.local.started));
+        let patience = Duration::from_millis(STAND_BACK_MS + self.local.slack_ms());
         let fit = self.disk_fault(SLOW_CHECKS).is_none()
-            || silent_ms >= STAND_BACK_MS + self.local.slack_ms();
+            || Duration::from_millis(silent_ms).max(unheard) >= patience;
         // A member with a newer disk must lead, so that the cluster keeps what only that disk has.
         fit && !self.local.disks.went_back()
     }

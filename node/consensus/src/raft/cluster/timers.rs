@@ -116,16 +116,17 @@ pub(crate) async fn run(local: Arc<Local>, leadership: Arc<Leadership>) {
         && let Ok(seen) = raft.with_raft_state(move |it| Seen::new(it, me)).await
     {
         let mut pause = Duration::from_millis(local.settings.heartbeat_ms);
+        let unheard = seen.heard.map_or(Duration::ZERO, |heard| heard.elapsed());
         // A single voter waits for no other node. openraft elects it, and waits for its disk.
         raft.runtime_config()
-            .elect(seen.is_only_voter && !seen.is_leader && leadership.may_campaign());
+            .elect(seen.is_only_voter && !seen.is_leader && leadership.may_campaign(unheard));
         if seen.is_leader {
             let _ = raft.trigger().heartbeat().await;
         } else if !seen.is_only_voter {
             let left = timer.left(&local, &seen);
             if !left.is_zero() {
                 pause = pause.min(left);
-            } else if leadership.may_campaign() {
+            } else if leadership.may_campaign(unheard) {
                 // With a pre-vote, so that this node deposes no leader that the others still follow.
                 let _ = raft.trigger().elect(true).await;
                 timer = ElectionTimer::new();

@@ -84,7 +84,12 @@ pub(crate) async fn dial_member(
     address: &str,
     connection_kind: ConnectionKind,
 ) -> Result<Frames, WireError> {
-    local.backoff.attempt(id).map_err(WireError::BackingOff)?;
+    if let Err(why) = local.backoff.attempt(id) {
+        return Err(match local.known_peers.says_removed(id) {
+            true => WireError::Removed(why),
+            false => WireError::BackingOff(why),
+        });
+    }
     let dialled = dial(local, Some(id), address, connection_kind).await;
     dialled
         .map(|proven| proven.frames)

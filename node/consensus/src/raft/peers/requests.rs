@@ -105,7 +105,7 @@ async fn respond(
     match call {
         PeerRequest::Ping(()) => Answered::Pong(Pong {
             vote: local.reliable_vote().await,
-            place: (!local.is_draining()).then(|| local.place()),
+            place: (!local.is_draining() && !local.disks.went_back()).then(|| local.place()),
         }),
         // Requests about votes need no committed membership. But a removed node is refused, because
         // its connection may be older than its removal. All other requests are for members only.

@@ -323,7 +323,7 @@ pub(crate) struct Place {
 pub(crate) struct Pong {
     /// The vote after the request arrived; `None` if the disk may have forgotten a later one.
     pub(crate) vote: Option<Vote>,
-    /// `None` while the node stops.
+    /// `None` while the node stops, or must not lead.
     pub(crate) place: Option<Place>,
 }
 
