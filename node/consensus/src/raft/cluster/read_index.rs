@@ -124,9 +124,8 @@ impl ReadIndexRounds {
     async fn proven_by_pair(&self, follower: NodeId, vote: Option<Vote>) -> Option<LogIndex> {
         // A disk that went back may have forgotten a later vote.
         let vote = vote.filter(|_| !self.local.disks.went_back())?;
-        // openraft's metrics can lag behind its state.
         let asked = move |state: &RaftState<Engine>| pair_index(state, follower, vote);
-        self.local.raft()?.with_raft_state(asked).await.ok()?
+        self.local.read_raft_state(asked).await?
     }
 
     /// The same for a read of this leader. openraft sends a voter one heartbeat at a time, so at a

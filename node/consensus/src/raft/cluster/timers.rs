@@ -113,7 +113,7 @@ impl ElectionTimer {
 pub(crate) async fn run(local: Arc<Local>, leadership: Arc<Leadership>) {
     let (me, mut timer) = (local.node_id(), ElectionTimer::new());
     while let Some(raft) = local.raft()
-        && let Ok(seen) = raft.with_raft_state(move |it| Seen::new(it, me)).await
+        && let Some(seen) = local.read_raft_state(move |it| Seen::new(it, me)).await
     {
         let mut pause = Duration::from_millis(local.settings.heartbeat_ms);
         let unheard = seen.heard.map_or(Duration::ZERO, |heard| heard.elapsed());

@@ -21,11 +21,13 @@ use curfew_base::secret::SecretRing;
 use curfew_core::codec::LAST_UNRECORDED_LEVEL;
 use curfew_core::domain::{ClusterId, DiskFacts, NodeId, StoreUuid};
 use curfew_core::state::View;
+use openraft::RaftState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::alias::StoredMembershipOf;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use tokio::sync::oneshot;
 
 /// The Raft settings of a node.
 #[derive(Clone, Debug)]
@@ -292,9 +294,22 @@ impl Local {
 
     /// The vote of this node now; `None` if its disk went back, and may have forgotten a later one.
     pub(crate) async fn reliable_vote(&self) -> Option<Vote> {
-        let raft = self.raft().filter(|_| !self.disks.went_back())?;
-        let vote = raft.with_raft_state(|state| to_vote(state.vote_ref()));
-        vote.await.ok()
+        let vote = self.read_raft_state(|state| to_vote(state.vote_ref()));
+        vote.await.filter(|_| !self.disks.went_back())
+    }
+
+    /// Reads the state of openraft at one moment; its metrics can lag behind. The caller may give up
+    /// meanwhile, which `with_raft_state` would log as an error.
+    pub(crate) async fn read_raft_state<V: Send + 'static>(
+        &self,
+        read: impl FnOnce(&RaftState<Engine>) -> V + Send + 'static,
+    ) -> Option<V> {
+        let (reply, answer) = oneshot::channel();
+        let request = self.raft()?.external_request(move |state| {
+            let _ = reply.send(read(state));
+        });
+        request.await.ok()?;
+        answer.await.ok()
     }
 
     /// What the distance adds to the time-out of a step that needs a majority, milliseconds.
