@@ -7,7 +7,7 @@ class CurfewError(Exception):
     """The base class of all errors of this package.
 
     Attributes:
-        code: The reason for programs, such as ``session_revoked``; docs/reference/http-api.md lists the codes of a node.
+        code: The reason for programs, such as ``session_revoked``; docs/reference/http-api.md lists them.
         status: The HTTP status of the response, or the one that fits; ``None`` if no node has answered.
         request_id: The id under which the log of the node has the request.
         retry_after: After how many seconds a retry makes sense, if that is known.

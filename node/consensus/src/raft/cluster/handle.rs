@@ -581,6 +581,7 @@ impl Cluster {
     /// # Errors
     /// A sentence for the operator.
     pub async fn shutdown(&self) -> Result<(), String> {
+        self.0.local.is_stopped.store(true, Ordering::Relaxed);
         let raft = self.0.local.raft().cloned();
         let tables = self.0.local.store.tables.clone();
         let stopped = async move {

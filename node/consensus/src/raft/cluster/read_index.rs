@@ -143,7 +143,7 @@ impl ReadIndexRounds {
 
     /// The read index, if a majority confirms that this node leads.
     async fn own(&self) -> Option<LogIndex> {
-        let raft = self.local.raft()?;
+        let raft = self.local.running_raft()?;
         let patience = Duration::from_millis(ROUND_MS + self.local.slack_ms());
         let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(patience);
         let linearizer = timeout(patience, raft.get_read_linearizer(option));

@@ -112,8 +112,8 @@ impl ElectionTimer {
 /// Runs until openraft stops.
 pub(crate) async fn run(local: Arc<Local>, leadership: Arc<Leadership>) {
     let (me, mut timer) = (local.node_id(), ElectionTimer::new());
-    while let Some(raft) = local.raft()
-        && let Some(seen) = local.read_raft_state(move |it| Seen::new(it, me)).await
+    while let Some(seen) = local.read_raft_state(move |it| Seen::new(it, me)).await
+        && let Some(raft) = local.running_raft()
     {
         let mut pause = Duration::from_millis(local.settings.heartbeat_ms);
         let unheard = seen.heard.map_or(Duration::ZERO, |heard| heard.elapsed());

@@ -118,6 +118,8 @@ pub(crate) struct Local {
     /// When this process started.
     pub(crate) started: BootTime,
     pub(crate) draining: AtomicBool,
+    /// Whether openraft was told to shut down.
+    pub(crate) is_stopped: AtomicBool,
     pub(crate) snapshot_receivers: SnapshotReceivers,
     pub(crate) known_peers: KnownPeers,
     pub(crate) backoff: Backoff,
@@ -154,6 +156,7 @@ impl Local {
             clock,
             time,
             draining: AtomicBool::new(false),
+            is_stopped: AtomicBool::new(false),
             snapshot_receivers: SnapshotReceivers::default(),
             known_peers: KnownPeers::default(),
             backoff: Backoff::default(),
@@ -189,6 +192,12 @@ impl Local {
         self.raft
             .get()
             .filter(|_| self.contradiction.why().is_none())
+    }
+
+    /// The same, until the node stops it. openraft logs each later request as an error.
+    pub(crate) fn running_raft(&self) -> Option<&Raft> {
+        self.raft()
+            .filter(|_| !self.is_stopped.load(Ordering::Relaxed))
     }
 
     /// What this node reports about its own disk.
@@ -305,7 +314,7 @@ impl Local {
         read: impl FnOnce(&RaftState<Engine>) -> V + Send + 'static,
     ) -> Option<V> {
         let (reply, answer) = oneshot::channel();
-        let request = self.raft()?.external_request(move |state| {
+        let request = self.running_raft()?.external_request(move |state| {
             let _ = reply.send(read(state));
         });
         request.await.ok()?;
