@@ -153,6 +153,11 @@ fn export_ends_what_ended_after_the_backup() {
     each(SINGLE / 2, |nth| {
         revoke(&root, &json!({ "session_id": single[nth].id }), 1)
     });
+    // Otherwise the last line could have all revocations, and the file without it would have no gap.
+    crate::tls::wait_until("the export has a revocation", || {
+        let written = fs::read_to_string(&export).ok();
+        written.filter(|it| it.contains("single-") && it.ends_with('\n'))
+    });
     exporter.kill().expect("it runs");
     exporter.wait().expect("it is our child");
     each(SINGLE - SINGLE / 2, |nth| {
@@ -232,9 +237,13 @@ fn export_ends_what_ended_after_the_backup() {
     };
     let damaged = whole.replacen("single-1\"", "single-2\"", 1);
     assert_ne!(damaged, whole);
+    let first_revoking = lines.iter().position(|line| line.contains("single-"));
     let wrong = home.path("wrong.jsonl");
     for (content, why) in [
-        (without(2), "lacks revocations"),
+        (
+            without(first_revoking.expect("a line")),
+            "lacks revocations",
+        ),
         (damaged, "is damaged in line"),
         (lines[0].to_owned(), "before the backup"),
         (String::new(), "is not an export"),
