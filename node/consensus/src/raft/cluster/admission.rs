@@ -5,9 +5,9 @@
 //! second node therefore waits for a third, and both get their votes in one change.
 
 use super::former_self::Arrival;
-use super::membership::{MEMBERS_MAX, Membership, PROMOTE_LAG_MAX, check_addresses};
+use super::membership::{MEMBERS_MAX, Membership, check_addresses};
 use super::membership_error::{Changed, MembershipError};
-use super::monitor::MemberMonitor;
+use super::monitor::{MemberMonitor, PROMOTE_LAG_MAX};
 use super::reads::Reads;
 use super::writes::Writes;
 use crate::raft::engine::types::{Member, Promotion};

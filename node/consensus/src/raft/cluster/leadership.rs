@@ -5,9 +5,8 @@
 //! command. A node of an older release responds with an empty list, and counts as fit.
 
 use super::disk_pace::DiskPace;
-use super::membership::PROMOTE_LAG_MAX;
 use super::membership_error::{Changed, MembershipError, not_a_member};
-use super::monitor::MemberMonitor;
+use super::monitor::{MemberMonitor, PROMOTE_LAG_MAX};
 use super::placement::BetterPlace;
 use super::reads::Reads;
 use crate::raft::engine::Raft;

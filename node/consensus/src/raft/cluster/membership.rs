@@ -3,7 +3,7 @@
 use super::former_self::{Arrival, former_selves};
 use super::leadership::leading;
 use super::membership_error::{Changed, MembershipError, not_a_member, only_voter};
-use super::monitor::MemberMonitor;
+use super::monitor::{MemberMonitor, PROMOTE_LAG_MAX};
 use super::writes::Writes;
 use crate::raft::engine::state_machine::AppliedIndex;
 use crate::raft::engine::types::{Engine, Member, Promotion};
@@ -14,7 +14,7 @@ use curfew_base::clock::wait::{TimedOut, sleep, timeout};
 use curfew_base::dice;
 use curfew_core::codec::LAST_UNRECORDED_LEVEL;
 use curfew_core::command::{Command, Outcome, RetireNode};
-use curfew_core::domain::{LogIndex, NodeId, NodeKeyHash, StoreUuid};
+use curfew_core::domain::{NodeId, NodeKeyHash, StoreUuid};
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
@@ -32,8 +32,6 @@ pub(crate) const CHANGE_TIMEOUT_MS: u64 = 10_000;
 pub(crate) const MEMBERS_MAX: usize = 32;
 /// The longest address, bytes.
 const ADDRESS_MAX_BYTES: usize = 262;
-/// How many entries a learner may lack when it is promoted.
-pub(crate) const PROMOTE_LAG_MAX: LogIndex = 1_000;
 /// How long to wait for a response of a learner before it is promoted, milliseconds. A learner that
 /// was just added has not heard of the leader yet.
 const ANSWER_WAIT_MS: u64 = 2_000;

@@ -16,6 +16,8 @@ pub(crate) const REACHABLE_MS: u64 = 1_000;
 /// The time-out for a member's report on itself, and for the leader's report on all members,
 /// milliseconds.
 pub(crate) const MEMBERS_TIMEOUT_MS: u64 = 500;
+/// How many entries a member may lack when it gets a vote, or the leadership for its place.
+pub(crate) const PROMOTE_LAG_MAX: LogIndex = 1_000;
 /// The maximum age of a clock offset that is used, milliseconds.
 pub(crate) const OFFSET_AGE_MAX_MS: u64 = 1_000;
 
