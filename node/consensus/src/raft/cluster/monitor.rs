@@ -11,7 +11,8 @@ use openraft::async_runtime::WatchReceiver;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// A member that has acknowledged nothing for this long counts as unreachable, milliseconds.
+/// A member that has acknowledged nothing for this long counts as unreachable, milliseconds. A far
+/// member gets more time, by its round trip.
 pub(crate) const REACHABLE_MS: u64 = 1_000;
 /// The time-out for a member's report on itself, and for the leader's report on all members,
 /// milliseconds.
@@ -84,7 +85,7 @@ impl MemberMonitor {
         facts.collect()
     }
 
-    /// On the leader: whether a member has acknowledged one of its messages within the last second.
+    /// On the leader: whether a member has acknowledged one of its messages lately.
     pub(crate) fn answers(&self, id: NodeId) -> bool {
         is_reachable(&self.facts(), id)
     }
@@ -156,7 +157,7 @@ impl MemberMonitor {
     }
 }
 
-/// Whether the leader has heard a member within the last second.
+/// Whether the leader has heard a member lately: see [`REACHABLE_MS`].
 pub(crate) fn is_reachable(facts: &[MemberFacts], id: NodeId) -> bool {
     facts
         .iter()

@@ -2,7 +2,9 @@
 //! Before a node trusts a new leader, and then once a second, it also compares its state with the
 //! leader's.
 //!
-//! openraft is used only with the policy `ReadIndex`. Its lease reads are not safe after a restart.
+//! Where a follower and the leader are a majority, they prove the index alone (`pair_read.rs`).
+//! Otherwise openraft is asked, only with the policy `ReadIndex`. Its lease reads are not safe after
+//! a restart.
 
 use super::monitor::OFFSET_AGE_MAX_MS;
 use crate::raft::peers::wire::{
@@ -163,7 +165,8 @@ impl ReadIndexRounds {
                 index = self.own() => index?,
                 Some(index) = self.proven_with_nearest() => index,
             };
-            // A leader that has removed itself leads for a moment longer. No confirmation waits for it (G4).
+            // A leader that has removed itself leads for a moment longer. No confirmation waits for
+            // it (G4).
             self.local.member(leader)?;
             self.note_served().await;
             // A committed entry may carry a later time than the entries that are applied here.

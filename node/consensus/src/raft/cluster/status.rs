@@ -50,8 +50,8 @@ pub struct MemberStatus {
     pub api: String,
     /// The id of its store.
     pub store_uuid: StoreUuid,
-    /// Whether it has acknowledged the leader within the last second. If the leader could not be
-    /// asked: whether it answers this node.
+    /// Whether it has acknowledged the leader within the last second, or a little earlier at a
+    /// distance. If the leader could not be asked: whether it answers this node.
     pub reachable: Option<bool>,
     /// When it was last heard, by cluster time; `None` while it answers, or if that is not known.
     pub unreachable_since: Option<Moment>,
