@@ -13,6 +13,7 @@ from .caller import Caller
 from .clock import Clocks
 from .feed import NO_ANSWER_YET, Feed, log
 from .follower import Follower
+from .keys import prepare_reading
 from .nodes import Nodes
 
 if TYPE_CHECKING:
@@ -48,6 +49,7 @@ class Following:
                 log.warning(NO_THREADS)
                 return
             self._waits_until = time.monotonic() + START_SECONDS if is_late else 0.0
+        prepare_reading()
         self._follower = Follower(self.feed, Nodes(self._settings.nodes))
         caller = Caller(self.feed, self._settings.nodes)
         for name, run in (("curfew-feed", self._follower.run), ("curfew-calls", caller.run)):

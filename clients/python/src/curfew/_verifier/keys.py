@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import functools
 from typing import TYPE_CHECKING, Any
 
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
@@ -156,3 +158,23 @@ _ALGORITHMS: dict[str, tuple[str, str | None, Callable[[dict[str, Any]], Check]]
     "RS256": ("RSA", None, _rs256),
     "EdDSA": ("OKP", "Ed25519", _eddsa),
 }
+
+_SAMPLE = {
+    "x": "axfR8uEsQkf4vOblY6RA8ncDfYEt6zOg9KE5RdiYwpY",
+    "y": "T-NC4v4af5uO5-tKfA-eFivOM1drMV7Oy7ZAaDe_UfU",
+    "n": "_" * 344,
+    "e": "AQAB",
+}
+"""What each algorithm can read as a key: the generator of P-256, and an odd number of 2064 bits."""
+
+
+@functools.cache
+def prepare_reading() -> None:
+    """Reads a key of each kind. Call it before a thread starts that reads keys.
+
+    For its first key, cryptography imports modules while it holds locks. A process that is forked meanwhile would wait
+    for these for ever.
+    """
+    for _, _, read in _ALGORITHMS.values():
+        with contextlib.suppress(UnsupportedAlgorithm):  # `_read_key` reports that, if the cluster has such a key.
+            read(_SAMPLE)

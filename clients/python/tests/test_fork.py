@@ -1,0 +1,58 @@
+"""A process forks while a thread of its verifier reads the first key."""
+
+from __future__ import annotations
+
+import base64
+import json
+import subprocess
+import sys
+
+import pytest
+from cryptography.hazmat.primitives.asymmetric import ec
+
+# cryptography imports a name while it holds the lock of its first use. So each import is a moment for a fork.
+FORK_AT_EACH_IMPORT = """
+import builtins, os, signal, sys, threading, curfew
+from curfew._verifier.keys import Keys
+
+curfew.Verifier(nodes="http://127.0.0.1:1", api_key="k").close()
+jwks, real_import, codes = sys.argv[1].encode(), builtins.__import__, []
+
+def fork():
+    child = os.fork()
+    if child == 0:
+        builtins.__import__ = real_import
+        signal.alarm(10)
+        os._exit(len(Keys.read(jwks)) - 1)
+    codes.append(os.waitpid(child, 0)[1])
+
+def fork_and_import(*arguments, **named):
+    if threading.current_thread() is threading.main_thread() and not any(codes):
+        other = threading.Thread(target=fork)
+        other.start()
+        other.join()
+    return real_import(*arguments, **named)
+
+builtins.__import__ = fork_and_import
+assert len(Keys.read(jwks)) == 1
+builtins.__import__ = real_import
+assert not any(codes), codes
+"""
+
+
+def text_of(number: int, length: int) -> str:
+    return base64.urlsafe_b64encode(number.to_bytes(length, "big")).rstrip(b"=").decode()
+
+
+POINT = ec.derive_private_key(7, ec.SECP256R1()).public_key().public_numbers()
+KEYS = {
+    "ES256": {"kty": "EC", "crv": "P-256", "x": text_of(POINT.x, 32), "y": text_of(POINT.y, 32)},
+    "RS256": {"kty": "RSA", "n": text_of(2**2048 - 1, 256), "e": "AQAB"},
+    "EdDSA": {"kty": "OKP", "crv": "Ed25519", "x": text_of(0, 32)},
+}
+
+
+@pytest.mark.parametrize("alg", KEYS)
+def test_child_reads_keys_whenever_it_was_forked(alg: str) -> None:
+    jwks = json.dumps({"keys": [{"kid": "a", "alg": alg, **KEYS[alg]}]})
+    subprocess.run([sys.executable, "-c", FORK_AT_EACH_IMPORT, jwks], check=True, timeout=60)
