@@ -1,4 +1,4 @@
-"""A process forks while a thread of its verifier reads the first key."""
+"""A process forks while a thread of its verifier may hold a lock of a library."""
 
 from __future__ import annotations
 
@@ -39,6 +39,28 @@ builtins.__import__ = real_import
 assert not any(codes), codes
 """
 
+# The node is a socket that answers no handshake. So the verifier is in OpenSSL until it gives up and closes it.
+FORK_IN_A_HANDSHAKE = """
+import os, socket, ssl, curfew
+
+handshakes, shake_hands = [], ssl.SSLSocket.do_handshake
+
+def note_handshake(*arguments):
+    handshakes.append(None)
+    try:
+        shake_hands(*arguments)
+    finally:
+        handshakes.pop()
+
+ssl.SSLSocket.do_handshake = note_handshake
+node = socket.create_server(("127.0.0.1", 0))
+verifier = curfew.Verifier(nodes=f"https://127.0.0.1:{node.getsockname()[1]}", api_key="k")
+connection, _ = node.accept()
+assert connection.recv(1)
+child = os.fork() or os._exit(len(handshakes))
+assert os.waitpid(child, 0)[1] == 0
+"""
+
 
 def text_of(number: int, length: int) -> str:
     return base64.urlsafe_b64encode(number.to_bytes(length, "big")).rstrip(b"=").decode()
@@ -56,3 +78,7 @@ KEYS = {
 def test_child_reads_keys_whenever_it_was_forked(alg: str) -> None:
     jwks = json.dumps({"keys": [{"kid": "a", "alg": alg, **KEYS[alg]}]})
     subprocess.run([sys.executable, "-c", FORK_AT_EACH_IMPORT, jwks], check=True, timeout=60)
+
+
+def test_fork_waits_for_a_handshake() -> None:
+    subprocess.run([sys.executable, "-c", FORK_IN_A_HANDSHAKE], check=True, timeout=60)

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import httpx
 
+from ._forks import enter_openssl, leave_openssl
 from ._process import PerProcess
 
 if TYPE_CHECKING:
@@ -86,13 +87,13 @@ class Sender:
 
     def __init__(self, context: Callable[[], ssl.SSLContext]) -> None:
         _import_what_requests_need()
-        self._transport = PerProcess(lambda: httpx.HTTPTransport(context(), limits=_LIMITS))
+        self._transport = PerProcess(functools.partial(_make_transport, context))
 
     def send(self, request: Request) -> Response:
         """Returns the response, or raises :class:`NodeError`."""
         body = _Body(request.timeout)
         try:
-            response = self._transport.get().handle_request(request.build())
+            response = self._handle(request.build())
             try:
                 for part in response.iter_raw():
                     body.add(part)
@@ -106,7 +107,7 @@ class Sender:
         """Returns a response whose body is still to be read. ``timeout`` limits the wait for its head."""
         built = request.build()
         try:
-            response = self._transport.get().handle_request(built)
+            response = self._handle(built)
         except httpx.TransportError as error:
             raise NodeError(_reason(error)) from None
         response.request = built
@@ -116,6 +117,26 @@ class Sender:
         """Closes the connections. A later request opens new ones."""
         if transport := self._transport.take():
             transport.close()
+
+    def _handle(self, request: httpx.Request) -> httpx.Response:
+        request.extensions["trace"] = _keep_forks_from_handshake
+        try:
+            return self._transport.get().handle_request(request)
+        finally:
+            leave_openssl()  # Only now: the session tickets of TLS 1.3 arrive before the first response.
+
+
+def _make_transport(context: Callable[[], ssl.SSLContext]) -> httpx.HTTPTransport:
+    enter_openssl()
+    try:
+        return httpx.HTTPTransport(context(), limits=_LIMITS)
+    finally:
+        leave_openssl()
+
+
+def _keep_forks_from_handshake(event: str, _details: object) -> None:
+    if event == "connection.start_tls.started":
+        enter_openssl()
 
 
 @functools.cache

@@ -1,0 +1,58 @@
+"""Keeps forks and work in OpenSSL apart.
+
+OpenSSL holds locks of the whole process while it makes a context or shakes hands, and Python lets other threads run
+meanwhile. If one of them forks, the child has a copy of a held lock, and hangs at its first connection.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+
+WAIT_SECONDS_MAX = 2.0
+"""The longest that one side waits for the other."""
+
+# Ids of the system's threads; all greenlets of a thread share one. There is no lock, because a fork could copy it.
+_in_openssl: list[int] = []
+_forking: list[int] = []
+
+
+def enter_openssl() -> None:
+    """Waits while another thread forks. Then forks wait for :func:`leave_openssl`."""
+    own, deadline = threading.get_native_id(), time.monotonic() + WAIT_SECONDS_MAX
+    _in_openssl.append(own)
+    while _has_other(_forking) and time.monotonic() < deadline:
+        _in_openssl.remove(own)
+        time.sleep(0.001)
+        _in_openssl.append(own)
+
+
+def leave_openssl() -> None:
+    """Lets forks go on, if this thread has entered."""
+    _leave(_in_openssl)
+
+
+def _leave(threads: list[int]) -> None:
+    if (own := threading.get_native_id()) in threads:
+        threads.remove(own)
+
+
+def _has_other(threads: list[int]) -> bool:
+    return bool(set(threads) - {threading.get_native_id()})
+
+
+def _before_fork() -> None:
+    deadline = time.monotonic() + WAIT_SECONDS_MAX
+    _forking.append(threading.get_native_id())
+    while _has_other(_in_openssl) and time.monotonic() < deadline:
+        time.sleep(0.001)
+
+
+def _forget_threads() -> None:
+    _in_openssl.clear()
+    _forking.clear()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=_before_fork, after_in_parent=lambda: _leave(_forking), after_in_child=_forget_threads)
