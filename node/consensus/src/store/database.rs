@@ -30,6 +30,11 @@ const UNFINISHED: &str = "generating";
 const LET_GO_TRIES: usize = 200;
 const LET_GO_PAUSE: Duration = Duration::from_millis(10);
 
+/// The tree whose only key is written to make sled clean its file.
+const CLEANING_TREE: &[u8] = b"cleaning";
+/// sled writes a page anew at every tenth change.
+const CHANGES_PER_REWRITE: usize = 10;
+
 /// A key or a value that was read.
 pub(super) type StoredBytes = sled::IVec;
 
@@ -145,6 +150,19 @@ impl Database {
         self.db
             .apply_batch(batch.changes)
             .map_err(|error| self.failed("write to", error))
+    }
+
+    /// Makes sled move this many pages out of segments that are mostly dead, so that it can reuse them.
+    ///
+    /// sled has no call for that. Its own thread would write without our syncs, so it is off. Then sled
+    /// moves one such page whenever it writes another page anew. Here, that is a page with one byte.
+    pub(super) fn clean(&self, pages: usize) -> Result<(), StoreError> {
+        let clean = || {
+            let tree = self.db.open_tree(CLEANING_TREE)?;
+            (0..pages * CHANGES_PER_REWRITE)
+                .try_for_each(|change| tree.insert([], &[(change % 2) as u8]).map(drop))
+        };
+        clean().map_err(|error| self.failed("write to", error))
     }
 
     /// Returns when everything that was applied is on stable storage.

@@ -17,12 +17,17 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 
 /// Rows written or removed in one batch while a snapshot replaces the tables.
 const REPLACE_CHUNK: usize = 1_000;
+/// For this many removed rows, sled moves that many pages. With fewer pages, the file grows.
+const REMOVED_PER_CLEANING: usize = 256;
+const PAGES_PER_CLEANING: usize = 32;
 
 pub(in crate::store) struct Rows {
     pub(super) db: Arc<Database>,
     placement: Placement,
     /// The last entry whose rows are written.
     pub(super) written: Option<LogPos>,
+    /// The rows that were removed since the last cleaning.
+    removed: usize,
     durable: watch::Sender<Option<LogPos>>,
     health: Health,
     directory: Directory,
@@ -39,6 +44,7 @@ impl Rows {
             db: Arc::new(db),
             placement,
             written,
+            removed: 0,
             durable: watch::Sender::new(written),
             health,
             directory,
@@ -108,6 +114,7 @@ impl Rows {
         }
         layout::put_applied(&mut batch, last.applied);
         self.db.apply(batch)?;
+        self.removed += newest.iter().filter(|(_, value)| value.is_none()).count();
         self.written = Some(last.applied);
         let stats = self.health.stats();
         Stats::add(&stats.table_batches, 1);
@@ -127,6 +134,16 @@ impl Rows {
             self.db.sync()?;
             Stats::add(&self.health.stats().table_syncs, 1);
             self.durable.send_replace(self.written);
+        }
+        Ok(())
+    }
+
+    /// Reclaims the space of removed rows. It syncs often, to keep the unsynced part small (writer.rs).
+    pub(super) fn clean(&mut self) -> Result<(), StoreError> {
+        while let Some(left) = self.removed.checked_sub(REMOVED_PER_CLEANING) {
+            self.removed = left;
+            self.db.clean(PAGES_PER_CLEANING)?;
+            self.db.sync()?;
         }
         Ok(())
     }

@@ -160,6 +160,7 @@ impl TableWriter {
             }
             self.rows.write(&batch)?;
             self.rows.sync()?;
+            self.rows.clean()?;
         }
     }
 

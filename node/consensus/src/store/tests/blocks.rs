@@ -56,6 +56,26 @@ fn removed_rows_leave_no_block_behind() {
     assert_eq!(stored_keys(&home, b'b').len(), 0);
 }
 
+/// Sessions start, end and are deleted, 250 of each in a step.
+#[test]
+fn churn_does_not_grow_the_tables() {
+    const ROWS: u64 = 20_000;
+    let home = Home::new();
+    let opened = home.open().unwrap();
+    for first in (0..4 * ROWS).step_by(250) {
+        let changes = |age: u64, value: Option<Vec<u8>>| {
+            let keys = (first..first + 250).filter_map(move |key| key.checked_sub(age));
+            keys.map(move |key| row(key, value.clone()))
+        };
+        let (started, ended) = (Some(vec![1; 200]), Some(vec![2; 200]));
+        let rows = changes(ROWS, None).chain(changes(ROWS / 2, ended));
+        write(&opened, rows.chain(changes(0, started)).collect());
+    }
+    let file = home.settings().data_dir.join("tables/db");
+    let bytes = std::fs::metadata(file).unwrap().len();
+    assert!(bytes < 4 * ROWS * 200, "{bytes}");
+}
+
 #[test]
 fn damaged_block_is_refused() {
     let home = Home::new();
