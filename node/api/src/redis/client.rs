@@ -171,7 +171,8 @@ impl Client {
             "RESET" => ("RESET", self.reset()),
             "MULTI" => ("MULTI", self.begin()),
             "DISCARD" => ("DISCARD", self.discard()),
-            "EXEC" => ("EXEC", self.exec(node, &audit).await),
+            // Without the box, each command would copy the large future of a transaction.
+            "EXEC" => ("EXEC", Box::pin(self.exec(node, &audit)).await),
             "WATCH" => ("WATCH", self.watch(node, &audit, words).await),
             "UNWATCH" if self.transaction.is_none() => ("UNWATCH", self.unwatch()),
             "CLIENT" => ("CLIENT", self.client(clock, words)),

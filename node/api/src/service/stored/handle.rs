@@ -85,7 +85,8 @@ impl<'a> StoredSessions<'a> {
             arrival,
             ..self.call
         };
-        match call.write(command, None).await {
+        // This is rare. Without the box, each read would copy the large future of a write.
+        match Box::pin(call.write(command, None)).await {
             Err(problem) if problem.kind() == Kind::OutcomeUnknown => Err(Problem::new(
                 Kind::NoLeader,
                 format!("{}; retry", problems::cause_in(&problem)),

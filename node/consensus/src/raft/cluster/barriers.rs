@@ -1,6 +1,7 @@
 //! The reads that wait for a read-index round. Rounds overlap, so a read need not wait for the end of
 //! one that began before it. This type does no I/O.
 
+use super::gather::{Pickup, Pickups};
 use curfew_core::domain::LogIndex;
 use std::collections::VecDeque;
 use tokio::sync::oneshot;
@@ -9,7 +10,7 @@ use tokio::sync::oneshot;
 pub(crate) const WAITERS_MAX: usize = 16_384;
 
 /// Gets the read index that this node has applied.
-pub(crate) type Waiter = oneshot::Sender<LogIndex>;
+pub(super) type Waiter = oneshot::Sender<(LogIndex, Pickup)>;
 
 /// The waiting reads, oldest first.
 #[derive(Default)]
@@ -30,7 +31,7 @@ impl Barriers {
         self.needs_round
     }
 
-    pub(crate) fn add(&mut self, waiter: Waiter) {
+    pub(super) fn add(&mut self, waiter: Waiter) {
         self.waiting.push_back((self.next_round, waiter));
         self.needs_round = true;
     }
@@ -43,11 +44,13 @@ impl Barriers {
     }
 
     /// Releases the reads that came before the round began, and no others (G2).
-    pub(crate) fn round_succeeded(&mut self, round: u64, index: LogIndex) {
+    pub(super) fn round_succeeded(&mut self, round: u64, index: LogIndex) -> Pickups {
+        let (pickups, pickup) = Pickups::new();
         while let Some((_, waiter)) = self.waiting.pop_front_if(|(first, _)| *first <= round) {
-            let _ = waiter.send(index);
+            let _ = waiter.send((index, pickup.clone()));
         }
         self.needs_round &= !self.waiting.is_empty();
+        pickups
     }
 
     /// Forgets the reads that have given up. The others need another round.
@@ -61,10 +64,10 @@ impl Barriers {
 mod tests {
     use super::*;
 
-    fn read(barriers: &mut Barriers) -> oneshot::Receiver<LogIndex> {
-        let (waiter, answer) = oneshot::channel();
+    fn read(barriers: &mut Barriers) -> impl FnMut() -> Option<LogIndex> + use<> {
+        let (waiter, mut answer) = oneshot::channel();
         barriers.add(waiter);
-        answer
+        move || answer.try_recv().ok().map(|(index, _)| index)
     }
 
     #[test]
@@ -73,12 +76,10 @@ mod tests {
         let mut early = read(&mut barriers);
         let first = barriers.begin_round();
         let mut late = read(&mut barriers);
-        barriers.round_succeeded(first, 7);
-        assert_eq!(
-            (early.try_recv().ok(), late.try_recv().ok()),
-            (Some(7), None)
-        );
-        assert!(barriers.needs_round());
+        let pickups = barriers.round_succeeded(first, 7);
+        assert!(!pickups.are_done());
+        assert_eq!((early(), late()), (Some(7), None));
+        assert!(barriers.needs_round() && pickups.are_done());
     }
 
     #[test]
@@ -87,7 +88,7 @@ mod tests {
         let mut answer = read(&mut barriers);
         let (_stuck, later) = (barriers.begin_round(), barriers.begin_round());
         barriers.round_succeeded(later, 9);
-        assert_eq!(answer.try_recv(), Ok(9));
+        assert_eq!(answer(), Some(9));
         barriers.round_failed();
         assert!(!barriers.needs_round());
     }

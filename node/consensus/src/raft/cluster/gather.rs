@@ -1,4 +1,4 @@
-//! Decides how long writes gather before they become a batch.
+//! Decides how long writes gather before they become a batch. Reads gather for a round in the same way.
 //!
 //! A batch costs each member two messages, a sync and several wake-ups, however small it is. So the
 //! next batch waits until the callers of the last one have picked up their results. On an idle node
@@ -19,7 +19,7 @@ const PICKUP_WAIT_MAX: Duration = Duration::from_millis(10);
 /// A batch that was proposed or forwarded.
 pub(super) struct BatchUnderWay {
     results: oneshot::Receiver<Infallible>,
-    pickups: mpsc::Receiver<Infallible>,
+    pickups: Pickups,
 }
 
 /// Lives until all results of the batch are sent.
@@ -33,12 +33,30 @@ pub(super) struct Pickup {
     _open: mpsc::Sender<Infallible>,
 }
 
+/// Shows when all clones of a [`Pickup`] are gone.
+pub(super) struct Pickups(mpsc::Receiver<Infallible>);
+
+impl Pickups {
+    pub(super) fn new() -> (Self, Pickup) {
+        let (pickup, pickups) = mpsc::channel(1);
+        (Self(pickups), Pickup { _open: pickup })
+    }
+
+    pub(super) fn are_done(&self) -> bool {
+        self.0.is_closed()
+    }
+
+    pub(super) async fn done(&mut self) {
+        self.0.recv().await;
+    }
+}
+
 impl BatchUnderWay {
     pub(super) fn new() -> (Self, Pickup, ResultsPending) {
-        let ((pickup, pickups), (pending, results)) = (mpsc::channel(1), oneshot::channel());
+        let ((pickups, pickup), (pending, results)) = (Pickups::new(), oneshot::channel());
         (
             Self { results, pickups },
-            Pickup { _open: pickup },
+            pickup,
             ResultsPending { _open: pending },
         )
     }
@@ -46,7 +64,7 @@ impl BatchUnderWay {
     /// Returns when the next batch may follow.
     pub(super) async fn gather(mut self) {
         if timeout(RESULTS_WAIT_MAX, self.results).await.is_ok() {
-            let _ = timeout(PICKUP_WAIT_MAX, self.pickups.recv()).await;
+            let _ = timeout(PICKUP_WAIT_MAX, self.pickups.done()).await;
         }
     }
 }

@@ -6,6 +6,7 @@
 //! the response (G2, G3).
 
 use super::barriers::{Barriers, WAITERS_MAX, Waiter};
+use super::gather::Pickups;
 use super::read_index::ReadIndexRounds;
 use crate::raft::engine::state_machine::AppliedIndex;
 use crate::raft::peers::local::Local;
@@ -14,6 +15,7 @@ use curfew_base::clock::wait::{Deadline, ticks, timeout, timeout_at};
 use curfew_base::clock::{BootTime, ClockReading, DRIFT_PPM};
 use curfew_core::domain::{LogIndex, NodeId};
 use futures::StreamExt as _;
+use futures::future::OptionFuture;
 use futures::stream::FuturesUnordered;
 use std::sync::Arc;
 use std::time::Duration;
@@ -121,7 +123,7 @@ impl Reads {
             .try_send(reply)
             .map_err(|_| BarrierError::Overloaded)?;
         match timeout(Duration::from_millis(BARRIER_WAIT_MS), answer).await {
-            Ok(Ok(index)) => Ok(index),
+            Ok(Ok((index, _pickup))) => Ok(index),
             Ok(Err(_)) | Err(_) => Err(BarrierError::Stale),
         }
     }
@@ -171,6 +173,8 @@ async fn refresh(reads: Arc<Reads>, mut waiters: mpsc::Receiver<Waiter>) {
     let (mut barriers, mut rounds) = (Barriers::default(), FuturesUnordered::new());
     // When reads may begin the next round, and the round that gave the lease.
     let (mut next_due, mut leased) = (after_ms(0), None);
+    // The readers of the last round, if no other one runs. The next may begin as soon as they all go on.
+    let mut readers: Option<Pickups> = None;
     let run = async |round: u64| {
         let question = Question::new(reads.local.clock.reading(), reads.max_staleness_ms());
         (round, question, reads.rounds.run().await)
@@ -186,10 +190,7 @@ async fn refresh(reads: Arc<Reads>, mut waiters: mpsc::Receiver<Waiter>) {
                         reads.lease.store(lease.map(Arc::new));
                         leased = Some(round);
                     }
-                    barriers.round_succeeded(round, index);
-                    if rounds.is_empty() {
-                        next_due = after_ms(0);
-                    }
+                    readers = Some(barriers.round_succeeded(round, index)).filter(|_| rounds.is_empty());
                 } else if leased < Some(round) {
                     // No later round has released its reads.
                     barriers.round_failed();
@@ -201,6 +202,7 @@ async fn refresh(reads: Arc<Reads>, mut waiters: mpsc::Receiver<Waiter>) {
                 Some(waiter) => barriers.add(waiter),
                 None => return,
             },
+            Some(()) = OptionFuture::from(readers.as_mut().map(Pickups::done)), if barriers.needs_round() => {}
             () = tick.next(), if has_room => is_due = true,
             _ = timeout_at(next_due, std::future::pending::<()>()), if has_room && barriers.needs_round() => {}
         }
@@ -209,7 +211,9 @@ async fn refresh(reads: Arc<Reads>, mut waiters: mpsc::Receiver<Waiter>) {
         {
             barriers.add(waiter);
         }
-        if is_due || barriers.needs_round() && next_due.has_passed() && rounds.len() < ROUNDS_MAX {
+        let may_begin = readers.as_ref().is_some_and(Pickups::are_done) || next_due.has_passed();
+        if is_due || barriers.needs_round() && may_begin && rounds.len() < ROUNDS_MAX {
+            readers = None;
             rounds.push(run(barriers.begin_round()));
             let share_ms = reads.local.farthest_voter_ms() / ROUNDS_PER_TRIP;
             next_due = after_ms(share_ms.max(OVERLAP_MIN_MS));
