@@ -3,6 +3,7 @@
 
 use crate::raft::peers::calls::Calls;
 use crate::raft::peers::local::Local;
+use crate::raft::peers::spares;
 use curfew_base::clock::wait::ticks;
 use curfew_core::domain::NodeId;
 use futures::StreamExt as _;
@@ -21,8 +22,10 @@ pub(crate) async fn run(local: Arc<Local>, calls: Arc<Calls>) {
     let (mut tick, mut pings) = (ticks(INTERVAL), FuturesUnordered::new());
     let (mut under_way, mut unheard) = (BTreeSet::new(), BTreeMap::new());
     let ping = async |id| {
-        let place = calls.ping(id).await.and_then(|pong| pong.place);
+        let pong = calls.ping(id).await;
+        let place = pong.and_then(|pong| pong.place);
         local.known_peers.note_place(id, place);
+        spares::renew(&local, id, pong.map(|pong| pong.durable_index)).await;
         id
     };
     while !local.is_draining() {

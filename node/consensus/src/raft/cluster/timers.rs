@@ -19,8 +19,10 @@ use std::time::Duration;
 /// The lease that lets a heartbeat or a vote travel round the earth, milliseconds.
 const EARTH_LEASE_MS: u64 = 450;
 /// How many round trips a new leader needs until the others are fresh: the pre-vote, the vote, four for
-/// its connections, its first entry, and two for a read.
+/// the search in their logs, its first entry, and two for a read.
 const TAKE_OVER_ROUND_TRIPS: u64 = 9;
+/// How many round trips a learner needs to be fresh under a new leader. It takes no part in the election.
+const FOLLOW_ROUND_TRIPS: u64 = 6;
 
 /// openraft's settings with our timers. No member votes during the lease, so the lease is at most as
 /// long as the shortest silence before an election.
@@ -53,6 +55,9 @@ pub(crate) fn leader_change_added_ms(local: &Local) -> u64 {
     let voters = local.other_voters().into_iter();
     let trips = voters.filter_map(|id| local.round_trips.certain_us_to(id));
     let round_trip_ms = trips.max().unwrap_or(0) / 1000;
+    if !local.is_voter() {
+        return FOLLOW_ROUND_TRIPS * round_trip_ms;
+    }
     added_ms(&local.settings, round_trip_ms).1 + TAKE_OVER_ROUND_TRIPS * round_trip_ms
 }
 

@@ -67,6 +67,8 @@ struct CallLine {
     /// It stays locked while it connects.
     connection: Arc<AsyncMutex<Option<Connection>>>,
     number: AtomicU64,
+    /// How many connections it has had.
+    opened: Arc<AtomicU64>,
 }
 
 impl CallLine {
@@ -109,6 +111,7 @@ impl Calls {
         let address = address.ok_or_else(|| not_sent("it is not a member"))?;
         let ms = ms + self.local.round_trips.slack_ms_to(to);
         let line = self.line(to, call.is_large());
+        let opened = line.opened.load(Ordering::Relaxed);
         let deadline = Deadline::after(Duration::from_millis(ms));
         let sent = timeout(
             Duration::from_millis(ms),
@@ -121,7 +124,10 @@ impl Calls {
             Ok(Ok(answered)) => Ok(answered),
             Ok(Err(_)) => Err(CallError::NoAnswer(to)),
             Err(_) => {
-                line.give_up(sent.responses);
+                // A connection that is newer than the request has not had the whole time to respond.
+                if line.opened.load(Ordering::Relaxed) == opened {
+                    line.give_up(sent.responses);
+                }
                 Err(CallError::NoAnswer(to))
             }
         }
@@ -149,6 +155,7 @@ impl Calls {
                 Arc::new(CallLine {
                     connection: Arc::default(),
                     number: 0.into(),
+                    opened: Arc::default(),
                 })
             })
             .clone()
@@ -190,9 +197,10 @@ impl Calls {
         if connection.as_ref().is_some_and(|it| !it.outbox.is_closed()) {
             return Ok(connection);
         }
-        let local = self.local.clone();
+        let (local, opened) = (self.local.clone(), line.opened.clone());
         let connecting = tokio::spawn(async move {
             let frames = dial_member(&local, to, &address, ConnectionKind::Calls(())).await?;
+            opened.fetch_add(1, Ordering::Relaxed);
             *connection = Some(Connection::over(frames));
             Ok(connection)
         });

@@ -26,6 +26,12 @@ impl RoundTrips {
         samples.truncate(SAMPLES_MAX);
     }
 
+    /// Notes the round trip of a handshake, unless there is a measurement. So the first request to a far
+    /// node has enough time.
+    pub(crate) fn note_first(&self, id: NodeId, took_us: u64) {
+        self.lock().entry(id).or_insert_with(|| [took_us].into());
+    }
+
     /// The round trip to a node, microseconds; `None` before the first measurement.
     pub(crate) fn us_to(&self, id: NodeId) -> Option<u64> {
         self.lock().get(&id)?.iter().min().copied()

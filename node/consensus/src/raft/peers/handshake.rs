@@ -171,8 +171,10 @@ async fn initiate(
     } = secured;
     let mut frames = frames(stream);
     let mine = introduce(local, connection_kind);
+    let sent = local.clock.boot();
     send(&mut frames, &mine).await?;
     let theirs: Hello = receive(&mut frames).await?;
+    let round_trip_us = local.clock.boot().us_since(sent);
     let key = common_key(&local.secret, &mine, &theirs)?;
     check_key(&theirs, shown)?;
     let mut transcript = Transcript::new(&binding, &mine, &theirs);
@@ -180,6 +182,7 @@ async fn initiate(
     if !key.verify(&transcript.and(ANSWERS, &proof.needs), &proof.tag) {
         return Err(unproven(&theirs));
     }
+    local.round_trips.note_first(theirs.node_id, round_trip_us);
     local.former_cluster.note_answer(&theirs);
     let needs = needs(local);
     let tag = key.prove(&transcript.and(DIALS, &needs));

@@ -8,6 +8,7 @@ use super::distance::{RoundTrips, slack_ms, write_us};
 use super::former_cluster::FormerCluster;
 use super::known_peers::{Announced, KnownPeers, SnapshotReceivers};
 use super::peer_warnings::PeerWarnings;
+use super::spares::Spares;
 use super::tls::Tls;
 use super::wire::{ClientEndpoints, Inherited, Place};
 use super::wire::{DISKS_SINCE, OLDEST_PROTOCOL, PROTOCOL};
@@ -124,6 +125,7 @@ pub(crate) struct Local {
     pub(crate) known_peers: KnownPeers,
     pub(crate) backoff: Backoff,
     pub(crate) round_trips: RoundTrips,
+    pub(crate) spares: Spares,
     peer_warnings: PeerWarnings,
     pub(crate) disks: Disks,
     /// Whether the data of this node contradicts the cluster.
@@ -161,6 +163,7 @@ impl Local {
             known_peers: KnownPeers::default(),
             backoff: Backoff::default(),
             round_trips: RoundTrips::default(),
+            spares: Spares::default(),
             peer_warnings: PeerWarnings::default(),
             former_cluster: FormerCluster::default(),
             moved_members: MovedMembers::default(),
@@ -272,6 +275,12 @@ impl Local {
     pub(crate) fn member(&self, id: NodeId) -> Option<Member> {
         self.effective_membership()
             .and_then(|stored| stored.get_node(&id).cloned())
+    }
+
+    /// Whether this node votes in the effective membership.
+    pub(crate) fn is_voter(&self) -> bool {
+        self.effective_membership()
+            .is_some_and(|stored| stored.voter_ids().any(|id| id == self.node_id()))
     }
 
     /// The voters of the effective membership, without this node.

@@ -16,5 +16,6 @@ pub(crate) mod peer_warnings;
 pub(crate) mod replication;
 pub(crate) mod requests;
 pub(crate) mod server;
+pub(crate) mod spares;
 pub(crate) mod tls;
 pub(crate) mod wire;

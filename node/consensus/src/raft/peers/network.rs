@@ -15,7 +15,7 @@ use crate::raft::engine::types::{
 use crate::store::SnapshotFile;
 use bytes::Bytes;
 use curfew_base::clock::wait::{Deadline, timeout_at};
-use curfew_core::domain::NodeId;
+use curfew_core::domain::{LogIndex, NodeId};
 use futures::stream::{BoxStream, unfold};
 use futures::{FutureExt, SinkExt, Stream, StreamExt};
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -28,6 +28,7 @@ use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
 use std::collections::VecDeque;
 use std::future::Future;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
@@ -50,6 +51,8 @@ pub(crate) const SNAPSHOT_STEP_TIMEOUT_MS: u64 = 120_000;
 /// How long to wait before the next attempt to reach an unreachable peer, milliseconds.
 const BACKOFF_MS: u64 = 100;
 
+const NO_ENTRIES: RangeInclusive<LogIndex> = RangeInclusive::new(1, 0);
+
 /// Makes a client for each peer.
 pub(crate) struct Network {
     pub(crate) local: Arc<Local>,
@@ -67,6 +70,9 @@ pub(crate) struct PeerClient {
     connecting: Option<JoinHandle<Result<Frames, WireError>>>,
     /// How many appends of a cancelled call have no response yet, and until when they may get one.
     abandoned: (usize, Deadline),
+    /// The entries that both nodes had applied when this client took a spare connection, without those
+    /// that openraft knows of.
+    common: RangeInclusive<LogIndex>,
 }
 
 impl RaftNetworkFactory<Engine> for Network {
@@ -81,6 +87,7 @@ impl RaftNetworkFactory<Engine> for Network {
             appends: None,
             connecting: None,
             abandoned: (0, Deadline::after(Duration::ZERO)),
+            common: NO_ENTRIES,
         }
     }
 }
@@ -111,6 +118,7 @@ struct AppendRun<'a, S> {
     client: &'a mut PeerClient,
     input: S,
     input_ended: bool,
+    has_begun: bool,
     under_way: VecDeque<SentAppend>,
     /// When the response to the oldest one is due.
     answer_due: Deadline,
@@ -123,11 +131,16 @@ impl<S: Stream<Item = AppendEntriesRequest<Engine>> + Unpin + Send> AppendRun<'_
             if self.input_ended && self.under_way.is_empty() {
                 return None;
             }
-            if self.client.appends.is_none() {
+            if !std::mem::replace(&mut self.has_begun, true) {
                 // Take the first request before connecting, so that openraft's backoff can work.
                 let request = self.input.next().await?;
                 if let Err(error) = self.client.connect().await {
+                    self.end();
                     return Some(Err(unreachable(&error)));
+                }
+                if is_answered_by(&mut self.client.common, &request) {
+                    self.input_ended = true;
+                    return Some(Ok(Ok(request.prev_log_id)));
                 }
                 if let Err(error) = self.post(request).await {
                     return Some(Err(self.broken(&error)));
@@ -137,9 +150,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Engine>> + Unpin + Send> AppendRun<'_
             let room = !self.input_ended
                 && self.under_way.len() < PIPELINE_MAX
                 && self.under_way.iter().map(|it| it.bytes).sum::<usize>() < PIPELINE_BYTES_MAX;
-            let Some(frames) = self.client.appends.as_mut() else {
-                continue;
-            };
+            let frames = self.client.appends.as_mut()?;
             tokio::select! {
                 biased;
                 answer = timeout_at(self.answer_due, receive::<Appended>(frames)), if !self.under_way.is_empty() => {
@@ -219,6 +230,22 @@ impl<S: Stream<Item = AppendEntriesRequest<Engine>> + Unpin + Send> AppendRun<'_
     }
 }
 
+/// Whether the member is known to have the entry before those of this request. Each entry answers once,
+/// so that openraft's search ends.
+///
+/// Such an answer commits nothing, because the entry is committed. It also confirms no leadership (G2):
+/// openraft takes only a response that covers an entry of the request, or an empty request, for that.
+fn is_answered_by(
+    common: &mut RangeInclusive<LogIndex>,
+    request: &AppendEntriesRequest<Engine>,
+) -> bool {
+    let prev = request.prev_log_id.map(|prev| prev.index);
+    let known = prev.filter(|prev| common.contains(prev) && !request.entries.is_empty());
+    known
+        .inspect(|prev| *common = prev + 1..=*common.end())
+        .is_some()
+}
+
 impl<S> Drop for AppendRun<'_, S> {
     fn drop(&mut self) {
         self.client.abandoned = (self.under_way.len(), self.client.due_in(0));
@@ -268,6 +295,7 @@ impl RaftNetworkV2<Engine> for PeerClient {
                 client: self,
                 input,
                 input_ended: false,
+                has_begun: false,
                 under_way: VecDeque::new(),
             };
             let answers = unfold(run, |mut run| async move {
@@ -362,6 +390,15 @@ impl PeerClient {
     }
 
     async fn connect(&mut self) -> Result<(), WireError> {
+        if self.appends.is_some() {
+            return Ok(());
+        }
+        self.common = NO_ENTRIES;
+        if let Some(spare) = self.local.spares.take(self.target) {
+            self.common = 1..=spare.reported.min(self.local.view.read().last_applied());
+            (self.appends, self.connecting) = (Some(spare.frames), None);
+            return Ok(());
+        }
         let (local, target, address) = (self.local.clone(), self.target, self.address());
         let connecting = self.connecting.get_or_insert_with(|| {
             tokio::spawn(async move {
@@ -481,5 +518,41 @@ impl PeerClient {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::engine::types::from_entry;
+    use crate::store::{LogEntry, LogPos, Payload, Vote};
+
+    fn request(prev: LogIndex, entries: u64) -> AppendEntriesRequest<Engine> {
+        let entry = |index| LogEntry {
+            at: LogPos { term: 1, index },
+            payload: Payload::Blank,
+        };
+        let entries = (prev + 1..=prev + entries).flat_map(|index| from_entry(entry(index)));
+        AppendEntriesRequest {
+            vote: from_vote(Vote {
+                term: 2,
+                node: 1,
+                committed: true,
+            }),
+            prev_log_id: Some(log_id(entry(prev).at)),
+            entries: entries.collect(),
+            leader_commit: None,
+        }
+    }
+
+    #[test]
+    fn g2_only_steps_of_the_search_are_answered_here() {
+        let mut common = 1..=1_000;
+        let mut is_answered = |prev, entries| is_answered_by(&mut common, &request(prev, entries));
+        assert!(!is_answered(500, 0), "it would confirm the leadership");
+        assert!(is_answered(500, 3) && is_answered(752, 3));
+        assert!(!is_answered(752, 3), "the search would never end");
+        assert!(!is_answered(1_001, 3), "the member may lack it");
+        assert!(is_answered(1_000, 3));
     }
 }

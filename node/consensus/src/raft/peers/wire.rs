@@ -325,6 +325,8 @@ pub(crate) struct Pong {
     pub(crate) vote: Option<Vote>,
     /// `None` while the node stops, or must not lead.
     pub(crate) place: Option<Place>,
+    /// The last entry that the node has both applied and synced.
+    pub(crate) durable_index: LogIndex,
 }
 
 /// What a member's clocks show.
