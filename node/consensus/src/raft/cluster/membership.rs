@@ -254,24 +254,27 @@ impl Membership {
             .cloned()
             .ok_or_else(|| not_a_member(id))?;
         let mut voters: BTreeSet<NodeId> = membership.voter_ids().collect();
-        if !voters.remove(&id) {
-            return Ok(self.applied.get());
+        let is_voter = voters.remove(&id);
+        if is_voter {
+            if voters.is_empty() {
+                return Err(only_voter(id));
+            }
+            if id == self.local.node_id() {
+                return Err(MembershipError::IsLeader);
+            }
+            self.must_keep_a_majority(&voters)?;
         }
-        if voters.is_empty() {
-            return Err(only_voter(id));
-        }
-        if id == self.local.node_id() {
-            return Err(MembershipError::IsLeader);
-        }
-        self.must_keep_a_majority(&voters)?;
         if member.promotion != Promotion::default() {
-            // Otherwise the leader would promote the member again.
+            // Otherwise the leader would promote the member, also one that has no vote yet.
             let plain = Member {
                 promotion: Promotion::default(),
                 ..member
             };
             self.write(ChangeMembers::SetNodes([(id, plain)].into()), true)
                 .await?;
+        }
+        if !is_voter {
+            return Ok(self.applied.get());
         }
         self.write(ChangeMembers::RemoveVoters([id].into()), true)
             .await
@@ -600,6 +603,32 @@ mod tests {
             .to_string();
         assert!(refused.contains("does not answer"), "{refused}");
         leader.start_session().await.expect("the cluster goes on");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn demoted_learner_waits_for_no_vote() {
+        let leader = TestNode::alone(Plan::new(1)).await;
+        let learner = TestNode::joining(Plan::new(2), &leader).await;
+        let (cluster, local) = (&leader.cluster, &leader.cluster.0.local);
+        let added = cluster.add_learner(learner.new_member()).await;
+        added.expect("added");
+        let invited = Member {
+            promotion: Promotion::WithAnother(()),
+            ..local.member(2).expect("a member")
+        };
+        let change = ChangeMembers::SetNodes([(2, invited)].into());
+        let raft = local.raft().expect("it runs");
+        raft.change_membership(change, true).await.expect("changed");
+        let promotion = || local.member(2).map(|member| member.promotion);
+        wait_for("node 2 waits for its vote", || {
+            promotion() == Some(Promotion::WithAnother(()))
+        })
+        .await;
+        cluster.demote(2).await.expect("demoted");
+        wait_for("only the operator promotes node 2", || {
+            promotion() == Some(Promotion::ByOperator(()))
+        })
+        .await;
     }
 
     async fn cluster_of(ids: std::ops::RangeInclusive<NodeId>) -> Vec<TestNode> {
