@@ -102,6 +102,19 @@ fn details_of_readiness_need_a_key_behind_a_proxy() {
     );
 }
 
+/// ureq sends a `POST` without a body like this.
+#[test]
+fn chunks_without_bytes_are_no_body() {
+    let promote = |chunks: &str| {
+        let request = format!(
+            "POST /admin/v1/cluster/members/1/promote HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\
+             Authorization: Bearer {KEY}\r\nTransfer-Encoding: chunked\r\n\r\n{chunks}0\r\n\r\n"
+        );
+        send_raw(node().admin, request.as_bytes()).status
+    };
+    assert_eq!((promote(""), promote("2\r\n{}\r\n")), (200, 415));
+}
+
 #[test]
 fn http_10_client_gets_an_unchunked_stream() {
     let node = node();

@@ -87,7 +87,8 @@ impl Call {
     /// # Errors
     /// As [`Self::body`].
     pub(crate) async fn optional_body(&mut self) -> Result<JsonObject, Problem> {
-        if has_body(self.headers()) {
+        // Some clients send no body as chunks, which shows only at their end.
+        if has_body(self.headers()) && !self.bytes().await?.is_empty() {
             self.body().await
         } else {
             Ok(JsonObject::none())
