@@ -676,8 +676,8 @@ pub(super) struct RevokeArgs {
 #[derive(Debug, ClapArgs)]
 pub(super) struct ConfirmArgs {
     /// When to return: quorum when the revocation is durable, everywhere when no node and no
-    /// verifier accepts the session or key any more, after max_staleness at the latest [default:
-    /// quorum]
+    /// verifier accepts the session or key any more. If one of them is silent, that takes
+    /// max_staleness and one round trip [default: quorum]
     #[arg(long, value_name = "HOW", value_parser = confirm_level())]
     pub(super) confirm: Option<ConfirmLevel>,
 }

@@ -4,16 +4,20 @@ use super::error::CliError;
 use super::show::clean;
 use curfew_api::types::{Finding, Level};
 
-/// A line for each finding. The effect and the remedy follow below it.
+/// A line for each finding. The effect and the remedy follow below it, once for neighbours that share them.
 pub(super) fn text(findings: &[Finding]) -> String {
     let mut lines = Vec::new();
-    for finding in findings {
+    for (at, finding) in findings.iter().enumerate() {
         let Finding { title, name, .. } = finding;
         lines.push(match finding.level {
             Level::Ok => format!("ok       {title}"),
             Level::Warning => format!("warning  {title} [{name}]"),
             Level::Failure => format!("failure  {title} [{name}]"),
         });
+        let next = findings.get(at + 1);
+        if next.is_some_and(|it| (&it.effect, &it.remedy) == (&finding.effect, &finding.remedy)) {
+            continue;
+        }
         if finding.level != Level::Ok {
             lines.push(format!("         {}", finding.effect));
         }
@@ -43,5 +47,23 @@ pub(super) fn conclude(
             Err(CliError::Unhealthy)
         }
         printed => printed,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use curfew_api::types::Check;
+
+    #[test]
+    fn neighbours_share_one_remedy() {
+        let found = |title, step| Check::KeyRefused.found(title, "No sessions.").step(step);
+        let printed = text(&[
+            found("a", "Mend."),
+            found("b", "Mend."),
+            found("c", "Wait."),
+        ]);
+        let counts = ["[key_refused]", "Mend.", "Wait."].map(|it| printed.matches(it).count());
+        assert_eq!(counts, [3, 1, 1], "{printed}");
     }
 }

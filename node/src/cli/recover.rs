@@ -108,6 +108,9 @@ fn recover_quorum(console: &mut Console<'_>, args: &RecoverQuorumArgs) -> Result
         "node {node} is the only member of the new cluster {}",
         restored.cluster
     ))?;
+    if !args.accept_resurrection {
+        console.note("every session has ended: all users must log in again");
+    }
     warn_of_unreadable(console, &restored.encrypted, &restored.ca);
     let flags = args.serve.typed();
     console.note(&root_key_is(restored.root_key, &flags));

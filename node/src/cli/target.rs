@@ -309,7 +309,7 @@ fn first_readable(files: [PathBuf; 2]) -> Result<PathBuf, CliError> {
         }
         _ if own.components().eq(default.components()) => {
             format!(
-                "there is no API key: {remedy}, or run this in the directory with {DEFAULT_KEY_FILE}"
+                "there is no API key: {remedy}, or run this in the directory with {DEFAULT_KEY_FILE}. Only the first node has that file; if it is lost, run `curfew api-keys reset-root` on a node"
             )
         }
         _ => format!(

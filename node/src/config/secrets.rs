@@ -89,8 +89,8 @@ impl Config {
                 return Ok((Vec::new(), None));
             }
             let message = format!(
-                "a cluster of several nodes needs a cluster secret, the same on all nodes: create a file with `curfew secret new --out FILE` and \
-                 set this to its path, or set {CLUSTER_SECRET_VARIABLE}"
+                "a cluster of several nodes needs a cluster secret, the same on all nodes: set this to the path of its file, or set \
+                 {CLUSTER_SECRET_VARIABLE}. If the cluster exists, copy the secret of a member. For a new cluster, run `curfew secret new --out FILE`"
             );
             return Err(SettingProblem {
                 key: key.to_owned(),

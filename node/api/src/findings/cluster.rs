@@ -99,9 +99,21 @@ impl ClusterFacts<'_> {
         Check::NoMajority
             .found(format!("Node {id} is cut off{}: {silent} not answer", since(began)), effect)
             .in_short("Cut off")
+            .steps(self.own_refusals())
             .steps(self.restarts())
             .step("If these nodes run, ask one of them: `curfew doctor` on its machine, or its console.")
             .step("If a majority of the machines is lost for good, continue with `curfew recover quorum`.")
+    }
+
+    /// Nodes that refuse each other look silent. Then neither a restart nor a recovery is the remedy.
+    fn own_refusals(&self) -> Option<String> {
+        let id = self.status.node_id;
+        let own = self.status.members.iter().find(|it| it.node_id == id)?;
+        let why = own.health.as_ref()?.failing.get("peers")?;
+        Some(format!(
+            "First mend why it cannot work with nodes that run. {}",
+            self.says(id, why)
+        ))
     }
 
     fn no_leader(&self) -> Finding {
@@ -223,7 +235,14 @@ impl ClusterFacts<'_> {
             };
             let finding = check.found(format!("Node {id} {what}"), effect);
             let finding = finding.in_short(format!("Node {id} needs attention"));
-            Some(finding.step(self.says(id, why)))
+            let same_secret = why.contains("cluster secret").then(|| {
+                "Restart the node whose secret differs, with the cluster secret of the other members.".to_owned()
+            });
+            Some(
+                finding
+                    .step(self.says(id, why))
+                    .steps(same_secret.filter(|_| name == "peers")),
+            )
         };
         health.failing.iter().filter_map(finding).collect()
     }
@@ -249,9 +268,12 @@ impl ClusterFacts<'_> {
         let allowed_ms = self.status.node.freshness.max_staleness_ms;
         (added_ms > 0 && needed_ms > allowed_ms).then(|| {
             let enough_ms = needed_ms.next_multiple_of(500);
-            let title = "The voters are too far apart to change their leader within `max_staleness`";
-            let effect = "Everything works now. When the leader is lost, nodes and verifiers may answer 503 \
-                          for some seconds. No revoked session is accepted.";
+            let id = self.status.node_id;
+            let title = format!(
+                "Node {id} is too far from a voter to follow a new leader within `max_staleness`"
+            );
+            let effect = "Everything works now. When the leader changes, this node and its verifiers may \
+                          answer 503 for some seconds. No revoked session is accepted.";
             Check::LeaderChangeTooSlow
                 .found(title, effect)
                 .in_short("Failover is slow")
@@ -259,7 +281,7 @@ impl ClusterFacts<'_> {
                     "To avoid these errors, run `curfew policy set max_staleness_ms={enough_ms}`. During a \
                      fault, a revocation may then take that long."
                 ))
-                .step("Or keep the voters closer together, and let far nodes be learners.")
+                .step("Or keep the nodes closer together. A far learner delays only itself.")
         })
     }
 

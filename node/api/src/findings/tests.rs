@@ -172,6 +172,18 @@ fn two_dead_nodes_are_named() {
 }
 
 #[test]
+fn other_secret_comes_before_a_restart() {
+    let found = verdict(|it| {
+        kill(it, 2);
+        kill(it, 3);
+        fail(it, 1, "peers", "no cluster secret in common");
+    });
+    assert_eq!(names(&found), ["no_majority", "node_not_reached"]);
+    assert!(found[0].remedy[0].contains("no cluster secret in common"));
+    assert!(found[1].remedy[1].contains("secret of the other members"));
+}
+
+#[test]
 fn learners_make_no_majority() {
     let found = verdict(|it| {
         it.members[1].voter = false;

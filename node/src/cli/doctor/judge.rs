@@ -31,7 +31,7 @@ pub(super) fn file_marked() -> Finding {
     Check::SettingDoubtful
         .found(
             "The file has a byte-order mark, or is UTF-16",
-            "Some programs misread it: Node.js 20 loses the first line.",
+            "Some programs misread it: Node.js 20 loses the first line, or with UTF-16 all lines.",
         )
         .step("Save it as UTF-8 without a byte-order mark.")
 }
@@ -83,9 +83,12 @@ pub(super) fn application(application: &Application, probes: &[Probe]) -> Vec<Fi
     let best = answered.min_by_key(|it| it.fault.is_some());
     let Some(timed) = best.and_then(|it| it.checkup.as_ref()) else {
         found.extend(no_sentinels(application));
-        found.push(not_checked(
-            "Set CURFEW_URL and CURFEW_API_KEY, and repair the addresses above.",
-        ));
+        let asked = probes.iter().filter(|it| it.protocol == Protocol::Http);
+        found.push(not_checked(match asked.map(|it| it.fault.is_some()).min() {
+            None => "Set CURFEW_URL and CURFEW_API_KEY.",
+            Some(true) => "Mend what is named above, and run this again.",
+            Some(false) => "Set CURFEW_API_KEY. If it is set, the nodes run an earlier release: upgrade them.",
+        }));
         return found;
     };
     if let Some(key) = &timed.checkup.key {
@@ -109,7 +112,7 @@ pub(super) fn node(asked: &Probe, probes: &[Probe], is_ca_given: bool) -> Vec<Fi
         return found;
     }
     let found = match &asked.fault {
-        None => not_checked("Run `curfew cluster status`."),
+        None => not_checked("Run `curfew cluster status`. This node runs an earlier release."),
         Some(Fault::Unreachable(why) | Fault::NotReady(why)) => Check::NoAddressWorks
             .found(
                 format!("No node answers at {}: {why}", asked.address),
@@ -132,10 +135,7 @@ fn not_checked(remedy: &str) -> Finding {
     let title = "No node has given its findings";
     let effect =
         "The rights of the API key, the clock, the failover and the cluster are not checked.";
-    Check::NotChecked
-        .found(title, effect)
-        .step(remedy)
-        .step("A node of an earlier release gives none: upgrade it.")
+    Check::NotChecked.found(title, effect).step(remedy)
 }
 
 /// A finding for each address, and a failure for each protocol that works nowhere.
@@ -190,7 +190,7 @@ fn address(probe: &Probe, is_ca_given: bool) -> Finding {
             .step("Check that the node runs, that it listens at this address, and that no firewall is in between."),
         Fault::NotReady(why) => Check::AddressFails
             .found(format!("{at} is not ready: {why}"), FAILS_OVER)
-            .step("Run `curfew doctor` on the machine of that node."),
+            .step("Follow the findings about the cluster. If there are none, run `curfew doctor` on the machine of that node."),
         Fault::NeedsTls => Check::SchemeWrong
             .found(format!("{at} speaks TLS, but the address says otherwise"), CANNOT_USE)
             .step(format!("Begin the address with {secure}.")),
@@ -250,7 +250,7 @@ fn certificate(at: &str, fault: &TlsFault) -> Finding {
         TlsFault::UnknownCa | TlsFault::NoSystemCa => (
             Check::CertificateUntrusted,
             "is from a CA that this machine does not trust".to_owned(),
-            "Set CURFEW_CA_FILE to the certificate of that CA. That of the cluster is `ca.pem` in the data directory of each node.",
+            "CURFEW_CA_FILE must name a file with that CA. For the CA of the cluster, copy `ca.pem` from the data directory of a node; it changes when the CA is replaced.",
         ),
         other => (
             Check::CertificateUntrusted,
@@ -326,11 +326,12 @@ fn jwts(key: &KeyFacts, application: &Application) -> Vec<Finding> {
             (Some(expected), Some(real)) if expected != real => {
                 let title =
                     format!("JWTs have the {claim} {real}, but the application expects {expected}");
-                found.push(
-                    check
-                        .found(title, REFUSES)
-                        .step(format!("Set `{variable}={real}`.")),
-                );
+                let other_key = (check == Check::AudienceWrong).then(|| {
+                    format!("The API key {} decides the audience. If it is that of another application, use your own. Otherwise:", key.name)
+                });
+                let finding = check.found(title, REFUSES);
+                let finding = other_key.into_iter().fold(finding, Finding::step);
+                found.push(finding.step(format!("Set `{variable}={real}`.")));
             }
             (_, Some(real)) => fitting.push(format!("the {claim} {real}")),
             (_, None) => {}

@@ -163,7 +163,7 @@ fn readiness(server: &ListenerUrl) -> Result<(), Fault> {
     match serde_json::from_str::<Readiness>(&text) {
         Ok(_) if status == 200 => Ok(()),
         Ok(it) => Err(Fault::NotReady(format!(
-            "/readyz names {}",
+            "it fails these checks of /readyz: {}",
             it.failing.join(", ")
         ))),
         Err(_) => Err(refusal(status, &text)),
