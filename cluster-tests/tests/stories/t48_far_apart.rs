@@ -7,7 +7,8 @@
 //!    the leader takes longer than `max_staleness`, and which value is enough.
 //! 4. The leader's region is cut off. The others elect a leader, and end a session.
 //!
-//! A second story moves the leader to the node that the operator prefers.
+//! A second story moves the leader to the node that the operator prefers. In a third,
+//! a far region has a learner.
 
 use cluster_tests::client::ReadLevel;
 use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
@@ -56,6 +57,12 @@ fn t48_far_nodes_keep_their_leader() {
     });
     let leader = cluster.all_fresh();
     let term = cluster.status(leader).expect("a status").term;
+    // So many entries that the next leader must search for the end of the other log.
+    std::thread::scope(|scope| {
+        for _ in 0..64 {
+            scope.spawn(|| cluster.client("crowd").start_surely(leader, "bob"));
+        }
+    });
     for node in 1..=3 {
         let session = client.start(node, "ada").done("a login");
         client.revoke(node, &session).done("a logout");
@@ -94,5 +101,35 @@ fn t48_leader_moves_to_the_preferred_node() {
         cluster.leader().filter(|id| *id == 3)
     });
     assert!(cluster.log(1).contains("to a better place"));
+    facts::happy_end(&cluster);
+}
+
+#[test]
+fn t48_far_learner_serves_its_region() {
+    let cluster = TestCluster::formed("t48l", 4);
+    let client = cluster.client("t48l");
+    let demote = "/admin/v1/cluster/members/4/demote";
+    client.admin(1, "POST", demote, None).done("the demotion");
+    // After a restart, it knows no distance, and its first connection takes longer than a request may wait.
+    cluster.kill(4);
+    cluster.set_links_of(4, LinkState::Delay(175));
+    cluster.start(4);
+    cluster.all_fresh();
+    let stream = cluster.follow_only(4, None);
+    let session = client.start_surely(4, "ada");
+    let read = || client.authenticate(4, &session, ReadLevel::Local);
+    assert!(read().is_active());
+
+    let confirming = cluster.client("far").everywhere();
+    let revocation = confirming.revoke_surely(1, &session);
+    assert!(read().is_no("session_revoked"));
+    stream.wait_index(revocation.index);
+
+    // With four voters, the two that are left would be no majority.
+    let leader = cluster.wait_leader();
+    cluster.cut_off(4);
+    cluster.cut_off(1 + leader % 3);
+    cluster.client("near").start_surely(leader, "eve");
+    cluster.heal();
     facts::happy_end(&cluster);
 }
