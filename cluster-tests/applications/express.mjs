@@ -27,6 +27,7 @@ const show = (request, response) => {
   response.send(`visits=${request.session.visits} user=${request.user?.id ?? ""}`);
 };
 app.get("/", show);
+app.get("/account", (request, response) => response.status(request.user ? 200 : 401).send(request.user?.id));
 app.get("/slow", (request, response) => setTimeout(show, request.query.ms, request, response));
 app.get("/login", (request, response, next) => {
   const id = Number(request.query.user) || request.query.user;

@@ -18,6 +18,10 @@ impl Nodes {
         Self(TestCluster::formed_as(plan(options, count).redis(&[])))
     }
 
+    pub(super) fn form_behind_relays(options: &BenchOptions, count: u64) -> Self {
+        Self(TestCluster::formed_as(plan(options, count).behind_relays()))
+    }
+
     pub(super) fn pids(&self) -> Vec<u32> {
         self.running().into_iter().map(|id| self.pid(id)).collect()
     }

@@ -18,7 +18,9 @@ pub(super) enum Row {
     Revocation,
     Verifiers,
     Store,
+    Express,
     Failover,
+    Regions,
     VerifierFailover,
 }
 
@@ -35,6 +37,8 @@ pub struct BenchOptions {
     rounds: Option<u64>,
     #[arg(long, value_parser = value_parser!(u64).range(1_000..=4_000_000))]
     sessions: Option<u64>,
+    #[arg(long, value_parser = value_parser!(u64).range(4..=30_000))]
+    pub(super) verifiers: Option<u64>,
     /// The file for the results as JSON; `-` is standard output.
     #[arg(long, value_name = "FILE|-")]
     pub json: Option<PathBuf>,

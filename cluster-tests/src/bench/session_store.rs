@@ -1,17 +1,21 @@
 //! Reads and writes the sessions of a web framework, in Redis or at the `redis` listener of a node.
 
 use super::program::Program;
-use super::rounds::{Turn, median_ms};
+use super::rounds::{Side, Turn, median_ms, ms_since};
 use super::{NoFigure, crowd};
+use crate::clock::now_us;
 use crate::redis_client::{RedisAnswer, RedisClient};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 pub(super) const DATA_BYTES: usize = 500;
 /// redis-benchmark replaces this with a random number of 12 digits.
 pub(super) const RANDOM: &str = "__rand_int__";
+/// A prime that spreads the writes over the sessions.
+const STRIDE: u64 = 7_919;
 const BENCHMARK_WITHIN: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy)]
@@ -51,6 +55,32 @@ impl SessionStore<'_> {
             RedisAnswer::Value(Some(data)) if data.len() == DATA_BYTES => Ok(()),
             other => Err(NoFigure::because(format!("GET returned {other:?}"))),
         })
+    }
+
+    /// Changes sessions during the turn. At Redis, each write also waits until a replica has it.
+    pub(super) fn writes_per_second(self, turn: Turn, clients: u64) -> Result<f64, NoFigure> {
+        let (writes, began_us) = (AtomicU64::new(0), now_us());
+        let write_on = |mut client: RedisClient| {
+            while now_us() - began_us < turn.seconds * 1_000_000 {
+                let nth = writes.fetch_add(1, Ordering::Relaxed);
+                let key = key(&format!("{:012}", nth * STRIDE % self.sessions));
+                client.send(&["SET", &key, &data(&format!("{}.{nth}", turn.round))])?;
+                let waits = turn.side == Side::Peer;
+                if waits {
+                    client.send(&["WAIT", "1", "0"])?;
+                }
+                let answer = client.answer()?;
+                if !matches!(answer, RedisAnswer::Word(_)) {
+                    return Err(NoFigure::because(format!("SET returned {answer:?}")));
+                }
+                if waits && !matches!(client.answer()?, RedisAnswer::Number(1..)) {
+                    return Err(NoFigure::because("WAIT counted no replica"));
+                }
+            }
+            Ok(None::<()>)
+        };
+        crowd::send(clients, || Ok(()), |(), _| write_on(self.connect()?))?;
+        Ok(writes.into_inner() as f64 * 1e3 / ms_since(began_us))
     }
 
     /// Sends a command with redis-benchmark, which fails at the first error response. Returns the

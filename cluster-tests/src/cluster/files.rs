@@ -23,6 +23,7 @@ pub struct ClusterPlan {
     peers_seen_by: Vec<(u64, Vec<u64>)>,
     /// `None` means the node with fault injection, and a proxy on every link.
     released: Option<PathBuf>,
+    has_relays: bool,
     under: Option<PathBuf>,
 }
 
@@ -39,6 +40,7 @@ impl ClusterPlan {
             has_sentinels: false,
             peers_seen_by: Vec::new(),
             released: None,
+            has_relays: false,
             under: None,
         }
     }
@@ -48,6 +50,13 @@ impl ClusterPlan {
     #[must_use]
     pub fn released(mut self, binary: &Path) -> Self {
         self.released = Some(binary.to_owned());
+        self
+    }
+
+    /// Gives each node of a [released](Self::released) program one proxy, through which all others reach it.
+    #[must_use]
+    pub fn behind_relays(mut self) -> Self {
+        self.has_relays = true;
         self
     }
 
@@ -112,6 +121,9 @@ impl ClusterPlan {
 /// The cluster secret that every node has at first.
 pub const FIRST_SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
+/// Stands for the node that dials, on a link that all others share.
+pub(super) const ANY_NODE: u64 = 0;
+
 /// The addresses and files of one node.
 #[derive(Debug, Clone)]
 pub(super) struct Seat {
@@ -165,7 +177,11 @@ impl Layout {
         let links = if plan.released.is_none() {
             open_to_faults(folder.path(), &mut seats)
         } else {
-            Vec::new()
+            let relayed = seats.iter().filter(|_| plan.has_relays);
+            let open = |to: SocketAddr| ProxyLink::open(SocketAddr::new(to.ip(), 0), to);
+            relayed
+                .map(|it| ((ANY_NODE, it.id), open(it.peer)))
+                .collect()
         };
         // Free the ports only now. Otherwise a proxy could get the port of a node.
         drop(held);
@@ -308,9 +324,11 @@ impl Layout {
                 .iter()
                 .map(|id| self.seat(*id))
                 .map(|it| {
+                    let relay = self.links.iter().find(|link| link.0 == (ANY_NODE, it.id));
+                    let peer = relay.map_or(it.peer, |link| link.1.address());
                     format!(
-                        "{{ id = {}, peer = \"{}\", api = \"{}\" }}",
-                        it.id, it.peer, it.api
+                        "{{ id = {}, peer = \"{peer}\", api = \"{}\" }}",
+                        it.id, it.api
                     )
                 })
                 .collect();

@@ -469,6 +469,11 @@ impl TestCluster {
             .for_each(|link| link.set(state));
     }
 
+    /// Changes the relay in front of a node. See [`ClusterPlan::behind_relays`].
+    pub fn set_relay(&self, id: u64, state: LinkState) {
+        self.set_link(files::ANY_NODE, id, state);
+    }
+
     /// Changes all links of a node in both directions.
     pub fn set_links_of(&self, id: u64, state: LinkState) {
         self.layout

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 
 /// The pause between the starts of two verifiers. Services do not all start at once.
-const START_PAUSE: Duration = Duration::from_millis(2);
+const START_PAUSE: Duration = Duration::from_millis(10);
 /// The open files that a process needs beside the two connections of each verifier.
 const FILES_BESIDE: u64 = 64;
 

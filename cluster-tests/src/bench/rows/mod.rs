@@ -2,7 +2,9 @@
 
 mod authenticate;
 mod beside_etcd;
+mod express;
 mod failover;
+mod regions;
 mod size;
 mod store;
 mod verifier_failover;
@@ -82,7 +84,9 @@ fn measure_row(
         Row::Revocation => beside_etcd::revocation(bench),
         Row::Verifiers => verifiers::measure(bench),
         Row::Store => store::measure(bench),
+        Row::Express => express::measure(bench),
         Row::Failover => Ok(failover::measure(bench)),
+        Row::Regions => regions::measure(bench),
         Row::VerifierFailover => verifier_failover::measure(bench),
     }
 }

@@ -1,5 +1,5 @@
 //! The session store of a web framework, at a follower of three nodes. The peer is one Redis that
-//! syncs every write.
+//! syncs every write. At the end it gets two replicas, and each write waits for one of them.
 
 use super::CLIENTS;
 use crate::bench::line::{Line, Unit};
@@ -29,6 +29,7 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<Line>, NoFigure> {
     })?;
     let reads = both.rates(bench, &["GET", &key(RANDOM)])?;
     let writes = both.rates(bench, &["SET", &key(RANDOM), &data(RANDOM)])?;
+    let replicated = both.replicated_writes(bench)?;
 
     let what = format!(
         "Session store at a follower of three nodes: read {DATA_BYTES} bytes, 1 client, p50"
@@ -41,6 +42,7 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<Line>, NoFigure> {
         one_read.line(&what, Unit::Milliseconds, |ms| *ms),
         rate(reads, "reads"),
         rate(writes, "writes of changed sessions"),
+        rate(replicated, "the same writes"),
     ])
 }
 
@@ -64,6 +66,17 @@ impl BothStores {
 
     fn pids(&self) -> Vec<u32> {
         [self.nodes.pids(), vec![self.redis.program.pid()]].concat()
+    }
+
+    /// redis-benchmark cannot send `WAIT` after each write, so both sides get our own clients.
+    fn replicated_writes(&self, bench: &Bench<'_>) -> Result<Rounds<f64>, NoFigure> {
+        let replica = || (self.redis).replica(&bench.options.dir, self.nodes.root_key());
+        let replicas = [replica()?, replica()?];
+        let mut pids = self.pids();
+        pids.extend(replicas.iter().map(|it| it.program.pid()));
+        bench.alternate("Redis with two replicas and `WAIT 1`", &pids, |turn| {
+            self.store(turn.side).writes_per_second(turn, CLIENTS)
+        })
     }
 
     /// redis-benchmark takes a number of requests, not a time. So the rate of a side's last turn
