@@ -4,8 +4,10 @@
 //! A TCP stream that has lost bytes cannot continue. So the proxy breaks such a connection when the
 //! link passes bytes again.
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::Errno;
 use std::collections::VecDeque;
-use std::io::{ErrorKind, Read, Write};
+use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -252,10 +254,12 @@ fn pump(number: u64, way: Way, mut from: TcpStream, mut to: TcpStream, shared: &
     let mut buffer = vec![0; 64 * 1024];
     let mut waiting = DelayedBytes::default();
     loop {
-        if waiting.came.is_empty() && !waiting.read(None, &mut from, &mut buffer) {
-            break;
-        }
-        let (came, bytes) = waiting.came.front().expect("something has come");
+        let Some((came, bytes)) = waiting.came.front() else {
+            match waiting.read(None, &mut from, &mut buffer) {
+                true => continue,
+                false => break,
+            }
+        };
         if way == Way::Up
             && bytes
                 .windows(STREAM_REQUEST.len())
@@ -307,19 +311,21 @@ impl DelayedBytes {
     /// Reads once, for at most `within` or without a time limit. Returns false at the end of the
     /// connection.
     fn read(&mut self, within: Option<Duration>, from: &mut TcpStream, buffer: &mut [u8]) -> bool {
-        if from.set_read_timeout(within).is_err() {
-            return false;
+        // The time-out of a socket is several milliseconds too coarse for a delay.
+        let within = within.and_then(|time| Timespec::try_from(time).ok());
+        let mut readable = [PollFd::new(from, PollFlags::IN)];
+        if matches!(
+            poll(&mut readable, within.as_ref()),
+            Ok(0) | Err(Errno::INTR)
+        ) {
+            return true;
         }
         match from.read(buffer) {
-            Ok(0) => false,
+            Ok(0) | Err(_) => false,
             Ok(length) => {
                 self.came
                     .push_back((crate::clock::now_us(), buffer[..length].to_vec()));
                 true
-            }
-            Err(error) => {
-                within.is_some()
-                    && matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut)
             }
         }
     }

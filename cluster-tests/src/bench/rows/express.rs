@@ -63,14 +63,15 @@ struct Application {
 
 impl Application {
     fn start(folder: &Path, store: SocketAddr, password: &str) -> Result<Self, NoFigure> {
-        let at = program::free_addresses(1)?[0];
+        let port = program::free_addresses(1)?[0].port();
+        let at = SocketAddr::from(([127, 0, 0, 1], port));
         let mut command = Command::new("node");
         command
             .arg(folder.join("express.mjs"))
             .env("NODE_ENV", "production")
-            .env("PORT", at.port().to_string())
+            .env("PORT", port.to_string())
             .env("REDIS_URL", format!("redis://:{password}@{store}"));
-        let mut program = Program::start(&format!("express-{}", at.port()), folder, &mut command)?;
+        let mut program = Program::start(&format!("express-{port}"), folder, &mut command)?;
         program.wait_until(|| Wire::open(at).is_ok())?;
         let log_in = |wire: &mut Wire, nth| {
             let head = succeed(wire, &get(&format!("/login?user=user-{nth}"), ""))?.head;

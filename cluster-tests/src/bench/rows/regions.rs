@@ -14,6 +14,7 @@ use std::time::Duration;
 
 const NODES: u64 = 3;
 const ROUND_TRIPS_MS: [u64; 3] = [16, 80, 240];
+const READS: usize = 7;
 /// Until a node that has started has measured the distances.
 const SETTLE: Duration = Duration::from_secs(7);
 
@@ -42,10 +43,14 @@ fn lines(bench: &Bench<'_>, nodes: &Nodes, round_trip_ms: u64) -> [Line; 3] {
         let stream = nodes.follow_only(follower, None);
         let session = client.start_surely(leader, "ada");
 
-        let began_us = now_us();
-        let read = client.authenticate(follower, &session, ReadLevel::Strict);
-        reads.push(ms_since(began_us));
-        assert!(read.is_active(), "{read:?}");
+        let mut times_ms = [(); READS].map(|()| {
+            let began_us = now_us();
+            let read = client.authenticate(follower, &session, ReadLevel::Strict);
+            assert!(read.is_active(), "{read:?}");
+            ms_since(began_us)
+        });
+        times_ms.sort_by(f64::total_cmp);
+        reads.push(times_ms[READS / 2]);
 
         let acked_us = client.revoke_surely(leader, &session).t1;
         let heard_us = stream.wait("the revocation", PATIENCE, |events| {
