@@ -62,10 +62,7 @@ impl BenchOptions {
     }
 
     pub(super) fn rows(&self) -> Vec<Row> {
-        let is_wanted = |row: &Row| match self.only.as_slice() {
-            [] => *row != Row::VerifierFailover,
-            only => only.contains(row),
-        };
+        let is_wanted = |row: &Row| self.only.is_empty() || self.only.contains(row);
         let all = Row::value_variants().iter().copied();
         all.filter(is_wanted).collect()
     }
@@ -104,10 +101,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn verifier_failover_runs_only_when_named() {
+    fn rows_run_once_in_the_order_of_the_table() {
         let rows = |arguments| BenchOptions::with(arguments).unwrap().rows();
-        assert_eq!(rows(&[]).len(), Row::value_variants().len() - 1);
-        assert!(!rows(&[]).contains(&Row::VerifierFailover));
+        assert_eq!(rows(&[]), Row::value_variants());
         assert_eq!(
             rows(&["--only", "verifier-failover,login,login"]),
             [Row::Login, Row::VerifierFailover]

@@ -17,7 +17,7 @@ const CENSUSES_MAX: u64 = 30;
 const SETTLE: Duration = Duration::from_secs(3);
 
 pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<Line>, NoFigure> {
-    let usual = bench.options.size(10_000, 1_000);
+    let usual = bench.options.size(5_000, 1_000);
     let verifiers = (bench.options.verifiers.unwrap_or(usual)).next_multiple_of(PROCESSES);
     let (mut times_ms, mut stale) = (Vec::new(), Vec::new());
     for _ in 0..bench.options.rounds() {
