@@ -112,7 +112,7 @@ impl Client {
             .filter(|command| is_ready && command.is_for_one_session(words.len()))
     }
 
-    /// Runs commands for different sessions at the same time.
+    /// Runs commands whose order does not matter at the same time.
     pub(crate) async fn answer_together(
         &self,
         node: &Arc<Service>,

@@ -30,6 +30,8 @@ use tracing::field::display;
 const KEPT_BYTES: usize = 16 * 1024;
 /// Answers are sent when they have this many bytes, even if more commands have arrived.
 const SENT_TOGETHER_BYTES: usize = 64 * 1024;
+/// The same after this many milliseconds. A client that hears nothing would send all commands again.
+const SENT_TOGETHER_MS: u64 = 20;
 
 /// How much is read at once to get to the end of what has waited, bytes.
 const DRAINED_MAX_BYTES: usize = 1024 * 1024;
@@ -162,6 +164,7 @@ impl RedisService {
     ) -> io::Result<Result<(), ConnectionEnd>> {
         // While this exists, the connection is not idle. One without a valid API key always is.
         let (mut in_request, mut together) = (None, Together::default());
+        let mut sent = self.clock.boot();
         loop {
             if client.is_known() && in_request.is_none() {
                 in_request = InRequest::begin();
@@ -172,9 +175,10 @@ impl RedisService {
             let next = requests.next(&client.limits());
             let words = next.as_ref().ok().copied().flatten();
             let command = words.and_then(|words| client.independent(words));
-            let must_run = words.is_none_or(|words| together.must_run_before(words));
+            let must_run = (command.zip(words))
+                .is_none_or(|(command, words)| together.must_run_before(command, words));
             if !together.is_empty()
-                && (command.is_none() || must_run)
+                && must_run
                 && let Some(node) = node
             {
                 let waiting = together.take();
@@ -190,6 +194,14 @@ impl RedisService {
                 if known < all {
                     return Ok(Err(ConnectionEnd::OutcomeUnknown));
                 }
+            }
+            let is_due = answers.len() > SENT_TOGETHER_BYTES
+                || !answers.is_empty() && self.clock.boot().ms_since(sent) >= SENT_TOGETHER_MS;
+            if is_due && words.is_some() {
+                stream.write_all(answers).await?;
+                stream.flush().await?;
+                answers.clear();
+                sent = self.clock.boot();
             }
             match (next, command) {
                 (Ok(None), _) => return Ok(Ok(())),
@@ -208,10 +220,6 @@ impl RedisService {
             }
             if client.has_quit {
                 return Ok(Ok(()));
-            }
-            if answers.len() > SENT_TOGETHER_BYTES {
-                stream.write_all(answers).await?;
-                answers.clear();
             }
         }
     }

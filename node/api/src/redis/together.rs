@@ -15,7 +15,7 @@ pub(crate) struct WaitingCommand {
     pub(crate) words: KeptWords,
 }
 
-/// Commands for different sessions.
+/// Commands whose order does not matter.
 #[derive(Default)]
 pub(crate) struct Together(Vec<WaitingCommand>);
 
@@ -25,10 +25,13 @@ impl Together {
     }
 
     /// Whether the commands must run before this one: they are enough, or one of them is for the same
-    /// session.
-    pub(crate) fn must_run_before(&self, words: Words<'_>) -> bool {
-        let is_same = |waiting: &WaitingCommand| waiting.words.words().get(1) == words.get(1);
-        self.0.len() == TOGETHER_MAX || self.0.iter().any(is_same)
+    /// session, and not both only read it.
+    pub(crate) fn must_run_before(&self, command: &Command, words: Words<'_>) -> bool {
+        let conflicts = |waiting: &WaitingCommand| {
+            waiting.words.words().get(1) == words.get(1)
+                && !(waiting.command.only_reads() && command.only_reads())
+        };
+        self.0.len() == TOGETHER_MAX || self.0.iter().any(conflicts)
     }
 
     pub(crate) fn add(&mut self, command: &'static Command, words: Words<'_>) {

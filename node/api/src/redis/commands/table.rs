@@ -232,6 +232,11 @@ const OTHERS: &[&str] = &[
 ];
 
 impl Command {
+    /// Whether it reads a session, and does nothing else.
+    pub(crate) fn only_reads(&self) -> bool {
+        matches!(self.name, "GET" | "EXISTS" | "TTL" | "PTTL")
+    }
+
     /// The command with this name, which must be in capital letters.
     pub(crate) fn find(name: &str) -> Option<&'static Self> {
         let at = COMMANDS.binary_search_by(|command| command.name.cmp(name));
