@@ -5,7 +5,7 @@
 //! values that are long enough for every distance on earth, and this module decides when to act.
 
 use super::leadership::Leadership;
-use crate::raft::engine::types::Engine;
+use crate::raft::engine::types::{Engine, to_vote};
 use crate::raft::peers::distance::slack_ms;
 use crate::raft::peers::local::{ConsensusSettings, Local};
 use curfew_base::clock::wait::sleep;
@@ -21,8 +21,8 @@ const EARTH_LEASE_MS: u64 = 450;
 /// How many round trips a new leader needs until the others are fresh: the pre-vote, the vote, four for
 /// the search in their logs, its first entry, and two for a read.
 const TAKE_OVER_ROUND_TRIPS: u64 = 9;
-/// How many round trips a learner needs to be fresh under a new leader. It takes no part in the election.
-const FOLLOW_ROUND_TRIPS: u64 = 6;
+/// How many round trips a learner needs to be fresh under a new leader, which may have to connect twice.
+const FOLLOW_ROUND_TRIPS: u64 = 12;
 
 /// openraft's settings with our timers. No member votes during the lease, so the lease is at most as
 /// long as the shortest silence before an election.
@@ -66,13 +66,18 @@ struct Seen {
     is_leader: bool,
     is_only_voter: bool,
     follows_a_leader: bool,
+    /// How many voters have a lower id, without the leader.
+    rank: u64,
     /// When this node last heard its leader, or voted.
     heard: Option<InstantOf<Engine>>,
 }
 
 impl Seen {
     fn new(state: &RaftState<Engine>, me: u64) -> Self {
+        let leader = to_vote(state.vote_ref()).node;
+        let voters = state.membership_state.effective().voter_ids();
         Self {
+            rank: voters.filter(|id| *id < me && *id != leader).count() as u64,
             is_leader: state.server_state == ServerState::Leader,
             is_only_voter: state.membership_state.effective().voter_ids().eq([me]),
             follows_a_leader: state.vote_ref().committed,
@@ -99,19 +104,31 @@ impl ElectionTimer {
 
     fn left(&self, local: &Local, seen: &Seen) -> Duration {
         let settings = &local.settings;
-        let (least, most) = added_ms(settings, local.farthest_voter_ms());
-        let (min, max) = (
-            settings.election_min_ms + least,
-            settings.election_max_ms + most,
-        );
         let heard = seen.heard.filter(|heard| *heard > self.since);
-        let lease_ms = match heard {
-            Some(_) if seen.follows_a_leader => settings.election_max_ms,
-            _ => 0,
-        };
-        let timeout = Duration::from_millis(lease_ms + min + 1 + self.chance % (max - min));
+        let rank = Some(seen.rank).filter(|_| heard.is_some() && seen.follows_a_leader);
+        let range = (settings.election_min_ms, settings.election_max_ms);
+        let added = added_ms(settings, local.farthest_voter_ms());
+        let timeout = Duration::from_millis(timeout_ms(range, added, rank, self.chance));
         timeout.saturating_sub(heard.unwrap_or(self.since).elapsed())
     }
+}
+
+/// The time-out within the range of the settings, with what the distance adds.
+///
+/// A voter that follows a leader has a `rank`. It waits for the lease too, and leaves each voter before
+/// it the time to be heard. By chance alone, every third election across an ocean has two candidates.
+const fn timeout_ms(
+    (min, max): (u64, u64),
+    (least, most): (u64, u64),
+    rank: Option<u64>,
+    chance: u64,
+) -> u64 {
+    let turn = most - least;
+    let wait = match rank {
+        Some(rank) => max + rank * turn + chance % (max - min),
+        None => chance % (max - min + turn),
+    };
+    min + least + 1 + wait
 }
 
 /// Runs until openraft stops.
@@ -138,5 +155,20 @@ pub(crate) async fn run(local: Arc<Local>, leadership: Arc<Leadership>) {
             }
         }
         sleep(pause).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn far_voters_campaign_in_turn() {
+        let times = |added, rank| (0..2_000).map(move |it| timeout_ms((150, 300), added, rank, it));
+        let far = (slack_ms(240), slack_ms(240) + 480);
+        let (first, second) = (times(far, Some(0)).max(), times(far, Some(1)).min());
+        assert!(first.unwrap() + 240 < second.unwrap());
+        assert!(times((0, 0), Some(0)).eq(times((0, 0), Some(4))), "one LAN");
+        assert_eq!(times((0, 0), Some(0)).max(), Some(600));
     }
 }
