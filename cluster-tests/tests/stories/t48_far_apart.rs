@@ -14,6 +14,7 @@ use cluster_tests::client::ReadLevel;
 use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
 use cluster_tests::facts::{self, holds_for, wait_for};
 use cluster_tests::proxy::LinkState;
+use cluster_tests::redis_client::{RedisAnswer, RedisClient};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -106,7 +107,7 @@ fn t48_leader_moves_to_the_preferred_node() {
 
 #[test]
 fn t48_far_learner_serves_its_region() {
-    let cluster = TestCluster::formed("t48l", 4);
+    let cluster = TestCluster::formed_as(ClusterPlan::new("t48l", 4).redis(&[]));
     let client = cluster.client("t48l");
     let demote = "/admin/v1/cluster/members/4/demote";
     client.admin(1, "POST", demote, None).done("the demotion");
@@ -125,6 +126,8 @@ fn t48_far_learner_serves_its_region() {
     assert!(read().is_no("session_revoked"));
     stream.wait_index(revocation.index);
 
+    parallel_pages_are_answered(&cluster);
+
     // With four voters, the two that are left would be no majority.
     let leader = cluster.wait_leader();
     cluster.cut_off(4);
@@ -132,4 +135,36 @@ fn t48_far_learner_serves_its_region() {
     cluster.client("near").start_surely(leader, "eve");
     cluster.heal();
     facts::happy_end(&cluster);
+}
+
+/// An application sends the commands of many pages of one session over one connection to node 4.
+fn parallel_pages_are_answered(cluster: &TestCluster) {
+    const KEY: &str = "sess:0123456789abcdef0123456789abcdef";
+    const SAVES: usize = 12;
+    const READS: usize = 200;
+    let connect =
+        |id| RedisClient::connect(cluster.redis(id), cluster.root_key()).expect("it listens");
+    let (mut far, mut near) = (connect(4), connect(1));
+    let values: Vec<_> = (0..SAVES).map(|n| json!({"n": n}).to_string()).collect();
+    for value in &values {
+        far.send(&["SET", KEY, value, "EX", "600"]).expect("sent");
+    }
+    (0..2).for_each(|_| drop(far.answer().expect("an answer")));
+    let stored = near
+        .get(KEY)
+        .expect("an answer")
+        .expect("the first save is done");
+    assert_ne!(stored, values[SAVES - 1], "answers wait for the last save");
+    (2..SAVES).for_each(|_| drop(far.answer().expect("an answer")));
+    assert_eq!(near.get(KEY).expect("an answer").as_ref(), values.last());
+
+    // One after the other, these reads would take twice the patience.
+    (0..READS).for_each(|_| far.send(&["GET", KEY]).expect("sent"));
+    let expected = RedisAnswer::Value(Some(values[SAVES - 1].clone().into_bytes()));
+    let mut answers = 0;
+    wait_for("all reads are answered", PATIENCE, || {
+        (0..10).for_each(|_| assert_eq!(far.answer().expect("an answer"), expected));
+        answers += 10;
+        (answers == READS).then_some(())
+    });
 }

@@ -89,7 +89,7 @@ const FASTIFY: Application = Application {
     ..Application::new(
         "Fastify",
         "fastify.mjs",
-        Runtime::Node("fastify@5 @fastify/cookie@11 @fastify/session@11 connect-redis@9 redis@6"),
+        Runtime::Node("fastify@5 @fastify/cookie@11 @fastify/session@11.1 connect-redis@9 redis@6"),
     )
 };
 const KOA: Application = Application {
