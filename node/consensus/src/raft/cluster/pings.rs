@@ -2,17 +2,21 @@
 //! handshake, and a new leader knows which log entries each member can read.
 
 use crate::raft::peers::calls::Calls;
+use crate::raft::peers::handshake::dial_member;
 use crate::raft::peers::local::Local;
-use crate::raft::peers::spares;
+use crate::raft::peers::wire::ConnectionKind;
 use curfew_base::clock::wait::ticks;
-use curfew_core::domain::NodeId;
+use curfew_core::domain::{LogIndex, NodeId};
 use futures::StreamExt as _;
+use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_millis(500);
+/// A nearer member gets no spare connections, microseconds.
+const FAR_US: u64 = 5_000;
 /// After how many intervals the node logs which members it has never heard. A node that joins is a
 /// member a few seconds before it answers.
 const UNHEARD_INTERVALS: u32 = 20;
@@ -25,7 +29,7 @@ pub(crate) async fn run(local: Arc<Local>, calls: Arc<Calls>) {
         let pong = calls.ping(id).await;
         let place = pong.and_then(|pong| pong.place);
         local.known_peers.note_place(id, place);
-        spares::renew(&local, id, pong.map(|pong| pong.durable_index)).await;
+        renew_spares(&local, id, pong.map(|pong| pong.durable_index)).await;
         id
     };
     while !local.is_draining() {
@@ -39,9 +43,25 @@ pub(crate) async fn run(local: Arc<Local>, calls: Arc<Calls>) {
                         pings.push(ping(id));
                     }
                 }
+                local.spares.keep(|id| local.member(id).is_some());
                 warn_of_unheard(&local, &mut unheard);
             }
         }
+    }
+}
+
+/// Opens the spare connections that a voter lacks. `reported` is `None` if the ping failed: those that
+/// it has may then have died unnoticed.
+async fn renew_spares(local: &Local, id: NodeId, reported: Option<LogIndex>) {
+    let is_far = local.round_trips.certain_us_to(id) >= Some(FAR_US);
+    let wanted = reported.filter(|_| is_far && local.is_voter());
+    let (Some(reported), Some(member)) = (wanted, local.member(id)) else {
+        return local.spares.keep(|other| other != id);
+    };
+    let missing = 0..local.spares.note_reported(id, reported);
+    let dial = |_| dial_member(local, id, &member.peer, ConnectionKind::Appends(()));
+    for frames in join_all(missing.map(dial)).await.into_iter().flatten() {
+        local.spares.add(id, frames);
     }
 }
 

@@ -277,6 +277,12 @@ impl Local {
             .and_then(|stored| stored.get_node(&id).cloned())
     }
 
+    /// The last entry that this node has both applied and synced.
+    pub(crate) fn durable_index(&self) -> u64 {
+        let synced = self.store.log.synced().borrow().map_or(0, |it| it.index);
+        synced.min(self.view.read().last_applied())
+    }
+
     /// Whether this node votes in the effective membership.
     pub(crate) fn is_voter(&self) -> bool {
         self.effective_membership()

@@ -4,7 +4,6 @@
 use super::handshake::known;
 use super::join::Decision;
 use super::local::Local;
-use super::spares;
 use super::wire::{
     Answered, CallRefusal, Frames, Hello, Newcomer, Numbered, PeerRequest, Pong,
     REFUSED_NOT_MEMBER, REFUSED_UNAVAILABLE, Transfer, VoteAnswer, VoteCall, WireError,
@@ -107,7 +106,7 @@ async fn respond(
         PeerRequest::Ping(()) => Answered::Pong(Pong {
             vote: local.reliable_vote().await,
             place: (!local.is_draining() && !local.disks.went_back()).then(|| local.place()),
-            durable_index: spares::durable_index(local),
+            durable_index: local.durable_index(),
         }),
         // Requests about votes need no committed membership. But a removed node is refused, because
         // its connection may be older than its removal. All other requests are for members only.
