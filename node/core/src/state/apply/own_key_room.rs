@@ -57,7 +57,8 @@ impl State {
         Ok(())
     }
 
-    /// Deletes sessions of visitors until `added` more bytes fit, but not the one that `kept` names.
+    /// Deletes sessions of visitors until `added` more bytes fit, but not the one that `kept` names,
+    /// nor that of its actor, with which it would end. An actor becomes a visitor when the fields change.
     pub(super) fn make_room_for_data(
         &mut self,
         entry: Entry,
@@ -65,6 +66,7 @@ impl State {
         kept: Option<LogIndex>,
     ) -> Result<(), Refusal> {
         let max = self.policy().data_total_max_bytes;
+        let actor = kept.and_then(|rev| Some(self.session_by_rev(rev)?.actor.as_ref()?.rev));
         let fits = |state: &Self| state.data_bytes().saturating_add(added as u64) <= max;
         for _ in 0..VISITORS_DROPPED_PER_ENTRY {
             if added == 0 || fits(self) {
@@ -75,7 +77,7 @@ impl State {
                 .visitors
                 .iter()
                 .map(|(_, rev)| *rev)
-                .find(|rev| Some(*rev) != kept);
+                .find(|rev| ![kept, actor].contains(&Some(*rev)));
             let Some(session) = next.and_then(|rev| self.session_by_rev(rev)) else {
                 break;
             };
