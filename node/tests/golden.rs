@@ -210,6 +210,7 @@ fn start(n: u8, user: &str) -> Start {
         own_token: false,
         visitor: None,
         earlier: None,
+        link: None,
         data: None,
         actor: None,
     }
@@ -918,6 +919,7 @@ fn commands_of_stores() -> Vec<Command> {
         writer: SessionWriter::Unknown(()),
         read: 0,
         facts: WriteFacts {
+        link: None,
             database: 2,
             is_unreadable: true,
             fields_version: 0,
@@ -932,6 +934,7 @@ fn commands_of_stores() -> Vec<Command> {
         },
     };
     let session = RereadSession {
+        link: None,
         rev: 7,
         versions: (1, 2),
         user_id: Some("9".to_owned()),

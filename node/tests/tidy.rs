@@ -31,6 +31,7 @@ const PACKAGES: &[(&str, &str, &[&str])] = &[
     ("consensus/src", "rustls", &["raft"]),
     ("consensus/src", "tokio_rustls", &["raft"]),
     ("api/src", "actix", &["actors"]),
+    ("api/src", "reqwest", &["outbound"]),
     ("src", "actix_rt", &["sidecar", "boot"]),
     ("src", "actix_web", &["sidecar", "demo", "boot"]),
     ("src", "clap", &["cli"]),
@@ -300,6 +301,7 @@ const ENCRYPTED_MEMBERS: &[&str] = &[
     "keyring.rs: wrapped",
     "outcomes.rs: sealed",
     "sessions.rs: name",
+    "webhook.rs: sealed",
     // This one is only in log entries, on its way into `outcomes.rs`.
     "idempotency.rs: sealed",
 ];

@@ -4,6 +4,7 @@
 use crate::admin::applications::SCOPES;
 use crate::error::{Kind, Problem};
 use crate::findings::check::{Check, Finding};
+use crate::findings::logouts;
 use crate::health::{self, may_see_details};
 use crate::request::call::{Call, HandlerResult};
 use crate::service::caller::Caller;
@@ -112,7 +113,11 @@ async fn look(call: &Call, has_details: bool) -> (Checkup, Vec<Finding>) {
             .collect(),
         key: None,
     };
-    (checkup, facts.provisions())
+    let mut provisions = facts.provisions();
+    if has_details {
+        provisions.extend(logouts::troubles(&cluster.view().read()));
+    }
+    (checkup, provisions)
 }
 
 fn check_stored(report: StoreReport) -> Option<Finding> {

@@ -6,7 +6,8 @@
 //! (`request/kept_responses.rs`).
 //!
 //! The folders, each of which uses only those before it: `error`, `format`, `connection`,
-//! `findings`, `service`, `request`, `sessions`, `oauth`, `admin`, `console`, `redis`.
+//! `outbound`, `findings`, `service`, `request`, `sessions`, `oauth`, `webhooks`, `admin`,
+//! `console`, `redis`.
 
 #![forbid(unsafe_code)]
 
@@ -26,6 +27,8 @@ mod health;
 mod listeners;
 mod oauth;
 mod openapi;
+mod outbound;
+mod providers;
 mod redis;
 #[expect(missing_docs, reason = "see `types`")]
 mod request;
@@ -36,16 +39,18 @@ mod service;
 mod sessions;
 mod starting;
 pub mod types;
+mod webhooks;
 
 pub use admin::policy::{AlgName, Exchange, LimitName, NamedSettings};
 pub use connection::certificate::{Certificate, CertificateError, crypto_provider};
 pub use connection::tls::{IssuedCertificate, ListenerTls};
 pub use error::response::CURFEW_ERROR;
 pub use error::{Kind, Problem};
+pub use format::network::IpNetwork;
 pub use listeners::{ListenerDeps, Listeners, TlsOfListeners};
+pub use outbound::OutboundRules;
 pub use redis::listener::{RedisListener, SentinelListener};
 pub use request::call::Effect;
-pub use request::client_address::IpNetwork;
 pub use request::context::{ApiDeps, HttpSettings};
 pub use request::route::{ListenerName, Route, RouteAccess, status_unavailable};
 pub use routes::ROUTES;

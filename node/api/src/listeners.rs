@@ -10,8 +10,10 @@ use crate::request::context::{ApiContext, ApiDeps, HttpSettings};
 use crate::request::enter::enter;
 use crate::request::route::{ListenerName, PathRoutes};
 use crate::router;
+use crate::service::provider::keys::keep_keys_fresh;
 use crate::service::stored::walk_while_leading;
 use crate::starting::{StartProgress, Starting};
+use crate::webhooks::sender::send_while_leading;
 use actix_web::http::Uri;
 use actix_web::web::ServiceConfig;
 use curfew_base::clock::Clock;
@@ -157,6 +159,8 @@ impl Listeners {
             redis.open(&node.service);
         }
         actix_web::rt::spawn(walk_while_leading(Arc::downgrade(&node.service)));
+        actix_web::rt::spawn(keep_keys_fresh(Arc::downgrade(&node.service)));
+        actix_web::rt::spawn(send_while_leading(Arc::downgrade(&node)));
         let opened = self.entrance.node.set(node);
         debug_assert!(opened.is_ok(), "a node starts once");
     }

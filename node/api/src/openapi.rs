@@ -6,7 +6,7 @@ mod responses;
 #[cfg(test)]
 mod tests;
 
-use crate::error::response::{OAuthError, ProblemDocument};
+use crate::error::response::{OAuthError, ProblemDocument, ProviderError};
 use crate::request::route::{ListenerName, Route, RouteAccess, SchemaOf};
 use crate::service::scope::ApiScope;
 use crate::sessions::RevocationProgress;
@@ -150,6 +150,7 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
 fn access(route: &Route) -> String {
     let credential = match route.access {
         RouteAccess::Open => "No API key".to_owned(),
+        RouteAccess::Provider => "A token that the provider has signed, and no API key".to_owned(),
         RouteAccess::AnyKey => "Any API key".to_owned(),
         RouteAccess::User => "The user's session token, and no API key".to_owned(),
         RouteAccess::Metrics => "Scope `admin:read`".to_owned(),
@@ -163,7 +164,7 @@ fn access(route: &Route) -> String {
 
 fn security(route: &Route) -> Value {
     match route.access {
-        RouteAccess::Open => json!([]),
+        RouteAccess::Open | RouteAccess::Provider => json!([]),
         RouteAccess::AnyKey => json!([{"ApiKey": []}]),
         RouteAccess::Metrics => json!([{"ApiKey": ["admin:read"]}]),
         RouteAccess::Scope(scope) => json!([{"ApiKey": [scope.name()]}]),
@@ -183,6 +184,15 @@ fn body(route: &Route, schemas: &mut Schemas) -> Option<Value> {
         return Some(
             json!({"required": true, "content": {"application/x-www-form-urlencoded": {"schema": schema}}}),
         );
+    }
+    if route.access == RouteAccess::Provider {
+        let text = json!({"type": "string"});
+        let form = json!({"type": "object", "properties": {"logout_token": text}, "required": ["logout_token"]});
+        let content = match route.pattern.ends_with("/logout") {
+            true => json!({"application/x-www-form-urlencoded": {"schema": form}}),
+            false => json!({"application/secevent+jwt": {"schema": text}}),
+        };
+        return Some(json!({"required": true, "content": content}));
     }
     if route.pattern == DATA && route.effect.changes() {
         return Some(
@@ -205,6 +215,10 @@ fn responses(route: &Route, schemas: &mut Schemas) -> Map<String, Value> {
     let (media_type, schema): (_, SchemaOf) = if let RouteAccess::Client(_) = route.access {
         ("application/json", |schemas| {
             schemas.subschema_for::<OAuthError<'static>>()
+        })
+    } else if route.access == RouteAccess::Provider {
+        ("application/json", |schemas| {
+            schemas.subschema_for::<ProviderError<'static>>()
         })
     } else {
         ("application/problem+json", |schemas| {

@@ -23,11 +23,13 @@ use crate::admin::import::{ImportAnswer, ImportRequest, ImportedPage};
 use crate::admin::invitations::{InvitationCreated, InvitationList, InviteRequest};
 use crate::admin::keyring::{KeyringChanged, KeyringShape, RotateRequest, WithdrawRequest};
 use crate::admin::policy::{PolicyAnswer, PolicyRequest, PolicyShape, SettingList};
+use crate::admin::providers::{ProviderAdded, ProviderList, ProviderRequest};
 use crate::admin::receipts::ReceiptShape;
 use crate::admin::search::{SearchRequest, SearchResult};
 use crate::admin::secrets::Rewrapped;
 use crate::admin::sessions::{DeviceAnswer, DevicePage};
 use crate::admin::stolen::{ReplaceSecretRequest, SecretReplaced};
+use crate::admin::webhooks::{WebhookList, WebhookRequest, WebhookShown, WebhookTested};
 use crate::checkup::{self, Checkup};
 use crate::console::sign_in::SignedIn;
 use crate::error::Kind;
@@ -45,7 +47,7 @@ use crate::sessions::{
     ExplainRequest, Explained, RevokeRequest, SessionAnswer, SessionPage, SessionsEnded,
     StartRequest,
 };
-use crate::{admin, ca, console, oauth, openapi};
+use crate::{admin, ca, console, oauth, openapi, providers};
 use actix_web::http::Method;
 use curfew_base::backup::ExportPart;
 use serde_json::{Map, Value};
@@ -95,7 +97,7 @@ use ApiScope::{
     AdminKeys, AdminMembers, AdminRead, AdminWrite, RevocationsRead, SessionsRead, SessionsRevoke,
     SessionsWrite,
 };
-use RouteAccess::{AnyKey, Client, Metrics, Open, Proxy, Scope as Needs, User};
+use RouteAccess::{AnyKey, Client, Metrics, Open, Provider, Proxy, Scope as Needs, User};
 
 #[rustfmt::skip]
 routes! {
@@ -109,7 +111,7 @@ routes! {
         POST "/v1/sessions" API Needs(SessionsWrite), Write, []
             => write::<sessions::StartSession>,
             takes StartRequest, up to SettingAndData, gives 201 SessionAnswer<'static>,
-            or [AbovePolicyCap SessionLimit TokenTaken SigningKeysClosed TokenInvalid TokenExpired
+            or [AbovePolicyCap SessionLimit TokenTaken LoggedOut SigningKeysClosed TokenInvalid TokenExpired
                 SessionNotFound SessionRevoked SessionExpired SessionChanged];
 
         /// Checks a credential, and returns its session and a fresh JWT.
@@ -337,6 +339,60 @@ routes! {
         /// each request.
         GET "/v1/forward-auth" API Proxy(SessionsRead), Watch, []
             => sessions::forward_auth::ask, gives 200;
+    }
+
+    /// Logouts at your login provider end sessions here, and webhooks tell other systems of each
+    /// revocation. `docs/use/providers.md` explains both.
+    "Providers and webhooks" {
+        /// Receives a token of OpenID Connect Back-Channel Logout.
+        ///
+        /// The response comes after the commit, and is 200 also if no session has ended. The node
+        /// tries for 30 s, even if the caller has gone. If no known key fits, the node fetches the
+        /// keys, at most every 10 s. In between it responds at once, and checks the token again after
+        /// the next fetch.
+        POST "/v1/providers/{provider}/logout" API Provider, Watch, [] => providers::logout, gives 200;
+        /// Receives a Security Event Token of Shared Signals (RFC 8935).
+        ///
+        /// The node treats it like a logout token. It acknowledges events that end no session too.
+        POST "/v1/providers/{provider}/events" API Provider, Watch, [] => providers::events, gives 202;
+        /// Lists the providers.
+        GET "/admin/v1/providers" ADMIN Needs(AdminRead), Read, ["consistency"]
+            => admin::providers::list, gives 200 ProviderList;
+        /// Adds a provider.
+        ///
+        /// Your key also needs `sessions:revoke`. The node fetches the provider's metadata and keys,
+        /// and responds with 400 if it cannot. The leader then links the stored sessions that have an
+        /// ID token.
+        POST "/admin/v1/providers" ADMIN Needs(AdminWrite), CertainWrite, [] => write::<admin::providers::ProviderCreation>,
+            takes ProviderRequest, gives 201 ProviderAdded, or [UnknownApplication];
+        /// Removes a provider.
+        ///
+        /// The sessions keep their links. They count again for a provider with the same issuer, client
+        /// id and application.
+        DELETE "/admin/v1/providers/{provider}" ADMIN Needs(AdminWrite), CertainWrite, []
+            => write::<admin::providers::ProviderRemoval>, gives 200 WritePosition, or [UnknownProvider];
+        /// Lists the webhooks, without their secrets.
+        GET "/admin/v1/webhooks" ADMIN Needs(AdminRead), Read, ["consistency"]
+            => read::<admin::webhooks::ListWebhooks>, gives 200 WebhookList;
+        /// Adds a webhook.
+        ///
+        /// Your key also needs `revocations:read`. The receiver gets the revocations from now on.
+        POST "/admin/v1/webhooks" ADMIN Needs(AdminWrite), CertainWrite, [] => write::<admin::webhooks::WebhookCreation>,
+            takes WebhookRequest, gives 201 WebhookShown, or [UnknownApplication];
+        /// Removes a webhook, and the messages that wait for it.
+        DELETE "/admin/v1/webhooks/{webhook}" ADMIN Needs(AdminWrite), CertainWrite, []
+            => write::<admin::webhooks::WebhookRemoval>, gives 200 WritePosition, or [UnknownWebhook];
+        /// Makes the node that you ask send a message of the type `webhook.test`.
+        POST "/admin/v1/webhooks/{webhook}/test" ADMIN Needs(AdminWrite), Watch, [] => admin::webhooks::test,
+            may take Nothing, gives 200 WebhookTested, or [UnknownWebhook];
+        /// Gives a webhook a new secret.
+        ///
+        /// Your key also needs `revocations:read`. The secret before it signs too, for a day.
+        POST "/admin/v1/webhooks/{webhook}/rotate" ADMIN Needs(AdminWrite), CertainWrite, []
+            => write::<admin::webhooks::WebhookRotation>, may take Nothing, gives 200 WebhookShown, or [UnknownWebhook];
+        /// Ends the pause of a webhook, or its wait after a failure.
+        POST "/admin/v1/webhooks/{webhook}/resume" ADMIN Needs(AdminWrite), CertainWrite, []
+            => write::<admin::webhooks::WebhookResumption>, may take Nothing, gives 200 WritePosition, or [UnknownWebhook];
     }
 
     /// Probes, findings, metrics and this document.
@@ -579,7 +635,8 @@ routes! {
 
         /// Removes an application.
         ///
-        /// The response is 409 while the application has API keys or active sessions.
+        /// The response is 409 while the application has API keys, providers, webhooks or active
+        /// sessions.
         DELETE "/admin/v1/applications/{application}" ADMIN Needs(AdminWrite), CertainWrite, []
             => write::<admin::applications::ApplicationRemoval>,
             gives 200 WritePosition, or [UnknownApplication];

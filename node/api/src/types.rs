@@ -11,6 +11,7 @@ pub use crate::admin::api_keys::{
 pub use crate::admin::applications::{
     ApplicationList, ApplicationRequest, ApplicationShape, ApplicationShown,
 };
+pub use crate::admin::attempts::AttemptsShape;
 pub use crate::admin::audit::{AuditLink, AuditPage, AuditShape, ChainEnd};
 pub use crate::admin::backup::{BackupRequest, StoredRequest};
 pub use crate::admin::ca::CaList;
@@ -25,8 +26,12 @@ pub use crate::admin::import::{
 pub use crate::admin::invitations::{InvitationCreated, InvitationList, InviteRequest};
 pub use crate::admin::keyring::{KeyringChanged, KeyringShape, RotateRequest, WithdrawRequest};
 pub use crate::admin::policy::{PolicyAnswer, SettingList, SettingShape};
+pub use crate::admin::providers::{ProviderAdded, ProviderList, ProviderRequest, ProviderShape};
 pub use crate::admin::secrets::{Rewrapped, SecretHolder};
 pub use crate::admin::stolen::{ReplaceSecretRequest, SecretReplaced};
+pub use crate::admin::webhooks::{
+    WebhookList, WebhookRequest, WebhookShape, WebhookShown, WebhookTested,
+};
 pub use crate::checkup::{Checkup, KeyFacts, NodeListeners};
 pub use crate::error::response::ProblemDocument;
 pub use crate::findings::check::{Check, Finding, Level};

@@ -125,6 +125,8 @@ impl ClusterSecret {
 const SESSION_KEY: &[u8] = b"session key";
 /// The same for the private key of a CA.
 const CA_KEY: &[u8] = b"ca key";
+/// The label of the key for the secrets of webhooks.
+const WEBHOOK_SECRET: &[u8] = b"webhook secret";
 
 impl ClusterSecret {
     /// The key for the values of an owner, and the bytes to which they are bound.
@@ -134,6 +136,7 @@ impl ClusterSecret {
             Owner::SessionKey(token) => (derive(&self.seal, &token.0), SESSION_KEY),
             Owner::ShownSecret((scope, body)) => (derive(&self.seal, scope), body),
             Owner::CaKey(fingerprint) => (derive(&self.seal, fingerprint), CA_KEY),
+            Owner::WebhookSecret(name) => (derive(&self.seal, WEBHOOK_SECRET), name.as_bytes()),
         };
         let key = UnboundKey::new(&AES_256_GCM, &key).expect("a key of AES-256 has 32 bytes");
         (LessSafeKey::new(key), Aad::from(bound_to))

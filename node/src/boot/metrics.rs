@@ -55,10 +55,12 @@ pub(super) fn register(
         counter!(names::JWT_ISSUED_TOTAL, "alg" => alg.name()).increment(0);
     }
     let (lags_told, stores_told) = (Mutex::default(), Mutex::default());
+    let logouts_told = Mutex::default();
     telemetry.on_scrape(move || {
         raft_and_state(&raft);
         tell_lags(&raft, &lags_told);
         tell_stores(&raft, &stores_told);
+        tell_logouts(&raft, &logouts_told);
         store(&disk);
         gauge!(names::REVOCATION_CONFIRMS_UNDER_WAY).set(float(raft.confirms_under_way()));
         let hub = feed.stats();
@@ -107,6 +109,52 @@ fn tell_stores(cluster: &Cluster, told: &Mutex<BTreeSet<String>>) {
         }
         counter!(names::LATE_WRITES_DROPPED_TOTAL, "application" => application.clone())
             .increment(0);
+    }
+}
+
+/// A gauge with one label: its name, and the name and the value of the label.
+type Series = (&'static str, &'static str, String);
+
+/// Reports the providers and the webhooks. The gauges of removed ones go to 0, so that alerts end.
+fn tell_logouts(cluster: &Cluster, told: &Mutex<BTreeMap<Series, u64>>) {
+    let mut told = told.lock().unwrap_or_else(PoisonError::into_inner);
+    told.values_mut().for_each(|value| *value = 0);
+    let (now, state) = (cluster.now(), cluster.view().read());
+    for added in state.providers() {
+        let series = (
+            names::PROVIDER_FAILING,
+            "provider",
+            added.provider.name.clone(),
+        );
+        told.insert(series, added.attempts.is_failing.into());
+        counter!(names::PROVIDER_TOKENS_TOTAL, "provider" => added.provider.name.clone(), "result" => "failed").increment(0);
+    }
+    for webhook in state.webhooks() {
+        let (backlog, attempts) = (state.backlog(webhook), &webhook.attempts);
+        for (name, value) in [
+            (names::WEBHOOK_BACKLOG, backlog.messages),
+            (
+                names::WEBHOOK_BACKLOG_AGE_SECONDS,
+                backlog.since.map_or(0, |at| now.ms_since(at) / 1000),
+            ),
+            (names::WEBHOOK_PAUSED, webhook.pause.is_some().into()),
+            (
+                names::WEBHOOK_LAST_SUCCESS_TIMESTAMP_SECONDS,
+                attempts.succeeded_at.map_or(0, Moment::unix_seconds),
+            ),
+            (
+                names::WEBHOOK_LAST_ERROR_TIMESTAMP_SECONDS,
+                attempts
+                    .failed
+                    .as_ref()
+                    .map_or(0, |(at, _)| at.unix_seconds()),
+            ),
+        ] {
+            told.insert((name, "webhook", webhook.name.clone()), value);
+        }
+    }
+    for ((name, label, of), value) in &*told {
+        gauge!(*name, *label => of.clone()).set(float(*value));
     }
 }
 

@@ -148,6 +148,10 @@ impl Node {
         telemetry: Telemetry,
     ) -> Result<Self, BootError> {
         let progress = listeners.progress();
+        let outbound = curfew_api::OutboundRules {
+            allow_networks: config.outbound.allow_networks.clone(),
+            ca_pem: config.outbound.ca_pem().map_err(BootError::Runtime)?,
+        };
         progress.set("opening the store");
         config.keeps_its_cluster()?;
         let (data_dir, opened) = DataDir::open(&config).await?;
@@ -207,6 +211,7 @@ impl Node {
             log_key: data_dir.ring.log_key(),
             secrets: data_dir.ring.clone(),
             own_root: data_dir.root_key.hash_if_known(),
+            outbound,
             telemetry,
             settings: api_settings(&config),
         });

@@ -3,6 +3,7 @@
 
 use super::bench_args::BenchArgs;
 use super::doctor_args::DoctorArgs;
+use super::provider_args::{ProvidersArgs, WebhooksArgs};
 use crate::config::{Flags, Interval};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args as ClapArgs, Parser, Subcommand};
@@ -74,6 +75,10 @@ pub(super) enum CurfewCommand {
     Applications(ApplicationsArgs),
     /// Create, list, rotate and revoke API keys
     ApiKeys(ApiKeysArgs),
+    /// Add a login provider, so that a logout there ends the sessions here
+    Providers(ProvidersArgs),
+    /// Add and test webhooks, which tell other systems of each revocation
+    Webhooks(WebhooksArgs),
     /// Show and change the policy: lifetimes, limits, JWT settings
     Policy(PolicyArgs),
     /// Show, export and verify the audit log: who called what, from where, and with which result

@@ -35,6 +35,8 @@ mod keys;
 mod meter;
 mod own_certificate;
 mod policy;
+mod provider_args;
+mod providers;
 mod recover;
 mod replace_secret;
 mod restore;
@@ -46,6 +48,7 @@ mod target;
 mod trust;
 mod verifier;
 mod visible;
+mod webhooks;
 
 use crate::boot::serve::Launch;
 use crate::config::{Config, Flags};
@@ -128,6 +131,8 @@ fn run_on(
         Some(CurfewCommand::Secret(args)) => secret::run(console, args),
         Some(CurfewCommand::Applications(args)) => applications::run(console, args),
         Some(CurfewCommand::ApiKeys(args)) => api_keys::run(console, args),
+        Some(CurfewCommand::Providers(args)) => providers::run(console, args),
+        Some(CurfewCommand::Webhooks(args)) => webhooks::run(console, args),
         Some(CurfewCommand::Policy(args)) => policy::run(console, args),
         Some(CurfewCommand::Audit(args)) => audit::run(console, args),
         Some(CurfewCommand::Bench(args)) => bench::run(console, args),

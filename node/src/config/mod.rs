@@ -44,8 +44,8 @@ pub use member_file::MemberFile;
 pub use node_config::Config;
 pub use parts::{
     ActorsSettings, AdminSettings, ApiSettings, BackupSettings, ClusterSettings, FeedSettings,
-    MemberAddresses, NodeSettings, PeerSettings, RaftSettings, RedisSettings, SentinelSettings,
-    StoreSettings,
+    MemberAddresses, NodeSettings, OutboundSettings, PeerSettings, RaftSettings, RedisSettings,
+    SentinelSettings, StoreSettings,
 };
 pub use policy::PolicySettings;
 pub(crate) use secret_file::read_request;

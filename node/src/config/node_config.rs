@@ -3,8 +3,8 @@
 use super::address::{Listen, NodeAddress, PEER_PORT};
 use super::parts::{
     ActorsSettings, AdminSettings, ApiSettings, BackupSettings, ClusterSettings, FeedSettings,
-    ISSUER, NodeSettings, PeerSettings, RaftSettings, RedisSettings, SentinelSettings,
-    StoreSettings,
+    ISSUER, NodeSettings, OutboundSettings, PeerSettings, RaftSettings, RedisSettings,
+    SentinelSettings, StoreSettings,
 };
 use super::policy::PolicySettings;
 use curfew_base::telemetry::LogSettings;
@@ -46,6 +46,8 @@ pub struct Config {
     pub store: StoreSettings,
     /// Backups that this node makes by itself.
     pub backup: BackupSettings,
+    /// Calls to login providers and the receivers of webhooks.
+    pub outbound: OutboundSettings,
     /// The log on standard error.
     pub log: LogSettings,
 }

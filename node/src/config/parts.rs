@@ -367,6 +367,30 @@ impl Default for AdminSettings {
     }
 }
 
+/// `[outbound]`: calls to login providers and the receivers of webhooks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct OutboundSettings {
+    /// Internal networks that the node may call, also without HTTPS.
+    pub allow_networks: Vec<IpNetwork>,
+    /// CAs that the node trusts besides those of the operating system.
+    pub ca_file: Option<PathBuf>,
+}
+
+impl OutboundSettings {
+    /// Reads the file of CAs.
+    ///
+    /// # Errors
+    /// Why the file cannot be used.
+    pub(crate) fn ca_pem(&self) -> Result<Option<String>, String> {
+        let read = |file: &PathBuf| {
+            let pem = super::read_public_file(file).and_then(|it| super::certificates_in(&it));
+            pem.map_err(|why| format!("{} {why}", file.display()))
+        };
+        self.ca_file.as_ref().map(read).transpose()
+    }
+}
+
 /// `[redis]`: the listener for applications that keep their sessions in Redis.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]

@@ -754,6 +754,7 @@ fn start(user: u8, id: u8, token: u8, ttl_ms: Option<u64>, idle_timeout_ms: Opti
         own_token: false,
         visitor: None,
         earlier: None,
+        link: None,
         data: None,
         actor: None,
     }

@@ -31,6 +31,8 @@ pub use paths::{PathError, check_path};
 use scan::Scan;
 pub use survey::{Survey, Surveyed, SurveyedField};
 
+const TEXT_MAX_BYTES: usize = 512;
+
 /// What a value says about the framework that wrote it, and about its user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inspected {
@@ -103,6 +105,14 @@ fn inspect_in(value: &[u8], scan: &Scan) -> Inspected {
 /// The text at the first path that has one, cut at 512 bytes. The paths are those of [`inspect`].
 /// A text that is empty, is not UTF-8 or has a control character does not count.
 pub fn text_at(key: &[u8], value: &[u8], paths: &[String]) -> Option<String> {
+    let mut text = whole_text_at(key, value, paths)?;
+    text.truncate(text.floor_char_boundary(TEXT_MAX_BYTES));
+    text.shrink_to_fit();
+    Some(text)
+}
+
+/// Like [`text_at`], but of any length.
+pub fn whole_text_at(key: &[u8], value: &[u8], paths: &[String]) -> Option<String> {
     let scan = Scan::new(key, paths);
     if scan.paths.is_empty() {
         return None;

@@ -24,7 +24,8 @@ const PER_ROUND_MAX: usize = 20;
 type Next = fn(&dyn Proposer, u64) -> Option<Command>;
 
 /// The kinds of work, in the order in which they are done, and what it means if a round leaves some.
-const KINDS: [(Next, Backlog); 5] = [
+const KINDS: [(Next, Backlog); 6] = [
+    (continue_logout, Backlog::CanWait),
     (expire, Backlog::Grows),
     (reap, Backlog::CanWait),
     (trim, Backlog::Grows),
@@ -140,6 +141,12 @@ async fn rotate(proposer: &dyn Proposer, ring: &Arc<SecretRing>) -> Result<(), D
         Outcome::Refused(refusal) => Err(DutyError::Refused(refusal)),
         Outcome::Session(_) | Outcome::Count(_) | Outcome::Replayed(_) => Ok(()),
     }
+}
+
+/// The node that has received a logout from a provider may have failed before it had ended all sessions.
+fn continue_logout(proposer: &dyn Proposer, _max: u64) -> Option<Command> {
+    let is_unfinished = proposer.view().read().has_unfinished_logouts();
+    is_unfinished.then_some(Command::ContinueLogout(()))
 }
 
 fn expire(proposer: &dyn Proposer, max: u64) -> Option<Command> {

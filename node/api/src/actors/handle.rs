@@ -81,6 +81,7 @@ impl Actors {
             uses: Uses::default(),
             audit: AuditQueue::default(),
             sweeps: AtomicU64::new(0),
+            revoked: tokio::sync::Notify::new(),
         });
         let registries = (0..settings.workers.max(1))
             .map(|_| shared.clone())
@@ -283,6 +284,11 @@ impl Actors {
         self.shared.audit.write(&*self.shared.proposer).await
     }
 
+    /// Completes with the first revocation after this call.
+    pub(crate) fn revoked(&self) -> impl Future<Output = ()> {
+        self.shared.revoked.notified()
+    }
+
     /// Updates the actors after entries were applied. Never waits. The caller notifies the feed
     /// first.
     pub fn told(&self, events: &[Event]) {
@@ -300,6 +306,7 @@ impl Actors {
                     self.shared.sweeps.fetch_add(1, Ordering::SeqCst);
                 }
                 Event::Revoked(entry) => {
+                    self.shared.revoked.notify_waiters();
                     if entry.revocations.iter().any(|revocation| {
                         !matches!(
                             revocation.scope,

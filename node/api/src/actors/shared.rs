@@ -47,4 +47,6 @@ pub(super) struct ActorContext {
     /// Counts the revocations of many sessions. After each, every registry looks for actors whose
     /// sessions have ended.
     pub(super) sweeps: AtomicU64,
+    /// Wakes the tasks that wait for a revocation.
+    pub(super) revoked: tokio::sync::Notify,
 }

@@ -271,6 +271,7 @@ fn start(number: u64, idle_timeout_ms: Option<u64>) -> Start {
         own_token: false,
         visitor: None,
         earlier: None,
+        link: None,
         data: None,
         actor: None,
     }

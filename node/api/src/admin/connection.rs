@@ -55,6 +55,20 @@ impl ClusterAccess {
         }
     }
 
+    /// The URL at which others reach the cluster: its issuer, unless that is a loopback address.
+    pub(super) async fn public_url(node: &ApiContext) -> String {
+        let issuer = node.cluster.view().read().issuer().map(str::to_owned);
+        let issuer = issuer.unwrap_or_default();
+        if issuer.split('/').nth(2).is_some_and(|it| !is_loopback(it)) {
+            return issuer.trim_end_matches('/').to_owned();
+        }
+        let mut access = Self::gather(node).await;
+        access
+            .members
+            .sort_by_key(|it| it.node_id != node.cluster.node_id());
+        access.api_urls().into_iter().next().unwrap_or(issuer)
+    }
+
     pub(super) fn connection(&self, audience: &str, api_key: &str) -> ConnectionShape {
         let sentinels: Vec<_> = self.sentinels().map(|(address, _)| address).collect();
         let redis_url = self.redis().next().map(|redis| {

@@ -126,7 +126,7 @@ impl WriteRequest for ChangeFields {
     }
 }
 
-fn check_paths(member: &str, paths: &[String]) -> Result<(), Problem> {
+pub(super) fn check_paths(member: &str, paths: &[String]) -> Result<(), Problem> {
     if paths.len() > PATHS_MAX {
         return Err(Problem::field(format!(
             "{member} may have at most {PATHS_MAX} paths"
@@ -138,18 +138,23 @@ fn check_paths(member: &str, paths: &[String]) -> Result<(), Problem> {
     paths.iter().try_for_each(check)
 }
 
-/// The application in the address. It need not be an added one: older API keys name theirs too.
+/// The application in the address.
 fn known_application(call: &Call) -> Result<String, Problem> {
-    let (name, state) = (call.part("application")?, call.service().state());
+    let name = call.part("application")?;
+    must_know_application(call, &name).map(|()| name)
+}
+
+/// It need not be an added one: older API keys name theirs too.
+pub(super) fn must_know_application(call: &Call, name: &str) -> Result<(), Problem> {
+    let state = call.service().state();
     let has_key = || {
         state
             .api_keys_after(None, usize::MAX)
             .iter()
             .any(|key| key.application == name)
     };
-    if state.stored_counts().contains_key(&name) || state.application(&name).is_some() || has_key()
-    {
-        return Ok(name);
+    if state.stored_counts().contains_key(name) || state.application(name).is_some() || has_key() {
+        return Ok(());
     }
     let detail =
         "no application has this name; `curfew api-keys list` shows those that have an API key";

@@ -1,6 +1,7 @@
 //! Why a call failed, for all protocols. Only this module knows which status and code each cause has.
 //!
 //! [`Kind::OutcomeUnknown`] means that a write may have been done; every other kind, that it was not.
+//! Only the logout of a provider is tried again after an error: it is idempotent, and must not be lost.
 
 pub(crate) mod problems;
 pub(crate) mod response;
@@ -42,6 +43,8 @@ kinds! {
     AbovePolicyCap = 400 "above_policy_cap" "The value is above a cap of the policy";
     /// The position is ahead of the cluster's log.
     PositionAhead = 400 "position_ahead" "The position is ahead of the cluster";
+    /// A logout token or a signal is malformed, forged, or meant for another client.
+    ProviderTokenInvalid = 400 "provider_token_invalid" "The token of the provider is refused";
     /// No API key was sent.
     ApiKeyMissing = 401 "api_key_missing" "An API key is required";
     /// The API key is unknown, has expired or was replaced.
@@ -86,6 +89,10 @@ kinds! {
     UnknownApiKey = 404 "api_key_not_found" "No such API key";
     /// No application has the name.
     UnknownApplication = 404 "application_not_found" "No such application";
+    /// No provider has the name in the path.
+    UnknownProvider = 404 "provider_not_found" "No such provider";
+    /// No webhook has the name in the path.
+    UnknownWebhook = 404 "webhook_not_found" "No such webhook";
     /// No invitation has the id in the path.
     UnknownInvitation = 404 "invitation_not_found" "No such invitation";
     /// No receipt is kept for the position in the path.
@@ -100,6 +107,8 @@ kinds! {
     TokenTaken = 409 "session_token_taken" "Another session has this token";
     /// The session has ended and can no longer be changed.
     SessionEnded = 409 "session_ended" "The session has ended";
+    /// The provider has reported the logout of this login before the session could start.
+    LoggedOut = 409 "logged_out_at_provider" "The user has logged out at the provider";
     /// The current state does not allow the request.
     Conflict = 409 "conflict" "The current state does not allow the request";
     /// The next signing key has not been published for its lead time.
@@ -129,6 +138,10 @@ kinds! {
     NotFormed = 503 "not_formed" "The node belongs to no cluster yet";
     /// The node's cluster secrets cannot decrypt the signing keys.
     SigningKeysClosed = 503 "signing_keys_closed" "The node cannot decrypt the signing keys";
+    /// The node cannot fetch the public keys of a provider.
+    ProviderKeysMissing = 503 "provider_keys_missing" "The node cannot fetch the keys of the provider";
+    /// A logout of a provider was not committed in time. Providers repeat a 503, if anything.
+    LogoutUnconfirmed = 503 "logout_unconfirmed" "The logout may not be stored";
     /// The node cannot prove that its state is recent enough.
     NodeStale = 503 "node_stale" "The node cannot prove that it is up to date";
     /// Certainly not done: a limit of the node or the cluster is reached.
@@ -183,6 +196,8 @@ enum RefusedBy {
     Token,
     /// A scope that the API key lacks.
     Scope(&'static str),
+    /// A check of a provider's token, with its error code of RFC 8935.
+    ProviderToken(&'static str),
 }
 
 impl Problem {
@@ -214,6 +229,14 @@ impl Problem {
             challenge: None,
             allow: None,
             key: None,
+        }
+    }
+
+    /// The token of a provider is refused. `err` is the error code of RFC 8935.
+    pub(crate) fn provider_token(err: &'static str, detail: impl Into<String>) -> Self {
+        Self {
+            refused: Some(RefusedBy::ProviderToken(err)),
+            ..Self::new(Kind::ProviderTokenInvalid, detail)
         }
     }
 

@@ -370,6 +370,12 @@ fn described(refusal: Refusal) -> Problem {
             Kind::Overloaded,
             "the cluster is still ending the stored sessions after a theft; nothing was done. Retry later",
         ),
+        Refusal::Overloaded(limit @ (StateLimit::Providers | StateLimit::Webhooks)) => {
+            Problem::new(
+                Kind::Conflict,
+                format!("the limit {limit} is reached; remove one first"),
+            )
+        }
         Refusal::Overloaded(bound) => Problem::new(
             Kind::Overloaded,
             format!("the limit {bound} is reached; nothing was done. Retry later"),
@@ -387,6 +393,36 @@ fn described(refusal: Refusal) -> Problem {
         Refusal::ApplicationHasApiKeys(()) => Problem::new(
             Kind::Conflict,
             "the application still has API keys; revoke them first",
+        ),
+        Refusal::ApplicationInUse(()) => Problem::new(
+            Kind::Conflict,
+            "the application still has a provider or a webhook; remove that first",
+        ),
+        Refusal::UnknownProvider(()) => Problem::new(
+            Kind::UnknownProvider,
+            "there is no such provider; `curfew providers list` has the names",
+        ),
+        Refusal::ProviderExists(name) => Problem::new(
+            Kind::Conflict,
+            format!(
+                "the provider {name} has the same name, or the same issuer, client id and application; to change it, remove it first"
+            ),
+        ),
+        Refusal::LoggedOut(()) => Problem::new(
+            Kind::LoggedOut,
+            "the provider has ended the login of this ID token; no session was started. The user must log in again",
+        ),
+        Refusal::UnknownWebhook(()) => Problem::new(
+            Kind::UnknownWebhook,
+            "there is no such webhook; `curfew webhooks list` has the names",
+        ),
+        Refusal::WebhookExists(()) => Problem::new(
+            Kind::Conflict,
+            "a webhook has this name already; choose another one",
+        ),
+        Refusal::WebhookLacksSecret(()) => Problem::new(
+            Kind::Conflict,
+            "the webhook has had no secret since a theft; run `curfew webhooks rotate` first",
         ),
         Refusal::WrongPhase(()) => not_formed(),
         Refusal::AboveCap(cap) => Problem::new(

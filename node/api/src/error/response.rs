@@ -1,7 +1,7 @@
 //! The HTTP response for an error: a problem document (RFC 9457), or the form that OAuth clients and
 //! proxies expect.
 
-use super::{Kind, Problem, REALM};
+use super::{Kind, Problem, REALM, RefusedBy};
 use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
 use actix_web::http::header::{ALLOW, CACHE_CONTROL, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
@@ -26,6 +26,8 @@ pub(crate) enum ErrorRecipient {
         /// Whether it has sent its API key as a bearer token.
         by_bearer: bool,
     },
+    /// A login provider. It gets the errors of back-channel logout and of RFC 8935 in one object.
+    Provider,
     /// A proxy that asks about each request of a user. It gets 401 if the user must log in, else
     /// `unavailable`.
     Proxy {
@@ -57,6 +59,15 @@ pub(crate) struct OAuthError<'a> {
     request_id: &'a str,
 }
 
+/// An error for a login provider. `err` and `description` are those of RFC 8935.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct ProviderError<'a> {
+    #[serde(flatten)]
+    oauth: OAuthError<'a>,
+    err: &'static str,
+    description: &'a str,
+}
+
 impl Problem {
     /// The HTTP response for an API client.
     #[must_use]
@@ -69,11 +80,15 @@ impl Problem {
         let status = match reader {
             ErrorRecipient::Proxy { .. } if self.is_of_user() => 401,
             ErrorRecipient::Proxy { unavailable } => unavailable,
-            ErrorRecipient::Caller | ErrorRecipient::User | ErrorRecipient::OAuth { .. } => {
-                self.kind.status()
-            }
+            ErrorRecipient::Caller
+            | ErrorRecipient::User
+            | ErrorRecipient::Provider
+            | ErrorRecipient::OAuth { .. } => self.kind.status(),
         };
-        let is_oauth = matches!(reader, ErrorRecipient::OAuth { .. });
+        let is_oauth = matches!(
+            reader,
+            ErrorRecipient::OAuth { .. } | ErrorRecipient::Provider
+        );
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let mut answer = HttpResponse::build(status);
         answer.content_type(if is_oauth {
@@ -103,7 +118,7 @@ impl Problem {
             answer.force_close();
         }
         let body = if is_oauth {
-            self.oauth_error(request_id)
+            self.oauth_error(reader, request_id)
         } else {
             self.document(status.as_u16(), request_id)
         };
@@ -147,7 +162,7 @@ impl Problem {
         self.kind == Kind::InvalidRequest || (self.kind.status() == 401 && !is_of_proxy)
     }
 
-    fn oauth_error(&self, request_id: &str) -> String {
+    fn oauth_error(&self, reader: ErrorRecipient, request_id: &str) -> String {
         let error = match (self.kind, self.kind.status()) {
             (Kind::ApiKeyMissing | Kind::ApiKeyInvalid, _) => "invalid_client",
             (Kind::ForeignToken, _) => "unauthorized_client",
@@ -162,7 +177,18 @@ impl Problem {
             code: self.kind.code(),
             request_id,
         };
-        serde_json::to_string(&error).expect("texts always serialise")
+        let text = match (reader, self.refused) {
+            (ErrorRecipient::Provider, refused) => serde_json::to_string(&ProviderError {
+                err: match refused {
+                    Some(RefusedBy::ProviderToken(err)) => err,
+                    _ => error.error,
+                },
+                description: &self.detail,
+                oauth: error,
+            }),
+            _ => serde_json::to_string(&error),
+        };
+        text.expect("texts always serialise")
     }
 
     /// The problem document.

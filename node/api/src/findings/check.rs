@@ -111,6 +111,8 @@ checks! {
     UsersSeen "users_seen" Ok;
     UsersNotSeen "users_not_seen" Warning;
     StoredSessionsDoubtful "stored_sessions_doubtful" Warning;
+    ProviderFailing "provider_failing" Warning;
+    WebhookFailing "webhook_failing" Warning;
     // What `curfew doctor` sees from its machine.
     SettingWrong "setting_wrong" Failure;
     SettingDoubtful "setting_doubtful" Warning;

@@ -7,6 +7,7 @@ mod backups;
 pub(crate) mod certificates;
 pub(crate) mod check;
 pub(crate) mod cluster;
+pub(crate) mod logouts;
 #[cfg(test)]
 mod tests;
 mod words;

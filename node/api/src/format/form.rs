@@ -55,7 +55,7 @@ impl Form {
 }
 
 /// The fields that are read.
-const KNOWN: &[&str] = &["token", "client_id", "client_secret"];
+const KNOWN: &[&str] = &["token", "client_id", "client_secret", "logout_token"];
 
 #[cfg(test)]
 mod tests {

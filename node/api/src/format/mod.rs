@@ -7,6 +7,7 @@ pub(crate) mod etag;
 pub(crate) mod form;
 pub(crate) mod header;
 pub(crate) mod json;
+pub(crate) mod network;
 pub(crate) mod page;
 pub(crate) mod query;
 pub(crate) mod versions;

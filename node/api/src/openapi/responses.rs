@@ -131,6 +131,17 @@ impl Route {
                 Kind::NotFormed,
                 Kind::Overloaded,
             ]);
+        } else if self.access == RouteAccess::Provider {
+            kinds.extend([
+                Kind::ProviderTokenInvalid,
+                Kind::UnknownProvider,
+                Kind::BodyTimeout,
+                Kind::BodyTooLarge,
+                Kind::ProviderKeysMissing,
+                Kind::LogoutUnconfirmed,
+                Kind::Overloaded,
+                Kind::Draining,
+            ]);
         } else if self.access != RouteAccess::Open {
             kinds.extend([
                 Kind::ApiKeyMissing,

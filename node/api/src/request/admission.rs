@@ -114,7 +114,7 @@ impl Call {
     async fn identify(&mut self, access: RouteAccess) -> Result<Caller, Problem> {
         let shared = self.shared.clone();
         let (scope, caller) = match access {
-            RouteAccess::Open => return Ok(Caller::NOBODY),
+            RouteAccess::Open | RouteAccess::Provider => return Ok(Caller::NOBODY),
             RouteAccess::AnyKey => return self.bearer_or_console().await,
             RouteAccess::User => return shared.identify_user(user_token(self.headers())?).await,
             RouteAccess::Metrics if shared.settings.metrics_public => return Ok(Caller::NOBODY),

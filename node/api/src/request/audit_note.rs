@@ -100,6 +100,8 @@ fn is_id(name: &str, value: &str, state: &State) -> bool {
         "invitation_id" => value.parse::<InvitationId>().is_ok(),
         "id" => value.parse::<NodeId>().is_ok(),
         "application" => state.application(value).is_some(),
+        "provider" => state.provider(value).is_some(),
+        "webhook" => state.webhook(value).is_some(),
         "kid" => state.keyring().get(value).is_some(),
         _ => false,
     }

@@ -11,11 +11,11 @@ use crate::service::caller::Caller;
 use actix_web::dev::Payload;
 use actix_web::http::header::{HeaderMap, HeaderName};
 use actix_web::http::{ConnectionType, Method, Version};
-use actix_web::{HttpRequest, HttpResponse};
+use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
 use bytes::Bytes;
 use curfew_base::clock::BootTime;
 use curfew_base::tokens::SessionToken;
-use curfew_core::domain::Idempotency;
+use curfew_core::domain::{AuditRecord, Idempotency};
 use futures::future::LocalBoxFuture;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -172,6 +172,11 @@ impl Call {
     /// caller gave. Has an effect only on audited routes.
     pub(crate) fn selects(&self, target: Option<String>, reason: Option<&String>) {
         self.audit.selects(target, reason.map(String::as_str));
+    }
+
+    /// What the audit log gets of the request of a provider.
+    pub(crate) fn audit_record(&self) -> AuditRecord {
+        self.request.extensions_mut().remove().unwrap_or_default()
     }
 
     /// Notes for the audit log that this request changes nothing.

@@ -1,10 +1,11 @@
 //! What all requests share: the modules of the node that they use, and the settings.
 
-use super::client_address::IpNetwork;
 use super::kept_responses::KeptResponses;
 use super::receipt_quota::ReceiptQuota;
 use crate::actors::Actors;
 use crate::connection::shown::ShownCertificates;
+use crate::format::network::IpNetwork;
+use crate::outbound::{Outbound, OutboundRules};
 use crate::service::node::{Service, SigningKeySource};
 use curfew_base::clock::Clock;
 use curfew_base::secret::{LogKey, SecretRing};
@@ -68,6 +69,8 @@ pub struct ApiDeps {
     pub secrets: Arc<SecretRing>,
     /// The hash of the root key in this node's settings. It is valid until the cluster has formed.
     pub own_root: Option<SecretHash>,
+    /// Where the node may call providers and the receivers of webhooks.
+    pub outbound: OutboundRules,
     /// The source of the metrics.
     pub telemetry: Telemetry,
     /// The settings.
@@ -113,6 +116,9 @@ impl ApiContext {
                 user_fields: deps.settings.user_fields.clone(),
                 unknown_keys: Semaphore::new(UNKNOWN_KEYS_MAX),
                 reported_cuts: Mutex::default(),
+                outbound: Outbound::new(deps.outbound),
+                provider_keys: Default::default(),
+                provider_limits: Default::default(),
             }),
             hub: deps.hub,
             log_key: deps.log_key,

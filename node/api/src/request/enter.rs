@@ -8,16 +8,19 @@ use super::context::ApiContext;
 use super::idempotency::IDEMPOTENCY_KEY;
 use super::route::{ListenerName, PathRoutes, RouteAccess};
 use crate::error::Problem;
+use crate::error::response::ErrorRecipient;
+use crate::service::audit::open;
 use actix_web::body::{BodySize, MessageBody as _};
 use actix_web::dev::Payload;
 use actix_web::http::header::{
     CACHE_CONTROL, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS,
 };
 use actix_web::http::{ConnectionType, Method};
-use actix_web::{HttpRequest, HttpResponse};
+use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
 use curfew_base::clock::BootTime;
 use curfew_base::dice;
 use curfew_base::telemetry::names;
+use curfew_core::domain::AuditRecord;
 use metrics::{Counter, Histogram};
 use std::cell::RefCell;
 use std::net::IpAddr;
@@ -47,6 +50,11 @@ pub(crate) async fn enter(
     let is_keyed = arrival.changes && request.headers().contains_key(&IDEMPOTENCY_KEY);
     let asks_for_upgrade = asks_for_upgrade(&request);
     let reader = path.reader(&arrival.method, request.headers());
+    if reader == ErrorRecipient::Provider {
+        request
+            .extensions_mut()
+            .insert(arrival.audit_record(&request));
+    }
     let work = async {
         let admitted = Call::admit(
             shared.clone(),
@@ -149,6 +157,18 @@ impl<'a> RequestArrival<'a> {
     fn watch<'b>(&'b self, shared: &'b ApiContext, request: &HttpRequest) -> AuditGuard<'b> {
         let route = self.path.route(&self.method);
         AuditGuard::new(shared, route, request, &self.ids.request_id, self.client)
+    }
+
+    /// What the audit log gets of a request whose work may outlast it.
+    fn audit_record(&self, request: &HttpRequest) -> AuditRecord {
+        AuditRecord {
+            client: self.client.map_or("-".to_owned(), |it| it.to_string()),
+            method: self.method.to_string(),
+            path: request.path().to_owned(),
+            request_id: open(&self.ids.request_id),
+            count: 1,
+            ..AuditRecord::default()
+        }
     }
 
     /// The span of the log lines. At the default log level a read writes no line, and an unused

@@ -58,6 +58,8 @@ pub enum RouteAccess {
     Proxy(ApiScope),
     /// A user's own session, by its session token.
     User,
+    /// A login provider, by the signature of the token in the body.
+    Provider,
 }
 
 /// One route.
@@ -217,6 +219,7 @@ impl PathRoutes {
                 unavailable: status_unavailable(headers),
             },
             Some(RouteAccess::User) => ErrorRecipient::User,
+            Some(RouteAccess::Provider) => ErrorRecipient::Provider,
             _ => ErrorRecipient::Caller,
         }
     }

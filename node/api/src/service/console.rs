@@ -97,6 +97,7 @@ impl ServiceCall<'_> {
             own_token: false,
             visitor: None,
             earlier: None,
+            link: None,
             data: None,
             actor: None,
         };

@@ -1,7 +1,10 @@
 //! The parts of a node that the service uses.
 
+use super::provider::keys::ProviderKeys;
+use super::provider::receive::ProviderLimits;
 use crate::actors::Actors;
 use crate::error::{Kind, Problem, problems};
+use crate::outbound::Outbound;
 use arc_swap::ArcSwapOption;
 use curfew_base::clock::Clock;
 use curfew_base::secret::SecretRing;
@@ -31,6 +34,9 @@ pub(crate) struct Service {
     pub(crate) unknown_keys: Semaphore,
     /// The applications whose lifetimes the log has reported as cut, with the setting that cuts them.
     pub(crate) reported_cuts: Mutex<BTreeSet<(String, &'static str)>>,
+    pub(crate) outbound: Outbound,
+    pub(crate) provider_keys: ProviderKeys,
+    pub(crate) provider_limits: ProviderLimits,
 }
 
 impl Service {

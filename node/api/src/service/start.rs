@@ -25,7 +25,7 @@ use std::sync::Arc;
 pub(super) const REV_MAX: u64 = (1 << 53) - 1;
 
 /// A session to start. Each member is within its bounds.
-#[derive(Debug, PartialEq, Eq)]
+#[cfg_attr(test, derive(Debug, PartialEq, Eq))]
 pub(crate) struct NewSession {
     /// `None`: the visitor has not logged in.
     pub(crate) user_id: Option<String>,
@@ -35,6 +35,8 @@ pub(crate) struct NewSession {
     pub(crate) visitor: Option<TokenHash>,
     /// The token of the session that this login replaces.
     pub(crate) earlier: Option<TokenHash>,
+    /// The ID token of the login at a provider.
+    pub(crate) id_token: Option<String>,
     /// The data beside the session.
     pub(crate) data: Option<Blob>,
     /// `None`: the policy's default when the session starts.
@@ -72,12 +74,17 @@ impl ServiceCall<'_> {
             Some((actor, user_id)) => Some(self.find_actor(actor, user_id).await?),
             None => None,
         };
+        let link = match &new.id_token {
+            Some(id_token) => Some(self.link_for(id_token).await?),
+            None => None,
+        };
         let made = new.own_token.is_none().then(dice::token_bytes);
         let start = Start {
             actor: actor.as_ref().map(|actor| StartActor {
                 session_id: actor.session_id,
                 reason: actor.reason.clone(),
             }),
+            link,
             ..start(new, made, rules, self.caller)
         };
         let draft = Session {
@@ -216,6 +223,7 @@ fn start(new: NewSession, made: Option<[u8; 32]>, rules: &StartRules, caller: &C
             is_of_any_application: caller.reaches_all_sessions(),
         }),
         data: new.data,
+        link: None,
         actor: None,
     }
 }

@@ -54,7 +54,13 @@ impl NewSession {
                 "replaces_token is for a login; send it with user_id, and without visitor_token and actor",
             ));
         }
+        if request.id_token.is_some() && request.user_id.is_none() {
+            return Err(Problem::field(
+                "id_token is for a login; send it with user_id",
+            ));
+        }
         let new = Self {
+            id_token: request.id_token,
             user_id: request.user_id.map(user_id).transpose()?,
             own_token: request
                 .session_token
@@ -124,6 +130,13 @@ pub struct StartRequest<Object = Map<String, Value>> {
     // A node of an earlier release refuses the member, even with `null`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces_token: Option<String>,
+    /// The ID token of the login at your provider, which your application has checked. A logout at
+    /// the provider then ends the session. The node does not store the token.
+    ///
+    /// The response is 400 if `iss` and `aud` are those of no provider of your application, or the
+    /// token is older than an hour. It is 409 `logged_out_at_provider` if the logout came first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id_token: Option<String>,
     /// The lifetime. The policy has the default and the cap.
     #[schemars(range(min = 1))]
     pub ttl_seconds: Option<u64>,

@@ -176,6 +176,22 @@ names! {
         "Repeated writes that this node answered with the recorded response to the same Idempotency-Key.";
     Counter Count AUDIT_DROPPED_TOTAL = "curfew_audit_dropped_total":
         "Revocations, reads and refused calls that are missing in the audit log because too many of them waited on this node.";
+    Counter Count PROVIDER_TOKENS_TOTAL = "curfew_provider_tokens_total" {provider, result}:
+        "Logout tokens and signals that this node has received; labels `provider`, `result`: accepted, repeated, ignored, refused, failed.";
+    Gauge Count PROVIDER_FAILING = "curfew_provider_failing" {provider}:
+        "1 if no success has followed the last error of a provider, else 0; label `provider`.";
+    Counter Count ID_TOKENS_UNLINKED_TOTAL = "curfew_id_tokens_unlinked_total" {application}:
+        "ID tokens in stored sessions that belong to no provider of the application; label `application`.";
+    Gauge Count WEBHOOK_BACKLOG = "curfew_webhook_backlog" {webhook}:
+        "Messages that wait for a receiver; label `webhook`.";
+    Gauge Seconds WEBHOOK_BACKLOG_AGE_SECONDS = "curfew_webhook_backlog_age_seconds" {webhook}:
+        "Age of the oldest of them, in seconds; label `webhook`.";
+    Gauge Count WEBHOOK_PAUSED = "curfew_webhook_paused" {webhook}:
+        "1 while a webhook waits for an operator, else 0; label `webhook`.";
+    Gauge Seconds WEBHOOK_LAST_SUCCESS_TIMESTAMP_SECONDS = "curfew_webhook_last_success_timestamp_seconds" {webhook}:
+        "Time of the last delivery, in seconds since the Unix epoch; 0 if there was none; label `webhook`.";
+    Gauge Seconds WEBHOOK_LAST_ERROR_TIMESTAMP_SECONDS = "curfew_webhook_last_error_timestamp_seconds" {webhook}:
+        "Time of the last failed attempt, in seconds since the Unix epoch; 0 if there was none; label `webhook`.";
     Counter Count JWT_ISSUED_TOTAL = "curfew_jwt_issued_total" {alg}:
         "JWTs signed by this node; label `alg`.";
     Counter Count JWT_REJECTED_TOTAL = "curfew_jwt_rejected_total" {reason}:

@@ -10,6 +10,7 @@
 
 mod api_key;
 mod der;
+mod foreign;
 mod keys;
 mod make;
 mod mint;
@@ -27,6 +28,7 @@ mod vectors;
 
 pub use api_key::{API_KEY_PREFIX, api_key_of, hash_key, keys_equal};
 pub use curfew_verifier::jwt::{Expect, JwtError};
+pub use foreign::{ForeignError, ForeignJwt, ForeignKeys};
 pub use keys::{SigningKeyError, SigningKeys};
 pub use make::{first_keyring, make_key};
 pub use mint::{HeldJwt, MINTED_MAX_BYTES, Mint, MintError, Minted, RESERVED_CLAIMS, said_of};

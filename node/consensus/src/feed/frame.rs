@@ -278,7 +278,9 @@ pub struct RevocationShape<'a> {
 }
 
 impl<'a> RevocationShape<'a> {
-    fn new(entry: &RevocationEntry, revocation: &'a Revocation) -> Self {
+    /// One revocation of an entry.
+    #[must_use]
+    pub fn new(entry: &RevocationEntry, revocation: &'a Revocation) -> Self {
         let reason = revocation.reason.as_deref();
         let (index, at, until) = (entry.index, entry.at, entry.until);
         let bare = Self {

@@ -170,6 +170,7 @@ fn start(session_id: SessionId) -> Command {
         own_token: false,
         visitor: None,
         earlier: None,
+        link: None,
         data: None,
         actor: None,
     })

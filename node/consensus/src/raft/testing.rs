@@ -368,6 +368,7 @@ impl TestNode {
             own_token: false,
             visitor: None,
             earlier: None,
+            link: None,
             data,
             actor: None,
         };

@@ -43,7 +43,7 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
     (
         APPLICATIONS_LEVEL,
         "applications and their fields, conditions on writes under a key, keys under another cluster secret, \
-         logins that replace a session, the CA",
+         logins that replace a session, the CA, providers, webhooks",
     ),
 ];
 

@@ -5,15 +5,18 @@
 //! is never reused. A new variant gets a new tag.
 
 mod stored;
+mod webhook;
 
 pub use stored::*;
+pub use webhook::*;
 
 use crate::codec::{Since, TextSince};
 use crate::domain::{
     ApiKey, ApiKeyId, AuditRecord, Blob, CaChange, ClusterId, CommandId, EncryptedKind, Factor,
-    Idempotency, InvitationId, JwtTyp, Keyring, LogIndex, Moment, NodeId, OF_APPLICATION,
-    OWN_SESSIONS, Policy, PreviousApiKey, Receipt, RevocationEntry, SealedSecret, SecretHash,
-    Session, SessionId, SigningKeyRecord, StateLimit, StoreUuid, TokenHash, WrappedSigningKey,
+    Idempotency, InvitationId, JwtTyp, Keyring, Link, LogIndex, Moment, NodeId, OF_APPLICATION,
+    OWN_SESSIONS, Policy, PreviousApiKey, Provider, ProviderLogout, Receipt, RevocationEntry,
+    SealedSecret, SecretHash, Session, SessionId, SigningKeyRecord, StateLimit, StoreUuid,
+    TokenHash, WrappedSigningKey,
 };
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -150,6 +153,20 @@ tagged! {
         51 => Exclude(Exclude) since 21,
         /// Makes, replaces or deletes the CA.
         52 => ChangeCa(CaChange) since 21,
+        /// Adds a login provider. The leader then reads the stored sessions again.
+        53 => AddProvider(Box<Provider>) since 21,
+        /// Removes the provider with this name. The links of the sessions stay.
+        54 => RemoveProvider(String) since 21,
+        /// Ends sessions that a provider has logged out, and counts them. Idempotent.
+        55 => LogOut(ProviderLogout) since 21,
+        /// Ends further sessions of a logout that had too many for one entry.
+        56 => ContinueLogout(()) since 21,
+        /// Records how a token of a provider has fared that ended nothing.
+        57 => NoteProvider(NoteProvider) since 21,
+        /// Adds, changes or removes a webhook.
+        58 => ChangeWebhook(ChangeWebhook) since 21,
+        /// Advances the cursor of a webhook. Idempotent.
+        59 => NoteDelivery(NoteDelivery) since 21,
     }
 }
 
@@ -161,6 +178,15 @@ impl From<StoredWrite> for Command {
             StoredWrite::Renew(renew) => Self::RenewStoredSession(renew),
         }
     }
+}
+
+/// A success or a failure to show for a provider.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct NoteProvider {
+    /// The index of the entry that added the provider.
+    pub provider: LogIndex,
+    /// What has failed, if anything has.
+    pub error: Option<String>,
 }
 
 /// Adds an application.
@@ -237,6 +263,9 @@ pub struct Start {
     /// The earlier login of the same browser. It ends if this session starts.
     #[serde(with = "Since::<21>")]
     pub earlier: Option<EarlierLogin>,
+    /// The login at a provider.
+    #[serde(with = "Since::<21>")]
+    pub link: Option<Link>,
 }
 
 /// The session that a login replaces.
@@ -812,6 +841,20 @@ tagged! {
         34 => ImportForgotten(Moment),
         /// The CAs are not those that the proposer saw.
         35 => CaChanged(()),
+        /// No provider has this name.
+        36 => UnknownProvider(()),
+        /// The provider with this name has the same name, or the same issuer, client and application.
+        37 => ProviderExists(String),
+        /// The provider has reported the logout of this login already.
+        38 => LoggedOut(()),
+        /// No webhook has this name.
+        39 => UnknownWebhook(()),
+        /// A webhook has this name already.
+        40 => WebhookExists(()),
+        /// The webhook has had no secret since a theft.
+        41 => WebhookLacksSecret(()),
+        /// The application still has a provider or a webhook.
+        42 => ApplicationInUse(()),
     }
 }
 

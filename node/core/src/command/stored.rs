@@ -2,7 +2,7 @@
 
 use crate::codec::Since;
 use crate::domain::{
-    Blob, ImportOrigin, LogIndex, Moment, SealedSecret, Session, SessionId, SessionWriter,
+    Blob, ImportOrigin, Link, LogIndex, Moment, SealedSecret, Session, SessionId, SessionWriter,
     TokenHash,
 };
 use crate::tagged;
@@ -60,6 +60,8 @@ pub struct WriteFacts {
     pub origin: Option<ImportOrigin>,
     /// For an import, revocations up to this index do not count.
     pub read_after: LogIndex,
+    /// The login at a provider, if the value has its ID token.
+    pub link: Option<Link>,
 }
 
 tagged! {
@@ -232,6 +234,8 @@ pub struct RereadSession {
     pub is_unreadable: bool,
     /// Its attributes, as canonical JSON.
     pub attributes: String,
+    /// The login at a provider, if the session lacks that link.
+    pub link: Option<Link>,
 }
 
 /// Has the cluster remember the logouts of an application, so that no import brings a login back.

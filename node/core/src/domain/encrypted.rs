@@ -49,6 +49,8 @@ kinds! {
     3 => ShownSecret(([u8; 32], [u8; 32])) "shown_secrets",
     /// The private key of a CA. It belongs to the fingerprint of the CA.
     4 => CaKey([u8; 32]) "ca_keys",
+    /// The secret that signs the messages of a webhook. It belongs to the name of the webhook.
+    5 => WebhookSecret(String) "webhook_secrets",
 }
 
 /// Bytes that are encrypted under a cluster secret, for an [`Owner`] (AEAD).

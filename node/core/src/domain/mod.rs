@@ -22,6 +22,7 @@ mod moment;
 mod own_key;
 mod policy;
 mod policy_rules;
+mod provider;
 mod receipt;
 mod revocation;
 mod rfc3339;
@@ -30,6 +31,7 @@ mod settings;
 mod state_limit;
 mod tagged;
 mod text;
+mod webhook;
 
 pub use actor::{ACTING_MS_MAX, Actor};
 pub use api_key::{
@@ -59,6 +61,10 @@ pub use own_key::{
 };
 pub use policy::{Acr, AcrTable, LimitMode, Policy, Preset, RefreshByExpiredJwt, SessionLimit};
 pub use policy_rules::{ACR_SETS_MAX, BrokenRule, METHOD_MAX_CHARS, NodeTiming, is_method};
+pub use provider::{
+    Attempts, ID_TOKEN_AGE_MAX_MS, Link, PROVIDER_LEEWAY_MS, Provider, ProviderLogout,
+    SignalStream, Subject, UnlinkedSessions,
+};
 pub use receipt::{Receipt, ReceiptDevice, ReceiptScope};
 pub use revocation::{
     AllScope, ChangeScope, OTHER_USER, Revocation, RevocationEntry, RevocationScope,
@@ -71,3 +77,4 @@ pub use session::{
 pub use settings::{NumberSetting, SETTINGS, SETTINGS_BESIDE, Setting, SettingUnit, setting};
 pub use state_limit::StateLimit;
 pub use text::{InvalidText, check_issuer, check_name, check_reason, check_user_id};
+pub use webhook::{Webhook, WebhookPause, WebhookSecret};

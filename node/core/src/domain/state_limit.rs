@@ -53,6 +53,12 @@ limits! {
     RememberedOutcomes = "remembered_outcomes_max",
     /// The number of applications.
     Applications = "applications_max",
+    /// The number of login providers.
+    Providers = "providers_max",
+    /// The number of logouts at providers that have sessions left to end.
+    ProviderLogouts = "provider_logouts_max",
+    /// The number of webhooks.
+    Webhooks = "webhooks_max",
     /// The number of API keys.
     ApiKeys = "api_keys_max",
     /// The number of API keys whose verifiers accept while stale.

@@ -3,7 +3,7 @@
 
 use super::State;
 use crate::command::COMMAND_ID_LIFE_MS;
-use crate::domain::Session;
+use crate::domain::{ID_TOKEN_AGE_MAX_MS, PROVIDER_LEEWAY_MS, Session};
 use std::collections::BTreeMap;
 
 /// The most factors of one session. A further factor replaces the earliest factor of the same
@@ -40,6 +40,21 @@ pub const TOMBSTONE_LIFE_MIN_MS: u64 = 60_000;
 pub(crate) const KEY_TOMBSTONE_LIFE_MIN_MS: u64 = 3_600_000;
 /// The most applications.
 pub(crate) const APPLICATIONS_MAX: usize = 1_000;
+/// The most login providers.
+pub(super) const PROVIDERS_MAX: usize = 1_000;
+/// How long a logout at a provider counts for logins that come after it, milliseconds.
+pub(super) const PROVIDER_LOGOUT_LIFE_MS: u64 = ID_TOKEN_AGE_MAX_MS + 2 * PROVIDER_LEEWAY_MS;
+/// The most such logouts. A further one replaces the oldest.
+pub(super) const PROVIDER_LOGOUTS_MAX: usize = if cfg!(test) { 20 } else { 1_000_000 };
+/// The most webhooks.
+pub(super) const WEBHOOKS_MAX: usize = 16;
+/// How long the earlier secret of a webhook signs after a rotation, milliseconds.
+pub(super) const WEBHOOK_OVERLAP_MS: u64 = 24 * 3_600_000;
+/// How long a message waits for its receiver, milliseconds: a long weekend, and a day for the repair.
+pub(super) const OUTBOX_LIFE_MS: u64 = 4 * 24 * 3_600_000;
+/// The most revoked sessions and users in the outbox. Further ones replace the oldest, so that a dead
+/// receiver blocks no revocation.
+pub(super) const OUTBOX_SIZE_MAX: usize = if cfg!(test) { 20 } else { 1_000_000 };
 /// For how long after its last run an import is open, milliseconds.
 pub const IMPORT_OPEN_MS: u64 = 7 * 24 * 3_600_000;
 /// The most exclusions. At this number, all imports are closed, and refuse to go on unasked.

@@ -83,6 +83,20 @@ impl State {
                     is_last: true,
                 }
             }
+            EncryptedKind::WebhookSecret(()) => {
+                let webhooks = self.webhooks().filter(|_| from == 0);
+                let values = webhooks.flat_map(|webhook| {
+                    webhook.secrets_at(now).map(|sealed| {
+                        let owner = Owner::WebhookSecret(webhook.name.clone());
+                        value(webhook.index, owner, sealed.clone())
+                    })
+                });
+                EncryptedSlice {
+                    values: values.collect(),
+                    next: 1,
+                    is_last: true,
+                }
+            }
             EncryptedKind::SessionKey(()) => {
                 let rows = self.tables.data.range(from..).map(|data| {
                     let found = data.name.and_then(|name| {

@@ -6,6 +6,8 @@ use super::bounds::SessionBytes;
 use super::census::RecordsByApplication;
 use super::live::{LiveRevs, UserHash, UserIndex};
 use super::load::LoadError;
+use super::outbox::OutboxIndex;
+use super::providers::ProviderIndex;
 use super::receipts::ReceiptShares;
 use super::revs_by_key::{PrefixEntry, RevsByPrefix, first_bytes};
 use super::rows::{Cutoff, Reach, Remembered, StateTables};
@@ -57,6 +59,8 @@ pub(super) struct Indexes {
     /// The sessions of the console without an ending in their record.
     consoles: BTreeSet<(UserHash, LogIndex)>,
     pub(super) receipts: ReceiptShares,
+    pub(super) providers: ProviderIndex,
+    pub(super) outbox: OutboxIndex,
     /// How many bytes the data beside the sessions has.
     pub(super) data_bytes: u64,
 }
@@ -95,7 +99,11 @@ fn console_place(session: &Session) -> Option<(UserHash, LogIndex)> {
 
 impl Indexes {
     pub(super) fn rebuilt(tables: &StateTables, found: FoundSessions) -> Result<Self, LoadError> {
-        let mut indexes = Self::default();
+        let mut indexes = Self {
+            providers: ProviderIndex::rebuilt(tables),
+            outbox: OutboxIndex::rebuilt(tables),
+            ..Self::default()
+        };
         for cutoff in tables.cutoffs.values() {
             match cutoff.reach {
                 Reach::User(_) => indexes.users.expect(cutoff.clone()),

@@ -33,6 +33,12 @@ impl State {
             .expect("the rows agree with each other");
         assert_eq!(loaded.digest(), self.digest(), "the digest misses a change");
         assert!(loaded.indexes == self.indexes, "an index misses a change");
+        for rev in self.tables.links.keys_from(0) {
+            assert!(
+                self.indexes.live.contains(rev),
+                "ended session {rev} has a link"
+            );
+        }
         for data in self.tables.data.range(..) {
             assert!(
                 self.indexes.live.contains(data.rev),

@@ -21,6 +21,8 @@ mod keys_read;
 mod ledger;
 mod live;
 mod load;
+mod outbox;
+mod providers;
 mod read;
 mod receipts;
 mod revs_by_key;
@@ -50,6 +52,8 @@ pub use census::Census;
 pub use encrypted::{Encrypted, EncryptedSlice};
 pub use ledger::{Row, digest_of};
 pub use load::{LoadError, Loader};
+pub use outbox::Backlog;
+pub use providers::AddedProvider;
 pub use rows::{
     ApplicationStore, AuditChain, ClusterFacts, SessionData, Stolen, StolenEnded, Walk,
 };

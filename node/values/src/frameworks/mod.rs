@@ -20,8 +20,6 @@ use crate::fields::{Fields, GroupId};
 use crate::formats::Format;
 use crate::{Inspected, Reading, Writer};
 
-const TEXT_MAX_BYTES: usize = 512;
-
 /// Finds the user and the writer.
 pub(crate) fn inspect(format: Format, mut fields: Fields) -> Inspected {
     let (framework, starts) = enter_session(format, &mut fields);
@@ -41,13 +39,10 @@ pub(crate) fn inspect(format: Format, mut fields: Fields) -> Inspected {
 
 pub(crate) fn text_at(format: Format, mut fields: Fields) -> Option<String> {
     let (_, starts) = enter_session(format, &mut fields);
-    let mut text = path::find(&fields, &starts, |_, value| {
+    path::find(&fields, &starts, |_, value| {
         user_id::printable(value).map_or(Lookup::Absent, Lookup::Found)
     })
-    .found()?;
-    text.truncate(text.floor_char_boundary(TEXT_MAX_BYTES));
-    text.shrink_to_fit();
-    Some(text)
+    .found()
 }
 
 /// The group in which the framework keeps the data of the application.

@@ -57,18 +57,21 @@ fn read_next(service: &Service, walk: Walk) -> Reread {
     let (now, state) = (service.cluster.now(), service.cluster.view().read());
     let (page, mut next) = state.stored_page(|it| it.rev < walk.index, now, walk.next, STEP_MAX);
     let reader = |(session, _): &(Arc<Session>, SessionData)| {
-        service.value_reader(&state, &session.client_id)
+        (
+            service.value_reader(&state, &session.client_id),
+            state.link(session.rev).is_some(),
+        )
     };
-    let readers: Vec<ValueReader> = page.iter().map(reader).collect();
+    let readers: Vec<(ValueReader, bool)> = page.iter().map(reader).collect();
     drop(state);
     let mut sessions = Vec::new();
-    for ((session, data), reader) in page.iter().zip(readers) {
+    for ((session, data), (reader, is_linked)) in page.iter().zip(readers) {
         if sessions.len() == LISTED_MAX {
             next = Some(session.rev);
             break;
         }
         let key = service.key_of(session, data);
-        sessions.extend(reader.reread(key.as_deref(), session, data));
+        sessions.extend(reader.reread(key.as_deref(), session, data, is_linked));
     }
     Reread {
         walk: walk.index,
@@ -105,10 +108,11 @@ impl StoredSessions<'_> {
         let session = state.active_by_token(token, self.call.now())?;
         let (walk, data) = (state.walk_before(session.rev)?, state.data(session.rev)?);
         let reader = self.call.service.value_reader(&state, &session.client_id);
+        let is_linked = state.link(session.rev).is_some();
         drop(state);
         Some(Reread {
             walk: walk.index,
-            sessions: vec![reader.reread(Some(key), &session, &data)?],
+            sessions: vec![reader.reread(Some(key), &session, &data, is_linked)?],
             next: None,
         })
     }

@@ -2,9 +2,12 @@
 
 use crate::error::Problem;
 use crate::service::node::Service;
+use crate::service::provider::link::stored_login;
 use curfew_consensus::propose::NotDone;
 use curfew_core::command::RereadSession;
-use curfew_core::domain::{LogIndex, Session, SessionFields, check_user_id};
+use curfew_core::domain::{
+    Link, LogIndex, Moment, Provider, Session, SessionFields, check_user_id,
+};
 use curfew_core::state::{ApplicationStore, SessionData, State};
 use curfew_values::{Inspected, Reading, inspect, inspect_quickly, text_at};
 use std::collections::BTreeMap;
@@ -22,6 +25,16 @@ static LARGE_READINGS: Semaphore = Semaphore::const_new(1);
 pub(super) struct ValueReader {
     store: Option<Arc<ApplicationStore>>,
     default_user: Arc<[String]>,
+    providers: Option<Arc<[Arc<Provider>]>>,
+    at: Moment,
+}
+
+/// What a value shows.
+pub(super) struct ReadValue {
+    pub(super) found: Inspected,
+    /// The browser and the address as attributes.
+    pub(super) device: Option<String>,
+    pub(super) link: Option<Link>,
 }
 
 impl Service {
@@ -29,6 +42,8 @@ impl Service {
         ValueReader {
             store: state.store_of(application).cloned(),
             default_user: self.user_fields.clone(),
+            providers: state.providers_of(application).cloned(),
+            at: self.cluster.now(),
         }
     }
 
@@ -75,40 +90,40 @@ impl ValueReader {
 
     /// Finds the user and the writer. Refuses a value that is too large for that.
     pub(super) fn inspect(&self, key: &[u8], value: &[u8]) -> Result<Inspected, Problem> {
-        checked(inspect(key, value, self.user_paths()))
+        let found = inspect(key, value, self.user_paths());
+        Ok(self.complete(key, value, found)?.found)
     }
 
-    /// Like [`Self::inspect`], with the device. Another thread reads a large value, so that the other
+    /// Like [`Self::inspect`], with the device and the link. Another thread reads a large value, so that the other
     /// clients of this thread do not wait.
-    pub(super) async fn read(
-        &self,
-        key: &[u8],
-        value: &[u8],
-    ) -> Result<(Inspected, Option<String>), Problem> {
+    pub(super) async fn read(&self, key: &[u8], value: &[u8]) -> Result<ReadValue, Problem> {
         if let Some(found) = inspect_quickly(key, value, self.user_paths()) {
-            return self.with_device(key, value, found);
+            return self.complete(key, value, found);
         }
         let turn = LARGE_READINGS.acquire().await;
         let (reader, key, value) = (self.clone(), key.to_vec(), value.to_vec());
         let read = tokio::task::spawn_blocking(move || {
             let _turn = turn;
-            reader.with_device(&key, &value, inspect(&key, &value, reader.user_paths()))
+            reader.complete(&key, &value, inspect(&key, &value, reader.user_paths()))
         });
         read.await.map_err(|_| NotDone::Draining)?
     }
 
-    fn with_device(
-        &self,
-        key: &[u8],
-        value: &[u8],
-        found: Inspected,
-    ) -> Result<(Inspected, Option<String>), Problem> {
-        let found = checked(found)?;
+    fn complete(&self, key: &[u8], value: &[u8], found: Inspected) -> Result<ReadValue, Problem> {
+        let mut found = checked(found)?;
+        let providers = self.providers.as_deref();
+        let login = providers.and_then(|it| stored_login(it, (key, value), self.at));
+        let (link, sub) = login.map(|it| (it.link, it.user_id)).unzip();
+        if found.reading == Reading::Read {
+            found.user = found.user.or(sub.flatten());
+        }
         let may_have_user = found.user.is_some() || found.reading == Reading::Unreadable;
-        Ok((
+        let device = may_have_user.then(|| self.device(key, value)).flatten();
+        Ok(ReadValue {
             found,
-            may_have_user.then(|| self.device(key, value)).flatten(),
-        ))
+            device,
+            link,
+        })
     }
 
     /// The browser and the address as attributes, in canonical JSON; `None` if the value has neither.
@@ -133,9 +148,13 @@ impl ValueReader {
         key: Option<&[u8]>,
         session: &Session,
         data: &SessionData,
+        is_linked: bool,
     ) -> Option<RereadSession> {
         let (has_key, key) = (key.is_some(), key.unwrap_or_default());
-        let found = self.inspect(key, &data.data.0).ok();
+        let found = inspect(key, &data.data.0, self.user_paths());
+        let read = self.complete(key, &data.data.0, found).ok();
+        let (found, link) = read.map(|it| (it.found, it.link)).unzip();
+        let link = link.flatten().filter(|_| !is_linked);
         let found = found.filter(|it| it.reading == Reading::Read);
         let was_unreadable = session
             .own_key
@@ -157,7 +176,8 @@ impl ValueReader {
         let attributes = device.unwrap_or_else(|| session.attributes.clone());
         let is_same = (&user_id, is_unreadable, &attributes)
             == (&session.user_id, was_unreadable, &session.attributes);
-        (!is_same).then_some(RereadSession {
+        (!is_same || link.is_some()).then_some(RereadSession {
+            link,
             rev: session.rev,
             versions: (session.version, data.version),
             user_id,

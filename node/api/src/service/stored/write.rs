@@ -2,7 +2,7 @@
 
 use super::draft::{NewValue, Present};
 use super::handle::{Lifetime, StoredSessions, other_application, token_of};
-use super::value::ValueReader;
+use super::value::{ReadValue, ValueReader};
 use crate::error::{Kind, Problem};
 use crate::service::scope::ApiScope;
 use bytes::Bytes;
@@ -135,7 +135,7 @@ impl StoredSessions<'_> {
         if !self.call.state().has_had_session(token, application) {
             return Ok(false);
         }
-        let user = self.reader().read(key, value).await?.0.user;
+        let user = self.reader().read(key, value).await?.found.user;
         Ok(self
             .call
             .state()
@@ -178,7 +178,11 @@ impl StoredSessions<'_> {
         condition: PutCondition,
     ) -> Result<StoreSession, Problem> {
         let reader = self.reader();
-        let (found, device) = reader.read(key, value).await?;
+        let ReadValue {
+            found,
+            device,
+            link,
+        } = reader.read(key, value).await?;
         let user_id = found.user.or_else(|| self.last_user(&token, found.reading));
         let has_new_key = self.call.caller.gets_new_key_at_login();
         let facts = WriteFacts {
@@ -188,6 +192,7 @@ impl StoredSessions<'_> {
             is_unreadable: found.reading == Reading::Unreadable,
             fields_version: reader.version(),
             device: device.filter(|_| user_id.is_some()),
+            link,
             ..WriteFacts::default()
         };
         let has_facts = self.call.state().has_level(APPLICATIONS_LEVEL);

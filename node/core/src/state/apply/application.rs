@@ -3,7 +3,7 @@
 use super::Entry;
 use super::remember::CommandResult;
 use crate::command::{AddApplication, Refusal};
-use crate::domain::{Application, StateLimit, UserGroup};
+use crate::domain::{Application, StateLimit, UserGroup, Webhook};
 use crate::state::State;
 use crate::state::bounds::APPLICATIONS_MAX;
 use crate::state::rows::StoredOutcome;
@@ -59,6 +59,15 @@ impl State {
             .any(|key| key.is_of_application() && key.application == name);
         if has_key {
             return Err(Refusal::ApplicationHasApiKeys(()));
+        }
+        let is_own = |webhook: &Webhook| {
+            webhook
+                .application
+                .as_ref()
+                .is_some_and(|(it, _)| it == name)
+        };
+        if self.providers_of(name).is_some() || self.webhooks().any(|it| is_own(it)) {
+            return Err(Refusal::ApplicationInUse(()));
         }
         if let Some(store) = self.indexes.stores.remove(name) {
             self.tables.stores.remove(store, &mut self.ledger);

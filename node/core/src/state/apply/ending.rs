@@ -66,6 +66,7 @@ impl State {
         self.store_session(&new);
         if new.ended.is_some() {
             self.remove_data(new.rev);
+            self.remove_link(new.rev);
         }
         for cutoff in useless {
             let removed = self.tables.cutoffs.remove(cutoff, &mut self.ledger);
@@ -148,6 +149,7 @@ impl State {
                 revocation.sessions = self.covered_by(entry, &revocation.scope);
             }
         }
+        self.post(entry, &revocations);
         let until = entry.at.plus_ms(self.revocation_retention_ms(entry.at));
         let earlier = self.tables.revocations.get(entry.index);
         let until = earlier.map_or(until, |told| told.until.max(until));
@@ -253,11 +255,12 @@ impl State {
                 kid: key.kid.clone(),
             })
         });
-        let revocations = besides
+        let revocations: Vec<_> = besides
             .into_iter()
             .chain(keys)
             .map(|scope| Revocation::new(scope, Some(reason.to_owned())))
             .collect();
+        self.post(entry, &revocations);
         let told = Arc::new(RevocationEntry {
             index: entry.index,
             at: entry.at,

@@ -119,6 +119,9 @@ impl State {
         if found.user_id != new.user_id {
             self.assign_user(entry, &new, found.user_id);
         }
+        if let Some(link) = found.link {
+            self.link_session(entry, old.rev, link);
+        }
         self.ledger.tell(Event::Changed(old.rev));
         true
     }
@@ -167,6 +170,9 @@ impl State {
             user_id,
             ..Session::clone(&ended)
         };
+        if session.user_id.is_none() {
+            self.post_ended(entry, std::slice::from_ref(&new), FOUND_LATER);
+        }
         self.put_with_other_user(&ended, &new);
     }
 

@@ -15,6 +15,7 @@ mod keys;
 mod own_key;
 mod own_key_room;
 mod policy;
+mod provider;
 mod recover;
 mod remember;
 mod reseal;
@@ -24,6 +25,7 @@ mod session;
 mod stolen;
 mod sweep;
 mod transaction;
+mod webhook;
 
 pub(super) use policy::Replaced;
 pub use remember::IdempotentEnding;
@@ -150,6 +152,8 @@ impl State {
 
     fn act(&mut self, entry: Entry, drawn: Drawn, command: Command) -> (LogIndex, Outcome) {
         let here = |outcome| (entry.index, outcome);
+        let counted =
+            |done: Result<u64, Refusal>| done.map_or_else(Outcome::Refused, Outcome::Count);
         match command {
             Command::Init(init) => here(self.init(entry, init)),
             Command::Start(start) => self.start(entry, start).map_or_else(
@@ -244,6 +248,19 @@ impl State {
             Command::RemoveApplication(name) => {
                 self.once(entry, drawn, |state| state.remove_application(&name))
             }
+            Command::AddProvider(provider) => {
+                self.once(entry, drawn, |state| state.add_provider(entry, *provider))
+            }
+            Command::RemoveProvider(name) => {
+                self.once(entry, drawn, |state| state.remove_provider(&name))
+            }
+            Command::LogOut(logout) => here(counted(self.log_out(entry, logout))),
+            Command::ContinueLogout(()) => here(counted(self.continue_logout(entry))),
+            Command::NoteProvider(note) => here(self.note_provider(entry, note)),
+            Command::ChangeWebhook(change) => {
+                self.once(entry, drawn, |state| state.change_webhook(entry, change))
+            }
+            Command::NoteDelivery(note) => here(self.note_delivery(entry, note)),
             Command::SetFields(set) => {
                 self.once(entry, drawn, |state| state.set_fields(entry, set))
             }

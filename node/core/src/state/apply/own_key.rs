@@ -94,13 +94,33 @@ impl State {
         if self.drops_as_late(entry, present.as_deref(), &put)? {
             return Ok(0);
         }
-        match present {
-            Some(present) if present.user_id == put.user_id => {
-                self.change_under_key(entry, &present, put)
+        // A login that its provider has ended starts and ends in this entry. So it leaves a tombstone
+        // with the reason, and `SET` with `NX` does not try one key after the other.
+        let link = put.facts.link;
+        let is_logged_out = link.is_some_and(|link| self.logout_of(&link).is_some());
+        if is_logged_out {
+            let is_another =
+                |it: &Session| it.user_id != put.user_id || self.link(it.rev).is_some();
+            if present.as_deref().is_some_and(is_another) {
+                return Ok(0);
             }
-            _ if !may_start => Ok(0),
-            present => self.start_under_key(entry, present.as_ref(), put),
+            self.has_room_for_a_revocation()?;
         }
+        let is_new_login = put.condition != PutCondition::Moved(()) && !is_logged_out;
+        let (rev, version) = match present {
+            Some(present) if present.user_id == put.user_id => {
+                (present.rev, self.change_under_key(entry, &present, put)?)
+            }
+            _ if !may_start => return Ok(0),
+            present => (
+                entry.index,
+                self.start_under_key(entry, present.as_ref(), put, is_new_login)?,
+            ),
+        };
+        if let Some(link) = link {
+            self.link_session(entry, rev, link);
+        }
+        Ok(version)
     }
 
     /// A node that reads values by other fields would hide a login behind the walk.
@@ -227,6 +247,7 @@ impl State {
         entry: Entry,
         replaced: Option<&Arc<Session>>,
         put: StoreSession,
+        is_new_login: bool,
     ) -> Result<u64, Refusal> {
         let asked_ms = put.lifetime.ms();
         let lifetime = self.stored_lifetime(asked_ms, put.user_id.is_some());
@@ -250,6 +271,7 @@ impl State {
             own_token: true,
             visitor: None,
             earlier: None,
+            link: None,
             data: None,
             actor: None,
         };
@@ -265,7 +287,6 @@ impl State {
                 ..KeyNotes::default()
             },
         };
-        let is_new_login = put.condition != PutCondition::Moved(());
         let session = self.begin(entry, start, replaced, Some(key), is_new_login)?;
         if !matches!(put.condition, PutCondition::Import(())) {
             self.activity.started(&session);

@@ -21,6 +21,7 @@ impl State {
             EncryptedKind::SessionKey(()) => self.reseal_session_key(value),
             EncryptedKind::ShownSecret(()) => self.reseal_shown_secret(value),
             EncryptedKind::CaKey(()) => self.reseal_ca_key(value),
+            EncryptedKind::WebhookSecret(()) => self.reseal_webhook_secret(value),
         });
         replaced.count() as u64
     }

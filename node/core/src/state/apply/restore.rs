@@ -86,6 +86,7 @@ impl State {
         }
         self.revoke_every_invitation();
         self.close_imports();
+        self.pause_restored_webhooks(entry);
         let until = entry.at.plus_ms(self.revocation_retention_ms(entry.at));
         match new.sessions {
             OldSessions::End(keyring) => {

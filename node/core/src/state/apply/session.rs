@@ -20,6 +20,10 @@ impl State {
         if let Some(known) = self.session(&start.session_id) {
             return repeated(known, &start);
         }
+        let link = start.link;
+        if link.is_some_and(|link| self.logout_of(&link).is_some()) {
+            return Err(Refusal::LoggedOut(()));
+        }
         let visitor = self.visitor_who_logs_in(entry, &start)?;
         self.check_lifetimes(&start)?;
         let data = start.data.clone().or_else(|| {
@@ -38,6 +42,9 @@ impl State {
         self.activity.started(&session);
         if let Some(data) = data {
             self.add_data(session.rev, data);
+        }
+        if let Some(link) = link {
+            self.link_session(entry, session.rev, link);
         }
         Ok(session)
     }

@@ -93,6 +93,7 @@ impl State {
                     self.revoke_every_invitation();
                 }
                 EncryptedKind::CaKey(()) => self.end_stolen_cas(secret_id),
+                EncryptedKind::WebhookSecret(()) => self.end_stolen_webhook_secrets(),
             }
         }
         self.tables
@@ -203,6 +204,13 @@ impl State {
                 self.finalize_one(entry, session.rev);
             }
         }
+        // Also those whose ending a later write under their key has written.
+        let is_stolen = |it: &Session| it.own_key.is_some() && it.ended == Some(ending(&ended));
+        let present = sessions
+            .iter()
+            .filter_map(|it| self.tables.sessions.get(it.rev));
+        let stolen: Vec<Session> = present.filter(is_stolen).collect();
+        self.post_ended(entry, &stolen, REASON);
         let last = sessions.last().filter(|_| sessions.len() == max);
         let stored_from = last.map(|session| session.rev + 1);
         (

@@ -29,10 +29,12 @@ use super::accepting::Accepting;
 use super::index::FoundSessions;
 use super::ledger::Digest;
 use super::load::LoadError;
+use super::outbox::OutboxEntry;
+use super::providers::{AddedProvider, KeptLogout, LinkedSession};
 use super::table::{PackedTable, Record, Table};
 use crate::domain::{
     ApiKey, Application, AuditEntry, CaRing, Invitation, JwtTyp, Keyring, PolicyInForce, Receipt,
-    RevocationEntry, Session,
+    RevocationEntry, Session, Webhook,
 };
 
 /// All tables of the state.
@@ -67,6 +69,11 @@ pub(super) struct StateTables {
     pub(super) exclusions: Table<Exclusion>,
     pub(super) walk: Table<Walk>,
     pub(super) cas: Table<CaRing>,
+    pub(super) providers: Table<AddedProvider>,
+    pub(super) links: PackedTable<LinkedSession>,
+    pub(super) logouts: Table<KeptLogout>,
+    pub(super) webhooks: Table<Webhook>,
+    pub(super) outbox: Table<OutboxEntry>,
 }
 
 impl StateTables {
@@ -101,6 +108,11 @@ impl StateTables {
             .chain(self.exclusions.rows())
             .chain(self.walk.rows())
             .chain(self.cas.rows())
+            .chain(self.providers.rows())
+            .chain(self.links.rows())
+            .chain(self.logouts.rows())
+            .chain(self.webhooks.rows())
+            .chain(self.outbox.rows())
     }
 
     /// Replaces a row by that of an earlier state, if both are equal. Only for the kinds that need much
@@ -157,6 +169,11 @@ impl StateTables {
             Exclusion::TAG => self.exclusions.load(key, value, digest),
             Walk::TAG => self.walk.load(key, value, digest),
             CaRing::TAG => self.cas.load(key, value, digest),
+            AddedProvider::TAG => self.providers.load(key, value, digest),
+            LinkedSession::TAG => self.links.load(key, value, digest).map(drop),
+            KeptLogout::TAG => self.logouts.load(key, value, digest),
+            Webhook::TAG => self.webhooks.load(key, value, digest),
+            OutboxEntry::TAG => self.outbox.load(key, value, digest),
             unknown => Err(LoadError::UnknownTag(unknown)),
         }
     }

@@ -40,6 +40,7 @@ impl World {
         let sessions = users.iter().map(|(key, user)| {
             let session = self.state.session_by_token(&token(*key)).unwrap();
             RereadSession {
+                link: None,
                 rev: session.rev,
                 versions: (
                     session.version,

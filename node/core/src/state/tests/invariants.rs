@@ -145,6 +145,7 @@ fn command(world: &World, n: u8, kind: u8, pick: u8) -> Command {
         20..=22 => Command::Reread(Reread {
             walk: world.state.walk().map_or(0, |walk| walk.index),
             sessions: vec![RereadSession {
+                link: None,
                 rev,
                 versions: (
                     other.map_or(0, |it| it.version),

@@ -208,6 +208,7 @@ fn start(user: &str, n: u8) -> Start {
         own_token: false,
         visitor: None,
         earlier: None,
+        link: None,
         data: None,
         actor: None,
     }

@@ -1,0 +1,207 @@
+//! The one HTTP client with which a node calls providers and the receivers of webhooks.
+//!
+//! An API key chooses these URLs, and must not reach internal services through them. So the client
+//! connects only to addresses that `addresses.rs` allows, uses no proxy, and follows no redirect. Its
+//! errors have no part of a response but the status.
+
+mod addresses;
+#[cfg(test)]
+mod tests;
+
+use crate::format::network::IpNetwork;
+use addresses::{AllowedAddresses, LookUp};
+use reqwest::header::{ACCEPT, CONTENT_TYPE};
+use reqwest::{Client, RequestBuilder, Response, Url, redirect};
+use serde_json::Value;
+use std::error::Error;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// The longest URL, bytes.
+const URL_MAX_BYTES: usize = 2_048;
+/// The longest document, bytes.
+const DOCUMENT_MAX_BYTES: usize = 256 * 1024;
+const DOCUMENT_WAIT_MAX: Duration = Duration::from_secs(5);
+const POST_WAIT_MAX: Duration = Duration::from_secs(15);
+
+/// Where a node may call.
+#[derive(Clone, Debug, Default)]
+pub struct OutboundRules {
+    /// The networks that it may reach although they are internal, also without HTTPS.
+    pub allow_networks: Vec<IpNetwork>,
+    /// CAs that it trusts besides those of the operating system, as PEM.
+    pub ca_pem: Option<String>,
+}
+
+/// Why a call has failed.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum CallError {
+    #[error(
+        "it is not an http(s) URL of at most {URL_MAX_BYTES} bytes without a user name, a password and a fragment"
+    )]
+    Url,
+    #[error(
+        "its host has an internal address; add that network to outbound.allow_networks on each node"
+    )]
+    Internal,
+    #[error("it needs https, or the network of its host in outbound.allow_networks on each node")]
+    NotEncrypted,
+    #[error("the response has the status {0}, and Curfew follows no redirect; use the final URL")]
+    Redirect(u16),
+    #[error("the response has the status {0}")]
+    Status(u16),
+    #[error("no complete response came within {0} s")]
+    TimedOut(u64),
+    #[error("the response has more than {DOCUMENT_MAX_BYTES} bytes")]
+    TooLarge,
+    #[error("the response is not JSON")]
+    NotJson,
+    #[error("the connection failed: {0}")]
+    Connection(String),
+}
+
+/// The client. It is built at its first use, so a node that calls nobody reads no CAs.
+pub(crate) struct Outbound {
+    rules: OutboundRules,
+    look_up: LookUp,
+    /// For `http` and for `https`. A resolver does not learn the scheme, so each has its own.
+    clients: [OnceLock<Result<Client, CallError>>; 2],
+}
+
+impl Outbound {
+    pub(crate) fn new(rules: OutboundRules) -> Self {
+        Self {
+            rules,
+            look_up: Arc::new(addresses::look_up),
+            clients: Default::default(),
+        }
+    }
+
+    /// Reads a URL, and refuses it if this node may not call it. A name without an address may get one
+    /// later, so it passes.
+    pub(crate) async fn check(&self, url: &str) -> Result<Url, CallError> {
+        let url = self.parse(url)?;
+        let allowed = self.allowed(&url);
+        match url.domain() {
+            Some(name) => match allowed.find(name).await {
+                Err(refused @ (CallError::Internal | CallError::NotEncrypted)) => Err(refused),
+                _ => Ok(url),
+            },
+            None => Ok(url),
+        }
+    }
+
+    /// Fetches a JSON document.
+    pub(crate) async fn get(&self, url: &str) -> Result<Value, CallError> {
+        let url = self.parse(url)?;
+        let request = self
+            .client(&url)?
+            .get(url)
+            .header(ACCEPT, "application/json, */*;q=0.5");
+        let mut response = send(request, DOCUMENT_WAIT_MAX).await?;
+        let mut body = Vec::new();
+        let failed = |error| failure(&error, DOCUMENT_WAIT_MAX);
+        while let Some(chunk) = response.chunk().await.map_err(failed)? {
+            if body.len() + chunk.len() > DOCUMENT_MAX_BYTES {
+                return Err(CallError::TooLarge);
+            }
+            body.extend_from_slice(&chunk);
+        }
+        let text = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body);
+        serde_json::from_slice(text).map_err(|_| CallError::NotJson)
+    }
+
+    /// Posts JSON. Only the status of the response counts.
+    pub(crate) async fn post(
+        &self,
+        url: &str,
+        headers: &[(&str, String)],
+        json: String,
+    ) -> Result<(), CallError> {
+        let url = self.parse(url)?;
+        let request = self
+            .client(&url)?
+            .post(url)
+            .header(CONTENT_TYPE, "application/json");
+        let request = headers
+            .iter()
+            .fold(request, |it, (name, value)| it.header(*name, value));
+        send(request.body(json), POST_WAIT_MAX).await.map(drop)
+    }
+
+    /// The HTTP library asks no resolver about an IP address in a URL, so this judges that address.
+    fn parse(&self, text: &str) -> Result<Url, CallError> {
+        let url = Url::parse(text).ok().filter(|url| {
+            text.len() <= URL_MAX_BYTES
+                && matches!(url.scheme(), "http" | "https")
+                && url.username().is_empty()
+                && url.password().or(url.fragment()).is_none()
+        });
+        let url = url.ok_or(CallError::Url)?;
+        let host = url.host_str().ok_or(CallError::Url)?;
+        if let Ok(address) = host.trim_matches(['[', ']']).parse() {
+            self.allowed(&url).judge(address)?;
+        }
+        Ok(url)
+    }
+
+    fn allowed(&self, url: &Url) -> AllowedAddresses {
+        AllowedAddresses {
+            listed: self.rules.allow_networks.as_slice().into(),
+            is_encrypted: url.scheme() == "https",
+            look_up: self.look_up.clone(),
+        }
+    }
+
+    fn client(&self, url: &Url) -> Result<&Client, CallError> {
+        let is_encrypted = url.scheme() == "https";
+        let client = self.clients[usize::from(is_encrypted)].get_or_init(|| {
+            let client = Client::builder()
+                .no_proxy()
+                .redirect(redirect::Policy::none())
+                .http1_only()
+                // Shorter than the usual servers keep an idle connection.
+                .pool_idle_timeout(Duration::from_secs(1))
+                .dns_resolver(self.allowed(url))
+                .user_agent(concat!("curfew/", env!("CARGO_PKG_VERSION")));
+            let own = self.rules.ca_pem.as_ref();
+            let own = own.and_then(|pem| curfew_verifier::ca_certificates(pem.as_bytes()));
+            let client = match is_encrypted {
+                true => client.tls_certs_merge(own.unwrap_or_default()),
+                false => client.tls_certs_only([]),
+            };
+            client
+                .build()
+                .map_err(|error| failure(&error, Duration::ZERO))
+        });
+        client.as_ref().map_err(CallError::clone)
+    }
+}
+
+async fn send(request: RequestBuilder, wait: Duration) -> Result<Response, CallError> {
+    let response = request.timeout(wait).send().await;
+    let response = response.map_err(|error| failure(&error, wait))?;
+    match response.status().as_u16() {
+        200..300 => Ok(response),
+        status @ 300..400 => Err(CallError::Redirect(status)),
+        status => Err(CallError::Status(status)),
+    }
+}
+
+/// The innermost cause. The outer ones have the URL, which may have a secret of the receiver.
+fn failure(error: &reqwest::Error, wait: Duration) -> CallError {
+    if error.is_timeout() {
+        return CallError::TimedOut(wait.as_secs());
+    }
+    let causes = std::iter::successors(error.source(), |&it| it.source());
+    let Some(cause) = causes.last() else {
+        return CallError::Connection("the request cannot be sent".to_owned());
+    };
+    cause.downcast_ref().cloned().unwrap_or_else(|| {
+        let mut text: String = cause.to_string().chars().take(200).collect();
+        if text.contains("UnknownIssuer") || text.contains("No CA certificates") {
+            text += "; put the CA of that server into outbound.ca_file";
+        }
+        CallError::Connection(text)
+    })
+}

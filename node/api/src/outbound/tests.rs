@@ -1,0 +1,132 @@
+//! Names resolve by a list, and only servers of these tests on loopback get a connection.
+
+use super::*;
+use futures::FutureExt as _;
+use std::net::IpAddr;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
+
+/// A client for which each look-up finds the next of these addresses, and then always the last.
+fn client(listed: &[&str], addresses: &[&str]) -> Outbound {
+    let rules = OutboundRules {
+        allow_networks: listed.iter().map(|it| it.parse().unwrap()).collect(),
+        ca_pem: None,
+    };
+    let addresses = addresses.iter().rev().map(|it| it.parse().unwrap());
+    let addresses = Mutex::new(addresses.collect::<Vec<IpAddr>>());
+    let look_up = move |_| {
+        let mut left = addresses.lock().unwrap();
+        let next = if left.len() > 1 {
+            left.pop()
+        } else {
+            left.last().copied()
+        };
+        std::future::ready(Ok(next.into_iter().collect())).boxed()
+    };
+    Outbound {
+        look_up: Arc::new(look_up),
+        ..Outbound::new(rules)
+    }
+}
+
+/// Sends these bytes to each client, and keeps the connection. Returns its port and counts clients.
+async fn server(response: String) -> (u16, Arc<AtomicUsize>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (port, count) = (
+        listener.local_addr().unwrap().port(),
+        Arc::<AtomicUsize>::default(),
+    );
+    let counted = count.clone();
+    tokio::spawn(async move {
+        let mut open = Vec::new();
+        while let Ok((mut stream, _)) = listener.accept().await {
+            counted.fetch_add(1, Ordering::SeqCst);
+            let _ = stream.read(&mut [0; 4096]).await;
+            let _ = stream.write_all(response.as_bytes()).await;
+            open.push(stream);
+        }
+    });
+    (port, count)
+}
+
+fn response(head: &str, body: &str) -> String {
+    let length = body.len();
+    format!("HTTP/1.1 {head}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}")
+}
+
+#[test]
+fn only_global_addresses_with_https_are_allowed() {
+    let client = client(&["10.1.0.0/16"], &[]);
+    let judged = |url: String| client.parse(&url).map(drop);
+    let internal = "0 127.1 0x7f000001 2130706433 10.2.0.1 100.100.0.1 169.254.1.1 172.31.0.1 \
+        192.168.0.1 224.0.0.1 255.255.255.255 [::] [::1] [::ffff:127.0.0.1] [::127.0.0.1] \
+        [64:ff9b::10.2.0.1] [64:ff9b:1::1] [2002:7f00:1::] [2001::1] [fd00::1] [fe80::1] [ff02::1]";
+    for host in internal.split(' ') {
+        assert_eq!(
+            judged(format!("https://{host}/")),
+            Err(CallError::Internal),
+            "{host}"
+        );
+    }
+    for host in ["11.0.0.1", "172.32.0.1", "[2600::1]", "[64:ff9b::11.0.0.1]"] {
+        assert_eq!(judged(format!("https://{host}/")), Ok(()), "{host}");
+        assert_eq!(
+            judged(format!("http://{host}/")),
+            Err(CallError::NotEncrypted),
+            "{host}"
+        );
+    }
+    assert_eq!(judged("http://10.1.2.3/".to_owned()), Ok(()));
+    for url in [
+        "",
+        "crm",
+        "ftp://crm.test/",
+        "https://a:b@crm.test/",
+        "https://crm.test/#a",
+    ] {
+        assert_eq!(judged(url.to_owned()), Err(CallError::Url), "{url}");
+    }
+}
+
+#[actix_rt::test]
+async fn name_is_judged_again_at_each_call() {
+    let (port, connections) = server(response("200 OK", "\u{feff}7")).await;
+    let url = format!("http://crm.test:{port}/");
+    let moving = client(&["127.0.0.2"], &["127.0.0.2", "127.0.0.1"]);
+    assert!(moving.check(&url).await.is_ok());
+    assert_eq!(moving.get(&url).await, Err(CallError::Internal));
+    assert_eq!(
+        moving.post(&url, &[], String::new()).await,
+        Err(CallError::Internal)
+    );
+    assert_eq!(moving.check(&url).await, Err(CallError::Internal));
+    assert_eq!(connections.load(Ordering::SeqCst), 0);
+    assert_eq!(
+        client(&["127.0.0.1"], &["127.0.0.1"]).get(&url).await,
+        Ok(7.into())
+    );
+}
+
+#[actix_rt::test]
+async fn responses_are_bounded_and_never_followed() {
+    let client = client(&["127.0.0.1"], &[]);
+    let (target, connections) = server(response("200 OK", "{}")).await;
+    let moved = format!("302 Found\r\nLocation: http://127.0.0.1:{target}/");
+    let unfinished = "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n{".to_owned();
+    for (sent, error) in [
+        (response(&moved, ""), CallError::Redirect(302)),
+        (response("500 secret", "secret"), CallError::Status(500)),
+        (response("200 OK", "secret"), CallError::NotJson),
+        (
+            response("200 OK", &" ".repeat(DOCUMENT_MAX_BYTES + 1)),
+            CallError::TooLarge,
+        ),
+        (unfinished, CallError::TimedOut(5)),
+    ] {
+        let url = format!("http://127.0.0.1:{}/", server(sent).await.0);
+        assert_eq!(client.get(&url).await, Err(error));
+    }
+    assert_eq!(connections.load(Ordering::SeqCst), 0);
+}

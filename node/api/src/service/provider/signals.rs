@@ -1,0 +1,94 @@
+//! Reads the logouts in a Security Event Token (Shared Signals, CAEP and RISC). Pure functions.
+
+use super::claims::{self, ReportedLogout, id, invalid};
+use crate::error::Problem;
+use curfew_base::tokens::ForeignJwt;
+use curfew_core::domain::{Moment, Provider, SignalStream};
+use serde_json::Value;
+
+const EVENT_PREFIX: &str = "https://schemas.openid.net/secevent/";
+const SESSION_REVOKED: &str = "caep/event-type/session-revoked";
+/// The events that end sessions. `credential-change` does not: it also comes for a new factor.
+const EVENTS: [(&str, &str); 5] = [
+    (SESSION_REVOKED, "session revoked"),
+    ("risc/event-type/sessions-revoked", "sessions revoked"),
+    ("risc/event-type/account-disabled", "account disabled"),
+    ("risc/event-type/account-purged", "account purged"),
+    (
+        "risc/event-type/credential-compromise",
+        "credential compromised",
+    ),
+];
+
+/// The logouts that a token reports; none if it has only other events.
+pub(super) fn logouts(
+    provider: &Provider,
+    stream: &SignalStream,
+    jwt: &ForeignJwt,
+    now: Moment,
+) -> Result<Vec<ReportedLogout>, Problem> {
+    let claims = jwt.claims();
+    if jwt.typ().is_none_or(|it| it != "secevent+jwt") {
+        return Err(invalid("typ must be secevent+jwt"));
+    }
+    let issued_at = claims::issued(claims, (&stream.issuer, &stream.audience), now)?;
+    let events = claims.get("events").and_then(Value::as_object);
+    let events = events.ok_or_else(|| invalid("it must have events"))?;
+    let mut logouts = Vec::new();
+    for (name, cause) in EVENTS {
+        let Some(event) = events.get(&format!("{EVENT_PREFIX}{name}")) else {
+            continue;
+        };
+        let event = event
+            .as_object()
+            .ok_or_else(|| invalid("an event must be an object"))?;
+        let at = claims::past(event, "event_timestamp", now)?.unwrap_or(issued_at);
+        let issuers = [&*provider.issuer, &stream.issuer];
+        let subjects = claims.get("sub_id").into_iter().chain(event.get("subject"));
+        let mut named = subjects.map(|it| named(it, &issuers, name == SESSION_REVOKED));
+        let named = named.find(|it| !it.is_empty()).ok_or_else(|| {
+            invalid(
+                "its subject names no user or session of this issuer by an id; an email address is not enough. Choose the format iss_sub at the provider",
+            )
+        })?;
+        let named = named.into_iter();
+        logouts.extend(named.map(|(sub, sid)| ReportedLogout {
+            sub,
+            sid,
+            at,
+            cause,
+        }));
+    }
+    Ok(logouts)
+}
+
+/// The `sub` and the `sid` of what a subject names.
+fn named(
+    subject: &Value,
+    issuers: &[&str],
+    is_of_session: bool,
+) -> Vec<(Option<String>, Option<String>)> {
+    let member = |name: &str| simple_id(&subject[name], issuers);
+    // Keycloak names all sessions of a user as `ALL`.
+    let sid = member("session").filter(|sid| is_of_session && sid != "ALL");
+    match (member("user"), sid, simple_id(subject, issuers)) {
+        (None, None, None) => Vec::new(),
+        // The format `opaque` does not say whether its id is that of a user or of a session.
+        (None, None, Some(id)) if is_of_session && subject.get("id").is_some() => {
+            vec![(Some(id.clone()), None), (None, Some(id))]
+        }
+        (None, None, user) => vec![(user, None)],
+        (user, sid, _) => vec![(user, sid)],
+    }
+}
+
+/// The id in the formats `iss_sub` and `opaque`, or in one of the `aliases`. Okta leaves out `format`.
+fn simple_id(subject: &Value, issuers: &[&str]) -> Option<String> {
+    let aliases = subject["identifiers"].as_array().into_iter().flatten();
+    std::iter::once(subject)
+        .chain(aliases)
+        .find_map(|it| match it["iss"].as_str() {
+            Some(issuer) => id(it.get("sub")).filter(|_| issuers.contains(&issuer)),
+            None => id(it.get("id")),
+        })
+}
