@@ -39,6 +39,10 @@ tests:
       - {series: 'curfew_sessions_active{job="curfew", instance="node-1"}', values: "4600000x120"}
       - {series: 'curfew_stored_sessions{job="curfew", instance="node-1", application="shop"}', values: "4100x120"}
       - {series: 'curfew_stored_sessions_with_user{job="curfew", instance="node-1", application="shop"}', values: "0x120"}
+      - {series: 'curfew_provider_failing{job="curfew", instance="node-1", provider="keycloak"}', values: "1x120"}
+      - {series: 'curfew_provider_tokens_total{job="curfew", instance="node-1", provider="keycloak", result="failed"}', values: "0x100 1x19"}
+      - {series: 'curfew_webhook_backlog_age_seconds{job="curfew", instance="node-1", webhook="crm"}', values: "600+5x120"}
+      - {series: 'curfew_webhook_paused{job="curfew", instance="node-1", webhook="crm"}', values: "1x120"}
       - {series: 'curfew_verifier_fresh{job="curfew-verifier", instance="shop"}', values: "0x120"}
       - {series: 'curfew_verifier_resyncs_total{job="curfew-verifier", instance="shop"}', values: "0x100 1x19"}
     alert_rule_test:
@@ -207,6 +211,38 @@ tests:
               summary: "Curfew sees no user in the sessions of shop, so a revocation by user misses them."
               description: "Run `curfew applications fields shop`."
               runbook: docs/use/applications.md#fields
+      - alertname: CurfewProviderFailing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: curfew, provider: keycloak}
+            exp_annotations:
+              summary: "The provider keycloak has an error, so its logouts may end no session."
+              description: "Run `curfew providers list`. Correct the last error, then log out once at the provider."
+              runbook: docs/use/providers.md#receive-logouts
+      - alertname: CurfewProviderLogoutFailed
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: curfew, provider: keycloak}
+            exp_annotations:
+              summary: "A node could not apply a logout or signal of the provider keycloak, so a session may still be active."
+              description: "Run `journalctl -u curfew` on each machine for the cause. Most providers never retry: end the sessions with `curfew session revoke --user USER`."
+              runbook: docs/use/providers.md#receive-logouts
+      - alertname: CurfewWebhookBehind
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: curfew, webhook: crm}
+            exp_annotations:
+              summary: "A message has waited more than 15 minutes for the webhook crm."
+              description: "Run `curfew webhooks list` for the last error, and repair the receiver. Messages wait for four days."
+              runbook: docs/use/providers.md#send-webhooks
+      - alertname: CurfewWebhookPaused
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: curfew, webhook: crm}
+            exp_annotations:
+              summary: "The webhook crm is paused, and delivers nothing."
+              description: "Run `curfew webhooks list` for the cause. Then resume, rotate or remove the webhook."
+              runbook: docs/use/providers.md#send-webhooks
       - alertname: CurfewVerifierStale
         eval_time: 10m
         exp_alerts:
@@ -265,6 +301,11 @@ tests:
       - {series: 'curfew_sessions_active{job="curfew", instance="node-1"}', values: "4000000x120"}
       - {series: 'curfew_stored_sessions{job="curfew", instance="node-1", application="shop"}', values: "4100x120"}
       - {series: 'curfew_stored_sessions_with_user{job="curfew", instance="node-1", application="shop"}', values: "1x120"}
+      - {series: 'curfew_provider_failing{job="curfew", instance="node-1", provider="keycloak"}', values: "0x120"}
+      - {series: 'curfew_provider_tokens_total{job="curfew", instance="node-1", provider="keycloak", result="failed"}', values: "2x120"}
+      - {series: 'curfew_provider_tokens_total{job="curfew", instance="node-1", provider="keycloak", result="refused"}', values: "0+1x120"}
+      - {series: 'curfew_webhook_backlog_age_seconds{job="curfew", instance="node-1", webhook="crm"}', values: "300+5x120"}
+      - {series: 'curfew_webhook_paused{job="curfew", instance="node-1", webhook="crm"}', values: "0x120"}
       - {series: 'curfew_verifier_fresh{job="curfew-verifier", instance="shop"}', values: "1x120"}
       - {series: 'curfew_verifier_resyncs_total{job="curfew-verifier", instance="shop"}', values: "1x120"}
     promql_expr_test:

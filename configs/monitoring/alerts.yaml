@@ -203,6 +203,42 @@ groups:
           description: "Run `curfew applications fields {{ $labels.application }}`."
           runbook: docs/use/applications.md#fields
 
+      - alert: CurfewProviderFailing
+        expr: max by (job, provider) (curfew_provider_failing) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The provider {{ $labels.provider }} has an error, so its logouts may end no session."
+          description: "Run `curfew providers list`. Correct the last error, then log out once at the provider."
+          runbook: docs/use/providers.md#receive-logouts
+
+      - alert: CurfewProviderLogoutFailed
+        expr: sum by (job, provider) (increase(curfew_provider_tokens_total{result="failed"}[10m])) > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "A node could not apply a logout or signal of the provider {{ $labels.provider }}, so a session may still be active."
+          description: "Run `journalctl -u curfew` on each machine for the cause. Most providers never retry: end the sessions with `curfew session revoke --user USER`."
+          runbook: docs/use/providers.md#receive-logouts
+
+      - alert: CurfewWebhookBehind
+        expr: max by (job, webhook) (curfew_webhook_backlog_age_seconds) > 15 * 60
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A message has waited more than 15 minutes for the webhook {{ $labels.webhook }}."
+          description: "Run `curfew webhooks list` for the last error, and repair the receiver. Messages wait for four days."
+          runbook: docs/use/providers.md#send-webhooks
+
+      - alert: CurfewWebhookPaused
+        expr: max by (job, webhook) (curfew_webhook_paused) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The webhook {{ $labels.webhook }} is paused, and delivers nothing."
+          description: "Run `curfew webhooks list` for the cause. Then resume, rotate or remove the webhook."
+          runbook: docs/use/providers.md#send-webhooks
+
   - name: curfew-verifiers
     interval: 5s
     rules:
