@@ -14,6 +14,8 @@ fn covered_by(way: Way) -> &'static [&'static str] {
             "[api]",
             "ListenerName::Api",
             "RouteAccess::Scope",
+            "RouteAccess::Provider",
+            "providers.rs",
             "sessions/actor.rs",
             "sessions/authenticate.rs",
             "sessions/change.rs",
@@ -78,8 +80,12 @@ const NO_WAY_IN: &[&str] = &[
     "admin/invitations.rs",
     "admin/keyring.rs",
     "admin/policy/",
+    "admin/providers.rs",
     "admin/secrets.rs",
     "admin/stolen.rs",
+    "admin/webhooks.rs",
+    // It only sends revocations.
+    "webhooks/",
 ];
 
 fn root() -> PathBuf {
