@@ -11,7 +11,8 @@
 //! 6. The reader adds two applications that share their users, and is warned of an earlier key. The
 //!    logout of a user names the application. An application goes only after its key.
 //! 7. A user id stays text in the address and in requests. Dots as another id ask no route.
-//! 8. A second tab is signed in too. It signs out, and the first one follows.
+//! 8. A webhook stands below the applications, until it is removed.
+//! 9. A second tab is signed in too. It signs out, and the first one follows.
 
 use super::console::{ENTER, ESCAPE, SELECT_ALL, choose, close, has_dialog, sign_in, view};
 use cluster_tests::browser::Browser;
@@ -46,6 +47,7 @@ fn t99_console_finds_and_keeps_its_place() {
     makes_a_key_by_purpose(&browser, &client);
     adds_and_removes_applications(&browser, &cluster);
     keeps_ids_as_text(&browser, &client);
+    shows_a_webhook(&browser, &client);
     let complaints = browser.complaints();
     let unexpected: Vec<_> = complaints
         .iter()
@@ -307,4 +309,16 @@ fn adds_and_removes_applications(browser: &Browser, cluster: &TestCluster) {
     view(browser, removal, "Its name and its audience become free");
     choose(browser);
     browser.waits("!document.body.innerText.includes('forum')");
+}
+
+fn shows_a_webhook(browser: &Browser, client: &RecordingClient) {
+    let webhook = json!({"name": "crm", "url": "https://crm.invalid/"});
+    client
+        .admin(1, "POST", "/admin/v1/webhooks", Some(&webhook))
+        .done("a webhook");
+    view(browser, "api-keys", "https://crm.invalid/");
+    client
+        .admin(1, "DELETE", "/admin/v1/webhooks/crm", None)
+        .done("the removal of the webhook");
+    browser.waits("!document.body.innerText.includes('Webhooks')");
 }

@@ -1,4 +1,4 @@
-// The API keys, without their secrets, by what each is for. The applications stand above them.
+// The API keys, without their secrets, by what each is for. Applications, providers and webhooks stand above them.
 
 import { change, get } from './api.js';
 import { APPLICATION_SCOPES, addButton, applicationTable, loadApplications } from './applications.js';
@@ -7,6 +7,7 @@ import { secret } from './dialog.js';
 import { h } from './dom.js';
 import { ago, when } from './format.js';
 import { badge, check, empty, field, folded, heading, named, opens, pageQuery, pager, section, table } from './parts.js';
+import { loadProvidersAndWebhooks, providersAndWebhooks } from './providers.js';
 
 const PATH = '/admin/v1/api-keys';
 
@@ -39,8 +40,9 @@ const purposeOf = (scopes) => PURPOSES.find(([, , of]) => String(of.toSorted()) 
 export const apiKeys = {
   title: 'API keys',
   everyMs: () => 5000,
-  load: ({ query }) => Promise.all([loadApplications(), get(`${PATH}?${pageQuery(query, { limit: 50 })}`)]),
-  draw: ([applications, { api_keys: all, next_cursor: next }]) => [
+  load: ({ query }) =>
+    Promise.all([loadApplications(), loadProvidersAndWebhooks(), get(`${PATH}?${pageQuery(query, { limit: 50 })}`)]),
+  draw: ([applications, lists, { api_keys: all, next_cursor: next }]) => [
     heading(
       'API keys',
       'Give each program and each person a key with only the rights that it needs.',
@@ -51,6 +53,7 @@ export const apiKeys = {
       { about: 'The keys of an application reach only its own sessions.' },
       applicationTable(applications),
     ),
+    providersAndWebhooks(lists),
     section(
       'All keys',
       { action: can('admin:write') && opens('New API key …', 'new-api-key') },

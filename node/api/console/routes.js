@@ -12,6 +12,7 @@ import { live } from './live.js';
 import { changeMember, invite, manageMember, replaceMember, takeBack } from './members.js';
 import { overview } from './overview.js';
 import { policy } from './policy.js';
+import { resumeWebhook, testWebhook } from './providers.js';
 import { keptReceipt, receiptDialog } from './receipt.js';
 import { ofAddress, sessions } from './sessions.js';
 
@@ -46,6 +47,8 @@ export const DIALOGS = {
   withdraw: { dialog: withdrawKey, scopes: ['admin:keys'] },
   'add-application': { dialog: addApplication, scopes: ['admin:write', ...APPLICATION_SCOPES] },
   'remove-application': { dialog: removeApplication, scopes: ['admin:write'] },
+  'test-webhook': { dialog: testWebhook, scopes: ['admin:write'] },
+  'resume-webhook': { dialog: resumeWebhook, scopes: ['admin:write'] },
   'new-api-key': { dialog: newApiKey, scopes: ['admin:write'] },
   'rotate-api-key': { dialog: rotateApiKey, scopes: ['admin:write'] },
   'revoke-api-key': { dialog: revokeApiKey, scopes: ['admin:write'] },

@@ -60,6 +60,7 @@ files! {
     "plot.js" SCRIPT;
     "policy.js" SCRIPT;
     "programs.js" SCRIPT;
+    "providers.js" SCRIPT;
     "receipt.js" SCRIPT;
     "repeat.js" SCRIPT;
     "router.js" SCRIPT;
