@@ -300,6 +300,12 @@ export interface components {
             /** @description The factors that your application has verified, at most 16. */
             factors?: components["schemas"]["FactorRequest"][] | null;
             /**
+             * @description The ID token of the login at your provider, which your application has checked. A logout at the provider then ends the session. The node does not store the token.
+             *
+             *     The response is 400 if `iss` and `aud` are those of no provider of your application, or the token is older than an hour. It is 409 `logged_out_at_provider` if the logout came first.
+             */
+            id_token?: string | null;
+            /**
              * Format: uint64
              * @description The idle time-out. The policy has the default and the cap.
              */

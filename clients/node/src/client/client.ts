@@ -1,5 +1,6 @@
 import type { AuthenticateRequest, ChangeRequest, RevokeRequest, SessionAnswer, SessionPage, SessionShape, SessionsEnded, StartRequest } from "./api.js";
 import { NodeCaller } from "./caller.js";
+import { checkIdToken } from "./id-token.js";
 import { resolveSettings, type Settings } from "../settings.js";
 
 /** Options of one call. */
@@ -64,6 +65,7 @@ export class Client {
   /** Without `user_id`, the session is that of a visitor. */
   async start(request: StartRequest, options?: WriteOptions): Promise<VisitorSession>;
   async start(request: StartRequest, options?: WriteOptions): Promise<VisitorSession> {
+    checkIdToken("start: id_token", request.id_token);
     return this.#write("POST", "/v1/sessions", request, options);
   }
 

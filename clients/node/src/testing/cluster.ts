@@ -1,4 +1,5 @@
 import type { SessionShape } from "../client/api.js";
+import { idTokenMember } from "../client/id-token.js";
 import type { HttpResponse } from "../http/http.js";
 import type { FedVerifier, StandInCall } from "../stand-in.js";
 import type { Clock } from "../verifier/clock.js";
@@ -32,9 +33,10 @@ export class TestCluster {
   readonly clock: Clock = { bootUs: () => Date.now() * 1000, wallMs: () => Date.now(), slept: () => [0, 0] };
 
   /** Starts a session, as if the user had logged in with another browser. */
-  login(userId: string, { factors = [], ...members }: TestLoginOptions = {}): TestLogin {
+  login(userId: string, { factors = [], idToken, ...members }: TestLoginOptions = {}): TestLogin {
     if (typeof userId !== "string" || userId === "") throw new TypeError("login: the id of the user must be a text that is not empty");
-    const stored = this.#store.start({ ...members, user_id: userId, factors: factors.map((it) => (typeof it === "string" ? { method: it } : it)) });
+    const verified = factors.map((it) => (typeof it === "string" ? { method: it } : it));
+    const stored = this.#store.start({ ...members, ...idTokenMember(idToken), user_id: userId, factors: verified });
     const cookie = [...this.#cookieNames].map((name) => `${name}=${stored.token}`).join("; ");
     return { userId, sessionId: stored.session.session_id, sessionToken: stored.token, jwt: this.#feed.sign(stored), cookie, headers: { cookie } };
   }

@@ -11,7 +11,7 @@ const TTL_SECONDS = 30 * 86_400;
 /** Longer than a JWT lives. */
 const KEEP_MS = 3_600_000;
 const RESERVED_CLAIMS = "acr act amr aud auth_time azp client_id cnf curfew_change events exp iat iss jti may_act nbf rev sid status sub sub_id".split(" ");
-const START_MEMBERS = ["user_id", "claims", "attributes", "factors", "audience", "ttl_seconds", "idle_timeout_seconds", "actor", "replaces_token"];
+const START_MEMBERS = ["user_id", "claims", "attributes", "factors", "audience", "ttl_seconds", "idle_timeout_seconds", "actor", "replaces_token", "id_token"];
 
 type Members = Record<string, unknown>;
 
@@ -61,6 +61,7 @@ export class Store {
 
   start(request: StartRequest & { replaces_token?: string | null }): Stored {
     checkMembers(request, START_MEMBERS);
+    if (request.id_token != null && request.user_id == null) throw refuse(400, "invalid_field", "id_token is for a login; send it with user_id");
     if (this.#sessions.size >= SESSIONS_MAX) throw lacks(`room for more than ${SESSIONS_MAX} sessions; call \`cluster.reset()\` between tests`);
     const ttlSeconds = request.ttl_seconds ?? TTL_SECONDS;
     if (!Number.isInteger(ttlSeconds) || ttlSeconds < 1 || ttlSeconds > 12 * TTL_SECONDS) throw refuse(400, "invalid_field", "ttl_seconds is out of range");

@@ -1,4 +1,5 @@
 import type { ChangeRequest, FactorRequest, RevokeRequest, StartRequest } from "../client/api.js";
+import { idTokenMember } from "../client/id-token.js";
 import { CurfewError, LoginRequired, Refused } from "../errors.js";
 import type { Claims } from "../index.js";
 import { CrossSiteRequest, forUser, fromRefused } from "../problem.js";
@@ -16,7 +17,9 @@ import { checkStepUp, readStepUp, type StepUp } from "./step-up.js";
 import { SessionWatch } from "./watch.js";
 
 /** What a login can set besides the user: `claims`, `ttl_seconds` and other members of the HTTP API. */
-export interface LoginOptions extends Omit<StartRequest, "user_id" | "actor" | "factors" | "replaces_token"> {
+export interface LoginOptions extends Omit<StartRequest, "user_id" | "actor" | "factors" | "replaces_token" | "id_token"> {
+  /** The ID token of your login provider, after you have checked it. A logout at the provider then ends the session. */
+  idToken?: string | undefined;
   /** What the user has proven, such as `["pwd", "otp"]`. */
   factors?: readonly (string | FactorRequest)[] | undefined;
   /** The user of the present session acts as this user, for example to help. The node records the reason. */
@@ -125,9 +128,9 @@ export class RequestSession {
       if (typeof options !== "object") throw new TypeError("login: the options must be an object, such as { claims }");
       if (crossSite.isForged(this.#request) && !crossSite.isExempt(this.#request)) throw new CrossSiteRequest();
       this.#cookies.check();
-      const { actor, factors = [], ...members } = options;
+      const { actor, factors = [], idToken, ...members } = options;
       const attributes = { ...deviceAttributes(this.#request), ...members.attributes };
-      const request = { ...loginDefaults, ...members, user_id: userId, attributes, factors: factors.map(toFactor) };
+      const request = { ...loginDefaults, ...members, ...idTokenMember(idToken), user_id: userId, attributes, factors: factors.map(toFactor) };
       const started = await this.#unwatched(() =>
         actor === undefined
           ? startInPlaceOf(this.#services, this.#shown, request)

@@ -38,8 +38,8 @@ export class Cluster implements AsyncDisposable {
     this.client = new Client(this.settings);
   }
 
-  static async start(size: 1 | 3 = 1): Promise<Cluster> {
-    return new Cluster(await startNodes(size, { program }));
+  static async start(size: 1 | 3 = 1, settings: Record<string, string> = {}): Promise<Cluster> {
+    return new Cluster(await startNodes(size, { program, settings }));
   }
 
   /** The settings of a client or a verifier of this cluster. */

@@ -59,8 +59,20 @@ class Pause:
 
 def start(user_id: str | None, options: Mapping[str, Any]) -> Call:
     """Starts a session."""
+    check_id_token(options)
     body = dict(options) if user_id is None else {"user_id": user_id, **options}
     return Call("POST", "/v1/sessions", body, is_write=True)
+
+
+def check_id_token(options: Mapping[str, Any]) -> None:
+    """Raises unless the ID token is absent or a text. A node takes ``None`` for absent, and would link nothing."""
+    if "id_token" not in options:
+        return
+    advice = "pass the ID token as the text that the provider has sent, or leave it out"
+    if not isinstance(options["id_token"], str):
+        raise TypeError(f"id_token is of the type {type(options['id_token']).__name__}; {advice}")
+    if not options["id_token"]:
+        raise ValueError(f"id_token is empty; {advice}")
 
 
 def authenticate(credential: Mapping[str, Any]) -> Call:

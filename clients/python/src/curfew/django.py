@@ -15,6 +15,7 @@ from django.http import HttpRequest, HttpResponse
 from django.http.response import HttpResponseBase, StreamingHttpResponse
 from django.utils.asyncio import async_unsafe
 from django.views.decorators.csrf import csrf_exempt
+from django.views.decorators.debug import sensitive_variables
 
 from .errors import CurfewError
 from .web import AsyncSession, LoginState, Session, Web, WebRequest, answer_to
@@ -55,7 +56,7 @@ class DjangoSession(Session):
         """Whether the session has ended. Ask before each part of a long response."""
         return super().ended
 
-    login = async_unsafe(Session.login)
+    login = sensitive_variables()(async_unsafe(Session.login))  # Error reports must not show the ID token.
     logout = async_unsafe(Session.logout)
     logout_everywhere = async_unsafe(Session.logout_everywhere)
     require = async_unsafe(Session.require)

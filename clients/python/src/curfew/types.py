@@ -59,6 +59,11 @@ class StartRequest(TypedDict):
     `session_data_max_bytes` limits them."""
     factors: NotRequired[list[FactorRequest] | None]
     """The factors that your application has verified, at most 16."""
+    id_token: NotRequired[str | None]
+    """The ID token of the login at your provider, which your application has checked. A logout at the
+    provider then ends the session. The node does not store the token.  The response is 400 if `iss` and
+    `aud` are those of no provider of your application, or the token is older than an hour. It is 409
+    `logged_out_at_provider` if the logout came first."""
     idle_timeout_seconds: NotRequired[int | None]
     """The idle time-out. The policy has the default and the cap."""
     replaces_token: NotRequired[str | None]

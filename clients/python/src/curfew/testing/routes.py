@@ -8,7 +8,7 @@ import secrets
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import parse_qsl, unquote
 
-from .._calls import error_of
+from .._calls import check_id_token, error_of
 from .._http import Response
 from ..errors import CurfewError, Unavailable
 from ..types import AuthenticateRequest, ChangeRequest, RevokeRequest, StartRequest
@@ -62,6 +62,9 @@ class Routes:
     def start_session(self, members: dict[str, Any], audience: str | None) -> Record:
         """Checks the members, and stores the session."""
         _check(members, [*StartRequest.__annotations__, "user_id", "replaces_token"])
+        check_id_token(members)
+        if "id_token" in members and "user_id" not in members:
+            raise _problem(400, "invalid_field", "id_token is for a login; send it with user_id")
         ttl_seconds = members.get("ttl_seconds", SESSION_TTL_SECONDS)
         if not isinstance(ttl_seconds, int) or not 0 < ttl_seconds <= SESSION_TTL_SECONDS:
             raise _problem(400, "invalid_field", f"ttl_seconds must be from 1 to {SESSION_TTL_SECONDS}")

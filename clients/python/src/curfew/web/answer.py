@@ -14,7 +14,8 @@ from .state import StepUpNeeded
 if TYPE_CHECKING:
     from .request import WebRequest
 
-TITLES = {401: "Log in first", 403: "Not allowed here", 409: "End another session first", 503: "Try again soon"}
+TITLES = {401: "Log in first", 403: "Not allowed here", 503: "Try again soon"}
+CONFLICT_TITLES = {"session_limit_reached": "End another session first", "logged_out_at_provider": "Log in again"}
 
 
 @dataclass
@@ -42,11 +43,13 @@ def answer_to(error: CurfewError, request: WebRequest, login_url: str | None = N
         headers["Retry-After"] = str(max(math.ceil(error.retry_after or 1), 1))
     elif isinstance(error, RequestRefused) and error.status == 403:
         status = 403
-    elif error.code == "session_limit_reached":
+    elif error.code in CONFLICT_TITLES:
         status = 409
     else:
         return None
-    title = "Verify another factor" if isinstance(error, StepUpRequired) else TITLES[status]
+    title = CONFLICT_TITLES.get(error.code) or TITLES[status]
+    if isinstance(error, StepUpRequired):
+        title = "Verify another factor"
     problem = {"status": status, "code": error.code, "title": title, "detail": str(error)}
     return Answer(status, json.dumps(problem).encode(), headers)
 

@@ -49,6 +49,8 @@ class LoginOptions(TypedDict, total=False):
     """Data that the session keeps, beside ``user_agent`` and ``ip_address``."""
     actor: Mapping[str, str]
     """``{"reason": "ticket 4711"}``: the user of the present session acts as this user."""
+    id_token: str
+    """The ID token of your login provider, after you have checked it. A logout there then ends the session."""
     audience: list[str]
     ttl_seconds: int
     idle_timeout_seconds: int

@@ -1,0 +1,130 @@
+"""A logout at the login provider ends the session that has its ID token."""
+
+from __future__ import annotations
+
+import json
+import secrets
+import threading
+import time
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from typing import TYPE_CHECKING, Any
+
+import jwt as pyjwt
+import pytest
+from cluster import Cluster, http, wait_until
+from cryptography.hazmat.primitives.asymmetric import ec
+from flask import Flask, g, request
+from jwt.algorithms import ECAlgorithm
+
+from curfew import Client, RequestRefused
+from curfew.flask import LOCAL_COOKIE, Curfew, login_required
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from curfew.testing import StandIn
+
+KEY = ec.generate_private_key(ec.SECP256R1())
+
+
+class Documents(BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        issuer = f"http://{self.headers['Host']}"
+        keys = {"keys": [{**ECAlgorithm.to_jwk(KEY.public_key(), as_dict=True), "kid": "one"}]}
+        document = keys if self.path == "/keys" else {"issuer": issuer, "jwks_uri": f"{issuer}/keys"}
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(json.dumps(document).encode())
+
+
+class Provider:
+    def __init__(self, issuer: str, cluster: Cluster) -> None:
+        self.issuer, self.cluster = issuer, cluster
+        added = {"name": "mock", "issuer": issuer, "client_id": "shop", "application": "root"}
+        cluster.call("POST", "/admin/v1/providers", added)
+
+    def sign(self, **claims: Any) -> str:
+        now = int(time.time())
+        usual = {"iss": self.issuer, "aud": "shop", "sub": "ada", "iat": now, "exp": now + 120}
+        return pyjwt.encode({**usual, **claims}, KEY, "ES256", {"kid": "one"})
+
+    def log_out(self, sid: str) -> None:
+        events: Any = {"http://schemas.openid.net/event/backchannel-logout": {}}
+        form = {"logout_token": self.sign(sid=sid, jti=secrets.token_hex(), events=events)}
+        http.post(f"{self.cluster.urls[0]}/v1/providers/mock/logout", data=form).raise_for_status()
+
+
+@pytest.fixture(scope="module")
+def provider() -> Iterator[Provider]:
+    with (
+        Cluster(1, CURFEW__OUTBOUND__ALLOW_NETWORKS='["127.0.0.1"]') as cluster,
+        HTTPServer(("127.0.0.1", 0), Documents) as server,
+    ):
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            yield Provider(f"http://127.0.0.1:{server.server_port}", cluster)
+        finally:
+            server.shutdown()
+
+
+def make_shop(**settings: Any) -> Flask:
+    app = Flask(__name__)
+    app.testing = True
+    Curfew(app, **settings)
+
+    @app.post("/login")
+    def login() -> str:
+        g.curfew.login("ada", **request.get_json())
+        return "done"
+
+    @app.get("/who")
+    @login_required
+    def who() -> str:
+        return str(g.curfew.user_id)
+
+    return app
+
+
+@pytest.fixture(scope="module")
+def app(provider: Provider) -> Iterator[Flask]:
+    shop = make_shop(nodes=provider.cluster.urls, api_key=provider.cluster.key)
+    yield shop
+    shop.extensions["curfew"].close()
+
+
+def test_logout_at_the_provider_ends_the_session(provider: Provider, app: Flask) -> None:
+    browser = app.test_client()
+    browser.post("/login", json={})
+    assert browser.post("/login", json={"id_token": provider.sign(sid="first")}).status_code == 200
+    assert browser.get("/who").text == "ada"
+    provider.log_out("first")
+    wait_until("the session is refused", lambda: browser.get("/who").status_code == 401)
+
+
+def test_refused_login_keeps_the_earlier_session(provider: Provider, app: Flask) -> None:
+    browser, late = app.test_client(), provider.sign(sid="late")
+    browser.post("/login", json={})
+    earlier = browser.get_cookie(LOCAL_COOKIE)
+    assert earlier is not None
+    provider.log_out("late")
+    response = browser.post("/login", json={"id_token": late})
+    assert (response.status_code, json.loads(response.text)["code"]) == (409, "logged_out_at_provider")
+    for id_token, kind, message in [
+        (provider.sign(aud="forum"), RequestRefused, "id_token has the iss and aud of no provider"),
+        ("", ValueError, "id_token is empty"),
+        (None, TypeError, "id_token is of the type NoneType"),
+        ([late], TypeError, "id_token is of the type list"),
+    ]:
+        with pytest.raises(kind, match=message) as raised:
+            browser.post("/login", json={"id_token": id_token})
+        assert "eyJ" not in repr(raised.value)
+    with Client(nodes=provider.cluster.urls, api_key=provider.cluster.key) as client:
+        client.authenticate(session_token=earlier.value)
+        with pytest.raises(RequestRefused) as refused:
+            client.start("ada", id_token=late)
+        assert (refused.value.status, refused.value.code) == (409, "logged_out_at_provider")
+
+
+def test_stand_in_accepts_an_id_token(curfew: StandIn) -> None:
+    assert curfew.login("ada", id_token="any text").is_active
+    assert make_shop().test_client().post("/login", json={"id_token": "any text"}).status_code == 200
