@@ -793,7 +793,7 @@ fn commands_of_level_21() -> Vec<Command> {
         ..end_stolen()
     });
     let reseals = EncryptedKind::ALL.iter().map(reseal);
-    reseals
+    let mut commands: Vec<_> = reseals
         .chain([theft])
         .chain(commands_of_applications())
         .chain(commands_of_stores())
@@ -805,7 +805,82 @@ fn commands_of_level_21() -> Vec<Command> {
             ..start(1, "user-123")
         })])
         .chain(commands_of_cas())
-        .collect()
+        .collect();
+    let index = eventful().last_applied() + commands.len() as u64 + 3;
+    commands.extend(commands_of_providers(index));
+    commands
+}
+
+/// `index` is that of the entry with the second command.
+fn commands_of_providers(index: u64) -> Vec<Command> {
+    use curfew_core::command::{
+        ChangeWebhook, NewWebhook, NoteDelivery, NoteProvider, WebhookChange,
+    };
+    use curfew_core::domain::{Provider, ProviderLogout, SignalStream, UnlinkedSessions};
+    let text = str::to_owned;
+    let provider = Provider {
+        name: text("id"),
+        issuer: text("https://id.test"),
+        client_id: text("client"),
+        application: text("shop"),
+        sub_is_user: true,
+        id_token_fields: vec![text("auth.raw")],
+        signals: Some(SignalStream {
+            issuer: text("https://signals.test"),
+            audience: text("stream"),
+        }),
+        created_by: text("root"),
+    };
+    let login = |n, sid| {
+        Command::Start(Start {
+            link: Some(provider.link("ada", Some(sid), Moment(1_000))),
+            ..start(n, "ada")
+        })
+    };
+    let webhook = |change| {
+        Command::ChangeWebhook(ChangeWebhook {
+            name: text("crm"),
+            change,
+        })
+    };
+    vec![
+        Command::RemoveProvider(text("id")),
+        Command::AddProvider(Box::new(provider.clone())),
+        webhook(WebhookChange::Remove(())),
+        webhook(WebhookChange::Add(NewWebhook {
+            url: text("https://crm.test/"),
+            application: None,
+            secret: sealed(),
+            by: text("root"),
+        })),
+        webhook(WebhookChange::Rotate(sealed())),
+        webhook(WebhookChange::Resume(())),
+        login(0xa1, "kept"),
+        login(0xa2, "ended"),
+        Command::LogOut(ProviderLogout {
+            provider: index,
+            subjects: provider.logged_out(Some("ada"), Some("ended")),
+            issued_at: Moment(2_000),
+            unlinked: Some(UnlinkedSessions {
+                application: text("shop"),
+                user_id: text("ada"),
+                started_by: Moment(3_000),
+            }),
+            reason: text("logout"),
+        }),
+        Command::ContinueLogout(()),
+        Command::NoteProvider(NoteProvider {
+            provider: index,
+            error: Some(text("no keys")),
+        }),
+        Command::NoteDelivery(NoteDelivery {
+            webhook: index + 2,
+            cursor: 1,
+            dropped_through: Some(2),
+            error: Some(text("410")),
+            is_gone: true,
+        }),
+    ]
 }
 
 fn commands_of_cas() -> Vec<Command> {
@@ -919,7 +994,7 @@ fn commands_of_stores() -> Vec<Command> {
         writer: SessionWriter::Unknown(()),
         read: 0,
         facts: WriteFacts {
-        link: None,
+            link: None,
             database: 2,
             is_unreadable: true,
             fields_version: 0,
@@ -979,7 +1054,7 @@ fn level_21_has_its_golden_bytes() {
         .map(|command| line(&format!("command {}", command.tag()), command))
         .collect();
     let mut state = eventful();
-    for (id, command) in (0xe0..).zip([Command::RaiseLevel(21)].into_iter().chain(commands)) {
+    for (id, command) in (0xc0..).zip([Command::RaiseLevel(21)].into_iter().chain(commands)) {
         let (index, at) = (state.last_applied() + 1, state.last_at());
         let request = Request {
             id: CommandId([id; 16]),
@@ -996,7 +1071,7 @@ fn level_21_has_its_golden_bytes() {
     assert_golden("level-21.txt", &lines);
     // New kinds of rows need no level.
     let has_level = |(what, bytes): &(String, Vec<u8>)| {
-        bytes[0] == 21 || ("row 19".."row 1e").contains(&what.as_str())
+        bytes[0] == 21 || ("row 19".."row 23").contains(&what.as_str())
     };
     assert!(lines.iter().all(has_level));
 }
@@ -1042,6 +1117,13 @@ fn every_outcome_has_its_golden_bytes() {
         Refusal::ApplicationHasApiKeys(()),
         Refusal::ImportForgotten(Moment(1_767_261_600_000)),
         Refusal::CaChanged(()),
+        Refusal::UnknownProvider(()),
+        Refusal::ProviderExists("id".to_owned()),
+        Refusal::LoggedOut(()),
+        Refusal::UnknownWebhook(()),
+        Refusal::WebhookExists(()),
+        Refusal::WebhookLacksSecret(()),
+        Refusal::ApplicationInUse(()),
     ];
     let replayed = Replayed {
         index: 7,

@@ -4,8 +4,8 @@
 use crate::error::Problem;
 use crate::format::form::Form;
 use crate::request::call::{Call, HandlerResult};
-use crate::service::provider::keys::TokenKind;
 use crate::service::provider::receive::PushedToken;
+use crate::service::provider_keys::TokenKind;
 use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
 use curfew_core::domain::AuditRecord;

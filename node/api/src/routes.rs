@@ -837,6 +837,10 @@ mod tests {
                     assert!(route.pattern.starts_with("/v1/devices"));
                     continue;
                 }
+                Provider => {
+                    assert!(route.pattern.starts_with("/v1/providers/"));
+                    continue;
+                }
                 AnyKey => {
                     assert_eq!(route.pattern, "/v1/findings");
                     continue;

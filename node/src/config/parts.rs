@@ -382,10 +382,16 @@ impl OutboundSettings {
     ///
     /// # Errors
     /// Why the file cannot be used.
-    pub(crate) fn ca_pem(&self) -> Result<Option<String>, String> {
+    pub(crate) fn ca_pem(&self) -> Result<Option<String>, super::ConfigError> {
         let read = |file: &PathBuf| {
             let pem = super::read_public_file(file).and_then(|it| super::certificates_in(&it));
-            pem.map_err(|why| format!("{} {why}", file.display()))
+            pem.map_err(|why| {
+                super::ConfigError::for_setting(
+                    "outbound.ca_file",
+                    format!("file {}", file.display()),
+                    why,
+                )
+            })
         };
         self.ca_file.as_ref().map(read).transpose()
     }

@@ -45,7 +45,7 @@ fn scope_of(route: &Route) -> Option<&'static str> {
         RouteAccess::Open | RouteAccess::Client(_) | RouteAccess::Proxy(_) | RouteAccess::User => {
             None
         }
-        RouteAccess::AnyKey => None,
+        RouteAccess::AnyKey | RouteAccess::Provider => None,
         RouteAccess::Metrics => Some(ApiScope::AdminRead.name()),
         RouteAccess::Scope(scope) => Some(scope.name()),
     }
@@ -108,6 +108,15 @@ fn every_route_needs_exactly_its_own_scope() {
             );
         }
         if (method, route.pattern) == EVERY_SCOPE {
+            continue;
+        }
+        let shows_revocations = route.pattern == "/admin/v1/webhooks/{webhook}/rotate";
+        if shows_revocations {
+            assert_lacks(
+                node.ask_as(keys.only(scope), method, &target, None),
+                "revocations:read",
+                &what,
+            );
             continue;
         }
         let key = if shows_sessions {

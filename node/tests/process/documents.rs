@@ -102,6 +102,11 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "curfew import",
         "it needs a Redis; node/tests/http/import.rs imports sessions",
     ),
+    (
+        "docs/use/providers.md",
+        "curfew ",
+        "it needs a provider or a receiver",
+    ),
     ("docs/use/node.md", "npm ", "it installs packages"),
     (
         "docs/use/node.md",

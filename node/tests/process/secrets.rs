@@ -179,6 +179,7 @@ fn old_secret_is_not_needed_after_a_rewrap() {
         count("session_keys", 1),
         count("shown_secrets", 1),
         count("ca_keys", 0),
+        count("webhook_secrets", 0),
     ];
     assert_eq!(
         (&again["complete"], &again["encrypted"]),

@@ -8,7 +8,7 @@ use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::{Unwritten, WriteRequest};
 use crate::request::position::WritePosition;
 use crate::service::consistency::ReadConsistency;
-use crate::service::provider::keys::{KeySource, Published, TokenKind};
+use crate::service::provider_keys::{KeySource, Published, TokenKind};
 use crate::service::scope::ApiScope;
 use crate::service::write::{AppliedWrite, still_there};
 use actix_web::HttpResponse;

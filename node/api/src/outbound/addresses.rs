@@ -1,7 +1,7 @@
 //! Which addresses a node may call. The client connects to exactly those that the resolver here
 //! returns, so a name cannot change its address between the check and the call.
 
-use super::CallError;
+use super::error::CallError;
 use crate::format::network::IpNetwork;
 use curfew_base::clock::wait;
 use futures::FutureExt as _;

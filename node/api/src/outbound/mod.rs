@@ -5,11 +5,15 @@
 //! errors have no part of a response but the status.
 
 mod addresses;
+mod error;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use error::CallError;
+
 use crate::format::network::IpNetwork;
 use addresses::{AllowedAddresses, LookUp};
+use error::{DOCUMENT_MAX_BYTES, URL_MAX_BYTES};
 use reqwest::header::{ACCEPT, CONTENT_TYPE};
 use reqwest::{Client, RequestBuilder, Response, Url, redirect};
 use serde_json::Value;
@@ -17,10 +21,6 @@ use std::error::Error;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// The longest URL, bytes.
-const URL_MAX_BYTES: usize = 2_048;
-/// The longest document, bytes.
-const DOCUMENT_MAX_BYTES: usize = 256 * 1024;
 const DOCUMENT_WAIT_MAX: Duration = Duration::from_secs(5);
 const POST_WAIT_MAX: Duration = Duration::from_secs(15);
 
@@ -31,33 +31,6 @@ pub struct OutboundRules {
     pub allow_networks: Vec<IpNetwork>,
     /// CAs that it trusts besides those of the operating system, as PEM.
     pub ca_pem: Option<String>,
-}
-
-/// Why a call has failed.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum CallError {
-    #[error(
-        "it is not an http(s) URL of at most {URL_MAX_BYTES} bytes without a user name, a password and a fragment"
-    )]
-    Url,
-    #[error(
-        "its host has an internal address; add that network to outbound.allow_networks on each node"
-    )]
-    Internal,
-    #[error("it needs https, or the network of its host in outbound.allow_networks on each node")]
-    NotEncrypted,
-    #[error("the response has the status {0}, and Curfew follows no redirect; use the final URL")]
-    Redirect(u16),
-    #[error("the response has the status {0}")]
-    Status(u16),
-    #[error("no complete response came within {0} s")]
-    TimedOut(u64),
-    #[error("the response has more than {DOCUMENT_MAX_BYTES} bytes")]
-    TooLarge,
-    #[error("the response is not JSON")]
-    NotJson,
-    #[error("the connection failed: {0}")]
-    Connection(String),
 }
 
 /// The client. It is built at its first use, so a node that calls nobody reads no CAs.

@@ -30,6 +30,7 @@ pub(crate) mod jwt;
 pub(crate) mod node;
 pub(crate) mod own_token;
 pub(crate) mod provider;
+pub(crate) mod provider_keys;
 pub(crate) mod scope;
 pub(crate) mod search;
 pub(crate) mod start;

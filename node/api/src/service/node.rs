@@ -1,17 +1,16 @@
 //! The parts of a node that the service uses.
 
-use super::provider::keys::ProviderKeys;
-use super::provider::receive::ProviderLimits;
+use super::provider_keys::ProviderKeys;
 use crate::actors::Actors;
 use crate::error::{Kind, Problem, problems};
 use crate::outbound::Outbound;
 use arc_swap::ArcSwapOption;
-use curfew_base::clock::Clock;
+use curfew_base::clock::{BootTime, Clock};
 use curfew_base::secret::SecretRing;
 use curfew_base::tokens::SigningKeys;
 use curfew_consensus::raft::Cluster;
-use curfew_core::domain::SecretHash;
-use std::collections::BTreeSet;
+use curfew_core::domain::{LogIndex, SecretHash};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use tokio::sync::Semaphore;
 
@@ -57,5 +56,25 @@ impl Service {
             freshness.max_staleness_ms
         );
         Err(Problem::new(Kind::NodeStale, detail))
+    }
+}
+
+/// Bounds what the tokens of providers cost this node.
+pub(crate) struct ProviderLimits {
+    /// Tokens that wait for keys. They may be forged, so they cannot take the places of the others.
+    pub(super) doubtful: Semaphore,
+    /// Logouts that wait for their commit.
+    pub(super) proven: Semaphore,
+    /// When the node last wrote a note (`true`) or a log line (`false`) about a provider.
+    pub(super) told: Mutex<BTreeMap<(LogIndex, bool), BootTime>>,
+}
+
+impl Default for ProviderLimits {
+    fn default() -> Self {
+        Self {
+            doubtful: Semaphore::new(256),
+            proven: Semaphore::new(10_000),
+            told: Mutex::default(),
+        }
     }
 }

@@ -20,7 +20,7 @@ pub(crate) fn secret_text(secret: &[u8]) -> String {
 /// Why a receiver does not have a message.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SendError {
-    #[error("the URL cannot be called: {0}")]
+    #[error("the call to the URL failed: {0}")]
     Call(#[from] CallError),
     #[error("the node cannot decrypt the secret: {0}")]
     Secret(#[from] UnwrapError),

@@ -61,7 +61,7 @@ pub struct WriteFacts {
     /// For an import, revocations up to this index do not count.
     pub read_after: LogIndex,
     /// The login at a provider, if the value has its ID token.
-    pub link: Option<Link>,
+    pub link: Option<Box<Link>>,
 }
 
 tagged! {

@@ -26,9 +26,6 @@ pub(super) fn problems(config: &Config, source_of: &dyn Fn(&str) -> String) -> V
     check.timing(config);
     check.policy(config);
     check.parts(config);
-    if let Err(why) = config.outbound.ca_pem() {
-        check.refuse("outbound.ca_file", why);
-    }
     check.problems
 }
 

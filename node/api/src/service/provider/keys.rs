@@ -1,15 +1,12 @@
-//! Fetches and keeps the public keys of providers. Each node has its own copy. Providers of one issuer
-//! share it.
+//! Decides when a node fetches the keys of a provider. Providers of one issuer share them.
 
-use crate::outbound::{CallError, Outbound};
 use crate::service::node::Service;
+use crate::service::provider_keys::{KeySet, KeySource, Signature, TokenKind, lock};
 use curfew_base::clock::{BootTime, wait};
-use curfew_base::tokens::{ForeignJwt, ForeignKeys};
-use curfew_core::domain::Provider;
+use curfew_base::tokens::ForeignJwt;
 use curfew_core::state::AddedProvider;
-use serde_json::Value;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// The least time between two fetches that tokens cause, milliseconds. Anybody can invent a `kid`.
@@ -18,136 +15,6 @@ const REFRESH_INTERVAL_MS: u64 = 3_600_000;
 /// After a failure. The keys from before stay in use.
 const RETRY_INTERVAL_MS: u64 = 60_000;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The two kinds of tokens that a provider pushes.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum TokenKind {
-    Logout,
-    Signal,
-}
-
-/// Whose keys they are.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct KeySource {
-    pub(crate) kind: TokenKind,
-    pub(crate) issuer: String,
-}
-
-/// What an issuer publishes.
-pub(crate) struct Published {
-    /// The issuer as its tokens have it. It may differ from the one asked for by a last slash.
-    pub(crate) issuer: String,
-    pub(crate) announces_logout: bool,
-    keys: ForeignKeys,
-}
-
-impl KeySource {
-    pub(super) fn new(provider: &Provider, kind: TokenKind) -> Option<Self> {
-        let issuer = match kind {
-            TokenKind::Logout => provider.issuer.clone(),
-            TokenKind::Signal => provider.signals.as_ref()?.issuer.clone(),
-        };
-        Some(Self { kind, issuer })
-    }
-
-    /// Fetches the metadata, then the keys.
-    ///
-    /// # Errors
-    /// A sentence for the operator.
-    pub(crate) async fn fetch(&self, outbound: &Outbound) -> Result<Published, String> {
-        let base = self.issuer.trim_end_matches('/');
-        let (url, metadata) = self.metadata(outbound, base).await;
-        let metadata = metadata.map_err(|error| format!("{url} cannot be read: {error}"))?;
-        let issuer = metadata["issuer"]
-            .as_str()
-            .filter(|it| it.trim_end_matches('/') == base);
-        let issuer = issuer
-            .ok_or_else(|| format!("{url} names another issuer; use the one that it names"))?;
-        let keys_url = metadata["jwks_uri"].as_str();
-        let keys_url = keys_url.ok_or_else(|| format!("{url} has no jwks_uri"))?;
-        let set = outbound.get(keys_url).await;
-        let set = set.map_err(|error| format!("the jwks_uri in {url} cannot be read: {error}"))?;
-        Ok(Published {
-            issuer: issuer.to_owned(),
-            announces_logout: metadata["backchannel_logout_supported"] == true,
-            keys: ForeignKeys::read(&set)
-                .map_err(|error| format!("the key set of {base} {error}"))?,
-        })
-    }
-
-    /// Shared Signals put the well-known name before the path of the issuer. Some transmitters append it.
-    async fn metadata(
-        &self,
-        outbound: &Outbound,
-        base: &str,
-    ) -> (String, Result<Value, CallError>) {
-        let name = match self.kind {
-            TokenKind::Logout => "/.well-known/openid-configuration",
-            TokenKind::Signal => "/.well-known/ssf-configuration",
-        };
-        if self.kind == TokenKind::Signal
-            && let Some((at, _)) = base.match_indices('/').nth(2)
-        {
-            let url = format!("{}{name}{}", &base[..at], &base[at..]);
-            if let Ok(metadata) = outbound.get(&url).await {
-                return (url, Ok(metadata));
-            }
-        }
-        let url = format!("{base}{name}");
-        let metadata = outbound.get(&url).await;
-        (url, metadata)
-    }
-}
-
-/// The keys of all issuers.
-#[derive(Default)]
-pub(crate) struct ProviderKeys(Mutex<BTreeMap<KeySource, Arc<KeySet>>>);
-
-#[derive(Default)]
-struct KeySet {
-    known: Mutex<KnownKeys>,
-    /// One fetch runs at a time.
-    turn: tokio::sync::Mutex<()>,
-}
-
-#[derive(Clone, Default)]
-struct KnownKeys {
-    /// The keys, and when their fetch began.
-    keys: Option<(Arc<ForeignKeys>, BootTime)>,
-    tried_at: Option<BootTime>,
-    /// When a token last caused a fetch.
-    asked_at: Option<BootTime>,
-    /// Why the last fetch failed.
-    error: Option<String>,
-}
-
-/// Whether a provider has signed a token.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Signature {
-    Valid,
-    /// Not by keys that were fetched after the token came.
-    Invalid,
-    /// Not by the keys of this node, which may be outdated.
-    Doubtful,
-    /// This node cannot fetch the keys.
-    Unknown,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-impl KeySet {
-    fn judge(&self, jwt: &ForeignJwt, arrived: BootTime) -> Signature {
-        let known = lock(&self.known).clone();
-        match known.keys {
-            Some((keys, _)) if keys.have_signed(jwt) => Signature::Valid,
-            Some((_, fetched)) if fetched > arrived => Signature::Invalid,
-            Some(_) if known.error.is_none() => Signature::Doubtful,
-            _ => Signature::Unknown,
-        }
-    }
-}
 
 impl Service {
     fn key_set(&self, source: &KeySource) -> Arc<KeySet> {

@@ -5,14 +5,13 @@
 //! no log entry, and neither does a replay.
 
 use super::claims::{self, ReportedLogout, invalid, refused};
-use super::keys::{KeySource, Signature, TokenKind};
 use super::{link, signals};
 use crate::actors::Audited;
 use crate::error::{Kind, Problem, problems};
 use crate::service::audit::open;
 use crate::service::node::Service;
+use crate::service::provider_keys::{KeySource, Signature, TokenKind};
 use crate::service::write::AppliedWrite;
-use curfew_base::clock::BootTime;
 use curfew_base::clock::wait::{self, Deadline};
 use curfew_base::dice;
 use curfew_base::telemetry::names;
@@ -20,14 +19,12 @@ use curfew_base::tokens::ForeignJwt;
 use curfew_consensus::propose::NotDone;
 use curfew_core::command::{Command, NoteProvider, Refusal};
 use curfew_core::domain::{
-    AuditRecord, ID_TOKEN_AGE_MAX_MS, LogIndex, Moment, PROVIDER_LEEWAY_MS, ProviderLogout,
-    UnlinkedSessions,
+    AuditRecord, ID_TOKEN_AGE_MAX_MS, Moment, PROVIDER_LEEWAY_MS, ProviderLogout, UnlinkedSessions,
 };
 use curfew_core::state::AddedProvider;
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 
 const TOKEN_MAX_BYTES: usize = 16 * 1024;
 /// For how long a node tries to check a token, and then to commit its logout.
@@ -38,26 +35,6 @@ const KEYS_RETRY_PAUSE: Duration = Duration::from_secs(1);
 const NOTE_INTERVAL_MS: u64 = 10_000;
 /// A note that says the same as the last one is written this often.
 const SAME_NOTE_INTERVAL_MS: u64 = 600_000;
-
-/// Bounds what the tokens of providers cost this node.
-pub(crate) struct ProviderLimits {
-    /// Tokens that wait for keys. They may be forged, so they cannot take the places of the others.
-    doubtful: Semaphore,
-    /// Logouts that wait for their commit.
-    proven: Semaphore,
-    /// When the node last wrote a note (`true`) or a log line (`false`) about a provider.
-    told: Mutex<BTreeMap<(LogIndex, bool), BootTime>>,
-}
-
-impl Default for ProviderLimits {
-    fn default() -> Self {
-        Self {
-            doubtful: Semaphore::new(256),
-            proven: Semaphore::new(10_000),
-            told: Mutex::default(),
-        }
-    }
-}
 
 /// A token as it has arrived.
 pub(crate) struct PushedToken {

@@ -25,8 +25,8 @@ static LARGE_READINGS: Semaphore = Semaphore::const_new(1);
 pub(super) struct ValueReader {
     store: Option<Arc<ApplicationStore>>,
     default_user: Arc<[String]>,
-    providers: Option<Arc<[Arc<Provider>]>>,
-    at: Moment,
+    /// The providers of the application if it has some, and the time.
+    providers: Option<(Arc<[Arc<Provider>]>, Moment)>,
 }
 
 /// What a value shows.
@@ -42,8 +42,9 @@ impl Service {
         ValueReader {
             store: state.store_of(application).cloned(),
             default_user: self.user_fields.clone(),
-            providers: state.providers_of(application).cloned(),
-            at: self.cluster.now(),
+            providers: state
+                .providers_of(application)
+                .map(|it| (it.clone(), self.cluster.now())),
         }
     }
 
@@ -111,8 +112,8 @@ impl ValueReader {
 
     fn complete(&self, key: &[u8], value: &[u8], found: Inspected) -> Result<ReadValue, Problem> {
         let mut found = checked(found)?;
-        let providers = self.providers.as_deref();
-        let login = providers.and_then(|it| stored_login(it, (key, value), self.at));
+        let providers = self.providers.as_ref();
+        let login = providers.and_then(|(all, now)| stored_login(all, (key, value), *now));
         let (link, sub) = login.map(|it| (it.link, it.user_id)).unzip();
         if found.reading == Reading::Read {
             found.user = found.user.or(sub.flatten());

@@ -192,7 +192,7 @@ impl StoredSessions<'_> {
             is_unreadable: found.reading == Reading::Unreadable,
             fields_version: reader.version(),
             device: device.filter(|_| user_id.is_some()),
-            link,
+            link: link.map(Box::new),
             ..WriteFacts::default()
         };
         let has_facts = self.call.state().has_level(APPLICATIONS_LEVEL);

@@ -96,7 +96,7 @@ impl State {
         }
         // A login that its provider has ended starts and ends in this entry. So it leaves a tombstone
         // with the reason, and `SET` with `NX` does not try one key after the other.
-        let link = put.facts.link;
+        let link = put.facts.link.as_deref().copied();
         let is_logged_out = link.is_some_and(|link| self.logout_of(&link).is_some());
         if is_logged_out {
             let is_another =

@@ -3,12 +3,13 @@
 
 use super::found_later::{open_import, set_fields};
 use super::own_keys::{EXPRESS, GORILLA, PHP};
+use super::providers::{link, provider, unlinked};
 use super::*;
 use crate::command::{
     AskedLifetime, EndStoredSession, PutCondition, PutData, RemoveCondition, RenewStoredSession,
-    Reread, RereadSession, StartActor, StoreSession, WriteFacts,
+    Reread, RereadSession, StartActor, StoreSession, WebhookChange, WriteFacts,
 };
-use crate::domain::{Blob, LimitMode, SessionLimit};
+use crate::domain::{Blob, LimitMode, ProviderLogout, SessionLimit};
 use proptest::prelude::*;
 
 const USERS: [Option<&str>; 3] = [None, Some("ann"), Some("bob")];
@@ -69,7 +70,13 @@ fn command(world: &World, n: u8, kind: u8, pick: u8) -> Command {
     let other = stored.get(usize::from(pick) % stored.len().max(1));
     let (session_id, rev) = other.map_or((id(0), 0), |it| (it.id, it.rev));
     let data = Blob(vec![0; usize::from(pick)].into());
+    let (sid, name) = (
+        [None, Some("a"), Some("b")][usize::from(pick / 7 % 3)],
+        ["one", "two"][usize::from(pick % 2)],
+    );
+    let link = (pick > 99).then(|| link(sid, u64::from(n / 8)));
     let start = Start {
+        link,
         user_id: user_id.map(str::to_owned),
         ..start("", n)
     };
@@ -109,6 +116,7 @@ fn command(world: &World, n: u8, kind: u8, pick: u8) -> Command {
                 database: u16::from(pick % 2),
                 is_unreadable: pick.is_multiple_of(5),
                 fields_version: world.state.fields_version("shop"),
+                link: link.map(Box::new),
                 ..WriteFacts::default()
             },
         }),
@@ -145,7 +153,7 @@ fn command(world: &World, n: u8, kind: u8, pick: u8) -> Command {
         20..=22 => Command::Reread(Reread {
             walk: world.state.walk().map_or(0, |walk| walk.index),
             sessions: vec![RereadSession {
-                link: None,
+                link,
                 rev,
                 versions: (
                     other.map_or(0, |it| it.version),
@@ -158,6 +166,14 @@ fn command(world: &World, n: u8, kind: u8, pick: u8) -> Command {
             next: Some(rev * u64::from(pick % 3)),
         }),
         23 => Command::RaiseLevel(crate::codec::NEWEST_LEVEL),
+        25 => Command::AddProvider(Box::new(provider())),
+        26 | 27 => Command::LogOut(ProviderLogout {
+            unlinked: user_id.and_then(|user| unlinked(user, world.now)),
+            ..world.logout(sid, u64::from(n / 8))
+        }),
+        28 => webhooks::add(name, None),
+        29 if pick < 50 => webhooks::change(name, WebhookChange::Remove(())),
+        29 => Command::NoteDelivery(world.delivered(name, rev)),
         _ => Command::DeleteExpired(DeleteExpired { max: 3 }),
     }
 }
@@ -166,7 +182,7 @@ proptest! {
     #[test]
     fn tight_limits_break_no_invariant(
         limits in (2u64..12, 1u64..4, 1u64..4, 200u64..2_000),
-        steps in prop::collection::vec((0u8..25, any::<u8>(), 0u64..8), 1..100),
+        steps in prop::collection::vec((0u8..30, any::<u8>(), 0u64..8), 1..100),
     ) {
         let mut world = World::with(|policy| {
             let max;

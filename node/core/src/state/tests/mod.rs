@@ -18,6 +18,7 @@ mod load;
 mod memory;
 mod own_keys;
 mod policy;
+mod providers;
 mod receipts;
 mod recover;
 mod restore;
@@ -30,6 +31,7 @@ mod stolen;
 mod sweep;
 mod time;
 mod transactions;
+mod webhooks;
 mod wide;
 
 use super::{Applied, State};

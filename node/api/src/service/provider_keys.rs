@@ -1,0 +1,139 @@
+//! The public keys of providers: where they are published, and what a node knows of them.
+
+use crate::outbound::{CallError, Outbound};
+use curfew_base::clock::BootTime;
+use curfew_base::tokens::{ForeignJwt, ForeignKeys};
+use curfew_core::domain::Provider;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The two kinds of tokens that a provider pushes.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum TokenKind {
+    Logout,
+    Signal,
+}
+
+/// Whose keys they are.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct KeySource {
+    pub(crate) kind: TokenKind,
+    pub(crate) issuer: String,
+}
+
+/// What an issuer publishes.
+pub(crate) struct Published {
+    /// The issuer as its tokens have it. It may differ from the one asked for by a last slash.
+    pub(crate) issuer: String,
+    pub(crate) announces_logout: bool,
+    pub(super) keys: ForeignKeys,
+}
+
+impl KeySource {
+    pub(super) fn new(provider: &Provider, kind: TokenKind) -> Option<Self> {
+        let issuer = match kind {
+            TokenKind::Logout => provider.issuer.clone(),
+            TokenKind::Signal => provider.signals.as_ref()?.issuer.clone(),
+        };
+        Some(Self { kind, issuer })
+    }
+
+    /// Fetches the metadata, then the keys.
+    ///
+    /// # Errors
+    /// A sentence for the operator.
+    pub(crate) async fn fetch(&self, outbound: &Outbound) -> Result<Published, String> {
+        let base = self.issuer.trim_end_matches('/');
+        let (url, metadata) = self.metadata(outbound, base).await;
+        let metadata = metadata.map_err(|error| format!("{url} cannot be read: {error}"))?;
+        let issuer = metadata["issuer"]
+            .as_str()
+            .filter(|it| it.trim_end_matches('/') == base);
+        let issuer = issuer
+            .ok_or_else(|| format!("{url} names another issuer; use the one that it names"))?;
+        let keys_url = metadata["jwks_uri"].as_str();
+        let keys_url = keys_url.ok_or_else(|| format!("{url} has no jwks_uri"))?;
+        let set = outbound.get(keys_url).await;
+        let set = set.map_err(|error| format!("the jwks_uri in {url} cannot be read: {error}"))?;
+        Ok(Published {
+            issuer: issuer.to_owned(),
+            announces_logout: metadata["backchannel_logout_supported"] == true,
+            keys: ForeignKeys::read(&set)
+                .map_err(|error| format!("the key set of {base} {error}"))?,
+        })
+    }
+
+    /// Shared Signals put the well-known name before the path of the issuer. Some transmitters append it.
+    async fn metadata(
+        &self,
+        outbound: &Outbound,
+        base: &str,
+    ) -> (String, Result<Value, CallError>) {
+        let name = match self.kind {
+            TokenKind::Logout => "/.well-known/openid-configuration",
+            TokenKind::Signal => "/.well-known/ssf-configuration",
+        };
+        if self.kind == TokenKind::Signal
+            && let Some((at, _)) = base.match_indices('/').nth(2)
+        {
+            let url = format!("{}{name}{}", &base[..at], &base[at..]);
+            if let Ok(metadata) = outbound.get(&url).await {
+                return (url, Ok(metadata));
+            }
+        }
+        let url = format!("{base}{name}");
+        let metadata = outbound.get(&url).await;
+        (url, metadata)
+    }
+}
+
+/// The keys of all issuers.
+#[derive(Default)]
+pub(crate) struct ProviderKeys(pub(super) Mutex<BTreeMap<KeySource, Arc<KeySet>>>);
+
+#[derive(Default)]
+pub(super) struct KeySet {
+    pub(super) known: Mutex<KnownKeys>,
+    /// One fetch runs at a time.
+    pub(super) turn: tokio::sync::Mutex<()>,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct KnownKeys {
+    /// The keys, and when their fetch began.
+    pub(super) keys: Option<(Arc<ForeignKeys>, BootTime)>,
+    pub(super) tried_at: Option<BootTime>,
+    /// When a token last caused a fetch.
+    pub(super) asked_at: Option<BootTime>,
+    /// Why the last fetch failed.
+    pub(super) error: Option<String>,
+}
+
+/// Whether a provider has signed a token.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Signature {
+    Valid,
+    /// Not by keys that were fetched after the token came.
+    Invalid,
+    /// Not by the keys of this node, which may be outdated.
+    Doubtful,
+    /// This node cannot fetch the keys.
+    Unknown,
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl KeySet {
+    pub(super) fn judge(&self, jwt: &ForeignJwt, arrived: BootTime) -> Signature {
+        let known = lock(&self.known).clone();
+        match known.keys {
+            Some((keys, _)) if keys.have_signed(jwt) => Signature::Valid,
+            Some((_, fetched)) if fetched > arrived => Signature::Invalid,
+            Some(_) if known.error.is_none() => Signature::Doubtful,
+            _ => Signature::Unknown,
+        }
+    }
+}
