@@ -15,6 +15,7 @@
 //! - [`browser`] drives a real browser. [`looks`] checks its pages, and [`pictures`] keeps them for
 //!   the documents. [`demo`] runs `curfew demo`.
 //! - [`machines`] creates network namespaces, for tests that need more than one machine.
+//! - [`mock`] has a login provider and a receiver of webhooks, which the nodes call.
 //! - [`mod@bench`] measures times and asserts nothing. [`interop`] runs the examples of the
 //!   documentation. [`soak`] runs a cluster under load for an hour.
 
@@ -39,6 +40,7 @@ pub mod load;
 pub mod looks;
 pub mod machines;
 pub mod mill;
+pub mod mock;
 pub mod pictures;
 pub mod proxy;
 mod readable;

@@ -64,6 +64,7 @@ mod t71_recover_clock;
 mod t72_rewrap_of_stored_sessions;
 mod t73_fields_under_a_new_leader;
 mod t74_sentinels;
+mod t75_providers_and_webhooks;
 mod t77_doctor;
 mod t79_six_commands;
 mod t80_no_faults_in_a_release;

@@ -1,6 +1,7 @@
 //! The rows rights, limits and audit.
 
 use super::cells::Cells;
+use super::provider;
 use super::stage::{Stage, admin, new_user, sign_in};
 use super::ways::{Answer, Caller, Way, imported, text};
 use cluster_tests::cluster::PATIENCE;
@@ -75,6 +76,9 @@ pub(super) fn rights(cells: &Cells) {
     let cases = cells.prepare(|_, origin| stage.login(origin, 1));
     cells.check(&cases, |way, login| {
         let via = stage.via(way, 1);
+        if way == Way::Provider {
+            return provider::needs_its_own_token(via, login);
+        }
         let presenting = |token: &str| Caller {
             device: Some(token.to_owned()),
             ..stage.shop.clone()
@@ -175,7 +179,12 @@ pub(super) fn limits(cells: &Cells) {
         }
         // Each way that starts sessions pushes out those of each other one.
         let mut older = first.clone();
-        for origin in [Way::Http, Way::Redis, Way::Import, first.origin] {
+        for origin in [
+            Way::Http.into(),
+            Way::Redis.into(),
+            Way::Import.into(),
+            first.origin,
+        ] {
             let newer = via.by(origin).start(&first.user);
             via.by(Way::Http).refuses(&older);
             older = newer;
@@ -209,7 +218,7 @@ pub(super) fn limits(cells: &Cells) {
                 sign_in(&stage.cluster, stage.cluster.root_key()).expect("a second console");
                 return via.accepts(&older);
             }
-            Way::ForwardAuth | Way::OAuth | Way::Devices => return,
+            Way::ForwardAuth | Way::OAuth | Way::Devices | Way::Provider => return,
         }
         let ttl = via.redis().ask_surely(&["TTL", &key]);
         assert!(
@@ -243,6 +252,7 @@ pub(super) fn audit(cells: &Cells) {
             Way::OAuth => "POST /oauth2/revoke",
             Way::Devices => "POST /v1/devices/end",
             Way::Import => "POST /admin/v1/sessions/import",
+            Way::Provider => return provider::is_audited(via, login),
         };
         let entry = |name: &str, status: u16| {
             wait_until(&format!("an entry of {name} for {call}"), PATIENCE, || {

@@ -1,6 +1,7 @@
 //! The row applications. A shop and a forum have users with the same ids, who are other people.
 
 use super::cells::{Cases, Cells};
+use super::provider;
 use super::stage::{Stage, add_application, admin, new_user, sign_in, verifier_says};
 use super::ways::{Answer, Caller, Login, Via, Way};
 use cluster_tests::cluster::PATIENCE;
@@ -42,7 +43,10 @@ pub(super) fn apart(cells: &Cells) {
             ..forum.clone()
         };
         let via = stage.via(way, 2).with(&forum);
-        reaches_nothing(via, in_shop);
+        match way {
+            Way::Provider => provider::reaches_no_other_client(stage.via(way, 2), via, in_shop),
+            _ => reaches_nothing(via, in_shop),
+        }
         in_forum
             .iter()
             .for_each(|login| verifier_says(&by_stream, login, Ok(())));
@@ -178,7 +182,7 @@ fn reaches_nothing(forum: Via<'_>, of_shop: &Login) {
             };
             forum.with(&itself).import(json!({})).expect(403);
         }
-        Way::Devices | Way::Console => {}
+        Way::Devices | Way::Console | Way::Provider => {}
     }
     assert!(
         answers.iter().all(|it| matches!(it, Answer::No(_))),

@@ -1,6 +1,6 @@
 //! Runs the cells of a row side by side, so that they share one cluster and each of its faults.
 
-use super::ways::Way;
+use super::ways::{Origin, Way};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::thread;
@@ -43,9 +43,9 @@ impl Cells {
 
     /// Makes a case for each way, and for each origin of the sessions that the way reaches.
     #[track_caller]
-    pub(super) fn prepare<T: Send>(&self, make: impl Fn(Way, Way) -> T + Sync) -> Cases<T> {
+    pub(super) fn prepare<T: Send>(&self, make: impl Fn(Way, Origin) -> T + Sync) -> Cases<T> {
         let ways = self.ways.iter();
-        let origins = ways.flat_map(|way| way.origins().iter().map(|origin| (*way, *origin)));
+        let origins = ways.flat_map(|way| way.origins().map(|origin| (*way, origin)));
         self.step(&origins.collect(), |way, origin| make(way, *origin))
     }
 

@@ -14,8 +14,6 @@ fn covered_by(way: Way) -> &'static [&'static str] {
             "[api]",
             "ListenerName::Api",
             "RouteAccess::Scope",
-            "RouteAccess::Provider",
-            "providers.rs",
             "sessions/actor.rs",
             "sessions/authenticate.rs",
             "sessions/change.rs",
@@ -48,6 +46,7 @@ fn covered_by(way: Way) -> &'static [&'static str] {
             "admin/sessions.rs",
         ],
         Way::Import => &["admin/import.rs"],
+        Way::Provider => &["RouteAccess::Provider", "providers.rs"],
     }
 }
 
@@ -84,7 +83,7 @@ const NO_WAY_IN: &[&str] = &[
     "admin/secrets.rs",
     "admin/stolen.rs",
     "admin/webhooks.rs",
-    // It only sends revocations.
+    // A webhook only sends revocations. The story `t75` tests it.
     "webhooks/",
 ];
 

@@ -1,6 +1,7 @@
 //! The rows of the guarantees. G7 is in `outcomes.rs`.
 
 use super::cells::{Cases, Cells};
+use super::provider;
 use super::stage::{MAX_STALENESS_MS, Stage, admin, verifier_says};
 use super::ways::{Answer, Login, Way, imported, text};
 use cluster_tests::client::ReadLevel::{Local, Strict};
@@ -165,6 +166,9 @@ pub(super) fn no_resurrection(cells: &Cells) {
         }
         if way == Way::Import {
             import_leaves_out_a_revoked_user(&stage);
+        }
+        if way == Way::Provider {
+            provider::refuses_a_late_login(late, login);
         }
     });
 }

@@ -1,6 +1,8 @@
 //! The row G7: what a caller is told about a write is true.
 
 use super::cells::{Cases, Cells};
+use super::provider;
+use super::request::Connection;
 use super::stage::{Stage, new_user};
 use super::ways::{Answer, Login, Way};
 use cluster_tests::clock::{now_us, park};
@@ -10,6 +12,7 @@ use cluster_tests::proxy::LinkState;
 use cluster_tests::redis_client::{RedisAnswer, RedisClient};
 use cluster_tests::stored::{login_value, new_key};
 use std::io::ErrorKind;
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 /// Longer than a save may wait before a node refuses it (1.5 s).
@@ -38,7 +41,10 @@ fn retries_do_nothing_twice(cells: &Cells, stage: &Stage) {
         let user = new_user();
         [(); 2].map(|()| stage.via(origin, 1).start(&user))
     });
-    cells.check(&cases, |way, [login, other]| {
+    cells.check(&cases, |way, logins @ [login, other]| {
+        if way == Way::Provider {
+            return provider::replay_ends_nothing(stage, logins);
+        }
         let mut caller = stage.shop.clone();
         caller.device = Some(other.token.clone());
         let [first, second] = [1, 2].map(|node| stage.via(way, node).with(&caller));
@@ -98,8 +104,20 @@ fn refused_writes_are_not_done(cells: &Cells, stage: &Stage) {
     ] {
         cases.extend(cells.prepare(|_, origin| (stage.login(origin, 1), write, when_stale)));
     }
+    let (logouts, cases): (Cases<_>, Cases<_>) = cases
+        .into_iter()
+        .partition(|(way, _)| *way == Way::Provider);
     let (leader, _) = stage.roles();
+    let send_logouts = |is_stale: bool| {
+        let due = logouts.iter().filter(|(_, (_, write, when_stale))| {
+            matches!(write, Write::End) && *when_stale == is_stale
+        });
+        due.map(|(way, (login, ..))| (*way, WaitingLogout::send(stage, leader, login)))
+            .collect::<Cases<_>>()
+    };
+    let mut waiting = Cases::new();
     let answers = without_followers(stage, leader, || {
+        waiting.extend(send_logouts(false));
         let is_stale = || {
             stage
                 .cluster
@@ -115,7 +133,7 @@ fn refused_writes_are_not_done(cells: &Cells, stage: &Stage) {
             (login.clone(), *write, answer)
         };
         let stale = std::sync::OnceLock::new();
-        cells.step(&cases, |way, case @ (_, _, when_stale)| {
+        let answers = cells.step(&cases, |way, case @ (_, _, when_stale)| {
             if *when_stale {
                 stale.get_or_init(|| {
                     wait_for("the leader is stale", PATIENCE, || is_stale().then_some(()))
@@ -129,7 +147,19 @@ fn refused_writes_are_not_done(cells: &Cells, stage: &Stage) {
                 "{written:?}"
             );
             written
-        })
+        });
+        waiting.extend(send_logouts(true));
+        holds_for(
+            "the logouts wait for a majority",
+            Duration::from_millis(300),
+            || waiting.iter().all(|(_, it)| it.connection().is_waiting()),
+        );
+        answers
+    });
+    cells.check(&waiting, |way, logout| {
+        let answer = logout.connection().answer().expect("an answer");
+        assert_eq!(answer.status, 200, "{answer:?}");
+        stage.via(way, leader).refuses(&logout.login);
     });
     cells.check(&answers, |way, (login, write, answer)| {
         let via = stage.via(way, leader);
@@ -148,6 +178,31 @@ fn refused_writes_are_not_done(cells: &Cells, stage: &Stage) {
             }
         }
     });
+}
+
+/// A node does not refuse a logout for lack of a majority. It tries for 30 s, and responds then.
+struct WaitingLogout {
+    login: Login,
+    connection: Mutex<Connection>,
+}
+
+impl WaitingLogout {
+    fn send(stage: &Stage, node: u64, login: &Login) -> Self {
+        let request = stage
+            .via(Way::Provider, node)
+            .end_request(login)
+            .expect("a request");
+        let mut connection = request.connect().expect("a connection");
+        connection.send(&request).expect("the request is sent");
+        Self {
+            login: login.clone(),
+            connection: Mutex::new(connection),
+        }
+    }
+
+    fn connection(&self) -> MutexGuard<'_, Connection> {
+        self.connection.lock().expect("one thread uses it")
+    }
 }
 
 /// Runs `work` while only the leader runs. Returns when its log is committed or replaced.

@@ -2,10 +2,11 @@
 //! upgrade.
 
 use super::cells::{Cases, Cells};
+use super::provider::{add_provider, settings_of};
 use super::stage::{
     MAX_STALENESS_MS, Stage, add_application, admin, sign_in, verifier_says, with_key,
 };
-use super::ways::{Answer, Login, Way};
+use super::ways::{Answer, Login, Origin, Way};
 use cluster_tests::binary;
 use cluster_tests::cluster::{FIRST_SECRET, PATIENCE, TestCluster};
 use cluster_tests::facts::{self, wait_until};
@@ -26,10 +27,21 @@ struct Pair {
 }
 
 fn pairs(cells: &Cells, stage: &Stage, node: u64) -> Cases<Pair> {
-    cells.prepare(|way, origin| {
-        let [active, ended] = [(); 2].map(|()| stage.login(origin, node));
-        stage.via(way, node).end(&ended);
-        Pair { active, ended }
+    cells.prepare(|way, origin| pair(stage, way, origin, node))
+}
+
+fn pair(stage: &Stage, way: Way, origin: Origin, node: u64) -> Pair {
+    let [active, ended] = [(); 2].map(|()| stage.login(origin, node));
+    stage.via(way, node).end(&ended);
+    Pair { active, ended }
+}
+
+/// Before the cluster has a provider, no logout ends a session, and only a stored one has an ID token.
+fn pairs_without_provider(cells: &Cells, stage: &Stage, node: u64) -> Cases<Pair> {
+    cells.prepare(|way, origin| match (way, origin.way) {
+        (Way::Provider, Way::Http) => pair(stage, Way::Http, Way::Http.into(), node),
+        (Way::Provider, _) => pair(stage, Way::Http, origin, node),
+        _ => pair(stage, way, origin, node),
     })
 }
 
@@ -137,7 +149,11 @@ pub(super) fn theft(cells: &Cells) {
         );
         if !login.is_stored() {
             // The data has only the hash of this token.
-            return via.accepts(login);
+            via.accepts(login);
+            if way == Way::Provider {
+                assert_writable(&stage, way, 1, login);
+            }
+            return;
         }
         via.refuses(login);
         for late in [Way::Redis, Way::Import] {
@@ -275,12 +291,17 @@ pub(super) fn upgrade(cells: &Cells) {
     };
     let add_forum =
         admin(&stage.cluster, "POST", "/admin/v1/applications").json(&json!({"name": "forum"}));
+    let mut provider = settings_of(&stage.shop);
+    // So a logout also ends the sessions that have started without an ID token.
+    provider["sub_is_user"] = json!(true);
+    let add_provider = add_provider(&stage.cluster, &provider);
 
     let mut cases = Cases::new();
     for node in 1..=3 {
         add_forum.expect(409);
-        cases.extend(pairs(cells, &stage, node));
-        cases.extend(pairs(cells, &stage, 1));
+        add_provider.expect(409);
+        cases.extend(pairs_without_provider(cells, &stage, node));
+        cases.extend(pairs_without_provider(cells, &stage, 1));
         restart(&stage.cluster, node, || stage.cluster.speaks_newest(node));
     }
     let forum = wait_until(
@@ -291,6 +312,17 @@ pub(super) fn upgrade(cells: &Cells) {
             answer => Err(answer.text),
         },
     );
+    add_provider.expect(201);
+    let with_id_token = cases
+        .iter()
+        .filter(|(_, it)| it.active.id_token.is_some())
+        .count();
+    wait_until("the stored sessions are linked", PATIENCE, || {
+        let list = admin(&stage.cluster, "GET", "/admin/v1/providers").expect(200);
+        (list["providers"][0]["linked_sessions"] == with_id_token)
+            .then_some(())
+            .ok_or(list.to_string())
+    });
     cells.check(&cases, |way, pair| {
         assert_unchanged(&stage, way, 2, pair);
         assert_eq!(stage.via(Way::Http, 2).check_jwt(&pair.active), Answer::Yes);

@@ -38,8 +38,8 @@ impl Request {
     }
 
     /// The token must need no percent-encoding.
-    pub(super) fn token_form(mut self, token: &str) -> Self {
-        self.body = format!("token={token}");
+    pub(super) fn form(mut self, field: &str, token: &str) -> Self {
+        self.body = format!("{field}={token}");
         self.header("Content-Type", "application/x-www-form-urlencoded")
     }
 
@@ -81,6 +81,15 @@ impl Connection {
     pub(super) fn send(&mut self, Request { head, body, .. }: &Request) -> io::Result<()> {
         let text = format!("{head}Content-Length: {}\r\n\r\n{body}", body.len());
         self.0.get_mut().write_all(text.as_bytes())
+    }
+
+    /// Whether the connection is open, and no response has begun.
+    pub(super) fn is_waiting(&self) -> bool {
+        let stream = self.0.get_ref();
+        stream.set_nonblocking(true).expect("a socket");
+        let peeked = stream.peek(&mut [0]);
+        stream.set_nonblocking(false).expect("a socket");
+        peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     }
 
     pub(super) fn answer(&mut self) -> io::Result<HttpAnswer> {

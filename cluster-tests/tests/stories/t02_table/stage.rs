@@ -1,9 +1,11 @@
 //! The cluster of a row, with an application and an operator.
 
+use super::provider::{add_provider, settings_of};
 use super::request::Request;
-use super::ways::{Caller, Login, Via, Way, text};
+use super::ways::{Caller, Login, Origin, Via, text};
 use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
 use cluster_tests::facts::wait_until;
+use cluster_tests::mock::ALLOW_LOOPBACK;
 use curfew_verifier::Verifier;
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,6 +28,7 @@ impl Stage {
         ClusterPlan::new(&format!("t02-{row}"), nodes)
             .redis(&[])
             .settings(STEADY)
+            .settings(ALLOW_LOOPBACK)
             .settings(&format!("[policy]\nmax_staleness_ms = {max_staleness_ms}"))
     }
 
@@ -39,18 +42,20 @@ impl Stage {
         Self { cluster, shop }
     }
 
-    pub(super) fn via(&self, way: Way, node: u64) -> Via<'_> {
+    pub(super) fn via(&self, way: impl Into<Origin>, node: u64) -> Via<'_> {
+        let Origin { way, has_id_token } = way.into();
         Via {
             cluster: &self.cluster,
             caller: &self.shop,
             way,
             node,
+            has_id_token,
         }
     }
 
     /// Starts a session of a new user.
     #[track_caller]
-    pub(super) fn login(&self, origin: Way, node: u64) -> Login {
+    pub(super) fn login(&self, origin: impl Into<Origin>, node: u64) -> Login {
         self.via(origin, node).start(&new_user())
     }
 
@@ -93,10 +98,13 @@ pub(super) fn admin(cluster: &TestCluster, method: &str, path: &str) -> Request 
     Request::new(cluster.admin(1), method, path).bearer(cluster.root_key())
 }
 
+/// Adds an application, and a provider with the same name.
 #[track_caller]
 pub(super) fn add_application(cluster: &TestCluster, name: &str) -> Caller {
     let added = admin(cluster, "POST", "/admin/v1/applications").json(&json!({"name": name}));
-    with_key(cluster, name, &added.expect(201))
+    let caller = with_key(cluster, name, &added.expect(201));
+    add_provider(cluster, &settings_of(&caller)).expect(201);
+    caller
 }
 
 /// The caller that has a new API key, from the response that shows it.
@@ -109,6 +117,7 @@ pub(super) fn with_key(cluster: &TestCluster, application: &str, shown: &Value) 
         operator: cluster.root_key().to_owned(),
         cookie: sign_in(cluster, cluster.root_key()).expect("the root key opens the console"),
         device: None,
+        provider: application.to_owned(),
     }
 }
 

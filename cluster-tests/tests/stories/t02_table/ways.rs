@@ -1,5 +1,6 @@
 //! The columns: how each way in starts, checks, saves and ends a session.
 
+use super::provider::PROVIDER;
 use super::request::Request;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,6 +11,7 @@ use cluster_tests::http::HttpAnswer;
 use cluster_tests::redis_client::{RedisAnswer, RedisClient};
 use cluster_tests::stored::{login_value, new_key};
 use serde_json::{Value, json};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Way {
@@ -20,10 +22,11 @@ pub(super) enum Way {
     Devices,
     Console,
     Import,
+    Provider,
 }
 
 impl Way {
-    pub(super) const ALL: [Self; 7] = [
+    pub(super) const ALL: [Self; 8] = [
         Self::Http,
         Self::Redis,
         Self::ForwardAuth,
@@ -31,6 +34,7 @@ impl Way {
         Self::Devices,
         Self::Console,
         Self::Import,
+        Self::Provider,
     ];
 
     pub(super) fn name(self) -> &'static str {
@@ -42,18 +46,38 @@ impl Way {
             Self::Devices => "devices",
             Self::Console => "console",
             Self::Import => "import",
+            Self::Provider => "provider",
         }
     }
 
     /// The ways that start the sessions on which this way is tested.
-    pub(super) fn origins(self) -> &'static [Self] {
-        match self {
+    pub(super) fn origins(self) -> impl Iterator<Item = Origin> {
+        let ways: &[Self] = match self {
             Self::Http => &[Self::Http, Self::Redis, Self::Import],
             Self::Redis => &[Self::Redis, Self::Import],
-            Self::ForwardAuth | Self::OAuth | Self::Devices | Self::Console => {
+            Self::ForwardAuth | Self::OAuth | Self::Devices | Self::Console | Self::Provider => {
                 &[Self::Http, Self::Redis]
             }
             Self::Import => &[Self::Import],
+        };
+        let has_id_token = self == Self::Provider;
+        ways.iter().map(move |&way| Origin { way, has_id_token })
+    }
+}
+
+/// How a session starts.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Origin {
+    pub(super) way: Way,
+    /// Whether the user has logged in at the caller's provider.
+    pub(super) has_id_token: bool,
+}
+
+impl From<Way> for Origin {
+    fn from(way: Way) -> Self {
+        Self {
+            way,
+            has_id_token: false,
         }
     }
 }
@@ -70,22 +94,27 @@ pub(super) struct Caller {
     pub(super) cookie: String,
     /// The session token for devices. `None`: that of the session which the call is about.
     pub(super) device: Option<String>,
+    /// The name of the provider, which is also the client id.
+    pub(super) provider: String,
 }
 
 /// The session of a user.
 #[derive(Debug, Clone)]
 pub(super) struct Login {
-    pub(super) origin: Way,
+    pub(super) origin: Origin,
     pub(super) user: String,
     pub(super) id: String,
     /// The session token, which is the key of a stored session.
     pub(super) token: String,
     pub(super) jwt: String,
+    /// The id of the login at the provider. The `sub` there is the user id.
+    pub(super) sid: String,
+    pub(super) id_token: Option<String>,
 }
 
 impl Login {
     pub(super) fn is_stored(&self) -> bool {
-        self.origin != Way::Http
+        self.origin.way != Way::Http
     }
 }
 
@@ -137,11 +166,18 @@ pub(super) struct Via<'a> {
     pub(super) caller: &'a Caller,
     pub(super) way: Way,
     pub(super) node: u64,
+    /// Whether the sessions that it starts have an ID token.
+    pub(super) has_id_token: bool,
 }
 
 impl<'a> Via<'a> {
-    pub(super) fn by(self, way: Way) -> Self {
-        Self { way, ..self }
+    pub(super) fn by(self, way: impl Into<Origin>) -> Self {
+        let Origin { way, has_id_token } = way.into();
+        Self {
+            way,
+            has_id_token,
+            ..self
+        }
     }
 
     pub(super) fn with(self, caller: &'a Caller) -> Self {
@@ -150,11 +186,41 @@ impl<'a> Via<'a> {
 
     /// Tries once to start a session. Also returns its token.
     pub(super) fn try_start(self, user: &str) -> (Answer, String) {
+        self.try_start_with(user, self.log_in_at_provider(user).1.as_deref())
+    }
+
+    /// A new `sid`, and its ID token if the session is to have one.
+    fn log_in_at_provider(self, user: &str) -> (String, Option<String>) {
+        static LAST: AtomicU64 = AtomicU64::new(0);
+        let sid = format!("login-{}", LAST.fetch_add(1, Ordering::Relaxed));
+        let id_token = self
+            .has_id_token
+            .then(|| PROVIDER.id_token(&self.caller.provider, user, &sid));
+        // A stored value is on the disk as the application wrote it, so with its ID token.
+        if let (Way::Http, Some(id_token)) = (self.way, &id_token) {
+            self.learn_signature(id_token);
+        }
+        (sid, id_token)
+    }
+
+    /// The row fails if a log or a data directory has the signature of this token.
+    pub(super) fn learn_signature(self, token: &str) {
+        let (_, signature) = token.rsplit_once('.').expect("a JWT");
+        self.cluster.recorder().secrets.learn(signature);
+    }
+
+    fn try_start_with(self, user: &str, id_token: Option<&str>) -> (Answer, String) {
+        let linked = |mut value: Value| {
+            if let Some(id_token) = id_token {
+                value["id_token"] = json!(id_token);
+            }
+            value
+        };
         match self.way {
             Way::Http => {
                 let answer = self
                     .api("POST", "/v1/sessions")
-                    .json(&json!({"user_id": user}))
+                    .json(&linked(json!({"user_id": user})))
                     .ask();
                 let token = answer.body["session_token"].as_str().unwrap_or_default();
                 (Answer::from_http(&answer, |_| true), token.to_owned())
@@ -162,11 +228,11 @@ impl<'a> Via<'a> {
             Way::Redis | Way::Import => {
                 let key = new_key();
                 (
-                    Answer::settled(|| self.store(&key, &login_value(user, 0))),
+                    Answer::settled(|| self.store(&key, &linked(login_value(user, 0)))),
                     key,
                 )
             }
-            Way::ForwardAuth | Way::OAuth | Way::Devices | Way::Console => {
+            Way::ForwardAuth | Way::OAuth | Way::Devices | Way::Console | Way::Provider => {
                 panic!("{:?} starts no session of a user", self.way)
             }
         }
@@ -174,7 +240,9 @@ impl<'a> Via<'a> {
 
     #[track_caller]
     pub(super) fn start(self, user: &str) -> Login {
-        let token = wait_until("a start", PATIENCE, || match self.try_start(user) {
+        let (sid, id_token) = self.log_in_at_provider(user);
+        let try_start = || self.try_start_with(user, id_token.as_deref());
+        let token = wait_until("a start", PATIENCE, || match try_start() {
             (Answer::Yes, token) => Ok(token),
             (Answer::No(why), _) => panic!("{:?} refuses a start: {why}", self.way),
             (other, _) => Err(format!("{other:?}")),
@@ -188,11 +256,16 @@ impl<'a> Via<'a> {
         secrets.learn(&token);
         secrets.learn_from(&found);
         Login {
-            origin: self.way,
+            origin: Origin {
+                way: self.way,
+                has_id_token: self.has_id_token,
+            },
             user: user.to_owned(),
             id: text(&found["session"]["session_id"]),
             token,
             jwt: text(&found["session_jwt"]),
+            sid,
+            id_token,
         }
     }
 
@@ -200,7 +273,7 @@ impl<'a> Via<'a> {
     pub(super) fn try_check(self, login: &Login, level: ReadLevel) -> Answer {
         let (id, query) = (&login.id, format!("?consistency={}", level.word()));
         match self.way {
-            Way::Http => {
+            Way::Http | Way::Provider => {
                 let body = json!({"session_token": login.token, "consistency": level.word()});
                 let answer = self
                     .api("POST", "/v1/sessions/authenticate")
@@ -229,7 +302,7 @@ impl<'a> Via<'a> {
             }
             Way::OAuth => {
                 let request = self.api("POST", &format!("/oauth2/introspect{query}"));
-                Answer::from_http(&request.token_form(&login.token).ask(), |body| {
+                Answer::from_http(&request.form("token", &login.token).ask(), |body| {
                     body["active"] == true
                 })
             }
@@ -252,7 +325,7 @@ impl<'a> Via<'a> {
     #[track_caller]
     pub(super) fn check_jwt(self, login: &Login) -> Answer {
         let (request, member) = match self.way {
-            Way::Http | Way::Redis | Way::Import => {
+            Way::Http | Way::Redis | Way::Import | Way::Provider => {
                 let body = json!({"session_jwt": login.jwt});
                 (
                     self.api("POST", "/v1/sessions/authenticate").json(&body),
@@ -262,7 +335,7 @@ impl<'a> Via<'a> {
             Way::ForwardAuth => (self.forward_auth().bearer(&login.jwt), None),
             Way::OAuth => (
                 self.api("POST", "/oauth2/introspect")
-                    .token_form(&login.jwt),
+                    .form("token", &login.jwt),
                 Some("active"),
             ),
             Way::Devices | Way::Console => panic!("{:?} takes no JWT", self.way),
@@ -312,7 +385,9 @@ impl<'a> Via<'a> {
         Some(match self.way {
             Way::Http | Way::ForwardAuth => self.api("POST", "/v1/sessions/revoke").json(&by_id),
             Way::Redis => return None,
-            Way::OAuth => self.api("POST", "/oauth2/revoke").token_form(&login.token),
+            Way::OAuth => self
+                .api("POST", "/oauth2/revoke")
+                .form("token", &login.token),
             Way::Devices => self.device(login, "POST", "/v1/devices/end").json(&by_id),
             Way::Console => self.console("POST", "/v1/sessions/revoke").json(&by_id),
             Way::Import => {
@@ -320,12 +395,22 @@ impl<'a> Via<'a> {
                     aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, login.token.as_bytes());
                 self.import(json!({"removed": [STANDARD.encode(hash)]}))
             }
+            Way::Provider => self.logout(&PROVIDER.logout_token(
+                &self.caller.provider,
+                &login.user,
+                Some(&login.sid),
+            )),
         })
     }
 
-    /// Tries once to end a session. OAuth does not say whether it has found one.
+    /// Tries once to end a session. OAuth and a logout do not say whether they have found one.
     pub(super) fn try_end(self, login: &Login) -> Answer {
         match self.end_request(login) {
+            Some(request) if self.way == Way::Provider => match request.ask() {
+                // The node may have proposed the logout, and may still be trying.
+                answer if answer.status == 503 => Answer::Unknown(answer.text),
+                answer => Answer::from_http(&answer, |_| true),
+            },
             Some(request) => Answer::from_http(&request.ask(), |body| {
                 self.way == Way::OAuth || body["revoked"] == 1 || body["removed"] == 1
             }),
@@ -356,7 +441,7 @@ impl<'a> Via<'a> {
                 |_| true,
             )),
             Way::Redis | Way::Import => Some(self.store(&login.token, value)),
-            Way::ForwardAuth | Way::OAuth | Way::Devices | Way::Console => None,
+            Way::ForwardAuth | Way::OAuth | Way::Devices | Way::Console | Way::Provider => None,
         }
     }
 
@@ -449,6 +534,11 @@ impl<'a> Via<'a> {
     pub(super) fn device(self, login: &Login, method: &str, path: &str) -> Request {
         let token = self.caller.device.as_ref().unwrap_or(&login.token);
         Request::new(self.cluster.api(self.node), method, path).bearer(token)
+    }
+
+    pub(super) fn logout(self, token: &str) -> Request {
+        let path = format!("/v1/providers/{}/logout", self.caller.provider);
+        Request::new(self.cluster.api(self.node), "POST", &path).form("logout_token", token)
     }
 
     fn forward_auth(self) -> Request {

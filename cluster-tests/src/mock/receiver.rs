@@ -1,0 +1,97 @@
+//! A receiver of webhooks that keeps all messages, and can fail.
+
+use super::server::Server;
+use super::unix_seconds;
+use aws_lc_rs::hmac;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// How far the libraries of Standard Webhooks let a timestamp differ from their clock.
+const TOLERANCE_SECONDS: u64 = 300;
+
+/// One attempt of a node to deliver a message.
+#[derive(Debug, Clone)]
+pub struct WebhookMessage {
+    /// The header `webhook-id`.
+    pub id: String,
+    /// The body, as it was signed.
+    pub body: String,
+    /// Whether the receiver has responded with 2xx.
+    pub is_accepted: bool,
+    timestamp: String,
+    signatures: String,
+}
+
+impl WebhookMessage {
+    /// Checks the message as Standard Webhooks demands. The secret begins with `whsec_`.
+    #[must_use]
+    pub fn is_signed_with(&self, secret: &str) -> bool {
+        let secret = secret.strip_prefix("whsec_").expect("the prefix");
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &STANDARD.decode(secret).expect("base64"));
+        let signed = format!("{}.{}.{}", self.id, self.timestamp, self.body);
+        let signature = STANDARD.encode(hmac::sign(&key, signed.as_bytes()));
+        let is_recent = |at: i64| at.abs_diff(unix_seconds()) <= TOLERANCE_SECONDS;
+        let mut signatures = self.signatures.split(' ');
+        self.timestamp.parse().is_ok_and(is_recent)
+            && signatures.any(|it| it.strip_prefix("v1,") == Some(&signature))
+    }
+}
+
+#[derive(Debug)]
+struct Inbox {
+    status: Option<u16>,
+    messages: Vec<WebhookMessage>,
+}
+
+/// The receiver of one webhook.
+#[derive(Debug)]
+pub struct MockReceiver {
+    server: Server,
+    inbox: Arc<Mutex<Inbox>>,
+}
+
+impl MockReceiver {
+    /// Starts a receiver on a free port. `status` is as in [`Self::respond_with`].
+    #[must_use]
+    pub fn start(status: Option<u16>) -> Self {
+        let messages = Vec::new();
+        let inbox = Arc::new(Mutex::new(Inbox { status, messages }));
+        let shared = inbox.clone();
+        let server = Server::start(move |_, request| {
+            let header = |name: &str| request.headers.get(name).cloned().unwrap_or_default();
+            let mut inbox = lock(&shared);
+            let status = inbox.status;
+            inbox.messages.push(WebhookMessage {
+                id: header("webhook-id"),
+                timestamp: header("webhook-timestamp"),
+                signatures: header("webhook-signature"),
+                is_accepted: matches!(status, Some(200..300)),
+                body: request.body,
+            });
+            status.map(|status| (status, String::new()))
+        });
+        Self { server, inbox }
+    }
+
+    /// The URL for the webhook.
+    #[must_use]
+    pub fn url(&self) -> String {
+        format!("{}/curfew", self.server.url())
+    }
+
+    /// Sets the status of all further responses. `None` closes each connection without a response.
+    pub fn respond_with(&self, status: Option<u16>) {
+        lock(&self.inbox).status = status;
+    }
+
+    /// All attempts so far, in the order of their arrival.
+    #[must_use]
+    pub fn messages(&self) -> Vec<WebhookMessage> {
+        lock(&self.inbox).messages.clone()
+    }
+}
+
+fn lock(inbox: &Mutex<Inbox>) -> MutexGuard<'_, Inbox> {
+    inbox.lock().unwrap_or_else(PoisonError::into_inner)
+}

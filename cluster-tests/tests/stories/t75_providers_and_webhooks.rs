@@ -1,0 +1,423 @@
+//! Logouts at a provider end sessions, and webhooks report each revocation, while leaders die.
+//!
+//! 1. Three nodes have a provider, a live receiver and a dead one.
+//! 2. Sessions end by HTTP, by `DEL`, with their user, by a logout token and by a signal. The leader
+//!    is killed twice.
+//! 3. After the second kill, a follower gets a logout from a provider that does not wait for the
+//!    response. The session ends.
+//! 4. The live receiver has each revocation, signed, and the first copies in order. The dead one gets
+//!    the same after its repair.
+//! 5. A node gets 300 tokens with invented key ids, and 300 replays. It fetches the keys at most
+//!    twice, and the log hardly grows.
+//! 6. A 410 pauses one webhook, and the other goes on.
+//! 7. After a rewrap, both webhooks work with the new cluster secret alone.
+
+use cluster_tests::client::{NoAnswer, RecordingClient};
+use cluster_tests::cluster::{ClusterPlan, FIRST_SECRET, PATIENCE, TestCluster};
+use cluster_tests::facts::{self, holds_for, wait_until};
+use cluster_tests::http::HttpAnswer;
+use cluster_tests::mock::{ALLOW_LOOPBACK, MockProvider, MockReceiver, ProviderKey};
+use cluster_tests::redis_client::{RedisAnswer, RedisClient};
+use cluster_tests::stored::{login_value, new_key};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::TcpStream;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// The name of the application and of its provider, the client id, and the audience of the signals.
+const SHOP: &str = "shop";
+const NEW_SECRET: &str = "another-cluster-secret-0123456789abcdef0123456789abcdef";
+const BAD_TOKENS: u32 = 300;
+/// Entries that a cluster may write by itself in the 10 s of step 5.
+const IDLE_ENTRIES_MAX: u64 = 10;
+/// Longer than the first wait of a sender after a failure (1 s).
+const LONGER_THAN_A_RETRY: Duration = Duration::from_millis(1_500);
+
+#[test]
+fn t75_webhooks_hear_each_revocation_despite_kills() {
+    let mut shop = Shop::open();
+    let (live, dead) = (
+        shop.add_webhook("live", Some(200)),
+        shop.add_webhook("dead", None),
+    );
+
+    let leader = shop.cluster.all_fresh();
+    shop.end_by_each_way();
+    shop.cluster.kill(leader);
+    shop.end_by_each_way();
+    shop.cluster.start(leader);
+    shop.cluster.all_fresh();
+    shop.end_by_each_way();
+    let killed = shop.log_out_while_the_leader_dies();
+    shop.end_by_each_way();
+    shop.cluster.start(killed);
+    shop.cluster.all_fresh();
+
+    let heard = live.wait_for(&shop.ended);
+    shop.wait_for_state(&dead, |it| {
+        it["is_failing"] == true && it["backlog"] == heard.len()
+    });
+    shop.repair(&dead);
+    assert_eq!(dead.wait_for(&shop.ended), heard);
+    for webhook in [&live, &dead] {
+        shop.wait_for_state(webhook, |it| it["backlog"] == 0);
+    }
+
+    shop.bad_tokens_cost_little();
+
+    dead.receiver.respond_with(Some(410));
+    shop.end_by_each_way();
+    shop.wait_for_state(&dead, |it| it["paused"] == "gone");
+    let attempts = dead.receiver.messages().len();
+    shop.end_by_each_way();
+    live.wait_for(&shop.ended);
+    holds_for("a paused webhook is silent", LONGER_THAN_A_RETRY, || {
+        dead.receiver.messages().len() == attempts
+    });
+
+    shop.change_the_secret();
+    assert_eq!(dead.receiver.messages().len(), attempts);
+    shop.end_by_each_way();
+    shop.repair(&dead);
+    assert_eq!(live.wait_for(&shop.ended), dead.wait_for(&shop.ended));
+    facts::equal_digests(&shop.cluster);
+}
+
+struct Webhook {
+    name: &'static str,
+    receiver: MockReceiver,
+    secret: String,
+}
+
+impl Webhook {
+    /// Waits until the receiver has accepted the revocations of these users, and no others, in this
+    /// order. Returns the first copies.
+    #[track_caller]
+    fn wait_for(&self, ended: &[String]) -> Vec<Value> {
+        wait_until(&format!("{} has heard all", self.name), PATIENCE, || {
+            let messages = self.first_copies();
+            let revocations = messages
+                .iter()
+                .flat_map(|it| it["data"]["revocations"].as_array().expect("revocations"));
+            let mut users: Vec<_> = revocations.map(|it| text(&it["user_id"])).collect();
+            // After an unknown outcome, a retry may have revoked a user again.
+            users.dedup();
+            assert!(ended.starts_with(&users), "{users:?}, not {ended:?}");
+            if users == ended {
+                Ok(messages)
+            } else {
+                Err(format!("{users:?} of {ended:?}"))
+            }
+        })
+    }
+
+    /// Checks each attempt, and returns the accepted messages without repetitions.
+    #[track_caller]
+    fn first_copies(&self) -> Vec<Value> {
+        let (mut bodies, mut first) = (BTreeMap::new(), Vec::<Value>::new());
+        for message in self.receiver.messages() {
+            assert!(message.is_signed_with(&self.secret), "{message:?}");
+            if !message.is_accepted {
+                continue;
+            }
+            match bodies.insert(message.id, message.body.clone()) {
+                Some(earlier) => assert_eq!(earlier, message.body),
+                None => first.push(serde_json::from_str(&message.body).expect("JSON")),
+            }
+        }
+        let index = |it: &Value| it["data"]["index"].as_u64().expect("an index");
+        assert!(
+            first.iter().all(|it| it["type"] == "session.revoked")
+                && first.is_sorted_by(|a, b| index(a) < index(b)),
+            "{first:?}"
+        );
+        first
+    }
+}
+
+/// A session of a new user. Its `sub` and `sid` at the provider are the user id.
+struct Login {
+    user: String,
+    token: String,
+}
+
+struct Shop {
+    cluster: TestCluster,
+    provider: MockProvider,
+    key: String,
+    /// The users whose session has ended, in the order of the endings.
+    ended: Vec<String>,
+}
+
+impl Shop {
+    fn open() -> Self {
+        let plan = ClusterPlan::new("t75", 3).redis(&[]);
+        let mut shop = Self {
+            cluster: TestCluster::formed_as(plan.settings(ALLOW_LOOPBACK)),
+            provider: MockProvider::start(),
+            key: String::new(),
+            ended: Vec::new(),
+        };
+        shop.key = text(&shop.admin("applications", &json!({"name": SHOP}), 201)["key"]);
+        let provider = json!({
+            "name": SHOP, "issuer": shop.provider.issuer(), "client_id": SHOP, "signals_audience": SHOP,
+        });
+        shop.admin("providers", &provider, 201);
+        shop
+    }
+
+    fn add_webhook(&self, name: &'static str, status: Option<u16>) -> Webhook {
+        let receiver = MockReceiver::start(status);
+        let body = json!({"name": name, "url": receiver.url(), "application": SHOP});
+        let secret = text(&self.admin("webhooks", &body, 201)["secret"]);
+        self.cluster.recorder().secrets.learn(&secret);
+        Webhook {
+            name,
+            receiver,
+            secret,
+        }
+    }
+
+    fn repair(&self, webhook: &Webhook) {
+        webhook.receiver.respond_with(Some(200));
+        let path = format!("webhooks/{}/resume", webhook.name);
+        self.admin(&path, &json!({}), 200);
+    }
+
+    /// Waits until the list of webhooks shows this state.
+    #[track_caller]
+    fn wait_for_state(&self, webhook: &Webhook, is_wanted: impl Fn(&Value) -> bool) {
+        let client = self.cluster.client("operator");
+        wait_until(&format!("the state of {}", webhook.name), PATIENCE, || {
+            let list = settled(200, || {
+                client.ask_admin(1, "GET", "/admin/v1/webhooks", None)
+            });
+            let mut all = list["webhooks"].as_array().expect("webhooks").iter();
+            all.any(|it| it["name"] == webhook.name && is_wanted(it))
+                .then_some(())
+                .ok_or(list.to_string())
+        });
+    }
+
+    /// Ends five sessions, each in another way, at the running nodes in turn.
+    fn end_by_each_way(&mut self) {
+        let ways: [fn(&Self, u64) -> Login; 5] = [
+            Self::end_by_token,
+            Self::end_by_del,
+            Self::end_by_user,
+            Self::end_by_logout,
+            Self::end_by_signal,
+        ];
+        let nodes = self.cluster.running().into_iter().cycle();
+        for (way, node) in ways.into_iter().zip(nodes) {
+            let login = way(self, node);
+            self.authenticate(node, &login, 401);
+            self.ended.push(login.user);
+        }
+    }
+
+    fn end_by_token(&self, node: u64) -> Login {
+        let login = self.start(node);
+        let body = json!({"session_token": login.token});
+        self.api(node, "/v1/sessions/revoke", &body, 200);
+        login
+    }
+
+    fn end_by_del(&self, node: u64) -> Login {
+        let (user, token) = (new_user(), new_key());
+        self.command(node, &["SET", &token, &login_value(&user, 0).to_string()]);
+        self.command(node, &["DEL", &token]);
+        Login { user, token }
+    }
+
+    fn end_by_user(&self, node: u64) -> Login {
+        let login = self.start(node);
+        let body = json!({"user_id": login.user});
+        self.api(node, "/v1/sessions/revoke", &body, 200);
+        login
+    }
+
+    fn end_by_logout(&self, node: u64) -> Login {
+        let login = self.start(node);
+        self.push_logout(node, &self.logout_token(&login), 200);
+        login
+    }
+
+    fn end_by_signal(&self, node: u64) -> Login {
+        let (login, api) = (self.start(node), self.cluster.api(node));
+        let token = self.provider.account_disabled(SHOP, &login.user);
+        settled(202, || MockProvider::push_signal(&api, SHOP, &token));
+        login
+    }
+
+    /// The third node is paused, so no election ends before the provider has gone. Returns the node
+    /// that was killed.
+    fn log_out_while_the_leader_dies(&mut self) -> u64 {
+        let login = self.start(1);
+        let leader = self.cluster.all_fresh();
+        let (follower, third) = (1 + leader % 3, 1 + (leader + 1) % 3);
+        self.authenticate(follower, &login, 200);
+        let (api, token) = (self.cluster.api(follower), self.logout_token(&login));
+        let form = format!("logout_token={token}");
+        let request = format!(
+            "POST /v1/providers/{SHOP}/logout HTTP/1.1\r\nHost: {api}\r\n\
+             Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{form}",
+            form.len()
+        );
+
+        self.cluster.kill(leader);
+        self.cluster.pause(third);
+        let mut stream = TcpStream::connect(api).expect("a connection");
+        stream
+            .set_read_timeout(Some(Duration::from_millis(500)))
+            .and_then(|()| stream.write_all(request.as_bytes()))
+            .expect("the request is sent");
+        let read = stream.read(&mut [0]).map_err(|error| error.kind());
+        assert_eq!(read, Err(ErrorKind::WouldBlock), "no response is due yet");
+        drop(stream);
+        self.cluster.resume(third);
+
+        wait_until("the session has ended", PATIENCE, || {
+            match self.try_authenticate(third, &login) {
+                Ok(answer) if answer.verdict() == "401 session_revoked" => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
+        });
+        self.ended.push(login.user);
+        leader
+    }
+
+    fn bad_tokens_cost_little(&self) {
+        let node = self.cluster.a_follower();
+        let login = self.start(node);
+        let good = self.provider.logout_token(SHOP, "gone", None);
+        // A node that has accepted a token has the keys, and fetches none by itself for an hour.
+        (1..=3).for_each(|node| self.push_logout(node, &good, 200));
+        let judged = || self.cluster.metric(node, "curfew_provider_tokens_total");
+        let index = || {
+            let status = self.cluster.status(node).expect("a status");
+            status.node.last_log_index.expect("a log")
+        };
+        let (judged_before, fetches_before, index_before) =
+            (judged(), self.provider.key_fetches(), index());
+
+        let claims = self.provider.logout_claims(SHOP, &login.user, None);
+        for number in 0..BAD_TOKENS {
+            let key = ProviderKey::generate(&format!("invented-{number}"));
+            self.push_logout(node, &key.sign("logout+jwt", &claims), 400);
+        }
+        (0..BAD_TOKENS).for_each(|_| self.push_logout(node, &good, 200));
+        // The node checks refused tokens again after its next fetch, and counts them only then.
+        wait_until("the node has judged all tokens", PATIENCE, || {
+            let count = judged() - judged_before;
+            (count >= f64::from(2 * BAD_TOKENS))
+                .then_some(())
+                .ok_or(format!("{count} are judged"))
+        });
+        let (fetches, entries) = (
+            self.provider.key_fetches() - fetches_before,
+            index() - index_before,
+        );
+        println!(
+            "the bad tokens have caused {fetches} fetches; the log has {entries} more entries"
+        );
+        assert!((1..=2).contains(&fetches), "{fetches} fetches");
+        assert!(entries <= IDLE_ENTRIES_MAX, "{entries} entries");
+        self.authenticate(node, &login, 200);
+    }
+
+    fn change_the_secret(&self) {
+        self.restart_with(&[NEW_SECRET, FIRST_SECRET]);
+        let rewrapped = self.admin("secrets/rewrap", &json!({}), 200);
+        assert_eq!(rewrapped["complete"], true, "{rewrapped}");
+        self.restart_with(&[NEW_SECRET]);
+    }
+
+    fn restart_with(&self, secrets: &[&str]) {
+        for node in 1..=3 {
+            self.cluster.terminate(node, PATIENCE);
+            self.cluster.give_secrets(node, secrets);
+            self.cluster.start(node);
+            self.cluster.all_fresh();
+        }
+    }
+
+    fn start(&self, node: u64) -> Login {
+        let user = new_user();
+        let id_token = self.provider.id_token(SHOP, &user, &user);
+        let body = json!({"user_id": user, "id_token": id_token});
+        let token = text(&self.api(node, "/v1/sessions", &body, 201)["session_token"]);
+        Login { user, token }
+    }
+
+    fn try_authenticate(&self, node: u64, login: &Login) -> Result<HttpAnswer, NoAnswer> {
+        let body = json!({"session_token": login.token, "consistency": "strict"});
+        self.client()
+            .ask(node, "POST", "/v1/sessions/authenticate", Some(&body))
+    }
+
+    #[track_caller]
+    fn authenticate(&self, node: u64, login: &Login, status: u16) {
+        settled(status, || self.try_authenticate(node, login));
+    }
+
+    fn logout_token(&self, Login { user, .. }: &Login) -> String {
+        self.provider.logout_token(SHOP, user, Some(user))
+    }
+
+    #[track_caller]
+    fn push_logout(&self, node: u64, token: &str, status: u16) {
+        let api = self.cluster.api(node);
+        settled(status, || MockProvider::push_logout(&api, SHOP, token));
+    }
+
+    #[track_caller]
+    fn command(&self, node: u64, words: &[&str]) {
+        wait_until(words[0], PATIENCE, || {
+            let redis = RedisClient::connect(self.cluster.redis(node), &self.key);
+            match redis.and_then(|mut it| it.ask(words)) {
+                Ok(RedisAnswer::Word(_) | RedisAnswer::Number(_)) => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
+        });
+    }
+
+    fn client(&self) -> RecordingClient {
+        self.cluster.client(SHOP).with_key(&self.key)
+    }
+
+    #[track_caller]
+    fn api(&self, node: u64, path: &str, body: &Value, status: u16) -> Value {
+        settled(status, || self.client().ask(node, "POST", path, Some(body)))
+    }
+
+    #[track_caller]
+    fn admin(&self, path: &str, body: &Value, status: u16) -> Value {
+        let client = self.cluster.client("operator").patience(PATIENCE);
+        let path = format!("/admin/v1/{path}");
+        settled(status, || client.ask_admin(1, "POST", &path, Some(body)))
+    }
+}
+
+fn new_user() -> String {
+    static LAST: AtomicU64 = AtomicU64::new(0);
+    format!("user-{}", LAST.fetch_add(1, Ordering::Relaxed))
+}
+
+/// Repeats a request until its response is final. That must have this status. Returns its body.
+#[track_caller]
+fn settled<E: std::fmt::Debug>(status: u16, ask: impl Fn() -> Result<HttpAnswer, E>) -> Value {
+    let answer = wait_until("a final response", PATIENCE, || match ask() {
+        Ok(answer) if !matches!(answer.status, 503 | 504) => Ok(answer),
+        other => Err(format!("{other:?}")),
+    });
+    assert_eq!(answer.status, status, "{answer:?}");
+    answer.body
+}
+
+#[track_caller]
+fn text(value: &Value) -> String {
+    value.as_str().expect("a text").to_owned()
+}
