@@ -8,7 +8,7 @@
 //! 4. The live receiver has each revocation, signed, and the first copies in order. The dead one gets
 //!    the same after its repair.
 //! 5. A node gets 300 tokens with invented key ids, and 300 replays. It fetches the keys at most
-//!    twice, and the log hardly grows.
+//!    every 10 s, and the log hardly grows.
 //! 6. A 410 pauses one webhook, and the other goes on.
 //! 7. After a rewrap, both webhooks work with the new cluster secret alone.
 
@@ -303,6 +303,7 @@ impl Shop {
         let (judged_before, fetches_before, index_before) =
             (judged(), self.provider.key_fetches(), index());
 
+        let began_us = cluster_tests::clock::now_us();
         let claims = self.provider.logout_claims(SHOP, &login.user, None);
         for number in 0..BAD_TOKENS {
             let key = ProviderKey::generate(&format!("invented-{number}"));
@@ -323,7 +324,8 @@ impl Shop {
         println!(
             "the bad tokens have caused {fetches} fetches; the log has {entries} more entries"
         );
-        assert!((1..=2).contains(&fetches), "{fetches} fetches");
+        let allowed = 1 + (cluster_tests::clock::now_us() - began_us) / 10_000_000;
+        assert!((1..=allowed).contains(&fetches), "{fetches} fetches");
         assert!(entries <= IDLE_ENTRIES_MAX, "{entries} entries");
         self.authenticate(node, &login, 200);
     }

@@ -906,12 +906,15 @@ mod tests {
                     route.method,
                     Method::POST | Method::PUT | Method::PATCH | Method::DELETE
                 ) && !reads_by_post(route)
+                    // Such a logout has no `Idempotency-Key`, and must not wait for a fresh node.
+                    && route.access != Provider
             );
         }
     }
 
     fn reads_by_post(route: &Route) -> bool {
         let patterns = [
+            "/admin/v1/webhooks/{webhook}/test",
             "/v1/sessions/authenticate",
             "/v1/sessions/explain",
             "/v1/revocations/ack",

@@ -3,7 +3,7 @@
 
 use super::bench_args::BenchArgs;
 use super::doctor_args::DoctorArgs;
-use super::provider_args::{ProvidersArgs, WebhooksArgs};
+use super::provider_args::{ProvidersVerb, WebhooksVerb};
 use crate::config::{Flags, Interval};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args as ClapArgs, Parser, Subcommand};
@@ -812,6 +812,22 @@ pub(super) enum SecretVerb {
     Rewrap,
     /// Answer a theft of the cluster's data and secret: end everything that the thief can use
     Replace(ReplaceArgs),
+}
+
+#[derive(Debug, ClapArgs)]
+pub(super) struct ProvidersArgs {
+    #[command(flatten)]
+    pub(super) target: TargetArgs,
+    #[command(subcommand)]
+    pub(super) verb: ProvidersVerb,
+}
+
+#[derive(Debug, ClapArgs)]
+pub(super) struct WebhooksArgs {
+    #[command(flatten)]
+    pub(super) target: TargetArgs,
+    #[command(subcommand)]
+    pub(super) verb: WebhooksVerb,
 }
 
 #[derive(Debug, ClapArgs)]

@@ -1,16 +1,7 @@
-//! The arguments of `curfew providers` and `curfew webhooks`.
+//! The subcommands of `curfew providers` and `curfew webhooks`.
 
-use super::args::TargetArgs;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
-
-#[derive(Debug, Args)]
-pub(super) struct ProvidersArgs {
-    #[command(flatten)]
-    pub(super) target: TargetArgs,
-    #[command(subcommand)]
-    pub(super) verb: ProvidersVerb,
-}
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ProvidersVerb {
@@ -51,14 +42,6 @@ pub(super) struct AddProviderArgs {
     /// The issuer of these signals [default: --issuer]
     #[arg(long, value_name = "URL", requires = "signals_audience")]
     pub(super) signals_issuer: Option<String>,
-}
-
-#[derive(Debug, Args)]
-pub(super) struct WebhooksArgs {
-    #[command(flatten)]
-    pub(super) target: TargetArgs,
-    #[command(subcommand)]
-    pub(super) verb: WebhooksVerb,
 }
 
 #[derive(Debug, Subcommand)]

@@ -1,9 +1,10 @@
 //! `curfew providers add|list|remove`.
 
 use super::Console;
+use super::args::ProvidersArgs;
 use super::error::CliError;
 use super::http::{NodeClient, segment};
-use super::provider_args::{AddProviderArgs, ProvidersArgs, ProvidersVerb};
+use super::provider_args::{AddProviderArgs, ProvidersVerb};
 use super::show::{self, clean, word};
 use curfew_api::types::{
     AttemptsShape, ProviderAdded, ProviderList, ProviderRequest, ProviderShape,

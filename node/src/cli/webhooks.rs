@@ -2,9 +2,10 @@
 
 use super::Console;
 use super::api_keys::KeyOutput;
+use super::args::WebhooksArgs;
 use super::error::CliError;
 use super::http::{NodeAnswer, NodeClient, segment};
-use super::provider_args::{WebhooksArgs, WebhooksVerb};
+use super::provider_args::WebhooksVerb;
 use super::providers::{attempts, blocks};
 use super::show::{self, clean, word};
 use crate::config::Secret;
