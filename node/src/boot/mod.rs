@@ -150,7 +150,7 @@ impl Node {
         let progress = listeners.progress();
         let outbound = curfew_api::OutboundRules {
             allow_networks: config.outbound.allow_networks.clone(),
-            ca_pem: config.outbound.ca_pem()?,
+            ca_pem: config.outbound_cas()?,
         };
         progress.set("opening the store");
         config.keeps_its_cluster()?;

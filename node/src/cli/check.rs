@@ -17,7 +17,7 @@ pub(super) fn run(console: &mut Console<'_>, args: ConfigArgs) -> Result<(), Cli
     config.keeps_its_cluster()?;
     let secrets = config.secrets()?;
     let certificates = config.certificates(&IssuedCertificate::default())?;
-    config.outbound.ca_pem()?;
+    config.outbound_cas()?;
     if json {
         config.peer.listen = Some(config.peer_listen());
         let text = serde_json::to_string_pretty(&config).map_err(|error| {

@@ -53,6 +53,26 @@ impl Config {
     }
 }
 
+impl Config {
+    /// Reads `outbound.ca_file`.
+    ///
+    /// # Errors
+    /// Why the file cannot be used.
+    pub(crate) fn outbound_cas(&self) -> Result<Option<String>, ConfigError> {
+        let read = |file: &PathBuf| {
+            let pem = read_public_file(file).and_then(|it| certificates_in(&it));
+            pem.map_err(|why| {
+                ConfigError::for_setting(
+                    "outbound.ca_file",
+                    format!("file {}", file.display()),
+                    why,
+                )
+            })
+        };
+        self.outbound.ca_file.as_ref().map(read).transpose()
+    }
+}
+
 /// `None` if neither file is set. [`Config::load`] refuses settings with only one of them.
 fn of_listener(
     section: &'static str,

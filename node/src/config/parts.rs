@@ -377,26 +377,6 @@ pub struct OutboundSettings {
     pub ca_file: Option<PathBuf>,
 }
 
-impl OutboundSettings {
-    /// Reads the file of CAs.
-    ///
-    /// # Errors
-    /// Why the file cannot be used.
-    pub(crate) fn ca_pem(&self) -> Result<Option<String>, super::ConfigError> {
-        let read = |file: &PathBuf| {
-            let pem = super::read_public_file(file).and_then(|it| super::certificates_in(&it));
-            pem.map_err(|why| {
-                super::ConfigError::for_setting(
-                    "outbound.ca_file",
-                    format!("file {}", file.display()),
-                    why,
-                )
-            })
-        };
-        self.ca_file.as_ref().map(read).transpose()
-    }
-}
-
 /// `[redis]`: the listener for applications that keep their sessions in Redis.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]

@@ -107,6 +107,12 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "curfew ",
         "it needs a provider or a receiver",
     ),
+    ("docs/use/providers.md", "{\"type\"", "a receiver gets it"),
+    (
+        "docs/use/providers.md",
+        "[outbound]",
+        "it needs a CA of your own",
+    ),
     ("docs/use/node.md", "npm ", "it installs packages"),
     (
         "docs/use/node.md",

@@ -39,7 +39,8 @@ pub struct ProviderShape {
     pub events_url: Option<String>,
     /// How many sessions a logout at the provider can find by their ID token.
     pub linked_sessions: u64,
-    /// Errors are those of tokens with the provider's signature, and of fetching its keys.
+    /// Errors are those of tokens with the provider's signature, of fetching its keys, and of the very
+    /// first token.
     #[serde(flatten)]
     pub attempts: AttemptsShape,
     pub created_at: String,
@@ -114,8 +115,8 @@ pub struct ProviderRequest {
     /// Whether `sub` is the user id in the application. A stored session without a user then gets that
     /// one, and a logout also ends the user's sessions that have no link.
     pub sub_is_user: Option<bool>,
-    /// Where stored values have the ID token, besides `id_token`, `oidc_id_token` and
-    /// `token.id_token`. At most 16 paths.
+    /// Where stored values have the ID token, besides `id_token`, `oidc_id_token`,
+    /// `token.id_token`, `user.id_token` and `tokenSet.id_token`. At most 16 paths.
     pub id_token_fields: Option<Vec<String>>,
     /// `aud` of its Shared Signals. Without it, the cluster takes none.
     pub signals_audience: Option<String>,

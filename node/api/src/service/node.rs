@@ -61,7 +61,7 @@ impl Service {
 
 /// Bounds what the tokens of providers cost this node.
 pub(crate) struct ProviderLimits {
-    /// Tokens that wait for keys. They may be forged, so they cannot take the places of the others.
+    /// The bytes of the tokens that wait for keys. They may be forged, so they cannot take the places of the others.
     pub(super) doubtful: Semaphore,
     /// Logouts that wait for their commit.
     pub(super) proven: Semaphore,
@@ -72,7 +72,7 @@ pub(crate) struct ProviderLimits {
 impl Default for ProviderLimits {
     fn default() -> Self {
         Self {
-            doubtful: Semaphore::new(256),
+            doubtful: Semaphore::new(32 << 20),
             proven: Semaphore::new(10_000),
             told: Mutex::default(),
         }

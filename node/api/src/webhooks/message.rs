@@ -12,6 +12,9 @@ use curfew_core::domain::{ClusterId, LogIndex, Moment, Owner, RevocationEntry, W
 use serde::Serialize;
 use serde_json::json;
 
+/// The most revocations in a message. It then stays below 64 KiB: Express refuses more than 100 KB.
+const REVOCATIONS_MAX: usize = 50;
+
 /// A secret as the libraries of receivers take it.
 pub(crate) fn secret_text(secret: &[u8]) -> String {
     format!("whsec_{}", STANDARD.encode(secret))
@@ -35,21 +38,29 @@ pub(crate) struct Message {
 }
 
 impl Message {
-    pub(super) fn revoked(cluster: ClusterId, entry: &RevocationEntry) -> Self {
-        let shapes = entry
-            .revocations
-            .iter()
-            .map(|it| RevocationShape::new(entry, it));
-        let data = RevocationData {
-            index: entry.index,
-            revocations: shapes.collect::<Vec<_>>(),
+    /// The messages of one entry.
+    pub(super) fn revoked(cluster: ClusterId, entry: &RevocationEntry) -> Vec<Self> {
+        let index = entry.index;
+        let message = |(number, part): (usize, &[_])| {
+            let shapes = part.iter().map(|it| RevocationShape::new(entry, it));
+            let revocations: Vec<_> = shapes.collect();
+            let id = match number {
+                0 => format!("{cluster}_{index}"),
+                _ => format!("{cluster}_{index}_{number}"),
+            };
+            Self::new(
+                id,
+                "session.revoked",
+                entry.at,
+                RevocationData { index, revocations },
+            )
         };
-        Self::new(
-            format!("{cluster}_{}", entry.index),
-            "session.revoked",
-            entry.at,
-            data,
-        )
+        entry
+            .revocations
+            .chunks(REVOCATIONS_MAX)
+            .enumerate()
+            .map(message)
+            .collect()
     }
 
     pub(super) fn dropped(cluster: ClusterId, through: LogIndex, now: Moment) -> Self {
@@ -95,5 +106,37 @@ impl Message {
             .outbound
             .post(&webhook.url, &headers, self.body)
             .await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use curfew_core::domain::{Revocation, RevocationScope, SessionId, SessionScope};
+
+    #[test]
+    fn large_entry_becomes_small_messages() {
+        let longest = || "\"".repeat(255);
+        let scope = RevocationScope::Session(SessionScope {
+            session_id: SessionId([1; 16]),
+            user_id: longest(),
+        });
+        let entry = RevocationEntry {
+            index: 7,
+            at: Moment(0),
+            until: Moment(0),
+            revocations: vec![Revocation::new(scope, Some(longest())); 101],
+        };
+        let messages = Message::revoked(ClusterId(0x7f3a_c210), &entry);
+        let shown = messages
+            .iter()
+            .map(|it| (&*it.id, it.body.matches("session_id").count()));
+        let wanted = [
+            ("7f3ac210_7", 50),
+            ("7f3ac210_7_1", 50),
+            ("7f3ac210_7_2", 1),
+        ];
+        assert_eq!(shown.collect::<Vec<_>>(), wanted);
+        assert!(messages.iter().all(|it| it.body.len() < 64 * 1024));
     }
 }

@@ -91,7 +91,7 @@ impl Sender {
             let revoked = service.actors.revoked();
             match self.next()? {
                 None => drop(wait::timeout(CHECK_INTERVAL, revoked).await),
-                Some((message, sent)) => match message.send(&service, &self.webhook).await {
+                Some((messages, sent)) => match self.send(messages).await {
                     Ok(()) => {
                         (self.sent, failing_since) = (sent, None);
                         self.uncommitted += 1;
@@ -114,9 +114,9 @@ impl Sender {
         }
     }
 
-    /// The next message if there is one, and what the receiver has after it. `None` ends the task.
+    /// The next messages if there are some, and what the receiver then has. `None` ends the task.
     #[expect(clippy::option_option, reason = "the outer one is that of `run`")]
-    fn next(&mut self) -> Option<Option<(Message, NoteDelivery)>> {
+    fn next(&mut self) -> Option<Option<(Vec<Message>, NoteDelivery)>> {
         let cluster = may_send(&self.service).then(|| self.service.cluster.cluster_id())??;
         let (now, state) = (
             self.service.cluster.now(),
@@ -133,12 +133,19 @@ impl Sender {
             .filter(|it| Some(*it) > sent.dropped_through)
         {
             sent.dropped_through = Some(through);
-            return Some(Some((Message::dropped(cluster, through, now), sent)));
+            return Some(Some((vec![Message::dropped(cluster, through, now)], sent)));
         }
         Some(state.next_message(&self.webhook, sent.cursor).map(|entry| {
             sent.cursor = entry.index;
             (Message::revoked(cluster, &entry), sent)
         }))
+    }
+
+    async fn send(&self, messages: Vec<Message>) -> Result<(), SendError> {
+        for message in messages {
+            message.send(&self.service, &self.webhook).await?;
+        }
+        Ok(())
     }
 
     async fn commit(&mut self, error: Option<SendError>) -> Option<()> {

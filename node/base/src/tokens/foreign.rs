@@ -31,7 +31,9 @@ pub enum ForeignError {
     #[error("is not a JSON Web Key Set")]
     NoKeySet,
     /// No key of the set can check a signature, or too many can.
-    #[error("must have 1 to {KEYS_MAX} public RSA, P-256, P-384 or Ed25519 keys for signatures")]
+    #[error(
+        "must have 1 to {KEYS_MAX} public keys for signatures: RSA with 2048 bits or more, P-256, P-384 or Ed25519"
+    )]
     KeyCount,
 }
 
@@ -184,7 +186,7 @@ fn public_key(jwk: &Value) -> Option<(KeyType, DecodingKey)> {
         Some(DecodingKey::from_ec_der(&point))
     };
     Some(match (jwk["kty"].as_str()?, jwk["crv"].as_str()) {
-        ("RSA", _) => (
+        ("RSA", _) if number("n")?.len() >= 2048 / 8 => (
             KeyType::Rsa,
             DecodingKey::from_rsa_raw_components(&number("n")?, &number("e")?),
         ),

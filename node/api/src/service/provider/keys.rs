@@ -56,6 +56,13 @@ impl Service {
         set.judge(jwt, arrived)
     }
 
+    /// How long until a token may cause the next fetch.
+    pub(super) fn next_fetch_in(&self, source: &KeySource) -> Duration {
+        let asked_at = lock(&self.key_set(source).known).asked_at;
+        let passed_ms = asked_at.map_or(u64::MAX, |at| self.clock.boot().ms_since(at));
+        Duration::from_millis(ASKED_INTERVAL_MS.saturating_sub(passed_ms))
+    }
+
     /// Why the last fetch has failed.
     pub(super) fn keys_error(&self, source: &KeySource) -> Option<String> {
         let error = lock(&self.key_set(source).known).error.clone()?;

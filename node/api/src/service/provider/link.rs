@@ -12,8 +12,14 @@ use curfew_core::domain::{
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Where express-openid-connect, mozilla-django-oidc and the guides of Authlib keep the ID token.
-const USUAL_FIELDS: [&str; 3] = ["id_token", "oidc_id_token", "token.id_token"];
+/// Where express-openid-connect, mozilla-django-oidc and the guides of Authlib and openid-client keep the ID token.
+const USUAL_FIELDS: [&str; 5] = [
+    "id_token",
+    "oidc_id_token",
+    "token.id_token",
+    "user.id_token",
+    "tokenSet.id_token",
+];
 
 /// A login at a provider.
 pub(in crate::service) struct ProviderLogin {

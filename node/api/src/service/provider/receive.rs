@@ -2,7 +2,7 @@
 //!
 //! Most providers send a logout once, and wait for seconds. So the work runs in a task that outlasts
 //! the request and an election. Anybody can send a token: one without the provider's signature causes
-//! no log entry, and neither does a replay.
+//! no log entry, unless it is the very first. Nor does a replay.
 
 use super::claims::{self, ReportedLogout, invalid, refused};
 use super::{link, signals};
@@ -19,18 +19,20 @@ use curfew_base::tokens::ForeignJwt;
 use curfew_consensus::propose::NotDone;
 use curfew_core::command::{Command, NoteProvider, Refusal};
 use curfew_core::domain::{
-    AuditRecord, ID_TOKEN_AGE_MAX_MS, Moment, PROVIDER_LEEWAY_MS, ProviderLogout, UnlinkedSessions,
+    Attempts, AuditRecord, ID_TOKEN_AGE_MAX_MS, Moment, PROVIDER_LEEWAY_MS, ProviderLogout,
+    UnlinkedSessions,
 };
 use curfew_core::state::AddedProvider;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
-use tokio::sync::oneshot;
+use tokio::sync::{SemaphorePermit, oneshot};
 
 const TOKEN_MAX_BYTES: usize = 16 * 1024;
 /// For how long a node tries to check a token, and then to commit its logout.
 const TRY_FOR: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-const KEYS_RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// What a token that waits for keys costs at least, bytes.
+const WAITING_MIN_BYTES: usize = 2 * 1024;
 /// The least time between two notes of a node about one provider, and between two log lines.
 const NOTE_INTERVAL_MS: u64 = 10_000;
 /// A note that says the same as the last one is written this often.
@@ -70,7 +72,12 @@ impl Service {
                 Ok(added) => {
                     let result = service.act_on(&added, token, &mut reply).await;
                     service.report(&added, &result);
+                    let error = result.as_ref().err().map(|it| it.detail().to_owned());
                     reply.send(result.map(drop));
+                    // An operator who sets a provider up sees why its first token has failed, signed or not.
+                    if error.is_some() && added.attempts == Attempts::default() {
+                        service.note_provider(&added, error).await;
+                    }
                 }
                 Err(problem) => reply.send(Err(problem)),
             }
@@ -116,14 +123,20 @@ impl Service {
             Ok(logouts) => logouts,
             Err(problem) => {
                 reply.send(Err(problem.clone()));
-                if self.knows_signature(&source, &jwt) {
+                if let Ok(_place) = self.waiting_place(token.text.len())
+                    && self.check_signature(&source, &jwt, self.clock.boot()).await
+                        == Signature::Valid
+                {
                     self.note_provider(added, Some(problem.detail().to_owned()))
                         .await;
                 }
                 return Err(problem);
             }
         };
-        self.must_be_signed(added, &source, &jwt, reply).await?;
+        if !self.knows_signature(&source, &jwt) {
+            let _place = self.waiting_place(token.text.len())?;
+            self.must_be_signed(added, &source, &jwt, reply).await?;
+        }
         if logouts.is_empty() {
             reply.send(Ok(()));
             self.note_provider(added, None).await;
@@ -147,6 +160,12 @@ impl Service {
         Ok(result)
     }
 
+    fn waiting_place(&self, bytes: usize) -> Result<SemaphorePermit<'_>, NotDone> {
+        let bytes = u32::try_from(bytes.max(WAITING_MIN_BYTES)).unwrap_or(u32::MAX);
+        let place = self.provider_limits.doubtful.try_acquire_many(bytes);
+        place.map_err(|_| NotDone::Overloaded("provider_tokens_max"))
+    }
+
     /// Responds at once if the keys cannot be fetched now, but goes on: the provider may have a new key.
     async fn must_be_signed(
         &self,
@@ -155,21 +174,18 @@ impl Service {
         jwt: &ForeignJwt,
         reply: &mut Reply,
     ) -> Result<(), Problem> {
-        if self.knows_signature(source, jwt) {
-            return Ok(());
-        }
         let (arrived, deadline) = (self.clock.boot(), Deadline::after(TRY_FOR));
-        let place = self.provider_limits.doubtful.try_acquire();
         loop {
-            let signature = match place {
-                Ok(_) => self.check_signature(source, jwt, arrived).await,
-                Err(_) => Signature::Invalid,
-            };
+            let signature = self.check_signature(source, jwt, arrived).await;
             let problem = match signature {
                 Signature::Valid => return Ok(()),
-                Signature::Invalid | Signature::Doubtful => {
-                    refused("invalid_key", "no known key of the provider has signed it")
+                Signature::Invalid => {
+                    refused("invalid_key", "no key of the provider has signed it")
                 }
+                Signature::Doubtful => refused(
+                    "invalid_key",
+                    "no known key has signed it. The node fetches the keys within 10 s; if one fits then, it ends the sessions",
+                ),
                 Signature::Unknown => Problem::new(
                     Kind::ProviderKeysMissing,
                     "this node cannot fetch the keys of the provider, and tries for 30 s; `curfew providers list` has the cause",
@@ -182,7 +198,7 @@ impl Service {
             if let Some(error) = self.keys_error(source) {
                 self.note_provider(added, Some(error)).await;
             }
-            wait::sleep(KEYS_RETRY_PAUSE).await;
+            wait::sleep(self.next_fetch_in(source) + RETRY_PAUSE).await;
         }
     }
 

@@ -48,7 +48,7 @@ pub(super) fn logouts(
         let mut named = subjects.map(|it| named(it, &issuers, name == SESSION_REVOKED));
         let named = named.find(|it| !it.is_empty()).ok_or_else(|| {
             invalid(
-                "its subject names no user or session of this issuer by an id; an email address is not enough. Choose the format iss_sub at the provider",
+                "its subject names no user or session of this issuer by an id; an email address is not enough. Choose the format iss_sub at the provider, with the iss of its ID tokens",
             )
         })?;
         let named = named.into_iter();
@@ -88,7 +88,11 @@ fn simple_id(subject: &Value, issuers: &[&str]) -> Option<String> {
     std::iter::once(subject)
         .chain(aliases)
         .find_map(|it| match it["iss"].as_str() {
-            Some(issuer) => id(it.get("sub")).filter(|_| issuers.contains(&issuer)),
+            Some(issuer) => id(it.get("sub")).filter(|_| {
+                issuers
+                    .iter()
+                    .any(|it| it.trim_end_matches('/') == issuer.trim_end_matches('/'))
+            }),
             None => id(it.get("id")),
         })
 }
