@@ -105,16 +105,14 @@ async fn dial_at(
     let round_trip_ms = expected.and_then(|id| local.round_trips.ms_to(id));
     let slack_ms = slack_ms(round_trip_ms.unwrap_or(EARTH_MS));
     let stream = within(LAN_CONNECT_MS + slack_ms, connect(address)).await?;
-    let shaking = async {
-        initiate(
-            local,
-            expected,
-            local.tls.connect(prepare(stream)).await?,
-            connection_kind,
-        )
-        .await
-    };
-    within(LAN_HANDSHAKE_MS + slack_ms, shaking).await
+    let encrypting = local.tls.connect(prepare(stream));
+    let stream = within(LAN_HANDSHAKE_MS + slack_ms, encrypting).await?;
+    // The node answers, and may have moved. Only a complete handshake lets pings measure that.
+    within(
+        HANDSHAKE_TIMEOUT_MS,
+        initiate(local, expected, stream, connection_kind),
+    )
+    .await
 }
 
 /// Resolves the name each time, because a node may have moved. Uses the first address that accepts
