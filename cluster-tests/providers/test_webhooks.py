@@ -4,6 +4,7 @@ import json
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import cycle, repeat
 from pathlib import Path
 from queue import Queue
 from threading import Thread
@@ -26,6 +27,7 @@ class Receiver(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), Handler)
         self.url = f"http://127.0.0.1:{self.server_port}/curfew"
         self.messages: Queue[Message] = Queue()
+        self.statuses: Iterator[int] = repeat(204)
 
     def next_message(self) -> Message:
         return self.messages.get(timeout=WAIT_SECONDS_MAX)
@@ -36,8 +38,10 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         body = self.rfile.read(int(self.headers["content-length"]))
-        self.server.messages.put(Message(body.decode(), dict(self.headers)))
-        self.send_response(204)
+        status = next(self.server.statuses)
+        if status == 204:
+            self.server.messages.put(Message(body.decode(), dict(self.headers)))
+        self.send_response(status)
         self.end_headers()
 
 
@@ -90,3 +94,27 @@ def test_library_verifies_before_and_after_rotation(
     new = new_file.read_text().strip()
     check_both_types(old, new)
     assert verify(new, before_rotation) is None
+
+
+def test_receiver_of_all_applications_learns_whose_user_it_is(
+    curfew: Curfew, receiver: Receiver, tmp_path: Path
+) -> None:
+    curfew.run("webhooks", "add", "all", "--url", f"{receiver.url}?code=hidden", "--out", tmp_path / "all.secret")
+    started = curfew.post("/v1/sessions", {"user_id": "1"}).raise_for_status().json()
+    curfew.post("/v1/sessions/revoke", {"session_token": started["session_token"]}).raise_for_status()
+    (entry,) = json.loads(receiver.next_message().body)["data"]["revocations"]
+    assert (entry["application"], entry["user_id"]) == (APPLICATION, "1")
+
+    listed = curfew.run("webhooks", "list")
+    assert f"{receiver.url}?..." in listed
+    assert "hidden" not in listed
+
+
+def test_receiver_with_a_rate_limit_gets_all_parts(curfew: Curfew, receiver: Receiver, tmp_path: Path) -> None:
+    curfew.run("webhooks", "add", "crm", "--url", receiver.url, "--application", APPLICATION, "--out", tmp_path / "s")
+    receiver.statuses = cycle([204, 429])
+    for _ in range(60):
+        curfew.post("/v1/sessions", {"user_id": "ada"}).raise_for_status()
+    curfew.post("/v1/sessions/revoke", {"user_id": "ada"}).raise_for_status()
+    parts = [json.loads(receiver.next_message().body)["data"]["revocations"] for _ in range(2)]
+    assert [len(part) for part in parts] == [50, 10]

@@ -140,7 +140,7 @@ impl<T: Kept> Seen<T> {
     }
 
     /// Deletes the entries with a priority below `least`, in one of `of` parts.
-    pub(crate) fn sweep_part(&self, part: usize, of: usize, least: u64) {
+    pub fn sweep_part(&self, part: usize, of: usize, least: u64) {
         for set in self.sets.iter().skip(part % of).step_by(of) {
             for (label, place) in set.labels.iter().zip(&set.places) {
                 let found = label.load(Ordering::Relaxed);

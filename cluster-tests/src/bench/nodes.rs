@@ -2,6 +2,7 @@
 
 use super::options::BenchOptions;
 use crate::cluster::{ClusterPlan, TestCluster};
+use crate::mock::ALLOW_LOOPBACK;
 use std::net::SocketAddr;
 use std::ops::Deref;
 
@@ -16,6 +17,12 @@ impl Nodes {
 
     pub(super) fn form_with_redis_listener(options: &BenchOptions, count: u64) -> Self {
         Self(TestCluster::formed_as(plan(options, count).redis(&[])))
+    }
+
+    pub(super) fn form_calling_loopback(options: &BenchOptions, count: u64) -> Self {
+        Self(TestCluster::formed_as(
+            plan(options, count).settings(ALLOW_LOOPBACK),
+        ))
     }
 
     pub(super) fn form_behind_relays(options: &BenchOptions, count: u64) -> Self {

@@ -17,6 +17,7 @@ pub(super) enum Row {
     Login,
     Revocation,
     Verifiers,
+    Provider,
     Store,
     Express,
     Failover,

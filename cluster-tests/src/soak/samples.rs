@@ -12,6 +12,8 @@ use std::path::Path;
 const MEGABYTE: f64 = 1e6;
 /// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
+/// One for the feed, and one for the acknowledgements.
+const SOCKETS_OF_A_VERIFIER: f64 = 2.0;
 
 /// Something that must not grow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -19,7 +21,7 @@ const BLOCK_BYTES: u64 = 512;
 pub enum Figure {
     /// Resident memory, megabytes.
     MemoryMb,
-    /// Open files, with sockets.
+    /// Open files, with sockets, but without those of verifiers: they gather at the node that is never killed.
     OpenFiles,
     /// Threads.
     Threads,
@@ -93,13 +95,16 @@ pub(super) fn take(cluster: &TestCluster, client: &RecordingClient, journal: &Jo
     let nodes = ready.into_iter().map(|(node, ready)| {
         let pid = ready.pid;
         let (files, bytes) = disk_use(cluster.data_dir(node));
+        let gauges = gauges(client, node);
+        let open_files = entries(&format!("/proc/{pid}/fd")).zip(gauges);
+        let open_files = open_files.map(|(all, it)| all - SOCKETS_OF_A_VERIFIER * it.verifiers);
         let figures = [
             (Figure::MemoryMb, resident_bytes(pid).map(megabytes)),
-            (Figure::OpenFiles, entries(&format!("/proc/{pid}/fd"))),
+            (Figure::OpenFiles, open_files),
             (Figure::Threads, entries(&format!("/proc/{pid}/task"))),
             (Figure::DataFiles, Some(files as f64)),
             (Figure::DiskMb, Some(megabytes(bytes))),
-            (Figure::Sessions, stored_sessions(client, node)),
+            (Figure::Sessions, gauges.map(|it| it.sessions)),
         ];
         let sample = NodeSample {
             pid,
@@ -138,8 +143,17 @@ fn disk_use(folder: &Path) -> (u64, u64) {
     uses.fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
 }
 
-fn stored_sessions(client: &RecordingClient, node: u64) -> Option<f64> {
+#[derive(Clone, Copy)]
+struct Gauges {
+    sessions: f64,
+    verifiers: f64,
+}
+
+fn gauges(client: &RecordingClient, node: u64) -> Option<Gauges> {
     let metrics = client.ask_admin(node, "GET", "/metrics", None).ok()?.text;
     let value = |name| metrics.lines().find_map(|line| metric_value(line, name));
-    Some(value("curfew_sessions_active")? + value("curfew_sessions_tombstones")?)
+    Some(Gauges {
+        sessions: value("curfew_sessions_active")? + value("curfew_sessions_tombstones")?,
+        verifiers: value("curfew_feed_subscribers")?,
+    })
 }

@@ -11,6 +11,9 @@
 //!    every 10 s, and the log hardly grows.
 //! 6. A 410 pauses one webhook, and the other goes on.
 //! 7. After a rewrap, both webhooks work with the new cluster secret alone.
+//!
+//! In a second story, a link outlasts `RENAME`, an ID token is no error of the provider, and a node
+//! without a majority tells the provider so.
 
 use cluster_tests::client::{NoAnswer, RecordingClient};
 use cluster_tests::cluster::{ClusterPlan, FIRST_SECRET, PATIENCE, TestCluster};
@@ -83,6 +86,46 @@ fn t75_webhooks_hear_each_revocation_despite_kills() {
     shop.repair(&dead);
     assert_eq!(live.wait_for(&shop.ended), dead.wait_for(&shop.ended));
     facts::equal_digests(&shop.cluster);
+}
+
+#[test]
+fn t75_provider_learns_that_a_logout_is_not_stored() {
+    let shop = Shop::open();
+    let (user, old, token) = (new_user(), new_key(), new_key());
+    let mut value = login_value(&user, 0);
+    value["id_token"] = json!(shop.provider.id_token(SHOP, &user, &user));
+    shop.command(1, &["SET", &old, &value.to_string()]);
+    shop.command(1, &["SET", &old, &login_value(&user, 1).to_string()]);
+    shop.command(1, &["RENAME", &old, &token]);
+    let moved = Login { user, token };
+    shop.authenticate(1, &moved, 200);
+    shop.push_logout(1, &shop.logout_token(&moved), 200);
+    shop.authenticate(1, &moved, 401);
+
+    let judged = || shop.cluster.metric(1, "curfew_provider_tokens_total");
+    let before = judged();
+    shop.push_logout(1, &shop.provider.id_token(SHOP, "eve", "eve"), 400);
+    facts::wait_for("the token is judged", PATIENCE, || {
+        (judged() > before).then_some(())
+    });
+    let operator = shop.cluster.client("operator");
+    let list = settled(200, || {
+        operator.ask_admin(1, "GET", "/admin/v1/providers", None)
+    });
+    assert_eq!(list["providers"][0]["is_failing"], false, "{list}");
+
+    let login = shop.start(1);
+    [2, 3].into_iter().for_each(|node| shop.cluster.kill(node));
+    let mut response = String::new();
+    let mut stream = shop.send_logout(1, &login, 2 * PATIENCE);
+    stream.read_to_string(&mut response).expect("a response");
+    assert!(
+        response.starts_with("HTTP/1.1 503") && response.contains("Send it again"),
+        "{response}"
+    );
+    shop.cluster.start(2);
+    shop.push_logout(1, &shop.logout_token(&login), 200);
+    shop.authenticate(2, &login, 401);
 }
 
 struct Webhook {
@@ -259,21 +302,9 @@ impl Shop {
         let leader = self.cluster.all_fresh();
         let (follower, third) = (1 + leader % 3, 1 + (leader + 1) % 3);
         self.authenticate(follower, &login, 200);
-        let (api, token) = (self.cluster.api(follower), self.logout_token(&login));
-        let form = format!("logout_token={token}");
-        let request = format!(
-            "POST /v1/providers/{SHOP}/logout HTTP/1.1\r\nHost: {api}\r\n\
-             Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{form}",
-            form.len()
-        );
-
         self.cluster.kill(leader);
         self.cluster.pause(third);
-        let mut stream = TcpStream::connect(api).expect("a connection");
-        stream
-            .set_read_timeout(Some(Duration::from_millis(500)))
-            .and_then(|()| stream.write_all(request.as_bytes()))
-            .expect("the request is sent");
+        let mut stream = self.send_logout(follower, &login, Duration::from_millis(500));
         let read = stream.read(&mut [0]).map_err(|error| error.kind());
         assert_eq!(read, Err(ErrorKind::WouldBlock), "no response is due yet");
         drop(stream);
@@ -287,6 +318,23 @@ impl Shop {
         });
         self.ended.push(login.user);
         leader
+    }
+
+    /// Returns the connection, whose reads wait for this long.
+    fn send_logout(&self, node: u64, login: &Login, wait: Duration) -> TcpStream {
+        let (api, token) = (self.cluster.api(node), self.logout_token(login));
+        let form = format!("logout_token={token}");
+        let request = format!(
+            "POST /v1/providers/{SHOP}/logout HTTP/1.1\r\nHost: {api}\r\nConnection: close\r\n\
+             Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{form}",
+            form.len()
+        );
+        let mut stream = TcpStream::connect(api).expect("a connection");
+        stream
+            .set_read_timeout(Some(wait))
+            .and_then(|()| stream.write_all(request.as_bytes()))
+            .expect("the request is sent");
+        stream
     }
 
     fn bad_tokens_cost_little(&self) {

@@ -6,7 +6,7 @@ use crate::connection::shown::ShownCertificates;
 use crate::connection::tls::ListenerTls;
 use crate::health;
 use crate::redis::listener::{RedisListener, RunningRedis};
-use crate::request::context::{ApiContext, ApiDeps, HttpSettings};
+use crate::request::context::{ApiContext, ApiDeps, HttpSettings, sweep_responses};
 use crate::request::enter::enter;
 use crate::request::route::{ListenerName, PathRoutes};
 use crate::router;
@@ -161,6 +161,7 @@ impl Listeners {
         actix_web::rt::spawn(walk_while_leading(Arc::downgrade(&node.service)));
         actix_web::rt::spawn(keep_keys_fresh(Arc::downgrade(&node.service)));
         actix_web::rt::spawn(send_while_leading(Arc::downgrade(&node)));
+        actix_web::rt::spawn(sweep_responses(Arc::downgrade(&node)));
         let opened = self.entrance.node.set(node);
         debug_assert!(opened.is_ok(), "a node starts once");
     }

@@ -362,7 +362,7 @@ routes! {
         ///
         /// Your key also needs `sessions:revoke`. The node fetches the provider's metadata and keys,
         /// and responds with 400 if it cannot. The leader then links the stored sessions that have an
-        /// ID token.
+        /// ID token. A provider with the same name, issuer, client id and application gets the new settings.
         POST "/admin/v1/providers" ADMIN Needs(AdminWrite), CertainWrite, [] => write::<admin::providers::ProviderCreation>,
             takes ProviderRequest, gives 201 ProviderAdded, or [UnknownApplication];
         /// Removes a provider.

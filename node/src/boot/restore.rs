@@ -43,6 +43,8 @@ pub struct Restored {
     pub encrypted: Vec<EncryptedCount>,
     /// What has become of the CA.
     pub ca: RestoredCa,
+    /// The names of the webhooks. They are paused.
+    pub webhooks: Vec<String>,
 }
 
 /// What has become of the CA of the old cluster. It stays if possible, because clients trust it.
@@ -189,6 +191,7 @@ pub(super) fn begin_cluster(
         root_key: has_root_key.then(|| root_key.place()),
         encrypted,
         ca,
+        webhooks: state.webhooks().map(|it| it.name.clone()).collect(),
     })
 }
 
@@ -419,6 +422,7 @@ pub fn end_exported(
         )));
     }
     limits.apply(state, until);
+    state.end_linked_without_user(until);
     let is_same = |id: ApiKeyId, fingerprint: Fingerprint| api_keys.get(&id) == Some(&fingerprint);
     let api_keys_revoked =
         state.retain_api_keys(|key| is_same(key.id, Fingerprint::of_api_key(key)));

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ProvidersVerb {
-    /// Add a client of an OpenID provider, and print the logout URL for the provider's form
+    /// Add or change a client of an OpenID provider, and print the logout URL for the provider's form
     Add(Box<AddProviderArgs>),
     /// List the providers, with their linked sessions, last success and last error
     List,

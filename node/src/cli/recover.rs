@@ -3,7 +3,7 @@
 
 use super::args::{RecoverArgs, RecoverClockArgs, RecoverQuorumArgs, RecoverVerb};
 use super::error::CliError;
-use super::restore::{next_start, root_key_is, warn_of_unreadable};
+use super::restore::{next_start, root_key_is, tell_of_paused, warn_of_unreadable};
 use super::{Console, ask};
 use crate::boot::{self, BootError, ClockRequest, RecoverClockRequest, Remains, examine};
 use crate::config::Config;
@@ -112,6 +112,7 @@ fn recover_quorum(console: &mut Console<'_>, args: &RecoverQuorumArgs) -> Result
         console.note("every session has ended: all users must log in again");
     }
     warn_of_unreadable(console, &restored.encrypted, &restored.ca);
+    tell_of_paused(console, &restored.webhooks);
     let flags = args.serve.typed();
     console.note(&root_key_is(restored.root_key, &flags));
     console.note(&format!(

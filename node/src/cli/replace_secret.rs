@@ -201,6 +201,12 @@ fn what_is_left(answer: &SecretReplaced) -> String {
             word(&answer.api_keys)
         ));
     }
+    if !answer.webhooks.is_empty() {
+        steps.push(format!(
+            "give new secrets to these webhooks, with `curfew webhooks rotate NAME --out FILE`; until then, they send nothing: {}",
+            word(&answer.webhooks)
+        ));
+    }
     steps.push(
         "make a new backup, and delete all older backups and copies of data directories".to_owned(),
     );
@@ -232,7 +238,7 @@ mod tests {
 
     fn answer(members: &Value) -> SecretReplaced {
         let sent = json!({"secret_id": "02", "by_this_request": false, "index": 42, "replaced_at": null, "ended": {"signing_keys": 2, "sessions": 1, "api_keys": 1, "invitations": 0},
-            "api_keys": ["billing"], "members": members, "position": "7f3ac210.42"});
+            "api_keys": ["billing"], "webhooks": ["crm"], "members": members, "position": "7f3ac210.42"});
         serde_json::from_value(sent).unwrap()
     }
 
@@ -253,7 +259,8 @@ mod tests {
         ));
         assert!(
             steps.contains("They still have: node 1 01\n2. save")
-                && steps.contains("--out FILE`: billing\n4. make"),
+                && steps.contains("--out FILE`: billing\n4. give")
+                && steps.contains("send nothing: crm\n5. make"),
             "{steps}"
         );
         let steps = what_is_left(&answer(&json!([{"node_id": 1, "secret_ids": ["02"]}])));

@@ -35,6 +35,7 @@ pub(super) fn run(console: &mut Console<'_>, args: &RestoreArgs) -> Result<(), C
         root_key,
         encrypted,
         ca,
+        webhooks,
     } = restore(&config, found, &header, state, kept)?;
     let data_dir = config.node.data_dir.display();
     console.print(&format!(
@@ -58,6 +59,7 @@ pub(super) fn run(console: &mut Console<'_>, args: &RestoreArgs) -> Result<(), C
         ),
     });
     warn_of_unreadable(console, &encrypted, &ca);
+    tell_of_paused(console, &webhooks);
     if let RestoredCa::Kept(name) = &ca {
         console.note(&format!(
             "the CA is that of the backup, {name}; if you have replaced it since, replace it again"
@@ -88,6 +90,15 @@ pub(super) fn warn_of_unreadable(
         console.note(&format!(
             "warning: {what}. The sessions work, but commands that need these values fail, such as SCAN and KEYS: \
              add that secret behind the first one, start the node, and run `curfew secret rewrap`"
+        ));
+    }
+}
+
+/// Says which webhooks wait for the operator.
+pub(super) fn tell_of_paused(console: &mut Console<'_>, webhooks: &[String]) {
+    for name in webhooks {
+        console.note(&format!(
+            "the webhook {name} is paused; unless this is a copy for a test, run `curfew webhooks resume {name}` after the start"
         ));
     }
 }

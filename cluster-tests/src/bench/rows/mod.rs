@@ -4,6 +4,7 @@ mod authenticate;
 mod beside_etcd;
 mod express;
 mod failover;
+mod provider;
 mod regions;
 mod size;
 mod store;
@@ -83,6 +84,7 @@ fn measure_row(
         Row::Login => beside_etcd::login(bench),
         Row::Revocation => beside_etcd::revocation(bench),
         Row::Verifiers => verifiers::measure(bench),
+        Row::Provider => provider::measure(bench),
         Row::Store => store::measure(bench),
         Row::Express => express::measure(bench),
         Row::Failover => Ok(failover::measure(bench)),

@@ -82,7 +82,7 @@ pub struct ProviderList {
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct ProviderAdded {
     pub provider: ProviderShape,
-    /// Why its logouts may not arrive.
+    /// Why its logouts may not arrive, and whether its earlier settings were replaced.
     pub warnings: Vec<String>,
 }
 
@@ -167,10 +167,17 @@ impl WriteRequest for ProviderCreation {
             let issuer = fetch(call, TokenKind::Signal, issuer).await?.issuer;
             signals = Some(SignalStream { issuer, audience });
         }
+        self.warnings.clear();
         if !published.announces_logout {
-            self.warnings = vec![
+            self.warnings.push(
                 "the provider does not announce back-channel logout. Glewlwyd sends it all the same; Entra, Google and Okta do not. Test a logout".to_owned(),
-            ];
+            );
+        }
+        if call.service().state().provider(&request.name).is_some() {
+            self.warnings.push(
+                "the provider was there already; these settings replace all earlier ones"
+                    .to_owned(),
+            );
         }
         let provider = Provider {
             name: request.name.clone(),

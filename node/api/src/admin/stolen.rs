@@ -65,6 +65,9 @@ pub struct SecretReplaced {
     pub given_away: Option<GivenAwayShape>,
     /// The names of the API keys that need a new secret; in a dry run, of those that would.
     pub api_keys: Vec<String>,
+    /// The names of the webhooks that need a new secret; in a dry run, of those that would.
+    #[serde(default)]
+    pub webhooks: Vec<String>,
     /// The cluster secrets that each member has.
     pub members: Vec<SecretHolder>,
     pub index: LogIndex,
@@ -232,7 +235,7 @@ impl ReplaceSecret {
     /// Shows what has ended, or what would end. `written` is the entry of this request.
     fn show(&self, call: &Call, is_done: bool, written: Option<LogIndex>) -> HandlerResult {
         let cluster = &call.shared.cluster;
-        let (done, ended, api_keys) = {
+        let (done, ended, api_keys, webhooks) = {
             let state = cluster.view().read();
             let done = state.stolen_ended().copied().filter(|_| is_done);
             let kept_except = self.keep_sessions.then_some(self.given_away.total());
@@ -243,7 +246,16 @@ impl ReplaceSecret {
             let secret_id = call.shared.secrets.first_id();
             let cas = done.map_or_else(|| state.stolen_cas(secret_id), |done| done.cas);
             let ended = EndedCounts::new(stolen, cas);
-            (done, ended, api_keys(&state, is_done, self.keep_api_keys))
+            let webhooks = state
+                .webhooks()
+                .filter(|it| !is_done || it.secrets.is_empty());
+            let webhooks = webhooks.map(|it| it.name.clone()).collect();
+            (
+                done,
+                ended,
+                api_keys(&state, is_done, self.keep_api_keys),
+                webhooks,
+            )
         };
         if is_done {
             still_there("the record of what has ended", done)?;
@@ -264,6 +276,7 @@ impl ReplaceSecret {
                 shown_tokens: given_away.shown_tokens,
             }),
             api_keys,
+            webhooks,
             members: self
                 .holders
                 .iter()

@@ -22,6 +22,7 @@ use std::sync::Arc;
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct WebhookShape {
     pub name: String,
+    /// A query is shown as `?...`, because it often has a secret.
     pub url: String,
     /// The application whose users it hears of; `null`: all applications.
     pub application: Option<String>,
@@ -49,7 +50,10 @@ impl WebhookShape {
         });
         Self {
             name: webhook.name.clone(),
-            url: webhook.url.clone(),
+            url: match webhook.url.split_once('?') {
+                Some((before, _)) => format!("{before}?..."),
+                None => webhook.url.clone(),
+            },
             application: webhook.application.as_ref().map(|(name, _)| name.clone()),
             paused: paused.map(str::to_owned),
             backlog: backlog.messages,

@@ -22,6 +22,8 @@ pub(crate) enum CallError {
     Redirect(u16),
     #[error("the response has the status {0}")]
     Status(u16),
+    #[error("the response has the status {status}, and asks for a pause of {seconds} s")]
+    RetryAfter { status: u16, seconds: u64 },
     #[error("no complete response came within {0} s")]
     TimedOut(u64),
     #[error("the response has more than {DOCUMENT_MAX_BYTES} bytes")]

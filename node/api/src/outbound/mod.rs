@@ -14,7 +14,7 @@ pub(crate) use error::CallError;
 use crate::format::network::IpNetwork;
 use addresses::{AllowedAddresses, LookUp};
 use error::{DOCUMENT_MAX_BYTES, URL_MAX_BYTES};
-use reqwest::header::{ACCEPT, CONTENT_TYPE};
+use reqwest::header::{ACCEPT, CONTENT_TYPE, RETRY_AFTER};
 use reqwest::{Client, RequestBuilder, Response, Url, redirect};
 use serde_json::Value;
 use std::error::Error;
@@ -154,10 +154,13 @@ impl Outbound {
 async fn send(request: RequestBuilder, wait: Duration) -> Result<Response, CallError> {
     let response = request.timeout(wait).send().await;
     let response = response.map_err(|error| failure(&error, wait))?;
-    match response.status().as_u16() {
-        200..300 => Ok(response),
-        status @ 300..400 => Err(CallError::Redirect(status)),
-        status => Err(CallError::Status(status)),
+    let asked = response.headers().get(RETRY_AFTER);
+    let seconds = asked.and_then(|it| it.to_str().ok()?.parse().ok());
+    match (response.status().as_u16(), seconds) {
+        (200..300, _) => Ok(response),
+        (status @ 300..400, _) => Err(CallError::Redirect(status)),
+        (status @ (429 | 503), Some(seconds)) => Err(CallError::RetryAfter { status, seconds }),
+        (status, _) => Err(CallError::Status(status)),
     }
 }
 

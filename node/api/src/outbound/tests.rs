@@ -118,6 +118,17 @@ async fn responses_are_bounded_and_never_followed() {
     for (sent, error) in [
         (response(&moved, ""), CallError::Redirect(302)),
         (response("500 secret", "secret"), CallError::Status(500)),
+        (
+            response("429 Slow\r\nRetry-After: 7", ""),
+            CallError::RetryAfter {
+                status: 429,
+                seconds: 7,
+            },
+        ),
+        (
+            response("503 Down\r\nRetry-After: soon", ""),
+            CallError::Status(503),
+        ),
         (response("200 OK", "secret"), CallError::NotJson),
         (
             response("200 OK", &" ".repeat(DOCUMENT_MAX_BYTES + 1)),

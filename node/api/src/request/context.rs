@@ -7,7 +7,7 @@ use crate::connection::shown::ShownCertificates;
 use crate::format::network::IpNetwork;
 use crate::outbound::{Outbound, OutboundRules};
 use crate::service::node::{Service, SigningKeySource};
-use curfew_base::clock::Clock;
+use curfew_base::clock::{Clock, wait};
 use curfew_base::secret::{LogKey, SecretRing};
 use curfew_base::telemetry::Telemetry;
 use curfew_consensus::feed::Hub;
@@ -15,7 +15,8 @@ use curfew_consensus::raft::Cluster;
 use curfew_core::domain::{NodeTiming, SecretHash};
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// How many requests with an unknown API key may wait for a barrier. Further ones are refused.
@@ -139,5 +140,15 @@ impl ApiContext {
 
     pub(crate) fn drain(&self) {
         self.draining.store(true, Ordering::Release);
+    }
+}
+
+/// Runs until the node has stopped.
+pub(crate) async fn sweep_responses(node: Weak<ApiContext>) {
+    for part in 0.. {
+        let Some(node) = node.upgrade() else { return };
+        node.kept_responses.sweep(part, node.cluster.now());
+        drop(node);
+        wait::sleep(Duration::from_secs(1)).await;
     }
 }

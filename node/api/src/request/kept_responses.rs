@@ -17,6 +17,8 @@ const NEW_KEPT_MAX: usize = 8_192;
 /// The most bytes of a response and its credential. Longer ones are not kept, so all together need
 /// at most 200 MB.
 const BYTES_MAX: usize = 2_560;
+/// In how many parts a node looks for outdated responses, one each second.
+const SWEEP_PARTS: usize = 32;
 
 /// The responses that this node keeps.
 pub(crate) struct KeptResponses {
@@ -34,8 +36,6 @@ pub(crate) struct KeptResponse {
     pub(crate) body: Bytes,
     row: SessionRow,
     terms: ResponseTerms,
-    /// When the credential was found good.
-    at: Moment,
     /// From this moment on, the response would differ.
     until: Moment,
 }
@@ -50,8 +50,6 @@ pub(crate) struct ResponseTerms {
 /// A response to a good credential.
 pub(crate) struct NewResponse<'a> {
     pub(crate) credential: &'a str,
-    /// When the credential was found good.
-    pub(crate) at: Moment,
     /// Until when the credential is valid, if its session stays active.
     pub(crate) until: Moment,
     pub(crate) session: &'a Session,
@@ -102,6 +100,13 @@ impl KeptResponses {
         good(&self.used).or_else(|| good(&self.new))
     }
 
+    /// Frees the outdated responses of one part. Otherwise memory would grow for hours, until all slots are full.
+    pub(crate) fn sweep(&self, part: usize, now: Moment) {
+        for kept in [&self.used, &self.new] {
+            kept.sweep_part(part, SWEEP_PARTS, now.unix_seconds());
+        }
+    }
+
     /// Keeps a response.
     pub(crate) fn keep(&self, state: &State, terms: ResponseTerms, response: &NewResponse<'_>) {
         keep(&self.used, state, terms, response);
@@ -122,7 +127,6 @@ fn keep(
 ) {
     let NewResponse {
         credential,
-        at,
         session,
         minted,
         body,
@@ -152,7 +156,6 @@ fn keep(
         body: body.clone(),
         row,
         terms,
-        at,
         until,
     }));
 }
@@ -168,8 +171,8 @@ impl Kept for KeptResponse {
         &self.credential
     }
 
-    /// When the response was sent: a full set replaces the oldest.
+    /// A full set replaces the response that is good for the shortest time.
     fn priority(&self) -> u64 {
-        self.at.0 / 1_000
+        self.until.unix_seconds()
     }
 }

@@ -33,8 +33,6 @@ pub(crate) struct Authenticated {
     /// `None`: the visitor has not logged in.
     pub(crate) minted: Option<Minted>,
     pub(crate) data: Option<SessionData>,
-    /// When the session was found active.
-    pub(crate) at: Moment,
     /// Until when the credential is valid, if its session stays active.
     pub(crate) until: Moment,
     pub(crate) extended: Option<Extended>,
@@ -72,7 +70,7 @@ impl ServiceCall<'_> {
             )
         };
         let mut accepted = check().await?;
-        let (at, mut extended) = (accepted.at, None);
+        let mut extended = None;
         if let Some(ttl_ms) = asked.extend_ms {
             let (session, done) = self.extend(accepted.session.id, ttl_ms).await?;
             (accepted.session, extended) = (session, Some(done));
@@ -84,7 +82,6 @@ impl ServiceCall<'_> {
                 data: data.transpose()?.flatten(),
                 session,
                 minted,
-                at,
                 until: presented.good_until(),
                 extended,
             })

@@ -35,7 +35,6 @@ pub(crate) async fn authenticate(mut call: Call) -> HandlerResult {
         session,
         minted,
         data,
-        at,
         until,
         extended,
     } = call.service().authenticate(&request).await?;
@@ -43,7 +42,6 @@ pub(crate) async fn authenticate(mut call: Call) -> HandlerResult {
     if let Some(name) = &name {
         let response = NewResponse {
             credential: name,
-            at,
             until,
             session: &session,
             minted: minted.as_ref(),

@@ -55,7 +55,6 @@ impl WriteRequest for StartSession {
             let credential = SessionCredential::token(&token)?;
             let said = NewResponse {
                 credential: &credential.name(),
-                at: written.now,
                 until: Moment(u64::MAX),
                 session,
                 minted: minted.as_ref(),

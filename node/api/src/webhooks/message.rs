@@ -7,12 +7,15 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use curfew_base::dice;
 use curfew_base::secret::UnwrapError;
-use curfew_consensus::feed::{RevocationData, RevocationShape};
-use curfew_core::domain::{ClusterId, LogIndex, Moment, Owner, RevocationEntry, Webhook};
+use curfew_consensus::feed::RevocationShape;
+use curfew_core::domain::{
+    ClusterId, LogIndex, Moment, Owner, Revocation, RevocationEntry, RevocationScope, Webhook,
+};
+use curfew_core::state::State;
 use serde::Serialize;
 use serde_json::json;
 
-/// The most revocations in a message. It then stays below 64 KiB: Express refuses more than 100 KB.
+/// The most revocations in a message. It then stays below 70 KB: Express refuses more than 100 KB.
 const REVOCATIONS_MAX: usize = 50;
 
 /// A secret as the libraries of receivers take it.
@@ -31,18 +34,37 @@ pub(crate) enum SendError {
     NoSecret,
 }
 
+/// A revocation as the feed has it, and whose user it names.
+#[derive(Serialize)]
+struct SentRevocation<'a> {
+    #[serde(flatten)]
+    shape: RevocationShape<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    application: Option<&'a str>,
+}
+
+/// The application in which the user id of a session holds. The other scopes reach all applications.
+fn application_of<'a>(revocation: &Revocation, state: &'a State) -> Option<&'a str> {
+    let is_session = matches!(revocation.scope, RevocationScope::Session(_));
+    let session = revocation.sessions.first().filter(|_| is_session)?;
+    Some(&state.first_application(session.users)?.name)
+}
+
 /// A message. Each attempt has the same id and body, and its own time and signature.
 pub(crate) struct Message {
-    id: String,
+    pub(super) id: String,
     body: String,
 }
 
 impl Message {
     /// The messages of one entry.
-    pub(super) fn revoked(cluster: ClusterId, entry: &RevocationEntry) -> Vec<Self> {
+    pub(super) fn revoked(cluster: ClusterId, entry: &RevocationEntry, state: &State) -> Vec<Self> {
         let index = entry.index;
         let message = |(number, part): (usize, &[_])| {
-            let shapes = part.iter().map(|it| RevocationShape::new(entry, it));
+            let shapes = part.iter().map(|it| SentRevocation {
+                shape: RevocationShape::new(entry, it),
+                application: application_of(it, state),
+            });
             let revocations: Vec<_> = shapes.collect();
             let id = match number {
                 0 => format!("{cluster}_{index}"),
@@ -52,7 +74,7 @@ impl Message {
                 id,
                 "session.revoked",
                 entry.at,
-                RevocationData { index, revocations },
+                json!({"index": index, "revocations": revocations}),
             )
         };
         entry
@@ -112,7 +134,7 @@ impl Message {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_core::domain::{Revocation, RevocationScope, SessionId, SessionScope};
+    use curfew_core::domain::{SessionId, SessionScope};
 
     #[test]
     fn large_entry_becomes_small_messages() {
@@ -127,7 +149,7 @@ mod tests {
             until: Moment(0),
             revocations: vec![Revocation::new(scope, Some(longest())); 101],
         };
-        let messages = Message::revoked(ClusterId(0x7f3a_c210), &entry);
+        let messages = Message::revoked(ClusterId(0x7f3a_c210), &entry, &State::default());
         let shown = messages
             .iter()
             .map(|it| (&*it.id, it.body.matches("session_id").count()));

@@ -53,9 +53,13 @@ fn may_send(service: &Service) -> bool {
 }
 
 /// The wait after a failure: a quarter of the time that the receiver has failed, from 1 s to 5 minutes.
-/// So a short outage ends soon after the repair.
-fn retry_pause(failing_ms: u64) -> Duration {
-    Duration::from_millis((failing_ms / 4).clamp(1_000, 300_000))
+/// So a short outage ends soon after the repair. The receiver may ask for more, within that limit.
+fn retry_pause(failing_ms: u64, error: &SendError) -> Duration {
+    let asked_ms = match error {
+        SendError::Call(CallError::RetryAfter { seconds, .. }) => seconds.saturating_mul(1_000),
+        _ => 0,
+    };
+    Duration::from_millis((failing_ms / 4).max(asked_ms).clamp(1_000, 300_000))
 }
 
 struct Sender {
@@ -63,6 +67,8 @@ struct Sender {
     webhook: Arc<Webhook>,
     /// What the receiver has accepted.
     sent: NoteDelivery,
+    /// The ids of the messages that it has accepted of the next entry.
+    sent_parts: Vec<String>,
     /// How many of these messages the log does not know of.
     uncommitted: u64,
     next_commit: Deadline,
@@ -78,6 +84,7 @@ impl Sender {
             },
             service,
             webhook,
+            sent_parts: Vec::new(),
             uncommitted: 0,
             next_commit: Deadline::after(Duration::ZERO),
         }
@@ -101,9 +108,10 @@ impl Sender {
                         if failing_since.is_none() {
                             tracing::warn!(webhook = self.webhook.name, %error, "a webhook fails");
                         }
+                        let failing_ms = now.ms_since(*failing_since.get_or_insert(now));
+                        let pause = retry_pause(failing_ms, &error);
                         self.commit(Some(error)).await?;
-                        wait::sleep(retry_pause(now.ms_since(*failing_since.get_or_insert(now))))
-                            .await;
+                        wait::sleep(pause).await;
                     }
                 },
             }
@@ -137,14 +145,19 @@ impl Sender {
         }
         Some(state.next_message(&self.webhook, sent.cursor).map(|entry| {
             sent.cursor = entry.index;
-            (Message::revoked(cluster, &entry), sent)
+            (Message::revoked(cluster, &entry, &state), sent)
         }))
     }
 
-    async fn send(&self, messages: Vec<Message>) -> Result<(), SendError> {
+    /// Repeats no message that was accepted, or a receiver with a rate limit would never get the last one.
+    async fn send(&mut self, mut messages: Vec<Message>) -> Result<(), SendError> {
+        messages.retain(|it| !self.sent_parts.contains(&it.id));
         for message in messages {
+            let id = message.id.clone();
             message.send(&self.service, &self.webhook).await?;
+            self.sent_parts.push(id);
         }
+        self.sent_parts.clear();
         Ok(())
     }
 
@@ -162,5 +175,23 @@ impl Sender {
         done.inspect_err(|error| tracing::debug!(%error, "the cursor of a webhook was not stored"))
             .ok()
             .map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn receiver_can_only_lengthen_the_pause() {
+        let pause = |failing_ms, seconds| {
+            let error = CallError::RetryAfter {
+                status: 429,
+                seconds,
+            };
+            retry_pause(failing_ms, &error.into()).as_secs()
+        };
+        assert_eq!((pause(0, 0), pause(0, 7), pause(80_000, 7)), (1, 7, 20));
+        assert_eq!(pause(0, u64::MAX), 300);
     }
 }

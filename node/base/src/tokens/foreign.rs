@@ -84,6 +84,13 @@ impl ForeignJwt {
         &self.claims
     }
 
+    /// Keeps only what the check of the signature needs. Parsed claims can be far larger than their text.
+    #[must_use]
+    pub fn without_claims(self) -> Self {
+        let claims = Map::new();
+        Self { claims, ..self }
+    }
+
     /// `typ` in lower case, without `application/`.
     #[must_use]
     pub fn typ(&self) -> Option<String> {

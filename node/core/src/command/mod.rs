@@ -153,7 +153,7 @@ tagged! {
         51 => Exclude(Exclude) since 21,
         /// Makes, replaces or deletes the CA.
         52 => ChangeCa(CaChange) since 21,
-        /// Adds a login provider. The leader then reads the stored sessions again.
+        /// Adds or changes a login provider. The leader then reads the stored sessions again.
         53 => AddProvider(Box<Provider>) since 21,
         /// Removes the provider with this name. The links of the sessions stay.
         54 => RemoveProvider(String) since 21,

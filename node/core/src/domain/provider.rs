@@ -69,6 +69,15 @@ impl Link {
         [self.user, self.session]
     }
 
+    /// The link of a session that had `old`, after a write whose value has `new`.
+    #[must_use]
+    pub fn after_write(old: Option<Self>, new: Option<Self>) -> Option<Self> {
+        old.zip(new)
+            .map(|(old, new)| old.replaced_by(new))
+            .or(old)
+            .or(new)
+    }
+
     /// The link after the application has stored another ID token. A renewed token must not hide the
     /// login from a logout that is on its way, so it keeps the earliest time. It may lack the `sid`.
     #[must_use]

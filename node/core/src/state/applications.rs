@@ -42,6 +42,12 @@ impl State {
             .map_or(UserGroup::COMMON, |application| application.users)
     }
 
+    /// The oldest of the applications with these users.
+    #[must_use]
+    pub fn first_application(&self, users: UserGroup) -> Option<&Arc<Application>> {
+        self.tables.applications.get(users.0)
+    }
+
     /// Whether a user id means the same person in sessions with these two `client_id`s.
     #[must_use]
     pub fn share_users(&self, one: &str, other: &str) -> bool {

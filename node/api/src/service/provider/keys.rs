@@ -63,13 +63,32 @@ impl Service {
         Duration::from_millis(ASKED_INTERVAL_MS.saturating_sub(passed_ms))
     }
 
+    /// Whether the next token with an unknown key would begin a fetch without waiting.
+    pub(super) fn may_fetch_at_once(&self, source: &KeySource) -> bool {
+        self.next_fetch_in(source).is_zero() && self.key_set(source).turn.try_lock().is_ok()
+    }
+
     /// Why the last fetch has failed.
     pub(super) fn keys_error(&self, source: &KeySource) -> Option<String> {
         let error = lock(&self.key_set(source).known).error.clone()?;
-        Some(format!(
-            "node {} cannot fetch the keys: {error}",
-            self.cluster.node_id()
-        ))
+        Some(self.keys_error_start() + &error)
+    }
+
+    fn keys_error_start(&self) -> String {
+        format!("node {} cannot fetch the keys: ", self.cluster.node_id())
+    }
+
+    /// Records a failed fetch, and the first good one after it.
+    async fn note_fetch(&self, source: &KeySource, added: &AddedProvider) {
+        let error = self.keys_error(source);
+        let last = added
+            .attempts
+            .failed
+            .as_ref()
+            .filter(|_| added.attempts.is_failing);
+        if error.is_some() || last.is_some_and(|it| it.1.starts_with(&self.keys_error_start())) {
+            self.note_provider(added, error).await;
+        }
     }
 
     async fn refresh(&self, source: &KeySource, set: &KeySet) {
@@ -130,9 +149,7 @@ pub(crate) async fn keep_keys_fresh(service: Weak<Service>) {
                 let turn = set.turn.lock().await;
                 service.refresh(&source, &set).await;
                 drop(turn);
-                if let Some(error) = service.keys_error(&source) {
-                    service.note_provider(&added, Some(error)).await;
-                }
+                service.note_fetch(&source, &added).await;
             });
         }
         drop(service);

@@ -119,11 +119,14 @@ impl Service {
             Some(stream) => signals::logouts(provider, stream, &jwt, now),
             None => claims::logout(provider, &jwt, now).map(|it| vec![it]),
         };
+        // Each user has a signed ID token. It must not make the provider look broken.
+        let (has_events, jwt) = (jwt.claims().contains_key("events"), jwt.without_claims());
         let logouts = match read {
             Ok(logouts) => logouts,
             Err(problem) => {
                 reply.send(Err(problem.clone()));
-                if let Ok(_place) = self.waiting_place(token.text.len())
+                if has_events
+                    && let Ok(_place) = self.waiting_place(token.text.len())
                     && self.check_signature(&source, &jwt, self.clock.boot()).await
                         == Signature::Valid
                 {
@@ -134,7 +137,11 @@ impl Service {
             }
         };
         if !self.knows_signature(&source, &jwt) {
-            let _place = self.waiting_place(token.text.len())?;
+            // A flood for another provider may have taken all places.
+            let _place = match self.waiting_place(token.text.len()) {
+                Err(_) if self.may_fetch_at_once(&source) => None,
+                place => Some(place?),
+            };
             self.must_be_signed(added, &source, &jwt, reply).await?;
         }
         if logouts.is_empty() {

@@ -3,7 +3,7 @@
 use crate::error::Problem;
 use bytes::Bytes;
 use curfew_core::command::{AskedLifetime, StoredVersion};
-use curfew_core::domain::{ImportOrigin, Moment, Session, TokenHash};
+use curfew_core::domain::{ImportOrigin, Link, Moment, Session, TokenHash};
 use curfew_core::state::SessionData;
 use std::sync::Arc;
 
@@ -89,9 +89,14 @@ pub(super) struct NewValue {
     pub(super) key: Vec<u8>,
     pub(super) value: Bytes,
     pub(super) database: u16,
-    /// The user that the session had under another key, if it comes from one.
-    #[allow(clippy::option_option, reason = "a moved session may have no user")]
-    pub(super) moved: Option<Option<String>>,
+    pub(super) moved: Option<MovedSession>,
+}
+
+/// What a session had under the key that it comes from.
+#[derive(Default)]
+pub(super) struct MovedSession {
+    pub(super) user_id: Option<String>,
+    pub(super) link: Option<Link>,
 }
 
 impl Draft {

@@ -1,6 +1,6 @@
 //! Moves a stored session to another key.
 
-use super::draft::NewValue;
+use super::draft::{MovedSession, NewValue};
 use super::handle::{StoredSessions, token_of};
 use crate::error::Problem;
 use crate::service::scope::ApiScope;
@@ -8,7 +8,7 @@ use curfew_core::codec::APPLICATIONS_LEVEL;
 use curfew_core::command::AskedLifetime;
 
 impl StoredSessions<'_> {
-    /// Ends the session under `from`, and starts it under `to` with its value, its user and its time
+    /// Ends the session under `from`, and starts it under `to` with its value, user, link and time
     /// left. So a late write under the old key brings nothing back. Returns whether it has moved: if
     /// `to` has a session, only with `replaces`. `None`: `from` has no session.
     ///
@@ -37,9 +37,12 @@ impl StoredSessions<'_> {
                 return Ok(Some(replaces));
             }
             let moved = store.drafted(old, |key| {
-                let user = key.kept().and_then(|kept| kept.session.user_id.clone());
+                let moved = key.kept().map(|kept| MovedSession {
+                    user_id: kept.session.user_id.clone(),
+                    link: store.call.state().link(kept.session.rev),
+                });
                 key.end();
-                user
+                moved.unwrap_or_default()
             })?;
             store.drafted(new, |key| {
                 key.end();

@@ -15,7 +15,7 @@ use curfew_core::codec::APPLICATIONS_LEVEL;
 use curfew_core::command::{
     Command, PutCondition, RemoveCondition, StoreSession, StoredVersion, StoredWrite, Transaction,
 };
-use curfew_core::domain::TokenHash;
+use curfew_core::domain::{Link, TokenHash};
 use std::cell::RefCell;
 
 /// The versions that keys had when a connection began to watch them. `None`: the key was empty.
@@ -225,11 +225,13 @@ impl StoredSessions<'_> {
         let mut put = store
             .store_command(key.token, &new.key, &new.value, key.lifetime, always)
             .await?;
-        if let Some(user) = &new.moved {
+        if let Some(moved) = &new.moved {
             put.condition = PutCondition::Moved(());
             if put.facts.is_unreadable {
-                put.user_id.clone_from(user);
+                put.user_id.clone_from(&moved.user_id);
             }
+            let link = Link::after_write(moved.link, put.facts.link.as_deref().copied());
+            put.facts.link = link.map(Box::new);
         }
         if key
             .kept()

@@ -6,7 +6,7 @@
 
 use super::disk_pace::DiskPace;
 use super::membership_error::{Changed, MembershipError, not_a_member};
-use super::monitor::{MemberMonitor, PROMOTE_LAG_MAX};
+use super::monitor::MemberMonitor;
 use super::placement::BetterPlace;
 use super::reads::Reads;
 use crate::raft::engine::Raft;
@@ -157,15 +157,12 @@ impl Leadership {
         Some(to)
     }
 
-    /// On the leader: a voter that has long been a better place than this node, and has caught up. A
-    /// transfer to one that lags would fail, and stop the writes until an election.
+    /// On the leader: a voter that has long been a better place than this node.
     fn better_placed(&self) -> Option<NodeId> {
-        let (local, lags) = (&self.local, self.monitor.replication_lags());
-        let has_caught_up = |id| lags.iter().any(|it| it.0 == id && it.1 <= PROMOTE_LAG_MAX);
-        let voters = local.other_voters().into_iter();
-        let others = voters
-            .filter(|id| local.is_leader() && has_caught_up(*id))
-            .filter_map(|id| Some((id, local.known_peers.place(id)?)));
+        let (local, voters) = (&self.local, self.local.other_voters());
+        let others = (self.monitor.replication_lags().into_iter())
+            .filter(|(id, _)| local.is_leader() && voters.contains(id))
+            .filter_map(|(id, lag)| Some((id, local.known_peers.place(id)?, lag)));
         let mut better = (self.better_place.lock()).unwrap_or_else(PoisonError::into_inner);
         better.look(local.place(), others, local.clock.boot())
     }
@@ -491,6 +488,19 @@ mod tests {
         // A node can stop only when its disk works.
         disk.shut(false);
         assert!(handed_on);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn full_node_campaigns_when_heartbeats_stop_but_reads_work() {
+        let node = TestNode::alone(Plan::new(1).full()).await;
+        let core = &node.cluster.0;
+        let (local, calls) = (core.local.clone(), core.calls.clone());
+        let leadership = Leadership::new(local, calls, core.monitor.clone(), core.reads.clone());
+        wait_for("only the missing heartbeats make it campaign", || {
+            leadership.may_campaign(Duration::from_secs(60))
+                && !leadership.may_campaign(Duration::ZERO)
+        })
+        .await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,8 +1,9 @@
 //! Decides whether another voter is a better place for the leader. It does no I/O.
 
+use super::monitor::PROMOTE_LAG_MAX;
 use crate::raft::peers::wire::Place;
 use curfew_base::clock::BootTime;
-use curfew_core::domain::NodeId;
+use curfew_core::domain::{LogIndex, NodeId};
 use std::cmp::Reverse;
 
 /// How long a voter must be the better place before it gets the leadership, milliseconds.
@@ -16,13 +17,16 @@ const SAVING_MIN_US: u64 = 5_000;
 pub(crate) struct BetterPlace(Option<(NodeId, BootTime)>);
 
 impl BetterPlace {
-    /// Looks at the places of the other voters that answer. Returns one when it should lead.
+    /// Looks at the places of the other voters that answer, and at how many entries each lacks. Returns
+    /// one when it should lead. A transfer to one that lags would fail, and stop the writes until an election.
     pub(crate) fn look(
         &mut self,
         own: Place,
-        others: impl Iterator<Item = (NodeId, Place)>,
+        others: impl Iterator<Item = (NodeId, Place, LogIndex)>,
         now: BootTime,
     ) -> Option<NodeId> {
+        let others =
+            others.filter_map(|(id, it, lag)| (lag <= PROMOTE_LAG_MAX).then_some((id, it)));
         let better: Vec<_> = others.filter(|(_, it)| is_better(*it, own)).collect();
         // Two voters that are equally good must not take turns at being the best.
         self.0 = self.0.filter(|(id, _)| better.iter().any(|it| it.0 == *id));
@@ -67,12 +71,17 @@ mod tests {
     #[test]
     fn better_place_must_last() {
         let mut better = BetterPlace::default();
-        let mut look = |others: &[(NodeId, Place)], ms: u64| {
+        let mut look = |others: &[(NodeId, Place, LogIndex)], ms: u64| {
             better.look(place(0, 290), others.iter().copied(), BootTime(ms * 1000))
         };
-        let both = [(2, place(0, 200)), (3, place(0, 170))];
+        let both = [(2, place(0, 200), 0), (3, place(0, 170), 0)];
         assert_eq!((look(&both, 0), look(&[], 9_000)), (None, None));
         assert_eq!((look(&both, 10_000), look(&both, 19_999)), (None, None));
         assert_eq!((look(&both, 20_000), look(&both, 20_001)), (Some(3), None));
+        let lagging = [(3, place(1, 170), PROMOTE_LAG_MAX + 1)];
+        assert_eq!(
+            (look(&lagging, 30_000), look(&lagging, 50_000)),
+            (None, None)
+        );
     }
 }

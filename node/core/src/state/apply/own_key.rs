@@ -11,7 +11,7 @@ use crate::command::{
     Refusal, RemoveCondition, RenewStoredSession, Start, StoreSession,
 };
 use crate::domain::{
-    Cause, Ending, Expired, KeyNotes, LogIndex, OwnSessionKey, Revoked, Session, SessionId,
+    Cause, Ending, Expired, KeyNotes, Link, LogIndex, OwnSessionKey, Revoked, Session, SessionId,
     SessionWriter, StateLimit, TokenHash,
 };
 use crate::state::bounds::DATA_WRITES_REMEMBERED;
@@ -94,9 +94,15 @@ impl State {
         if self.drops_as_late(entry, present.as_deref(), &put)? {
             return Ok(0);
         }
+        // The login at the provider goes on while the user stays, and when the first one appears.
+        let goes_on = |it: &&Arc<Session>| it.user_id.is_none() || it.user_id == put.user_id;
+        let old = present
+            .as_ref()
+            .filter(goes_on)
+            .and_then(|it| self.link(it.rev));
+        let link = Link::after_write(old, put.facts.link.as_deref().copied());
         // A login that its provider has ended starts and ends in this entry. So it leaves a tombstone
         // with the reason, and `SET` with `NX` does not try one key after the other.
-        let link = put.facts.link.as_deref().copied();
         let is_logged_out = link.is_some_and(|link| self.logout_of(&link).is_some());
         if is_logged_out {
             let is_another =

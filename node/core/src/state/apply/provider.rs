@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl State {
+    /// Replaces the settings of the same client under the same name, so that no logout is lost meanwhile.
     pub(super) fn add_provider(
         &mut self,
         entry: Entry,
@@ -25,24 +26,28 @@ impl State {
             (&other.issuer, &other.client_id, &other.application)
                 == (&provider.issuer, &provider.client_id, &provider.application)
         };
-        let mut all = self.providers().map(|it| &it.provider);
-        if let Some(other) = all.find(|it| it.name == provider.name || is_twin(it)) {
-            return Err(Refusal::ProviderExists(other.name.clone()));
-        }
-        drop(all);
-        if self.tables.providers.len() >= PROVIDERS_MAX {
-            return Err(Refusal::Overloaded(StateLimit::Providers));
-        }
+        let has_name = |other: &Provider| other.name == provider.name;
+        let other = (self.providers()).find(|it| has_name(&it.provider) || is_twin(&it.provider));
+        let (index, created_at, attempts) = match other {
+            Some(old) if has_name(&old.provider) && is_twin(&old.provider) => {
+                (old.index, old.created_at, old.attempts.clone())
+            }
+            Some(other) => return Err(Refusal::ProviderExists(other.provider.name.clone())),
+            None if self.tables.providers.len() >= PROVIDERS_MAX => {
+                return Err(Refusal::Overloaded(StateLimit::Providers));
+            }
+            None => (entry.index, entry.at, Attempts::default()),
+        };
         // The stored sessions may have ID tokens, and so may writes that are on their way.
         self.change_store(entry, &provider.application, |store| {
             store.fields_version = entry.index;
         })?;
         self.begin_walk();
         let added = AddedProvider {
-            index: entry.index,
-            created_at: entry.at,
+            index,
+            created_at,
             provider: Arc::new(provider),
-            attempts: Attempts::default(),
+            attempts,
         };
         self.tables.providers.put(added, &mut self.ledger);
         self.indexes.providers.set_providers(&self.tables);

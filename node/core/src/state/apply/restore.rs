@@ -150,6 +150,20 @@ impl State {
         revs.into_iter().for_each(|rev| self.end_later(rev, at));
     }
 
+    /// Ends the logins at providers whose sessions have no user. No export shows their logouts.
+    pub fn end_linked_without_user(&mut self, at: Moment) {
+        let linked = self
+            .tables
+            .links
+            .range(..)
+            .filter_map(|it| self.session_by_rev(it.rev));
+        let revs: Vec<_> = linked
+            .filter(|it| it.user_id.is_none())
+            .map(|it| it.rev)
+            .collect();
+        revs.into_iter().for_each(|rev| self.end_later(rev, at));
+    }
+
     /// Ends a session if its token or its claims were replaced after the backup.
     pub fn end_changed(&mut self, id: &SessionId, fingerprint: Fingerprint, at: Moment) {
         if let Some(session) = self

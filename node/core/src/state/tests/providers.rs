@@ -47,6 +47,13 @@ impl World {
         self.stored(put)
     }
 
+    fn save_without_user(&mut self, key: u8, link: Link) {
+        let mut put = self.put_of(EXPRESS, Read::default(), key, "1", "data");
+        (put.user_id, put.facts.link) = (None, Some(Box::new(link)));
+        put.facts.fields_version = self.state.fields_version("shop");
+        assert_eq!(self.stored(put), 1);
+    }
+
     pub(super) fn logout(&self, sid: Option<&str>, second: u64) -> ProviderLogout {
         ProviderLogout {
             provider: self.state.provider("id").map_or(0, |it| it.index),
@@ -191,14 +198,52 @@ fn many_sessions_end_in_several_entries() {
 fn links_outlast_their_provider() {
     let mut world = World::with_provider();
     world.start_linked(1, link(None, 10));
-    let add = Command::AddProvider(Box::new(provider()));
-    assert_eq!(
-        refused(world.run(add.clone())),
-        Refusal::ProviderExists("id".to_owned())
-    );
     world.run(Command::RemoveProvider("id".to_owned()));
-    world.run(add);
+    world.run(Command::AddProvider(Box::new(provider())));
     assert_eq!(world.log_out(None, 10), Outcome::Count(1));
+}
+
+#[test]
+fn provider_changes_without_a_gap() {
+    let mut world = World::with_provider();
+    world.start_linked(1, link(None, 10));
+    let under_way = world.logout(None, 10);
+    let mut add = |change: fn(&mut Provider)| {
+        let mut provider = provider();
+        change(&mut provider);
+        world.run(Command::AddProvider(Box::new(provider)))
+    };
+    let exists = Refusal::ProviderExists("id".to_owned());
+    assert_eq!(refused(add(|it| it.name.push('2'))), exists);
+    assert_eq!(refused(add(|it| it.client_id.push('2'))), exists);
+    add(|it| it.sub_is_user = true);
+    assert!(world.state.providers_of("shop").unwrap()[0].sub_is_user);
+    assert_eq!(world.run(Command::LogOut(under_way)), Outcome::Count(1));
+}
+
+#[test]
+fn logout_of_another_device_drops_no_write() {
+    let mut world = World::with_provider();
+    world.save_linked(EXPRESS, 1, Some(link(Some("a"), 10)));
+    world.log_out(Some("b"), 30);
+    assert_eq!(world.save_linked(EXPRESS, 1, Some(link(None, 20))), 2);
+}
+
+#[test]
+fn link_outlasts_the_arrival_of_the_user() {
+    let mut world = World::with_provider();
+    world.save_without_user(1, link(Some("a"), 10));
+    world.save_linked(EXPRESS, 1, None);
+    assert_eq!(world.log_out(Some("a"), 10), Outcome::Count(1));
+}
+
+#[test]
+fn restore_ends_logins_whose_logout_no_export_shows() {
+    let mut world = World::with_provider();
+    world.save_without_user(1, link(Some("a"), 10));
+    world.save_linked(EXPRESS, 2, Some(link(Some("b"), 10)));
+    world.state.end_linked_without_user(world.now);
+    assert_eq!((world.under(1), world.under(2)), (None, found("1", "data")));
 }
 
 #[test]

@@ -1,0 +1,65 @@
+//! Tests of a node that connects to another member.
+
+use crate::raft::peers::handshake::dial_member;
+use crate::raft::peers::wire::{ConnectionKind, WireError};
+use crate::raft::testing::{Plan, TestNode, wait_for};
+use curfew_base::clock::wait::{Deadline, sleep};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+
+const CALLS: ConnectionKind = ConnectionKind::Calls(());
+const ROUND_TRIP: Duration = Duration::from_millis(400);
+
+/// Passes one connection on, and delays each response.
+async fn relay(listener: TcpListener, to: String) -> std::io::Result<()> {
+    let (mut from_near, mut to_near) = listener.accept().await?.0.into_split();
+    let (mut from_far, mut to_far) = TcpStream::connect(to).await?.into_split();
+    tokio::spawn(async move { tokio::io::copy(&mut from_near, &mut to_far).await });
+    let mut bytes = vec![0; 1 << 16];
+    while from_far.peek(&mut bytes).await? > 0 {
+        sleep(ROUND_TRIP).await;
+        let count = from_far.read(&mut bytes).await?;
+        to_near.write_all(&bytes[..count]).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn member_that_has_moved_far_away_is_reached() {
+    let nodes = TestNode::together(vec![Plan::new(1), Plan::new(2)]).await;
+    let local = &nodes[0].cluster.0.local;
+    wait_for("node 2 counts as near", || {
+        local.round_trips.ms_to(2).is_some_and(|ms| ms < 20)
+    })
+    .await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let far = listener.local_addr().expect("an address").to_string();
+    tokio::spawn(relay(listener, nodes[1].peer.clone()));
+
+    let time_of_a_lan = Deadline::after(Duration::from_millis(1_100));
+    dial_member(local, 2, &far, CALLS)
+        .await
+        .expect("a connection");
+    assert!(time_of_a_lan.has_passed(), "the relay has delayed nothing");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn removed_node_hears_so_during_the_pause_too() {
+    let node = TestNode::alone(Plan::new(1)).await;
+    let local = &node.cluster.0.local;
+    let removed = WireError::Removed("removed".to_owned());
+    // Nothing can listen at this port, so an attempt after the pause fails in another way.
+    let in_the_pause = loop {
+        local.known_peers.note_dialled(2, Some(&removed));
+        local.backoff.note_failure(2, removed.to_string());
+        match dial_member(local, 2, "127.0.0.1:0", CALLS).await {
+            Err(error @ (WireError::Removed(_) | WireError::BackingOff(_))) => break error,
+            other => assert!(other.is_err()),
+        }
+    };
+    assert!(
+        matches!(in_the_pause, WireError::Removed(_)),
+        "{in_the_pause}"
+    );
+}
