@@ -123,6 +123,14 @@ fn t75_provider_learns_that_a_logout_is_not_stored() {
         response.starts_with("HTTP/1.1 503") && response.contains("Send it again"),
         "{response}"
     );
+    let names_the_login = |it: &str| it.contains("gives up a logout") && it.contains(&login.user);
+    facts::wait_for("the log names the login", PATIENCE, || {
+        shop.cluster
+            .log(1)
+            .lines()
+            .any(names_the_login)
+            .then_some(())
+    });
     shop.cluster.start(2);
     shop.push_logout(1, &shop.logout_token(&login), 200);
     shop.authenticate(2, &login, 401);

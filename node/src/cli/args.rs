@@ -699,7 +699,7 @@ pub(super) struct WhichArgs {
     /// Id of the session (ses_...)
     #[arg(conflicts_with_all = ["user", "application", "issued_before", "token_file", "jwt_file"])]
     pub(super) session_id: Option<String>,
-    /// All sessions of this user; with --application, only there. For an id that begins with a
+    /// All sessions of this user; with --application, only where its users are. For an id that begins with a
     /// dash, write --user=-ID
     #[arg(long, value_name = "USER_ID", conflicts_with_all = ["token_file", "jwt_file"])]
     pub(super) user: Option<String>,

@@ -141,7 +141,7 @@ fn keep(
         api_keys_revoked,
     } = end_exported(state, header, export, Moment(Clock::system().wall_ms()))?;
     let found = format!(
-        "the revocations reach until {until}\nsessions of the backup that stay active: {kept}\nsessions that have ended since: {ended}\nAPI keys \
+        "the revocations reach until {until}\nsessions of the backup that stay active: {kept}\nsessions that have ended since, or may have: {ended}\nAPI keys \
          that were revoked or replaced since: {api_keys_revoked}"
     );
     console.note(&found);

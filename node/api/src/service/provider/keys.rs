@@ -69,7 +69,7 @@ impl Service {
     }
 
     /// Why the last fetch has failed.
-    pub(super) fn keys_error(&self, source: &KeySource) -> Option<String> {
+    fn keys_error(&self, source: &KeySource) -> Option<String> {
         let error = lock(&self.key_set(source).known).error.clone()?;
         Some(self.keys_error_start() + &error)
     }
@@ -79,14 +79,23 @@ impl Service {
     }
 
     /// Records a failed fetch, and the first good one after it.
-    async fn note_fetch(&self, source: &KeySource, added: &AddedProvider) {
+    pub(super) async fn note_fetch(&self, source: &KeySource, added: &AddedProvider) {
         let error = self.keys_error(source);
-        let last = added
-            .attempts
-            .failed
-            .as_ref()
-            .filter(|_| added.attempts.is_failing);
-        if error.is_some() || last.is_some_and(|it| it.1.starts_with(&self.keys_error_start())) {
+        let present = self
+            .cluster
+            .view()
+            .read()
+            .provider(&added.provider.name)
+            .cloned();
+        let has_failed = present.is_some_and(|it| {
+            let last = it
+                .attempts
+                .failed
+                .as_ref()
+                .filter(|_| it.attempts.is_failing);
+            last.is_some_and(|(_, error)| error.starts_with(&self.keys_error_start()))
+        });
+        if error.is_some() || has_failed {
             self.note_provider(added, error).await;
         }
     }

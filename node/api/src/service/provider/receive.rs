@@ -28,7 +28,9 @@ use std::time::Duration;
 use tokio::sync::{SemaphorePermit, oneshot};
 
 const TOKEN_MAX_BYTES: usize = 16 * 1024;
-/// For how long a node tries to check a token, and then to commit its logout.
+/// For how long a node keeps a token while it cannot fetch the keys.
+const KEYS_WAIT_MAX: Duration = Duration::from_secs(600);
+/// For how long a node tries to commit a logout.
 const TRY_FOR: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// What a token that waits for keys costs at least, bytes.
@@ -55,6 +57,31 @@ impl Reply {
         if let Some(sender) = self.0.take() {
             // The provider may have gone.
             let _ = sender.send(result);
+        }
+    }
+}
+
+/// Logouts that the log names if their task ends before they are done, also when the node stops.
+struct UnfinishedLogouts<'a> {
+    provider: &'a str,
+    logouts: &'a [ReportedLogout],
+}
+
+impl UnfinishedLogouts<'_> {
+    fn forget(&mut self) {
+        self.logouts = &[];
+    }
+}
+
+impl Drop for UnfinishedLogouts<'_> {
+    fn drop(&mut self) {
+        for logout in self.logouts {
+            let (provider, login) = (self.provider, ids_of(logout));
+            tracing::warn!(
+                provider,
+                login,
+                "this node gives up a logout, so its sessions may be active"
+            );
         }
     }
 }
@@ -136,14 +163,23 @@ impl Service {
                 return Err(problem);
             }
         };
-        if !self.knows_signature(&source, &jwt) {
+        let is_known = self.knows_signature(&source, &jwt);
+        let waiting = match (!is_known).then(|| self.waiting_place(token.text.len())) {
             // A flood for another provider may have taken all places.
-            let _place = match self.waiting_place(token.text.len()) {
-                Err(_) if self.may_fetch_at_once(&source) => None,
-                place => Some(place?),
-            };
-            self.must_be_signed(added, &source, &jwt, reply).await?;
+            Some(Err(_)) if self.may_fetch_at_once(&source) => None,
+            place => place.transpose()?,
+        };
+        let mut unfinished = UnfinishedLogouts {
+            provider: &provider.name,
+            logouts: &logouts,
+        };
+        if !is_known && let Err(problem) = self.must_be_signed(added, &source, &jwt, reply).await {
+            if problem.kind() != Kind::ProviderKeysMissing {
+                unfinished.forget();
+            }
+            return Err(problem);
         }
+        drop(waiting);
         if logouts.is_empty() {
             reply.send(Ok(()));
             self.note_provider(added, None).await;
@@ -152,15 +188,16 @@ impl Service {
         let place = self.provider_limits.proven.try_acquire();
         let _place = place.map_err(|_| NotDone::Overloaded("provider_tokens_max"))?;
         let mut result = "repeated";
-        for reported in logouts {
-            let logout = logout(added, &reported, now);
+        for reported in &logouts {
+            let logout = logout(added, reported, now);
             let is_new = !self.cluster.view().read().has_logout(&logout);
             if is_new {
                 self.commit(Command::LogOut(logout.clone())).await?;
-                self.audit_logout(added, &reported, logout.reason, &token.call);
+                self.audit_logout(added, reported, logout.reason, &token.call);
                 result = "accepted";
             }
         }
+        unfinished.forget();
         while self.cluster.view().read().has_unfinished_logouts() {
             self.commit(Command::ContinueLogout(())).await?;
         }
@@ -181,7 +218,7 @@ impl Service {
         jwt: &ForeignJwt,
         reply: &mut Reply,
     ) -> Result<(), Problem> {
-        let (arrived, deadline) = (self.clock.boot(), Deadline::after(TRY_FOR));
+        let (arrived, deadline) = (self.clock.boot(), Deadline::after(KEYS_WAIT_MAX));
         loop {
             let signature = self.check_signature(source, jwt, arrived).await;
             let problem = match signature {
@@ -195,15 +232,13 @@ impl Service {
                 ),
                 Signature::Unknown => Problem::new(
                     Kind::ProviderKeysMissing,
-                    "this node cannot fetch the keys of the provider, and tries for 30 s; `curfew providers list` has the cause",
+                    "this node cannot fetch the keys of the provider, and keeps a token for 10 minutes; `curfew providers list` has the cause",
                 ),
             };
+            reply.send(Err(problem.clone()));
+            self.note_fetch(source, added).await;
             if signature == Signature::Invalid || deadline.has_passed() {
                 return Err(problem);
-            }
-            reply.send(Err(problem));
-            if let Some(error) = self.keys_error(source) {
-                self.note_provider(added, Some(error)).await;
             }
             wait::sleep(self.next_fetch_in(source) + RETRY_PAUSE).await;
         }
@@ -240,12 +275,10 @@ impl Service {
         reason: String,
         call: &AuditRecord,
     ) {
-        let ids = [("sub", &reported.sub), ("sid", &reported.sid)].into_iter();
-        let ids = ids.filter_map(|(name, id)| Some(format!("{name} {}", open(id.as_ref()?))));
         let record = AuditRecord {
             at: self.cluster.now(),
             key_name: format!("provider {}", added.provider.name),
-            target: Some(ids.collect::<Vec<_>>().join(" ")),
+            target: Some(ids_of(reported)),
             reason: Some(reason),
             ..call.clone()
         };
@@ -306,6 +339,12 @@ impl Service {
         told.entry((added.index, is_note)).or_insert(now);
         is_first
     }
+}
+
+fn ids_of(reported: &ReportedLogout) -> String {
+    let ids = [("sub", &reported.sub), ("sid", &reported.sid)].into_iter();
+    let ids = ids.filter_map(|(name, id)| Some(format!("{name} {}", open(id.as_ref()?))));
+    ids.collect::<Vec<_>>().join(" ")
 }
 
 fn logout(added: &AddedProvider, reported: &ReportedLogout, now: Moment) -> ProviderLogout {

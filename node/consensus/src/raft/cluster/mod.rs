@@ -10,8 +10,6 @@ pub(crate) mod clock_recovery;
 pub(crate) mod confirm;
 pub(crate) mod confirm_report;
 pub(crate) mod core;
-#[cfg(test)]
-mod dial_tests;
 pub(crate) mod disk_pace;
 pub(crate) mod followers;
 pub(crate) mod former_self;

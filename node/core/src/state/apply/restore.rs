@@ -113,6 +113,8 @@ impl State {
 
 /// The reason in the records of the sessions that an export ends.
 const REASON_OF_EXPORT: &str = "the session ended after the backup";
+const REASON_OF_LINK: &str =
+    "the cluster was restored, and the provider may have ended this login since the backup";
 
 /// Applies an export: ends what ended after the backup was made. Call these functions before
 /// [`State::restore`].
@@ -161,7 +163,8 @@ impl State {
             .filter(|it| it.user_id.is_none())
             .map(|it| it.rev)
             .collect();
-        revs.into_iter().for_each(|rev| self.end_later(rev, at));
+        revs.into_iter()
+            .for_each(|rev| self.end_because(rev, at, REASON_OF_LINK));
     }
 
     /// Ends a session if its token or its claims were replaced after the backup.
@@ -229,6 +232,10 @@ impl State {
     /// `at` is the time that the export gives. If it is before the last entry, the time of the last
     /// entry counts.
     fn end_later(&mut self, rev: LogIndex, at: Moment) {
+        self.end_because(rev, at, REASON_OF_EXPORT);
+    }
+
+    fn end_because(&mut self, rev: LogIndex, at: Moment, reason: &str) {
         let Some(session) = self
             .session_by_rev(rev)
             .filter(|session| session.ended.is_none())
@@ -241,7 +248,7 @@ impl State {
         };
         let revoked = Revoked {
             by: OPERATOR.to_owned(),
-            reason: Some(REASON_OF_EXPORT.to_owned()),
+            reason: Some(reason.to_owned()),
         };
         let ending = self.ending_of(entry, &session).unwrap_or(Ending {
             at: entry.at,

@@ -1,0 +1,4 @@
+//! Tests with several nodes.
+
+mod dial;
+mod large_entries;
