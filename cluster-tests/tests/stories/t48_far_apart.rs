@@ -158,13 +158,22 @@ fn parallel_pages_are_answered(cluster: &TestCluster) {
     (2..SAVES).for_each(|_| drop(far.answer().expect("an answer")));
     assert_eq!(near.get(KEY).expect("an answer").as_ref(), values.last());
 
-    // One after the other, these reads would take twice the patience.
-    (0..READS).for_each(|_| far.send(&["GET", KEY]).expect("sent"));
-    let expected = RedisAnswer::Value(Some(values[SAVES - 1].clone().into_bytes()));
-    let mut answers = 0;
-    wait_for("all reads are answered", PATIENCE, || {
-        (0..10).for_each(|_| assert_eq!(far.answer().expect("an answer"), expected));
-        answers += 10;
-        (answers == READS).then_some(())
-    });
+    // One after the other, the reads would take twice the patience, and so would the renewals.
+    let value = RedisAnswer::Value(Some(values[SAVES - 1].clone().into_bytes()));
+    for (command, expected) in [
+        (&["GET", KEY][..], value),
+        (&["EXPIRE", KEY, "600"], RedisAnswer::Number(1)),
+    ] {
+        (0..READS).for_each(|_| far.send(command).expect("sent"));
+        let mut answers = 0;
+        wait_for(
+            &format!("each {} is answered", command[0]),
+            PATIENCE,
+            || {
+                (0..10).for_each(|_| assert_eq!(far.answer().expect("an answer"), expected));
+                answers += 10;
+                (answers == READS).then_some(())
+            },
+        );
+    }
 }

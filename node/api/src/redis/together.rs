@@ -25,11 +25,15 @@ impl Together {
     }
 
     /// Whether the commands must run before this one: they are enough, or one of them is for the same
-    /// session, and not both only read it.
+    /// session. Two reads may run together, and so may equal renewals: Express sends one for each page.
     pub(crate) fn must_run_before(&self, command: &Command, words: Words<'_>) -> bool {
+        let is_renewal = is_renewal(command, words);
         let conflicts = |waiting: &WaitingCommand| {
             waiting.words.words().get(1) == words.get(1)
                 && !(waiting.command.only_reads() && command.only_reads())
+                && !(is_renewal
+                    && waiting.command.name == command.name
+                    && waiting.words.words().from(2).eq(words.from(2)))
         };
         self.0.len() == TOGETHER_MAX || self.0.iter().any(conflicts)
     }
@@ -42,4 +46,11 @@ impl Together {
     pub(crate) fn take(&mut self) -> Vec<WaitingCommand> {
         std::mem::take(&mut self.0)
     }
+}
+
+/// Whether it only gives a session a lifetime above zero. Its answer then does not depend on equal ones.
+fn is_renewal(command: &Command, words: Words<'_>) -> bool {
+    matches!(command.name, "EXPIRE" | "PEXPIRE")
+        && words.len() == 3
+        && matches!(words.get(2), Some([b'1'..=b'9', ..]))
 }

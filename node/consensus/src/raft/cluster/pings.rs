@@ -17,6 +17,8 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_millis(500);
 /// A nearer member gets no spare connections, microseconds.
 const FAR_US: u64 = 5_000;
+/// From this round trip on, the first measurement is enough: a voter may lead soon after its start.
+const CLEARLY_FAR_US: u64 = 50_000;
 /// After how many intervals the node logs which members it has never heard. A node that joins is a
 /// member a few seconds before it answers.
 const UNHEARD_INTERVALS: u32 = 20;
@@ -53,7 +55,8 @@ pub(crate) async fn run(local: Arc<Local>, calls: Arc<Calls>) {
 /// Opens the spare connections that a voter lacks. `reported` is `None` if the ping failed: those that
 /// it has may then have died unnoticed.
 async fn renew_spares(local: &Local, id: NodeId, reported: Option<LogIndex>) {
-    let is_far = local.round_trips.certain_us_to(id) >= Some(FAR_US);
+    let is_far = local.round_trips.certain_us_to(id) >= Some(FAR_US)
+        || local.round_trips.us_to(id) >= Some(CLEARLY_FAR_US);
     let wanted = reported.filter(|_| is_far && local.is_voter());
     let (Some(reported), Some(member)) = (wanted, local.member(id)) else {
         return local.spares.keep(|other| other != id);
