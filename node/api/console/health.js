@@ -5,6 +5,8 @@ import { findingsOfOutage, get, isOutage, readiness } from './api.js';
 import { repeat } from './repeat.js';
 
 const EVERY_MS = 1000;
+/** While a member is silent, but the leader has yet to give it up. So the page marks a dead node within 2 s. */
+const IN_DOUBT_MS = 250;
 /** The browser remembers the ids and the addresses of the nodes, for a reload while this node is cut off. */
 const NODES = 'curfew-console-nodes';
 
@@ -23,9 +25,12 @@ export const health = Object.assign(new EventTarget(), {
   nodeId: null,
 });
 
+const isInDoubt = ({ reachable, fresh }) => reachable === true && typeof fresh !== 'boolean';
+const pause = () => (!health.outage && health.cluster?.members.some(isInDoubt) ? IN_DOUBT_MS : EVERY_MS);
+
 /** Begins to ask. Returns the same as `repeat`. */
 export const watchHealth = () =>
-  repeat(EVERY_MS, async (isWanted) => {
+  repeat(pause, async (isWanted) => {
     const [cluster, ready] = await Promise.allSettled([get('/admin/v1/cluster'), readiness()]);
     const outage = outageOf(cluster.reason);
     const findings = outage === 'cutoff' ? await findingsOfOutage() : (cluster.value?.findings ?? []);

@@ -5,7 +5,7 @@ const HIDDEN_FACTOR = 5;
 
 /**
  * Runs `task` now, and again `ms` after each run. The task gets a function that says whether it is still wanted.
- * Returns `now`, which runs it at once, and `stop`.
+ * `ms` may be a function. Returns `now`, which runs it at once, and `stop`.
  */
 export function repeat(ms, task) {
   let timer;
@@ -19,7 +19,8 @@ export function repeat(ms, task) {
       await task(() => !isStopped);
     } finally {
       isRunning = false;
-      timer = setTimeout(now, isDue ? 0 : ms * (document.hidden ? HIDDEN_FACTOR : 1));
+      const pause = typeof ms === 'function' ? ms() : ms;
+      timer = setTimeout(now, isDue ? 0 : pause * (document.hidden ? HIDDEN_FACTOR : 1));
     }
   };
   const onVisible = () => document.hidden || now();
