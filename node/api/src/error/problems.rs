@@ -405,7 +405,7 @@ fn described(refusal: Refusal) -> Problem {
         Refusal::ProviderExists(name) => Problem::new(
             Kind::Conflict,
             format!(
-                "the provider {name} has the same name, or the same issuer, client id and application; to change its other settings, keep all four"
+                "the provider {name} has the same name, or the same issuer, client id and application; to change one of these, remove it first"
             ),
         ),
         Refusal::LoggedOut(()) => Problem::new(

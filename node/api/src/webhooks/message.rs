@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use curfew_base::dice;
 use curfew_base::secret::UnwrapError;
-use curfew_consensus::feed::RevocationShape;
+use curfew_consensus::feed::{RevocationData, RevocationShape};
 use curfew_core::domain::{
     ClusterId, LogIndex, Moment, Owner, Revocation, RevocationEntry, RevocationScope, Webhook,
 };
@@ -74,7 +74,7 @@ impl Message {
                 id,
                 "session.revoked",
                 entry.at,
-                json!({"index": index, "revocations": revocations}),
+                RevocationData { index, revocations },
             )
         };
         entry

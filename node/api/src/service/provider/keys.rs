@@ -81,20 +81,9 @@ impl Service {
     /// Records a failed fetch, and the first good one after it.
     pub(super) async fn note_fetch(&self, source: &KeySource, added: &AddedProvider) {
         let error = self.keys_error(source);
-        let present = self
-            .cluster
-            .view()
-            .read()
-            .provider(&added.provider.name)
-            .cloned();
-        let has_failed = present.is_some_and(|it| {
-            let last = it
-                .attempts
-                .failed
-                .as_ref()
-                .filter(|_| it.attempts.is_failing);
-            last.is_some_and(|(_, error)| error.starts_with(&self.keys_error_start()))
-        });
+        let attempts = self.present_attempts(added).filter(|it| it.is_failing);
+        let last = attempts.and_then(|it| it.failed);
+        let has_failed = last.is_some_and(|(_, error)| error.starts_with(&self.keys_error_start()));
         if error.is_some() || has_failed {
             self.note_provider(added, error).await;
         }

@@ -304,15 +304,15 @@ impl Service {
         }
     }
 
+    /// What the list shows of a provider now; `None` if it was removed.
+    pub(super) fn present_attempts(&self, added: &AddedProvider) -> Option<Attempts> {
+        let state = self.cluster.view().read();
+        Some(state.provider(&added.provider.name)?.attempts.clone())
+    }
+
     /// Shows a success or a failure in the list of providers, on all nodes.
     pub(super) async fn note_provider(&self, added: &AddedProvider, error: Option<String>) {
-        let present = self
-            .cluster
-            .view()
-            .read()
-            .provider(&added.provider.name)
-            .cloned();
-        let Some(attempts) = present.as_ref().map(|it| &it.attempts) else {
+        let Some(attempts) = self.present_attempts(added) else {
             return;
         };
         let same_at = match (&error, &attempts.failed) {
