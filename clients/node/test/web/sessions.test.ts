@@ -49,17 +49,27 @@ describe("sessions of a web application", { skip: noNode, timeout: 60_000 }, () 
     return browser;
   }
 
-  test("parallel requests renew an expired JWT once, and a stream outlives it", async () => {
+  async function loginWithExpiredJwt(): Promise<Browser> {
     // A JWT lives for half of the idle time-out.
-    const stream = await (await login("eve", { idle_timeout_seconds: 6 })).open("GET", "/events");
     const browser = await login("ada", { idle_timeout_seconds: 6 });
     action = (session) => session.jwt;
     const jwt = JSON.parse((await browser.get("/do")).text) as string;
     await until("the JWT is refused", () => isRefused(() => sessions.verifier.verify(jwt)));
+    return browser;
+  }
+
+  test("parallel requests renew an expired JWT once", async () => {
+    const browser = await loginWithExpiredJwt();
     const before = gate.authenticated();
     const pages = await Promise.all(Array.from({ length: 20 }, () => browser.get("/account")));
     assert.deepEqual(new Set(pages.map(({ status }) => status)), new Set([200]));
     assert.equal(gate.authenticated() - before, 1);
+  });
+
+  test("stream outlives its JWT", async () => {
+    const stream = await (await login("eve", { idle_timeout_seconds: 6 })).open("GET", "/events");
+    // That JWT is younger than the one of the stream.
+    assert.equal((await (await loginWithExpiredJwt()).get("/account")).status, 200);
     assert.equal(stream.closed, false);
     stream.destroy();
   });
@@ -67,7 +77,7 @@ describe("sessions of a web application", { skip: noNode, timeout: 60_000 }, () 
   test("late answer keeps the cookie of a newer login", async () => {
     const browser = await login("ada");
     const old = { cookie: `session=${browser.cookies.get("session") ?? ""}` };
-    await cluster.client.revoke({ user_id: "ada" });
+    await cluster.client.revoke({ user_id: "ada", confirm: "everywhere" });
     let finish = (): void => undefined;
     let hasBegun = false;
     action = () => {

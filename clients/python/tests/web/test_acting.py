@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from cluster import wait_until
+
 if TYPE_CHECKING:
     from servers import Server
 
@@ -23,7 +25,7 @@ def test_user_sees_and_ends_the_session_of_support(shop: Server) -> None:
         page = user.get("/devices", headers={"Accept": "text/html"}).text
         assert "<h2>Support</h2><p>ticket 4711 · 127.0.0.1</p>" in page
         assert user.post("/devices", data={"others": "true"}).is_success
-        assert staff.get("/me").status_code == 401
+        wait_until("support is refused", lambda: staff.get("/me").status_code == 401)
 
 
 def test_session_of_support_ends_with_that_of_the_staff_member(shop: Server) -> None:
@@ -32,4 +34,4 @@ def test_session_of_support_ends_with_that_of_the_staff_member(shop: Server) -> 
         assert staff.post("/act-as/una").is_success, shop.log()
         assert phone.post("/login?user=sam").is_success
         assert phone.post("/logout-everywhere").is_success
-        assert staff.get("/me").status_code == 401
+        wait_until("support is refused", lambda: staff.get("/me").status_code == 401)

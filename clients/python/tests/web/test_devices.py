@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import httpx
 import pytest
+from cluster import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -48,11 +49,13 @@ def test_page_ends_one_device(browsers: list[httpx.Client]) -> None:
 
     ended = browsers[0].post("/devices", headers=HTML, data={"session_id": mac[2]})
     assert (ended.status_code, ended.headers["location"]) == (303, "/devices")
+    wait_until("the verifier has heard", lambda: browsers[1].get("/me").status_code == 401)
     assert [browser.get("/me").status_code for browser in browsers] == [200, 401, 200]
 
 
 def test_page_ends_all_other_devices(browsers: list[httpx.Client]) -> None:
     assert browsers[2].post("/devices", headers=HTML, data={"others": "true"}).status_code == 303
+    wait_until("the verifier has heard", lambda: browsers[0].get("/me").status_code == 401)
     assert [browser.get("/me").status_code for browser in browsers] == [401, 401, 200]
 
 

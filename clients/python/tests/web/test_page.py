@@ -8,6 +8,7 @@ from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
 import pytest
+from cluster import wait_until
 from commands import COMMANDS
 from page import write_programs
 from servers import Server, serve
@@ -63,7 +64,8 @@ def test_logout_everywhere_ends_other_browsers(server: Server) -> None:
             # A verifier hears of it some milliseconds after the response.
             refused = phone.get("/")
         assert (refused.status_code, refused.json()["code"]) == (401, "session_revoked")
-        assert not phone.cookies
+        # A slow response deletes no cookie, because the browser may have a newer one by then.
+        wait_until("the cookie is deleted", lambda: phone.get("/").status_code == 401 and not phone.cookies)
 
 
 @pytest.mark.parametrize("server", ["fastapi_app.py"], indirect=True)
@@ -98,7 +100,7 @@ def test_devices_are_shown_and_ended(server: Server) -> None:
         html = {"Accept": "text/html"}
         assert "This device" in laptop.get("/devices", headers=html).text, server.log()
         assert laptop.post("/devices", headers=html, data={"others": "true"}).status_code == 303
-        assert phone.get("/").status_code == 401
+        wait_until("the phone is refused", lambda: phone.get("/").status_code == 401)
         assert laptop.get("/").is_success
 
 
