@@ -42,10 +42,10 @@ impl State {
             .map_or(UserGroup::COMMON, |application| application.users)
     }
 
-    /// The oldest of the applications with these users.
+    /// The oldest of the applications with these users; `None` for the common users.
     #[must_use]
     pub fn first_application(&self, users: UserGroup) -> Option<&Arc<Application>> {
-        self.tables.applications.get(users.0)
+        self.applications().find(|it| it.users == users)
     }
 
     /// Whether a user id means the same person in sessions with these two `client_id`s.

@@ -94,12 +94,7 @@ impl State {
         if self.drops_as_late(entry, present.as_deref(), &put)? {
             return Ok(0);
         }
-        // The login at the provider goes on while the user stays, and when the first one appears.
-        let goes_on = |it: &&Arc<Session>| it.user_id.is_none() || it.user_id == put.user_id;
-        let old = present
-            .as_ref()
-            .filter(goes_on)
-            .and_then(|it| self.link(it.rev));
+        let old = present.as_ref().and_then(|it| self.lasting_link(it, &put));
         let link = Link::after_write(old, put.facts.link.as_deref().copied());
         // A login that its provider has ended starts and ends in this entry. So it leaves a tombstone
         // with the reason, and `SET` with `NX` does not try one key after the other.
@@ -127,6 +122,25 @@ impl State {
             self.link_session(entry, rev, link);
         }
         Ok(version)
+    }
+
+    /// The login at the provider goes on while the user stays, and when the first one appears. If the
+    /// user is the `sub` of the ID token, a value without a user may only have lost that token, but no
+    /// other user inherits the link.
+    fn lasting_link(&self, present: &Session, put: &StoreSession) -> Option<Link> {
+        let link = self.link(present.rev)?;
+        let providers = self.providers_of(&put.client_id);
+        let naming = providers.and_then(|all| {
+            let mut all = all.iter();
+            all.find(|it| it.sub_is_user && it.client() == link.client)
+        });
+        let is_sub = |user| naming.map(|it| it.link(user, None, link.issued_at).user == link.user);
+        let goes_on = match (present.user_id.as_deref(), put.user_id.as_deref()) {
+            (None, Some(new)) => is_sub(new) != Some(false),
+            (Some(old), None) => is_sub(old) == Some(true),
+            (old, new) => old == new,
+        };
+        goes_on.then_some(link)
     }
 
     /// A node that reads values by other fields would hide a login behind the walk.

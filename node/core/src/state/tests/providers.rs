@@ -47,9 +47,9 @@ impl World {
         self.stored(put)
     }
 
-    fn save_without_user(&mut self, key: u8, link: Link) {
+    fn save_without_user(&mut self, key: u8, link: Option<Link>) {
         let mut put = self.put_of(EXPRESS, Read::default(), key, "1", "data");
-        (put.user_id, put.facts.link) = (None, Some(Box::new(link)));
+        (put.user_id, put.facts.link) = (None, link.map(Box::new));
         put.facts.fields_version = self.state.fields_version("shop");
         assert_eq!(self.stored(put), 1);
     }
@@ -232,15 +232,45 @@ fn logout_of_another_device_drops_no_write() {
 #[test]
 fn link_outlasts_the_arrival_of_the_user() {
     let mut world = World::with_provider();
-    world.save_without_user(1, link(Some("a"), 10));
+    world.save_without_user(1, Some(link(Some("a"), 10)));
     world.save_linked(EXPRESS, 1, None);
     assert_eq!(world.log_out(Some("a"), 10), Outcome::Count(1));
 }
 
 #[test]
+fn link_outlasts_the_token_that_named_the_user() {
+    for (sub_is_user, sub, next_user, has_link) in [
+        (true, "1", None, true),
+        (true, "1", Some("2"), false),
+        (false, "1", None, false),
+        (true, "ada", None, false),
+    ] {
+        let mut world = World::newest();
+        let provider = Provider {
+            sub_is_user,
+            ..provider()
+        };
+        world.run(Command::AddProvider(Box::new(provider.clone())));
+        world.save_linked(EXPRESS, 1, Some(provider.link(sub, None, Moment(SECOND))));
+        world.save_without_user(1, None);
+        if let Some(user) = next_user {
+            let mut put = world.put_of(EXPRESS, Read::default(), 1, user, "data");
+            put.facts.fields_version = world.state.fields_version("shop");
+            assert_eq!(world.stored(put), 1);
+        }
+        let logout = ProviderLogout {
+            subjects: provider.logged_out(Some(sub), None),
+            ..world.logout(None, 10)
+        };
+        world.run(Command::LogOut(logout));
+        assert_eq!(world.under(1).is_none(), has_link, "{sub} {next_user:?}");
+    }
+}
+
+#[test]
 fn restore_ends_logins_whose_logout_no_export_shows() {
     let mut world = World::with_provider();
-    world.save_without_user(1, link(Some("a"), 10));
+    world.save_without_user(1, Some(link(Some("a"), 10)));
     world.save_linked(EXPRESS, 2, Some(link(Some("b"), 10)));
     world.state.end_linked_without_user(world.now);
     assert_eq!((world.under(1), world.under(2)), (None, found("1", "data")));

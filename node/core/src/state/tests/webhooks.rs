@@ -120,22 +120,40 @@ fn receiver_learns_of_dropped_messages() {
     }
 }
 
-#[test]
-fn application_hears_only_of_its_own_logins() {
-    let mut world = World::with_webhooks(&["all"]);
-    world.run(Command::AddApplication(AddApplication {
+fn add_application(name: &str, key: u8, shares_users_with: Option<&str>) -> Command {
+    Command::AddApplication(AddApplication {
         api_key: CreateApiKey {
-            id: ApiKeyId([1; 12]),
-            name: "forum".to_owned(),
-            application: "forum".to_owned(),
+            id: ApiKeyId([key; 12]),
+            name: name.to_owned(),
+            application: name.to_owned(),
             scopes: 1,
-            hash: SecretHash([1; 32]),
+            hash: SecretHash([key; 32]),
             expires_at: None,
             by: "root".to_owned(),
         },
-        audience: "forum".to_owned(),
-        shares_users_with: None,
-    }));
+        audience: name.to_owned(),
+        shares_users_with: shares_users_with.map(str::to_owned),
+    })
+}
+
+#[test]
+fn shared_users_count_for_the_oldest_remaining_application() {
+    let mut world = World::newest();
+    world.run(add_application("wiki", 1, None));
+    world.run(add_application("forum", 2, Some("wiki")));
+    let users = world.state.user_group("forum");
+    let oldest = |world: &World| Some(world.state.first_application(users)?.name.clone());
+    assert_eq!(oldest(&world).as_deref(), Some("wiki"));
+    let id = ApiKeyId([1; 12]);
+    world.run(Command::RevokeApiKey(crate::command::RevokeApiKey { id }));
+    world.run(Command::RemoveApplication("wiki".to_owned()));
+    assert_eq!(oldest(&world).as_deref(), Some("forum"));
+}
+
+#[test]
+fn application_hears_only_of_its_own_logins() {
+    let mut world = World::with_webhooks(&["all"]);
+    world.run(add_application("forum", 1, None));
     world.run(add("forum", Some("forum")));
     world.start_and_revoke(1);
     let in_shop = world.start("ann", 2);
