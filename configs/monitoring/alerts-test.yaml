@@ -225,7 +225,7 @@ tests:
           - exp_labels: {severity: warning, job: curfew, provider: keycloak}
             exp_annotations:
               summary: "A node could not apply a logout or signal of the provider keycloak, so a session may still be active."
-              description: "Run `journalctl -u curfew` on each machine for the cause and the login. Most providers never retry: end the sessions with `curfew session revoke --user USER`."
+              description: "Run `journalctl -u curfew` on each machine for the cause and the login; one with `is_verified=false` may be forged. Most providers never retry: end the sessions with `curfew session revoke --user USER`."
               runbook: docs/use/providers.md#receive-logouts
       - alertname: CurfewWebhookBehind
         eval_time: 10m

@@ -218,7 +218,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A node could not apply a logout or signal of the provider {{ $labels.provider }}, so a session may still be active."
-          description: "Run `journalctl -u curfew` on each machine for the cause and the login. Most providers never retry: end the sessions with `curfew session revoke --user USER`."
+          description: "Run `journalctl -u curfew` on each machine for the cause and the login; one with `is_verified=false` may be forged. Most providers never retry: end the sessions with `curfew session revoke --user USER`."
           runbook: docs/use/providers.md#receive-logouts
 
       - alert: CurfewWebhookBehind

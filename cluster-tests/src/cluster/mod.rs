@@ -1,6 +1,7 @@
 //! A cluster of real node processes on loopback. Each node has its own directory, log and ports.
 //! Dropping the cluster removes them.
 
+mod commands;
 mod files;
 mod node;
 mod slots;

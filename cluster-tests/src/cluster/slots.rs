@@ -13,8 +13,8 @@ const SLOTS_OF_A_BUSY_CLUSTER: usize = 2;
 /// slot.
 const MOSTLY_WAITING: &[&str] = &[
     "t10", "t11", "t12", "t13", "t14", "t15", "t20", "t23", "t32", "t33", "t34", "t36", "t40",
-    "t41", "t42", "t43", "t48", "t50", "t52", "t60", "t64", "t70", "t71", "t80", "t81", "t88",
-    "t91",
+    "t41", "t42", "t43", "t48", "t50", "t52", "t60", "t64", "t70", "t71", "t75w", "t80", "t81",
+    "t88", "t91",
 ];
 
 /// The right to run a cluster. It is given back when this value is dropped, or when the process

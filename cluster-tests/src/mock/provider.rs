@@ -8,8 +8,8 @@ use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
 const ACCOUNT_DISABLED: &str =
@@ -43,6 +43,11 @@ impl ProviderKey {
         let signature = URL_SAFE_NO_PAD.encode(self.pair.sign(signed.as_bytes()));
         format!("{signed}.{signature}")
     }
+
+    fn key_set(&self) -> Value {
+        let x = URL_SAFE_NO_PAD.encode(self.pair.public_key());
+        json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": self.kid, "x": x}]})
+    }
 }
 
 /// A provider with any number of clients.
@@ -50,22 +55,25 @@ impl ProviderKey {
 pub struct MockProvider {
     server: Server,
     key: ProviderKey,
+    published: Arc<Mutex<Option<Value>>>,
     key_fetches: Arc<AtomicU64>,
 }
 
 impl MockProvider {
-    /// The id of the published key.
+    /// The id of the first key.
     pub const KID: &str = "first";
 
     /// Starts a provider on a free port.
     #[must_use]
     pub fn start() -> Self {
         let key = ProviderKey::generate(Self::KID);
-        let x = URL_SAFE_NO_PAD.encode(key.pair.public_key());
-        let keys = json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": Self::KID, "x": x}]});
+        let published = Arc::new(Mutex::new(Some(key.key_set())));
         let key_fetches = Arc::<AtomicU64>::default();
-        let counter = key_fetches.clone();
+        let (counter, keys) = (key_fetches.clone(), published.clone());
         let server = Server::start(move |issuer, request| {
+            let Some(keys) = keys.lock().expect("no test panics with it").clone() else {
+                return Some((503, String::new()));
+            };
             let body = match request.path.as_str() {
                 "/.well-known/openid-configuration" => json!({
                     "issuer": issuer,
@@ -77,9 +85,9 @@ impl MockProvider {
                 }
                 "/keys" => {
                     counter.fetch_add(1, Ordering::SeqCst);
-                    keys.clone()
+                    keys
                 }
-                "/signal-keys" => keys.clone(),
+                "/signal-keys" => keys,
                 _ => return Some((404, String::new())),
             };
             Some((200, body.to_string()))
@@ -87,8 +95,14 @@ impl MockProvider {
         Self {
             server,
             key,
+            published,
             key_fetches,
         }
+    }
+
+    /// Publishes another key in place of the first. With `None`, the provider responds with 503.
+    pub fn publish(&self, key: Option<&ProviderKey>) {
+        *self.published.lock().expect("no test panics with it") = key.map(ProviderKey::key_set);
     }
 
     /// The claim `iss` of its tokens.
@@ -97,7 +111,7 @@ impl MockProvider {
         self.server.url()
     }
 
-    /// The published key.
+    /// The first key, which signs the tokens that the methods below make.
     #[must_use]
     pub fn key(&self) -> &ProviderKey {
         &self.key

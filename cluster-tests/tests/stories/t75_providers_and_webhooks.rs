@@ -13,7 +13,9 @@
 //! 7. After a rewrap, both webhooks work with the new cluster secret alone.
 //!
 //! In a second story, a link outlasts `RENAME`, an ID token is no error of the provider, and a node
-//! without a majority tells the provider so.
+//! without a majority tells the provider so. In the others, a node cannot fetch keys: a logout waits
+//! for them, forged tokens block no other provider, and the error ends with the next good fetch. In the last, a
+//! receiver learns that a restore may have lost messages.
 
 use cluster_tests::client::{NoAnswer, RecordingClient};
 use cluster_tests::cluster::{ClusterPlan, FIRST_SECRET, PATIENCE, TestCluster};
@@ -31,8 +33,12 @@ use std::time::Duration;
 
 /// The name of the application and of its provider, the client id, and the audience of the signals.
 const SHOP: &str = "shop";
+/// The name of the stories that put no load on their nodes.
+const WAITING: &str = "t75w";
 const NEW_SECRET: &str = "another-cluster-secret-0123456789abcdef0123456789abcdef";
 const BAD_TOKENS: u32 = 300;
+/// More tokens of 15 KiB than may wait for keys at one node.
+const FLOOD_MAX: u32 = 3_000;
 /// Entries that a cluster may write by itself in the 10 s of step 5.
 const IDLE_ENTRIES_MAX: u64 = 10;
 /// Longer than the first wait of a sender after a failure (1 s).
@@ -62,6 +68,7 @@ fn t75_webhooks_hear_each_revocation_despite_kills() {
     shop.wait_for_state(&dead, |it| {
         it["is_failing"] == true && it["backlog"] == heard.len()
     });
+    shop.wait_for_metric(1, "curfew_webhook_backlog", heard.len());
     shop.repair(&dead);
     assert_eq!(dead.wait_for(&shop.ended), heard);
     for webhook in [&live, &dead] {
@@ -73,6 +80,7 @@ fn t75_webhooks_hear_each_revocation_despite_kills() {
     dead.receiver.respond_with(Some(410));
     shop.end_by_each_way();
     shop.wait_for_state(&dead, |it| it["paused"] == "gone");
+    shop.wait_for_metric(2, "curfew_webhook_paused", 1);
     let attempts = dead.receiver.messages().len();
     shop.end_by_each_way();
     live.wait_for(&shop.ended);
@@ -90,7 +98,7 @@ fn t75_webhooks_hear_each_revocation_despite_kills() {
 
 #[test]
 fn t75_provider_learns_that_a_logout_is_not_stored() {
-    let shop = Shop::open();
+    let shop = Shop::open_as(WAITING, 3);
     let (user, old, token) = (new_user(), new_key(), new_key());
     let mut value = login_value(&user, 0);
     value["id_token"] = json!(shop.provider.id_token(SHOP, &user, &user));
@@ -123,17 +131,120 @@ fn t75_provider_learns_that_a_logout_is_not_stored() {
         response.starts_with("HTTP/1.1 503") && response.contains("Send it again"),
         "{response}"
     );
-    let names_the_login = |it: &str| it.contains("gives up a logout") && it.contains(&login.user);
     facts::wait_for("the log names the login", PATIENCE, || {
-        shop.cluster
-            .log(1)
-            .lines()
-            .any(names_the_login)
-            .then_some(())
+        shop.has_given_up(1, &login).then_some(())
     });
     shop.cluster.start(2);
     shop.push_logout(1, &shop.logout_token(&login), 200);
     shop.authenticate(2, &login, 401);
+}
+
+#[test]
+fn t75_logout_waits_until_the_keys_are_back() {
+    let (shop, key) = (Shop::open_as(WAITING, 3), ProviderKey::generate("second"));
+    let (kept, lost) = (shop.start(1), shop.start(2));
+    shop.provider.publish(None);
+    for (node, login) in [(1, &kept), (2, &lost)] {
+        let (api, token) = (shop.cluster.api(node), shop.logout_signed_by(&key, login));
+        let answer = MockProvider::push_logout(&api, SHOP, &token).expect("a response");
+        assert_eq!(answer.verdict(), "503 provider_keys_missing");
+    }
+    shop.cluster.terminate(2, PATIENCE);
+    assert!(shop.has_given_up(2, &lost), "{}", shop.cluster.log(2));
+    shop.authenticate(3, &kept, 200);
+    shop.wait_for_metric(3, "curfew_provider_failing", 1);
+
+    shop.provider.publish(Some(&key));
+    shop.wait_for_the_end(3, &kept);
+    assert!(!shop.has_given_up(1, &kept));
+    shop.wait_for_metric(3, "curfew_provider_failing", 0);
+}
+
+#[test]
+fn t75_flood_for_another_provider_blocks_no_logout() {
+    let (shop, other) = (Shop::open(), MockProvider::start());
+    let body =
+        json!({"name": "other", "issuer": other.issuer(), "client_id": SHOP, "application": SHOP});
+    shop.admin("providers", &body, 201);
+    other.publish(None);
+    // From here on, node 1 has the first key, and fetches none by itself for an hour.
+    shop.end_by_logout(1);
+
+    let (api, invented) = (shop.cluster.api(1), ProviderKey::generate("invented"));
+    for padding in [11_000, 0] {
+        let mut claims = other.logout_claims(SHOP, "eve", None);
+        claims["padding"] = json!("x".repeat(padding));
+        let token = invented.sign("logout+jwt", &claims);
+        let push = |_| MockProvider::push_logout(&api, "other", &token).expect("a response");
+        let mut verdicts = (0..FLOOD_MAX).map(push).map(|it| it.verdict());
+        let refusal = verdicts.find(|it| it != "503 provider_keys_missing");
+        assert_eq!(refusal.as_deref(), Some("503 overloaded"));
+    }
+
+    // A forged token causes a fetch, so the next one comes only after 10 s.
+    let (login, key) = (shop.start(1), ProviderKey::generate("second"));
+    let push = |key| {
+        let token = shop.logout_signed_by(key, &login);
+        let answer = MockProvider::push_logout(&api, SHOP, &token).expect("a response");
+        answer.status
+    };
+    assert_eq!(push(&invented), 400);
+    shop.provider.publish(Some(&key));
+    assert_ne!(push(&key), 503);
+    shop.wait_for_the_end(2, &login);
+
+    shop.cluster.terminate(1, PATIENCE);
+    let log = shop.cluster.log(1);
+    let named = log.matches("gives up a logout").count();
+    // A hundred a minute, of over 700.
+    assert!((100..=300).contains(&named), "{named} lines");
+    assert!(log.contains("names no others"));
+}
+
+#[test]
+fn t75_provider_recovers_without_a_logout() {
+    let shop = Shop::open_as(WAITING, 3);
+    // A node that has accepted a token has the keys, and fetches none by itself for an hour.
+    for node in 1..=3 {
+        shop.end_by_logout(node);
+        shop.end_by_signal(node);
+    }
+    shop.provider.publish(None);
+    let forged = shop.logout_signed_by(&ProviderKey::generate("invented"), &shop.start(1));
+    MockProvider::push_logout(&shop.cluster.api(1), SHOP, &forged).expect("a response");
+    shop.wait_for_metric(2, "curfew_provider_failing", 1);
+    shop.provider.publish(Some(shop.provider.key()));
+    shop.wait_for_metric(2, "curfew_provider_failing", 0);
+}
+
+#[test]
+fn t75_receiver_hears_of_the_gap_after_a_restore() {
+    let shop = Shop::open_as(WAITING, 1);
+    let (cluster, crm) = (&shop.cluster, shop.add_webhook("crm", Some(200)));
+    let (backup, data_dir) = (
+        cluster.spare_file("backup"),
+        cluster.data_dir(1).display().to_string(),
+    );
+    cluster.run_command(&["backup", "--out", &backup]);
+    cluster.terminate(1, PATIENCE);
+    cluster.wipe(1);
+    cluster.run_command(&["restore", "--data-dir", &data_dir, &backup]);
+    cluster.start(1);
+    cluster.all_fresh();
+
+    let login = shop.end_by_logout(1);
+    shop.wait_for_state(&crm, |it| it["paused"] == "restored");
+    assert!(crm.receiver.messages().is_empty());
+    shop.repair(&crm);
+    let messages = facts::wait_for("the receiver has the logout", PATIENCE, || {
+        let messages = crm.receiver.messages();
+        let last = messages.last()?;
+        last.body.contains(&login.user).then_some(messages)
+    });
+    assert!(messages.iter().all(|it| it.is_signed_with(&crm.secret)));
+    let first: Value = serde_json::from_str(&messages[0].body).expect("JSON");
+    assert_eq!(first["type"], "events.dropped");
+    assert!(first["data"]["through_index"].is_u64(), "{first}");
 }
 
 struct Webhook {
@@ -204,7 +315,11 @@ struct Shop {
 
 impl Shop {
     fn open() -> Self {
-        let plan = ClusterPlan::new("t75", 3).redis(&[]);
+        Self::open_as("t75", 3)
+    }
+
+    fn open_as(story: &str, nodes: u64) -> Self {
+        let plan = ClusterPlan::new(story, nodes).redis(&[]);
         let mut shop = Self {
             cluster: TestCluster::formed_as(plan.settings(ALLOW_LOOPBACK)),
             provider: MockProvider::start(),
@@ -249,6 +364,15 @@ impl Shop {
             all.any(|it| it["name"] == webhook.name && is_wanted(it))
                 .then_some(())
                 .ok_or(list.to_string())
+        });
+    }
+
+    /// Waits until the series of a gauge have this sum.
+    #[track_caller]
+    fn wait_for_metric(&self, node: u64, name: &str, wanted: usize) {
+        wait_until(&format!("{name} is {wanted}"), PATIENCE, || {
+            let sum = self.cluster.metric(node, name).to_string();
+            (sum == wanted.to_string()).then_some(()).ok_or(sum)
         });
     }
 
@@ -318,14 +442,25 @@ impl Shop {
         drop(stream);
         self.cluster.resume(third);
 
+        self.wait_for_the_end(third, &login);
+        self.ended.push(login.user);
+        leader
+    }
+
+    #[track_caller]
+    fn wait_for_the_end(&self, node: u64, login: &Login) {
         wait_until("the session has ended", PATIENCE, || {
-            match self.try_authenticate(third, &login) {
+            match self.try_authenticate(node, login) {
                 Ok(answer) if answer.verdict() == "401 session_revoked" => Ok(()),
                 other => Err(format!("{other:?}")),
             }
         });
-        self.ended.push(login.user);
-        leader
+    }
+
+    fn has_given_up(&self, node: u64, login: &Login) -> bool {
+        let sub = format!("sub {} ", login.user);
+        let names_the_login = |it: &str| it.contains("gives up a logout") && it.contains(&sub);
+        self.cluster.log(node).lines().any(names_the_login)
     }
 
     /// Returns the connection, whose reads wait for this long.
@@ -423,6 +558,11 @@ impl Shop {
 
     fn logout_token(&self, Login { user, .. }: &Login) -> String {
         self.provider.logout_token(SHOP, user, Some(user))
+    }
+
+    fn logout_signed_by(&self, key: &ProviderKey, Login { user, .. }: &Login) -> String {
+        let claims = self.provider.logout_claims(SHOP, user, Some(user));
+        key.sign("logout+jwt", &claims)
     }
 
     #[track_caller]

@@ -192,6 +192,9 @@ impl Listeners {
             node.hub.close_all();
         }
         futures::future::join_all(self.servers().map(RunningServer::stop)).await;
+        if let Some(node) = self.entrance.node.get() {
+            node.service.wait_for_unfinished_logouts().await;
+        }
     }
 
     /// Closes all at once, after a start that has failed.

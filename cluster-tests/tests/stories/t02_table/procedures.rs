@@ -13,7 +13,6 @@ use cluster_tests::facts::{self, wait_until};
 use cluster_tests::redis_client::RedisAnswer;
 use cluster_tests::stored::login_value;
 use serde_json::json;
-use std::process::{Command, Stdio};
 
 const SECOND_SECRET: &str = "second-cluster-secret-0123456789abcdef0123456789abcdef";
 const THIRD_SECRET: &str = "third-cluster-secret-0123456789abcdef0123456789abcdef";
@@ -81,49 +80,12 @@ fn restart_with(cluster: &TestCluster, secrets: &[&str]) {
     restart(cluster, 1, || cluster.give_secrets(1, secrets));
 }
 
-/// A command of the program, with the root key, for node 1.
-fn curfew(cluster: &TestCluster, arguments: &[&str]) -> Command {
-    let mut command = Command::new(binary::with_faults());
-    binary::without_settings(&mut command)
-        .args(arguments)
-        .env("CURFEW_API_KEY", cluster.root_key())
-        .env("CURFEW_URL", format!("http://{}", cluster.api(1)))
-        .env("CURFEW_ADMIN_URL", format!("http://{}", cluster.admin(1)))
-        .env("CURFEW_CONFIG", cluster.config_file(1))
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
-    command
-}
-
-#[track_caller]
-fn run(cluster: &TestCluster, arguments: &[&str]) {
-    let started = binary::start(&mut curfew(cluster, arguments));
-    let output = started
-        .and_then(|it| it.wait_with_output())
-        .expect("the command can be run");
-    assert!(
-        output.status.success(),
-        "{arguments:?}: {}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-}
-
-/// A file beside the data directory of node 1.
-fn file(cluster: &TestCluster, extension: &str) -> String {
-    cluster
-        .data_dir(1)
-        .with_extension(extension)
-        .display()
-        .to_string()
-}
-
 pub(super) fn change_of_secret(cells: &Cells) {
     let stage = Stage::new("secret", 1);
     let mut cases = pairs(cells, &stage, 1);
     restart_with(&stage.cluster, &[SECOND_SECRET, FIRST_SECRET]);
     cases.extend(pairs(cells, &stage, 1));
-    run(&stage.cluster, &["secret", "rewrap"]);
+    stage.cluster.run_command(&["secret", "rewrap"]);
     restart_with(&stage.cluster, &[SECOND_SECRET]);
     cells.check(&cases, |way, pair| {
         assert_unchanged(&stage, way, 1, pair);
@@ -174,7 +136,7 @@ pub(super) fn theft(cells: &Cells) {
 /// Answers a theft. The old root key and its console end; the operator goes on with new ones.
 fn replace_secret(stage: &mut Stage, secrets: [&str; 2], flags: &[&str]) {
     restart_with(&stage.cluster, &secrets);
-    let new_root_key = file(&stage.cluster, &format!("{}.key", flags.len()));
+    let new_root_key = stage.cluster.spare_file(&format!("{}.key", flags.len()));
     let command = [
         "secret",
         "replace",
@@ -184,7 +146,7 @@ fn replace_secret(stage: &mut Stage, secrets: [&str; 2], flags: &[&str]) {
         "--out",
         &new_root_key,
     ];
-    run(&stage.cluster, &[&command, flags].concat());
+    stage.cluster.run_command(&[&command, flags].concat());
     stage
         .via(Way::Console, 1)
         .console("GET", "/console/session")
@@ -202,10 +164,10 @@ pub(super) fn backup_and_restore(cells: &Cells) {
     let cases = pairs(cells, &stage, 1);
     let ended_later = cells.prepare(|_, origin| stage.login(origin, 1));
     let (backup, export) = (
-        file(&stage.cluster, "backup"),
-        file(&stage.cluster, "jsonl"),
+        stage.cluster.spare_file("backup"),
+        stage.cluster.spare_file("jsonl"),
     );
-    run(&stage.cluster, &["backup", "--out", &backup]);
+    stage.cluster.run_command(&["backup", "--out", &backup]);
     cells.step(&ended_later, |way, login| stage.via(way, 1).end(login));
     export_revocations(&stage.cluster, &backup, &export, &ended_later);
 
@@ -237,10 +199,8 @@ pub(super) fn backup_and_restore(cells: &Cells) {
 
 /// Runs the export until it has all of these endings.
 fn export_revocations(cluster: &TestCluster, backup: &str, export: &str, ended: &Cases<Login>) {
-    let mut command = curfew(
-        cluster,
-        &["revocations", "export", "--out", export, "--backup", backup],
-    );
+    let mut command =
+        cluster.command(&["revocations", "export", "--out", export, "--backup", backup]);
     let exporting = binary::start(&mut command).expect("the command can be run");
     let _ends_with_the_test = KillOnDrop(exporting);
     wait_until("the export has all endings", PATIENCE, || {
@@ -267,10 +227,7 @@ fn restore(stage: &mut Stage, arguments: &[&str]) {
     let data_dir = cluster.data_dir(1).display().to_string();
     restart(cluster, 1, || {
         cluster.wipe(1);
-        run(
-            cluster,
-            &[&["restore", "--data-dir", &data_dir], arguments].concat(),
-        );
+        cluster.run_command(&[&["restore", "--data-dir", &data_dir], arguments].concat());
     });
     stage.shop.cookie = sign_in(cluster, cluster.root_key()).expect("a console");
 }

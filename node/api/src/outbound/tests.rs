@@ -2,6 +2,7 @@
 
 use super::*;
 use futures::FutureExt as _;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use std::net::IpAddr;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -140,4 +141,41 @@ async fn responses_are_bounded_and_never_followed() {
         assert_eq!(client.get(&url).await, Err(error));
     }
     assert_eq!(connections.load(Ordering::SeqCst), 0);
+}
+
+#[actix_rt::test]
+async fn https_needs_a_trusted_certificate_for_the_name() {
+    let (ca_key, key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+    let mut ca = CertificateParams::default();
+    ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    ca.distinguished_name.push(DnType::CommonName, "CA");
+    let ca = CertifiedIssuer::self_signed(ca, ca_key).unwrap();
+    let own = CertificateParams::new(["crm.test".to_owned()]).unwrap();
+    let chain = vec![own.signed_by(&key, &ca).unwrap().der().clone()];
+    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let config = config.with_single_cert(chain, key.serialize_der().try_into().unwrap());
+    let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config.unwrap()));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            if let Ok(mut stream) = acceptor.accept(stream).await {
+                let _ = stream.read(&mut [0; 4096]).await;
+                let _ = stream.write_all(response("200 OK", "7").as_bytes()).await;
+                let _ = stream.shutdown().await;
+            }
+        }
+    });
+
+    let get = async |name: &str, ca_pem: Option<String>| {
+        let mut client = client(&["127.0.0.1"], &["127.0.0.1"]);
+        client.rules.ca_pem = ca_pem;
+        let got = client.get(&format!("https://{name}:{port}/")).await;
+        got.map_err(|error| error.to_string())
+    };
+    assert_eq!(get("crm.test", Some(ca.pem())).await, Ok(7.into()));
+    let untrusted = get("crm.test", None).await.unwrap_err();
+    assert!(untrusted.contains("outbound.ca_file"), "{untrusted}");
+    let misnamed = get("erp.test", Some(ca.pem())).await.unwrap_err();
+    assert!(misnamed.contains("not valid for name"), "{misnamed}");
 }

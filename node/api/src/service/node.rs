@@ -12,7 +12,7 @@ use curfew_consensus::raft::Cluster;
 use curfew_core::domain::{LogIndex, SecretHash};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
-use tokio::sync::Semaphore;
+use tokio::sync::{RwLock, Semaphore};
 
 /// The keys that this node signs and verifies with. Empty until the cluster has formed; replaced
 /// whenever the keyring changes.
@@ -61,20 +61,23 @@ impl Service {
 
 /// Bounds what the tokens of providers cost this node.
 pub(crate) struct ProviderLimits {
-    /// The bytes of the tokens that wait for keys. They may be forged, so they cannot take the places of the others.
-    pub(super) doubtful: Semaphore,
     /// Logouts that wait for their commit.
     pub(super) proven: Semaphore,
     /// When the node last wrote a note (`true`) or a log line (`false`) about a provider.
     pub(super) told: Mutex<BTreeMap<(LogIndex, bool), BootTime>>,
+    /// A minute since the boot, and how many unverified logouts of each provider the node gave up in it.
+    pub(super) given_up: Mutex<(u64, BTreeMap<String, u32>)>,
+    /// Each logout that is not done holds a read lock.
+    pub(super) unfinished: RwLock<()>,
 }
 
 impl Default for ProviderLimits {
     fn default() -> Self {
         Self {
-            doubtful: Semaphore::new(32 << 20),
             proven: Semaphore::new(10_000),
             told: Mutex::default(),
+            given_up: Mutex::default(),
+            unfinished: RwLock::default(),
         }
     }
 }

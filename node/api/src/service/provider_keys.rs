@@ -6,7 +6,16 @@ use curfew_base::tokens::{ForeignJwt, ForeignKeys};
 use curfew_core::domain::Provider;
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The bytes of all tokens that wait for keys. Each key set has an equal share, so forged tokens for
+/// one provider take no place from another.
+const WAITING_MAX_BYTES: usize = 32 << 20;
+/// The share of a key set among very many.
+const SHARE_MIN_BYTES: usize = 128 << 10;
+/// What a token that waits for keys costs at least.
+const TOKEN_MIN_BYTES: usize = 2 << 10;
 
 /// The two kinds of tokens that a provider pushes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -92,11 +101,38 @@ impl KeySource {
 #[derive(Default)]
 pub(crate) struct ProviderKeys(pub(super) Mutex<BTreeMap<KeySource, Arc<KeySet>>>);
 
+impl ProviderKeys {
+    pub(super) fn key_set(&self, source: &KeySource) -> Arc<KeySet> {
+        lock(&self.0).entry(source.clone()).or_default().clone()
+    }
+
+    /// Lets a token of this size wait for keys; `None` if too many wait for these keys.
+    pub(super) fn waiting_place(&self, source: &KeySource, bytes: usize) -> Option<WaitingPlace> {
+        let (set, bytes) = (self.key_set(source), bytes.max(TOKEN_MIN_BYTES));
+        let share = (WAITING_MAX_BYTES / lock(&self.0).len().max(1)).max(SHARE_MIN_BYTES);
+        let before = set.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
+        Some(WaitingPlace { set, bytes }).filter(|_| before + bytes <= share)
+    }
+}
+
+/// Counts a token as waiting until it is dropped.
+pub(super) struct WaitingPlace {
+    set: Arc<KeySet>,
+    bytes: usize,
+}
+
+impl Drop for WaitingPlace {
+    fn drop(&mut self) {
+        (self.set.waiting_bytes).fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
 #[derive(Default)]
 pub(super) struct KeySet {
     pub(super) known: Mutex<KnownKeys>,
     /// One fetch runs at a time.
     pub(super) turn: tokio::sync::Mutex<()>,
+    waiting_bytes: AtomicUsize,
 }
 
 #[derive(Clone, Default)]
@@ -126,14 +162,36 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl KeySet {
-    pub(super) fn judge(&self, jwt: &ForeignJwt, arrived: BootTime) -> Signature {
-        let known = lock(&self.known).clone();
-        match known.keys {
-            Some((keys, _)) if keys.have_signed(jwt) => Signature::Valid,
-            Some((_, fetched)) if fetched > arrived => Signature::Invalid,
-            Some(_) if known.error.is_none() => Signature::Doubtful,
-            _ => Signature::Unknown,
+/// A token that may wait for keys. Its signature is checked once for each successful fetch.
+pub(super) struct SignatureCheck<'a> {
+    jwt: &'a ForeignJwt,
+    arrived: BootTime,
+    /// When the last keys that did not fit were fetched.
+    refused_by: Option<BootTime>,
+}
+
+impl<'a> SignatureCheck<'a> {
+    pub(super) fn new(jwt: &'a ForeignJwt, arrived: BootTime) -> Self {
+        Self {
+            jwt,
+            arrived,
+            refused_by: None,
+        }
+    }
+
+    pub(super) fn judge(&mut self, set: &KeySet) -> Signature {
+        let known = lock(&set.known).clone();
+        let Some((keys, fetched)) = known.keys else {
+            return Signature::Unknown;
+        };
+        if self.refused_by != Some(fetched) && keys.have_signed(self.jwt) {
+            return Signature::Valid;
+        }
+        self.refused_by = Some(fetched);
+        match known.error {
+            _ if fetched > self.arrived => Signature::Invalid,
+            None => Signature::Doubtful,
+            Some(_) => Signature::Unknown,
         }
     }
 }

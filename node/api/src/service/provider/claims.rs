@@ -1,6 +1,7 @@
 //! Judges the claims of a provider's tokens. Pure functions. An error has no text of the token.
 
 use crate::error::Problem;
+use crate::service::audit::open;
 use curfew_base::tokens::ForeignJwt;
 use curfew_core::domain::{Moment, PROVIDER_LEEWAY_MS, Provider};
 use serde_json::{Map, Value};
@@ -21,6 +22,19 @@ pub(super) struct ReportedLogout {
     pub(super) at: Moment,
     /// What has happened, as in "logout at the provider".
     pub(super) cause: &'static str,
+}
+
+impl ReportedLogout {
+    /// `sub` and `sid` for a log. OpenID Connect allows a `sub` 255 characters; longer ids are cut.
+    pub(super) fn ids(&self) -> String {
+        let ids = [("sub", &self.sub), ("sid", &self.sid)].into_iter();
+        let ids = ids.filter_map(|(name, id)| {
+            let id = open(id.as_ref()?);
+            let mark = if id.chars().count() > 255 { "..." } else { "" };
+            Some(format!("{name} {id:.255}{mark}"))
+        });
+        ids.collect::<Vec<_>>().join(" ")
+    }
 }
 
 /// Reads a token of OpenID Connect Back-Channel Logout.

@@ -1,9 +1,10 @@
 //! Decides when a node fetches the keys of a provider. Providers of one issuer share them.
 
 use crate::service::node::Service;
-use crate::service::provider_keys::{KeySet, KeySource, Signature, TokenKind, lock};
-use curfew_base::clock::{BootTime, wait};
-use curfew_base::tokens::ForeignJwt;
+use crate::service::provider_keys::{
+    KeySet, KeySource, Signature, SignatureCheck, TokenKind, lock,
+};
+use curfew_base::clock::wait;
 use curfew_core::state::AddedProvider;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -17,60 +18,39 @@ const RETRY_INTERVAL_MS: u64 = 60_000;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Service {
-    fn key_set(&self, source: &KeySource) -> Arc<KeySet> {
-        lock(&self.provider_keys.0)
-            .entry(source.clone())
-            .or_default()
-            .clone()
-    }
-
-    /// Checks a signature by the keys that this node has.
-    pub(super) fn knows_signature(&self, source: &KeySource, jwt: &ForeignJwt) -> bool {
-        self.key_set(source).judge(jwt, self.clock.boot()) == Signature::Valid
-    }
-
     /// Checks a signature. Fetches the keys if none fits, unless a token has just caused that.
     pub(super) async fn check_signature(
         &self,
         source: &KeySource,
-        jwt: &ForeignJwt,
-        arrived: BootTime,
+        check: &mut SignatureCheck<'_>,
     ) -> Signature {
-        let set = self.key_set(source);
-        let signature = set.judge(jwt, arrived);
+        let set = self.provider_keys.key_set(source);
+        let signature = check.judge(&set);
         if matches!(signature, Signature::Valid | Signature::Invalid) {
             return signature;
         }
         let _turn = set.turn.lock().await;
         let (now, asked_at) = (self.clock.boot(), lock(&set.known).asked_at);
         let may_ask = asked_at.is_none_or(|at| now.ms_since(at) >= ASKED_INTERVAL_MS);
-        if may_ask
-            && matches!(
-                set.judge(jwt, arrived),
-                Signature::Doubtful | Signature::Unknown
-            )
-        {
+        if may_ask && matches!(check.judge(&set), Signature::Doubtful | Signature::Unknown) {
             lock(&set.known).asked_at = Some(now);
             self.refresh(source, &set).await;
         }
-        set.judge(jwt, arrived)
+        check.judge(&set)
     }
 
     /// How long until a token may cause the next fetch.
     pub(super) fn next_fetch_in(&self, source: &KeySource) -> Duration {
-        let asked_at = lock(&self.key_set(source).known).asked_at;
+        let asked_at = lock(&self.provider_keys.key_set(source).known).asked_at;
         let passed_ms = asked_at.map_or(u64::MAX, |at| self.clock.boot().ms_since(at));
         Duration::from_millis(ASKED_INTERVAL_MS.saturating_sub(passed_ms))
     }
 
-    /// Whether the next token with an unknown key would begin a fetch without waiting.
-    pub(super) fn may_fetch_at_once(&self, source: &KeySource) -> bool {
-        self.next_fetch_in(source).is_zero() && self.key_set(source).turn.try_lock().is_ok()
-    }
-
     /// Why the last fetch has failed.
     fn keys_error(&self, source: &KeySource) -> Option<String> {
-        let error = lock(&self.key_set(source).known).error.clone()?;
+        let error = lock(&self.provider_keys.key_set(source).known)
+            .error
+            .clone()?;
         Some(self.keys_error_start() + &error)
     }
 
@@ -78,15 +58,29 @@ impl Service {
         format!("node {} cannot fetch the keys: ", self.cluster.node_id())
     }
 
-    /// Records a failed fetch, and the first good one after it.
-    pub(super) async fn note_fetch(&self, source: &KeySource, added: &AddedProvider) {
-        let error = self.keys_error(source);
-        let attempts = self.present_attempts(added).filter(|it| it.is_failing);
-        let last = attempts.and_then(|it| it.failed);
-        let has_failed = last.is_some_and(|(_, error)| error.starts_with(&self.keys_error_start()));
-        if error.is_some() || has_failed {
-            self.note_provider(added, error).await;
+    /// Shows in the list of providers that the last fetch has failed, if it has.
+    pub(super) async fn note_failed_fetch(&self, source: &KeySource, added: &AddedProvider) {
+        if let Some(error) = self.keys_error(source) {
+            self.note_provider(added, Some(error)).await;
         }
+    }
+
+    /// The providers whose last error is a failed fetch of this node, although it has their keys.
+    fn recovered_providers(&self) -> Vec<Arc<AddedProvider>> {
+        let state = self.cluster.view().read();
+        let failing = state.providers().filter(|it| it.attempts.is_failing);
+        let mut failing: Vec<_> = failing.cloned().collect();
+        drop(state);
+        let is_fetched = |source: KeySource| {
+            let known = lock(&self.provider_keys.key_set(&source).known).clone();
+            known.keys.is_some() && known.error.is_none()
+        };
+        failing.retain(|added| {
+            let last = added.attempts.failed.as_ref();
+            last.is_some_and(|(_, error)| error.starts_with(&self.keys_error_start()))
+                && key_sources(added).all(is_fetched)
+        });
+        failing
     }
 
     async fn refresh(&self, source: &KeySource, set: &KeySet) {
@@ -112,12 +106,8 @@ impl Service {
         let providers: Vec<_> = self.cluster.view().read().providers().cloned().collect();
         let (now, mut needed, mut due) = (self.clock.boot(), BTreeSet::new(), Vec::new());
         for added in providers {
-            let kinds = [TokenKind::Logout, TokenKind::Signal];
-            for source in kinds
-                .into_iter()
-                .filter_map(|kind| KeySource::new(&added.provider, kind))
-            {
-                let set = self.key_set(&source);
+            for source in key_sources(&added) {
+                let set = self.provider_keys.key_set(&source);
                 let mut known = lock(&set.known);
                 let interval_ms = match known.error {
                     Some(_) => RETRY_INTERVAL_MS,
@@ -138,6 +128,11 @@ impl Service {
     }
 }
 
+fn key_sources(added: &AddedProvider) -> impl Iterator<Item = KeySource> {
+    let kinds = [TokenKind::Logout, TokenKind::Signal].into_iter();
+    kinds.filter_map(|kind| KeySource::new(&added.provider, kind))
+}
+
 /// Fetches keys before a logout needs them. Runs until the node has stopped.
 pub(crate) async fn keep_keys_fresh(service: Weak<Service>) {
     while let Some(service) = service.upgrade() {
@@ -147,8 +142,12 @@ pub(crate) async fn keep_keys_fresh(service: Weak<Service>) {
                 let turn = set.turn.lock().await;
                 service.refresh(&source, &set).await;
                 drop(turn);
-                service.note_fetch(&source, &added).await;
+                service.note_failed_fetch(&source, &added).await;
             });
+        }
+        for added in service.recovered_providers() {
+            let service = service.clone();
+            tokio::task::spawn_local(async move { service.note_provider(&added, None).await });
         }
         drop(service);
         wait::sleep(CHECK_INTERVAL).await;

@@ -7,3 +7,4 @@ pub(crate) mod receive;
 mod signals;
 #[cfg(test)]
 mod tests;
+mod unfinished;

@@ -5,12 +5,12 @@
 //! no log entry, unless it is the very first. Nor does a replay.
 
 use super::claims::{self, ReportedLogout, invalid, refused};
+use super::unfinished::UnfinishedLogouts;
 use super::{link, signals};
 use crate::actors::Audited;
 use crate::error::{Kind, Problem, problems};
-use crate::service::audit::open;
 use crate::service::node::Service;
-use crate::service::provider_keys::{KeySource, Signature, TokenKind};
+use crate::service::provider_keys::{KeySource, Signature, SignatureCheck, TokenKind};
 use crate::service::write::AppliedWrite;
 use curfew_base::clock::wait::{self, Deadline};
 use curfew_base::dice;
@@ -25,7 +25,7 @@ use curfew_core::domain::{
 use curfew_core::state::AddedProvider;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
-use tokio::sync::{SemaphorePermit, oneshot};
+use tokio::sync::oneshot;
 
 const TOKEN_MAX_BYTES: usize = 16 * 1024;
 /// For how long a node keeps a token while it cannot fetch the keys.
@@ -33,8 +33,6 @@ const KEYS_WAIT_MAX: Duration = Duration::from_secs(600);
 /// For how long a node tries to commit a logout.
 const TRY_FOR: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// What a token that waits for keys costs at least, bytes.
-const WAITING_MIN_BYTES: usize = 2 * 1024;
 /// The least time between two notes of a node about one provider, and between two log lines.
 const NOTE_INTERVAL_MS: u64 = 10_000;
 /// A note that says the same as the last one is written this often.
@@ -57,31 +55,6 @@ impl Reply {
         if let Some(sender) = self.0.take() {
             // The provider may have gone.
             let _ = sender.send(result);
-        }
-    }
-}
-
-/// Logouts that the log names if their task ends before they are done, also when the node stops.
-struct UnfinishedLogouts<'a> {
-    provider: &'a str,
-    logouts: &'a [ReportedLogout],
-}
-
-impl UnfinishedLogouts<'_> {
-    fn forget(&mut self) {
-        self.logouts = &[];
-    }
-}
-
-impl Drop for UnfinishedLogouts<'_> {
-    fn drop(&mut self) {
-        for logout in self.logouts {
-            let (provider, login) = (self.provider, ids_of(logout));
-            tracing::warn!(
-                provider,
-                login,
-                "this node gives up a logout, so its sessions may be active"
-            );
         }
     }
 }
@@ -148,14 +121,15 @@ impl Service {
         };
         // Each user has a signed ID token. It must not make the provider look broken.
         let (has_events, jwt) = (jwt.claims().contains_key("events"), jwt.without_claims());
+        let mut check = SignatureCheck::new(&jwt, self.clock.boot());
+        let waiting_place = || self.provider_keys.waiting_place(&source, token.text.len());
         let logouts = match read {
             Ok(logouts) => logouts,
             Err(problem) => {
                 reply.send(Err(problem.clone()));
                 if has_events
-                    && let Ok(_place) = self.waiting_place(token.text.len())
-                    && self.check_signature(&source, &jwt, self.clock.boot()).await
-                        == Signature::Valid
+                    && let Some(_place) = waiting_place()
+                    && self.check_signature(&source, &mut check).await == Signature::Valid
                 {
                     self.note_provider(added, Some(problem.detail().to_owned()))
                         .await;
@@ -163,23 +137,17 @@ impl Service {
                 return Err(problem);
             }
         };
-        let is_known = self.knows_signature(&source, &jwt);
-        let waiting = match (!is_known).then(|| self.waiting_place(token.text.len())) {
-            // A flood for another provider may have taken all places.
-            Some(Err(_)) if self.may_fetch_at_once(&source) => None,
-            place => place.transpose()?,
-        };
-        let mut unfinished = UnfinishedLogouts {
-            provider: &provider.name,
-            logouts: &logouts,
-        };
-        if !is_known && let Err(problem) = self.must_be_signed(added, &source, &jwt, reply).await {
-            if problem.kind() != Kind::ProviderKeysMissing {
-                unfinished.forget();
+        let mut unfinished = UnfinishedLogouts::new(self, &provider.name, &logouts);
+        if check.judge(&self.provider_keys.key_set(&source)) != Signature::Valid {
+            let _place = waiting_place().ok_or(NotDone::Overloaded("provider_tokens_max"))?;
+            if let Err(problem) = self.must_be_signed(added, &source, check, reply).await {
+                if problem.kind() != Kind::ProviderKeysMissing {
+                    unfinished.forget();
+                }
+                return Err(problem);
             }
-            return Err(problem);
         }
-        drop(waiting);
+        unfinished.is_verified = true;
         if logouts.is_empty() {
             reply.send(Ok(()));
             self.note_provider(added, None).await;
@@ -204,23 +172,17 @@ impl Service {
         Ok(result)
     }
 
-    fn waiting_place(&self, bytes: usize) -> Result<SemaphorePermit<'_>, NotDone> {
-        let bytes = u32::try_from(bytes.max(WAITING_MIN_BYTES)).unwrap_or(u32::MAX);
-        let place = self.provider_limits.doubtful.try_acquire_many(bytes);
-        place.map_err(|_| NotDone::Overloaded("provider_tokens_max"))
-    }
-
     /// Responds at once if the keys cannot be fetched now, but goes on: the provider may have a new key.
     async fn must_be_signed(
         &self,
         added: &AddedProvider,
         source: &KeySource,
-        jwt: &ForeignJwt,
+        mut check: SignatureCheck<'_>,
         reply: &mut Reply,
     ) -> Result<(), Problem> {
-        let (arrived, deadline) = (self.clock.boot(), Deadline::after(KEYS_WAIT_MAX));
+        let deadline = Deadline::after(KEYS_WAIT_MAX);
         loop {
-            let signature = self.check_signature(source, jwt, arrived).await;
+            let signature = self.check_signature(source, &mut check).await;
             let problem = match signature {
                 Signature::Valid => return Ok(()),
                 Signature::Invalid => {
@@ -236,7 +198,7 @@ impl Service {
                 ),
             };
             reply.send(Err(problem.clone()));
-            self.note_fetch(source, added).await;
+            self.note_failed_fetch(source, added).await;
             if signature == Signature::Invalid || deadline.has_passed() {
                 return Err(problem);
             }
@@ -278,7 +240,7 @@ impl Service {
         let record = AuditRecord {
             at: self.cluster.now(),
             key_name: format!("provider {}", added.provider.name),
-            target: Some(ids_of(reported)),
+            target: Some(reported.ids()),
             reason: Some(reason),
             ..call.clone()
         };
@@ -305,7 +267,7 @@ impl Service {
     }
 
     /// What the list shows of a provider now; `None` if it was removed.
-    pub(super) fn present_attempts(&self, added: &AddedProvider) -> Option<Attempts> {
+    fn present_attempts(&self, added: &AddedProvider) -> Option<Attempts> {
         let state = self.cluster.view().read();
         Some(state.provider(&added.provider.name)?.attempts.clone())
     }
@@ -339,12 +301,6 @@ impl Service {
         told.entry((added.index, is_note)).or_insert(now);
         is_first
     }
-}
-
-fn ids_of(reported: &ReportedLogout) -> String {
-    let ids = [("sub", &reported.sub), ("sid", &reported.sid)].into_iter();
-    let ids = ids.filter_map(|(name, id)| Some(format!("{name} {}", open(id.as_ref()?))));
-    ids.collect::<Vec<_>>().join(" ")
 }
 
 fn logout(added: &AddedProvider, reported: &ReportedLogout, now: Moment) -> ProviderLogout {

@@ -1,0 +1,47 @@
+//! Runs commands of the program for node 1, as an operator does.
+
+use super::TestCluster;
+use crate::binary;
+use std::process::{Command, Stdio};
+
+impl TestCluster {
+    /// A command with the root key, and with the addresses and the configuration of node 1.
+    #[must_use]
+    pub fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(binary::with_faults());
+        binary::without_settings(&mut command)
+            .args(arguments)
+            .env("CURFEW_API_KEY", self.root_key())
+            .env("CURFEW_URL", format!("http://{}", self.api(1)))
+            .env("CURFEW_ADMIN_URL", format!("http://{}", self.admin(1)))
+            .env("CURFEW_CONFIG", self.config_file(1))
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        command
+    }
+
+    /// Runs a [`Self::command`] to its end.
+    ///
+    /// # Panics
+    /// When it fails.
+    #[track_caller]
+    pub fn run_command(&self, arguments: &[&str]) {
+        let started = binary::start(&mut self.command(arguments));
+        let output = started
+            .and_then(std::process::Child::wait_with_output)
+            .expect("the command can be run");
+        assert!(
+            output.status.success(),
+            "{arguments:?}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+    }
+
+    /// The path for a file beside the data directory of node 1.
+    #[must_use]
+    pub fn spare_file(&self, extension: &str) -> String {
+        let path = self.data_dir(1).with_extension(extension);
+        path.display().to_string()
+    }
+}
