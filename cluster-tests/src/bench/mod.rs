@@ -6,14 +6,15 @@
 //! - `nodes` starts Curfew. `etcd`, `redis`, `bare` and `sockets` are the peers.
 //! - `wrk`, `session_store`, `crowd` and [`wire`] send requests.
 //! - [`revocations`] runs `curfew bench revocation`. [`fleet`] runs verifiers that lose their node.
-//! - `program` starts and ends other programs. `machine`, `usage` and [`disk`] read what the system
-//!   reports.
+//! - `program` starts and ends other programs. `machine`, `usage`, `footprint` and [`disk`] read
+//!   what the system reports.
 
 mod bare;
 mod crowd;
 pub mod disk;
 mod etcd;
 pub mod fleet;
+pub(crate) mod footprint;
 mod full_node;
 mod line;
 mod machine;

@@ -17,6 +17,13 @@ pub(crate) fn resident_bytes(pid: u32) -> Option<u64> {
     Some(kib.parse::<u64>().ok()? * 1_024)
 }
 
+/// The bytes that a process has written to disks, with its standard error if that is a file.
+pub(crate) fn written_bytes(pid: u32) -> Option<u64> {
+    field(&format!("/proc/{pid}/io"), "write_bytes")?
+        .parse()
+        .ok()
+}
+
 /// The user and system time of a process.
 pub(crate) fn cpu_us(pid: u32) -> Option<u64> {
     Some(process_ticks(&read_to_string(format!("/proc/{pid}/stat")).ok()?)? * TICK_US)

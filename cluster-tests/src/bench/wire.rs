@@ -13,9 +13,19 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// The bytes of a POST request with a JSON body, for a connection that stays open.
 #[must_use]
 pub fn post(to: SocketAddr, path: &str, key: Option<&str>, body: &str) -> Vec<u8> {
+    request("POST", to, path, key, body)
+}
+
+pub(crate) fn request(
+    method: &str,
+    to: SocketAddr,
+    path: &str,
+    key: Option<&str>,
+    body: &str,
+) -> Vec<u8> {
     let key = key.map_or_else(String::new, |it| format!("Authorization: Bearer {it}\r\n"));
     let head = format!(
-        "POST {path} HTTP/1.1\r\nHost: {to}\r\n{key}Content-Type: application/json\r\nContent-Length: {}\r\n\r\n",
+        "{method} {path} HTTP/1.1\r\nHost: {to}\r\n{key}Content-Type: application/json\r\nContent-Length: {}\r\n\r\n",
         body.len()
     );
     (head + body).into_bytes()
@@ -92,8 +102,11 @@ impl Wire {
 }
 
 /// The status, and the length of the body.
-pub(crate) fn read_head(head: &str) -> Option<(u16, usize)> {
+fn read_head(head: &str) -> Option<(u16, usize)> {
     let status = head.strip_prefix("HTTP/1.1 ")?.get(..3)?.parse().ok()?;
+    if status == 204 {
+        return Some((status, 0));
+    }
     let length = head.lines().find_map(|line| {
         let (name, value) = line.split_once(':')?;
         name.eq_ignore_ascii_case("content-length")

@@ -1,72 +1,98 @@
-//! A connection of the load. It never blocks, so that one thread can serve hundreds.
+//! The connections of one client of the load to one node, in both protocols.
 
-use crate::bench::wire::read_head;
-use std::io::{Error, ErrorKind, Read as _, Result, Write as _};
-use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
+use crate::bench::nodes;
+use crate::bench::wire::{Wire, WireReply, request};
+use crate::cluster::TestCluster;
+use crate::redis_client::{RedisAnswer, RedisClient};
+use serde_json::Value;
+use std::io;
 
-/// On loopback, a connection takes longer only if the node accepts none.
-const CONNECT_WITHIN: Duration = Duration::from_millis(20);
-/// The largest response.
-const RESPONSE_MAX_BYTES: usize = 8_192;
-
-/// An open connection to a node.
-#[derive(Debug)]
-pub(super) struct Connection {
-    pub(super) node: u64,
-    pub(super) socket: TcpStream,
-    buffer: Vec<u8>,
-    filled: usize,
-}
-
-/// A complete response.
+/// Why a request had no success.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Response<'a> {
-    pub(super) status: u16,
-    pub(super) body: &'a str,
+pub(super) enum RequestError {
+    /// The cluster was unavailable, and has done nothing.
+    NotDone(String),
+    /// A write may be done, also later.
+    Unknown(String),
+    /// A correct cluster never responds like this.
+    Wrong(String),
 }
 
-impl Connection {
-    pub(super) fn open(node: u64, address: SocketAddr) -> Result<Self> {
-        let socket = TcpStream::connect_timeout(&address, CONNECT_WITHIN)?;
-        socket.set_nodelay(true)?;
-        socket.set_nonblocking(true)?;
-        Ok(Self {
+/// Opens each connection at its first use, and again after a failure.
+pub(super) struct Connections<'a> {
+    cluster: &'a TestCluster,
+    node: u64,
+    http: Option<Wire>,
+    redis: Option<RedisClient>,
+}
+
+impl<'a> Connections<'a> {
+    pub(super) fn new(cluster: &'a TestCluster, node: u64) -> Self {
+        Self {
+            cluster,
             node,
-            socket,
-            buffer: vec![0; RESPONSE_MAX_BYTES],
-            filled: 0,
-        })
-    }
-
-    /// Sends a request. The socket's buffer is empty, so a small request always fits.
-    pub(super) fn send(&mut self, request: &[u8]) -> Result<()> {
-        self.filled = 0;
-        self.socket.write_all(request)
-    }
-
-    /// Reads what has arrived. Returns the response when it is complete.
-    pub(super) fn receive(&mut self) -> Result<Option<Response<'_>>> {
-        match self.socket.read(&mut self.buffer[self.filled..]) {
-            Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
-            Ok(bytes) => self.filled += bytes,
-            Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-            Err(error) => return Err(error),
+            http: None,
+            redis: None,
         }
-        parse(&self.buffer[..self.filled])
+    }
+
+    /// Returns the body of a response with the status `expected`.
+    pub(super) fn http(
+        &mut self,
+        method: &str,
+        path: &str,
+        body: &str,
+        expected: u16,
+    ) -> Result<String, RequestError> {
+        let to = nodes::api(self.cluster, self.node);
+        let mut wire = match self.http.take() {
+            Some(wire) => wire,
+            None => Wire::open(to).map_err(not_connected)?,
+        };
+        let request = request(method, to, path, Some(self.cluster.root_key()), body);
+        let reply = wire.ask(&request).map_err(lost)?;
+        self.http = Some(wire);
+        expect(expected, reply)
+    }
+
+    pub(super) fn redis(&mut self, words: &[&str]) -> Result<RedisAnswer, RequestError> {
+        let mut client = match self.redis.take() {
+            Some(client) => client,
+            None => RedisClient::connect(self.cluster.redis(self.node), self.cluster.root_key())
+                .map_err(not_connected)?,
+        };
+        let answer = client.ask(words).map_err(lost)?;
+        self.redis = Some(client);
+        match answer {
+            RedisAnswer::Error(error) if error.starts_with("LOADING") => {
+                Err(RequestError::NotDone("LOADING".to_owned()))
+            }
+            RedisAnswer::Error(error) => Err(RequestError::Wrong(error)),
+            answer => Ok(answer),
+        }
     }
 }
 
-fn parse(bytes: &[u8]) -> Result<Option<Response<'_>>> {
-    // A part of a response may end within a character.
-    let parts = str::from_utf8(bytes)
-        .ok()
-        .and_then(|text| text.split_once("\r\n\r\n"));
-    let Some((head, body)) = parts else {
-        return Ok(None);
-    };
-    let (status, length) = read_head(head).ok_or(Error::from(ErrorKind::InvalidData))?;
-    Ok(body.get(..length).map(|body| Response { status, body }))
+fn expect(status: u16, reply: WireReply) -> Result<String, RequestError> {
+    if reply.status == status {
+        return Ok(reply.body);
+    }
+    let problem: Value = serde_json::from_str(&reply.body).unwrap_or_default();
+    let code = problem["code"].as_str().unwrap_or_default();
+    let kind = format!("{} {code}", reply.status);
+    Err(match reply.status {
+        503 => RequestError::NotDone(kind),
+        504 => RequestError::Unknown(kind),
+        _ => RequestError::Wrong(format!("expected {status}, got {kind}")),
+    })
+}
+
+fn not_connected(_: io::Error) -> RequestError {
+    RequestError::NotDone("no connection".to_owned())
+}
+
+fn lost(_: io::Error) -> RequestError {
+    RequestError::Unknown("no response".to_owned())
 }
 
 #[cfg(test)]
@@ -74,13 +100,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn response_is_complete_with_its_last_byte() {
-        let whole = "HTTP/1.1 201 Created\r\ncontent-length: 4\r\n\r\n\"é\"".as_bytes();
-        for length in 0..whole.len() {
-            assert_eq!(parse(&whole[..length]).unwrap(), None, "{length}");
-        }
-        let (status, body) = (201, "\"é\"");
-        assert_eq!(parse(whole).unwrap(), Some(Response { status, body }));
-        assert!(parse(b"SSH-2.0\r\n\r\n").is_err());
+    fn only_unavailability_is_no_failed_check() {
+        let respond = |status| {
+            let (head, body) = (String::new(), String::new());
+            expect(200, WireReply { status, head, body })
+        };
+        assert!(matches!(respond(503), Err(RequestError::NotDone(_))));
+        assert!(matches!(respond(504), Err(RequestError::Unknown(_))));
+        assert!(matches!(respond(401), Err(RequestError::Wrong(_))));
     }
 }

@@ -33,10 +33,20 @@ pub(super) struct ReadyNode {
 pub struct Counts {
     /// Acknowledged starts of the load.
     pub starts: u64,
-    /// Accepted authentications of the load.
+    /// Touches of the load: accepted authentications, and `TOUCH`.
     pub authentications: u64,
     /// Acknowledged revocations of the load.
     pub revocations: u64,
+    /// Reads that returned the right data.
+    pub reads: u64,
+    /// Acknowledged changes of data.
+    pub changes: u64,
+    /// Acknowledged renewals.
+    pub renewals: u64,
+    /// Sessions that were refused after their logout or their expiry.
+    pub ended_checks: u64,
+    /// The data of the sessions that the load uses now.
+    pub stored_bytes: u64,
     /// Rotations of the signing key.
     pub rotations: u64,
     /// The kills, in their order.
@@ -45,6 +55,16 @@ pub struct Counts {
     pub failures: BTreeMap<String, Failures>,
     /// The checks that failed.
     pub problems: Vec<String>,
+}
+
+impl Counts {
+    pub(super) fn writes(&self) -> u64 {
+        self.starts + self.changes + self.renewals + self.revocations
+    }
+
+    pub(super) fn requests(&self) -> u64 {
+        self.writes() + self.reads + self.authentications + self.ended_checks
+    }
 }
 
 /// One kill of a node.
@@ -148,7 +168,7 @@ impl Journal {
 }
 
 /// Calls `attempt` with its number until it succeeds. Unlike the waits of [`crate::facts`], it does
-/// not panic: a run of an hour must reach its report.
+/// not panic: a run of hours must reach its report.
 ///
 /// # Errors
 /// The last error, when the time is up.

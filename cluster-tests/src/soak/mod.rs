@@ -4,9 +4,12 @@
 //!
 //! `scripts/soak` builds and starts this; `examples/soak.rs` has its `main`.
 //!
-//! - `load` sends the requests. `faults` rotates and kills. `witnesses` checks sampled sessions.
-//! - `samples` measures the nodes. `trend` decides whether a figure grows. `report` has the results.
+//! - `load` chooses the requests, `session` sends and checks them. `faults` rotates and kills.
+//!   `witnesses` checks sessions that outlive the run.
+//! - `samples` measures the nodes. `bounds` says how large a figure may be, and `trend` whether it
+//!   grows. `report` has the results.
 
+mod bounds;
 mod connection;
 mod faults;
 mod journal;
@@ -15,6 +18,7 @@ mod logs;
 mod options;
 mod report;
 mod samples;
+mod session;
 mod trend;
 mod witnesses;
 
@@ -34,40 +38,30 @@ use std::time::Duration;
 
 /// The number of nodes.
 pub const NODES: u64 = 3;
-/// The seconds of full load that are not counted, and those that are.
-const FULL_LOAD_SECONDS: [u64; 2] = [2, 10];
 /// How long an ended session is kept: the shortest time that a policy allows.
 const TOMBSTONE_SECONDS: u64 = 60;
-/// The default of `sessions_max`.
-const SESSIONS_MAX_DEFAULT: u64 = 5_000_000;
 /// The time limit for the nodes to reach the same index. The leader still ends and deletes sessions
 /// for two minutes after the load.
 const EQUAL_WITHIN: Duration = Duration::from_secs(300);
 
-/// Runs the soak on a formed cluster of [`NODES`] nodes. Prints its progress on standard error.
+/// Runs the soak on a formed cluster of [`NODES`] nodes with the `redis` listener. Prints its
+/// progress on standard error.
 ///
 /// # Panics
 /// When the cluster does not work at the beginning.
 #[must_use]
 pub fn run(cluster: &TestCluster, options: &SoakOptions) -> SoakReport {
-    let (rate, full_rate) = options.rate.map_or_else(
-        || {
-            let full = measure_full_rate(cluster);
-            ((full / 2).max(1), Some(full))
-        },
-        |rate| (rate, None),
-    );
-    let changes = policy_changes(rate);
+    let changes = policy_changes();
     let policy = change_policy(cluster, &changes);
     let max_staleness_ms = policy["max_staleness_ms"]
         .as_u64()
         .expect("a policy has max_staleness_ms");
     let spared_node = cluster.a_follower();
-    let journal = Arc::new(begin_journal(cluster));
+    let journal = Arc::new(Journal::begin(
+        (1..=NODES).map(|node| (node, cluster.pid(node))),
+    ));
     let mut report = SoakReport {
         options: options.clone(),
-        full_rate,
-        rate,
         policy: changes,
         spared_node,
         counts: Counts::default(),
@@ -79,10 +73,7 @@ pub fn run(cluster: &TestCluster, options: &SoakOptions) -> SoakReport {
 
     let verifiers = witnesses::start_verifiers(cluster, &journal, options.verifiers, &policy);
     let witnesses = std::thread::scope(|scope| {
-        scope.spawn(|| {
-            load::run(cluster, &journal, Some(rate), options.seconds())
-                .unwrap_or_else(|error| journal.fail(format!("the load has stopped: {error}")));
-        });
+        scope.spawn(|| load::run(cluster, &journal, options));
         scope.spawn(|| faults::rotate_keys(cluster, &journal, options));
         scope.spawn(|| faults::kill_nodes(cluster, &journal, options, spared_node));
         scope.spawn(|| sample(cluster, &journal, &mut report));
@@ -106,26 +97,9 @@ pub fn run(cluster: &TestCluster, options: &SoakOptions) -> SoakReport {
     report
 }
 
-fn begin_journal(cluster: &TestCluster) -> Journal {
-    Journal::begin((1..=NODES).map(|node| (node, cluster.pid(node))))
-}
-
-/// The starts a second that the cluster acknowledges when the load has no pace.
-fn measure_full_rate(cluster: &TestCluster) -> u64 {
-    let [_, rate] = FULL_LOAD_SECONDS.map(|seconds| {
-        let journal = begin_journal(cluster);
-        load::run(cluster, &journal, None, seconds).expect("the load can use epoll");
-        let starts = journal.counts().starts;
-        starts / seconds
-    });
-    rate
-}
-
 /// The settings with which the state stops growing within the warm-up.
-fn policy_changes(rate: u64) -> Value {
-    let steady_sessions = rate * (load::SESSION_TTL_SECONDS + TOMBSTONE_SECONDS);
+fn policy_changes() -> Value {
     json!({
-        "sessions_max": (steady_sessions * 3 / 2).clamp(SESSIONS_MAX_DEFAULT, 50_000_000),
         "tombstone_retention_seconds": TOMBSTONE_SECONDS,
         // These two decide how long an old signing key stays.
         "jwt_ttl_seconds": 60,
@@ -162,9 +136,12 @@ fn sample(cluster: &TestCluster, journal: &Journal, report: &mut SoakReport) {
     while due < end {
         due = (journal.second() + 1).next_multiple_of(period).min(end);
         journal.wait_until(due);
-        report
-            .samples
-            .push(samples::take(cluster, &client, journal));
+        let sample = samples::take(cluster, &client, journal);
+        for usage in sample.usages().filter(|it| it.ratio() > 1.0) {
+            let (node, name) = (usage.node, usage.figure.name());
+            journal.fail(format!("above its bound on node {node}: {name}"));
+        }
+        report.samples.push(sample);
         for node in 1..=NODES {
             logs::rotate(cluster.log_file(node), logs::LOG_MAX_BYTES)
                 .unwrap_or_else(|error| journal.fail(format!("a log cannot be rotated: {error}")));

@@ -11,7 +11,7 @@ pub(super) const SECOND_US: u64 = 1_000_000;
 /// From six seconds to a week.
 const MINUTES: RangeInclusive<f64> = 0.1..=10_080.0;
 /// The most samples of a run.
-const SAMPLES_MAX: u64 = 720;
+const SAMPLES_MAX: u64 = 1_440;
 /// The time limit for all that happens before and after the load.
 const BESIDE_THE_LOAD: Duration = Duration::from_secs(1_800);
 
@@ -21,11 +21,11 @@ const BESIDE_THE_LOAD: Duration = Duration::from_secs(1_800);
 #[command(name = "soak", args_override_self = true)]
 pub struct SoakOptions {
     /// How long the load runs
-    #[arg(long, default_value_t = 60.0, value_parser = minutes)]
+    #[arg(long, default_value_t = 120.0, value_parser = minutes)]
     pub minutes: f64,
-    /// Starts of sessions a second (default: half of the full load, which is measured first)
-    #[arg(long, value_parser = value_parser!(u64).range(10..=300_000))]
-    pub rate: Option<u64>,
+    /// Requests a second; the number of sessions follows from it
+    #[arg(long, default_value_t = 2_000, value_parser = value_parser!(u64).range(10..=300_000))]
+    pub rate: u64,
     /// The time between two rotations of the signing key
     // A key stays for about 130 s after its rotation, and a cluster has at most 64 keys.
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = value_parser!(u64).range(3..=1_000_000))]
@@ -96,12 +96,12 @@ mod tests {
     }
 
     #[test]
-    fn default_hour_has_59_rotations_and_11_kills() {
+    fn default_run_has_119_rotations_and_23_kills() {
         let options = parse(&[]).unwrap();
-        assert_eq!(options.every(options.rotate_every).count(), 59);
-        assert_eq!(options.every(options.kill_every).count(), 11);
-        assert_eq!(options.every(options.kill_every).last(), Some(3_300));
-        assert_eq!((options.rate, options.sample_every_seconds()), (None, 5));
+        assert_eq!(options.every(options.rotate_every).count(), 119);
+        assert_eq!(options.every(options.kill_every).count(), 23);
+        assert_eq!(options.every(options.kill_every).last(), Some(6_900));
+        assert_eq!((options.rate, options.sample_every_seconds()), (2_000, 5));
     }
 
     #[test]

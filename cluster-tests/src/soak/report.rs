@@ -1,29 +1,27 @@
 //! The results of a soak, as text and as JSON.
 
 use super::journal::Counts;
-use super::load::{AUTHENTICATE_EVERY, REVOKE_EVERY, SESSION_TTL_SECONDS};
-use super::samples::{Figure, Sample};
-use super::trend::{RISE_PERCENT_MAX, Trend};
-use super::{NODES, SoakOptions};
+use super::samples::{Figure, Sample, Usage};
+use super::session::TTL_SECONDS;
+use super::trend::Trend;
+use super::{NODES, SoakOptions, load};
 use crate::bench::progress::grouped;
 use serde::Serialize;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
-/// The cluster must acknowledge this share of the planned starts. Otherwise the run shows nothing
-/// about the planned load.
+/// The cluster must acknowledge this share of the planned requests. Otherwise the run shows
+/// nothing about the planned load.
 const ACHIEVED_PERCENT_MIN: u64 = 90;
+const DAY_SECONDS: u64 = 86_400;
 
 /// The results so far.
 #[derive(Debug, Clone, Serialize)]
 pub struct SoakReport {
     /// The options of the run.
     pub options: SoakOptions,
-    /// The measured full load, starts a second; `None` if the options name the rate.
-    pub full_rate: Option<u64>,
-    /// The planned starts a second.
-    pub rate: u64,
     /// The settings of the policy that the soak has changed.
     pub policy: Value,
     /// The node that is never killed. A restart would hide a leak.
@@ -47,6 +45,14 @@ struct NodeTrend {
     trend: Trend,
 }
 
+/// What a node has written to its disk.
+#[derive(Debug, Serialize)]
+struct NodeWrites {
+    node: u64,
+    bytes_per_write: u64,
+    bytes_per_day: u64,
+}
+
 impl SoakReport {
     /// Whether the run has ended, nothing grows, and all checks hold.
     #[must_use]
@@ -59,9 +65,9 @@ impl SoakReport {
         let mut reasons: Vec<_> = growing
             .map(|it| format!("growing on node {}: {}", it.node, it.figure.name()))
             .collect();
-        if self.achieved_rate() * 100 < self.rate * ACHIEVED_PERCENT_MIN {
+        if self.achieved_rate() * 100 < self.options.rate * ACHIEVED_PERCENT_MIN {
             reasons.push(format!(
-                "the cluster acknowledged less than {ACHIEVED_PERCENT_MIN} % of the planned starts"
+                "the cluster acknowledged less than {ACHIEVED_PERCENT_MIN} % of the planned requests"
             ));
         }
         reasons.extend(self.counts.problems.iter().cloned());
@@ -71,7 +77,7 @@ impl SoakReport {
     fn achieved_rate(&self) -> u64 {
         self.samples
             .last()
-            .map_or(0, |last| last.starts / last.second.max(1))
+            .map_or(0, |last| last.requests / last.second.max(1))
     }
 
     fn trends(&self) -> Vec<NodeTrend> {
@@ -86,7 +92,10 @@ impl SoakReport {
                     *it.nodes.get(&node)?.figures.get(&figure)?,
                 ))
             };
-            let trend = Trend::fit(&warm.filter_map(value).collect::<Vec<_>>(), figure.noise())?;
+            let trend = Trend::fit(
+                &warm.filter_map(value).collect::<Vec<_>>(),
+                figure.tolerance()?,
+            )?;
             Some(NodeTrend {
                 figure,
                 node,
@@ -99,11 +108,40 @@ impl SoakReport {
         all.filter_map(|(figure, node)| of(figure, node)).collect()
     }
 
+    /// For each bound, the sample with the highest ratio to it.
+    fn worst_usages(&self) -> Vec<Usage> {
+        let worst = |figure| {
+            let all = self.samples.iter().flat_map(Sample::usages);
+            all.filter(|it| it.figure == figure)
+                .max_by(|a, b| a.ratio().total_cmp(&b.ratio()))
+        };
+        Figure::ALL.into_iter().filter_map(worst).collect()
+    }
+
+    fn disk_writes(&self) -> Vec<NodeWrites> {
+        let last = self.samples.last();
+        let of = |node| {
+            // Each process counts from zero. The map keeps its last sample.
+            let samples = self.samples.iter().filter_map(|it| it.nodes.get(&node));
+            let mut by_pid = BTreeMap::new();
+            by_pid.extend(samples.filter_map(|it| Some((it.pid, it.written_bytes?))));
+            let bytes: u64 = by_pid.into_values().reduce(|sum, it| sum + it)?;
+            Some(NodeWrites {
+                node,
+                bytes_per_write: bytes.checked_div(last?.writes)?,
+                bytes_per_day: bytes.checked_div(last?.second)? * DAY_SECONDS,
+            })
+        };
+        (1..=NODES).filter_map(of).collect()
+    }
+
     /// Replaces the file in one step, so that it is complete whenever the run is interrupted.
     pub(super) fn write_json(&self, file: &Path) -> std::io::Result<()> {
         let mut all = json!(self);
         all["achieved_rate"] = json!(self.achieved_rate());
         all["trends"] = json!(self.trends());
+        all["worst_usages"] = json!(self.worst_usages());
+        all["disk_writes"] = json!(self.disk_writes());
         all["passed"] = json!(self.has_passed());
         let text = format!("{all}\n");
         // A link or a device must stay what it is.
@@ -120,8 +158,8 @@ impl SoakReport {
         let Some(last) = self.samples.last() else {
             return String::new();
         };
-        let (starts, second) = since.map_or((0, 0), |it| (it.starts, it.second));
-        let rate = (last.starts - starts) / (last.second - second).max(1);
+        let (requests, second) = since.map_or((0, 0), |it| (it.requests, it.second));
+        let rate = (last.requests - requests) / (last.second - second).max(1);
         let failures: u64 = self
             .counts
             .failures
@@ -136,7 +174,7 @@ impl SoakReport {
             format!("{} {}", figure.name(), values.join("/"))
         });
         format!(
-            "{} starts/s; {} failures so far; {}",
+            "{} requests/s; {} failures so far; {}",
             grouped(rate),
             grouped(failures),
             figures.join("; ")
@@ -153,18 +191,44 @@ impl SoakReport {
             commit,
             ..
         } = &self.options;
-        let full = self
-            .full_rate
-            .map_or_else(String::new, |full| format!(" (half of {})", grouped(full)));
         format!(
-            "Commit {commit}: {NODES} nodes, {verifiers} verifiers, {minutes} minutes at {} starts a second{full}.\n\
-             A session lives for {SESSION_TTL_SECONDS} s; one in {AUTHENTICATE_EVERY} is authenticated, one in {REVOKE_EVERY} is revoked.\n\
+            "Commit {commit}: {NODES} nodes, {verifiers} verifiers, {minutes} minutes at {} requests a second, by HTTP and the Redis protocol.\n\
+             {} sessions of 500 bytes, 5 kB and 50 kB; each lives for {TTL_SECONDS} s after its last renewal.\n\
              A rotation every {rotate_every} s, a kill every {kill_every} s; node {} is never killed.\n\
              Changes of the policy: {}",
-            grouped(self.rate),
+            grouped(self.options.rate),
+            grouped(load::sessions(self.options.rate)),
             self.spared_node,
             self.policy
         )
+    }
+
+    fn write_usages(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "The worst ratio to each bound:")?;
+        writeln!(f, "figure       node  second    used   bound   ratio")?;
+        for it in self.worst_usages() {
+            writeln!(
+                f,
+                "{:<12}{:>5}{:>8}{:>8.0}{:>8.0}{:>8.2}",
+                it.figure.name(),
+                it.node,
+                it.second,
+                it.used_mb,
+                it.bound_mb,
+                it.ratio()
+            )?;
+        }
+        writeln!(f)?;
+        for it in self.disk_writes() {
+            writeln!(
+                f,
+                "Node {} wrote {} bytes for each write, which is {:.1} GB a day.",
+                it.node,
+                grouped(it.bytes_per_write),
+                it.bytes_per_day as f64 / 1e9
+            )?;
+        }
+        writeln!(f)
     }
 
     fn write_trends(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -175,10 +239,7 @@ impl SoakReport {
                 "No slopes: there are too few samples after the warm-up of {warm_up} s."
             );
         }
-        writeln!(
-            f,
-            "After the warm-up of {warm_up} s (growing: a steady rise by more than {RISE_PERCENT_MAX} % of the median until the end):"
-        )?;
+        writeln!(f, "After the warm-up of {warm_up} s:")?;
         writeln!(
             f,
             "{:<12}{:>5}{:>12}{:>12}{:>14}  verdict",
@@ -215,11 +276,16 @@ impl SoakReport {
         let counts = &self.counts;
         writeln!(
             f,
-            "Achieved: {} starts a second; {} starts, {} authentications, {} revocations, {} rotations.",
+            "Achieved: {} requests a second; {} reads, {} changes, {} renewals, {} touches,\n\
+             {} logins, {} logouts, {} checks of ended sessions, {} rotations.",
             grouped(self.achieved_rate()),
-            grouped(counts.starts),
+            grouped(counts.reads),
+            grouped(counts.changes),
+            grouped(counts.renewals),
             grouped(counts.authentications),
+            grouped(counts.starts),
             grouped(counts.revocations),
+            grouped(counts.ended_checks),
             counts.rotations
         )?;
         if let Some(longest_ms) = counts.kills.iter().map(|kill| kill.down_ms).max() {
@@ -249,6 +315,7 @@ impl SoakReport {
 impl fmt::Display for SoakReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}\n", self.plan())?;
+        self.write_usages(f)?;
         self.write_trends(f)?;
         writeln!(f)?;
         self.write_counts(f)?;
@@ -281,42 +348,48 @@ mod tests {
     use crate::soak::samples::NodeSample;
     use clap::Parser as _;
 
-    /// A finished hour at 1,000 planned starts a second, with the open files of node 2.
-    fn report(rate: u64, open_files: fn(u64) -> u64) -> SoakReport {
+    /// Two finished hours at 1,000 planned requests a second, with one figure of node 2.
+    fn report(figure: Figure, rate: u64, value: fn(u64) -> u64) -> SoakReport {
         let sample = |second| {
-            let figures = [(Figure::OpenFiles, open_files(second) as f64)].into();
+            let figures = [
+                (figure, value(second) as f64),
+                (Figure::RowsMb, 56.0),
+                (Figure::Sessions, 0.0),
+            ]
+            .into();
             let nodes = [(
                 2,
                 NodeSample {
                     pid: 1,
                     cpu_us: None,
+                    written_bytes: None,
                     figures,
                 },
             )]
             .into();
             Sample {
                 second,
-                starts: second * rate,
+                requests: second * rate,
+                writes: 0,
+                stored_mb: 50.0,
                 nodes,
             }
         };
         SoakReport {
-            options: SoakOptions::parse_from(["soak", "--dir", "/d", "--node", "/n"]),
-            full_rate: None,
-            rate: 1_000,
+            options: SoakOptions::parse_from("soak --rate 1000 --dir /d --node /n".split(' ')),
             policy: Value::Null,
             spared_node: 2,
             counts: Counts::default(),
             witnesses: Some(2),
             equal_at_index: Some(7),
-            samples: (5..=3_600).step_by(5).map(sample).collect(),
+            samples: (5..=7_200).step_by(5).map(sample).collect(),
         }
     }
 
     #[test]
     fn only_growth_after_the_warm_up_fails() {
-        assert!(report(1_000, |second| second.min(600)).has_passed());
-        let leaking = report(1_000, |second| 100 + second / 60);
+        assert!(report(Figure::OpenFiles, 1_000, |second| second.min(600)).has_passed());
+        let leaking = report(Figure::OpenFiles, 1_000, |second| 100 + second / 60);
         assert!(!leaking.has_passed());
         assert!(
             leaking
@@ -326,9 +399,27 @@ mod tests {
     }
 
     #[test]
+    fn large_process_hides_no_slow_leak() {
+        assert!(report(Figure::MemoryMb, 1_000, |second| 900 + second % 100).has_passed());
+        assert!(!report(Figure::MemoryMb, 1_000, |second| 900 + 33 * second / 3_600).has_passed());
+    }
+
+    #[test]
+    fn one_peak_gives_the_worst_ratio() {
+        let report = report(
+            Figure::TablesMb,
+            1_000,
+            |second| if second == 60 { 400 } else { 90 },
+        );
+        let worst = &report.worst_usages()[0];
+        assert_eq!((worst.figure, worst.second), (Figure::TablesMb, 60));
+        assert!(worst.ratio() > 1.0);
+    }
+
+    #[test]
     fn missed_rate_or_failed_check_fails() {
-        assert!(!report(899, |_| 100).has_passed());
-        let mut report = report(900, |_| 100);
+        assert!(!report(Figure::OpenFiles, 899, |_| 100).has_passed());
+        let mut report = report(Figure::OpenFiles, 900, |_| 100);
         assert!(report.has_passed());
         report.counts.problems.push("a session was lost".to_owned());
         assert!(!report.has_passed());

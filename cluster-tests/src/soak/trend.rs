@@ -10,12 +10,19 @@ use serde::Serialize;
 const WINDOWS: usize = 10;
 /// With fewer samples there is no trend.
 const SAMPLES_MIN: usize = 3 * WINDOWS;
-/// A flat figure rises by at most this share of its median, from the first sample to the last.
-pub(super) const RISE_PERCENT_MAX: f64 = 10.0;
 /// A figure grows only if the later window is higher in at least this share of all pairs. In a slow
 /// saw-tooth, it is higher in about half of them.
 const RISING_PAIRS_MIN: f64 = 0.75;
 const HOUR_SECONDS: f64 = 3_600.0;
+
+/// From the first sample to the last, a flat figure rises by at most the larger of these.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Tolerance {
+    /// In the figure's unit.
+    pub(super) amount: f64,
+    /// Of the figure's median.
+    pub(super) percent: f64,
+}
 
 /// How a figure has developed.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -31,9 +38,9 @@ pub(super) struct Trend {
 }
 
 impl Trend {
-    /// The trend of samples, each a second and a value, in the order of time. A rise of less than
-    /// `noise` is no growth. `None` if there are too few samples.
-    pub(super) fn fit(samples: &[(f64, f64)], noise: f64) -> Option<Self> {
+    /// The trend of samples, each a second and a value, in the order of time. `None` if there are
+    /// too few samples.
+    pub(super) fn fit(samples: &[(f64, f64)], tolerance: Tolerance) -> Option<Self> {
         if samples.len() < SAMPLES_MIN {
             return None;
         }
@@ -60,7 +67,10 @@ impl Trend {
             median: values.median,
             max: values.max,
             per_hour: slope * HOUR_SECONDS,
-            is_growing: rise > noise.max(values.median * RISE_PERCENT_MAX / 100.0)
+            is_growing: rise
+                > tolerance
+                    .amount
+                    .max(values.median * tolerance.percent / 100.0)
                 && rising_share >= RISING_PAIRS_MIN,
         })
     }
@@ -70,11 +80,16 @@ impl Trend {
 mod tests {
     use super::*;
 
+    const TOLERANCE: Tolerance = Tolerance {
+        amount: 16.0,
+        percent: 10.0,
+    };
+
     /// The trend of 50 minutes with a sample every five seconds.
     fn trend(value: impl Fn(f64) -> f64) -> Trend {
         let seconds = (0..600).map(|nth| f64::from(nth) * 5.0);
         let samples: Vec<_> = seconds.map(|second| (second, value(second))).collect();
-        Trend::fit(&samples, 16.0).unwrap()
+        Trend::fit(&samples, TOLERANCE).unwrap()
     }
 
     #[test]
@@ -111,6 +126,6 @@ mod tests {
 
     #[test]
     fn few_samples_have_no_trend() {
-        assert_eq!(Trend::fit(&[(0.0, 1.0), (5.0, 900.0)], 1.0), None);
+        assert_eq!(Trend::fit(&[(0.0, 1.0), (5.0, 900.0)], TOLERANCE), None);
     }
 }

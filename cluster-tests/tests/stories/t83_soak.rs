@@ -2,17 +2,18 @@
 //!
 //! 1. A small load runs for nine seconds, with two rotations and two kills.
 //! 2. The leader is killed first, then a follower. One node is never killed.
-//! 3. The sampled sessions and revocations hold, and the digests are equal.
+//! 3. The sampled sessions and revocations hold, and the digests are equal. Each read returns the
+//!    acknowledged data. Disk and memory stay within their bounds.
 //! 4. The JSON has every figure of the node that was never killed.
 
 use clap::Parser as _;
-use cluster_tests::cluster::TestCluster;
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::soak::{self, SoakOptions};
 use serde_json::Value;
 
 #[test]
 fn t83_soak_rotates_kills_samples_and_checks() {
-    let cluster = TestCluster::formed("t83", soak::NODES);
+    let cluster = TestCluster::formed_as(ClusterPlan::new("t83", soak::NODES).redis(&[]));
     let first_pids: Vec<u32> = (1..=soak::NODES).map(|node| cluster.pid(node)).collect();
     let folder = tempfile::tempdir().expect("a temporary directory");
     let file = folder.path().join("soak.json");
@@ -23,7 +24,10 @@ fn t83_soak_rotates_kills_samples_and_checks() {
     let report = soak::run(&cluster, &options);
     let counts = &report.counts;
     assert!(counts.problems.is_empty(), "{report}");
-    assert!(counts.starts > 0 && counts.authentications > 0, "{report}");
+    assert!(
+        counts.starts > 0 && counts.reads > 0 && counts.changes > 0,
+        "{report}"
+    );
     assert_eq!(counts.rotations, 2);
     let roles: Vec<bool> = counts.kills.iter().map(|kill| kill.was_leader).collect();
     assert_eq!(roles, [true, false]);
@@ -43,9 +47,11 @@ fn t83_soak_rotates_kills_samples_and_checks() {
         "threads",
         "data_files",
         "disk_mb",
+        "tables_mb",
     ] {
         assert!(first[figure].as_f64() > Some(0.0), "{figure}: {first}");
     }
     assert!(first["sessions"].is_number(), "{first}");
+    assert_eq!(json["worst_usages"].as_array().map(Vec::len), Some(4));
     assert_eq!(json["counts"]["starts"], counts.starts);
 }
