@@ -10,6 +10,7 @@ pub(super) enum Unit {
     PerSecond,
     Milliseconds,
     Bytes,
+    Megabytes,
     Count,
 }
 
@@ -83,6 +84,7 @@ impl Unit {
             Self::Milliseconds if value < 10.0 => format!("{value:.1} ms"),
             Self::Milliseconds => format!("{whole} ms"),
             Self::Bytes => format!("{whole} bytes"),
+            Self::Megabytes => format!("{whole} MB"),
             Self::Count => whole,
         }
     }

@@ -59,7 +59,7 @@ impl BenchOptions {
     /// The time after which the run must have hung.
     #[must_use]
     pub fn bound(&self) -> Duration {
-        Duration::from_secs(600 + self.rounds() * 400 + self.sessions() / 1_000)
+        Duration::from_secs(900 + self.rounds() * 400 + self.sessions() / 1_000)
     }
 
     pub(super) fn rows(&self) -> Vec<Row> {

@@ -41,6 +41,18 @@ pub(super) struct Rounds<T> {
 }
 
 impl Bench<'_> {
+    /// A long warm-up of Curfew before rounds of writes. Snapshots and the upkeep of the tables cost
+    /// nothing in the first seconds of a load.
+    pub(super) fn lasting_turn(&self) -> Turn {
+        let seconds = self.options.size(60, 3);
+        self.progress.say(&format!("  {seconds} s of load"));
+        Turn {
+            side: Side::Curfew,
+            round: 0,
+            seconds,
+        }
+    }
+
     /// Measures both sides in turn. Before each turn, it waits until the processes `pids` are idle.
     pub(super) fn alternate<T>(
         &self,

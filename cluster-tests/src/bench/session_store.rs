@@ -1,7 +1,7 @@
 //! Reads and writes the sessions of a web framework, in Redis or at the `redis` listener of a node.
 
 use super::program::Program;
-use super::rounds::{Side, Turn, median_ms, ms_since};
+use super::rounds::{Side, Turn, median_ms};
 use super::{NoFigure, crowd};
 use crate::clock::now_us;
 use crate::redis_client::{RedisAnswer, RedisClient};
@@ -23,6 +23,7 @@ pub(super) struct SessionStore<'a> {
     pub(super) at: SocketAddr,
     pub(super) password: &'a str,
     pub(super) sessions: u64,
+    pub(super) data_bytes: usize,
 }
 
 impl SessionStore<'_> {
@@ -30,7 +31,7 @@ impl SessionStore<'_> {
     pub(super) fn fill(self) -> Result<(), NoFigure> {
         let store = |client: &mut RedisClient, nth| {
             let number = format!("{nth:012}");
-            match client.ask_surely(&["SET", &key(&number), &data(&number)]) {
+            match client.ask_surely(&["SET", &key(&number), &self.data(&number)]) {
                 RedisAnswer::Word(_) => Ok(None::<()>),
                 other => Err(NoFigure::because(format!("SET returned {other:?}"))),
             }
@@ -52,19 +53,20 @@ impl SessionStore<'_> {
         let numbers = (0..self.sessions).cycle();
         let keys = numbers.map(|nth| key(&format!("{nth:012}")));
         median_ms(turn, keys, |key| match client.ask(&["GET", &key])? {
-            RedisAnswer::Value(Some(data)) if data.len() == DATA_BYTES => Ok(()),
+            RedisAnswer::Value(Some(data)) if data.len() == self.data_bytes => Ok(()),
             other => Err(NoFigure::because(format!("GET returned {other:?}"))),
         })
     }
 
     /// Changes sessions during the turn. At Redis, each write also waits until a replica has it.
-    pub(super) fn writes_per_second(self, turn: Turn, clients: u64) -> Result<f64, NoFigure> {
+    /// Returns the number of writes.
+    pub(super) fn write(self, turn: Turn, clients: u64) -> Result<u64, NoFigure> {
         let (writes, began_us) = (AtomicU64::new(0), now_us());
         let write_on = |mut client: RedisClient| {
             while now_us() - began_us < turn.seconds * 1_000_000 {
                 let nth = writes.fetch_add(1, Ordering::Relaxed);
                 let key = key(&format!("{:012}", nth * STRIDE % self.sessions));
-                client.send(&["SET", &key, &data(&format!("{}.{nth}", turn.round))])?;
+                client.send(&["SET", &key, &self.data(&format!("{}.{nth}", turn.round))])?;
                 let waits = turn.side == Side::Peer;
                 if waits {
                     client.send(&["WAIT", "1", "0"])?;
@@ -80,7 +82,7 @@ impl SessionStore<'_> {
             Ok(None::<()>)
         };
         crowd::send(clients, || Ok(()), |(), _| write_on(self.connect()?))?;
-        Ok(writes.into_inner() as f64 * 1e3 / ms_since(began_us))
+        Ok(writes.into_inner())
     }
 
     /// Sends a command with redis-benchmark, which fails at the first error response. Returns the
@@ -104,6 +106,12 @@ impl SessionStore<'_> {
             .ok_or(NoFigure::because("redis-benchmark printed no rate"))
     }
 
+    pub(super) fn data(self, number: &str) -> String {
+        let start = format!("visits={number};");
+        let filler = "x".repeat(self.data_bytes - start.len());
+        start + &filler
+    }
+
     fn connect(self) -> std::io::Result<RedisClient> {
         RedisClient::connect(self.at, self.password)
     }
@@ -111,10 +119,6 @@ impl SessionStore<'_> {
 
 pub(super) fn key(number: &str) -> String {
     format!("sess:{number}")
-}
-
-pub(super) fn data(number: &str) -> String {
-    format!("{:x<DATA_BYTES$}", format!("visits={number};"))
 }
 
 /// The second cell of the last line.

@@ -38,10 +38,9 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<Line>, NoFigure> {
         Ok::<_, NoFigure>(rounds.line(what, Unit::PerSecond, WrkResult::per_second))
     };
     let reading = format!("Express: pages that read their session, {CLIENTS} clients");
-    Ok(vec![
-        pages("/account", &reading)?,
-        pages("/", "The same: pages that change it")?,
-    ])
+    let reading = pages("/account", &reading)?;
+    wrk.run(bench.lasting_turn(), both[0].at, &both[0].requests("/"))?;
+    Ok(vec![reading, pages("/", "The same: pages that change it")?])
 }
 
 fn install(folder: &Path) -> Result<(), NoFigure> {

@@ -67,6 +67,7 @@ fn bytes_per_session_with_data(bench: &Bench<'_>, sessions: u64) -> Result<f64, 
         at: nodes.redis(1),
         password: nodes.root_key(),
         sessions,
+        data_bytes: DATA_BYTES,
     };
     store.fill()?;
     Ok((idle_memory_bytes(&nodes)? - empty_bytes) / sessions as f64)
