@@ -60,6 +60,7 @@ impl ProxyState {
     fn state_of(&self, connection: &ProxiedConnection) -> LinkState {
         self.of_streams
             .filter(|_| connection.carries_a_stream)
+            .or(connection.own_state)
             .unwrap_or(self.state)
     }
 }
@@ -71,6 +72,8 @@ struct ProxiedConnection {
     /// Whether the connection has lost bytes.
     tainted: bool,
     carries_a_stream: bool,
+    /// Its state, if that differs from the state of newer connections.
+    own_state: Option<LinkState>,
     number: u64,
 }
 
@@ -116,7 +119,20 @@ impl ProxyLink {
 
     /// Changes what happens to bytes from now on, on every connection.
     pub fn set(&self, state: LinkState) {
-        self.change(|shared| (shared.state, shared.of_streams) = (state, None));
+        self.change(|shared| {
+            (shared.state, shared.of_streams) = (state, None);
+            shared.open.iter_mut().for_each(|it| it.own_state = None);
+        });
+    }
+
+    /// Changes what happens to bytes from now on, but only on the connections that are open.
+    pub fn set_open(&self, state: LinkState) {
+        self.change(|shared| {
+            shared
+                .open
+                .iter_mut()
+                .for_each(|it| it.own_state = Some(state))
+        });
     }
 
     /// Changes what happens to bytes from now on, but only on connections that carry a stream of
@@ -235,6 +251,7 @@ fn connect(number: u64, near: TcpStream, target: SocketAddr, shared: &Arc<Watche
             far,
             tainted: false,
             carries_a_stream: false,
+            own_state: None,
             number,
         });
     }

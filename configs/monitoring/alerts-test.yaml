@@ -23,6 +23,7 @@ tests:
       - {series: 'curfew_raft_clock_stepped{job="curfew", instance="node-2"}', values: "0x120"}
       - {series: 'curfew_raft_clock_offset_seconds{job="curfew", instance="node-2"}', values: "-2x120"}
       - {series: 'curfew_store_free_bytes{job="curfew", instance="node-1"}', values: "104857600x120"}
+      - {series: 'curfew_store_full_in_seconds{job="curfew", instance="node-1"}', values: "7200x120"}
       # The time 0 is the start of a test, so the last backup was 27 hours before.
       - {series: 'curfew_backup_last_success_timestamp_seconds{job="curfew", instance="node-1"}', values: "-97200x120"}
       - {series: 'curfew_connections_closed_total{job="curfew", instance="node-1", listener="api", reason="full"}', values: "0x100 1x19"}
@@ -107,6 +108,14 @@ tests:
               summary: "The clock of node-2 disagrees with the time of the cluster."
               description: "Run `timedatectl` on its machine, and set the clock right. `curl 'http://127.0.0.1:7401/readyz?verbose'` says what else helps."
               runbook: docs/run/troubleshooting.md#the-clock-is-wrong
+      - alertname: CurfewDiskFilling
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: curfew, instance: node-1}
+            exp_annotations:
+              summary: "At its present pace, the disk of node-1 is full in 2h 0m 0s."
+              description: "Run `du` on its machine to find what grows on the file system of the data directory. Free some space, or enlarge the disk."
+              runbook: docs/run/troubleshooting.md#the-disk-is-filling
       - alertname: CurfewDiskAlmostFull
         eval_time: 10m
         exp_alerts:
@@ -279,6 +288,7 @@ tests:
       - {series: 'curfew_raft_clock_stepped{job="curfew", instance="node-1"}', values: "0x120"}
       - {series: 'curfew_raft_clock_offset_seconds{job="curfew", instance="node-1"}', values: "-0.5x120"}
       - {series: 'curfew_store_free_bytes{job="curfew", instance="node-1"}', values: "200000000x120"}
+      - {series: 'curfew_store_full_in_seconds{job="curfew", instance="node-1"}', values: "0x120"}
       # node-1 has made the last backup, and was restarted since.
       - {series: 'curfew_backup_last_success_timestamp_seconds{job="curfew", instance="node-1"}', values: "-3600x20 -97200x99"}
       - {series: 'curfew_backup_last_success_timestamp_seconds{job="curfew", instance="node-2"}', values: "-97200x120"}

@@ -78,6 +78,16 @@ groups:
           description: "Run `timedatectl` on its machine, and set the clock right. `curl 'http://127.0.0.1:7401/readyz?verbose'` says what else helps."
           runbook: docs/run/troubleshooting.md#the-clock-is-wrong
 
+      # The figure is 0 unless the free space falls steadily.
+      - alert: CurfewDiskFilling
+        expr: curfew_store_full_in_seconds > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "At its present pace, the disk of {{ $labels.instance }} is full in {{ $value | humanizeDuration }}."
+          description: "Run `du` on its machine to find what grows on the file system of the data directory. Free some space, or enlarge the disk."
+          runbook: docs/run/troubleshooting.md#the-disk-is-filling
+
       # Twice the default of store.free_space_floor_bytes, in bytes.
       - alert: CurfewDiskAlmostFull
         expr: curfew_store_free_bytes < 2 * 67108864

@@ -493,6 +493,7 @@ fn every_command_has_its_golden_bytes() {
         drawn_at: Moment(1_767_261_600_000),
         command: Command::FinalizeEndings(FinalizeEndings { max: 7 }),
         idempotency,
+        ticket: None,
     };
     let keyed = Idempotency {
         scope: [1; 32],
@@ -559,6 +560,7 @@ fn level_15_has_its_golden_bytes() {
             drawn_at: state.last_at(),
             command: Command::RaiseLevel(15),
             idempotency: None,
+            ticket: None,
         },
     );
     let (_, cluster) = state.rows().next().expect("the row of the cluster");
@@ -627,6 +629,7 @@ fn level_16_has_its_golden_bytes() {
             drawn_at: at,
             command: commands[0].clone(),
             idempotency: None,
+            ticket: None,
         },
     );
     let data = state.rows().find(|(key, _)| key[0] == 23);
@@ -759,6 +762,7 @@ fn level_20_has_its_golden_bytes() {
             drawn_at: at,
             command,
             idempotency: None,
+            ticket: None,
         },
     );
     let rows = state.rows().filter(|(key, _)| key[0] == 24);
@@ -1061,6 +1065,7 @@ fn level_21_has_its_golden_bytes() {
             drawn_at: at,
             command,
             idempotency: None,
+            ticket: None,
         };
         state.apply(index, at, request);
     }
@@ -1076,12 +1081,37 @@ fn level_21_has_its_golden_bytes() {
     assert!(lines.iter().all(has_level));
 }
 
+/// The same for level 22: a request with a ticket, and the row of its proposer.
+#[test]
+fn level_22_has_its_golden_bytes() {
+    let mut state = eventful();
+    let request = Request {
+        id: CommandId([0xd0; 16]),
+        drawn_at: state.last_at(),
+        command: Command::Note(1),
+        idempotency: None,
+        ticket: Some(Ticket {
+            proposer: 7,
+            number: 5,
+            oldest_open: 3,
+        }),
+    };
+    let mut lines = vec![line("request", &request)];
+    let applied = state.apply(state.last_applied() + 1, state.last_at(), request);
+    let rows = applied
+        .rows
+        .into_iter()
+        .filter_map(|row| Some((row.key, row.value?)));
+    lines.extend(rows.map(|(key, value)| (format!("row {}", hex(&key)), value.to_vec())));
+    assert_golden("level-22.txt", &lines);
+}
+
 /// Level 19 changes no record, only the data directory: `released/format-4` is its sample.
 #[test]
 fn newest_level_has_a_sample() {
     assert_eq!(
         codec::NEWEST_LEVEL,
-        21,
+        22,
         "a new level needs a test with samples of its own"
     );
 }
@@ -1124,6 +1154,7 @@ fn every_outcome_has_its_golden_bytes() {
         Refusal::WebhookExists(()),
         Refusal::WebhookLacksSecret(()),
         Refusal::ApplicationInUse(()),
+        Refusal::TicketClosed(()),
     ];
     let replayed = Replayed {
         index: 7,
@@ -1254,6 +1285,7 @@ fn eventful() -> State {
                 drawn_at: at,
                 command,
                 idempotency: None,
+                ticket: None,
             },
         );
     }
@@ -1272,6 +1304,7 @@ fn eventful() -> State {
             drawn_at: at,
             command,
             idempotency: Some(keyed),
+            ticket: None,
         },
     );
     let command = Command::NoteAccepting(NoteAccepting {
@@ -1286,6 +1319,7 @@ fn eventful() -> State {
             drawn_at: at,
             command,
             idempotency: None,
+            ticket: None,
         },
     );
     let used = UseInvitation {
@@ -1334,6 +1368,7 @@ fn eventful() -> State {
                 drawn_at: at,
                 command,
                 idempotency: None,
+                ticket: None,
             },
         );
     }
@@ -1366,6 +1401,7 @@ fn rows_have_their_golden_bytes() {
             drawn_at: at,
             command,
             idempotency: None,
+            ticket: None,
         },
     );
     lines.extend(state.rows().filter(|(key, _)| key[0] >= 18).map(line));
@@ -1384,6 +1420,7 @@ fn rows_have_their_golden_bytes() {
             drawn_at: at,
             command,
             idempotency: None,
+            ticket: None,
         },
     );
     lines.extend(state.rows().filter(|(key, _)| key[0] == 20).map(line));
@@ -1398,6 +1435,7 @@ fn rows_have_their_golden_bytes() {
             drawn_at: at,
             command,
             idempotency: None,
+            ticket: None,
         },
     );
     lines.extend(state.rows().filter(|(key, _)| key[0] >= 21).map(line));
@@ -1410,6 +1448,7 @@ fn rows_have_their_golden_bytes() {
             drawn_at: at,
             command: Command::ShareAuditLog(()),
             idempotency: None,
+            ticket: None,
         },
     );
     lines.extend(state.rows().filter(|(key, _)| key[0] >= 22).map(line));

@@ -115,10 +115,11 @@ proptest! {
         let mut stored = BTreeMap::new();
         for entry in &log {
             for row in apply(&mut state, entry).map(|it| it.rows).unwrap_or_default() {
-                match row.value {
-                    Some(value) => stored.insert(row.key, value),
+                let old = match row.value {
+                    Some(value) => stored.insert(row.key, value.to_vec()),
                     None => stored.remove(&row.key),
                 };
+                prop_assert_eq!(row.old_len, old.map(|old| old.len()));
             }
             prop_assert_eq!(&stored, &rows(&state));
             prop_assert_eq!(state.digest(), digest_of(&stored));

@@ -105,6 +105,7 @@ impl KeyringCluster {
             drawn_at: self.now,
             command,
             idempotency: None,
+            ticket: None,
         };
         let outcome = self.state.apply(index, self.now, request).outcome;
         let keyring = self.state.keyring();

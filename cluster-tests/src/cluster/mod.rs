@@ -470,6 +470,13 @@ impl TestCluster {
             .for_each(|link| link.set(state));
     }
 
+    /// As [`Self::set_link`], but new connections work.
+    pub fn set_open_connections(&self, dials: u64, dialled: u64, state: LinkState) {
+        self.layout
+            .links(|from, to| (from, to) == (dials, dialled))
+            .for_each(|link| link.set_open(state));
+    }
+
     /// Changes the relay in front of a node. See [`ClusterPlan::behind_relays`].
     pub fn set_relay(&self, id: u64, state: LinkState) {
         self.set_link(files::ANY_NODE, id, state);

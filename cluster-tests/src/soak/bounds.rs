@@ -17,10 +17,15 @@ const DISK_BASE_MB: f64 = 400.0 * MIB_IN_MB;
 const MEMORY_BASE_MB: f64 = 200.0;
 const MEMORY_TIMES_ROWS: f64 = 2.0;
 const MEMORY_PER_SESSION_MB: f64 = 400e-6;
+/// With more rows, a node uses huge pages, which leave some memory unused.
+const HUGE_PAGES_FROM_MB: f64 = 32.0 * MIB_IN_MB;
+const HUGE_PAGES_MB: f64 = 150.0;
 
 /// The node reports its rows itself, so a leak of rows would raise all other bounds. This factor
-/// leaves room for the records of sessions, and for unused sessions that have not expired yet.
+/// leaves room for unused sessions that have not expired yet.
 const ROWS_TIMES_STORED: f64 = 2.0;
+/// The record of a session, which stays for a while after its end.
+const RECORD_MB: f64 = 250e-6;
 const ROWS_BASE_MB: f64 = 8.0;
 
 /// The most that a figure may be while the load has stored `stored_mb` of data. `None` if the
@@ -32,9 +37,14 @@ pub(super) fn bound_mb(figure: Figure, node: &NodeSample, stored_mb: f64) -> Opt
         Figure::TablesMb => TABLES_TIMES_ROWS * rows + TABLES_BASE_MB,
         Figure::DiskMb => DISK_TIMES_ROWS * rows + rows.max(NEW_LOG_MB) + DISK_BASE_MB,
         Figure::MemoryMb => {
-            MEMORY_BASE_MB + MEMORY_TIMES_ROWS * rows + MEMORY_PER_SESSION_MB * sessions
+            let unused = if rows >= HUGE_PAGES_FROM_MB {
+                HUGE_PAGES_MB
+            } else {
+                0.0
+            };
+            MEMORY_BASE_MB + unused + MEMORY_TIMES_ROWS * rows + MEMORY_PER_SESSION_MB * sessions
         }
-        Figure::RowsMb => ROWS_TIMES_STORED * stored_mb + ROWS_BASE_MB,
+        Figure::RowsMb => ROWS_TIMES_STORED * stored_mb + RECORD_MB * sessions + ROWS_BASE_MB,
         Figure::OpenFiles | Figure::Threads | Figure::DataFiles | Figure::Sessions => return None,
     })
 }

@@ -34,7 +34,7 @@ pub struct SoakOptions {
     #[arg(long, value_name = "SECONDS", default_value_t = 300, value_parser = value_parser!(u64).range(3..=1_000_000))]
     pub kill_every: u64,
     /// The slopes begin after this time
-    #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = value_parser!(u64).range(0..=1_000_000))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 3_720, value_parser = value_parser!(u64).range(0..=1_000_000))]
     pub warm_up: u64,
     /// The number of verifiers that follow the feed
     #[arg(long, default_value_t = 30, value_parser = value_parser!(u64).range(1..=150))]

@@ -388,7 +388,7 @@ mod tests {
 
     #[test]
     fn only_growth_after_the_warm_up_fails() {
-        assert!(report(Figure::OpenFiles, 1_000, |second| second.min(600)).has_passed());
+        assert!(report(Figure::OpenFiles, 1_000, |second| second.min(3_660)).has_passed());
         let leaking = report(Figure::OpenFiles, 1_000, |second| 100 + second / 60);
         assert!(!leaking.has_passed());
         assert!(

@@ -106,6 +106,7 @@ pub(crate) fn tell_members(shared: &Arc<ApiContext>) {
         let shared = node.upgrade()?;
         let failing = conditions(&shared).into_iter().filter(|it| !it.ok);
         Some(MemberHealth {
+            disk_full_in_seconds: None,
             failing: failing.map(|it| (it.name, it.detail)).collect(),
             certificates: shared.shown.by_listener(),
         })

@@ -51,7 +51,8 @@ pub enum ProposeError {
     /// Certainly not done. The command may be sent again under any id.
     #[error("the command was not applied: {0}")]
     NotDone(#[from] NotDone),
-    /// Perhaps done. The command may be sent again only under the same id.
+    /// Perhaps done. If the command is proposed again, it may be done twice, unless it has an
+    /// idempotency key, or is a batch of the audit log under the same id.
     #[error("timed out; the command may or may not have been applied")]
     Unknown,
 }

@@ -38,6 +38,7 @@ pub(super) fn register(
         names::KEYED_WRITES_REPLAYED_TOTAL,
         names::KEYS_ROTATED_TOTAL,
         names::KEYS_WITHDRAWN_TOTAL,
+        names::RAFT_LATE_ATTEMPTS_TOTAL,
     ] {
         counter!(name).increment(0);
     }
@@ -227,6 +228,9 @@ fn keys(keyring: &Keyring, now: Moment) {
 fn store(disk: &Health) {
     let stats = disk.stats();
     gauge!(names::STORE_FREE_BYTES).set(float(disk.free_space()));
+    gauge!(names::STORE_FULL_IN_SECONDS).set(float(Stats::get(&stats.full_in_seconds)));
+    gauge!(names::STORE_ROWS_BYTES).set(float(Stats::get(&stats.rows_bytes)));
+    gauge!(names::STORE_TABLES_BYTES).set(float(Stats::get(&stats.tables_bytes)));
     counter!(names::STORE_SYNCS_TOTAL).absolute(Stats::get(&stats.syncs));
     counter!(names::STORE_SYNCED_ENTRIES_TOTAL).absolute(Stats::get(&stats.synced_entries));
     counter!(names::STORE_SYNCED_BYTES_TOTAL).absolute(Stats::get(&stats.synced_bytes));

@@ -13,6 +13,8 @@ mod backups;
 mod banner;
 mod data_dir;
 mod error;
+#[cfg(target_os = "linux")]
+mod huge_pages;
 mod issuing;
 mod join;
 mod listener;
@@ -156,6 +158,8 @@ impl Node {
         config.keeps_its_cluster()?;
         let (data_dir, opened) = DataDir::open(&config).await?;
         let (resumed, disk) = (opened.resumed, opened.health.clone());
+        #[cfg(target_os = "linux")]
+        tokio::spawn(huge_pages::allow_when_large(disk.clone()));
         progress.set(disk.load_progress());
         let (opened, recovered) = recover(opened).await?;
         check_cluster_settings(&config, &recovered.view.read())?;

@@ -50,8 +50,7 @@ pub fn examine(config: &Config) -> Result<Remains, BootError> {
         ));
     }
     let opened = Store::open(&store_settings(config), dice::store_uuid())?;
-    let survivor =
-        futures::executor::block_on(raft::recover_with_log(&opened)).map_err(BootError::Store)?;
+    let survivor = raft::recover_with_log(&opened).map_err(BootError::Store)?;
     let own = opened.identity.store_uuid();
     let Some((node_id, _)) = survivor
         .members

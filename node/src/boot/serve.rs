@@ -27,6 +27,8 @@ pub struct Launch {
 /// settings or the data directory keep it from starting.
 #[must_use]
 pub fn serve(config: Config, launch: Launch) -> u8 {
+    #[cfg(target_os = "linux")]
+    super::huge_pages::postpone();
     actix_rt::System::new().block_on(async move {
         let mut signals = StopSignals::listen();
         let telemetry = match Telemetry::install(&config.log) {

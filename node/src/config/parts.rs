@@ -143,10 +143,10 @@ impl Default for StoreSettings {
     fn default() -> Self {
         Self {
             log_cache_bytes: 64 * MIB,
-            tables_cache_bytes: 64 * MIB,
+            tables_cache_bytes: 4 * MIB,
             ballast_bytes: 16 * MIB,
             free_space_floor_bytes: 64 * MIB,
-            log_tail_entries: 20_000,
+            log_tail_entries: 4_000,
             snapshots_kept: 2,
         }
     }

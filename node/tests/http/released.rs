@@ -256,6 +256,36 @@ fn directory_of_level_20_opens_whole() {
 }
 
 #[test]
+fn directory_of_level_21_opens_whole_and_continues() {
+    let key = |number: usize| format!("sess:GzQoI0jwT5yQ2bLkXv7nPd{number:010}");
+    let (mut data_dir, long) = (copied("level-21", "level-21"), "long".repeat(2_000));
+    for (expected, next) in [("first", "third"), ("third", "fourth")] {
+        let (node, root, stopper) = started(data_dir.clone());
+        let mut client = RedisClient::of_key(&node, &root);
+        for (number, text) in [(0, expected), (1, "second"), (2, &long), (7, "first")] {
+            assert!(
+                client.ask(&["GET", &key(number)]).contains(text),
+                "{number}"
+            );
+        }
+        let listed = client.say("KEYS *");
+        assert!(
+            (0..8).all(|number| listed.contains(&key(number)) == (number != 3)),
+            "{listed}"
+        );
+        let value = json!({"cookie": {}, "passport": {"user": "user-0"}, "text": next});
+        assert!(
+            client
+                .ask(&["SET", &key(0), &value.to_string()])
+                .contains("OK")
+        );
+        stopper.stop().expect("a clean stop");
+        copy(&data_dir, &data_dir.with_file_name(next));
+        data_dir.set_file_name(next);
+    }
+}
+
+#[test]
 fn stored_keys_of_level_20_survive_a_rewrap() {
     const NEW: &str = "a-new-secret-for-the-released-directory";
     let data_dir = copied("level-20", "rewrapped");

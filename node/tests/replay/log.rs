@@ -373,6 +373,7 @@ impl Scribe {
                     drawn_at,
                     command,
                     idempotency: Some(name(*scope, *body, index)),
+                    ticket: None,
                 }),
             );
         }
@@ -390,6 +391,7 @@ impl Scribe {
                 drawn_at,
                 command,
                 idempotency: None,
+                ticket: None,
             }),
         );
     }

@@ -12,6 +12,7 @@ mod applications;
 mod cells;
 mod columns;
 mod guarantees;
+mod late_attempts;
 mod outcomes;
 mod procedures;
 mod provider;
@@ -88,7 +89,7 @@ table! {
         "G6" "A rotation keeps the JWTs of a session. A withdrawal ends them, and keeps the session."
         [Runs Runs Runs Runs NO_JWT NO_JWT Runs Runs]
     g07_outcomes_of_writes_are_true => outcomes::clear_outcomes,
-        "G7" "A refused write is never done. A node that was paused runs no save older than 1.5 s. A retry does nothing twice."
+        "G7" "A refused write is never done, also not by a late attempt. A node that was paused runs no save older than 1.5 s. A retry does nothing twice."
         [Runs Runs ONLY_READS Runs Runs Runs Runs Runs]
     g08_feed_has_each_ending_once => guarantees::feed,
         "G8" "Each ending reaches each subscriber once and in order, also after a change of the node."

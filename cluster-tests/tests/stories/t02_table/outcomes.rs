@@ -1,10 +1,10 @@
 //! The row G7: what a caller is told about a write is true.
 
 use super::cells::{Cases, Cells};
-use super::provider;
 use super::request::Connection;
-use super::stage::{Stage, new_user};
+use super::stage::{MAX_STALENESS_MS, Stage, new_user};
 use super::ways::{Answer, Login, Way};
+use super::{late_attempts, provider};
 use cluster_tests::clock::{now_us, park};
 use cluster_tests::cluster::PATIENCE;
 use cluster_tests::facts::{holds_for, wait_for, wait_until};
@@ -25,6 +25,13 @@ pub(super) fn clear_outcomes(cells: &Cells) {
     retries_do_nothing_twice(cells, &stage);
     refused_writes_are_not_done(cells, &stage);
     paused_node_runs_no_old_write(cells, &stage);
+    for history in [
+        late_attempts::refused_start_does_not_happen_later,
+        late_attempts::lost_response_keeps_the_first_outcome,
+        catching_up_makes_no_write_new,
+    ] {
+        cells.check(&vec![(Way::Http, history)], |_, history| history(&stage));
+    }
     let histories: [fn(&Stage); 4] = [
         unknown_outcome_closes_the_connection,
         one_client_gets_the_value_of_getdel,
@@ -365,6 +372,28 @@ fn paused_node_runs_no_old_write(cells: &Cells, stage: &Stage) {
                 .ok_or(format!("{answer:?}"))
         },
     );
+}
+
+/// After a long pause, a node is stale, and asks the leader before it reads the body of a write.
+fn catching_up_makes_no_write_new(stage: &Stage) {
+    let (leader, sleeper) = stage.roles();
+    let login = stage.login(Way::Redis, sleeper);
+    let put = stage
+        .via(Way::Http, sleeper)
+        .put_data(&login, &login_value(&login.user, 1));
+    stage.cluster.pause(sleeper);
+    wait_for("all threads of the node have stopped", PATIENCE, || {
+        is_stopped(stage.cluster.pid(sleeper)).then_some(())
+    });
+    let mut connection = put.connect().expect("the kernel takes the connection");
+    connection.send(&put).expect("the kernel takes the request");
+    park(Duration::from_millis(MAX_STALENESS_MS));
+    stage.cluster.set_links_of(sleeper, LinkState::Delay(60));
+    stage.cluster.resume(sleeper);
+    let status = connection.answer().map(|it| it.status);
+    stage.cluster.heal();
+    assert!(matches!(status, Ok(408 | 503)), "{status:?}");
+    assert_eq!(stage.via(Way::Redis, leader).saved(&login), 0);
 }
 
 /// A signal takes a moment to reach all threads. Without `/proc`, the test goes on at once.

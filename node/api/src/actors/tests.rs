@@ -65,6 +65,7 @@ impl InMemory {
                 drawn_at: at,
                 command,
                 idempotency: None,
+                ticket: None,
             },
         );
         drop(state);

@@ -381,6 +381,7 @@ fn described(refusal: Refusal) -> Problem {
             format!("the limit {bound} is reached; nothing was done. Retry later"),
         ),
         Refusal::CommandTooOld(()) => too_old(),
+        Refusal::TicketClosed(()) => ProposeError::Unknown.into(),
         Refusal::UnknownApplication(()) => Problem::new(
             Kind::UnknownApplication,
             "there is no such application; `curfew applications list` shows those that were added",

@@ -98,6 +98,7 @@ checks! {
     NodeStopping "node_stopping" Warning;
     NodeNotReached "node_not_reached" Warning;
     DiskFull "disk_full" Warning;
+    DiskFilling "disk_filling" Warning;
     ClockWrong "clock_wrong" Warning;
     CertificateExpires "certificate_expires" Warning;
     BackupFailed "backup_failed" Warning;

@@ -39,6 +39,11 @@ impl ClusterFacts<'_> {
                 certificates.retain(|_, it| it.is_some() || member.fresh == Some(true));
                 findings.extend(check_certificates(id, &certificates, self.now));
                 findings.extend(self.conditions(member, health));
+                findings.extend(
+                    health
+                        .disk_full_in_seconds
+                        .map(|seconds| disk_filling(id, seconds)),
+                );
             }
         }
         findings.extend(self.backups().troubles(self.has_details));
@@ -327,4 +332,18 @@ impl ClusterFacts<'_> {
 
 fn answers(member: &MemberStatus) -> bool {
     member.reachable == Some(true)
+}
+
+fn disk_filling(id: NodeId, seconds: u64) -> Finding {
+    let minutes = usize::try_from(seconds.div_ceil(60)).unwrap_or(usize::MAX);
+    let time = match minutes / 60 {
+        0..2 => count(minutes, "minute"),
+        hours @ 2..48 => count(hours, "hour"),
+        hours => count(hours / 24, "day"),
+    };
+    let title = format!("At its present pace, the disk of node {id} is full in {time}");
+    Check::DiskFilling
+        .found(title, "Logins stop if the disks of the other nodes fill too.")
+        .in_short("Disk is filling")
+        .step("Find what grows on the file system of its data directory, with `du`. Free some space, or enlarge the disk.")
 }

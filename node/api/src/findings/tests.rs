@@ -232,6 +232,19 @@ fn conditions_of_another_member_count() {
 }
 
 #[test]
+fn filling_disk_says_when_it_is_full() {
+    for (seconds, time) in [(1, "1 minute"), (9_000, "2 hours"), (300_000, "3 days")] {
+        let found = verdict(|it| health(it, 2).disk_full_in_seconds = Some(seconds));
+        assert_eq!(names(&found), ["disk_filling"]);
+        assert!(
+            found[0]
+                .title
+                .ends_with(&format!("node 2 is full in {time}"))
+        );
+    }
+}
+
+#[test]
 fn full_disks_on_all_answering_voters_fail() {
     let found = verdict(|it| {
         fail(it, 1, "disk", "full");

@@ -112,12 +112,16 @@ impl Call {
     /// When the body is too large, arrives too late, or ends too early.
     pub(crate) async fn bytes(&mut self) -> Result<Bytes, Problem> {
         if let Some(payload) = self.payload.take() {
+            let began = self.shared.clock.boot();
             let collected = collected(self.headers(), payload, self.body_max_bytes()).await;
             self.body = collected.map_err(|problem| self.naming_the_setting(problem))?;
-            if self.shared.clock.boot().ms_since(self.started) > IDENTITY_GOOD_MS {
-                // The write has arrived with the end of its body.
+            let now = self.shared.clock.boot();
+            // A write with a slow body has arrived with its end. One that has waited for this node stays old.
+            if now.ms_since(began) > IDENTITY_GOOD_MS && !self.arrival.is_late(began) {
                 self.arrival
                     .not_before(earliest_arrival(&self.shared.clock));
+            }
+            if now.ms_since(self.started) > IDENTITY_GOOD_MS {
                 // A slow body must not allow a write with a key that was revoked in the meantime.
                 self.service().check_caller()?;
             }

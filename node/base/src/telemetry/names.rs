@@ -115,6 +115,8 @@ names! {
         "Wall clock of this node minus cluster time, in seconds.";
     Gauge Count RAFT_CLOCK_STEPPED = "curfew_raft_clock_stepped":
         "1 while this node ignores its wall clock because that clock stepped, else 0.";
+    Counter Count RAFT_LATE_ATTEMPTS_TOTAL = "curfew_raft_late_attempts_total":
+        "Log entries that did nothing, because another attempt had decided their write, or its caller had given up.";
     Counter Count RAFT_LEADER_CHANGES_TOTAL = "curfew_raft_leader_changes_total":
         "Changes of the leader that this node has seen.";
 
@@ -132,6 +134,12 @@ names! {
         "Rows written to the tables on disk.";
     Gauge Bytes STORE_FREE_BYTES = "curfew_store_free_bytes":
         "Free bytes on the file system of the data directory.";
+    Gauge Seconds STORE_FULL_IN_SECONDS = "curfew_store_full_in_seconds":
+        "Seconds until that file system is too full for new sessions, at its present pace; 0 if that is not in sight, or has happened.";
+    Gauge Bytes STORE_ROWS_BYTES = "curfew_store_rows_bytes":
+        "Size of all rows of the state: sessions, their data, revocations, the audit log and the rest.";
+    Gauge Bytes STORE_TABLES_BYTES = "curfew_store_tables_bytes":
+        "Size of the file of the tables.";
 
     Gauge Seconds BACKUP_LAST_SUCCESS_TIMESTAMP_SECONDS = "curfew_backup_last_success_timestamp_seconds":
         "Time of the last complete and stored backup from this node, in seconds since the Unix epoch; 0 if there was none since its start.";

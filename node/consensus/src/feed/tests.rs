@@ -80,6 +80,7 @@ impl FeedNode {
             drawn_at: self.at,
             command,
             idempotency: None,
+            ticket: None,
         };
         let applied = state.apply(index, self.at, request);
         (index, applied.outcome, applied.events)

@@ -30,10 +30,9 @@ const UNFINISHED: &str = "generating";
 const LET_GO_TRIES: usize = 200;
 const LET_GO_PAUSE: Duration = Duration::from_millis(10);
 
-/// The tree whose only key is written to make sled clean its file.
-const CLEANING_TREE: &[u8] = b"cleaning";
-/// sled writes a page anew at every tenth change.
-const CHANGES_PER_REWRITE: usize = 10;
+/// sled looks at the limit of its cache only after 64 uses of one of its 256 parts. A pass over long
+/// records has few uses, and would leave 500 MB in memory. So a record gets one use for this many bytes.
+const BYTES_PER_USE: usize = 512;
 
 /// A key or a value that was read.
 pub(super) type StoredBytes = sled::IVec;
@@ -43,6 +42,8 @@ pub(super) struct Database {
     db: sled::Db,
     file: File,
     dir: PathBuf,
+    cache_bytes: u64,
+    owner: StoreUuid,
     syncer: Arc<dyn Syncer>,
 }
 
@@ -78,18 +79,39 @@ impl Batch {
 impl Database {
     /// Creates an empty database that belongs to `owner`.
     pub(super) fn create(dir: &Path, cache_bytes: u64, owner: StoreUuid) -> Result<(), OpenError> {
+        Self::create_with(dir, cache_bytes, owner, Arc::new(disk::RealSync)).map(drop)
+    }
+
+    /// Creates and opens an empty database with the owner and the settings of this one.
+    pub(super) fn create_another(&self, dir: &Path) -> Result<Self, StoreError> {
+        let created =
+            Self::create_with(dir, self.cache_bytes, self.owner, Arc::clone(&self.syncer));
+        created.map_err(|error| match error {
+            OpenError::Full(full) => StoreError::Full(full),
+            OpenError::Failed { doing, path, cause } => StoreError::failed(doing, &path, cause),
+            other => StoreError::failed("create", dir, io::Error::other(other)),
+        })
+    }
+
+    fn create_with(
+        dir: &Path,
+        cache_bytes: u64,
+        owner: StoreUuid,
+        syncer: Arc<dyn Syncer>,
+    ) -> Result<Self, OpenError> {
         DirBuilder::new()
             .mode(0o700)
             .create(dir)
             .map_err(|error| OpenError::failed("create", dir, error))?;
-        let database = Self::open_any(dir, cache_bytes, Arc::new(disk::RealSync))?;
+        let database = Self::open_any(dir, cache_bytes, owner, syncer)?;
         let mut batch = Batch::default();
         batch.seal(OWNER_KEY, &owner.0);
         database.apply(batch)?;
         database.sync()?;
         database
             .sync_names()
-            .map_err(|error| OpenError::failed("sync", dir, error))
+            .map_err(|error| OpenError::failed("sync", dir, error))?;
+        Ok(database)
     }
 
     /// Opens the database that `create` made for `owner`.
@@ -105,7 +127,7 @@ impl Database {
                 return Err(OpenError::forgot(&path, "the file is missing"));
             }
         }
-        let database = Self::open_any(dir, cache_bytes, syncer)?;
+        let database = Self::open_any(dir, cache_bytes, owner, syncer)?;
         match database.sealed(OWNER_KEY)? {
             Some(body) if body == owner.0 => {}
             Some(_) => return Err(OpenError::damaged(dir, "it belongs to another store")),
@@ -117,7 +139,12 @@ impl Database {
         Ok(database)
     }
 
-    fn open_any(dir: &Path, cache_bytes: u64, syncer: Arc<dyn Syncer>) -> Result<Self, OpenError> {
+    fn open_any(
+        dir: &Path,
+        cache_bytes: u64,
+        owner: StoreUuid,
+        syncer: Arc<dyn Syncer>,
+    ) -> Result<Self, OpenError> {
         remove_unfinished(dir).map_err(|error| OpenError::failed("clean up", dir, error))?;
         let db = (0..LET_GO_TRIES)
             .find_map(|_| try_open(dir, cache_bytes))
@@ -137,6 +164,8 @@ impl Database {
             db,
             file,
             dir: dir.to_owned(),
+            cache_bytes,
+            owner,
             syncer,
         })
     }
@@ -152,17 +181,27 @@ impl Database {
             .map_err(|error| self.failed("write to", error))
     }
 
-    /// Makes sled move this many pages out of segments that are mostly dead, so that it can reuse them.
-    ///
-    /// sled has no call for that. Its own thread would write without our syncs, so it is off. Then sled
-    /// moves one such page whenever it writes another page anew. Here, that is a page with one byte.
-    pub(super) fn clean(&self, pages: usize) -> Result<(), StoreError> {
-        let clean = || {
-            let tree = self.db.open_tree(CLEANING_TREE)?;
-            (0..pages * CHANGES_PER_REWRITE)
-                .try_for_each(|change| tree.insert([], &[(change % 2) as u8]).map(drop))
-        };
-        clean().map_err(|error| self.failed("write to", error))
+    /// As [`Self::apply`], for one record. A batch would stop all other databases of the process meanwhile.
+    pub(super) fn insert(&self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+        self.db
+            .insert(key, value)
+            .map_err(|error| self.failed("write to", error))?;
+        self.count_uses(key, value)
+    }
+
+    /// The same database after its directory was renamed. An open sled needs its path only for long
+    /// pages, which do not occur (fields.rs).
+    pub(super) fn moved_to(self, dir: &Path) -> Self {
+        Self {
+            dir: dir.to_owned(),
+            ..self
+        }
+    }
+
+    /// The size of its file.
+    pub(super) fn file_bytes(&self) -> Result<u64, StoreError> {
+        let found = self.file.metadata().map(|file| file.len());
+        found.map_err(|error| StoreError::failed("inspect", &self.dir, error))
     }
 
     /// Returns when everything that was applied is on stable storage.
@@ -177,7 +216,19 @@ impl Database {
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<sled::IVec>, StoreError> {
-        self.db.get(key).map_err(|error| self.failed("read", error))
+        let value = self
+            .db
+            .get(key)
+            .map_err(|error| self.failed("read", error))?;
+        self.count_uses(key, value.as_deref().unwrap_or_default())?;
+        Ok(value)
+    }
+
+    /// See [`BYTES_PER_USE`].
+    fn count_uses(&self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+        (0..value.len() / BYTES_PER_USE)
+            .try_for_each(|_| self.db.get(key).map(drop))
+            .map_err(|error| self.failed("read", error))
     }
 
     /// The body of the sealed record under `key`.
@@ -188,7 +239,7 @@ impl Database {
         let body = unseal(key, &record).ok_or_else(|| {
             self.damaged(format!(
                 "record {} has a wrong checksum",
-                String::from_utf8_lossy(key)
+                key.escape_ascii()
             ))
         })?;
         Ok(Some(body.to_vec()))
@@ -204,10 +255,7 @@ impl Database {
             return Ok(None);
         };
         decode(&body).map(Some).ok_or_else(|| {
-            self.damaged(format!(
-                "record {} has a wrong layout",
-                String::from_utf8_lossy(key)
-            ))
+            self.damaged(format!("record {} has a wrong layout", key.escape_ascii()))
         })
     }
 
@@ -219,9 +267,11 @@ impl Database {
         to: &[u8],
     ) -> impl DoubleEndedIterator<Item = Result<(sled::IVec, sled::IVec), StoreError>> + use<'a>
     {
-        self.db
-            .range(from.to_vec()..to.to_vec())
-            .map(|pair| pair.map_err(|error| self.failed("read", error)))
+        self.db.range(from.to_vec()..to.to_vec()).map(|pair| {
+            let (key, value) = pair.map_err(|error| self.failed("read", error))?;
+            self.count_uses(&key, &value)?;
+            Ok((key, value))
+        })
     }
 
     pub(super) fn damaged(&self, what: impl Into<String>) -> StoreError {

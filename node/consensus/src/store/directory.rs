@@ -6,7 +6,7 @@
 //! history     the starts of the node, and what it remembers about other disks (history.rs)
 //! cluster     the cluster id, eight hexadecimal digits; written when the node forms or joins a cluster
 //! marker      what this disk has promised (marker.rs); marker.part is the spare file for the next write
-//! log/ tables/  two sled databases
+//! log/ tables/  two sled databases; tables.part/ and tables.old/ exist while the tables are replaced
 //! log/segments/  <number>.seg, the entries of the log; a store of format 3 has them in log/ (log/files.rs)
 //! snapshots/  <index>.snap
 //! ballast     a file to delete when the disk is full (keeper.rs)
@@ -150,6 +150,7 @@ impl Directory {
         Database::create(&self.log(), settings.log_cache_bytes, store)?;
         self.create_segments().map_err(at(&self.segments()))?;
         Database::create(&self.tables(), settings.tables_cache_bytes, store)?;
+        disk::settle_dir(&self.tables()).map_err(at(&self.tables()))?;
         DirBuilder::new()
             .mode(0o700)
             .create(self.snapshots())

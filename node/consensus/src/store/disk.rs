@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 
 /// The extension of a file that is not finished yet.
 pub(super) const PART: &str = "part";
+/// The extension of a directory that has made way for a new one.
+const OLD: &str = "old";
 
 /// Makes what was written to the file of a database durable. The product uses [`RealSync`]; tests
 /// use a sync that waits, counts or fails.
@@ -46,6 +48,28 @@ pub(super) fn replace_with_spare(path: &Path, bytes: &[u8]) -> io::Result<()> {
         // Not every file system can swap two names.
         Err(_) => rename(&spare, path),
     }
+}
+
+/// Puts the synced directory at [`part_of`] in the place of `dir`. After that, or after any crash,
+/// [`settle_dir`] leaves either the old directory or the new one.
+pub(super) fn replace_dir(dir: &Path) -> io::Result<()> {
+    let new = part_of(dir);
+    match renameat_with(CWD, &new, CWD, dir, RenameFlags::EXCHANGE) {
+        Ok(()) => sync_parent(dir),
+        // Not every file system can swap two names.
+        Err(_) => rename(dir, &dir.with_extension(OLD)).and_then(|()| rename(&new, dir)),
+    }
+}
+
+/// Deletes what [`replace_dir`] has left. Takes the old directory back if the new one is not in place.
+pub(super) fn settle_dir(dir: &Path) -> io::Result<()> {
+    let (old, part) = (dir.with_extension(OLD), part_of(dir));
+    if !dir.exists() && old.exists() {
+        rename(&old, dir)?;
+    }
+    // A killed process may have swapped the names without a sync.
+    sync_parent(dir)?;
+    remove(&old).and_then(|()| remove(&part))
 }
 
 /// Creates the spare file for [`replace_with_spare`], unless it exists with the right length.

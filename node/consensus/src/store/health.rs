@@ -10,6 +10,11 @@ use std::thread::{Builder, JoinHandle, current};
 use tokio::sync::watch;
 use tracing::error;
 
+/// The space that a snapshot must leave free, bytes. A snapshot that fills the disk would stop the log.
+const SNAPSHOT_LEAVES_BYTES: u64 = 32 << 20;
+/// How far above its limits the free space begins to be scarce, bytes.
+const SCARCE_BYTES: u64 = 64 << 20;
+
 /// The health of an open store, and its counters. All clones share them.
 #[derive(Clone)]
 pub struct Health(Arc<HealthFacts>);
@@ -69,6 +74,33 @@ impl Health {
     #[must_use]
     pub(crate) fn writable(&self) -> bool {
         self.free_space() >= self.0.floor_bytes
+    }
+
+    /// The free space that a snapshot needs, with room for what the log adds meanwhile.
+    pub(crate) fn snapshot_room(&self) -> u64 {
+        let rows_bytes = Stats::get(&self.0.stats.rows_bytes);
+        rows_bytes + rows_bytes / 4 + SNAPSHOT_LEAVES_BYTES
+    }
+
+    pub(crate) fn has_room_for_snapshot(&self) -> bool {
+        self.free_space() >= self.snapshot_room()
+    }
+
+    /// Whether writes or snapshots would soon stop. Then the log must be as short as possible.
+    pub(crate) fn is_space_scarce(&self) -> bool {
+        self.free_space().saturating_sub(SCARCE_BYTES)
+            < self.0.floor_bytes.max(self.snapshot_room())
+    }
+
+    /// How many more bytes may be stored before writes stop. The log and the outdated part of the tables
+    /// count as free, as long as the node has the room to free them.
+    pub(super) fn spare_bytes(&self, log_bytes: u64) -> u64 {
+        let free = self.free_space().saturating_sub(self.0.floor_bytes);
+        if !self.writable() || !self.has_room_for_snapshot() {
+            return free;
+        }
+        let on_disk = log_bytes + Stats::get(&self.0.stats.tables_bytes);
+        free.saturating_add(on_disk.saturating_sub(Stats::get(&self.0.stats.rows_bytes)))
     }
 
     /// The counters of the store.
@@ -142,7 +174,7 @@ impl Thread {
     }
 }
 
-/// Counters since the store was opened. All of them only increase, except `last_batch_entries`.
+/// Counters since the store was opened, and its present figures.
 #[derive(Debug, Default)]
 pub struct Stats {
     /// Real syncs of the log.
@@ -161,10 +193,12 @@ pub struct Stats {
     pub table_batches: AtomicU64,
     /// Rows in those batches, each counted once per batch.
     pub table_rows: AtomicU64,
-    /// Bytes of keys and values in those rows.
-    pub(crate) table_bytes: AtomicU64,
-    /// Real syncs of the tables.
-    pub(crate) table_syncs: AtomicU64,
+    /// The present size of all rows.
+    pub rows_bytes: AtomicU64,
+    /// The present size of the file of the tables.
+    pub tables_bytes: AtomicU64,
+    /// In how many seconds the free space reaches its floor at the present pace; 0 if that is not in sight.
+    pub full_in_seconds: AtomicU64,
     /// Snapshots written or received, verified, and kept.
     pub(crate) snapshots: AtomicU64,
 }
@@ -174,9 +208,30 @@ impl Stats {
         counter.fetch_add(amount as u64, Ordering::Relaxed);
     }
 
+    pub(super) fn set(figure: &AtomicU64, value: u64) {
+        figure.store(value, Ordering::Relaxed);
+    }
+
     /// The value of one of the counters.
     #[must_use]
     pub fn get(counter: &AtomicU64) -> u64 {
         counter.load(Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn log_is_spare_while_a_snapshot_has_room() {
+        let health = Health::new(1_000);
+        Stats::set(&health.stats().rows_bytes, 400);
+        Stats::set(&health.stats().tables_bytes, 450);
+        for (above, has_room, own) in [(500, true, 57), (499, false, 0)] {
+            health.set_free_space(SNAPSHOT_LEAVES_BYTES + above);
+            assert_eq!(health.has_room_for_snapshot(), has_room);
+            assert_eq!(health.spare_bytes(7), health.free_space() - 1_000 + own);
+        }
     }
 }

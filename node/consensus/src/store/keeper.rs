@@ -3,7 +3,8 @@
 
 use super::disk;
 use super::error::StoreError;
-use super::health::{Health, Thread};
+use super::forecast::DiskForecast;
+use super::health::{Health, Stats, Thread};
 use curfew_base::clock::wait;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -12,7 +13,8 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 use tracing::{info, warn};
 
-const PERIOD: Duration = Duration::from_millis(500);
+const PERIOD_MS: u64 = 500;
+const PERIOD: Duration = Duration::from_millis(PERIOD_MS);
 
 /// The thread that does this work. It stops when this value is dropped.
 pub(super) struct Keeper {
@@ -24,13 +26,20 @@ impl Keeper {
     pub(super) fn start(
         health: &Health,
         promise_committed: impl Fn() -> Result<(), StoreError> + Send + 'static,
+        log_bytes: impl Fn() -> u64 + Send + 'static,
         space: Space,
     ) -> Result<Self, StoreError> {
         let (stop, stopped) = channel::<()>();
         let own = health.clone();
         let thread = health.spawn("store-keeper", move || {
+            let mut forecast = DiskForecast::default();
             while wait::receive(&stopped, PERIOD) == Err(RecvTimeoutError::Timeout) {
                 space.look(&own);
+                forecast.note(own.spare_bytes(log_bytes()), PERIOD_MS);
+                Stats::set(
+                    &own.stats().full_in_seconds,
+                    forecast.full_in_seconds().unwrap_or(0),
+                );
                 if own.check().is_ok() && own.watched(promise_committed()).is_err() {
                     return;
                 }

@@ -19,6 +19,7 @@ mod disk;
 mod entry;
 mod error;
 mod fields;
+mod forecast;
 mod health;
 mod history;
 mod keeper;
@@ -89,6 +90,23 @@ pub struct Opened {
     pub resumed: bool,
 }
 
+impl Opened {
+    /// Shrinks tables that have no room for a compaction: deletes them, and writes `rows`, which are those
+    /// after the last queued change. After a crash in between, the snapshot and the log restore them.
+    /// Call this before anything can purge the log. Blocking.
+    pub(crate) fn shrink_tables(
+        &self,
+        rows: impl Iterator<Item = (Vec<u8>, Vec<u8>)>,
+    ) -> Result<(), StoreError> {
+        let can_restore =
+            self.log.state().last_purged.is_none() || self.snapshots.newest().is_some();
+        if can_restore && !self.health.has_room_for_snapshot() {
+            self.tables.rewrite_if_stuck(rows)?;
+        }
+        Ok(())
+    }
+}
+
 impl Store {
     /// Opens the store in `settings.data_dir`. Creates an empty one with the id `fresh` if needed.
     /// Blocking.
@@ -126,6 +144,9 @@ impl Store {
             settings.ballast_bytes,
             settings.free_space_floor_bytes,
         );
+        let tables_dir = directory.tables();
+        disk::settle_dir(&tables_dir)
+            .map_err(|error| OpenError::failed("clean up", &tables_dir, error))?;
         // sled cannot open on a full disk. This call deletes the ballast if the disk is full.
         space.look(&health);
 
@@ -138,12 +159,7 @@ impl Store {
             store,
             Arc::clone(&syncer),
         )?;
-        let tables_db = Database::open(
-            &directory.tables(),
-            settings.tables_cache_bytes,
-            store,
-            syncer,
-        )?;
+        let tables_db = Database::open(&tables_dir, settings.tables_cache_bytes, store, syncer)?;
         let (mut recovered, found_snapshots) =
             read_both(&log_files, &marker, &directory.snapshots())?;
         let mut rows = Rows::open(tables_db, health.clone(), directory.clone())?;
@@ -167,8 +183,13 @@ impl Store {
             recovered,
             settings.log_tail_entries,
         ));
-        let promising = Arc::clone(&shared);
-        let keeper = keeper::Keeper::start(&health, move || promising.promise_committed(), space)?;
+        let (promising, measured) = (Arc::clone(&shared), Arc::clone(&shared));
+        let keeper = keeper::Keeper::start(
+            &health,
+            move || promising.promise_committed(),
+            move || measured.bytes(),
+            space,
+        )?;
         let tables = Tables::start(
             rows,
             health.clone(),
@@ -210,10 +231,9 @@ fn restore(
     log: &RecoveredLog,
     snapshots: &snapshots::FoundSnapshots,
 ) -> Result<(), OpenError> {
-    let interrupted = rows.loading()?;
     let purged = log.bounds.last_purged;
     let behind = index(rows.written()) < index(purged);
-    if interrupted.is_none() && !behind {
+    if !rows.is_incomplete() && !behind {
         return Ok(());
     }
     let Some(snapshot) = snapshots.newest(purged) else {
@@ -252,7 +272,7 @@ fn join(log: &mut RecoveredLog, files: &LogFiles, rows: &Rows) -> Result<(), Ope
             _ => Ok(()),
         };
     }
-    if rows.installed()? == Some(written) {
+    if rows.installed() == Some(written) {
         return log.continue_after(log_db, written);
     }
     let end = log.bounds.last.map_or("is empty".to_owned(), |last| {

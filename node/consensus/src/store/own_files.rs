@@ -8,13 +8,15 @@ use std::fs::File;
 use std::path::Path;
 
 /// Everything that an interrupted creation of a store can leave behind.
-pub(super) const OWN: [&str; 12] = [
+pub(super) const OWN: [&str; 14] = [
     "LOCK",
     "FORMAT.part",
     "marker",
     "marker.part",
     "log",
     "tables",
+    "tables.part",
+    "tables.old",
     "snapshots",
     "ballast",
     "cluster",

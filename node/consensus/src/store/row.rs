@@ -29,6 +29,11 @@ pub(super) fn check_sizes(key: &[u8], value: &[u8]) -> Result<(), StoreError> {
     Ok(())
 }
 
+/// The size of a row with its lengths and its checksum, as in a snapshot.
+pub(super) fn stored_bytes(key: &[u8], value_len: usize) -> u64 {
+    (10 + key.len() + value_len) as u64
+}
+
 /// The metadata of a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct SnapshotMeta {
@@ -104,14 +109,14 @@ pub(super) fn decode_row<'a>(key: &[u8], record: &'a [u8]) -> Option<&'a [u8]> {
     unseal(key, record)
 }
 
-fn put_pos(bytes: &mut Vec<u8>, pos: Option<LogPos>) {
+pub(super) fn put_pos(bytes: &mut Vec<u8>, pos: Option<LogPos>) {
     bytes.push(u8::from(pos.is_some()));
     bytes.extend_from_slice(&pos.unwrap_or_default().to_bytes());
 }
 
 /// An absent position has only one valid encoding: zeros.
 #[allow(clippy::option_option)]
-fn take_pos(fields: &mut Fields<'_>) -> Option<Option<LogPos>> {
+pub(super) fn take_pos(fields: &mut Fields<'_>) -> Option<Option<LogPos>> {
     match (fields.flag()?, LogPos::take(fields)?) {
         (true, pos) => Some(Some(pos)),
         (false, pos) => (pos == LogPos::default()).then_some(None),

@@ -21,8 +21,7 @@ pub struct DataSettings {
     /// How many of the newest log entries stay in memory for readers. Entries that are not yet
     /// durable always stay.
     pub log_tail_entries: usize,
-    /// How many rows may wait to be written to the tables. `Tables::write` waits while the queue is
-    /// full.
+    /// How many changed rows may wait for the sync of their log entries. Then `Tables::write` waits.
     pub queued_rows_max: usize,
     /// How many snapshots are kept; at least 1.
     pub snapshots_kept: usize,
@@ -33,10 +32,10 @@ impl Default for DataSettings {
         Self {
             data_dir: PathBuf::from("curfew-data"),
             log_cache_bytes: 64 << 20,
-            tables_cache_bytes: 64 << 20,
+            tables_cache_bytes: 4 << 20,
             ballast_bytes: 16 << 20,
             free_space_floor_bytes: 64 << 20,
-            log_tail_entries: 20_000,
+            log_tail_entries: 4_000,
             queued_rows_max: 50_000,
             snapshots_kept: 2,
         }

@@ -1,12 +1,12 @@
 //! Tests of the whole store.
 
-mod blocks;
 mod damage;
 mod full_disk;
 mod killed;
 mod load;
 mod private;
 mod segments;
+mod tables;
 
 use super::log::LogBounds;
 use super::row::TablesMeta;
@@ -32,7 +32,8 @@ fn append(opened: &Opened, new: Vec<LogEntry>) {
 fn row(key: u64, value: Option<Vec<u8>>) -> Row {
     Row {
         key: [&b"s"[..], &key.to_be_bytes()].concat(),
-        value,
+        value: value.map(Arc::from),
+        old_len: Some(0),
     }
 }
 
@@ -261,6 +262,18 @@ fn deleted_or_emptied_log_is_refused() {
 }
 
 #[test]
+fn entries_of_a_replaced_leader_are_not_promised() {
+    for (term, promised) in [(1, Some(at(4))), (2, None)] {
+        let home = Home::new();
+        let opened = home.open().unwrap();
+        append(&opened, entries(0..5, 10));
+        opened.log.save_committed(Some(LogPos { term, index: 100 }));
+        drop(opened);
+        assert_eq!(home.open().unwrap().log.promised(), promised);
+    }
+}
+
+#[test]
 fn lost_vote_is_detected() {
     let home = Home::new();
     let opened = home.open().unwrap();
@@ -322,6 +335,7 @@ fn log_is_not_purged_beyond_the_tables() {
         "the log was purged beyond the tables"
     );
     block_on(opened.tables.write(at(1_300), None, Vec::new())).unwrap();
+    block_on(opened.tables.sync()).unwrap();
     while Stats::get(&opened.health.stats().purged_entries) < 1_250 {
         std::thread::yield_now();
     }

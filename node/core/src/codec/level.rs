@@ -45,6 +45,10 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
         "applications and their fields, conditions on writes under a key, keys under another cluster secret, \
          logins that replace a session, the CA, providers, webhooks",
     ),
+    (
+        TICKETS_LEVEL,
+        "tickets of writes, the forecast for the disk of a member",
+    ),
 ];
 
 /// Releases up to this level do not record the level of a cluster, and their records do not name it.
@@ -55,6 +59,8 @@ pub const FORMAT_4_LEVEL: u32 = 19;
 pub const RECEIPTS_LEVEL: u32 = 20;
 /// From this level on, the cluster keeps applications apart.
 pub const APPLICATIONS_LEVEL: u32 = 21;
+/// From this level on, each write has a ticket.
+pub const TICKETS_LEVEL: u32 = 22;
 /// The level of the oldest releases that a cluster may still contain.
 pub const OLDEST_LEVEL: u32 = 13;
 /// The newest level that this release knows.
@@ -92,14 +98,14 @@ fn has(level: u32) -> bool {
 
 /// For a member that a record got at level `AT`: `#[serde(with = "Since::<15>")]`. In older records
 /// it has its default value, so that default must never change.
-pub(crate) struct Since<const AT: u32>;
+pub struct Since<const AT: u32>;
 
 impl<const AT: u32> Since<AT> {
     /// Writes nothing below the level.
     ///
     /// # Errors
     /// Those of the serializer.
-    pub(crate) fn serialize<T, S>(value: &T, serializer: S) -> Result<S::Ok, S::Error>
+    pub fn serialize<T, S>(value: &T, serializer: S) -> Result<S::Ok, S::Error>
     where
         T: Serialize + Default + PartialEq,
         S: Serializer,
@@ -119,7 +125,7 @@ impl<const AT: u32> Since<AT> {
     ///
     /// # Errors
     /// Those of the deserializer.
-    pub(crate) fn deserialize<'de, T, D>(deserializer: D) -> Result<T, D::Error>
+    pub fn deserialize<'de, T, D>(deserializer: D) -> Result<T, D::Error>
     where
         T: Deserialize<'de> + Default,
         D: Deserializer<'de>,
@@ -230,7 +236,7 @@ impl LevelNumber {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::{DecodeError, VERSION, decode, encode, level_of};
+    use crate::codec::{DecodeError, VERSION, decode, encode, level_of, with_encoded};
     use proptest::prelude::*;
 
     #[derive(Serialize)]
@@ -273,6 +279,9 @@ mod tests {
             let value = Around { inner, last };
             let bytes = encode(&value);
             prop_assert_eq!(bytes[0], if is_old { VERSION } else { 15u8 });
+            for likely in 15..=NEWEST_LEVEL {
+                prop_assert!(with_encoded(&value, Some(likely), |hinted, _| hinted == bytes));
+            }
             prop_assert_eq!(level_of(&value), if is_old { OLDEST_LEVEL } else { 15 });
             prop_assert_eq!(decode::<Around>(&bytes).expect("read back"), value);
         }

@@ -8,21 +8,27 @@ mod level;
 
 pub use level::{
     APPLICATIONS_LEVEL, FORMAT_4_LEVEL, LAST_UNRECORDED_LEVEL, NEWEST_LEVEL, OLDEST_LEVEL,
-    RECEIPTS_LEVEL, needs,
+    RECEIPTS_LEVEL, Since, TICKETS_LEVEL, needs,
 };
-pub(crate) use level::{LevelNumber, Since, SinceOr, TextSince};
+pub(crate) use level::{LevelNumber, SinceOr, TextSince};
 
 use bincode::config::{Configuration, LittleEndian, Varint};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::cell::Cell;
 
 /// The first byte of each record that levels up to [`LAST_UNRECORDED_LEVEL`] can read. Later, a record
 /// begins with its level.
 pub const VERSION: u8 = 2;
 const FIRST_NAMED_LEVEL: u32 = LAST_UNRECORDED_LEVEL + 1;
 
-/// Room for a usual session or command, so that the encoder need not move its bytes.
-const USUAL_BYTES: usize = 256;
+/// How much of its buffer a thread keeps for the next record: enough for a large session.
+const BUFFER_KEPT_BYTES: usize = 128 * 1024;
+
+thread_local! {
+    /// A record is encoded here and then copied, so it needs one allocation, of its exact size.
+    static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 /// The most bytes that decoding one value may claim.
 pub(crate) const DECODE_MAX_BYTES: usize = 16 * 1024 * 1024;
@@ -58,20 +64,37 @@ fn config() -> Config {
 /// # Panics
 /// If the `Serialize` implementation of the value fails. No type that is encoded here does that.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
-    encode_with_level(value).0
+    with_encoded(value, None, |bytes, _| bytes.to_vec())
 }
 
-/// As [`encode`]. Also returns the lowest format level whose releases can read the value.
+/// Lends the bytes of [`encode`] to `take`, with the lowest format level whose releases can read them. If
+/// that level is `likely`, the value is encoded only once.
 ///
 /// # Panics
 /// As [`encode`].
-pub fn encode_with_level<T: Serialize + ?Sized>(value: &T) -> (Vec<u8>, u32) {
+pub fn with_encoded<T: Serialize + ?Sized, R>(
+    value: &T,
+    likely: Option<u32>,
+    take: impl FnOnce(&[u8], u32) -> R,
+) -> R {
+    let mut bytes = BUFFER.take();
+    let level = likely
+        .filter(|likely| encode_at(*likely, value, &mut bytes) == *likely)
+        .unwrap_or_else(|| encode_at_lowest(value, &mut bytes));
+    let taken = take(&bytes, level);
+    if bytes.capacity() <= BUFFER_KEPT_BYTES {
+        BUFFER.set(bytes);
+    }
+    taken
+}
+
+fn encode_at_lowest<T: Serialize + ?Sized>(value: &T, bytes: &mut Vec<u8>) -> u32 {
     let mut at = OLDEST_LEVEL;
     loop {
         // A member that needs a level may be inside one that only this level shows.
-        let (bytes, needed) = encode_at(at, value);
+        let needed = encode_at(at, value, bytes);
         if needed < FIRST_NAMED_LEVEL || needed <= at {
-            return (bytes, needed);
+            return needed;
         }
         at = needed;
     }
@@ -87,23 +110,23 @@ pub fn named_level(record: &[u8]) -> Option<u32> {
 
 /// The lowest format level whose releases can read this value.
 pub fn level_of<T: Serialize + ?Sized>(value: &T) -> u32 {
-    encode_at(NEWEST_LEVEL, value).1
+    encode_at(NEWEST_LEVEL, value, &mut Vec::new())
 }
 
-/// Also returns the level that the value needs.
-fn encode_at<T: Serialize + ?Sized>(at: u32, value: &T) -> (Vec<u8>, u32) {
+/// Replaces `bytes` by the record. Returns the level that the value needs.
+fn encode_at<T: Serialize + ?Sized>(at: u32, value: &T, bytes: &mut Vec<u8>) -> u32 {
     let first = if at < FIRST_NAMED_LEVEL {
         VERSION
     } else {
         u8::try_from(at).expect("levels are small numbers")
     };
-    let mut bytes = Vec::with_capacity(USUAL_BYTES);
+    bytes.clear();
     bytes.push(first);
     let (_, needed) = level::during(at, || {
-        bincode::serde::encode_into_std_write(value, &mut bytes, config())
+        bincode::serde::encode_into_std_write(value, bytes, config())
             .expect("types of the log serialise without failure")
     });
-    (bytes, needed)
+    needed
 }
 
 /// Decodes a value. The bytes must hold nothing else.

@@ -34,6 +34,20 @@ pub struct Request {
     pub command: Command,
     /// Identifies a write that the caller may send again; `None` without an `Idempotency-Key`.
     pub idempotency: Option<Idempotency>,
+    /// The same in all attempts of the write; `None` below [`crate::codec::TICKETS_LEVEL`].
+    #[serde(with = "Since::<22>")]
+    pub ticket: Option<Ticket>,
+}
+
+/// Names a write among those of one process. Only the first entry with a ticket is decided (G7).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Ticket {
+    /// The id that the process has drawn at its start.
+    pub proposer: u64,
+    /// The number of the write.
+    pub number: u64,
+    /// No caller waits for a write with a lower number.
+    pub oldest_open: u64,
 }
 
 /// How long a command id is valid, and how long its outcome is remembered, milliseconds.
@@ -855,6 +869,8 @@ tagged! {
         41 => WebhookLacksSecret(()),
         /// The application still has a provider or a webhook.
         42 => ApplicationInUse(()),
+        /// This attempt does nothing, and no later one will. An earlier attempt may have been decided.
+        43 => TicketClosed(()),
     }
 }
 

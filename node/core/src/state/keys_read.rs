@@ -86,7 +86,10 @@ impl State {
         present: Option<&Session>,
         put: &StoreSession,
     ) -> Option<Arc<Session>> {
-        if matches!(put.condition, PutCondition::Moved(())) {
+        // Most keys have had only one session, and then no record needs to be decoded.
+        let mut revs = self.indexes.by_token.candidates(&put.token.0);
+        let has_no_tombstone = revs.all(|rev| self.indexes.live.contains(rev));
+        if has_no_tombstone || matches!(put.condition, PutCondition::Moved(())) {
             return None;
         }
         let is_update = present.is_some_and(|present| present.user_id == put.user_id);

@@ -12,7 +12,9 @@ pub struct Row {
     /// A tag byte for the kind of row, then the key that orders it, big-endian.
     pub key: Vec<u8>,
     /// The new value; `None` if the row was removed.
-    pub value: Option<Vec<u8>>,
+    pub value: Option<Arc<[u8]>>,
+    /// The length of the value before; `None` if the row is new.
+    pub old_len: Option<usize>,
 }
 
 /// The current digest, and the changes of the current entry.
@@ -36,7 +38,7 @@ impl Ledger {
     }
 
     /// Records that a row changed from `old` to `new`. Ignores a row that stays the same.
-    pub(super) fn write(&mut self, key: Vec<u8>, old: Option<&[u8]>, new: Option<Vec<u8>>) {
+    pub(super) fn write(&mut self, key: Vec<u8>, old: Option<&[u8]>, new: Option<Arc<[u8]>>) {
         if old == new.as_deref() {
             return;
         }
@@ -46,7 +48,11 @@ impl Ledger {
         if let Some(new) = &new {
             self.digest.add(&key, new);
         }
-        self.rows.push(Row { key, value: new });
+        self.rows.push(Row {
+            key,
+            value: new,
+            old_len: old.map(<[u8]>::len),
+        });
     }
 
     pub(super) fn tell(&mut self, event: Event) {

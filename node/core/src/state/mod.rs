@@ -22,6 +22,7 @@ mod ledger;
 mod live;
 mod load;
 mod outbox;
+mod proposers;
 mod providers;
 mod read;
 mod receipts;

@@ -83,7 +83,7 @@ impl<R: Record> Table<R> {
 
     pub(super) fn put(&mut self, record: impl Into<Arc<R>>, ledger: &mut Ledger) {
         let record = record.into();
-        let (key, new) = (record.key(), codec::encode(&*record));
+        let (key, new) = (record.key(), shared_row(&*record, None));
         let old = self.0.insert(key, record).map(|old| codec::encode(&*old));
         ledger.write(key_bytes::<R>(key), old.as_deref(), Some(new));
     }
@@ -143,13 +143,21 @@ pub(super) fn checked<R: Record>(key: &[u8], value: &[u8]) -> Result<R, LoadErro
         tag: R::TAG,
         source,
     })?;
-    if codec::encode(&record) != value {
+    if !is_encoded_as(&record, value) {
         return Err(LoadError::NotCanonical(R::TAG));
     }
     if key_bytes::<R>(record.key()) != key {
         return Err(LoadError::WrongKey(R::TAG));
     }
     Ok(record)
+}
+
+fn is_encoded_as<R: Record>(record: &R, row: &[u8]) -> bool {
+    codec::with_encoded(record, codec::named_level(row), |bytes, _| bytes == row)
+}
+
+fn shared_row<R: Record>(record: &R, likely_level: Option<u32>) -> Arc<[u8]> {
+    codec::with_encoded(record, likely_level, |bytes, _| Arc::from(bytes))
 }
 
 /// The key under which a row is stored.
@@ -178,6 +186,8 @@ pub(super) struct PackedTable<R: Record> {
     rows: Chunks<R::Key, Arc<[u8]>>,
     /// How often a row has changed, for each group of rows. A copy of the table has its own counts.
     changes: ChangeCounts,
+    /// The format level of the row that was last written. The next one usually has the same.
+    last_level: Option<u32>,
 }
 
 /// The stored row of a session at some time.
@@ -230,7 +240,7 @@ impl<R: Record<Key = LogIndex>> PackedTable<R> {
     /// decoding the row.
     pub(super) fn has_record(&self, record: &R) -> bool {
         let row = self.rows.get(record.key());
-        row.is_some_and(|row| **row == *codec::encode(record))
+        row.is_some_and(|row| is_encoded_as(record, row))
     }
 
     /// The row of this key as it is stored.
@@ -296,9 +306,11 @@ impl<R: Record<Key = LogIndex>> PackedTable<R> {
 
     /// Returns how many bytes the row has.
     pub(super) fn put(&mut self, record: &R, ledger: &mut Ledger) -> usize {
-        let (key, new) = (record.key(), codec::encode(record));
+        let key = record.key();
+        let new = shared_row(record, self.last_level);
+        self.last_level = codec::named_level(&new);
         let bytes = new.len();
-        let old = self.rows.insert(key, Arc::from(&*new));
+        let old = self.rows.insert(key, Arc::clone(&new));
         if old.is_some() {
             count_of(&self.changes, key).fetch_add(1, Ordering::Relaxed);
         }
@@ -358,6 +370,7 @@ impl<R: Record> Clone for PackedTable<R> {
         Self {
             rows: self.rows.clone(),
             changes: no_changes(),
+            last_level: None,
         }
     }
 }
@@ -367,6 +380,7 @@ impl<R: Record> Default for PackedTable<R> {
         Self {
             rows: Chunks::default(),
             changes: no_changes(),
+            last_level: None,
         }
     }
 }

@@ -28,6 +28,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+/// How long a node that stops waits for its tables.
+const LAST_CHECKPOINT_WAIT: Duration = Duration::from_secs(2);
+
 /// How many member addresses an invitation contains.
 const INVITATION_ADDRESSES_MAX: usize = 7;
 /// The handle of a node to its cluster. Clones share the same state, and can be used from any
@@ -588,11 +591,16 @@ impl Cluster {
             if let Some(raft) = raft {
                 raft.shutdown().await.map_err(|error| error.to_string())?;
             }
-            tables
-                .sync()
-                .await
-                .map(|_| ())
-                .map_err(|error| error.to_string())
+            tables.stop_compacting();
+            let Ok(synced) =
+                curfew_base::clock::wait::timeout(LAST_CHECKPOINT_WAIT, tables.sync()).await
+            else {
+                tracing::warn!(
+                    "the tables are not up to date yet; the next start takes the rest from the log"
+                );
+                return Ok(());
+            };
+            synced.map(drop).map_err(|error| error.to_string())
         };
         self.0
             .runtime

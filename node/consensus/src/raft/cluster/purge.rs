@@ -20,7 +20,7 @@ const KEPT_BYTES_MAX: u64 = 256 << 20;
 
 /// Purges the entries that the last snapshot contains and no member needs. After a theft, it also
 /// purges entries that the settings would keep, and deletes older snapshots: they have the stolen
-/// keys.
+/// keys. On a disk with little free space, the settings keep no entries either.
 pub(crate) async fn purge_log(local: &Local, monitor: &MemberMonitor) {
     let Some(raft) = local.raft() else { return };
     let (snapshot, purged) = {
@@ -39,6 +39,7 @@ pub(crate) async fn purge_log(local: &Local, monitor: &MemberMonitor) {
     let wanted = snapshot
         .and_then(|at| at.checked_sub(local.settings.log_keep_entries))
         .max(log.last_within(KEPT_BYTES_MAX).checked_sub(1))
+        .max(snapshot.filter(|_| local.store.health.is_space_scarce()))
         .max(clean_from);
     let (Some(snapshot), Some(wanted)) = (snapshot, wanted) else {
         return;
@@ -98,6 +99,8 @@ mod tests {
     use crate::raft::testing::{Plan, TestNode, wait_for};
     use crate::store::Syncer;
     use crate::store::testing::SyncGate;
+    use curfew_base::dice;
+    use curfew_core::command::{Command, Revoke, Selector};
     use std::fs::File;
     use std::io;
     use std::path::Path;
@@ -120,12 +123,33 @@ mod tests {
         );
     }
 
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn full_disk_purges_a_short_log() {
+        let node = TestNode::alone(Plan::new(1).full()).await;
+        for _ in 0..9 {
+            let selector = Selector::SessionId(dice::session_id());
+            let revoke = Revoke {
+                selector,
+                reason: Some("x".repeat(1 << 20)),
+                by: String::new(),
+            };
+            node.cluster
+                .propose(dice::command_id(), Command::Revoke(revoke))
+                .await
+                .unwrap();
+        }
+        let log = &node.cluster.0.local.store.log;
+        wait_for("the log is purged", || log.state().last_purged.is_some()).await;
+    }
+
     /// Holds back the syncs of the tables, and so the end of a snapshot installation.
     struct TablesGate(Arc<SyncGate>);
 
     impl Syncer for TablesGate {
         fn sync(&self, path: &Path, file: &File) -> io::Result<()> {
-            let is_tables = path.parent().is_some_and(|dir| dir.ends_with("tables"));
+            let is_tables = path
+                .parent()
+                .is_some_and(|dir| dir.ends_with("tables.part"));
             if is_tables {
                 self.0.sync(path, file)
             } else {

@@ -38,7 +38,7 @@ impl Handler for ClusterCore {
             PeerRequest::Clock(()) => long_outage::respond(&self.local),
             PeerRequest::Ack(ack) => self.acks.respond(&ack),
             PeerRequest::Facts(()) => Answered::Facts(self.status.facts()),
-            PeerRequest::Health(()) => Answered::Health(self.status.health()),
+            PeerRequest::Health(()) => Answered::Health(self.status.health(from.protocol)),
             PeerRequest::Confirm(ask) => self.confirmations.respond(&ask).await,
             PeerRequest::OlderVerifiers(()) => {
                 Answered::OlderVerifiers(self.acks.hub.without_changes())

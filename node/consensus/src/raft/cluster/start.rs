@@ -162,6 +162,7 @@ fn state_machine(
         member_history: member_history.clone(),
         clock: local.clock.clone(),
         contradiction: local.contradiction.clone(),
+        open_writes: local.open_writes.clone(),
         #[cfg(test)]
         gaps_allowed: false,
     };

@@ -11,8 +11,10 @@ use crate::raft::engine::types::Engine;
 use crate::raft::peers::calls::Calls;
 use crate::raft::peers::local::{Local, RELEASE};
 use crate::raft::peers::wire::{
-    Answered, BackupStatus, MemberFacts, MemberHealth, NodeFacts, PeerRequest,
+    Answered, BackupStatus, MemberFacts, MemberHealth, NodeFacts, PROTOCOL, PeerRequest,
 };
+use crate::store::Stats;
+use curfew_core::codec::TICKETS_LEVEL;
 use curfew_core::domain::{ClusterId, LogIndex, Moment, NodeId, StoreUuid};
 use futures::future::{join, join_all};
 use openraft::ServerState;
@@ -186,7 +188,7 @@ impl StatusReporter {
     /// asked.
     async fn with_its_facts(&self, member: MemberStatus) -> MemberStatus {
         let (facts, health) = if member.node_id == self.local.node_id() {
-            (Some(self.facts()), self.health())
+            (Some(self.facts()), self.health(PROTOCOL))
         } else if member.reachable == Some(false) {
             (None, None)
         } else {
@@ -256,8 +258,13 @@ impl StatusReporter {
         (membership.voter_ids().count(), tolerance)
     }
 
-    pub(crate) fn health(&self) -> Option<MemberHealth> {
-        self.health.get().and_then(|source| source())
+    /// The health of this node, as far as a member with this protocol can read it.
+    pub(crate) fn health(&self, protocol: u32) -> Option<MemberHealth> {
+        let seconds = Stats::get(&self.local.store.health.stats().full_in_seconds);
+        Some(MemberHealth {
+            disk_full_in_seconds: (seconds > 0 && protocol >= TICKETS_LEVEL).then_some(seconds),
+            ..self.health.get()?()?
+        })
     }
 
     /// What this node knows about itself.

@@ -8,6 +8,7 @@ use super::purge::{clean_from, purge_log};
 use super::reads::Reads;
 use super::tolerance::ToleranceLog;
 use crate::raft::peers::local::Local;
+use crate::store::Stats;
 use curfew_base::clock::{BootTime, wait};
 use curfew_base::dice;
 use curfew_core::codec;
@@ -25,6 +26,8 @@ const FORMER_SILENT_MAX_MS: u64 = 5_000;
 /// A snapshot is due when the log has this many bytes more than at the last one, whatever the number
 /// of entries. For a larger state, the log must also be as long as the last snapshot.
 const SNAPSHOT_LOG_BYTES_MIN: u64 = 256 << 20;
+/// The same on a disk with little free space.
+const SCARCE_LOG_BYTES_MIN: u64 = 8 << 20;
 
 /// How old the last entry may be before the leader writes another one that only carries the time,
 /// milliseconds (a day). After a restart, a cluster without recent entries looks as if it had been
@@ -222,9 +225,20 @@ async fn snapshot_when_due(local: &Local, last_snapshot: &mut Option<u64>) {
         let newest = local.store.snapshots.newest().map_or(0, |file| file.len());
         local.store.log.bytes_after(asked) >= SNAPSHOT_LOG_BYTES_MIN.max(newest)
     };
+    let frees_space = || {
+        let disk = &local.store.health;
+        let rows_bytes = Stats::get(&disk.stats().rows_bytes);
+        let has_shrunk =
+            (local.store.snapshots.newest()).is_some_and(|file| file.is_oversized(rows_bytes));
+        let is_log_in_the_way = disk.is_space_scarce()
+            && local.store.log.bytes_after(snapshot) >= SCARCE_LOG_BYTES_MIN.max(rows_bytes);
+        disk.has_room_for_snapshot() && (has_shrunk || is_log_in_the_way)
+    };
     let is_clean_due =
         || clean_from(local).is_some_and(|clean| snapshot < clean && clean <= applied);
-    if applied >= asked + due || applied > asked && (is_clean_due() || is_log_long()) {
+    if applied >= asked + due
+        || applied > asked && (is_clean_due() || is_log_long() || frees_space())
+    {
         *last_snapshot = Some(applied);
         if let Err(error) = raft.trigger().snapshot().await {
             tracing::warn!(%error, "the node could not request a snapshot");

@@ -382,6 +382,7 @@ mod tests {
                 drawn_at: Moment(1),
                 command,
                 idempotency: None,
+                ticket: None,
             })
         };
         let (old, new) = (

@@ -1,9 +1,10 @@
 //! Proposes writes: to openraft if this node leads, else to the leader. Repeats the attempt under
-//! the same command id until the result is certain or the time is up (G7).
+//! the same ticket until the result is certain or the time is up (G7).
 
 use super::write_queues::{EndedWrite, FORWARD_TIMEOUT_MS, WriteQueues};
 use crate::feed::Hub;
 use crate::propose::{Done, NotDone, ProposeError, WriteDeadline};
+use crate::raft::engine::open_writes::{OpenWrite, SeenOutcome};
 use crate::raft::engine::state_machine::AppliedIndex;
 use crate::raft::peers::calls::Calls;
 use crate::raft::peers::local::Local;
@@ -17,7 +18,7 @@ use curfew_base::clock::wait::{Deadline, sleep, timeout, timeout_at};
 use curfew_base::dice;
 use curfew_core::codec;
 use curfew_core::command::{Command, DeleteExpired, Outcome, Refusal, Request};
-use curfew_core::domain::{CommandId, Idempotency, Moment};
+use curfew_core::domain::{CommandId, Idempotency, LogIndex, Moment};
 use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,17 +81,22 @@ impl Writes {
         let Some(begin_ms) = limits.begin_ms.checked_sub(age_ms()) else {
             return Err(NotDone::TooOld.into());
         };
+        let mut open = self.open_write();
         let mut request = Request {
             id,
             drawn_at: drawn_at(),
             command,
             idempotency,
+            ticket: open.as_ref().map(|open| open.ticket),
         };
-        let (body, needed_protocol) = codec::encode_with_level(&request);
+        let likely_level = request.ticket.map(|_| codec::TICKETS_LEVEL);
+        let (mut body, needed_protocol) =
+            codec::with_encoded(&request, likely_level, |bytes, level| {
+                (Bytes::copy_from_slice(bytes), level)
+            });
         if body.len() > WRITE_BYTES_MAX {
             return Err(NotDone::Overloaded("write_bytes_max").into());
         }
-        let mut body = Bytes::from(body);
         let span = spans::write(&request);
         let mut redrawn = false;
         let deadline = Deadline::after(Duration::from_millis(
@@ -100,9 +106,20 @@ impl Writes {
         let mut perhaps_done = false;
         loop {
             let attempt = self.attempt(body.clone(), needed_protocol, revokes(&request.command));
-            let Ok(ended) = timeout_at(deadline, attempt).await else {
+            let Ok(mut ended) = timeout_at(deadline, attempt).await else {
                 return Err(ProposeError::Unknown);
             };
+            if let Some(open) = &mut open
+                && let ProposalResult::Done((index, Outcome::Refused(Refusal::TicketClosed(())))) =
+                    ended.ending
+            {
+                let Some(first) = self.first_outcome(open, index, deadline).await? else {
+                    // No attempt was decided, and none can be. So the write begins again.
+                    (body, perhaps_done) = (self.with_new_ticket(&mut request, Some(open)), false);
+                    continue;
+                };
+                ended.ending = ProposalResult::Done(first);
+            }
             let (result, index) = match &ended.ending {
                 ProposalResult::Done((index, Outcome::Refused(_))) => ("refused", Some(*index)),
                 ProposalResult::Done((index, _)) => ("done", Some(*index)),
@@ -125,12 +142,13 @@ impl Writes {
                         return Err(NotDone::TooOld.into());
                     }
                     request.drawn_at = drawn_at();
-                    body = Bytes::from(codec::encode(&request));
+                    body = self.with_new_ticket(&mut request, open.as_mut());
                     continue;
                 }
-                // The refusal covers only this attempt: an earlier one under the same id may have
-                // been in time.
-                ProposalResult::Done((_, outcome)) if perhaps_done && !settles(&outcome) => {
+                // Without a ticket, an earlier attempt may have had an effect, or may still have one.
+                ProposalResult::Done((_, Outcome::Refused(_) | Outcome::Count(0)))
+                    if perhaps_done && open.is_none() =>
+                {
                     return Err(ProposeError::Unknown);
                 }
                 ProposalResult::Done((index, outcome)) => {
@@ -187,6 +205,44 @@ impl Writes {
                 });
             }
             self.leader_change(Duration::from_millis(RETRY_MS)).await;
+        }
+    }
+
+    /// Returns `None` as long as a member cannot read tickets.
+    fn open_write(&self) -> Option<OpenWrite<'_>> {
+        let has_tickets = self.local.view.read().has_level(codec::TICKETS_LEVEL);
+        has_tickets.then(|| self.local.open_writes.open())
+    }
+
+    /// Encodes the request as a new write.
+    fn with_new_ticket<'a>(
+        &'a self,
+        request: &mut Request,
+        open: Option<&mut OpenWrite<'a>>,
+    ) -> Bytes {
+        if let Some(open) = open {
+            *open = self.local.open_writes.open();
+            request.ticket = Some(open.ticket);
+        }
+        codec::encode(request).into()
+    }
+
+    /// The outcome of a write whose ticket the entry at `closed_at` has found closed. `None` if no entry
+    /// has decided the write.
+    async fn first_outcome(
+        &self,
+        write: &OpenWrite<'_>,
+        closed_at: LogIndex,
+        deadline: Deadline,
+    ) -> Result<Option<(LogIndex, Outcome)>, ProposeError> {
+        let is_complete = write.seen() != SeenOutcome::Undecided
+            || timeout_at(deadline, self.applied.at_least(closed_at))
+                .await
+                .is_ok();
+        match write.seen() {
+            SeenOutcome::Decided(index, outcome) => Ok(Some((index, outcome))),
+            SeenOutcome::Undecided if is_complete => Ok(None),
+            SeenOutcome::Undecided | SeenOutcome::Skipped => Err(ProposeError::Unknown),
         }
     }
 
@@ -298,22 +354,4 @@ impl Writes {
 
 fn revokes(command: &Command) -> bool {
     matches!(command, Command::Revoke(_) | Command::WithdrawSigningKey(_))
-}
-
-/// Whether the outcome holds for all attempts under the same id, not only for the last one.
-fn settles(outcome: &Outcome) -> bool {
-    !matches!(outcome, Outcome::Refused(Refusal::CommandTooOld(())))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn g7_expired_id_leaves_earlier_attempt_unknown() {
-        assert!(!settles(&Outcome::Refused(Refusal::CommandTooOld(()))));
-        assert!(
-            settles(&Outcome::Refused(Refusal::SessionNotFound(()))) && settles(&Outcome::Count(0))
-        );
-    }
 }

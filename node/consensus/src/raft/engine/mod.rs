@@ -3,6 +3,7 @@
 pub(crate) mod contradiction;
 pub(crate) mod log_storage;
 pub(crate) mod member_history;
+pub(crate) mod open_writes;
 pub(crate) mod recovered;
 pub(crate) mod state_machine;
 #[cfg(test)]

@@ -2,10 +2,10 @@
 
 use super::state_machine::decode;
 use super::types::{BATCH_BYTES_MAX, Member, Proposal, decode_membership};
-use crate::store::{LogEntry, LogPos, Opened, Payload};
+use crate::store::{LogEntry, LogPos, Opened, Payload, StoreError};
 use bytes::Bytes;
 use curfew_core::domain::NodeId;
-use curfew_core::state::{Loader, State, StateWriter, View};
+use curfew_core::state::{Loader, Row, State, StateWriter, View};
 
 /// The state of a node, as read from its disk.
 pub struct Recovered {
@@ -19,18 +19,27 @@ pub struct Recovered {
     pub(crate) membership: (Option<LogPos>, Bytes),
 }
 
-/// Reads the tables of an opened store into memory.
+/// Reads the tables of an opened store into memory, and applies the committed entries that they lack.
+/// Blocking.
 ///
 /// # Errors
-/// A sentence for the operator, when the tables are damaged.
+/// A sentence for the operator, when the store is damaged.
 pub fn recover(opened: &Opened) -> Result<Recovered, String> {
-    let (state, last, membership) = read_tables(opened)?;
-    let writer = StateWriter::new(state);
+    let mut replay = Replay::from_tables(opened)?;
+    if let Some(committed) = opened.log.committed().max(opened.log.promised()) {
+        replay.apply_log(opened, committed, |at, membership, rows| {
+            opened.tables.queue(at, membership, rows)
+        })?;
+    }
+    opened
+        .shrink_tables(replay.state.rows())
+        .map_err(|error| error.to_string())?;
+    let writer = StateWriter::new(replay.state);
     Ok(Recovered {
         view: writer.view().clone(),
         writer,
-        last,
-        membership,
+        last: replay.last,
+        membership: replay.membership,
     })
 }
 
@@ -46,69 +55,100 @@ pub struct Survivor {
 
 /// Reads the tables, and applies every entry of the log that follows them. The node cannot know
 /// whether the last entries were committed. They may be acknowledged writes, so it takes them all.
+/// Blocking.
 ///
 /// # Errors
 /// A sentence for the operator, when the store is damaged or has no log.
-pub async fn recover_with_log(opened: &Opened) -> Result<Survivor, String> {
-    let (mut state, applied, (_, mut membership)) = read_tables(opened)?;
+pub fn recover_with_log(opened: &Opened) -> Result<Survivor, String> {
+    opened.tables.stop_compacting();
+    let mut replay = Replay::from_tables(opened)?;
     let last = opened
         .log
         .state()
         .last
-        .max(applied)
+        .max(replay.last)
         .ok_or("the log is empty")?;
-    let mut next = applied.map_or(0, |applied| applied.index + 1);
-    while next <= last.index {
-        let read = opened.log.read_some(next..last.index + 1, BATCH_BYTES_MAX);
-        let entries = read.await.map_err(|error| error.to_string())?;
-        if entries.is_empty() {
-            return Err(format!("the log has no entry {next}"));
-        }
-        for LogEntry { at, payload } in entries {
-            next = at.index + 1;
-            match payload {
-                Payload::Blank => state.skip(at.index),
-                Payload::Membership(bytes) => {
-                    state.skip(at.index);
-                    membership = bytes;
-                }
-                Payload::Command(bytes) => {
-                    let (stamp, request) =
-                        decode(&Proposal::from_log(bytes)).map_err(|error| error.to_string())?;
-                    state.apply(at.index, state.believed(stamp), *request);
-                }
-            }
-        }
-    }
-    let members = decode_membership(&membership)?
+    replay.apply_log(opened, last, |_, _, _| Ok(()))?;
+    let members = decode_membership(&replay.membership.1)?
         .nodes()
         .map(|(id, member)| (*id, member.clone()))
         .collect();
     Ok(Survivor {
-        state,
+        state: replay.state,
         last,
         members,
     })
 }
 
-/// The state of the tables, the last entry in it, and the last membership with its position.
-#[allow(clippy::type_complexity)]
-fn read_tables(
-    opened: &Opened,
-) -> Result<(State, Option<LogPos>, (Option<LogPos>, Bytes)), String> {
-    let mut loader = Loader::new();
-    let mut row =
-        |key: &[u8], value: &[u8]| loader.row(key, value).map_err(|error| error.to_string());
-    let meta = opened
-        .tables
-        .load(&mut row)
-        .map_err(|error| error.to_string())?;
-    let state = loader
-        .finish(meta.last_applied.map_or(0, |last| last.index))
-        .map_err(|error| error.to_string())?;
-    Ok((
-        state,
-        meta.last_applied,
-        meta.membership.unwrap_or((None, Bytes::new())),
-    ))
+/// A state, its last entry, and its last membership with the position.
+struct Replay {
+    state: State,
+    last: Option<LogPos>,
+    membership: (Option<LogPos>, Bytes),
+}
+
+impl Replay {
+    fn from_tables(opened: &Opened) -> Result<Self, String> {
+        let mut loader = Loader::new();
+        let mut row =
+            |key: &[u8], value: &[u8]| loader.row(key, value).map_err(|error| error.to_string());
+        let meta = opened
+            .tables
+            .load(&mut row)
+            .map_err(|error| error.to_string())?;
+        let state = loader
+            .finish(meta.last_applied.map_or(0, |last| last.index))
+            .map_err(|error| error.to_string())?;
+        Ok(Self {
+            state,
+            last: meta.last_applied,
+            membership: meta.membership.unwrap_or_default(),
+        })
+    }
+
+    /// Applies the entries up to `upto`. `changed` gets what each of them has changed.
+    fn apply_log(
+        &mut self,
+        opened: &Opened,
+        upto: LogPos,
+        changed: impl Fn(LogPos, Option<(LogPos, Bytes)>, Vec<Row>) -> Result<(), StoreError>,
+    ) -> Result<(), String> {
+        loop {
+            let next = self.last.map_or(0, |last| last.index + 1);
+            if next > upto.index {
+                return Ok(());
+            }
+            let read = opened
+                .log
+                .read_blocking(&(next..upto.index + 1), BATCH_BYTES_MAX);
+            let entries = read.map_err(|error| error.to_string())?;
+            if entries.first().is_none_or(|first| first.at.index != next) {
+                return Err(format!("the log has no entry {next}"));
+            }
+            for LogEntry { at, payload } in entries {
+                let rows = self.apply(at, payload)?;
+                let (changed_at, members) = &self.membership;
+                let membership = (*changed_at == Some(at)).then(|| (at, members.clone()));
+                changed(at, membership, rows).map_err(|error| error.to_string())?;
+            }
+        }
+    }
+
+    fn apply(&mut self, at: LogPos, payload: Payload) -> Result<Vec<Row>, String> {
+        self.last = Some(at);
+        match payload {
+            Payload::Blank => {}
+            Payload::Membership(bytes) => self.membership = (Some(at), bytes),
+            Payload::Command(bytes) => {
+                let (stamp, request) =
+                    decode(&Proposal::from_log(bytes)).map_err(|error| error.to_string())?;
+                return Ok(self
+                    .state
+                    .apply(at.index, self.state.believed(stamp), *request)
+                    .rows);
+            }
+        }
+        self.state.skip(at.index);
+        Ok(Vec::new())
+    }
 }

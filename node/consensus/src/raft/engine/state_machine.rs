@@ -5,6 +5,7 @@
 
 use super::contradiction::Contradiction;
 use super::member_history::MemberHistory;
+use super::open_writes::OpenWrites;
 use super::types::{
     AppliedOutcome, Engine, Proposal, decode_membership, encode_membership, io_error, member_ids,
     pos, snapshot_meta, stored_membership,
@@ -25,12 +26,6 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
-
-/// The estimated size of a session in the first snapshot, bytes.
-const SESSION_BYTES: u64 = 1_024;
-/// The space that a snapshot must leave free, bytes. A snapshot that fills the disk would stop the
-/// log.
-const SNAPSHOT_LEAVES_BYTES: u64 = 32 << 20;
 
 /// How many entries are applied while the lock of the state is held once.
 const APPLY_BATCH_MAX: usize = 256;
@@ -62,6 +57,8 @@ pub(crate) struct StateMachine {
     pub(crate) clock: Clock,
     /// Gets the digest of the state after each entry.
     pub(crate) contradiction: Contradiction,
+    /// Gets the outcomes of the writes of this process.
+    pub(crate) open_writes: Arc<OpenWrites>,
     /// Whether entries may be applied without their predecessors. Only openraft's test suite does
     /// that.
     #[cfg(test)]
@@ -145,13 +142,16 @@ impl StateMachine {
             self.check_next(at.index)?;
             answers.push(match what {
                 Work::Request(stamp, request) => {
-                    let stamped = state.believed(stamp);
+                    let (stamped, ticket) = (state.believed(stamp), request.ticket);
                     let Applied {
                         index,
                         outcome,
                         rows: changed,
                         events: told,
                     } = state.apply(at.index, stamped, *request);
+                    if let Some(ticket) = ticket {
+                        self.open_writes.note_applied(ticket, index, &outcome);
+                    }
                     rows.extend(changed);
                     events.extend(told);
                     AppliedOutcome(index, outcome)
@@ -198,17 +198,6 @@ impl StateMachine {
         self.applied.send_replace(applied);
     }
 
-    /// The estimated size of the next snapshot, bytes.
-    fn next_snapshot_bytes(&self) -> u64 {
-        match self.snapshots.newest() {
-            Some(newest) => newest.len().saturating_add(newest.len() / 4),
-            None => {
-                let state = self.state.view().read();
-                (state.active_sessions() + state.tombstones()).saturating_mul(SESSION_BYTES)
-            }
-        }
-    }
-
     fn meta(&self) -> SnapshotMeta {
         SnapshotMeta {
             last: self.last,
@@ -246,8 +235,8 @@ impl RaftStateMachine<Engine> for StateMachine {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotWriting> {
-        let needed = self.next_snapshot_bytes();
-        if !force && !has_room(self.disk.free_space(), needed) {
+        let needed = self.disk.snapshot_room() + self.tables.queued_bytes();
+        if !force && self.disk.free_space() < needed {
             tracing::warn!(
                 needed,
                 free = self.disk.free_space(),
@@ -309,6 +298,7 @@ impl RaftStateMachine<Engine> for StateMachine {
             .unwrap_or_else(PoisonError::into_inner)
             .installed(members, self.clock.boot());
         tracing::info!(index = last.index, "installed a snapshot");
+        self.open_writes.note_snapshot();
         self.listener.installed(last.index);
         self.applied.send_replace(last.index);
         Ok(())
@@ -341,10 +331,6 @@ async fn next_batch(
         };
     }
     Ok(batch)
-}
-
-fn has_room(free: u64, needed: u64) -> bool {
-    free >= needed.saturating_add(SNAPSHOT_LEAVES_BYTES)
 }
 
 fn opened(file: SnapshotFile) -> Result<SnapshotOf<Engine, SnapshotFile>, io::Error> {
@@ -414,19 +400,5 @@ impl AppliedIndex {
         {
             std::future::pending::<()>().await;
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn snapshot_is_not_begun_without_enough_space() {
-        assert!(
-            has_room(SNAPSHOT_LEAVES_BYTES + 7, 7)
-                && !has_room(SNAPSHOT_LEAVES_BYTES + 6, 7)
-                && !has_room(u64::MAX - 1, u64::MAX)
-        );
     }
 }

@@ -109,6 +109,7 @@ impl StoreBuilder<Engine, LogStorage, OverTheWire, TempDir> for EmptyStores {
             member_history: Arc::new(Mutex::new(MemberHistory::new(BTreeSet::new(), BootTime(0)))),
             clock: Clock::system(),
             contradiction: contradiction.clone(),
+            open_writes: super::open_writes::OpenWrites::new(),
             // The suite applies single entries without their predecessors.
             gaps_allowed: true,
         };

@@ -14,6 +14,7 @@ use super::wire::{ClientEndpoints, Inherited, Place};
 use super::wire::{DISKS_SINCE, OLDEST_PROTOCOL, PROTOCOL};
 use crate::raft::engine::Raft;
 use crate::raft::engine::contradiction::Contradiction;
+use crate::raft::engine::open_writes::OpenWrites;
 use crate::raft::engine::types::{Engine, Member, to_vote};
 use crate::store::{Opened, Vote};
 use curfew_base::clock::{BootTime, Clock, ClusterClock};
@@ -130,6 +131,8 @@ pub(crate) struct Local {
     pub(crate) disks: Disks,
     /// Whether the data of this node contradicts the cluster.
     pub(crate) contradiction: Contradiction,
+    /// The writes of this process whose callers wait.
+    pub(crate) open_writes: Arc<OpenWrites>,
     pub(crate) former_cluster: FormerCluster,
     moved_members: MovedMembers,
     raft: OnceLock<Raft>,
@@ -148,6 +151,7 @@ impl Local {
     ) -> Self {
         Self {
             disks: Disks::new(store.history.clone()),
+            open_writes: OpenWrites::new(),
             contradiction: Contradiction::new(store.history.clone()),
             settings,
             store,

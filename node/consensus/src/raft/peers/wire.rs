@@ -371,6 +371,9 @@ pub struct MemberHealth {
     /// The present certificates, by the name of their listener. `None` if the cluster's CA has not
     /// issued one yet.
     pub certificates: BTreeMap<String, Option<Validity>>,
+    /// In how many seconds its disk is full at the present pace, if that is in sight.
+    #[serde(with = "codec::Since::<22>")]
+    pub disk_full_in_seconds: Option<u64>,
 }
 
 /// When clients accept a certificate. `None` if the time cannot be read.

@@ -226,6 +226,15 @@ impl Log {
         answered.await.map_err(|_| self.over())?
     }
 
+    /// As [`Self::read_some`], on the thread of the caller.
+    pub(crate) fn read_blocking(
+        &self,
+        range: &Range<u64>,
+        bytes_max: usize,
+    ) -> Result<Vec<LogEntry>, StoreError> {
+        self.0.shared.read(range, bytes_max)
+    }
+
     /// As [`Self::read_some`], but without waiting. Returns `None` if an entry of `range` must be
     /// read from the disk.
     ///

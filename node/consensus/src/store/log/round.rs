@@ -11,7 +11,7 @@ use super::segments::SegmentWriter;
 /// How many runs of entries a truncation removes from the database in one batch.
 const TRUNCATE_CHUNK: usize = 1_000;
 /// The most bytes of entries that go into the database without a sync, unless one entry is longer.
-/// With more, a power cut can damage the database; tables/writer.rs says why.
+/// With more, a power cut can damage the database; tables/runs.rs says why.
 pub(super) const BATCH_BYTES_MAX: usize = 256 * 1024;
 
 /// What a round has appended.

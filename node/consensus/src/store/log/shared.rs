@@ -71,6 +71,11 @@ impl LogState {
         self.synced.subscribe()
     }
 
+    /// The size of all entries, to about a megabyte.
+    pub(in crate::store) fn bytes(&self) -> u64 {
+        self.memory().sizes.bytes_after(0)
+    }
+
     /// The parts of the log that the tables watch.
     pub(in crate::store) fn watched(&self) -> WatchedLog {
         WatchedLog {
@@ -84,13 +89,12 @@ impl LogState {
         let committed = self.memory().committed;
         let synced = *self.synced.borrow();
         match (committed, synced) {
-            (Some(committed), Some(synced)) => {
-                self.marker
-                    .promise_committed(if committed.index <= synced.index {
-                        committed
-                    } else {
-                        synced
-                    })
+            (Some(committed), Some(synced)) if committed.index <= synced.index => {
+                self.marker.promise_committed(committed)
+            }
+            // An entry of another term may be one that a snapshot is about to replace.
+            (Some(committed), Some(synced)) if committed.term == synced.term => {
+                self.marker.promise_committed(synced)
             }
             _ => Ok(()),
         }

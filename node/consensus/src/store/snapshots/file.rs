@@ -92,6 +92,11 @@ impl SnapshotFile {
         self.len
     }
 
+    /// Whether the file is much larger than a state with rows of this size needs.
+    pub(crate) fn is_oversized(&self, rows_bytes: u64) -> bool {
+        self.len > rows_bytes + rows_bytes / 2 + (32 << 20)
+    }
+
     /// Reads up to `max` bytes from `offset` on, but at most 16 MiB. Returns fewer only at the end
     /// of the file. Blocking.
     ///

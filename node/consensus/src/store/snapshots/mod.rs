@@ -137,7 +137,7 @@ impl Snapshots {
     }
 
     /// Verifies a synced draft, gives it its final name, and removes the oldest snapshots beyond
-    /// the number to keep.
+    /// the number to keep, and those of a much larger state.
     fn keep(&self, draft: Draft) -> Result<SnapshotFile, StoreError> {
         let file = SnapshotFile::open(&draft.path)?;
         file.verify()?;
@@ -152,7 +152,9 @@ impl Snapshots {
         files.retain(|other| other.path() != file.path());
         files.push(file.clone());
         files.sort_by_key(|file| file.meta().index());
-        while files.len() > self.0.kept {
+        while files.len() > self.0.kept
+            || files[0].meta().index() < file.meta().index() && files[0].is_oversized(file.len())
+        {
             remove(files.remove(0).path());
         }
         Stats::add(&self.0.health.stats().snapshots, 1);

@@ -1,18 +1,15 @@
-//! Blocks: new rows that are stored together under one key, since format 4.
-//!
-//! sled spends about 10 us and 1,000 bytes on each key, whatever its value. So a burst of new rows goes
-//! into blocks. A block never changes. If one of its rows changes, that row gets a key of its own, which
-//! takes precedence. If one of its rows is removed, all others get keys of their own, and the block goes.
+//! Blocks: short rows of the base that are stored together under one key, since format 4. sled spends
+//! about 10 us on each key, whatever its value.
 //!
 //! The key of a block is `b` + the key of its last row. Its value is sealed, and has
-//! `[key length u16][value length u16][key][value]` for each row, in key order. A row goes into a block
-//! only if its key is above all keys of its kind, so no two blocks overlap. The first byte of a key is its
-//! kind.
+//! `[key length u16][value length u16][key][value]` for each row, in key order. No two blocks overlap.
+//! The keys of a block have the same first byte, which releases before level 22 rely on.
 
-use super::super::database::{Batch, Database, StoredBytes};
+use super::super::database::{Database, StoredBytes};
 use super::super::error::StoreError;
-use super::super::fields::{Fields, PART_BYTES, SEAL_BYTES, unseal};
+use super::super::fields::{Fields, PART_BYTES, SEAL_BYTES, seal, unseal};
 use super::super::row::ROW_KEY_BYTES_MAX;
+use super::filler::Filler;
 
 /// The first key of all blocks, and the first key after them.
 pub(super) const BLOCKS: (&[u8], &[u8]) = (b"b", b"c");
@@ -20,35 +17,53 @@ pub(super) const BLOCKS: (&[u8], &[u8]) = (b"b", b"c");
 const BLOCK_BYTES: usize = 3 * 1024;
 /// A longer value gains little from a block.
 pub(super) const VALUE_BYTES_MAX: usize = 1_024;
-/// Fewer rows get keys of their own.
-pub(super) const ROWS_MIN: usize = 4;
 
 /// The key and the value of a row.
 pub(super) type RowBytes<'a> = (&'a [u8], &'a [u8]);
 
-/// Adds new rows of one kind to the batch. They must be in key order, and have short values. Returns the
-/// last rows if they are too few for a block.
-pub(super) fn put<'a, 'b>(batch: &mut Batch, rows: &'a [RowBytes<'b>]) -> &'a [RowBytes<'b>] {
-    const { assert!(SEAL_BYTES + BLOCK_BYTES + 4 + ROW_KEY_BYTES_MAX + VALUE_BYTES_MAX <= PART_BYTES) };
-    let (mut rest, mut body) = (rows, Vec::new());
-    while rest.len() >= ROWS_MIN {
-        let mut last: &[u8] = &[];
-        while body.len() < BLOCK_BYTES
-            && let Some((key, value)) = rest.split_off_first()
-        {
-            for len in [key.len(), value.len()] {
-                let len =
-                    u16::try_from(len).expect("keys and short values have two bytes of length");
-                body.extend_from_slice(&len.to_be_bytes());
-            }
-            body.extend_from_slice(key);
-            body.extend_from_slice(value);
-            last = key;
+/// The block that is being written.
+#[derive(Default)]
+pub(super) struct OpenBlock {
+    body: Vec<u8>,
+    last_key: Vec<u8>,
+}
+
+impl OpenBlock {
+    /// Adds a row with a short value, to this block or to the next one.
+    pub(super) fn add(
+        &mut self,
+        filler: &mut Filler<'_>,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<(), StoreError> {
+        const {
+            assert!(
+                SEAL_BYTES + BLOCK_BYTES + 4 + ROW_KEY_BYTES_MAX + VALUE_BYTES_MAX <= PART_BYTES
+            )
+        };
+        if self.body.len() >= BLOCK_BYTES || self.last_key.first() != key.first() {
+            self.close(filler)?;
         }
-        batch.seal(&block_key(last), &body);
-        body.clear();
+        for len in [key.len(), value.len()] {
+            let len = u16::try_from(len).expect("keys and short values have two bytes of length");
+            self.body.extend_from_slice(&len.to_be_bytes());
+        }
+        self.body.extend_from_slice(key);
+        self.body.extend_from_slice(value);
+        key.clone_into(&mut self.last_key);
+        Ok(())
     }
-    rest
+
+    /// Writes the block, if it has a row.
+    pub(super) fn close(&mut self, filler: &mut Filler<'_>) -> Result<(), StoreError> {
+        if self.body.is_empty() {
+            return Ok(());
+        }
+        let key = [BLOCKS.0, &self.last_key].concat();
+        let record = seal(&key, &self.body);
+        self.body.clear();
+        filler.put(key, record)
+    }
 }
 
 /// A block as it is stored.
@@ -58,18 +73,10 @@ pub(super) struct Block {
 }
 
 impl Block {
-    /// The blocks in key order, from the one on that has `key` if any has it.
-    pub(super) fn all_from<'a>(
-        db: &'a Database,
-        key: &[u8],
-    ) -> impl Iterator<Item = Result<Self, StoreError>> + use<'a> {
-        let pairs = db.range(&block_key(key), BLOCKS.1);
+    /// The blocks in key order.
+    pub(super) fn all(db: &Database) -> impl Iterator<Item = Result<Self, StoreError>> {
+        let pairs = db.range(BLOCKS.0, BLOCKS.1);
         pairs.map(|pair| pair.map(|(key, record)| Self { key, record }))
-    }
-
-    /// The key of its last row.
-    pub(super) fn last_key(&self) -> &[u8] {
-        &self.key[1..]
     }
 
     /// Its rows, in key order. The CRC is checked.
@@ -77,13 +84,9 @@ impl Block {
         unseal(&self.key, &self.record)
             .and_then(decode)
             .ok_or_else(|| {
-                let key = curfew_base::secret::hex(self.last_key());
+                let key = curfew_base::secret::hex(&self.key[1..]);
                 db.damaged(format!("the rows up to {key} have a wrong checksum"))
             })
-    }
-
-    pub(super) fn remove(&self, batch: &mut Batch) {
-        batch.remove(&self.key);
     }
 }
 
@@ -97,10 +100,6 @@ fn decode(body: &[u8]) -> Option<Vec<RowBytes<'_>>> {
         ));
     }
     Some(rows)
-}
-
-fn block_key(last: &[u8]) -> Vec<u8> {
-    [BLOCKS.0, last].concat()
 }
 
 #[cfg(test)]

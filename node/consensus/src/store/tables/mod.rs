@@ -1,40 +1,36 @@
 //! The rows of the state on this disk, written behind the state in memory.
 //!
-//! Changes of the state are queued here and gather for a moment. Then a separate thread writes them
-//! in batches. A row that changed several times is written once. Each batch names the last entry
-//! that it contains, and is synced (writer.rs says why). After a crash the log is replayed from
-//! `last_applied`, so the log is not purged beyond what is durable here.
+//! Changes gather in a backlog. At a checkpoint, a separate thread adds the last value of each changed row
+//! to the database, as a run. When the file has grown too large, that thread copies the rows into a new
+//! database. After a crash the log is replayed from the last checkpoint, so it is not purged beyond that.
 
+mod backlog;
+mod base;
 mod blocks;
-mod layout;
-mod placement;
+mod filler;
+mod meta;
 mod rows;
+mod runs;
 mod writer;
 
 pub(super) use rows::Rows;
 
-use super::database::Database;
 use super::entry::LogPos;
 use super::error::StoreError;
 use super::health::{Health, Stats, Thread};
 use super::log::WatchedLog;
-use super::row::{MEMBERSHIP_BYTES_MAX, TablesMeta, check_sizes};
+use super::row::{MEMBERSHIP_BYTES_MAX, TablesMeta, check_sizes, stored_bytes};
 use super::snapshots::SnapshotFile;
+use backlog::{AppliedRows, Backlog};
 use bytes::Bytes;
 use curfew_core::state::Row;
-use rows::Write;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Sender, channel, sync_channel};
+use std::sync::{Arc, Mutex};
 use std::{mem, thread};
-use tokio::sync::{Semaphore, mpsc, oneshot};
-use writer::{Job, TableWriter, weight};
+use tokio::sync::{Notify, oneshot};
+use writer::{OnDurable, TableJob, TableState, TableWriter};
 
-/// When this many bytes of keys and values are queued, the writer does not wait for more. This is a
-/// quarter of the limit of a batch, because sled writes each row more than once.
-const ENOUGH_BYTES: usize = 64 * 1024;
-/// A queued row counts as one more for each of these bytes that it has.
-const ROW_SHARE_BYTES: usize = 1_024;
 /// At a start, the reader hands over this many rows at once, or fewer with this many bytes.
 const READ_ROWS: usize = 1_000;
 const READ_BYTES: usize = 1 << 20;
@@ -47,18 +43,9 @@ const READ_BATCHES_MAX: usize = 8;
 pub(crate) struct Tables(Arc<TableParts>);
 
 struct TableParts {
-    db: Arc<Database>,
-    health: Health,
-    room: Arc<Semaphore>,
-    room_max: u32,
-    /// The last entry whose rows were queued. The lock is held while a job is queued, so that jobs
-    /// are queued in the order of the log.
-    queued: Mutex<Option<LogPos>>,
-    jobs: mpsc::UnboundedSender<Job>,
-    /// Wakes the writer, which otherwise lets rows gather.
-    bell: SyncSender<()>,
-    /// How many bytes were queued since they last caused the bell to ring.
-    gathered: AtomicUsize,
+    state: Arc<TableState>,
+    queued_rows_max: usize,
+    jobs: Sender<TableJob>,
     thread: Thread,
 }
 
@@ -69,36 +56,45 @@ impl Tables {
         queued_rows_max: usize,
         log: WatchedLog,
     ) -> Result<Self, StoreError> {
-        let room_max = u32::try_from(queued_rows_max)
-            .unwrap_or(u32::MAX >> 4)
-            .clamp(1, u32::MAX >> 4);
-        let (jobs, queue) = mpsc::unbounded_channel();
-        let (db, queued) = (Arc::clone(&rows.db), Mutex::new(rows.written()));
-        // Several rings before the writer reacts count as one.
-        let (bell, called) = sync_channel(1);
-        let writer = TableWriter::new(rows, health.clone(), log, called);
-        let thread = health.spawn("table-writer", move || writer.run(queue))?;
-        let room = Arc::new(Semaphore::new(room_max as usize));
-        Ok(Self(Arc::new(TableParts {
-            db,
+        let state = Arc::new(TableState {
+            backlog: Mutex::new(Backlog::after(rows.written(), None)),
+            rows: Mutex::new(rows),
+            taken: Notify::new(),
+            is_stopping: AtomicBool::new(false),
+            is_replacing: AtomicBool::new(false),
+            log,
             health,
-            room,
-            room_max,
-            queued,
+        });
+        let ((jobs, queue), writer) = (channel(), TableWriter::new(Arc::clone(&state)));
+        let thread = state
+            .health
+            .spawn("table-writer", move || writer.run(&queue))?;
+        Ok(Self(Arc::new(TableParts {
+            state,
+            queued_rows_max: queued_rows_max.max(1),
             jobs,
-            bell,
-            gathered: AtomicUsize::new(0),
             thread,
         })))
     }
 
-    /// Queues the changes that the log entries up to `applied` have made. The writer lets them
-    /// gather for a moment. This call waits only while too many rows are queued.
+    /// As [`Self::queue`], but first waits while the log or the tables are far behind.
+    pub(crate) async fn write(
+        &self,
+        applied: LogPos,
+        membership: Option<(LogPos, Bytes)>,
+        rows: Vec<Row>,
+    ) -> Result<(), StoreError> {
+        self.wait_while(|backlog| backlog.is_full(self.0.queued_rows_max))
+            .await?;
+        self.queue(applied, membership, rows)
+    }
+
+    /// Queues the changes that the log entries up to `applied` have made.
     ///
     /// # Errors
     /// Fails if the store has failed, if `applied` does not advance, or if a key, a row or the
     /// membership is too large. Then nothing is queued.
-    pub(crate) async fn write(
+    pub(crate) fn queue(
         &self,
         applied: LogPos,
         membership: Option<(LogPos, Bytes)>,
@@ -112,64 +108,50 @@ impl Tables {
         {
             return Err(StoreError::Refused("a membership is larger than 32 KiB"));
         }
-        let inner = &*self.0;
-        let bytes = weight(&rows);
-        let share = u32::try_from(rows.len() + bytes / ROW_SHARE_BYTES)
-            .unwrap_or(u32::MAX)
-            .clamp(1, inner.room_max);
-        if inner.room.available_permits() < share as usize {
-            inner.ring();
-        }
-        let room = Arc::clone(&inner.room)
-            .acquire_many_owned(share)
-            .await
-            .map_err(|_| self.over())?;
-        inner.health.check()?;
-        let mut queued = self.queued();
-        if queued.is_some_and(|queued| queued.index >= applied.index) {
+        self.0.state.health.check()?;
+        let mut backlog = self.0.state.backlog();
+        if backlog.last.is_some_and(|last| last.index >= applied.index) {
             return Err(StoreError::Refused("the tables already have these entries"));
         }
-        inner
-            .jobs
-            .send(Job::Write(Write {
-                applied,
-                membership,
-                rows,
-                _room: room,
-            }))
-            .map_err(|_| self.over())?;
-        *queued = Some(applied);
-        drop(queued);
-        if inner.gathered.fetch_add(bytes, Ordering::Relaxed) + bytes >= ENOUGH_BYTES {
-            inner.gathered.store(0, Ordering::Relaxed);
-            inner.ring();
-        }
+        backlog.push(AppliedRows {
+            applied,
+            membership,
+            rows,
+        });
+        Stats::set(
+            &self.0.state.health.stats().rows_bytes,
+            backlog.rows_bytes.unwrap_or(0),
+        );
         Ok(())
     }
 
-    /// Makes everything durable that `write` queued before this call, and returns the last entry
-    /// that the tables then contain. This call waits for entries that the log has but has not yet
-    /// synced. It does not wait for entries that the log does not have; their changes stay queued.
+    /// Makes everything durable that was queued before this call, and returns the last entry that the
+    /// tables then contain. This call waits for entries that the log has but has not yet synced. Changes
+    /// stay queued if the log does not have their entries, or if the disk has no room for them.
     ///
     /// # Errors
     /// When the store fails, also while this waits.
     pub(crate) async fn sync(&self) -> Result<Option<LogPos>, StoreError> {
-        self.0.health.check()?;
-        let (answer, answered) = oneshot::channel();
-        self.0
-            .jobs
-            .send(Job::Sync(answer))
-            .map_err(|_| self.over())?;
-        self.0.ring();
-        tokio::select! {
-            answer = answered => answer.unwrap_or_else(|_| Err(self.over())),
-            // A log that has failed does not advance, so the answer may never come.
-            error = self.0.health.fatal() => Err(error),
-        }
+        let queued = self.0.state.backlog().last;
+        let reaches = |end: Option<LogPos>, index| end.is_some_and(|end| end.index >= index);
+        let is_coming = |index| reaches(queued, index) && reaches(self.0.state.log.end(), index);
+        self.wait_while(|backlog| backlog.awaited().is_some_and(is_coming))
+            .await?;
+        self.ask(TableJob::Sync).await
+    }
+
+    /// How much disk the next [`Self::sync`] needs.
+    pub(crate) fn queued_bytes(&self) -> u64 {
+        self.0.state.backlog().ready.bytes
+    }
+
+    /// Gives up a running compaction, and begins no further one. So a node can stop soon.
+    pub(crate) fn stop_compacting(&self) {
+        self.0.state.is_stopping.store(true, Ordering::Relaxed);
     }
 
     /// Calls `each` for every row in key order, and returns the metadata of the tables. Blocking.
-    /// Call this at the start, before any `write`.
+    /// Call this at the start, before any change is queued.
     ///
     /// # Errors
     /// When a row is damaged, or `each` refuses a row and gives the reason. Both end the store.
@@ -178,56 +160,98 @@ impl Tables {
         &self,
         each: &mut dyn FnMut(&[u8], &[u8]) -> Result<(), String>,
     ) -> Result<TablesMeta, StoreError> {
-        let (db, loaded_rows) = (&self.0.db, &self.0.health.stats().loaded_rows);
-        let loaded = read_ahead(db, |key, value| {
-            Stats::add(loaded_rows, 1);
-            each(key, value).map_err(|reason| db.damaged(reason))
-        });
-        self.0
-            .health
-            .watched(loaded.and_then(|()| layout::meta(db)))
+        let state = &self.0.state;
+        let (rows, mut bytes) = (state.rows(), 0);
+        state.health.watched(read_ahead(&rows, |key, value| {
+            Stats::add(&state.health.stats().loaded_rows, 1);
+            bytes += stored_bytes(key, value.len());
+            each(key, value).map_err(|reason| rows.db().damaged(reason))
+        }))?;
+        state.backlog().rows_bytes.get_or_insert(bytes);
+        Stats::set(&state.health.stats().rows_bytes, bytes);
+        Ok(rows.meta())
     }
 
-    /// Replaces all rows with those of a verified snapshot. The replacement is durable when this
-    /// returns. After a crash in between, the next start repeats it from the newest snapshot file,
-    /// which must be this one or a later one.
+    /// Replaces all rows with those of a verified snapshot, which must be the newest one. The replacement
+    /// is durable when this returns. Until then, the caller must queue no change.
     ///
     /// # Errors
-    /// When the store fails. A row that cannot be read also ends the store, because the old rows
-    /// are already gone. A snapshot that is older than the queued changes is refused, and nothing
-    /// changes.
+    /// When the store fails; a row that cannot be read also ends it. A snapshot that is older than the
+    /// queued changes is refused, and nothing changes.
     pub(crate) async fn replace(&self, snapshot: SnapshotFile) -> Result<(), StoreError> {
-        self.0.health.check()?;
-        let (answer, answered) = oneshot::channel();
         {
-            let mut queued = self.queued();
-            if queued.map(|queued| queued.index) > snapshot.meta().last.map(|last| last.index) {
+            let (mut backlog, last) = (self.0.state.backlog(), snapshot.meta().last);
+            if backlog.last.map(|queued| queued.index) > last.map(|last| last.index) {
                 return Err(StoreError::Refused("the snapshot is older than the tables"));
             }
-            let last = snapshot.meta().last;
-            self.0
-                .jobs
-                .send(Job::Replace { snapshot, answer })
-                .map_err(|_| self.over())?;
-            *queued = last;
+            *backlog = Backlog::after(last, Some(snapshot.len()));
+            Stats::set(&self.0.state.health.stats().rows_bytes, snapshot.len());
+            self.0.state.is_replacing.store(true, Ordering::Relaxed);
         }
-        self.0.ring();
-        answered.await.unwrap_or_else(|_| Err(self.over()))
+        self.ask(|answer| TableJob::Replace(snapshot, answer))
+            .await
+            .map(drop)
     }
 
-    fn queued(&self) -> MutexGuard<'_, Option<LogPos>> {
-        self.0.queued.lock().unwrap_or_else(PoisonError::into_inner)
+    /// See [`super::Opened::shrink_tables`].
+    pub(super) fn rewrite_if_stuck(
+        &self,
+        all: impl Iterator<Item = (Vec<u8>, Vec<u8>)>,
+    ) -> Result<(), StoreError> {
+        let state = &self.0.state;
+        let (mut rows, mut backlog) = (state.rows(), state.backlog());
+        let is_stuck = |bytes| rows.is_oversized(bytes, 0) && !rows.has_room_for_copy(bytes);
+        if !backlog.rows_bytes.is_some_and(is_stuck) {
+            return Ok(());
+        }
+        assert_eq!(backlog.awaited(), None, "the tables pass the log");
+        tracing::warn!(
+            "the disk has no room to compact the tables; the node writes them anew from memory"
+        );
+        state
+            .health
+            .watched(rows.rewrite(&mem::take(&mut backlog.ready), all))
     }
 
-    fn over(&self) -> StoreError {
-        self.0.health.check().err().unwrap_or(StoreError::Closed)
+    /// Waits as long as the backlog meets the condition, and the log is open.
+    async fn wait_while(&self, holds: impl Fn(&Backlog) -> bool) -> Result<(), StoreError> {
+        let state = &self.0.state;
+        let mut synced = state.log.synced.clone();
+        loop {
+            let taken = state.taken.notified();
+            if !holds(&state.backlog()) {
+                return Ok(());
+            }
+            tokio::select! {
+                () = taken => {}
+                change = synced.changed() => if change.is_err() { return Ok(()) },
+                error = state.health.fatal() => return Err(error),
+            }
+        }
+    }
+
+    async fn ask(
+        &self,
+        job: impl FnOnce(OnDurable) -> TableJob,
+    ) -> Result<Option<LogPos>, StoreError> {
+        let over = || {
+            self.0
+                .state
+                .health
+                .check()
+                .err()
+                .unwrap_or(StoreError::Closed)
+        };
+        let (answer, answered) = oneshot::channel();
+        self.0.jobs.send(job(answer)).map_err(|_| over())?;
+        answered.await.unwrap_or_else(|_| Err(over()))
     }
 }
 
 /// Calls `each` for every row in key order. Another thread reads the next rows meanwhile, because
 /// reading takes as long as the work of `each`.
 fn read_ahead(
-    db: &Database,
+    stored: &Rows,
     mut each: impl FnMut(&[u8], &[u8]) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
     thread::scope(|scope| {
@@ -236,7 +260,7 @@ fn read_ahead(
             let (mut batch, mut bytes) = (Vec::new(), 0);
             let send =
                 |batch: Vec<(Vec<u8>, Vec<u8>)>| rows.send(batch).map_err(|_| StoreError::Closed);
-            layout::each_row(db, |key, value| {
+            stored.each_row(&mut |key, value| {
                 batch.push((key.to_vec(), value.to_vec()));
                 bytes += value.len();
                 if batch.len() < READ_ROWS && bytes < READ_BYTES {
@@ -260,18 +284,11 @@ fn read_ahead(
     })
 }
 
-impl TableParts {
-    fn ring(&self) {
-        // If the bell has already rung, or the writer has ended, no further ring is needed.
-        let _ = self.bell.try_send(());
-    }
-}
-
 impl Drop for TableParts {
     fn drop(&mut self) {
+        self.state.is_stopping.store(true, Ordering::Relaxed);
         // If the writer has already ended, there is nothing to close.
-        let _ = self.jobs.send(Job::Close);
-        self.ring();
+        let _ = self.jobs.send(TableJob::Close);
         self.thread.join();
     }
 }

@@ -1,199 +1,200 @@
-//! The thread that writes the tables, behind the log.
-//!
-//! It writes only what the log has already synced. It lets changes gather, writes them as one
-//! batch, and syncs that batch before the next one. A write after each sync of the log would double
-//! the number of syncs of every node, and each sync of sled wakes seven of its own threads.
-//!
-//! The log could restore the rows; the sync protects the database file. sled reuses the space of a
-//! page as soon as it has written that page to another place. A power cut can keep the overwritten
-//! space but lose the growth of the file, and with it the page's new place. sled then panics when
-//! it opens. To prevent this, the unsynced part stays smaller than one segment of sled.
+//! The thread that writes the tables, behind the log. It decides between a run and a compaction.
 
 use super::super::entry::LogPos;
 use super::super::error::StoreError;
-use super::super::health::Health;
+use super::super::health::{Health, Stats};
 use super::super::log::WatchedLog;
 use super::super::snapshots::SnapshotFile;
-use super::rows::{Rows, Write};
-use curfew_base::clock::wait;
-use curfew_core::state::Row;
-use futures::executor::block_on;
-use std::collections::VecDeque;
-use std::sync::mpsc::Receiver;
+use super::backlog::{Backlog, Checkpoint};
+use super::rows::Rows;
+use curfew_base::clock::wait::{self, Deadline};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
+use tracing::{info, warn};
 
-/// A batch is full after this many rows. Further rows go into the next batch.
-const BATCH_ROWS_MAX: usize = 10_000;
-/// The most bytes of keys and values in a batch, unless one write has more: half a segment of sled.
-const BATCH_BYTES_MAX: usize = 256 * 1024;
-/// The longest time for which rows gather before they are written. A caller that must wait for them
-/// rings the bell. The longer this is, the more of the log a restart replays.
-const GATHER: Duration = Duration::from_millis(250);
+/// How often the writer looks whether there is work.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// The longest time for which changes gather.
+const GATHER_MAX: Duration = Duration::from_secs(60);
+/// The pause after a compaction that was not possible.
+const COMPACTION_RETRY: Duration = Duration::from_secs(30);
+/// Changes are due when they need this part of the free space, so that a disk that fills has room for them.
+const FREE_SPACE_PARTS: u64 = 4;
 
 /// Receives the position up to which the tables are durable.
-type Synced = oneshot::Sender<Result<Option<LogPos>, StoreError>>;
+pub(super) type OnDurable = oneshot::Sender<Result<Option<LogPos>, StoreError>>;
 
 /// A request to the writer.
-pub(super) enum Job {
-    Write(Write),
-    Sync(Synced),
-    Replace {
-        snapshot: SnapshotFile,
-        answer: oneshot::Sender<Result<(), StoreError>>,
-    },
+pub(super) enum TableJob {
+    Sync(OnDurable),
+    Replace(SnapshotFile, OnDurable),
     Close,
 }
 
+/// What the handle of the tables and their writer share.
+pub(super) struct TableState {
+    pub(super) rows: Mutex<Rows>,
+    pub(super) backlog: Mutex<Backlog>,
+    /// Signals that the writer has taken changes out of the backlog.
+    pub(super) taken: Notify,
+    /// When this is set, a compaction ends early, and no further one begins.
+    pub(super) is_stopping: AtomicBool,
+    /// The same while a snapshot waits to replace the rows. It is set under the lock of the backlog.
+    pub(super) is_replacing: AtomicBool,
+    pub(super) log: WatchedLog,
+    pub(super) health: Health,
+}
+
+impl TableState {
+    fn wants_compaction(&self) -> bool {
+        !self.is_stopping.load(Ordering::Relaxed) && !self.is_replacing.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn rows(&self) -> MutexGuard<'_, Rows> {
+        self.rows.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The backlog, in which all changes are ready that the log has synced.
+    pub(super) fn backlog(&self) -> MutexGuard<'_, Backlog> {
+        let mut backlog = self.backlog.lock().unwrap_or_else(PoisonError::into_inner);
+        let synced = *self.log.synced.borrow();
+        if let Some(synced) = synced {
+            backlog.advance(synced);
+        }
+        backlog
+    }
+}
+
 pub(super) struct TableWriter {
-    rows: Rows,
-    health: Health,
-    pending: VecDeque<Write>,
-    /// The waiting syncs, each with the index of the last entry that was queued before it.
-    syncs: Vec<(Option<u64>, Synced)>,
-    log: WatchedLog,
-    log_is_open: bool,
-    /// Receives a ring when a caller does not want to wait until enough has gathered.
-    called: Receiver<()>,
+    state: Arc<TableState>,
+    next_checkpoint: Deadline,
+    next_compaction: Deadline,
+    /// Whether the last run that was due had no room.
+    lacks_room: bool,
 }
 
 impl TableWriter {
-    pub(super) fn new(rows: Rows, health: Health, log: WatchedLog, called: Receiver<()>) -> Self {
+    pub(super) fn new(state: Arc<TableState>) -> Self {
         Self {
-            rows,
-            health,
-            pending: VecDeque::new(),
-            syncs: Vec::new(),
-            log,
-            log_is_open: true,
-            called,
+            state,
+            next_checkpoint: Deadline::after(GATHER_MAX),
+            next_compaction: Deadline::after(Duration::ZERO),
+            lacks_room: false,
         }
     }
 
-    /// Works until the store is closed. At the end, everything that may be written is written and
-    /// durable.
-    pub(super) fn run(mut self, mut jobs: UnboundedReceiver<Job>) {
-        let mut open = true;
-        while open {
-            let first = block_on(self.next(&mut jobs));
-            if self.syncs.is_empty() {
-                // Wait for a ring or until the time is over. In both cases, write what is there
-                // now.
-                let _ = wait::receive(&self.called, GATHER);
-            }
-            let waiting: Vec<Job> = first
-                .into_iter()
-                .chain(std::iter::from_fn(|| jobs.try_recv().ok()))
-                .collect();
-            for job in waiting {
-                open &= self.take(job);
-            }
-            self.work(!open);
-        }
-    }
-
-    /// The next job, or `None` when the log has synced more entries and waiting rows may be
-    /// written.
-    async fn next(&mut self, jobs: &mut UnboundedReceiver<Job>) -> Option<Job> {
-        let waiting = self.log_is_open && !self.pending.is_empty();
-        tokio::select! {
-            biased;
-            job = jobs.recv() => Some(job.unwrap_or(Job::Close)),
-            change = self.log.synced.changed(), if waiting => {
-                self.log_is_open = change.is_ok();
-                None
-            }
-        }
-    }
-
-    /// Accepts a job. Returns false if the job is to close.
-    fn take(&mut self, job: Job) -> bool {
-        match job {
-            Job::Write(write) => self.pending.push_back(write),
-            Job::Sync(answer) => self
-                .syncs
-                .push((self.pending.back().map(|write| write.applied.index), answer)),
-            Job::Replace { snapshot, answer } => {
-                // The snapshot contains all changes that still wait.
-                self.pending.clear();
-                let replaced = self
-                    .health
-                    .check()
-                    .and_then(|()| self.rows.replace(&snapshot));
-                // Sending fails if the caller has stopped waiting.
-                let _ = answer.send(self.health.watched(replaced));
-            }
-            Job::Close => return false,
-        }
-        true
-    }
-
-    fn work(&mut self, closing: bool) {
-        let worked = self.health.check().and_then(|()| self.write_and_sync());
-        let ending = self.health.watched(worked);
-        if ending.is_err() {
-            self.pending.clear();
-        }
-        let awaited = if closing { None } else { self.awaited() };
-        for (_, answer) in self
-            .syncs
-            .extract_if(.., |(upto, _)| !waits(awaited, *upto))
-        {
-            // Sending fails if the caller has stopped waiting.
-            let _ = answer.send(ending.clone().map(|()| self.rows.written));
-        }
-    }
-
-    /// The index of the first waiting write, if the log has its entry but has not yet synced it.
-    fn awaited(&self) -> Option<u64> {
-        let first = self.pending.front().map(|write| write.applied.index)?;
-        (self.log_is_open && Some(first) <= index(self.log.end())).then_some(first)
-    }
-
-    fn write_and_sync(&mut self) -> Result<(), StoreError> {
-        let synced = index(*self.log.synced.borrow_and_update());
+    /// Works until the store is closed.
+    pub(super) fn run(mut self, jobs: &Receiver<TableJob>) {
+        let state = Arc::clone(&self.state);
         loop {
-            let batch = self.next_batch(synced);
-            if batch.is_empty() {
-                return self.rows.sync();
+            let job = match wait::receive(jobs, LOOK_EVERY) {
+                Err(RecvTimeoutError::Timeout) => None,
+                job => Some(job.unwrap_or(TableJob::Close)),
+            };
+            let mut rows = state.rows();
+            let worked = state.health.check().and_then(|()| match &job {
+                Some(TableJob::Replace(snapshot, _)) => {
+                    state.is_replacing.store(false, Ordering::Relaxed);
+                    rows.replace(snapshot)
+                }
+                job => self.checkpoint(&mut rows, job.is_some()),
+            });
+            let durable = state.health.watched(worked).map(|()| rows.written());
+            match job {
+                // Sending fails if the caller has stopped waiting.
+                Some(TableJob::Sync(answer) | TableJob::Replace(_, answer)) => {
+                    drop(answer.send(durable))
+                }
+                Some(TableJob::Close) => return,
+                None => {}
             }
-            self.rows.write(&batch)?;
-            self.rows.sync()?;
-            self.rows.clean()?;
         }
     }
 
-    /// The next writes whose entries the log has already synced, up to a full batch.
-    fn next_batch(&mut self, synced: Option<u64>) -> Vec<Write> {
-        let mut batch = Vec::new();
-        let (mut rows, mut bytes) = (0, 0);
-        while rows < BATCH_ROWS_MAX
-            && let Some(write) = self.pending.pop_front_if(|write| {
-                let fits = bytes == 0 || bytes + weight(&write.rows) <= BATCH_BYTES_MAX;
-                fits && Some(write.applied.index) <= synced
-            })
+    /// Writes the backlog if that is asked for or due, or if the file is too large.
+    fn checkpoint(&mut self, rows: &mut Rows, is_asked: bool) -> Result<(), StoreError> {
+        let (bytes, rows_bytes, is_long) = {
+            let backlog = self.state.backlog();
+            (backlog.ready.bytes, backlog.rows_bytes, backlog.is_due())
+        };
+        let is_due = is_asked
+            || is_long
+            || self.next_checkpoint.has_passed()
+            || bytes > self.state.health.free_space() / FREE_SPACE_PARTS;
+        let added = if is_due { bytes } else { 0 };
+        if rows_bytes
+            .is_some_and(|all| rows.is_oversized(all, added) && self.may_compact(rows, all))
+            && self.compact(rows)?
         {
-            rows += write.rows.len();
-            bytes += weight(&write.rows);
-            batch.push(write);
+            return Ok(());
         }
-        batch
+        if is_due && self.may_append(rows) {
+            rows.append(&self.take_changes())?;
+        }
+        Ok(())
     }
-}
 
-/// How many bytes the keys and values have.
-pub(super) fn weight(rows: &[Row]) -> usize {
-    rows.iter()
-        .map(|row| row.key.len() + row.value.as_ref().map_or(0, Vec::len))
-        .sum()
-}
+    fn take_changes(&mut self) -> Checkpoint {
+        let changes = std::mem::take(&mut self.state.backlog().ready);
+        self.state.taken.notify_waiters();
+        self.next_checkpoint = Deadline::after(GATHER_MAX);
+        changes
+    }
 
-/// Whether a sync of everything up to `upto` must wait for the write at the index `awaited`.
-fn waits(awaited: Option<u64>, upto: Option<u64>) -> bool {
-    awaited.is_some() && awaited <= upto
-}
+    fn may_append(&mut self, rows: &Rows) -> bool {
+        let bytes = self.state.backlog().ready.bytes;
+        let lacked_room = std::mem::replace(&mut self.lacks_room, !rows.has_room_for_run(bytes));
+        if self.lacks_room && !lacked_room {
+            warn!(
+                bytes,
+                "the disk has no room for the changes of the tables, so they stay in the log; free some space"
+            );
+        }
+        !self.lacks_room
+    }
 
-fn index(pos: Option<LogPos>) -> Option<u64> {
-    pos.map(|pos| pos.index)
+    fn may_compact(&mut self, rows: &Rows, rows_bytes: u64) -> bool {
+        if !self.state.wants_compaction() || !self.next_compaction.has_passed() {
+            return false;
+        }
+        let has_room = rows.has_room_for_copy(rows_bytes);
+        if !has_room {
+            self.next_compaction = Deadline::after(COMPACTION_RETRY);
+            warn!(
+                rows_bytes,
+                free = self.state.health.free_space(),
+                "the disk has no room to compact the tables, so they grow; free some space, or restart the node"
+            );
+        }
+        has_room
+    }
+
+    /// Returns whether it has succeeded. No acknowledged write depends on the copy, so its failure does not
+    /// end the store.
+    fn compact(&mut self, rows: &mut Rows) -> Result<bool, StoreError> {
+        let changes = self.take_changes();
+        let file_bytes = || Stats::get(&self.state.health.stats().tables_bytes);
+        match rows.compacted(&changes, || self.state.wants_compaction()) {
+            Ok(new) => {
+                let bytes_before = file_bytes();
+                rows.switch_to(new)?;
+                info!(bytes_before, bytes = file_bytes(), "compacted the tables");
+                return Ok(true);
+            }
+            Err(error @ StoreError::Damaged { .. }) => return Err(error),
+            Err(StoreError::Closed) => {}
+            Err(error) => {
+                warn!(%error, "the node could not compact the tables, so they grow; it tries again")
+            }
+        }
+        self.next_compaction = Deadline::after(COMPACTION_RETRY);
+        let mut backlog = self.state.backlog();
+        if !self.state.is_replacing.load(Ordering::Relaxed) {
+            backlog.put_back(changes);
+        }
+        Ok(false)
+    }
 }

@@ -175,6 +175,20 @@ fn older_snapshot_replaces_a_damaged_one() {
 }
 
 #[test]
+fn snapshot_of_a_much_larger_state_goes() {
+    let home = Home::new();
+    let opened = home.open().unwrap();
+    let rows = (0..3).map(|key| (row(key, None).key, vec![7; 11 << 20]));
+    let large = opened
+        .snapshots
+        .create(SnapshotMeta::default(), rows)
+        .unwrap();
+    assert!(large.path().exists());
+    snapshot(&opened, 3);
+    assert!(!large.path().exists());
+}
+
+#[test]
 fn a_half_written_snapshot_is_never_offered() {
     let home = Home::new();
     let opened = home.open().unwrap();

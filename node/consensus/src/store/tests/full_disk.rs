@@ -1,6 +1,6 @@
 //! Tests of a start that fails because the disk is full, or that is killed halfway.
 //!
-//! `full_disk_loses_nothing` runs itself again in its own mount namespace, on a tmpfs of 16 MiB.
+//! `full_disk_loses_nothing` runs itself again in its own mount namespace, on a tmpfs of 48 MiB.
 
 use super::*;
 use std::env;
@@ -112,7 +112,7 @@ fn full_disk_loses_nothing() {
         return on_a_small_disk(Path::new(&disk));
     }
     let disk = tempfile::tempdir().unwrap();
-    let mounted = "mount -t tmpfs -o size=16m tmpfs \"$0\" || exit 77; exec \"$@\"";
+    let mounted = "mount -t tmpfs -o size=48m tmpfs \"$0\" || exit 77; exec \"$@\"";
     let mut command = Command::new("unshare");
     command
         .args(["--user", "--map-root-user", "--mount", "sh", "-c", mounted])
@@ -157,7 +157,38 @@ fn fill(disk: &Path, left_kib: u64) {
     .unwrap();
 }
 
+/// A checkpoint without room waits, and the next start shrinks the tables without a copy.
+fn grown_tables_shrink(disk: &Path) {
+    let settings = DataSettings {
+        data_dir: disk.join("grown"),
+        ballast_bytes: 0,
+        ..DataSettings::default()
+    };
+    let opened = Store::open(&settings, STORE).unwrap();
+    let expected = tables::ExpectedRows::in_grown_file(&opened);
+    fill(disk, 2_000);
+    append(&opened, entries(10..11, 1));
+    block_on(
+        opened
+            .tables
+            .write(at(10), None, vec![row(0, Some(vec![0; 3_000_000]))]),
+    )
+    .unwrap();
+    assert_eq!(block_on(opened.tables.sync()).unwrap(), Some(at(9)));
+    drop(opened);
+
+    let opened = Store::open(&settings, STORE).unwrap();
+    opened
+        .shrink_tables(load(&opened.tables).0.into_iter())
+        .unwrap();
+    assert!(expected.are_in(&opened) && opened.log.state().last == Some(at(10)));
+    assert!(keeper::free_bytes(disk).unwrap() > 25_000_000);
+    drop(opened);
+    fs::remove_file(disk.join("filler")).unwrap();
+}
+
 fn on_a_small_disk(disk: &Path) {
+    grown_tables_shrink(disk);
     for left_kib in LEFT_KIB {
         let settings = DataSettings {
             data_dir: disk.join("new"),

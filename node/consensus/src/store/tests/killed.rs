@@ -210,8 +210,9 @@ fn acknowledged_writes_survive_a_kill() {
                 .rev()
                 .take(KEYS as usize)
                 .map(row_of);
-            let expected: BTreeMap<_, _> =
-                newest.map(|row| (row.key, row.value.unwrap())).collect();
+            let expected: BTreeMap<_, _> = newest
+                .map(|row| (row.key, row.value.unwrap().to_vec()))
+                .collect();
             assert_eq!(
                 rows.into_iter().collect::<BTreeMap<_, _>>(),
                 if applied.is_some() {

@@ -136,6 +136,12 @@ impl State {
         if is_init == self.cluster().is_some() {
             return here(Outcome::Refused(Refusal::WrongPhase(())));
         }
+        if request
+            .ticket
+            .is_some_and(|ticket| !self.use_ticket(entry.index, ticket))
+        {
+            return here(Outcome::Refused(Refusal::TicketClosed(())));
+        }
         let by_any_clock = matches!(request.command, Command::RecoverClock(_));
         if !by_any_clock && entry.at.ms_since(request.drawn_at) > COMMAND_ID_LIFE_MS {
             return here(Outcome::Refused(Refusal::CommandTooOld(())));
@@ -143,6 +149,7 @@ impl State {
         let drawn = Drawn {
             id: request.id,
             at: request.drawn_at,
+            is_remembered: remember::is_remembered(&request),
         };
         match request.idempotency {
             None => self.act(entry, drawn, request.command),

@@ -26,14 +26,23 @@ const REFUSED_ACCURACY_MS: u64 = 600_000;
 impl State {
     /// The outcome counts the version of the data; 0 if nothing was stored.
     ///
-    /// A session knows only its last writes, and a deleted one none. So the outcome is remembered too,
-    /// while half of that table stays free for revocations.
+    /// Without a ticket, a repetition is found by the last writes of the session. A deleted session has
+    /// none, so the outcome is remembered too, while half of that table stays free for revocations.
     pub(super) fn put_under_key(
         &mut self,
         entry: Entry,
         drawn: Drawn,
         put: StoreSession,
     ) -> (LogIndex, Outcome) {
+        if !drawn.is_remembered {
+            let stored = self
+                .must_be_recent(entry, drawn)
+                .and_then(|()| self.store(entry, put, true));
+            return (
+                entry.index,
+                stored.map_or_else(Outcome::Refused, Outcome::Count),
+            );
+        }
         let remembers = self.has_level(APPLICATIONS_LEVEL);
         if let Some(first) = self.first_outcome(drawn).filter(|_| remembers) {
             return first;

@@ -66,10 +66,13 @@ impl State {
         kept: Option<LogIndex>,
     ) -> Result<(), Refusal> {
         let max = self.policy().data_total_max_bytes;
-        let actor = kept.and_then(|rev| Some(self.session_by_rev(rev)?.actor.as_ref()?.rev));
         let fits = |state: &Self| state.data_bytes().saturating_add(added as u64) <= max;
+        if added == 0 || fits(self) {
+            return Ok(());
+        }
+        let actor = kept.and_then(|rev| Some(self.session_by_rev(rev)?.actor.as_ref()?.rev));
         for _ in 0..VISITORS_DROPPED_PER_ENTRY {
-            if added == 0 || fits(self) {
+            if fits(self) {
                 return Ok(());
             }
             let next = self
@@ -111,8 +114,7 @@ impl State {
             data.rev
         );
         let old = self.tables.data.bytes_of(data.rev) as u64;
-        self.tables.data.put(&data, &mut self.ledger);
-        let new = self.tables.data.bytes_of(data.rev) as u64;
+        let new = self.tables.data.put(&data, &mut self.ledger) as u64;
         self.indexes.data_bytes = self.indexes.data_bytes.strict_sub(old) + new;
     }
 

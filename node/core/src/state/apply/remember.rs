@@ -3,7 +3,7 @@
 
 use super::Entry;
 use crate::command::{
-    COMMAND_ID_LIFE_MS, Command, Outcome, REMEMBERED_OUTCOMES_MAX, Refusal, Replayed,
+    COMMAND_ID_LIFE_MS, Command, Outcome, REMEMBERED_OUTCOMES_MAX, Refusal, Replayed, Request,
 };
 use crate::domain::{CommandId, Idempotency, LogIndex, Moment, StateLimit};
 use crate::state::State;
@@ -16,13 +16,25 @@ use std::sync::Arc;
 pub(super) struct Drawn {
     pub(super) id: CommandId,
     pub(super) at: Moment,
+    /// Whether the outcome gets a row under that id.
+    pub(super) is_remembered: bool,
+}
+
+/// A ticket makes the row of an outcome needless, with two exceptions. The audit log proposes a batch
+/// again as a new write, and an export finds changed sessions by these rows.
+pub(super) fn is_remembered(request: &Request) -> bool {
+    request.ticket.is_none()
+        || matches!(
+            request.command,
+            Command::Audit(_) | Command::Patch(_) | Command::Extend(_)
+        )
 }
 
 /// The result of a command.
 pub(super) struct CommandResult {
     answer: StoredOutcome,
-    /// Whether a repetition could do harm. If not, the outcome need not be remembered.
-    harmful_again: bool,
+    /// Whether the command has changed the state. If not, its outcome is not remembered.
+    has_changed: bool,
 }
 
 impl CommandResult {
@@ -30,15 +42,15 @@ impl CommandResult {
     pub(super) fn once(answer: StoredOutcome) -> Self {
         Self {
             answer,
-            harmful_again: true,
+            has_changed: true,
         }
     }
 
-    /// The command changed nothing, and a repetition will change nothing either.
+    /// The command changed nothing.
     pub(super) fn nothing() -> Self {
         Self {
             answer: StoredOutcome::Count(0),
-            harmful_again: false,
+            has_changed: false,
         }
     }
 }
@@ -47,8 +59,7 @@ impl State {
     /// Does a command when it first comes. If it comes again, returns the first outcome and the
     /// index of its entry.
     ///
-    /// A refusal is not remembered. A command that was refused for its content cannot succeed
-    /// later. A command that was refused as overloaded must not need a row in a full table.
+    /// A refusal is not remembered. Only its ticket keeps a refused write from succeeding later.
     pub(super) fn once(
         &mut self,
         entry: Entry,
@@ -58,16 +69,17 @@ impl State {
         if let Some(first) = self.first_outcome(drawn) {
             return first;
         }
-        let outcome = if self.tables.outcomes.len() >= REMEMBERED_OUTCOMES_MAX {
-            Outcome::Refused(Refusal::Overloaded(StateLimit::RememberedOutcomes))
-        } else {
-            command(self).map_or_else(Outcome::Refused, |done| {
-                if done.harmful_again {
-                    self.remember(entry, drawn, done.answer);
-                }
-                self.recall(done.answer)
-            })
-        };
+        let outcome =
+            if drawn.is_remembered && self.tables.outcomes.len() >= REMEMBERED_OUTCOMES_MAX {
+                Outcome::Refused(Refusal::Overloaded(StateLimit::RememberedOutcomes))
+            } else {
+                command(self).map_or_else(Outcome::Refused, |done| {
+                    if done.has_changed && drawn.is_remembered {
+                        self.remember(entry, drawn, done.answer);
+                    }
+                    self.recall(done.answer)
+                })
+            };
         (entry.index, outcome)
     }
 

@@ -30,6 +30,7 @@ use super::index::FoundSessions;
 use super::ledger::Digest;
 use super::load::LoadError;
 use super::outbox::OutboxEntry;
+use super::proposers::ProposerWindow;
 use super::providers::{AddedProvider, KeptLogout, LinkedSession};
 use super::table::{PackedTable, Record, Table};
 use crate::domain::{
@@ -74,6 +75,7 @@ pub(super) struct StateTables {
     pub(super) logouts: Table<KeptLogout>,
     pub(super) webhooks: Table<Webhook>,
     pub(super) outbox: Table<OutboxEntry>,
+    pub(super) proposers: Table<ProposerWindow>,
 }
 
 impl StateTables {
@@ -113,6 +115,7 @@ impl StateTables {
             .chain(self.logouts.rows())
             .chain(self.webhooks.rows())
             .chain(self.outbox.rows())
+            .chain(self.proposers.rows())
     }
 
     /// Replaces a row by that of an earlier state, if both are equal. Only for the kinds that need much
@@ -174,6 +177,7 @@ impl StateTables {
             KeptLogout::TAG => self.logouts.load(key, value, digest),
             Webhook::TAG => self.webhooks.load(key, value, digest),
             OutboxEntry::TAG => self.outbox.load(key, value, digest),
+            ProposerWindow::TAG => self.proposers.load(key, value, digest),
             unknown => Err(LoadError::UnknownTag(unknown)),
         }
     }

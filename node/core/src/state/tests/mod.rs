@@ -29,6 +29,7 @@ mod session_bytes;
 mod start;
 mod stolen;
 mod sweep;
+mod tickets;
 mod time;
 mod transactions;
 mod webhooks;
@@ -95,6 +96,7 @@ impl World {
             drawn_at: self.now.max(self.state.last_at()),
             command,
             idempotency: None,
+            ticket: None,
         }
     }
 

@@ -11,7 +11,7 @@ use crate::domain::{Blob, LimitMode, SessionLimit, SessionWriter};
 use crate::state::PUT_AGE_MAX_MS;
 
 impl World {
-    fn write_of(&self, key: u8, user: &str) -> StoredWrite {
+    pub(super) fn write_of(&self, key: u8, user: &str) -> StoredWrite {
         let writer = SessionWriter::Unknown(());
         StoredWrite::Store(self.put_of(writer, Read::default(), key, user, "value"))
     }
@@ -35,7 +35,7 @@ impl World {
     }
 }
 
-fn end(key: u8) -> StoredWrite {
+pub(super) fn end(key: u8) -> StoredWrite {
     StoredWrite::End(EndStoredSession {
         token: token(key),
         condition: RemoveCondition::Always(()),

@@ -1,0 +1,123 @@
+//! The writes of this process whose callers wait. Each has a ticket, so only one of its attempts is decided
+//! (G7). The state machine notes that outcome here, because the response to that attempt may get lost.
+
+use curfew_base::dice;
+use curfew_base::telemetry::names;
+use curfew_core::command::{Outcome, Refusal, Ticket};
+use curfew_core::domain::LogIndex;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// What the entries that this node has applied say about a write.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) enum SeenOutcome {
+    /// None of them has decided it.
+    Undecided,
+    /// The entry at this index has.
+    Decided(LogIndex, Outcome),
+    /// A snapshot has replaced entries that may have decided it.
+    Skipped,
+}
+
+pub(crate) struct OpenWrites {
+    proposer: u64,
+    numbers: Mutex<Numbers>,
+}
+
+#[derive(Default)]
+struct Numbers {
+    next: u64,
+    open: BTreeMap<u64, SeenOutcome>,
+}
+
+impl OpenWrites {
+    pub(crate) fn new() -> Arc<Self> {
+        Arc::new(Self {
+            proposer: u64::from_le_bytes(dice::bytes()),
+            numbers: Mutex::default(),
+        })
+    }
+
+    /// Gives a write its ticket.
+    pub(crate) fn open(&self) -> OpenWrite<'_> {
+        let mut numbers = self.numbers();
+        let number = numbers.next;
+        let oldest_open = numbers.open.keys().next().copied().unwrap_or(number);
+        numbers.next += 1;
+        numbers.open.insert(number, SeenOutcome::Undecided);
+        OpenWrite {
+            ticket: Ticket {
+                proposer: self.proposer,
+                number,
+                oldest_open,
+            },
+            all: self,
+        }
+    }
+
+    /// Notes the outcome of an applied entry.
+    pub(crate) fn note_applied(&self, ticket: Ticket, index: LogIndex, outcome: &Outcome) {
+        if matches!(outcome, Outcome::Refused(Refusal::TicketClosed(()))) {
+            metrics::counter!(names::RAFT_LATE_ATTEMPTS_TOTAL).increment(1);
+        } else if ticket.proposer == self.proposer
+            && let Some(seen) = self.numbers().open.get_mut(&ticket.number)
+        {
+            *seen = SeenOutcome::Decided(index, outcome.clone());
+        }
+    }
+
+    /// Notes that a snapshot has replaced the state.
+    pub(crate) fn note_snapshot(&self) {
+        for seen in self.numbers().open.values_mut() {
+            if *seen == SeenOutcome::Undecided {
+                *seen = SeenOutcome::Skipped;
+            }
+        }
+    }
+
+    fn numbers(&self) -> MutexGuard<'_, Numbers> {
+        self.numbers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A write whose caller waits. After it is dropped, later writes close its ticket.
+pub(crate) struct OpenWrite<'a> {
+    pub(crate) ticket: Ticket,
+    all: &'a OpenWrites,
+}
+
+impl OpenWrite<'_> {
+    pub(crate) fn seen(&self) -> SeenOutcome {
+        self.all.numbers().open[&self.ticket.number].clone()
+    }
+}
+
+impl Drop for OpenWrite<'_> {
+    fn drop(&mut self) {
+        self.all.numbers().open.remove(&self.ticket.number);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn g7_only_the_first_own_outcome_counts() {
+        let (own, other) = (OpenWrites::new(), OpenWrites::new());
+        let (write, skipped) = (own.open(), own.open());
+        own.note_applied(other.open().ticket, 4, &Outcome::Count(4));
+        assert_eq!(write.seen(), SeenOutcome::Undecided);
+        own.note_applied(write.ticket, 5, &Outcome::Count(5));
+        own.note_applied(
+            write.ticket,
+            6,
+            &Outcome::Refused(Refusal::TicketClosed(())),
+        );
+        own.note_snapshot();
+        assert_eq!(write.seen(), SeenOutcome::Decided(5, Outcome::Count(5)));
+        assert_eq!(skipped.seen(), SeenOutcome::Skipped);
+        drop(write);
+        assert_eq!(own.open().ticket.oldest_open, skipped.ticket.number);
+    }
+}

@@ -1,0 +1,66 @@
+//! Writes many new records into a database, so that sled writes each of them only once.
+//!
+//! sled splits a page at its 17th key, and writes both halves anew. So it would write each value three
+//! times. Here a key first gets an empty value, and its real one when its page will split no more.
+
+use super::super::database::Database;
+use super::super::error::StoreError;
+use std::collections::{BTreeMap, VecDeque};
+
+/// A page of sled splits when it has this many keys.
+const PAGE_KEYS: u8 = 17;
+
+/// The key and the value of a record that has only its empty value so far.
+type Reserved = (Vec<u8>, Vec<u8>);
+
+pub(super) struct Filler<'a> {
+    db: &'a Database,
+    /// By the first byte of their keys.
+    reserved: BTreeMap<u8, VecDeque<Reserved>>,
+    unsynced: usize,
+    unsynced_max: usize,
+}
+
+impl<'a> Filler<'a> {
+    /// The filler syncs the database whenever it has written `unsynced_max` bytes.
+    pub(super) fn new(db: &'a Database, unsynced_max: usize) -> Self {
+        Self {
+            db,
+            reserved: BTreeMap::new(),
+            unsynced: 0,
+            unsynced_max,
+        }
+    }
+
+    /// Puts a page of empty records at the end of a range of keys. The last page of the range is written
+    /// at each split, and would else have long records of the next range.
+    pub(super) fn fence(&self, end: &[u8]) -> Result<(), StoreError> {
+        (0..PAGE_KEYS).try_for_each(|number| self.db.insert(&[end, &[number]].concat(), &[]))
+    }
+
+    /// Adds a record. Keys with the same first byte must come in order.
+    pub(super) fn put(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<(), StoreError> {
+        self.db.insert(&key, &[])?;
+        let reserved = self.reserved.entry(key[0]).or_default();
+        reserved.push_back((key, value));
+        let is_settled = reserved.len() > usize::from(PAGE_KEYS);
+        let oldest = reserved.pop_front_if(|_| is_settled);
+        oldest.map_or(Ok(()), |oldest| self.fill(&oldest))
+    }
+
+    /// Writes the last values. The caller syncs them.
+    pub(super) fn finish(mut self) -> Result<(), StoreError> {
+        let mut rest = std::mem::take(&mut self.reserved).into_values().flatten();
+        rest.try_for_each(|reserved| self.fill(&reserved))
+    }
+
+    fn fill(&mut self, (key, value): &Reserved) -> Result<(), StoreError> {
+        self.db.insert(key, value)?;
+        self.unsynced += key.len() + value.len();
+        if self.unsynced < self.unsynced_max {
+            return Ok(());
+        }
+        self.unsynced = 0;
+        self.db.sync()
+    }
+}
