@@ -44,14 +44,14 @@ impl<'de> Deserialize<'de> for Blob {
 }
 
 /// Encodes a `Vec<u8>` like a [`Blob`]. The bytes are the same as without this, but are copied at once.
-pub(super) mod in_one_piece {
-    use super::{Blob, Deserialize as _, Deserializer, Serializer};
+pub(super) struct InOnePiece;
 
-    pub(crate) fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+impl InOnePiece {
+    pub(super) fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bytes(bytes)
     }
 
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Vec<u8>, D::Error> {
         Blob::deserialize(deserializer).map(|blob| blob.0.into())

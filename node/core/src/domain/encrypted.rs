@@ -61,7 +61,7 @@ pub struct SealedSecret {
     /// Unique per seal.
     pub nonce: [u8; 12],
     /// The encrypted bytes, followed by the authentication tag.
-    #[serde(with = "super::blob::in_one_piece")]
+    #[serde(with = "super::blob::InOnePiece")]
     pub ciphertext: Vec<u8>,
 }
 
