@@ -5,7 +5,7 @@ use super::SoakOptions;
 use super::connection::{Connections, RequestError};
 use super::journal::Journal;
 use super::options::SECOND_US;
-use super::session::{Session, TTL_SECONDS};
+use super::session::{Session, TTL_SECONDS, start};
 use crate::chance::Chance;
 use crate::clock::{now_us, park};
 use crate::cluster::TestCluster;
@@ -29,14 +29,17 @@ pub(super) fn sessions(rate: u64) -> u64 {
 
 /// Runs the load until the end of the soak.
 pub(super) fn run(cluster: &TestCluster, journal: &Journal, options: &SoakOptions) {
-    let (rate, chance) = (options.rate, Chance::of_this_run("soak"));
+    let (rate, chance) = (options.all_requests(), Chance::of_this_run("soak"));
     let clients = rate.div_ceil(CLIENT_RATE).min(CLIENTS_MAX);
     std::thread::scope(|scope| {
         for nth in 0..clients {
             let mut client = Client {
                 journal,
+                options,
                 chance: chance.branch(nth),
-                places: (0..sessions(rate) / clients).map(|_| None).collect(),
+                places: (0..sessions(options.requests).div_ceil(clients))
+                    .map(|_| None)
+                    .collect(),
                 ended: BTreeMap::new(),
             };
             let (first_us, every_us) = (nth * SECOND_US / rate, clients * SECOND_US / rate);
@@ -62,6 +65,7 @@ type Outcome = (Operation, Result<(), RequestError>);
 
 struct Client<'a> {
     journal: &'a Journal,
+    options: &'a SoakOptions,
     chance: Chance,
     places: Vec<Option<Session>>,
     /// Sessions that were logged out or left to expire, by the time of their check.
@@ -88,6 +92,9 @@ impl Client<'_> {
     }
 
     fn send_next(&mut self, node: &mut Connections<'_>) -> Outcome {
+        if self.chance.below(self.options.all_requests()) >= self.options.requests {
+            return (Operation::Login, start(node, self.chance.bits()).map(drop));
+        }
         if let Some(due) = self.ended.first_entry().filter(|it| *it.key() <= now_us()) {
             return (Operation::CheckEnded, due.remove().check_ended(node));
         }

@@ -25,7 +25,10 @@ pub struct SoakOptions {
     pub minutes: f64,
     /// Requests a second; the number of sessions follows from it
     #[arg(long, default_value_t = 2_000, value_parser = value_parser!(u64).range(10..=300_000))]
-    pub rate: u64,
+    pub requests: u64,
+    /// Starts of sessions a second, in addition to those requests
+    #[arg(long, value_parser = value_parser!(u64).range(10..=300_000))]
+    pub rate: Option<u64>,
     /// The time between two rotations of the signing key
     // A key stays for about 130 s after its rotation, and a cluster has at most 64 keys.
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = value_parser!(u64).range(3..=1_000_000))]
@@ -65,6 +68,11 @@ impl SoakOptions {
         (self.minutes * 60.0).round() as u64
     }
 
+    /// The planned requests a second, with the additional starts.
+    pub(super) fn all_requests(&self) -> u64 {
+        self.requests + self.rate.unwrap_or(0)
+    }
+
     /// The time between two samples.
     pub(super) fn sample_every_seconds(&self) -> u64 {
         self.seconds().div_ceil(SAMPLES_MAX)
@@ -101,7 +109,10 @@ mod tests {
         assert_eq!(options.every(options.rotate_every).count(), 119);
         assert_eq!(options.every(options.kill_every).count(), 23);
         assert_eq!(options.every(options.kill_every).last(), Some(6_900));
-        assert_eq!((options.rate, options.sample_every_seconds()), (2_000, 5));
+        assert_eq!(
+            (options.requests, options.sample_every_seconds()),
+            (2_000, 5)
+        );
     }
 
     #[test]

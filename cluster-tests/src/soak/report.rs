@@ -65,7 +65,9 @@ impl SoakReport {
         let mut reasons: Vec<_> = growing
             .map(|it| format!("growing on node {}: {}", it.node, it.figure.name()))
             .collect();
-        if self.achieved_rate() * 100 < self.options.rate * ACHIEVED_PERCENT_MIN {
+        if self.per_second(|it| it.requests) * 100
+            < self.options.all_requests() * ACHIEVED_PERCENT_MIN
+        {
             reasons.push(format!(
                 "the cluster acknowledged less than {ACHIEVED_PERCENT_MIN} % of the planned requests"
             ));
@@ -74,10 +76,10 @@ impl SoakReport {
         reasons
     }
 
-    fn achieved_rate(&self) -> u64 {
+    fn per_second(&self, count: fn(&Sample) -> u64) -> u64 {
         self.samples
             .last()
-            .map_or(0, |last| last.requests / last.second.max(1))
+            .map_or(0, |last| count(last) / last.second.max(1))
     }
 
     fn trends(&self) -> Vec<NodeTrend> {
@@ -138,7 +140,11 @@ impl SoakReport {
     /// Replaces the file in one step, so that it is complete whenever the run is interrupted.
     pub(super) fn write_json(&self, file: &Path) -> std::io::Result<()> {
         let mut all = json!(self);
-        all["achieved_rate"] = json!(self.achieved_rate());
+        all["rate"] = json!(self.options.rate.unwrap_or(0));
+        // A released member. The soak does not look for the highest rate.
+        all["full_rate"] = Value::Null;
+        all["achieved_rate"] = json!(self.per_second(|it| it.starts));
+        all["achieved_requests"] = json!(self.per_second(|it| it.requests));
         all["trends"] = json!(self.trends());
         all["worst_usages"] = json!(self.worst_usages());
         all["disk_writes"] = json!(self.disk_writes());
@@ -196,8 +202,8 @@ impl SoakReport {
              {} sessions of 500 bytes, 5 kB and 50 kB; each lives for {TTL_SECONDS} s after its last renewal.\n\
              A rotation every {rotate_every} s, a kill every {kill_every} s; node {} is never killed.\n\
              Changes of the policy: {}",
-            grouped(self.options.rate),
-            grouped(load::sessions(self.options.rate)),
+            grouped(self.options.all_requests()),
+            grouped(load::sessions(self.options.requests)),
             self.spared_node,
             self.policy
         )
@@ -278,7 +284,7 @@ impl SoakReport {
             f,
             "Achieved: {} requests a second; {} reads, {} changes, {} renewals, {} touches,\n\
              {} logins, {} logouts, {} checks of ended sessions, {} rotations.",
-            grouped(self.achieved_rate()),
+            grouped(self.per_second(|it| it.requests)),
             grouped(counts.reads),
             grouped(counts.changes),
             grouped(counts.renewals),
@@ -371,12 +377,13 @@ mod tests {
                 second,
                 requests: second * rate,
                 writes: 0,
+                starts: 0,
                 stored_mb: 50.0,
                 nodes,
             }
         };
         SoakReport {
-            options: SoakOptions::parse_from("soak --rate 1000 --dir /d --node /n".split(' ')),
+            options: SoakOptions::parse_from("soak --requests 1000 --dir /d --node /n".split(' ')),
             policy: Value::Null,
             spared_node: 2,
             counts: Counts::default(),

@@ -86,6 +86,8 @@ pub struct Sample {
     pub requests: u64,
     /// The logins, changes, renewals and logouts among them.
     pub writes: u64,
+    /// The logins alone.
+    pub starts: u64,
     /// The data of the sessions that the load uses, megabytes.
     pub stored_mb: f64,
     /// The nodes that were ready.
@@ -179,6 +181,7 @@ pub(super) fn take(cluster: &TestCluster, client: &RecordingClient, journal: &Jo
         second,
         requests: counts.requests(),
         writes: counts.writes(),
+        starts: counts.starts,
         stored_mb: megabytes(counts.stored_bytes),
         nodes: nodes.collect(),
     }

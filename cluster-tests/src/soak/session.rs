@@ -2,7 +2,7 @@
 
 use super::connection::{Connections, RequestError};
 use super::options::SECOND_US;
-use crate::bench::requests::{AUTHENTICATE, REVOKE, START, credentials};
+use crate::bench::requests::{AUTHENTICATE, Credentials, REVOKE, START, credentials};
 use crate::chance::Chance;
 use crate::clock::now_us;
 use crate::redis_client::RedisAnswer;
@@ -34,6 +34,21 @@ pub(super) struct Session {
     attempted_us: u64,
 }
 
+/// Starts a session without data, by HTTP.
+pub(super) fn start(node: &mut Connections<'_>, user: u64) -> Result<Credentials, RequestError> {
+    let body = json!({
+        "user_id": format!("soak-{user:x}"),
+        "ttl_seconds": TTL_SECONDS,
+        "idle_timeout_seconds": IDLE_TIMEOUT_SECONDS,
+    });
+    Ok(credentials(&node.http(
+        "POST",
+        START,
+        &body.to_string(),
+        201,
+    )?))
+}
+
 impl Session {
     pub(super) fn log_in(
         node: &mut Connections<'_>,
@@ -52,12 +67,7 @@ impl Session {
             attempted_us: now_us(),
         };
         if uses_http {
-            let body = json!({
-                "user_id": format!("soak-{user:x}"),
-                "ttl_seconds": TTL_SECONDS,
-                "idle_timeout_seconds": IDLE_TIMEOUT_SECONDS,
-            });
-            let started = credentials(&node.http("POST", START, &body.to_string(), 201)?);
+            let started = start(node, user)?;
             session.token = started.token;
             session.data_route = Some(format!("{START}/{}/data", started.session_id));
         }

@@ -17,7 +17,7 @@ fn t83_soak_rotates_kills_samples_and_checks() {
     let first_pids: Vec<u32> = (1..=soak::NODES).map(|node| cluster.pid(node)).collect();
     let folder = tempfile::tempdir().expect("a temporary directory");
     let file = folder.path().join("soak.json");
-    let arguments = "soak --minutes 0.15 --rate 100 --rotate-every 3 --kill-every 3 --verifiers 2 --dir unused --node unused";
+    let arguments = "soak --minutes 0.15 --requests 100 --rate 10 --rotate-every 3 --kill-every 3 --verifiers 2 --dir unused --node unused";
     let mut options = SoakOptions::parse_from(arguments.split(' '));
     options.json = Some(file.clone());
 
