@@ -1,7 +1,8 @@
 //! Lets only a node with a large state use the huge pages of Linux.
 //!
 //! The allocator asks for them. They make lookups among many sessions faster, but leave about 65 MB
-//! unused, which is a third of a small node.
+//! unused, which is a third of a small node. The kernel also joins pages of which only a small part is in
+//! use, so it would take back the memory that ended sessions have freed.
 
 use curfew_base::clock::wait;
 use curfew_consensus::store::{Health, Stats};
@@ -22,18 +23,27 @@ pub(super) fn postpone() {
     ARE_POSTPONED.store(are_postponed, Ordering::Relaxed);
 }
 
-/// Undoes [`postpone`] when the state is large.
-pub(super) async fn allow_when_large(disk: Health) {
+/// Undoes [`postpone`] for as long as the state is large.
+pub(super) async fn allow_while_large(disk: Health) {
     if !ARE_POSTPONED.load(Ordering::Relaxed) {
         return;
     }
-    // Until the rows are loaded, only their file says how large they are.
-    let mut rows_bytes = Stats::get(&disk.stats().tables_bytes) / 3;
-    while rows_bytes < LARGE_ROWS_BYTES {
+    let (mut are_allowed, mut peak_bytes) = (false, 0);
+    loop {
+        let rows_bytes = Stats::get(&disk.stats().rows_bytes);
+        peak_bytes = peak_bytes.max(rows_bytes);
+        let are_useful = match rows_bytes {
+            // Until the rows are loaded, only their file says how large they are.
+            0 => Stats::get(&disk.stats().tables_bytes) / 3 >= LARGE_ROWS_BYTES,
+            _ => rows_bytes >= LARGE_ROWS_BYTES.max(peak_bytes / 4 * 3),
+        };
+        if are_useful != are_allowed
+            && let Err(error) = disable_transparent_huge_pages(!are_useful)
+        {
+            tracing::warn!(%error, "the node cannot switch huge pages on or off");
+            return;
+        }
+        are_allowed = are_useful;
         wait::sleep(LOOK_EVERY).await;
-        rows_bytes = Stats::get(&disk.stats().rows_bytes);
-    }
-    if let Err(error) = disable_transparent_huge_pages(false) {
-        tracing::warn!(%error, "the node cannot use huge pages, so it is a little slower");
     }
 }

@@ -159,7 +159,7 @@ impl Node {
         let (data_dir, opened) = DataDir::open(&config).await?;
         let (resumed, disk) = (opened.resumed, opened.health.clone());
         #[cfg(target_os = "linux")]
-        tokio::spawn(huge_pages::allow_when_large(disk.clone()));
+        tokio::spawn(huge_pages::allow_while_large(disk.clone()));
         progress.set(disk.load_progress());
         let (opened, recovered) = recover(opened).await?;
         check_cluster_settings(&config, &recovered.view.read())?;
