@@ -32,7 +32,7 @@ pub fn without_settings(command: &mut Command) -> &mut Command {
 }
 
 /// No other thread can start a program while this guard exists.
-pub(crate) fn no_start() -> MutexGuard<'static, ()> {
+pub fn no_start() -> MutexGuard<'static, ()> {
     static TURN: Mutex<()> = Mutex::new(());
     TURN.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -654,7 +654,7 @@ impl RecordingClient {
     }
 
     /// Adds an operation that began at `t0` and ends now to the history.
-    pub(crate) fn note(&self, node: u64, operation: Operation, t0: u64, ending: OperationOutcome) {
+    pub fn note(&self, node: u64, operation: Operation, t0: u64, ending: OperationOutcome) {
         self.recorder.add(HistoryLine {
             client: self.name.clone(),
             node,

@@ -159,7 +159,7 @@ impl Stalled {
     /// # Panics
     /// When the node does not open a stream.
     #[track_caller]
-    pub(crate) fn open(node: &NodeAddresses, key: &str, after: Option<&str>) -> Self {
+    pub fn open(node: &NodeAddresses, key: &str, after: Option<&str>) -> Self {
         let target = format!(
             "/v1/revocations/stream{}",
             after.map_or_else(String::new, |it| format!("?after={it}"))

@@ -86,7 +86,7 @@ pub enum Operation {
 pub struct HistoryLine {
     /// The name of the client.
     pub client: String,
-    /// The node that was asked. A number above [`crate::tries::NOT_A_NODE`] is a verifier.
+    /// The node that was asked. A number above [`crate::load::tries::NOT_A_NODE`] is a verifier.
     pub node: u64,
     /// What the client requested.
     pub operation: Operation,

@@ -60,7 +60,7 @@ impl HttpAnswer {
 }
 
 /// A client that returns every status as a response, and gives up after this time.
-pub(crate) fn http_client(give_up: Duration) -> Agent {
+pub fn http_client(give_up: Duration) -> Agent {
     // Use a new connection for each request. On a kept connection to a killed node, a certain
     // refusal would look like an unknown outcome.
     Agent::config_builder()
@@ -75,7 +75,7 @@ pub(crate) fn http_client(give_up: Duration) -> Agent {
 }
 
 /// Reads a whole response.
-pub(crate) fn answer_of(sent: Result<Response<Body>, Error>) -> Result<HttpAnswer, Error> {
+pub fn answer_of(sent: Result<Response<Body>, Error>) -> Result<HttpAnswer, Error> {
     let mut response = sent?;
     let text = response.body_mut().read_to_string()?;
     let headers = response.headers().iter().map(|(name, value)| {

@@ -21,7 +21,7 @@
 
 #![forbid(unsafe_code)]
 
-pub mod bench;
+pub mod acking;
 pub mod binary;
 pub mod browser;
 pub mod chance;
@@ -29,26 +29,18 @@ pub mod check;
 pub mod client;
 pub mod clock;
 pub mod cluster;
-pub mod demo;
 pub mod facts;
 pub mod feed;
 pub mod history;
 pub mod http;
-pub mod interop;
 pub mod lateness;
 pub mod load;
-pub mod looks;
 pub mod machines;
-pub mod mill;
 pub mod mock;
-pub mod pictures;
 pub mod proxy;
-mod readable;
 pub mod redis_client;
 pub mod secrets;
 pub mod service;
-pub mod soak;
 mod sse;
 pub mod stored;
-pub mod tries;
 pub mod verifier;

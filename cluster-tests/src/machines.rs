@@ -441,3 +441,52 @@ fn ip(arguments: &[&str]) -> Result<(), String> {
         ))
     }
 }
+
+/// Makes an invitation for `uses` nodes, on machine 1.
+pub fn invitation(machines: &NetworkMachines, uses: u64) -> String {
+    wait_until("machine 1 invites", PATIENCE, || {
+        let invited = machines.curfew(1, &["cluster", "invite", "--uses", &uses.to_string()]);
+        if invited.status.success() {
+            Ok(String::from_utf8_lossy(&invited.stdout).trim().to_owned())
+        } else {
+            Err(said_by(&invited))
+        }
+    })
+}
+
+/// The ids of the voters, as the node of a machine sees them.
+pub fn voters(machines: &NetworkMachines, machine: u64) -> Result<Vec<u64>, String> {
+    Ok(machines
+        .members(machine)?
+        .iter()
+        .filter(|member| member["voter"] == true)
+        .filter_map(|member| member["node_id"].as_u64())
+        .collect())
+}
+
+/// Waits until the leader reaches a node.
+pub fn reachable(machines: &NetworkMachines, machine: u64, node: u64) {
+    wait_until(&format!("node {node} is reachable"), PATIENCE, || {
+        let members = machines.members(machine)?;
+        let is_there = members.iter().any(|member| {
+            member["node_id"] == node && member["reachable"] == true && member["lag_ms"].is_u64()
+        });
+        if is_there {
+            Ok(())
+        } else {
+            Err(format!("{members:?}\n{}", machines.log(node)))
+        }
+    });
+}
+
+/// Waits until the log of a machine contains `what`.
+pub fn said(machines: &NetworkMachines, machine: u64, what: &str) {
+    wait_until(
+        &format!("machine {machine} says {what:?}"),
+        PATIENCE,
+        || {
+            let log = machines.log(machine);
+            if log.contains(what) { Ok(()) } else { Err(log) }
+        },
+    );
+}

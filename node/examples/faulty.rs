@@ -15,6 +15,6 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     }
     curfew_node::cli::run(std::env::args_os(), |config, invitation| {
-        ExitCode::from(curfew_node::boot::serve::serve(config, invitation))
+        ExitCode::from(curfew_server::boot::serve::serve(config, invitation))
     })
 }

@@ -12,6 +12,6 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     curfew_node::cli::run(std::env::args_os(), |config, launch| {
-        ExitCode::from(curfew_node::boot::serve::serve(config, launch))
+        ExitCode::from(curfew_server::boot::serve::serve(config, launch))
     })
 }

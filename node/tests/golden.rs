@@ -4,7 +4,7 @@
 use curfew_core::codec;
 use curfew_core::command::*;
 use curfew_core::domain::{StateLimit, *};
-use curfew_core::state::{Loader, State};
+use curfew_state::{Loader, State};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;

@@ -232,7 +232,7 @@ fn every_finding_is_documented_with_its_level() {
         .filter_map(|row| row.strip_prefix("- `")?.split_once("` ("))
         .map(|(name, rest)| (name, rest.split(')').next().unwrap().to_owned()))
         .collect();
-    let checks = curfew_api::types::Check::ALL.iter();
+    let checks = curfew_http::types::Check::ALL.iter();
     let in_code: Vec<_> = checks
         .map(|check| (check.name(), format!("{:?}", check.level()).to_lowercase()))
         .collect();

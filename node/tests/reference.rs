@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 use curfew_core::domain::{SETTINGS, SETTINGS_BESIDE};
-use curfew_node::config::{Config, Flags};
+use curfew_server::config::{Config, Flags};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 

@@ -16,7 +16,7 @@ use curfew_core::command::{Command, Event, Selector, UserSelector};
 use curfew_core::domain::{
     Cause, LogIndex, Moment, RevocationEntry, SecretHash, Session, SessionStatus,
 };
-use curfew_core::state::{Loader, State, digest_of};
+use curfew_state::{Loader, State, digest_of};
 use log::{ReplayEntry, SCOPES, apply, logs, name, replay, user_id};
 use model::Model;
 use proptest::prelude::*;

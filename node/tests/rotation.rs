@@ -9,7 +9,7 @@ use curfew_core::domain::{
     Alg, ClusterId, CommandId, Keyring, Moment, Policy, SecretHash, SigningKeyRecord,
     SigningKeyState, WrappedSigningKey,
 };
-use curfew_core::state::State;
+use curfew_state::State;
 use proptest::prelude::*;
 use std::sync::Arc;
 

@@ -11,10 +11,16 @@ use std::sync::LazyLock;
 /// The folders with the code of the crates, relative to `node/`.
 const CRATES: &[&str] = &[
     "core/src",
+    "state/src",
     "values/src",
     "base/src",
+    "store/src",
     "consensus/src",
-    "api/src",
+    "service/src",
+    "connection/src",
+    "redis/src",
+    "http/src",
+    "server/src",
     "src",
     "../verifier/src",
 ];
@@ -26,22 +32,22 @@ const PACKAGES: &[(&str, &str, &[&str])] = &[
     ("base/src", "jsonwebtoken", &["tokens"]),
     ("base/src", "rcgen", &["ca"]),
     ("base/src", "rtime_clock", &["clock"]),
-    ("consensus/src", "sled", &["store"]),
     ("consensus/src", "openraft", &["raft"]),
     ("consensus/src", "rustls", &["raft"]),
     ("consensus/src", "tokio_rustls", &["raft"]),
-    ("api/src", "actix", &["actors"]),
-    ("api/src", "reqwest", &["outbound"]),
-    ("src", "actix_rt", &["sidecar", "boot"]),
-    ("src", "actix_web", &["sidecar", "demo", "boot"]),
+    ("service/src", "actix", &["actors"]),
+    ("service/src", "reqwest", &["outbound"]),
+    ("server/src", "actix_rt", &["sidecar", "boot"]),
+    ("server/src", "actix_web", &["sidecar", "boot"]),
+    ("src", "actix_web", &["demo"]),
     ("src", "clap", &["cli"]),
-    ("src", "figment", &["config"]),
-    ("src", "http_body_util", &["bucket"]),
+    ("server/src", "figment", &["config"]),
+    ("server/src", "http_body_util", &["bucket"]),
     ("src", "icu_properties", &["cli"]),
     ("src", "jsonwebtoken", &["demo"]),
-    ("src", "md5", &["bucket"]),
-    ("src", "nix", &["boot"]),
-    ("src", "object_store", &["bucket"]),
+    ("server/src", "md5", &["bucket"]),
+    ("server/src", "nix", &["boot"]),
+    ("server/src", "object_store", &["bucket"]),
     ("src", "rustls", &["cli"]),
     ("../verifier/src", "actix_web", &["middleware"]),
     ("../verifier/src", "jsonwebtoken", &["jwt", "keys"]),
@@ -61,7 +67,7 @@ const WAITS: &[&str] = &[
 ];
 const WAITING: &[(&str, &str)] = &[("base/src", "clock"), ("../verifier/src", "client")];
 
-/// What `curfew-core` must not use: its results follow from its arguments alone.
+/// What `curfew-core` and `curfew-state` must not use: their results follow from their arguments alone.
 const OUTSIDE: &[&str] = &[
     "std::time",
     "std::fs",
@@ -77,7 +83,7 @@ const TANGLED: &[&str] = &[
     "base/src/backup/",
     "base/src/telemetry/",
     "base/src/tokens/",
-    "core/src/state/",
+    "state/src/",
 ];
 
 /// The modules that only tests compile.
@@ -109,7 +115,7 @@ fn only_the_clocks_wait() {
     }
 }
 
-/// The commands read JSON as the types of `curfew_api::types`, so a renamed member does not compile.
+/// The commands read JSON as the types of `curfew_http::types`, so a renamed member does not compile.
 #[test]
 fn commands_do_not_index_json_by_string() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
@@ -160,22 +166,18 @@ fn indexes_by_string(line: &str) -> bool {
 #[test]
 fn core_is_pure() {
     for outside in OUTSIDE {
-        let users = users_of(&FILES["core/src"], outside, |file| &file.product);
-        assert!(users.is_empty(), "{users:?} in core use {outside}");
+        for krate in ["core/src", "state/src"] {
+            let users = users_of(&FILES[krate], outside, |file| &file.product);
+            assert!(users.is_empty(), "{users:?} in {krate} use {outside}");
+        }
     }
 }
 
 #[test]
 fn service_knows_no_protocol() {
-    for protocol in [
-        "actix_web",
-        "actix_http",
-        "crate::request",
-        "crate::redis",
-        "crate::format::etag",
-    ] {
-        let users = users_of(&FILES["api/src"], protocol, |file| &file.product);
-        assert!(!users.contains("service"), "the service uses {protocol}");
+    for protocol in ["actix_web", "actix_http"] {
+        let users = users_of(&FILES["service/src"], protocol, |file| &file.all);
+        assert!(users.is_empty(), "{users:?} in the service use {protocol}");
     }
 }
 
@@ -194,17 +196,19 @@ fn only_the_service_writes_sessions() {
         "PutData",
     ];
     for command in commands {
-        let mut users = users_of(&FILES["api/src"], &format!("Command::{command}"), |file| {
-            &file.product
-        });
-        // The service has the session's actor propose a change, so that changes take turns.
-        let writer = if command == "Patch" {
-            "actors"
-        } else {
-            "service"
+        let users = |krate| {
+            users_of(&FILES[krate], &format!("Command::{command}"), |file| {
+                &file.product
+            })
         };
+        for krate in ["http/src", "redis/src"] {
+            assert!(users(krate).is_empty(), "{krate} proposes {command}");
+        }
+        // The service has the session's actor propose a change, so that changes take turns.
+        let users = users("service/src");
+        let is_writer = |module: &String| (module == "actors") == (command == "Patch");
         assert!(
-            users.remove(writer) && users.is_empty(),
+            !users.is_empty() && users.iter().all(is_writer),
             "{users:?} propose {command}"
         );
     }
@@ -311,19 +315,21 @@ const ENCRYPTED_MEMBERS: &[&str] = &[
 #[test]
 fn every_encrypted_member_is_walked() {
     let mut found = Vec::new();
-    for folder in ["core/src/domain", "core/src/state/rows"] {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
-        for entry in std::fs::read_dir(folder).expect("the folder") {
-            let entry = entry.expect("an entry");
-            let text = std::fs::read_to_string(entry.path()).expect("a source file");
+    for folder in ["core/src/domain", "state/src/rows"] {
+        for path in rust_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(folder)) {
+            let text = std::fs::read_to_string(&path).expect("a source file");
+            let file = path.file_name().expect("a name").display();
             let members = text.lines().filter_map(encrypted_member);
-            found.extend(members.map(|name| format!("{}: {name}", entry.file_name().display())));
+            found.extend(members.map(|name| format!("{file}: {name}")));
         }
     }
     let mut known = ENCRYPTED_MEMBERS.to_vec();
     found.sort();
     known.sort_unstable();
-    assert_eq!(found, known, "add its kind to core/src/domain/encrypted.rs");
+    assert_eq!(
+        found, known,
+        "add its kind to core/src/domain/keys/encrypted.rs"
+    );
 }
 
 /// The name of the member or variant that a line declares, if its type is an encrypted one.

@@ -37,6 +37,8 @@
 //! required order. `feed` turns the messages of a node into calls on the core. `client` does the
 //! I/O.
 
+#![forbid(unsafe_code)]
+
 mod build_error;
 mod builder;
 mod client;

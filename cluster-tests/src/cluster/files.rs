@@ -411,7 +411,7 @@ fn open_links(seats: &mut [Seat]) -> Vec<((u64, u64), ProxyLink)> {
 
 /// Binds free addresses. On Linux each cluster has its own loopback address. No outgoing connection
 /// uses it, so a killed node finds its port still free when it restarts.
-pub(crate) fn hold_addresses(count: usize) -> Vec<TcpListener> {
+pub fn hold_addresses(count: usize) -> Vec<TcpListener> {
     static CLUSTERS: AtomicU16 = AtomicU16::new(1);
     let ip = if cfg!(target_os = "linux") {
         let [high, low] = u16::try_from(std::process::id() & 0xffff)

@@ -7,7 +7,7 @@ mod node;
 mod slots;
 mod status;
 
-pub(crate) use files::hold_addresses;
+pub use files::hold_addresses;
 pub use files::{ClusterPlan, FIRST_SECRET};
 pub(crate) use slots::ClusterSlot;
 pub use status::{Leader, NodeReport, ReportedMember, StateDigest, StatusResponse};
@@ -26,6 +26,11 @@ use std::path::Path;
 use std::process::ExitStatus;
 use std::sync::Mutex;
 use std::time::Duration;
+
+/// Settings under which nodes keep their leader and stay fresh beside a browser, which uses all
+/// processors for seconds.
+pub const PATIENT_SETTINGS: &str =
+    "[raft]\nelection_min_ms = 2000\nelection_max_ms = 3000\n[policy]\nmax_staleness_ms = 20000\n";
 
 /// The time limit of most waits. It is long because tests run debug builds on busy machines.
 pub const PATIENCE: Duration = Duration::from_secs(30);
@@ -566,7 +571,7 @@ fn tail(text: &str, lines: usize) -> String {
 }
 
 /// The value in a line of the Prometheus text format, if the line is of the metric `name`.
-pub(crate) fn metric_value(line: &str, name: &str) -> Option<f64> {
+pub fn metric_value(line: &str, name: &str) -> Option<f64> {
     let rest = line.strip_prefix(name)?;
     if !rest.starts_with(['{', ' ']) {
         return None;

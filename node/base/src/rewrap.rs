@@ -8,7 +8,7 @@ use crate::dice;
 use crate::secret::{SecretRing, hex};
 use curfew_core::command::{Reseal, Resealed};
 use curfew_core::domain::EncryptedKind;
-use curfew_core::state::{Encrypted, EncryptedSlice, State};
+use curfew_state::{Encrypted, EncryptedSlice, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

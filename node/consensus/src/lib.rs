@@ -10,4 +10,7 @@ pub mod feed;
 pub mod propose;
 pub mod raft;
 mod spans;
-pub mod store;
+#[cfg(test)]
+#[path = "../../store/src/testing.rs"]
+#[expect(dead_code, reason = "the tests of the store use the rest")]
+mod test_store;

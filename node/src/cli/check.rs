@@ -3,12 +3,13 @@
 use super::Console;
 use super::args::{ConfigArgs, ConfigVerb};
 use super::error::CliError;
-use super::show;
-use crate::boot::check_backup_directory;
-use crate::config::{Config, NodeSecrets};
-use curfew_api::{IssuedCertificate, ListenerTls, TlsOfListeners};
+use super::terminal::show;
 use curfew_base::clock::Clock;
+use curfew_connection::tls::{IssuedCertificate, ListenerTls};
 use curfew_core::domain::Moment;
+use curfew_http::TlsOfListeners;
+use curfew_server::boot::check_backup_directory;
+use curfew_server::config::{Config, NodeSecrets};
 
 pub(super) fn run(console: &mut Console<'_>, args: ConfigArgs) -> Result<(), CliError> {
     let ConfigVerb::Check { serve, json } = args.verb;

@@ -1,9 +1,9 @@
 //! The errors of commands, their exit codes and their formats.
 
-use crate::config::ConfigError;
-use curfew_api::Kind;
-use curfew_api::types::ProblemDocument;
 use curfew_base::telemetry::{self, LogFormat};
+use curfew_http::types::ProblemDocument;
+use curfew_server::config::ConfigError;
+use curfew_service::error::Kind;
 use serde::Deserialize as _;
 use serde_json::{Map, Value, json};
 
@@ -14,7 +14,7 @@ pub(super) const USAGE: u8 = 2;
 
 /// Why a command did not succeed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum CliError {
+pub(crate) enum CliError {
     /// The arguments are wrong, or a file that they need is missing.
     #[error("{0}")]
     Usage(String),
@@ -120,7 +120,7 @@ impl CliError {
 
 /// The format of errors on standard error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum ErrorFormat {
+pub(crate) enum ErrorFormat {
     /// Plain text.
     Text,
     /// One JSON object, for a command with `--json`.

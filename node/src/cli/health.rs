@@ -2,10 +2,10 @@
 
 use super::Console;
 use super::args::HealthArgs;
+use super::client::http::{NodeClient, refusal};
+use super::client::target::Sources;
 use super::error::CliError;
-use super::http::{NodeClient, refusal};
-use super::target::Sources;
-use curfew_api::types::Readiness;
+use curfew_http::types::Readiness;
 use std::time::Duration;
 
 /// Maximum time for the response. A node that answers later is overloaded.
@@ -37,7 +37,7 @@ fn why_not_ready(readiness: Readiness) -> String {
         .map(|it| format!("  {}", it.detail));
     let lines = std::iter::once(names).chain(reasons);
     lines
-        .map(|line| super::show::clean(&line))
+        .map(|line| super::terminal::show::clean(&line))
         .collect::<Vec<_>>()
         .join("\n")
 }

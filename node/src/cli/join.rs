@@ -3,13 +3,13 @@
 
 use super::Console;
 use super::args::JoinArgs;
-use super::ask;
+use super::client::target::{INVITATION, read_text, text_of};
 use super::error::CliError;
-use super::target::{INVITATION, read_text, text_of};
-use crate::boot::address_for_members;
-use crate::boot::serve::Launch;
-use crate::config::{Config, Joined, bare};
+use super::terminal::ask;
 use curfew_consensus::raft::InvitationCode;
+use curfew_server::boot::address_for_members;
+use curfew_server::boot::serve::Launch;
+use curfew_server::config::{Config, Joined, bare};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;

@@ -5,62 +5,37 @@
 //! other users of the machine can read them. This module does not run a node: `serve` and `join`
 //! load the settings and pass them to the caller's function.
 
-mod api_keys;
-mod applications;
+pub(crate) mod admin;
 mod args;
-mod ask;
-mod audit;
 mod backup;
 mod bench;
-mod bench_args;
-mod ca;
-mod ca_args;
 mod check;
-mod cluster;
-mod confirmed;
-mod console;
+pub(crate) mod client;
 mod demo;
 mod doctor;
-mod doctor_args;
-mod environment;
 mod error;
-mod fields;
-mod findings;
 mod health;
 mod help_files;
-mod http;
 mod import;
 mod join;
-mod keys;
-mod meter;
-mod own_certificate;
-mod policy;
-mod provider_args;
-mod providers;
 mod recover;
-mod replace_secret;
 mod restore;
 mod revocations;
-mod secret;
 mod session;
-mod show;
-mod target;
-mod trust;
+pub(crate) mod terminal;
 mod verifier;
-mod visible;
-mod webhooks;
 
-use crate::boot::serve::Launch;
-use crate::config::{Config, Flags};
 use args::{Args, CurfewCommand, DemoArgs, ServeArgs, VerifierArgs};
 use clap::Parser as _;
-use console::Console;
 use curfew_base::telemetry::FlushOnDrop;
+use curfew_server::boot::serve::Launch;
+use curfew_server::config::{Config, Flags};
 use error::{CliError, ErrorFormat};
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use terminal::console::Console;
 
 /// Runs the command in `args` (the first is the program's name). Exit code 0 means done, 1 refused
 /// or failed, 2 wrong usage or configuration. `curfew serve`, `curfew join` and `curfew` without a
@@ -119,22 +94,22 @@ fn run_on(
         Some(CurfewCommand::Config(args)) => check::run(console, args),
         Some(CurfewCommand::Health(args)) => health::run(console, &args),
         Some(CurfewCommand::Doctor(args)) => doctor::run(console, &args),
-        Some(CurfewCommand::Cluster(args)) => cluster::run(console, args),
+        Some(CurfewCommand::Cluster(args)) => admin::cluster::run(console, args),
         Some(CurfewCommand::Session(args)) => session::run(console, args),
         Some(CurfewCommand::Import(args)) => import::run(console, &args),
         Some(CurfewCommand::Revocations(args)) => revocations::run(console, args),
         Some(CurfewCommand::Backup(args)) => backup::run(console, args),
         Some(CurfewCommand::Restore(args)) => restore::run(console, &args),
         Some(CurfewCommand::Recover(args)) => recover::run(console, args),
-        Some(CurfewCommand::Keys(args)) => keys::run(console, args),
-        Some(CurfewCommand::Ca(args)) => ca::run(console, &args.target, &args.verb),
-        Some(CurfewCommand::Secret(args)) => secret::run(console, args),
-        Some(CurfewCommand::Applications(args)) => applications::run(console, args),
-        Some(CurfewCommand::ApiKeys(args)) => api_keys::run(console, args),
-        Some(CurfewCommand::Providers(args)) => providers::run(console, args),
-        Some(CurfewCommand::Webhooks(args)) => webhooks::run(console, args),
-        Some(CurfewCommand::Policy(args)) => policy::run(console, args),
-        Some(CurfewCommand::Audit(args)) => audit::run(console, args),
+        Some(CurfewCommand::Keys(args)) => admin::keys::run(console, args),
+        Some(CurfewCommand::Ca(args)) => admin::ca::run(console, &args.target, &args.verb),
+        Some(CurfewCommand::Secret(args)) => admin::secret::run(console, args),
+        Some(CurfewCommand::Applications(args)) => admin::applications::run(console, args),
+        Some(CurfewCommand::ApiKeys(args)) => admin::api_keys::run(console, args),
+        Some(CurfewCommand::Providers(args)) => admin::providers::run(console, args),
+        Some(CurfewCommand::Webhooks(args)) => admin::webhooks::run(console, args),
+        Some(CurfewCommand::Policy(args)) => admin::policy::run(console, args),
+        Some(CurfewCommand::Audit(args)) => admin::audit::run(console, args),
         Some(CurfewCommand::Bench(args)) => bench::run(console, args),
         Some(CurfewCommand::Completions { shell }) => help_files::completions(console, shell),
         Some(CurfewCommand::Man { out }) => help_files::man(&out),
@@ -203,7 +178,7 @@ fn serve_verifier(console: &mut Console<'_>, args: &VerifierArgs, errors: ErrorF
     match verifier::settings(args) {
         Ok((settings, log)) => {
             let _last_lines_get_out = FlushOnDrop::new(log.format);
-            ExitCode::from(crate::boot::serve::serve_verifier(settings, &log))
+            ExitCode::from(curfew_server::boot::serve::serve_verifier(settings, &log))
         }
         Err(error) => finish(console, Err(error), errors),
     }

@@ -1,15 +1,15 @@
 //! `curfew recover clock` lets an operator correct the time of a cluster. `curfew recover quorum`
 //! goes on with one node after the loss of a majority.
 
+use super::Console;
 use super::args::{RecoverArgs, RecoverClockArgs, RecoverQuorumArgs, RecoverVerb};
 use super::error::CliError;
 use super::restore::{next_start, root_key_is, tell_of_paused, warn_of_unreadable};
-use super::{Console, ask};
-use crate::boot::{self, BootError, ClockRequest, RecoverClockRequest, Remains, examine};
-use crate::config::Config;
+use super::terminal::ask;
 use curfew_base::clock::{Clock, WALL_FLOOR_MS, wait};
-use curfew_consensus::store;
 use curfew_core::domain::Moment;
+use curfew_server::boot::{self, BootError, ClockRequest, RecoverClockRequest, Remains, examine};
+use curfew_server::config::Config;
 use std::path::Path;
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ fn recover_clock(
             data_dir.display()
         )));
     }
-    store::check_owner(data_dir).map_err(BootError::from)?;
+    curfew_store::check_owner(data_dir).map_err(BootError::from)?;
     if wall_ms < WALL_FLOOR_MS {
         let wall = Moment(wall_ms);
         return Err(CliError::Failed(format!(
@@ -77,7 +77,7 @@ fn recover_clock(
         {
             Some(Ok(done)) => return console.print(&done),
             Some(Err(why)) => return Err(CliError::Refused(why)),
-            None if !store::is_in_use(data_dir) => break,
+            None if !curfew_store::is_in_use(data_dir) => break,
             None => wait::sleep_thread(CHECK_INTERVAL),
         }
     }
@@ -147,8 +147,8 @@ fn describe(remains: &Remains) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::boot::RECOVER_CLOCK_FILE;
     use crate::cli::args::ServeArgs;
+    use curfew_server::boot::RECOVER_CLOCK_FILE;
 
     const WALL: u64 = 1_795_000_000_000;
 

@@ -2,17 +2,19 @@
 
 use super::Console;
 use super::args::RestoreArgs;
+use super::backup;
 use super::error::CliError;
-use super::{ask, backup};
-use crate::boot::{
-    Exported, KeptState, Restored, RestoredCa, can_restore, end_exported, read_backup, restore,
-};
-use crate::config::{CLUSTER_SECRET_VARIABLE, Config};
+use super::terminal::ask;
 use curfew_base::backup::BackupHeader;
 use curfew_base::clock::Clock;
 use curfew_base::rewrap::EncryptedCount;
 use curfew_core::domain::Moment;
-use curfew_core::state::State;
+use curfew_server::boot::restore;
+use curfew_server::boot::{
+    Exported, KeptState, Restored, RestoredCa, can_restore, end_exported, read_backup,
+};
+use curfew_server::config::{CLUSTER_SECRET_VARIABLE, Config};
+use curfew_state::State;
 use std::path::Path;
 
 pub(super) fn run(console: &mut Console<'_>, args: &RestoreArgs) -> Result<(), CliError> {

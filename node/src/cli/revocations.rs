@@ -4,16 +4,16 @@
 
 use super::Console;
 use super::args::{ExportArgs, RevocationsArgs, RevocationsVerb, TargetArgs};
+use super::client::http::{NodeClient, ResponseBody, cause, read_json, refusal};
+use super::client::target::ListenerUrl;
 use super::error::CliError;
-use super::http::{NodeClient, ResponseBody, cause, read_json, refusal};
-use super::show::{clean, word};
-use super::target::ListenerUrl;
-use crate::boot::BackupFiles;
-use curfew_api::Kind;
-use curfew_api::types::{Pulse, RevocationData, RevocationShape};
+use super::terminal::show::{clean, word};
 use curfew_base::backup::{ExportError, ExportFile, ExportPart};
 use curfew_base::clock::wait;
 use curfew_core::domain::{Moment, Position};
+use curfew_http::types::{Pulse, RevocationData, RevocationShape};
+use curfew_server::boot::BackupFiles;
+use curfew_service::error::Kind;
 use curfew_verifier::feed::sse::{Event, Parser, SseError};
 use serde::Deserialize as _;
 use serde_json::{Value, json};

@@ -1,15 +1,16 @@
 //! `curfew session start|show|list|authenticate|revoke`.
 
+use super::Console;
+use super::admin::fields::report_lines;
 use super::args::{
     CredentialArgs, ListArgs, RevokeArgs, SessionArgs, SessionVerb, StartArgs, WhyArgs,
 };
+use super::client::http::{NodeAnswer, NodeClient, is_dot_segment, segment};
+use super::client::target::{SESSION_JWT, SESSION_TOKEN, read_credential};
 use super::error::CliError;
-use super::fields::report_lines;
-use super::http::{NodeAnswer, NodeClient, is_dot_segment, segment};
-use super::show::{self, word};
-use super::target::{SESSION_JWT, SESSION_TOKEN, read_credential};
-use super::{Console, ask, confirmed};
-use curfew_api::types::{
+use super::terminal::show::{self, word};
+use super::terminal::{ask, confirmed};
+use curfew_http::types::{
     AuthenticateRequest, Consistency, DateTime, ExplainRequest, Explained, RevokeRequest,
     RevokedShape, SessionAnswer, SessionPage, SessionsEnded, StartRequest, describe_device,
 };

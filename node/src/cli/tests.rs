@@ -1,6 +1,6 @@
 //! Runs commands against a scripted HTTP server, and checks requests, output and exit codes.
 
-use super::console::Input;
+use super::terminal::console::Input;
 use super::*;
 use curfew_base::backup::{BackupHeader, BackupKey, Protection};
 use curfew_core::domain::{ClusterId, InvitationId, Moment};

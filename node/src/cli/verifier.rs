@@ -1,11 +1,11 @@
 //! `curfew verifier`: turns its arguments into the settings of the sidecar.
 
 use super::args::VerifierArgs;
+use super::client::target::{Sources, given_text};
 use super::error::CliError;
-use super::target::{Sources, given_text};
-use crate::config::Config;
-use crate::sidecar::SidecarSettings;
 use curfew_base::telemetry::{LogFormat, LogSettings, check_level};
+use curfew_server::config::Config;
+use curfew_server::sidecar::SidecarSettings;
 use curfew_verifier::StaleMode;
 use curfew_verifier::middleware::Carrier;
 use std::time::Duration;

@@ -5,7 +5,7 @@
 
 use actix_web::http::header::{COOKIE, HeaderName, SET_COOKIE};
 use actix_web::{HttpRequest, HttpResponseBuilder};
-use curfew_api::types::SessionAnswer;
+use curfew_http::types::SessionAnswer;
 
 /// The cookie with the session token.
 pub(super) const SESSION: &str = "session";

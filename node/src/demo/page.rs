@@ -3,7 +3,7 @@
 use super::nodes::COUNT;
 use super::story::Story;
 use actix_web::{HttpResponse, web};
-use curfew_api::console_file;
+use curfew_http::console_file;
 use serde_json::json;
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";

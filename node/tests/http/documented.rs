@@ -3,7 +3,8 @@
 
 use crate::client::HttpReply;
 use crate::node::{HttpNode, KEY, node, start_in};
-use curfew_api::{Kind, ROUTES, RouteAccess};
+use curfew_http::{ROUTES, RouteAccess};
+use curfew_service::error::Kind;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -83,7 +84,7 @@ fn page_names_only_real_routes() {
     assert!(named.len() > 20, "there are {}", named.len());
     for (method, path) in named {
         let is_named =
-            |route: &curfew_api::Route| route.method == method && route.pattern[1..] == *path;
+            |route: &curfew_http::Route| route.method == method && route.pattern[1..] == *path;
         assert!(ROUTES.iter().any(is_named), "{method} /{path} is no route");
     }
 }

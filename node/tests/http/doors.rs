@@ -3,7 +3,7 @@
 use crate::client::{send, send_raw};
 use crate::documented::fits;
 use crate::node::{KEY, node};
-use curfew_api::{ListenerName, ROUTES, Route, RouteAccess};
+use curfew_http::{ListenerName, ROUTES, Route, RouteAccess};
 use serde_json::json;
 
 /// The path of the route, with an example in place of each parameter.

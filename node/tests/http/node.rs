@@ -7,8 +7,8 @@ use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use curfew_base::clock::Clock;
 use curfew_base::secret::{ClusterSecret, SecretRing};
 use curfew_base::telemetry::Telemetry;
-use curfew_core::state::View;
-use curfew_node::config::{Config, Listen};
+use curfew_server::config::{Config, Listen};
+use curfew_state::View;
 use serde_json::Value;
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -99,7 +99,7 @@ pub(crate) fn run(config: Config) -> (HttpNode, View, Stopper) {
     std::thread::spawn(move || {
         actix_web::rt::System::new().block_on(async move {
             let telemetry = Telemetry::metrics_only().expect("the only recorder of this process");
-            let running = curfew_node::boot::Node::start(config, telemetry)
+            let running = curfew_server::boot::Node::start(config, telemetry)
                 .await
                 .expect("the node starts");
             tell.send((running.addresses(), running.cluster().view().clone()))

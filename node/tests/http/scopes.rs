@@ -4,7 +4,8 @@
 use crate::client::HttpReply;
 use crate::doors::path;
 use crate::node::{HttpNode, NewApiKey, node};
-use curfew_api::{ApiScope, ROUTES, Route, RouteAccess};
+use curfew_http::{ROUTES, Route, RouteAccess};
+use curfew_service::scope::ApiScope;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

@@ -15,7 +15,6 @@ mod import;
 mod json_logs;
 mod kept_sessions;
 mod node;
-mod s3;
 mod secrets;
 mod spans;
 mod start;

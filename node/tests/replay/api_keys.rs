@@ -4,7 +4,7 @@ use curfew_core::command::{CreateApiKey, NoteApiKeys, Outcome, Refusal, RotateAp
 use curfew_core::domain::{
     ApiKey, ApiKeyId, LogIndex, Moment, PreviousApiKey, ROOT_KEY_NAME, SecretHash,
 };
-use curfew_core::state::{API_KEY_NOTE_INTERVAL_MS, EXPIRED_API_KEY_LIFE_MS};
+use curfew_state::{API_KEY_NOTE_INTERVAL_MS, EXPIRED_API_KEY_LIFE_MS};
 
 #[derive(Default)]
 pub(super) struct ApiKeys {

@@ -2,7 +2,7 @@
 
 use curfew_core::command::{CreateInvitation, Outcome, Refusal, SWEEP_ENTRY_MAX, UseInvitation};
 use curfew_core::domain::{Invitation, InvitationId, LogIndex, Moment};
-use curfew_core::state::EXPIRED_INVITATION_LIFE_MS;
+use curfew_state::EXPIRED_INVITATION_LIFE_MS;
 
 /// In the order of their creation.
 #[derive(Default)]

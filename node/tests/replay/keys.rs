@@ -6,7 +6,7 @@ use curfew_core::command::{
 use curfew_core::domain::{
     Alg, Keyring, Moment, PolicyInForce, SigningKeyRecord, SigningKeyState, WrappedSigningKey,
 };
-use curfew_core::state::KEYS_ENDED_MAX;
+use curfew_state::KEYS_ENDED_MAX;
 
 /// A key as a node proposes it. The state fills in the times when it applies the command.
 pub(super) fn key(kid: &str, state: SigningKeyState) -> SigningKeyRecord {

@@ -14,7 +14,7 @@ use curfew_core::domain::{
     Policy, SealedSecret, SecretHash, Session, SessionId, SessionLimit, SessionStatus,
     SigningKeyState, StoreUuid, TokenHash, WrappedSigningKey,
 };
-use curfew_core::state::State;
+use curfew_state::State;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -30,7 +30,7 @@ pub(super) struct ReplayEntry {
 }
 
 /// Applies one entry and returns the result.
-pub(super) fn apply(state: &mut State, entry: &ReplayEntry) -> Option<curfew_core::state::Applied> {
+pub(super) fn apply(state: &mut State, entry: &ReplayEntry) -> Option<curfew_state::Applied> {
     match &entry.request {
         Some(request) => Some(state.apply(entry.index, entry.at, request.clone())),
         None => {

@@ -12,7 +12,7 @@ use curfew_core::domain::{
     Actor, Cause, CommandId, Ending, Evicted, Expired, Idempotency, LimitMode, LogIndex, Moment,
     Policy, PolicyInForce, Revoked, Session, SessionId, SessionStatus, StateLimit,
 };
-use curfew_core::state::{
+use curfew_state::{
     ACCEPT_SECONDS_MAX, EVICTIONS_MAX, FACTORS_MAX, KEYED_LIFE_MIN_MS, TOMBSTONE_LIFE_MIN_MS,
 };
 use std::collections::BTreeMap;

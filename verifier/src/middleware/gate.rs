@@ -56,7 +56,7 @@ pub(super) mod testing {
     use std::sync::Arc;
 
     /// A verifier that is never fresh, because its follower does not run.
-    pub(in crate::middleware) fn verifier_that_knows_nothing() -> Verifier {
+    pub(crate) fn verifier_that_knows_nothing() -> Verifier {
         let builder = Verifier::builder()
             .nodes(["http://127.0.0.1:1"])
             .api_key("no-key")
@@ -67,7 +67,7 @@ pub(super) mod testing {
 
     /// A fresh verifier, and two `Authorization` headers: one with a JWT of ada that it accepts,
     /// and one with a JWT of a revoked session.
-    pub(in crate::middleware) fn verifier_that_knows() -> (Verifier, String, String) {
+    pub(crate) fn verifier_that_knows() -> (Verifier, String, String) {
         let (clock, signer) = (SetClock::new(), Signer::new("ES256", "key-1"));
         let core = fresh_core(&clock, &signer, settings());
         let revocation = Revocation {

@@ -179,7 +179,7 @@ fn rule_3_no_strict_accept_after_the_acknowledgement() {
 
 #[test]
 fn rule_11_nobody_accepts_what_was_ended_everywhere() {
-    let verifier = crate::tries::NOT_A_NODE + 1;
+    let verifier = crate::load::tries::NOT_A_NODE + 1;
     breaks(
         &[11],
         &[started(1, 0, 10), confirmed(20, 30), yes(2, false, 31, 40)],

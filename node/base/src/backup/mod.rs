@@ -6,7 +6,7 @@
 //! end:        0 u32  SHA-256 of all bytes before it (32)
 //! ```
 //! Numbers are big-endian. A chunk holds 1 MiB of the snapshot file
-//! (`consensus/src/store/snapshots/file.rs`); the last one may hold less. It is compressed with
+//! (`store/src/snapshots/file.rs`); the last one may hold less. It is compressed with
 //! DEFLATE (RFC 1951), then encrypted with AES-256-GCM. The nonce is the number of the chunk and a
 //! byte that marks the last one (the STREAM construction). Everything before the first chunk is
 //! authenticated with every chunk. So no chunk can be changed, left out, moved, or put into another

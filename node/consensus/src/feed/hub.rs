@@ -17,7 +17,7 @@ use curfew_core::command::Event;
 use curfew_core::domain::{
     ClusterId, LogIndex, Moment, NodeId, PolicyInForce, Position, SecretHash,
 };
-use curfew_core::state::View;
+use curfew_state::View;
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};

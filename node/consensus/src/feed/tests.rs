@@ -14,7 +14,7 @@ use curfew_core::domain::{
     ApiKeyId, ClusterId, CommandId, Keyring, LogIndex, Moment, Policy, Position, SecretHash,
     SessionId, TokenHash,
 };
-use curfew_core::state::{State, StateWriter, View};
+use curfew_state::{State, StateWriter, View};
 use futures::FutureExt as _;
 use proptest::prelude::*;
 

@@ -19,17 +19,17 @@ mod testing;
 pub use cluster::backup::only_member;
 pub use cluster::client_endpoints::MemberEndpoints;
 pub use cluster::clock_recovery::RecoveryBlocked;
-pub use cluster::confirm::{CONFIRMS_MAX, ConfirmPlace, Confirmable, Confirmed, Reports};
-pub use cluster::confirm_report::{
+pub use cluster::confirm::confirm_report::{
     NodeConfirmed, NodeReply, UnboundedVerifiers, UnvouchedGroup, WhyUnvouched,
 };
+pub use cluster::confirm::{CONFIRMS_MAX, ConfirmPlace, Confirmable, Confirmed, Reports};
 pub use cluster::core::MakeInit;
-pub use cluster::forming::InitError;
 pub use cluster::handle::Cluster;
 pub use cluster::leadership::LeaderSeen;
-pub use cluster::membership::NewMember;
+pub use cluster::members::forming::InitError;
+pub use cluster::members::membership::NewMember;
 pub use cluster::membership_error::MembershipError;
-pub use cluster::pair_read::{PairLeader, PairVote};
+pub use cluster::reads::pair_read::{PairLeader, PairVote};
 pub use cluster::reads::{BarrierError, CatchUpError, Freshness, Lease, Question};
 pub use cluster::rewrap::{Holders, Rewrap, RewrapError};
 pub use cluster::start::Parts;
@@ -39,7 +39,9 @@ pub use engine::recovered::{Recovered, Survivor, recover, recover_with_log};
 pub use engine::state_machine::Listener;
 pub use engine::types::Member;
 pub use peers::addresses::{address_towards, is_loopback};
-pub use peers::invitation_code::{InvalidInvitation, InvitationCode, PREFIX as INVITATION_PREFIX};
+pub use peers::join::invitation_code::{
+    InvalidInvitation, InvitationCode, PREFIX as INVITATION_PREFIX,
+};
 pub use peers::join::{Admitted, JoinError, NewNode, join};
 pub use peers::local::{Advertised, ConsensusSettings, Peer};
 pub use peers::tls::NodeKey;

@@ -6,13 +6,13 @@ use super::{
 };
 use crate::feed::{self, Hub};
 use crate::propose::ProposeError;
-use crate::store::testing::Home;
-use crate::store::{RealSync, Store, Syncer, is_in_use};
+use crate::test_store::Home;
 use curfew_base::clock::{Clock, ClusterClock, wait};
 use curfew_base::secret::{ClusterSecret, SecretRing};
 use curfew_base::{dice, tokens};
 use curfew_core::command::{Command, Event, Init, Outcome, Revoke, Selector, Start, UserSelector};
 use curfew_core::domain::{Blob, LogIndex, NodeId, Policy, SecretHash, TokenHash};
+use curfew_store::{RealSync, Store, Syncer, is_in_use};
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -237,7 +237,7 @@ impl TestNode {
         join: Vec<String>,
         home: Home,
     ) -> Self {
-        let store = crate::store::DataSettings {
+        let store = curfew_store::DataSettings {
             free_space_floor_bytes: plan.free_space_floor_bytes,
             queued_rows_max: plan.queued_rows_max,
             ..home.settings()

@@ -14,11 +14,11 @@
 //!    (`core/src/command/mod.rs`), both with `#[serde(with = "Since::<LEVEL>")]`. Its default stands for
 //!    old records, so it must never change. The leader checks entries, not rows: a row may need only
 //!    the level of the entry that writes it.
-//! 3. Copy it in `core/src/state/apply/session.rs`. If it can change later, also extend `Patch` and
-//!    `api/src/sessions/change.rs`.
-//! 4. Read it in `api/src/sessions/input.rs`, pass it on in `start.rs`, and show it in
+//! 3. Copy it in `state/src/apply/sessions/session.rs`. If it can change later, also extend `Patch` and
+//!    `http/src/routes/sessions/change.rs`.
+//! 4. Read it in `http/src/routes/sessions/input.rs`, pass it on in `start.rs`, and show it in
 //!    `SessionShape` (`shape.rs`). A shown value must follow from the record, because
-//!    `api/src/request/kept_responses.rs` repeats responses.
+//!    `http/src/request/kept_responses.rs` repeats responses.
 //! 5. Add a sample to the test of the level in `tests/golden.rs`. Describe the member in its doc
 //!    comment, and write `docs/reference/openapi.json` again (CONTRIBUTING.md).
 
@@ -208,18 +208,14 @@ impl<const AT: u32> TextSince<AT> {
 
 /// For the member of a record that holds a format level itself. Releases below that level cannot
 /// read the record, so they refuse the data of a cluster that has reached it.
-pub(crate) struct LevelNumber;
+pub struct LevelNumber;
 
 impl LevelNumber {
     /// Writes the number, and raises the level of the record to it.
     ///
     /// # Errors
     /// Those of the serializer.
-    #[expect(
-        clippy::trivially_copy_pass_by_ref,
-        reason = "serde passes a reference"
-    )]
-    pub(crate) fn serialize<S: Serializer>(level: &u32, serializer: S) -> Result<S::Ok, S::Error> {
+    pub fn serialize<S: Serializer>(level: &u32, serializer: S) -> Result<S::Ok, S::Error> {
         needs(*level);
         level.serialize(serializer)
     }
@@ -228,7 +224,7 @@ impl LevelNumber {
     ///
     /// # Errors
     /// Those of the deserializer.
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {
         u32::deserialize(deserializer)
     }
 }

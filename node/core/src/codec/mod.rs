@@ -6,11 +6,12 @@
 
 mod level;
 
+pub use level::LevelNumber;
 pub use level::{
     APPLICATIONS_LEVEL, FORMAT_4_LEVEL, LAST_UNRECORDED_LEVEL, NEWEST_LEVEL, OLDEST_LEVEL,
     RECEIPTS_LEVEL, Since, TICKETS_LEVEL, needs,
 };
-pub(crate) use level::{LevelNumber, SinceOr, TextSince};
+pub(crate) use level::{SinceOr, TextSince};
 
 use bincode::config::{Configuration, LittleEndian, Varint};
 use serde::Serialize;
@@ -151,7 +152,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
 
 /// Decodes only the first members of a record, as a tuple that borrows from the bytes. `None` if
 /// the record does not begin with such members.
-pub(crate) fn decode_head<'a, T: bincode::BorrowDecode<'a, ()>>(record: &'a [u8]) -> Option<T> {
+pub fn decode_head<'a, T: bincode::BorrowDecode<'a, ()>>(record: &'a [u8]) -> Option<T> {
     let decoded = bincode::borrow_decode_from_slice(record.get(1..)?, bincode::config::standard());
     decoded.ok().map(|(head, _)| head)
 }

@@ -54,7 +54,7 @@ pub struct Ticket {
 pub const COMMAND_ID_LIFE_MS: u64 = 30_000;
 /// How many outcomes are remembered at most. At this number, commands whose outcome must be
 /// remembered are refused with [`Refusal::Overloaded`].
-pub(crate) const REMEMBERED_OUTCOMES_MAX: usize = 500_000;
+pub const REMEMBERED_OUTCOMES_MAX: usize = 500_000;
 
 tagged! {
     /// A change of the replicated state.

@@ -61,7 +61,7 @@ pub struct AuditRecord {
 
 /// The kinds of calls that share the audit log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum AuditKind {
+pub enum AuditKind {
     /// A change by an admin. This includes ending the sessions of all users or of an application.
     Change,
     /// A revocation of one session, or of all sessions of one user.
@@ -73,12 +73,12 @@ pub(crate) enum AuditKind {
 }
 
 /// How many kinds there are.
-pub(crate) const AUDIT_KINDS: usize = 4;
+pub const AUDIT_KINDS: usize = 4;
 
 impl AuditRecord {
     /// The kind of the call. `apply` uses it, so it must not change for an existing record.
     #[must_use]
-    pub(crate) fn kind(&self) -> AuditKind {
+    pub fn kind(&self) -> AuditKind {
         let is_wide = self.target.as_deref().is_some_and(|target| {
             target.starts_with("issued_before ") || target.starts_with("application ")
         });

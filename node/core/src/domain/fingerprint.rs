@@ -1,12 +1,12 @@
 //! Fingerprints of credentials. They show whether a credential has been replaced, but not its hash.
 
-use super::ids::public_id;
+use super::basic::ids::public_id;
 use super::{ApiKey, Session};
 use aws_lc_rs::digest::{SHA256, digest};
 
 /// The first 16 bytes of a SHA-256 over a credential and what it grants.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Fingerprint(pub(crate) [u8; 16]);
+pub struct Fingerprint(pub [u8; 16]);
 
 public_id!(
     Fingerprint,

@@ -4,63 +4,49 @@
 //! it, and it uses none of them.
 
 mod actor;
-mod api_key;
 mod application;
 mod audit;
-mod blob;
-mod ca;
+pub(crate) mod basic;
 mod disk;
-mod encrypted;
 mod fingerprint;
 mod idempotency;
-mod ids;
-mod in_force;
-mod invitation;
-mod key_lifetime;
-mod keyring;
-mod moment;
+pub(crate) mod keys;
 mod own_key;
-mod policy;
-mod policy_rules;
 mod provider;
 mod receipt;
 mod revocation;
-mod rfc3339;
+pub(crate) mod rules;
 mod session;
-mod settings;
 mod state_limit;
-mod tagged;
-mod text;
 mod webhook;
 
 pub use actor::{ACTING_MS_MAX, Actor};
-pub use api_key::{
-    ApiKey, ApiKeyId, ApiKeyStatus, NEW_KEY_AT_LOGIN, OF_APPLICATION, OWN_SESSIONS, PreviousApiKey,
-    ROOT_KEY_NAME,
-};
 pub use application::{Application, UserGroup};
-pub(crate) use audit::{AUDIT_KINDS, AuditKind};
+pub use audit::{AUDIT_KINDS, AuditKind};
 pub use audit::{AuditEntry, AuditHash, AuditRecord};
-pub use blob::Blob;
-pub use ca::{Ca, CaChange, CaFingerprint, CaRing, OtherCa};
-pub use disk::{DiskFacts, DiskMemory, DiskVerdict, KnownDisk, Starts};
-pub use encrypted::{EncryptedKind, Owner, SealedSecret};
-pub use fingerprint::Fingerprint;
-pub use idempotency::Idempotency;
-pub use ids::{
+pub use basic::blob::Blob;
+pub use basic::ids::{
     ClusterId, CommandId, InvalidId, LogIndex, NodeId, NodeKeyHash, Position, SESSION_ID_PREFIX,
     SESSION_TOKEN_PREFIX, SecretHash, SessionId, StoreUuid, TokenHash, decode_exact,
 };
-pub use in_force::{Lingering, PolicyInForce};
-pub use invitation::{Invitation, InvitationId, InvitationRefusal};
-pub use key_lifetime::StoredLifetime;
-pub use keyring::{Alg, JwtTyp, Keyring, SigningKeyRecord, SigningKeyState, WrappedSigningKey};
-pub use moment::{Moment, Stamp};
+pub use basic::moment::{Moment, Stamp};
+pub use basic::text::{InvalidText, check_issuer, check_name, check_reason, check_user_id};
+pub use disk::{DiskFacts, DiskMemory, DiskVerdict, KnownDisk, Starts};
+pub use fingerprint::Fingerprint;
+pub use idempotency::Idempotency;
+pub use keys::api_key::{
+    ApiKey, ApiKeyId, ApiKeyStatus, NEW_KEY_AT_LOGIN, OF_APPLICATION, OWN_SESSIONS, PreviousApiKey,
+    ROOT_KEY_NAME,
+};
+pub use keys::ca::{Ca, CaChange, CaFingerprint, CaRing, OtherCa};
+pub use keys::encrypted::{EncryptedKind, Owner, SealedSecret};
+pub use keys::invitation::{Invitation, InvitationId, InvitationRefusal};
+pub use keys::keyring::{
+    Alg, JwtTyp, Keyring, SigningKeyRecord, SigningKeyState, WrappedSigningKey,
+};
 pub use own_key::{
     ImportOrigin, KeyNotes, OwnSessionKey, SESSION_KEY_MAX_BYTES, SessionFields, SessionWriter,
 };
-pub use policy::{Acr, AcrTable, LimitMode, Policy, Preset, RefreshByExpiredJwt, SessionLimit};
-pub use policy_rules::{ACR_SETS_MAX, BrokenRule, METHOD_MAX_CHARS, NodeTiming, is_method};
 pub use provider::{
     Attempts, ID_TOKEN_AGE_MAX_MS, Link, PROVIDER_LEEWAY_MS, Provider, ProviderLogout,
     SignalStream, Subject, UnlinkedSessions,
@@ -70,11 +56,18 @@ pub use revocation::{
     AllScope, ChangeScope, OTHER_USER, Revocation, RevocationEntry, RevocationScope,
     RevokedSession, SessionScope, SigningKeyScope, UserScope,
 };
+pub use rules::in_force::{Lingering, PolicyInForce};
+pub use rules::key_lifetime::StoredLifetime;
+pub use rules::policy::{
+    Acr, AcrTable, LimitMode, Policy, Preset, RefreshByExpiredJwt, SessionLimit,
+};
+pub use rules::policy_rules::{ACR_SETS_MAX, BrokenRule, METHOD_MAX_CHARS, NodeTiming, is_method};
+pub use rules::settings::{
+    NumberSetting, SETTINGS, SETTINGS_BESIDE, Setting, SettingUnit, setting,
+};
 pub use session::{
     CONSOLE_CLIENT_ID, Cause, Ending, Evicted, Expired, Factor, Revoked, Session, SessionDeadline,
     SessionStatus,
 };
-pub use settings::{NumberSetting, SETTINGS, SETTINGS_BESIDE, Setting, SettingUnit, setting};
 pub use state_limit::StateLimit;
-pub use text::{InvalidText, check_issuer, check_name, check_reason, check_user_id};
 pub use webhook::{Webhook, WebhookPause, WebhookSecret};

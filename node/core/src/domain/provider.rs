@@ -176,7 +176,7 @@ pub struct Attempts {
 
 impl Attempts {
     /// Records a success, or with `error` a failure.
-    pub(crate) fn note(&mut self, at: Moment, error: Option<String>) {
+    pub fn note(&mut self, at: Moment, error: Option<String>) {
         self.is_failing = error.is_some();
         match error {
             Some(error) => self.failed = Some((at, error)),

@@ -85,7 +85,7 @@ impl Receipt {
     }
 
     /// Whether this revocation has caused the ending of a session.
-    pub(crate) fn has_ended(&self, session: &Session, ending: &Ending) -> bool {
+    pub fn has_ended(&self, session: &Session, ending: &Ending) -> bool {
         let Cause::Revoked(revoked) = &ending.cause else {
             return false;
         };

@@ -1,6 +1,6 @@
 //! The session record, and questions about it that need no clock and no I/O.
 
-use super::text::NAME_MAX_BYTES;
+use super::basic::text::NAME_MAX_BYTES;
 use super::{Actor, LogIndex, Moment, OwnSessionKey, SessionId, TokenHash};
 use crate::codec::{Since, TextSince};
 use crate::tagged;

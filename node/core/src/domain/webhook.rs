@@ -93,7 +93,7 @@ impl Webhook {
 
 impl RevocationScope {
     /// Whether it ends logins, and not only JWTs.
-    pub(crate) fn ends_logins(&self) -> bool {
+    pub fn ends_logins(&self) -> bool {
         matches!(self, Self::Session(_) | Self::User(_) | Self::All(_))
     }
 }

@@ -1,8 +1,8 @@
 //! The nodes that the arguments of `curfew bench` name.
 
-use crate::cli::bench_args::RevocationArgs;
+use crate::cli::args::bench_args::RevocationArgs;
+use crate::cli::client::target::{ListenerUrl, Sources};
 use crate::cli::error::CliError;
-use crate::cli::target::{ListenerUrl, Sources};
 
 impl RevocationArgs {
     pub(super) fn sources(&self) -> Sources<'_> {
@@ -21,7 +21,7 @@ impl RevocationArgs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::bench_args::{BenchArgs, BenchVerb, JSON_FILE, SVG_FILE};
+    use crate::cli::args::bench_args::{BenchArgs, BenchVerb, JSON_FILE, SVG_FILE};
     use clap::Parser;
 
     #[derive(Debug, Parser)]

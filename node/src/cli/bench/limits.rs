@@ -1,7 +1,7 @@
 //! The limits on the number of connections, and how to raise them.
 
 use crate::cli::error::CliError;
-use curfew_api::Kind;
+use curfew_service::error::Kind;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 /// Each verifier has a feed stream, and a connection for its other requests.

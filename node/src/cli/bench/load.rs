@@ -4,8 +4,8 @@
 //! the measured verifiers, so its own work would count as theirs.
 
 use super::sessions::{START, Supply};
+use crate::cli::client::http::NodeClient;
 use crate::cli::error::CliError;
-use crate::cli::http::NodeClient;
 use curfew_base::clock::{BootTime, Clock, wait};
 use futures::StreamExt as _;
 use futures::stream::{self, FuturesUnordered};

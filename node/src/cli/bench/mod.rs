@@ -20,12 +20,12 @@ mod subject;
 mod svg;
 
 use super::Console;
-use super::bench_args::{BenchArgs, BenchVerb, RevocationArgs};
+use super::args::bench_args::{BenchArgs, BenchVerb, RevocationArgs};
+use super::client::http::NodeClient;
+use super::client::target::ListenerUrl;
 use super::error::CliError;
-use super::http::NodeClient;
-use super::target::ListenerUrl;
-use curfew_api::types::{RevocationList, RevocationShape};
 use curfew_base::clock::Clock;
+use curfew_http::types::{RevocationList, RevocationShape};
 use driver::Driver;
 use library::VerifierCrowd;
 use load::Load;

@@ -1,8 +1,8 @@
 //! Feed streams over plain TCP, for subscribers that do not read.
 
+use crate::cli::client::http::refusal;
+use crate::cli::client::target::ListenerUrl;
 use crate::cli::error::CliError;
-use crate::cli::http::refusal;
-use crate::cli::target::ListenerUrl;
 use rustix::net::{AddressFamily, SocketAddrAny, SocketType, connect, socket, sockopt};
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
@@ -104,7 +104,7 @@ fn body(stream: &mut TcpStream) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::trust::ServerTrust;
+    use crate::cli::client::trust::ServerTrust;
     use std::net::TcpListener;
 
     fn answered(answer: &'static str) -> (Result<RawStream, CliError>, String) {

@@ -4,8 +4,8 @@ use super::figures::{DelayRange, Delays, Summary};
 use super::load::Loaded;
 use super::measured::Measurements;
 use super::svg::{Panel, picture};
-use crate::cli::bench_args::RevocationArgs;
-use crate::cli::show;
+use crate::cli::args::bench_args::RevocationArgs;
+use crate::cli::terminal::show;
 use serde_json::{Value, json};
 
 /// The titles of the measured times.

@@ -1,12 +1,12 @@
 //! Starts sessions over the public HTTP API, to revoke them.
 
+use crate::cli::client::http::NodeClient;
+use crate::cli::client::target::ListenerUrl;
 use crate::cli::error::CliError;
-use crate::cli::http::NodeClient;
-use crate::cli::target::ListenerUrl;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_api::types::{RevokeRequest, SessionAnswer, StartRequest};
 use curfew_base::dice;
+use curfew_http::types::{RevokeRequest, SessionAnswer, StartRequest};
 use serde::Deserialize;
 use serde_json::Value;
 use std::sync::atomic::{AtomicU64, Ordering};

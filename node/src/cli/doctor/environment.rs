@@ -1,12 +1,12 @@
 //! The settings of an application, from its environment or from a file of `NAME=VALUE` lines.
 
-use super::super::environment::value_in;
 use super::super::import::address::{Endpoint, Login, RedisAddress, SENTINEL_PORT};
-use super::super::target::{ListenerUrl, read_file};
-use super::super::trust::ServerTrust;
 use super::probe::{RedisTarget, Target};
-use crate::config::api_key_in;
+use crate::cli::client::target::{ListenerUrl, read_file};
+use crate::cli::client::trust::ServerTrust;
+use crate::cli::terminal::environment::value_in;
 use curfew_base::tokens::API_KEY_PREFIX;
+use curfew_server::config::api_key_in;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 

@@ -9,16 +9,17 @@ mod probe;
 #[cfg(test)]
 mod tests;
 
-use super::doctor_args::DoctorArgs;
+use super::Console;
+use super::args::doctor_args::DoctorArgs;
+use super::client::http::NodeClient;
+use super::client::target::{ListenerUrl, Sources, read_marked_text};
+use super::client::trust::ServerTrust;
 use super::error::CliError;
-use super::http::NodeClient;
 use super::import::address::{Endpoint, Login};
-use super::target::{ListenerUrl, Sources, read_marked_text};
-use super::trust::ServerTrust;
-use super::{Console, findings};
-use crate::config::certificates_in;
-use curfew_api::types::{Finding, KEY_PLACEHOLDER, Level, NodeListeners};
+use super::terminal::findings;
 use curfew_consensus::raft::is_loopback;
+use curfew_http::types::{Finding, KEY_PLACEHOLDER, Level, NodeListeners};
+use curfew_server::config::certificates_in;
 use environment::{Application, Variables};
 use probe::{RedisTarget, Target};
 use serde::Serialize;

@@ -1,15 +1,15 @@
 //! Tries addresses as a client would, with requests that only read.
 
-use super::super::http::{NoResponse, NodeClient};
 use super::super::import::address::{Endpoint, Login};
 use super::super::import::redis::{Redis, info_field, without_arguments};
 use super::super::import::reply::Reply;
 use super::super::import::tls::Tls;
-use super::super::target::ListenerUrl;
-use super::super::trust::ServerTrust;
-use curfew_api::types::{Checkup, ProblemDocument, Readiness};
+use crate::cli::client::http::{NoResponse, NodeClient};
+use crate::cli::client::target::ListenerUrl;
+use crate::cli::client::trust::ServerTrust;
 use curfew_base::clock::Clock;
 use curfew_core::domain::Moment;
+use curfew_http::types::{Checkup, ProblemDocument, Readiness};
 use curfew_verifier::{TlsFault, tls_fault};
 use std::io::{self, ErrorKind};
 use std::thread;

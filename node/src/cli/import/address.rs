@@ -1,7 +1,7 @@
 //! The address of a Redis, as applications write it in `REDIS_URL`, or of its Sentinels.
 
 use super::super::error::CliError;
-use super::super::show::clean;
+use crate::cli::terminal::show::clean;
 use reqwest::Url;
 use std::fmt;
 

@@ -1,8 +1,9 @@
 //! What has become of the keys, and its output.
 
+use super::super::Console;
 use super::super::error::CliError;
-use super::super::{Console, show};
-use curfew_api::types::ImportResult;
+use crate::cli::terminal::show;
+use curfew_http::types::ImportResult;
 use serde_json::json;
 use std::collections::BTreeMap;
 

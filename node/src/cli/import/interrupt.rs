@@ -1,7 +1,7 @@
 //! Lets Ctrl-C end an import that follows, so that it can still print its counts.
 
 use super::super::error::CliError;
-use crate::boot::serve::StopSignals;
+use curfew_server::boot::serve::StopSignals;
 use std::io::{self, Write as _};
 use std::sync::mpsc::{self, Receiver};
 use std::{process, thread};

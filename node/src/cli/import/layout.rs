@@ -1,12 +1,12 @@
 //! Which server holds which keys.
 
 use super::super::error::CliError;
-use super::super::show::clean;
 use super::address::Endpoint;
 use super::cluster::{Cluster, Holder};
 use super::redis::{Redis, info_field};
 use super::sentinel::Sentinels;
 use super::servers::Servers;
+use crate::cli::terminal::show::clean;
 use std::rc::Rc;
 
 /// How the servers of a store are found.

@@ -20,9 +20,9 @@ mod values;
 
 use super::Console;
 use super::args::ImportArgs;
+use super::client::target::read_text;
 use super::error::CliError;
-use super::meter::Meter;
-use super::target::read_text;
+use super::terminal::meter::Meter;
 use address::{Login, RedisAddress, SENTINEL_EXAMPLE};
 use counts::show_counts;
 use curfew_base::clock::{Clock, wait};

@@ -3,15 +3,15 @@
 use super::super::Console;
 use super::super::args::Vanished;
 use super::super::error::CliError;
-use super::super::meter::Meter;
 use super::counts::Counts;
 use super::send::{Item, NodeAccess};
 use super::store::Store;
 use super::values::Value;
-use curfew_api::types::ImportResult;
+use crate::cli::terminal::meter::Meter;
 use curfew_base::clock::{BootTime, Clock};
 use curfew_base::tokens::hash_of_key;
 use curfew_core::domain::TokenHash;
+use curfew_http::types::ImportResult;
 use std::collections::{HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -3,10 +3,10 @@
 //! [`CliError::Refused`] is an error that a retry does not cure.
 
 use super::super::error::CliError;
-use super::super::show::clean;
 use super::address::{Endpoint, Login};
 use super::reply::Reply;
 use super::tls::Tls;
+use crate::cli::terminal::show::clean;
 use std::io::{self, BufReader, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::Duration;

@@ -1,14 +1,16 @@
 //! Sends sessions to a node, in batches.
 
 use super::super::error::CliError;
-use super::super::http::{NodeClient, segment};
-use super::super::target::ListenerUrl;
+use crate::cli::client::http::{NodeClient, segment};
+use crate::cli::client::target::ListenerUrl;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use curfew_api::types::{ImportAnswer, ImportRequest, ImportResult, ImportedPage, SessionToImport};
 use curfew_base::clock::wait::{self, Deadline};
 use curfew_base::clock::{BootTime, Clock};
 use curfew_core::domain::TokenHash;
+use curfew_http::types::{
+    ImportAnswer, ImportRequest, ImportResult, ImportedPage, SessionToImport,
+};
 use std::collections::HashSet;
 use std::time::Duration;
 
@@ -39,8 +41,8 @@ pub(super) struct Origin {
 #[derive(Default)]
 pub(super) struct ImportedKeys {
     /// The keys that the store must still have.
-    pub(super) tokens: HashSet<TokenHash>,
-    pub(super) of_other_sources: u64,
+    pub tokens: HashSet<TokenHash>,
+    pub of_other_sources: u64,
 }
 
 /// A session to send.

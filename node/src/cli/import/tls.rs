@@ -2,10 +2,10 @@
 
 use super::super::args::ImportArgs;
 use super::super::error::CliError;
-use super::super::trust::ServerTrust;
 use super::address::RedisAddress;
-use crate::config::read_public_file;
-use curfew_api::crypto_provider;
+use crate::cli::client::trust::ServerTrust;
+use curfew_connection::certificate::crypto_provider;
+use curfew_server::config::read_public_file;
 use rustls::client::WantsClientCert;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};

@@ -1,16 +1,16 @@
 //! The parts of the module `cluster`, and how they use each other.
 
-use super::admission::Admission;
-use super::announce::Announcer;
-use super::changes::Changes;
 use super::confirm::Confirmations;
 use super::followers::{Acks, FollowerCounts};
-use super::forming::Forming;
 use super::leadership::Leadership;
-use super::membership::Membership;
+use super::members::admission::Admission;
+use super::members::announce::Announcer;
+use super::members::changes::Changes;
+use super::members::forming::Forming;
+use super::members::membership::Membership;
 use super::monitor::MemberMonitor;
-use super::read_index::ReadIndexRounds;
 use super::reads::Reads;
+use super::reads::read_index::ReadIndexRounds;
 use super::status::StatusReporter;
 use super::writes::Writes;
 use crate::feed::Hub;

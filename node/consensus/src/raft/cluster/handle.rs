@@ -2,24 +2,24 @@
 
 use super::confirm::{ConfirmPlace, Confirmable, Confirmed, Reports};
 use super::core::ClusterCore;
-use super::forming::InitError;
-use super::membership::NewMember;
+use super::members::forming::InitError;
+use super::members::membership::NewMember;
+use super::members::rejoin::admit;
 use super::membership_error::MembershipError;
 use super::reads::{BarrierError, CatchUpError, Freshness};
-use super::rejoin::admit;
 use super::rewrap::{Holders, Rewrap, RewrapError, holders_that_encrypt, rewrap};
 use super::status::{ClusterStatus, NodeStatus};
 use crate::feed::{AckError, Pulse};
 use crate::propose::{Done, ProposeError, WriteDeadline};
-use crate::raft::peers::invitation_code::InvitationCode;
 use crate::raft::peers::join::Admitted;
+use crate::raft::peers::join::invitation_code::InvitationCode;
 use crate::raft::peers::wire::{Ack, MemberHealth, NewLearner, PeerRequest, Replacement};
 use curfew_base::clock::{Clock, ClockReading, ClockRejection, LongOutage};
 use curfew_core::command::Command;
 use curfew_core::domain::{
     ClusterId, CommandId, Idempotency, InvitationId, LogIndex, Moment, NodeId,
 };
-use curfew_core::state::View;
+use curfew_state::View;
 use openraft::async_runtime::WatchReceiver;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,10 +1,10 @@
 //! Starts the part that this node has in the cluster.
 
-use super::announce;
 use super::core::{ClusterCore, MakeInit};
-use super::forming::form_or_wait;
 use super::handle::Cluster;
 use super::leadership::watch_leader;
+use super::members::announce;
+use super::members::forming::form_or_wait;
 use super::upkeep::{self, keep_disk_history};
 use super::{pings, timers};
 use crate::feed::Hub;
@@ -19,10 +19,10 @@ use crate::raft::peers::local::{ConsensusSettings, Local};
 use crate::raft::peers::network::Network;
 use crate::raft::peers::server::{self, Server};
 use crate::raft::peers::tls::{NodeKey, Tls};
-use crate::store::Opened;
 use curfew_base::clock::{Clock, ClusterClock};
 use curfew_base::dice;
 use curfew_base::secret::SecretRing;
+use curfew_store::Opened;
 use openraft::{Config, SnapshotPolicy};
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex};

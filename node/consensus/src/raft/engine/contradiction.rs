@@ -2,8 +2,8 @@
 //! disks were put back from copies, and another majority has continued from an older state. A node
 //! with such a contradiction must serve nothing more (G5).
 
-use crate::store::HistoryFile;
 use curfew_core::domain::LogIndex;
+use curfew_store::HistoryFile;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::sync::Notify;

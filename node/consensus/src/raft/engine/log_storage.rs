@@ -4,7 +4,7 @@ use super::contradiction::Contradiction;
 use super::types::{
     BATCH_BYTES_MAX, Engine, from_entry, from_vote, io_error, log_id, pos, to_entry, to_vote,
 };
-use crate::store::Log;
+use curfew_store::Log;
 use futures::{Stream, TryStreamExt as _, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::type_config::alias::{EntryOf, LogIdOf, VoteOf};

@@ -2,10 +2,10 @@
 
 use super::state_machine::decode;
 use super::types::{BATCH_BYTES_MAX, Member, Proposal, decode_membership};
-use crate::store::{LogEntry, LogPos, Opened, Payload, StoreError};
 use bytes::Bytes;
 use curfew_core::domain::NodeId;
-use curfew_core::state::{Loader, Row, State, StateWriter, View};
+use curfew_state::{Loader, Row, State, StateWriter, View};
+use curfew_store::{LogEntry, LogPos, Opened, Payload, StoreError};
 
 /// The state of a node, as read from its disk.
 pub struct Recovered {

@@ -11,13 +11,13 @@ use super::types::{
     pos, snapshot_meta, stored_membership,
 };
 use crate::spans;
-use crate::store::{Health, LogPos, SnapshotFile, SnapshotMeta, Snapshots, Tables};
 use bytes::Bytes;
 use curfew_base::clock::{Clock, ClusterClock};
 use curfew_core::codec;
 use curfew_core::command::{Event, Outcome, Request};
 use curfew_core::domain::{LogIndex, NodeId, Stamp};
-use curfew_core::state::{Applied, Frozen, Loader, Row, StateWriter};
+use curfew_state::{Applied, Frozen, Loader, Row, StateWriter};
+use curfew_store::{Health, LogPos, SnapshotFile, SnapshotMeta, Snapshots, Tables};
 use futures::{FutureExt as _, Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};

@@ -5,12 +5,12 @@ use super::log_storage::LogStorage;
 use super::member_history::MemberHistory;
 use super::state_machine::{Listener, SnapshotWriting, StateMachine};
 use super::types::Engine;
-use crate::store::{self, SnapshotFile, Store};
 use bytes::Bytes;
 use curfew_base::clock::{BootTime, Clock, ClusterClock};
 use curfew_core::command::Event;
 use curfew_core::domain::{LogIndex, StoreUuid};
-use curfew_core::state::{State, StateWriter};
+use curfew_state::{State, StateWriter};
+use curfew_store::{SnapshotFile, Store};
 use futures::Stream;
 use openraft::StorageError;
 use openraft::storage::{EntryResponder, RaftStateMachine};
@@ -89,10 +89,10 @@ struct EmptyStores;
 impl StoreBuilder<Engine, LogStorage, OverTheWire, TempDir> for EmptyStores {
     async fn build(&self) -> Result<(TempDir, LogStorage, OverTheWire), StorageError<Engine>> {
         let dir = tempfile::tempdir().expect("a directory");
-        let settings = store::DataSettings {
+        let settings = curfew_store::DataSettings {
             data_dir: dir.path().join("data"),
             ballast_bytes: 0,
-            ..store::DataSettings::default()
+            ..curfew_store::DataSettings::default()
         };
         let opened = Store::open(&settings, StoreUuid([7; 16])).expect("a fresh store");
         let contradiction = Contradiction::new(opened.history);

@@ -3,12 +3,12 @@
 //!
 //! Only the store's types are persisted or sent: openraft promises no stable format.
 
-use crate::store::{LogEntry, LogPos, Payload, Vote};
 use bytes::{BufMut, Bytes, BytesMut};
 use curfew_core::codec::{self, DecodeError};
 use curfew_core::command::Outcome;
 use curfew_core::domain::{LogIndex, NodeId, NodeKeyHash, Stamp, StoreUuid};
 use curfew_core::tagged;
+use curfew_store::{LogEntry, LogPos, Payload, Vote};
 use openraft::impls::leader_id_std::LeaderId;
 use openraft::type_config::alias::{
     CommittedLeaderIdOf, EntryOf, LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf,
@@ -358,7 +358,7 @@ pub(crate) fn stored_membership(
 /// # Errors
 /// When its membership cannot be decoded.
 pub(crate) fn snapshot_meta(
-    meta: &crate::store::SnapshotMeta,
+    meta: &curfew_store::SnapshotMeta,
 ) -> Result<SnapshotMetaOf<Engine>, String> {
     Ok(SnapshotMetaOf::<Engine> {
         last_log_id: meta.last.map(log_id),

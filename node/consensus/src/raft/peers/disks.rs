@@ -5,8 +5,8 @@
 //! member has acknowledged. Every member asks the leader for this knowledge once a second, and
 //! stores it on its own disk. So the next leader knows it too.
 
-use crate::store::HistoryFile;
 use curfew_core::domain::{DiskFacts, DiskMemory, DiskVerdict, KnownDisk, LogIndex, NodeId};
+use curfew_store::HistoryFile;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};

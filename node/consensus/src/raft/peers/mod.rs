@@ -7,7 +7,6 @@ pub(crate) mod disks;
 pub(crate) mod distance;
 pub(crate) mod former_cluster;
 pub(crate) mod handshake;
-pub(crate) mod invitation_code;
 pub(crate) mod join;
 pub(crate) mod known_peers;
 pub(crate) mod local;

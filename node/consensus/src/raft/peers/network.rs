@@ -12,10 +12,10 @@ use super::wire::{
 use crate::raft::engine::types::{
     BATCH_BYTES_MAX, Engine, Member, from_vote, log_id, pos, to_entry, to_vote,
 };
-use crate::store::SnapshotFile;
 use bytes::Bytes;
 use curfew_base::clock::wait::{Deadline, timeout_at};
 use curfew_core::domain::{LogIndex, NodeId};
+use curfew_store::SnapshotFile;
 use futures::stream::{BoxStream, unfold};
 use futures::{FutureExt, SinkExt, Stream, StreamExt};
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -525,7 +525,7 @@ impl PeerClient {
 mod tests {
     use super::*;
     use crate::raft::engine::types::from_entry;
-    use crate::store::{LogEntry, LogPos, Payload, Vote};
+    use curfew_store::{LogEntry, LogPos, Payload, Vote};
 
     fn request(prev: LogIndex, entries: u64) -> AppendEntriesRequest<Engine> {
         let entry = |index| LogEntry {

@@ -137,7 +137,7 @@ async fn take_snapshot(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::{LogEntry, LogPos, Payload, Vote};
+    use curfew_store::{LogEntry, LogPos, Payload, Vote};
 
     #[test]
     fn full_disk_takes_heartbeats_only() {

@@ -1,7 +1,6 @@
 //! The messages between nodes: length-prefixed frames with encoded messages. As in the log, the
 //! tags are part of the format.
 
-use crate::store::{LogEntry, LogPos, SnapshotMeta, Vote};
 use bytes::Bytes;
 use curfew_base::clock::wait::timeout;
 use curfew_core::codec::{self, DecodeError};
@@ -10,6 +9,7 @@ use curfew_core::domain::{
     ClusterId, DiskFacts, InvitationId, KnownDisk, LogIndex, Moment, NodeId, NodeKeyHash, StoreUuid,
 };
 use curfew_core::tagged;
+use curfew_store::{LogEntry, LogPos, SnapshotMeta, Vote};
 use futures::{Sink, SinkExt, StreamExt};
 use rustix::net::sockopt;
 use serde::de::DeserializeOwned;

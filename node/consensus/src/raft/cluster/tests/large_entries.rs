@@ -1,6 +1,6 @@
 //! Tests with log entries of up to a megabyte.
 
-use crate::raft::cluster::write_queues::WriteQueue;
+use crate::raft::cluster::writes::write_queues::WriteQueue;
 use crate::raft::testing::{Plan, TestNode, wait_for};
 use bytes::Bytes;
 use curfew_core::codec;

@@ -1,0 +1,67 @@
+//! The `main` of `scripts/bench`; see [`cluster_bench`].
+
+use clap::Parser as _;
+use cluster_bench::machine::disk;
+use cluster_bench::{BenchOptions, BenchReport, fleet, watchdog};
+use std::error::Error;
+use std::path::Path;
+use std::process::ExitCode;
+
+/// The exit code for wrong usage, as in all programs of Curfew.
+const USAGE: u8 = 2;
+
+fn main() -> ExitCode {
+    let first_argument = std::env::args_os().nth(1);
+    let outcome = if first_argument.is_some_and(|it| it == fleet::PROCESS_ARGUMENT) {
+        fleet::serve().map(|()| ExitCode::SUCCESS)
+    } else {
+        run(&BenchOptions::parse())
+    };
+    outcome.unwrap_or_else(|error| {
+        eprintln!("error: {error}");
+        ExitCode::FAILURE
+    })
+}
+
+fn run(options: &BenchOptions) -> Result<ExitCode, Box<dyn Error>> {
+    if let Err(why) = check(options) {
+        eprintln!("error: {why}");
+        return Ok(ExitCode::from(USAGE));
+    }
+    watchdog::watch(options.bound());
+    let report = cluster_bench::measure(options);
+    write(&report, options.json.as_deref())?;
+    Ok(ExitCode::from(u8::from(report.has_failed())))
+}
+
+/// Checks what must be true before any program is started.
+fn check(options: &BenchOptions) -> Result<(), String> {
+    if !watchdog::leads_its_group() {
+        return Err("start it by scripts/bench, which ends all that is started here".to_owned());
+    }
+    if !options.node.is_file() {
+        return Err(format!("--node {} is not a file", options.node.display()));
+    }
+    disk::kind(&options.dir)?.durable()?;
+    match options.json.as_deref() {
+        Some(file) if file != "-" => std::fs::write(file, "{}\n")
+            .map_err(|error| format!("--json {} cannot be written: {error}", file.display())),
+        _ => Ok(()),
+    }
+}
+
+fn write(report: &BenchReport, json_file: Option<&Path>) -> Result<(), Box<dyn Error>> {
+    let json = serde_json::to_string_pretty(report)? + "\n";
+    match json_file {
+        Some(file) if file == "-" => {
+            eprint!("{report}");
+            print!("{json}");
+        }
+        Some(file) => {
+            print!("{report}");
+            std::fs::write(file, json)?;
+        }
+        None => print!("{report}"),
+    }
+    Ok(())
+}

@@ -1,0 +1,51 @@
+//! The `main` of `scripts/soak`; see [`cluster_bench::soak`].
+
+use clap::Parser as _;
+use cluster_bench::machine::disk;
+use cluster_bench::soak::{self, SoakOptions};
+use cluster_bench::watchdog;
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
+use std::process::ExitCode;
+
+/// The exit code for wrong usage, as in all programs of Curfew.
+const USAGE: u8 = 2;
+
+fn main() -> ExitCode {
+    let options = SoakOptions::parse();
+    if let Err(why) = check(&options) {
+        eprintln!("error: {why}");
+        return ExitCode::from(USAGE);
+    }
+    watchdog::watch(options.bound());
+    // The harness panics when it cannot go on, and has printed the reason by then.
+    let passed = std::panic::catch_unwind(|| {
+        let plan = ClusterPlan::new("soak", soak::NODES).redis(&[]);
+        let cluster = TestCluster::formed_as(plan.released(&options.node).under(&options.dir));
+        let report = soak::run(&cluster, &options);
+        print!("{report}");
+        // The script removes the data or keeps it. Dropping the cluster would first read all of it.
+        (1..=soak::NODES).for_each(|node| cluster.kill(node));
+        std::mem::forget(cluster);
+        report.has_passed()
+    });
+    if passed.unwrap_or(false) {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
+}
+
+/// Checks what must be true before any program is started.
+fn check(options: &SoakOptions) -> Result<(), String> {
+    if !watchdog::leads_its_group() {
+        return Err("start it by scripts/soak, which ends all that is started here".to_owned());
+    }
+    if !options.node.is_file() {
+        return Err(format!("--node {} is not a file", options.node.display()));
+    }
+    disk::kind(&options.dir)?.durable()?;
+    options.json.as_ref().map_or(Ok(()), |file| {
+        std::fs::write(file, "{}\n")
+            .map_err(|error| format!("--json {} cannot be written: {error}", file.display()))
+    })
+}

@@ -1,0 +1,58 @@
+//! Sends an exact number of requests over many connections, to prepare a measurement.
+
+use super::NoFigure;
+use std::io;
+use std::panic::resume_unwind;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+const CONNECTIONS: usize = 128;
+
+/// Calls `request` once for each number below `count`, and collects what it returns, in no order.
+/// The first error ends the work.
+pub(crate) fn send<C, T: Send>(
+    count: u64,
+    connect: impl Fn() -> io::Result<C> + Sync,
+    request: impl Fn(&mut C, u64) -> Result<Option<T>, NoFigure> + Sync,
+) -> Result<Vec<T>, NoFigure> {
+    let next = AtomicU64::new(0);
+    let work = || -> Result<Vec<T>, NoFigure> {
+        let mut connection = connect()?;
+        std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed))
+            .take_while(|nth| *nth < count)
+            .filter_map(|nth| request(&mut connection, nth).transpose())
+            .collect()
+    };
+    let work_or_stop_all = || work().inspect_err(|_| next.store(count, Ordering::Relaxed));
+    std::thread::scope(|scope| {
+        let workers: Vec<_> = (0..CONNECTIONS)
+            .map(|_| scope.spawn(work_or_stop_all))
+            .collect();
+        let mut all = Vec::new();
+        for worker in workers {
+            all.extend(worker.join().unwrap_or_else(|panic| resume_unwind(panic))?);
+        }
+        Ok(all)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_number_is_sent_once() {
+        let mut sent = send(1_000, || Ok(()), |(), nth| Ok(Some(nth))).unwrap();
+        sent.sort_unstable();
+        assert_eq!(sent, Vec::from_iter(0..1_000));
+    }
+
+    #[test]
+    fn one_error_ends_the_work() {
+        let request = |(): &mut (), nth| match nth {
+            7 => Err(NoFigure::because("refused")),
+            _ => Ok(None::<()>),
+        };
+        let sent = send(u64::MAX / 2, || Ok(()), request);
+        assert_eq!(sent, Err(NoFigure::because("refused")));
+    }
+}

@@ -1,0 +1,78 @@
+//! Thousands of verifiers of the library, which report when they change their node or become stale.
+//! `curfew bench revocation` reports neither time.
+//!
+//! A verifier has two connections, so one process would reach its limit of open files. Each process
+//! is the driver with the argument [`PROCESS_ARGUMENT`]. It reads lines of JSON: first its settings,
+//! then requests for a census. It answers each request with one line.
+
+mod history;
+mod process;
+
+pub(crate) use history::{Census, Kill};
+pub(crate) use process::FleetSettings;
+pub use process::serve;
+
+use super::NoFigure;
+use serde_json::json;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+
+/// With this argument, the driver runs [`serve`].
+pub const PROCESS_ARGUMENT: &str = "verifier-process";
+
+/// The processes with the verifiers. They end when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Fleet(Vec<VerifierProcess>);
+
+#[derive(Debug)]
+struct VerifierProcess {
+    child: Child,
+    requests: ChildStdin,
+    responses: BufReader<ChildStdout>,
+}
+
+impl Fleet {
+    pub(crate) fn start(processes: u64, settings: &FleetSettings) -> Result<Self, NoFigure> {
+        let started = (0..processes).map(|_| VerifierProcess::start(settings));
+        Ok(Self(started.collect::<Result<_, _>>()?))
+    }
+
+    pub(crate) fn census(&mut self, kill: Option<&Kill>) -> Result<Census, NoFigure> {
+        let mut all = Census::default();
+        for process in &mut self.0 {
+            let mut line = String::new();
+            writeln!(process.requests, "{}", json!(kill))?;
+            if process.responses.read_line(&mut line)? == 0 {
+                return Err(NoFigure::because("a process with verifiers has ended"));
+            }
+            all = all.plus(serde_json::from_str(&line)?);
+        }
+        Ok(all)
+    }
+}
+
+impl VerifierProcess {
+    fn start(settings: &FleetSettings) -> std::io::Result<Self> {
+        let mut command = Command::new(std::env::current_exe()?);
+        command
+            .arg(PROCESS_ARGUMENT)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
+        let mut child = cluster_tests::binary::start(&mut command)?;
+        let mut process = Self {
+            requests: child.stdin.take().expect("it is piped"),
+            responses: BufReader::new(child.stdout.take().expect("it is piped")),
+            child,
+        };
+        writeln!(process.requests, "{}", json!(settings))?;
+        Ok(process)
+    }
+}
+
+impl Drop for VerifierProcess {
+    fn drop(&mut self) {
+        // The process may have ended by itself.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}

@@ -1,0 +1,82 @@
+//! One process with verifiers.
+
+use super::history::{Census, History, Kill};
+use crate::program::allow_many_files;
+use cluster_tests::clock::{now_us, park};
+use curfew_verifier::Verifier;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::error::Error;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use tokio::runtime::Runtime;
+
+/// The pause between the starts of two verifiers. Services do not all start at once.
+const START_PAUSE: Duration = Duration::from_millis(10);
+/// The open files that a process needs beside the two connections of each verifier.
+const FILES_BESIDE: u64 = 64;
+
+/// The settings of each process.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct FleetSettings {
+    pub(crate) verifiers: u64,
+    pub(crate) nodes: Vec<String>,
+    pub(crate) issuer: String,
+    pub(crate) api_key: String,
+}
+
+struct ObservedVerifier {
+    history: Arc<Mutex<History>>,
+    _verifier: Verifier,
+}
+
+/// Runs verifiers until standard input ends.
+///
+/// # Errors
+/// When a verifier cannot be started, or a request is invalid.
+pub fn serve() -> Result<(), Box<dyn Error>> {
+    let mut lines = std::io::stdin().lines();
+    let settings: FleetSettings = serde_json::from_str(&lines.next().ok_or("no settings")??)?;
+    let files = 2 * settings.verifiers + FILES_BESIDE;
+    if allow_many_files() < files {
+        return Err(format!("the verifiers need {files} open files; raise ulimit -Hn").into());
+    }
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()?;
+    let mut verifiers = Vec::new();
+    for _ in 0..settings.verifiers {
+        verifiers.push(start(&runtime, &settings)?);
+        park(START_PAUSE);
+    }
+    for line in lines {
+        let kill: Option<Kill> = serde_json::from_str(&line?)?;
+        let each = verifiers
+            .iter()
+            .map(|it| lock(&it.history).census(kill.as_ref()));
+        println!("{}", json!(each.fold(Census::default(), Census::plus)));
+    }
+    Ok(())
+}
+
+fn start(runtime: &Runtime, settings: &FleetSettings) -> Result<ObservedVerifier, Box<dyn Error>> {
+    let history = Arc::new(Mutex::new(History::default()));
+    let observed = history.clone();
+    let (verifier, follower) = Verifier::builder()
+        .nodes(&settings.nodes)
+        .issuer(&settings.issuer)
+        .api_key(&settings.api_key)
+        .seen_max(16)
+        .observer(move |fact| lock(&observed).record(fact, now_us()))
+        .build()?;
+    runtime.spawn(follower.run());
+    Ok(ObservedVerifier {
+        history,
+        _verifier: verifier,
+    })
+}
+
+fn lock(history: &Mutex<History>) -> MutexGuard<'_, History> {
+    history.lock().expect("a history does not panic")
+}

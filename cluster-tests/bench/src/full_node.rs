@@ -1,0 +1,49 @@
+//! One node with many sessions. Several rows share it, because filling it takes a minute.
+
+use super::NoFigure;
+use super::nodes::Nodes;
+use super::progress::grouped;
+use super::requests::{Credentials, NodeApi};
+use super::rounds::Bench;
+use crate::machine::usage::{resident_bytes, wait_until_idle};
+use cluster_tests::chance::Chance;
+
+/// The number of sessions whose credentials are kept.
+const SAMPLE: u64 = 20_000;
+
+#[derive(Debug)]
+pub(crate) struct FullNode {
+    pub(crate) nodes: Nodes,
+    /// Some of the sessions, from all parts of the store and in no order.
+    pub(crate) sample: Vec<Credentials>,
+    /// Measured before any session was used.
+    pub(crate) bytes_per_session: f64,
+}
+
+impl FullNode {
+    pub(crate) fn start(bench: &Bench<'_>) -> Result<Self, NoFigure> {
+        let (nodes, sessions) = (Nodes::form(bench.options, 1), bench.options.sessions());
+        let message = format!("  starting {} sessions", grouped(sessions));
+        bench.progress.say(&message);
+        let api = NodeApi {
+            at: nodes.leader_api(),
+            key: nodes.root_key(),
+        };
+        let empty_bytes = idle_memory_bytes(&nodes)?;
+        let mut sample = api.start_sessions("user", sessions, SAMPLE)?;
+        let bytes_per_session = (idle_memory_bytes(&nodes)? - empty_bytes) / sessions as f64;
+        Chance::from_seed(1).shuffle(&mut sample);
+        Ok(Self {
+            nodes,
+            sample,
+            bytes_per_session,
+        })
+    }
+}
+
+/// The resident memory of a single node, once it is idle.
+pub(crate) fn idle_memory_bytes(nodes: &Nodes) -> Result<f64, NoFigure> {
+    wait_until_idle(&nodes.pids());
+    let bytes = resident_bytes(nodes.pid(1));
+    Ok(bytes.ok_or(NoFigure::because("the system reports no resident memory"))? as f64)
+}

@@ -1,0 +1,108 @@
+//! Reads from `/proc` how much memory and processor time was used. Other systems than Linux give
+//! `None`.
+
+use cluster_tests::clock::park;
+use std::fs::read_to_string;
+use std::time::Duration;
+
+const TICK_US: u64 = 10_000;
+/// Processes are idle if together they use at most [`IDLE_CPU_US`] within this time.
+const IDLE_WINDOW: Duration = Duration::from_millis(250);
+const IDLE_CPU_US: u64 = 40_000;
+/// After this many windows, the measurement begins even if the processes are busy.
+const IDLE_WINDOWS_MAX: usize = 12;
+
+pub(crate) fn resident_bytes(pid: u32) -> Option<u64> {
+    let kib = field(&format!("/proc/{pid}/status"), "VmRSS")?;
+    Some(kib.parse::<u64>().ok()? * 1_024)
+}
+
+/// The bytes that a process has written to disks, with its standard error if that is a file.
+pub(crate) fn written_bytes(pid: u32) -> Option<u64> {
+    field(&format!("/proc/{pid}/io"), "write_bytes")?
+        .parse()
+        .ok()
+}
+
+/// The user and system time of a process.
+pub(crate) fn cpu_us(pid: u32) -> Option<u64> {
+    Some(process_ticks(&read_to_string(format!("/proc/{pid}/stat")).ok()?)? * TICK_US)
+}
+
+/// Waits until these processes are idle, so that the remaining work of one side does not slow down
+/// the other.
+pub(crate) fn wait_until_idle(pids: &[u32]) {
+    let used_us = || pids.iter().filter_map(|pid| cpu_us(*pid)).sum::<u64>();
+    for _ in 0..IDLE_WINDOWS_MAX {
+        let before_us = used_us();
+        park(IDLE_WINDOW);
+        if used_us().saturating_sub(before_us) <= IDLE_CPU_US {
+            return;
+        }
+    }
+}
+
+/// The value in the line `name: value` of a file, without the unit `kB`.
+pub(crate) fn field(file: &str, name: &str) -> Option<String> {
+    let text = read_to_string(file).ok()?;
+    let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
+    let value = rest.split_once(':')?.1.trim_end_matches("kB");
+    Some(value.trim().to_owned())
+}
+
+/// The time of all processors since the machine started.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct MachineTicks {
+    all: u64,
+    /// The time in which the host of a virtual machine ran something else.
+    stolen: u64,
+}
+
+impl MachineTicks {
+    pub(crate) fn now() -> Option<Self> {
+        Self::parse(&read_to_string("/proc/stat").ok()?)
+    }
+
+    fn parse(stat: &str) -> Option<Self> {
+        // Steal time is the eighth number. The numbers after it are also contained in the first two.
+        let words = stat.split_whitespace().skip(1).take(8);
+        let ticks: Vec<u64> = words.map_while(|it| it.parse().ok()).collect();
+        Some(Self {
+            all: ticks.iter().sum(),
+            stolen: *ticks.get(7)?,
+        })
+    }
+
+    pub(crate) fn steal_percent_since(self, before: Self) -> f64 {
+        let all = self.all.saturating_sub(before.all).max(1);
+        100.0 * self.stolen.saturating_sub(before.stolen) as f64 / all as f64
+    }
+}
+
+fn process_ticks(stat: &str) -> Option<u64> {
+    // The name of the program is in brackets, and may itself contain brackets and spaces. After it,
+    // `utime` is the 12th word and `stime` the 13th.
+    let (_, rest) = stat.rsplit_once(')')?;
+    let words = rest.split_whitespace().skip(11).take(2);
+    words.map(|it| it.parse::<u64>().ok()).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn name_of_a_program_may_hold_brackets() {
+        let stat = "7 (a) b) S 1 7 7 0 -1 4194560 100 0 0 0 40 2 0 0 20 0";
+        assert_eq!(process_ticks(stat), Some(42));
+        assert_eq!(process_ticks("nothing"), None);
+    }
+
+    #[test]
+    fn steal_is_a_share_of_all_ticks() {
+        let before = MachineTicks::parse("cpu  100 0 50 800 0 0 0 50 7 0\ncpu0 1").unwrap();
+        let after = MachineTicks::parse("cpu  700 10 240 970 0 0 0 80 9 0").unwrap();
+        assert_eq!(after.steal_percent_since(before), 3.0);
+        assert!(MachineTicks::parse("cpu 1 2").is_none());
+    }
+}

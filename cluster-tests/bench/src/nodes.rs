@@ -1,0 +1,77 @@
+//! Curfew's side of a comparison: a cluster of the measured program, with its default settings.
+
+use super::options::BenchOptions;
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
+use cluster_tests::mock::ALLOW_LOOPBACK;
+use std::net::SocketAddr;
+use std::ops::Deref;
+
+/// A running cluster. Dropping it removes its data, so that a run does not fill the disk.
+#[derive(Debug)]
+pub(crate) struct Nodes(TestCluster);
+
+impl Nodes {
+    pub(crate) fn form(options: &BenchOptions, count: u64) -> Self {
+        Self(TestCluster::formed_as(plan(options, count)))
+    }
+
+    pub(crate) fn form_with_redis_listener(options: &BenchOptions, count: u64) -> Self {
+        Self(TestCluster::formed_as(plan(options, count).redis(&[])))
+    }
+
+    pub(crate) fn form_calling_loopback(options: &BenchOptions, count: u64) -> Self {
+        Self(TestCluster::formed_as(
+            plan(options, count).settings(ALLOW_LOOPBACK),
+        ))
+    }
+
+    pub(crate) fn form_behind_relays(options: &BenchOptions, count: u64) -> Self {
+        Self(TestCluster::formed_as(plan(options, count).behind_relays()))
+    }
+
+    pub(crate) fn pids(&self) -> Vec<u32> {
+        self.running().into_iter().map(|id| self.pid(id)).collect()
+    }
+
+    pub(crate) fn leader_api(&self) -> SocketAddr {
+        api(self, self.wait_leader())
+    }
+
+    pub(crate) fn follower_api(&self) -> SocketAddr {
+        api(self, self.a_follower())
+    }
+
+    pub(crate) fn url(&self, id: u64) -> String {
+        format!("http://{}", self.api(id))
+    }
+}
+
+impl Deref for Nodes {
+    type Target = TestCluster;
+
+    fn deref(&self) -> &TestCluster {
+        &self.0
+    }
+}
+
+impl Drop for Nodes {
+    fn drop(&mut self) {
+        for id in self.running() {
+            self.kill(id);
+            // The script removes what remains.
+            let _ = std::fs::remove_dir_all(self.data_dir(id));
+        }
+    }
+}
+
+/// The address of a node's `api` listener.
+pub(crate) fn api(cluster: &TestCluster, id: u64) -> SocketAddr {
+    let address = cluster.api(id).parse();
+    address.expect("the harness gives addresses in numbers")
+}
+
+fn plan(options: &BenchOptions, count: u64) -> ClusterPlan {
+    ClusterPlan::new("bench", count)
+        .released(&options.node)
+        .under(&options.dir)
+}

@@ -1,0 +1,48 @@
+//! Prints the progress on standard error, with the seconds since the beginning.
+
+use cluster_tests::clock::now_us;
+
+/// Prints the progress of a run.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ProgressPrinter {
+    began_us: u64,
+}
+
+impl ProgressPrinter {
+    /// Begins to count the seconds.
+    pub(crate) fn begin() -> Self {
+        Self { began_us: now_us() }
+    }
+
+    /// Prints one line.
+    pub(crate) fn say(&self, what: &str) {
+        let seconds = (now_us() - self.began_us) / 1_000_000;
+        eprintln!("[{seconds:4} s] {what}");
+    }
+}
+
+/// A whole number with commas between the thousands: 1,234,567.
+pub(crate) fn grouped(number: u64) -> String {
+    let digits = number.to_string();
+    let mut text = String::new();
+    for (at, digit) in digits.chars().enumerate() {
+        if at > 0 && (digits.len() - at).is_multiple_of(3) {
+            text.push(',');
+        }
+        text.push(digit);
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn thousands_are_set_apart() {
+        assert_eq!(
+            [0, 12, 999, 1_000, 45_210, 1_234_567].map(grouped),
+            ["0", "12", "999", "1,000", "45,210", "1,234,567"]
+        );
+    }
+}

@@ -1,0 +1,96 @@
+//! The HTTP requests that the benchmark sends to a node.
+
+use super::{NoFigure, crowd};
+use cluster_tests::cluster::PATIENCE;
+use cluster_tests::facts::wait_for;
+use cluster_tests::load::wire::{Wire, WireReply, post};
+use serde_json::{Value, json};
+use std::net::SocketAddr;
+
+pub(crate) const START: &str = "/v1/sessions";
+pub(crate) const AUTHENTICATE: &str = "/v1/sessions/authenticate";
+pub(crate) const REVOKE: &str = "/v1/sessions/revoke";
+
+/// A started session and its credentials.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Credentials {
+    pub(crate) session_id: String,
+    pub(crate) token: String,
+    pub(crate) jwt: String,
+}
+
+/// The credentials in the body of a response. A missing one is empty.
+pub(crate) fn credentials(body: &str) -> Credentials {
+    let body: Value = serde_json::from_str(body).unwrap_or_default();
+    let text = |it: &Value| it.as_str().unwrap_or_default().to_owned();
+    Credentials {
+        session_id: text(&body["session"]["session_id"]),
+        token: text(&body["session_token"]),
+        jwt: text(&body["session_jwt"]),
+    }
+}
+
+/// The `api` listener of a node, and an API key for it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct NodeApi<'a> {
+    pub(crate) at: SocketAddr,
+    pub(crate) key: &'a str,
+}
+
+impl NodeApi<'_> {
+    pub(crate) fn request(self, route: &str, body: &Value) -> Vec<u8> {
+        post(self.at, route, Some(self.key), &body.to_string())
+    }
+
+    /// Starts `count` sessions, each for another user. Returns about `keep` of them, chosen evenly.
+    pub(crate) fn start_sessions(
+        self,
+        users: &str,
+        count: u64,
+        keep: u64,
+    ) -> Result<Vec<Credentials>, NoFigure> {
+        let start = |wire: &mut Wire, nth: u64| {
+            let request = self.request(START, &json!({"user_id": format!("{users}-{nth:09}")}));
+            let reply = succeed_with_retries(wire, &request)?;
+            let is_kept = nth.is_multiple_of(count.div_ceil(keep));
+            Ok(is_kept.then(|| credentials(&reply.body)))
+        };
+        crowd::send(count, || Wire::open(self.at), start)
+    }
+
+    /// Returns a JWT for each session. More than half of its lifetime is left.
+    pub(crate) fn current_jwts(self, sessions: &[Credentials]) -> Result<Vec<String>, NoFigure> {
+        let authenticate = |wire: &mut Wire, nth: u64| {
+            let body = json!({"session_token": sessions[nth as usize].token});
+            let reply = succeed(wire, &self.request(AUTHENTICATE, &body))?;
+            Ok(Some(credentials(&reply.body).jwt))
+        };
+        crowd::send(sessions.len() as u64, || Wire::open(self.at), authenticate)
+    }
+}
+
+/// Sends a request. A response that is no success is an error.
+pub(crate) fn succeed(wire: &mut Wire, request: &[u8]) -> Result<WireReply, NoFigure> {
+    require_success(wire.ask(request)?)
+}
+
+/// Repeats the request while the node is overloaded. This is only for requests that are not timed.
+fn succeed_with_retries(wire: &mut Wire, request: &[u8]) -> Result<WireReply, NoFigure> {
+    let reply = wait_for("a status other than 503", PATIENCE, || {
+        match wire.ask(request) {
+            Ok(reply) if reply.status == 503 => None,
+            other => Some(other),
+        }
+    });
+    require_success(reply?)
+}
+
+fn require_success(reply: WireReply) -> Result<WireReply, NoFigure> {
+    if (200..300).contains(&reply.status) {
+        return Ok(reply);
+    }
+    Err(NoFigure::because(format!(
+        "a response has the status {}: {}",
+        reply.status, reply.body
+    )))
+}

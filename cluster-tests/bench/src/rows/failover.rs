@@ -1,0 +1,28 @@
+//! The time from SIGKILL of the leader until another node acknowledges a write.
+
+use crate::line::{Line, Unit};
+use crate::nodes::Nodes;
+use crate::rounds::{Bench, ms_since};
+use cluster_tests::clock::now_us;
+
+const NODES: u64 = 3;
+
+pub(super) fn measure(bench: &Bench<'_>) -> Vec<Line> {
+    let nodes = Nodes::form(bench.options, NODES);
+    let kills = bench.options.rounds() * bench.options.size(4, 2);
+    let times_ms = (0..kills).map(|_| kill_to_write_ms(&nodes)).collect();
+    let what = format!("From the kill of the leader to the next write, {kills} kills");
+    vec![Line::new(what, Unit::Milliseconds, times_ms)]
+}
+
+fn kill_to_write_ms(nodes: &Nodes) -> f64 {
+    let (client, leader) = (nodes.client("failover"), nodes.all_fresh());
+    // After this write, the followers have just heard the leader, as they have under load.
+    client.start_surely(leader, "before");
+    let killed_us = now_us();
+    nodes.kill(leader);
+    client.start_surely(leader % NODES + 1, "after");
+    let time_ms = ms_since(killed_us);
+    nodes.start(leader);
+    time_ms
+}

@@ -1,0 +1,115 @@
+//! The measurements. Each row gives one or more lines of the table.
+
+mod authenticate;
+mod beside_etcd;
+mod express;
+mod failover;
+mod provider;
+mod regions;
+mod size;
+mod store;
+mod verifier_failover;
+mod verifiers;
+
+use super::full_node::FullNode;
+use super::line::Line;
+use super::options::{BenchOptions, Row};
+use super::progress::ProgressPrinter;
+use super::report::{BenchReport, RowResult};
+use super::rounds::Bench;
+use super::wrk::Wrk;
+use super::{NoFigure, machine};
+use crate::machine::usage::MachineTicks;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+/// The clients of the rows that read under load, and of the session store.
+const CLIENTS: u64 = 64;
+
+/// Measures the chosen rows, and prints the progress on standard error. If a row has no figure, the
+/// other rows are still measured.
+#[must_use]
+pub fn measure(options: &BenchOptions) -> BenchReport {
+    let progress = ProgressPrinter::begin();
+    let bench = Bench { options, progress };
+    let mut full_node = None;
+    let mut rows = Vec::new();
+    for row in options.rows() {
+        progress.say(&row.to_string());
+        let before = MachineTicks::now();
+        let (lines, no_figure) = match catch_panic(|| measure_row(&bench, row, &mut full_node)) {
+            Ok(lines) => (lines, None),
+            Err(why) => (Vec::new(), Some(why)),
+        };
+        lines.iter().for_each(|it| progress.say(&it.markdown()));
+        no_figure
+            .iter()
+            .for_each(|it| progress.say(&it.to_string()));
+        let is_skipped = matches!(no_figure, Some(NoFigure::Skipped(_)));
+        let ticks = MachineTicks::now().zip(before).filter(|_| !is_skipped);
+        rows.push(RowResult {
+            row,
+            lines,
+            no_figure,
+            steal_percent: ticks.map(|(now, before)| now.steal_percent_since(before)),
+        });
+    }
+    BenchReport {
+        machine: machine::describe(&options.dir),
+        programs: machine::versions(options),
+        driver_commit: options.commit.clone(),
+        rounds: options.rounds(),
+        is_quick: options.quick,
+        rows,
+    }
+}
+
+fn measure_row(
+    bench: &Bench<'_>,
+    row: Row,
+    full_node: &mut Option<FullNode>,
+) -> Result<Vec<Line>, NoFigure> {
+    if !matches!(row, Row::Authenticate | Row::Restart | Row::Memory) {
+        *full_node = None;
+    }
+    // The logs of earlier rows must not be written to the disk while this row measures syncs.
+    rustix::fs::sync();
+    match row {
+        Row::Authenticate => {
+            let wrk = Wrk::new(&bench.options.dir, CLIENTS)?;
+            authenticate::measure(bench, &wrk, started(bench, full_node)?)
+        }
+        Row::Restart => size::restart(bench, started(bench, full_node)?),
+        Row::Memory => size::memory(bench, started(bench, full_node)?),
+        Row::Strict => beside_etcd::strict(bench),
+        Row::Login => beside_etcd::login(bench),
+        Row::Revocation => beside_etcd::revocation(bench),
+        Row::Verifiers => verifiers::measure(bench),
+        Row::Provider => provider::measure(bench),
+        Row::Store => store::measure(bench),
+        Row::Express => express::measure(bench),
+        Row::Failover => Ok(failover::measure(bench)),
+        Row::Regions => regions::measure(bench),
+        Row::VerifierFailover => verifier_failover::measure(bench),
+    }
+}
+
+fn started<'a>(
+    bench: &Bench<'_>,
+    node: &'a mut Option<FullNode>,
+) -> Result<&'a FullNode, NoFigure> {
+    match node {
+        Some(node) => Ok(node),
+        None => Ok(node.insert(FullNode::start(bench)?)),
+    }
+}
+
+/// The test harness panics when something fails, and has printed the reason by then.
+fn catch_panic<T>(work: impl FnOnce() -> Result<T, NoFigure>) -> Result<T, NoFigure> {
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
+        let message = panic.downcast_ref::<String>();
+        let first_line = message.and_then(|it| it.lines().next());
+        Err(NoFigure::because(
+            first_line.unwrap_or("the harness gave up"),
+        ))
+    })
+}

@@ -1,0 +1,169 @@
+//! The load of web applications, at a steady pace. Each client has a fixed number of places for
+//! sessions, so the stored bytes stay the same. Each request goes to a random node.
+
+use super::SoakOptions;
+use super::connection::{Connections, RequestError};
+use super::journal::Journal;
+use super::options::SECOND_US;
+use super::session::{Session, TTL_SECONDS, start};
+use cluster_tests::chance::Chance;
+use cluster_tests::clock::{now_us, park};
+use cluster_tests::cluster::TestCluster;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The mean time between two requests for a session.
+const VISIT_EVERY_SECONDS: u64 = 5;
+const SESSIONS_MAX: u64 = 100_000;
+/// The requests that one client sends in a second.
+const CLIENT_RATE: u64 = 20;
+/// Each client has six connections, and a process may often have only 1,024 open files.
+const CLIENTS_MAX: u64 = 100;
+/// The load makes up for a pause of at most this long.
+const BACKLOG_MAX_US: u64 = 2 * SECOND_US;
+
+/// The number of sessions in use at this rate.
+pub(super) fn sessions(rate: u64) -> u64 {
+    (rate * VISIT_EVERY_SECONDS).min(SESSIONS_MAX)
+}
+
+/// Runs the load until the end of the soak.
+pub(super) fn run(cluster: &TestCluster, journal: &Journal, options: &SoakOptions) {
+    let (rate, chance) = (options.all_requests(), Chance::of_this_run("soak"));
+    let clients = rate.div_ceil(CLIENT_RATE).min(CLIENTS_MAX);
+    std::thread::scope(|scope| {
+        for nth in 0..clients {
+            let mut client = Client {
+                journal,
+                options,
+                chance: chance.branch(nth),
+                places: (0..sessions(options.requests).div_ceil(clients))
+                    .map(|_| None)
+                    .collect(),
+                ended: BTreeMap::new(),
+            };
+            let (first_us, every_us) = (nth * SECOND_US / rate, clients * SECOND_US / rate);
+            scope.spawn(move || {
+                client.run(cluster, first_us, every_us, options.seconds() * SECOND_US)
+            });
+        }
+    });
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Operation {
+    Login,
+    Read,
+    Change,
+    Renewal,
+    Touch,
+    Logout,
+    CheckEnded,
+}
+
+type Outcome = (Operation, Result<(), RequestError>);
+
+struct Client<'a> {
+    journal: &'a Journal,
+    options: &'a SoakOptions,
+    chance: Chance,
+    places: Vec<Option<Session>>,
+    /// Sessions that were logged out or left to expire, by the time of their check.
+    ended: BTreeMap<u64, Session>,
+}
+
+impl Client<'_> {
+    fn run(&mut self, cluster: &TestCluster, mut due_us: u64, every_us: u64, until_us: u64) {
+        let journal = self.journal;
+        let mut nodes = BTreeMap::new();
+        while due_us.max(journal.elapsed_us()) < until_us {
+            park(Duration::from_micros(
+                due_us.saturating_sub(journal.elapsed_us()),
+            ));
+            nodes.retain(|id, _| journal.nodes().contains_key(id));
+            if let Some(id) = journal.ready_node(self.chance.bits()) {
+                let node = nodes
+                    .entry(id)
+                    .or_insert_with(|| Connections::new(cluster, id));
+                count(journal, self.send_next(node));
+            }
+            due_us = (due_us + every_us).max(journal.elapsed_us().saturating_sub(BACKLOG_MAX_US));
+        }
+    }
+
+    fn send_next(&mut self, node: &mut Connections<'_>) -> Outcome {
+        if self.chance.below(self.options.all_requests()) >= self.options.requests {
+            return (Operation::Login, start(node, self.chance.bits()).map(drop));
+        }
+        if let Some(due) = self.ended.first_entry().filter(|it| *it.key() <= now_us()) {
+            return (Operation::CheckEnded, due.remove().check_ended(node));
+        }
+        let place = self.chance.below(self.places.len() as u64) as usize;
+        let Some(session) = self.places[place].as_mut().filter(|it| it.is_usable()) else {
+            return self.log_in(node, place);
+        };
+        match self.chance.below(100) {
+            0..52 => (Operation::Read, session.read(node)),
+            52..82 => (Operation::Change, session.change(node, self.chance.bits())),
+            82..90 => (Operation::Renewal, session.renew(node)),
+            90..98 => (Operation::Touch, session.touch(node)),
+            // The user leaves without a logout, and another user comes.
+            98 => self.log_in(node, place),
+            _ => {
+                let result = session.log_out(node);
+                // Early enough that the expiry seldom hides a lost logout.
+                let check_us = now_us() + self.chance.below(TTL_SECONDS * SECOND_US / 2);
+                self.leave(place, result.is_ok().then_some(check_us));
+                (Operation::Logout, result)
+            }
+        }
+    }
+
+    fn log_in(&mut self, node: &mut Connections<'_>, place: usize) -> Outcome {
+        self.leave(place, None);
+        let bytes = match place % 100 {
+            0..3 => 50_000,
+            3..20 => 5_000,
+            _ => 500,
+        };
+        let session = Session::log_in(node, self.chance.bits(), bytes, self.chance.percent(50));
+        let result = session.map(|session| {
+            self.journal.counts().stored_bytes += bytes as u64;
+            self.places[place] = Some(session);
+        });
+        (Operation::Login, result)
+    }
+
+    /// Empties a place. Its session must have ended at `check_us`, or else after its lifetime.
+    fn leave(&mut self, place: usize, check_us: Option<u64>) {
+        if let Some(session) = self.places[place].take() {
+            self.journal.counts().stored_bytes -= session.bytes as u64;
+            self.ended
+                .insert(check_us.unwrap_or(session.expired_us()), session);
+        }
+    }
+}
+
+fn count(journal: &Journal, (operation, result): Outcome) {
+    match result {
+        Ok(()) => {
+            let mut counts = journal.counts();
+            match operation {
+                Operation::Login => counts.starts += 1,
+                Operation::Read => counts.reads += 1,
+                Operation::Change => counts.changes += 1,
+                Operation::Renewal => counts.renewals += 1,
+                Operation::Touch => counts.authentications += 1,
+                Operation::Logout => counts.revocations += 1,
+                Operation::CheckEnded => counts.ended_checks += 1,
+            }
+        }
+        Err(RequestError::NotDone(why) | RequestError::Unknown(why)) => {
+            journal.count_failure(format!("{operation:?}: {why}"));
+        }
+        Err(RequestError::Wrong(why)) => {
+            journal.count_failure(format!("{operation:?}: {why}"));
+            journal.fail(format!("a wrong response to {operation:?}: {why}"));
+        }
+    }
+}

@@ -1,0 +1,434 @@
+//! The results of a soak, as text and as JSON.
+
+use super::journal::Counts;
+use super::samples::{Figure, Sample, Usage};
+use super::session::TTL_SECONDS;
+use super::trend::Trend;
+use super::{NODES, SoakOptions, load};
+use crate::progress::grouped;
+use serde::Serialize;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
+
+/// The cluster must acknowledge this share of the planned requests. Otherwise the run shows
+/// nothing about the planned load.
+const ACHIEVED_PERCENT_MIN: u64 = 90;
+const DAY_SECONDS: u64 = 86_400;
+
+/// The results so far.
+#[derive(Debug, Clone, Serialize)]
+pub struct SoakReport {
+    /// The options of the run.
+    pub options: SoakOptions,
+    /// The settings of the policy that the soak has changed.
+    pub policy: Value,
+    /// The node that is never killed. A restart would hide a leak.
+    pub spared_node: u64,
+    /// What has happened.
+    pub counts: Counts,
+    /// The number of sampled sessions that were checked at the end; `None` before the end.
+    pub witnesses: Option<usize>,
+    /// The log index at which the nodes' digests were equal.
+    pub equal_at_index: Option<u64>,
+    /// All samples, those of the warm-up too.
+    pub samples: Vec<Sample>,
+}
+
+/// How one figure of one node has developed after the warm-up.
+#[derive(Debug, Serialize)]
+struct NodeTrend {
+    figure: Figure,
+    node: u64,
+    #[serde(flatten)]
+    trend: Trend,
+}
+
+/// What a node has written to its disk.
+#[derive(Debug, Serialize)]
+struct NodeWrites {
+    node: u64,
+    bytes_per_write: u64,
+    bytes_per_day: u64,
+}
+
+impl SoakReport {
+    /// Whether the run has ended, nothing grows, and all checks hold.
+    #[must_use]
+    pub fn has_passed(&self) -> bool {
+        self.witnesses.is_some() && self.reasons_to_fail().is_empty()
+    }
+
+    fn reasons_to_fail(&self) -> Vec<String> {
+        let growing = self.trends().into_iter().filter(|it| it.trend.is_growing);
+        let mut reasons: Vec<_> = growing
+            .map(|it| format!("growing on node {}: {}", it.node, it.figure.name()))
+            .collect();
+        if self.per_second(|it| it.requests) * 100
+            < self.options.all_requests() * ACHIEVED_PERCENT_MIN
+        {
+            reasons.push(format!(
+                "the cluster acknowledged less than {ACHIEVED_PERCENT_MIN} % of the planned requests"
+            ));
+        }
+        reasons.extend(self.counts.problems.iter().cloned());
+        reasons
+    }
+
+    fn per_second(&self, count: fn(&Sample) -> u64) -> u64 {
+        self.samples
+            .last()
+            .map_or(0, |last| count(last) / last.second.max(1))
+    }
+
+    fn trends(&self) -> Vec<NodeTrend> {
+        let of = |figure: Figure, node| {
+            let warm = self
+                .samples
+                .iter()
+                .filter(|it| it.second >= self.options.warm_up);
+            let value = |it: &Sample| {
+                Some((
+                    it.second as f64,
+                    *it.nodes.get(&node)?.figures.get(&figure)?,
+                ))
+            };
+            let trend = Trend::fit(
+                &warm.filter_map(value).collect::<Vec<_>>(),
+                figure.tolerance()?,
+            )?;
+            Some(NodeTrend {
+                figure,
+                node,
+                trend,
+            })
+        };
+        let all = Figure::ALL
+            .into_iter()
+            .flat_map(|figure| (1..=NODES).map(move |node| (figure, node)));
+        all.filter_map(|(figure, node)| of(figure, node)).collect()
+    }
+
+    /// For each bound, the sample with the highest ratio to it.
+    fn worst_usages(&self) -> Vec<Usage> {
+        let worst = |figure| {
+            let all = self.samples.iter().flat_map(Sample::usages);
+            all.filter(|it| it.figure == figure)
+                .max_by(|a, b| a.ratio().total_cmp(&b.ratio()))
+        };
+        Figure::ALL.into_iter().filter_map(worst).collect()
+    }
+
+    fn disk_writes(&self) -> Vec<NodeWrites> {
+        let last = self.samples.last();
+        let of = |node| {
+            // Each process counts from zero. The map keeps its last sample.
+            let samples = self.samples.iter().filter_map(|it| it.nodes.get(&node));
+            let mut by_pid = BTreeMap::new();
+            by_pid.extend(samples.filter_map(|it| Some((it.pid, it.written_bytes?))));
+            let bytes: u64 = by_pid.into_values().reduce(|sum, it| sum + it)?;
+            Some(NodeWrites {
+                node,
+                bytes_per_write: bytes.checked_div(last?.writes)?,
+                bytes_per_day: bytes.checked_div(last?.second)? * DAY_SECONDS,
+            })
+        };
+        (1..=NODES).filter_map(of).collect()
+    }
+
+    /// Replaces the file in one step, so that it is complete whenever the run is interrupted.
+    pub(super) fn write_json(&self, file: &Path) -> std::io::Result<()> {
+        let mut all = json!(self);
+        all["rate"] = json!(self.options.rate.unwrap_or(0));
+        // A released member. The soak does not look for the highest rate.
+        all["full_rate"] = Value::Null;
+        all["achieved_rate"] = json!(self.per_second(|it| it.starts));
+        all["achieved_requests"] = json!(self.per_second(|it| it.requests));
+        all["trends"] = json!(self.trends());
+        all["worst_usages"] = json!(self.worst_usages());
+        all["disk_writes"] = json!(self.disk_writes());
+        all["passed"] = json!(self.has_passed());
+        let text = format!("{all}\n");
+        // A link or a device must stay what it is.
+        if file.symlink_metadata().is_ok_and(|it| !it.is_file()) {
+            return std::fs::write(file, text);
+        }
+        let new = file.with_added_extension("new");
+        std::fs::write(&new, text)?;
+        std::fs::rename(new, file)
+    }
+
+    /// One line about the newest sample, with the rate since the sample at `since`.
+    pub(super) fn progress_line(&self, since: Option<&Sample>) -> String {
+        let Some(last) = self.samples.last() else {
+            return String::new();
+        };
+        let (requests, second) = since.map_or((0, 0), |it| (it.requests, it.second));
+        let rate = (last.requests - requests) / (last.second - second).max(1);
+        let failures: u64 = self
+            .counts
+            .failures
+            .values()
+            .map(|it| it.during_kills + it.otherwise)
+            .sum();
+        let figures = Figure::ALL.map(|figure| {
+            let value = |node| last.nodes.get(&node)?.figures.get(&figure).copied();
+            let values: Vec<_> = (1..=NODES)
+                .map(|node| value(node).map_or("-".to_owned(), |it| format!("{it:.0}")))
+                .collect();
+            format!("{} {}", figure.name(), values.join("/"))
+        });
+        format!(
+            "{} requests/s; {} failures so far; {}",
+            grouped(rate),
+            grouped(failures),
+            figures.join("; ")
+        )
+    }
+
+    /// What the run is going to do.
+    pub(super) fn plan(&self) -> String {
+        let SoakOptions {
+            minutes,
+            verifiers,
+            rotate_every,
+            kill_every,
+            commit,
+            ..
+        } = &self.options;
+        format!(
+            "Commit {commit}: {NODES} nodes, {verifiers} verifiers, {minutes} minutes at {} requests a second, by HTTP and the Redis protocol.\n\
+             {} sessions of 500 bytes, 5 kB and 50 kB; each lives for {TTL_SECONDS} s after its last renewal.\n\
+             A rotation every {rotate_every} s, a kill every {kill_every} s; node {} is never killed.\n\
+             Changes of the policy: {}",
+            grouped(self.options.all_requests()),
+            grouped(load::sessions(self.options.requests)),
+            self.spared_node,
+            self.policy
+        )
+    }
+
+    fn write_usages(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "The worst ratio to each bound:")?;
+        writeln!(f, "figure       node  second    used   bound   ratio")?;
+        for it in self.worst_usages() {
+            writeln!(
+                f,
+                "{:<12}{:>5}{:>8}{:>8.0}{:>8.0}{:>8.2}",
+                it.figure.name(),
+                it.node,
+                it.second,
+                it.used_mb,
+                it.bound_mb,
+                it.ratio()
+            )?;
+        }
+        writeln!(f)?;
+        for it in self.disk_writes() {
+            writeln!(
+                f,
+                "Node {} wrote {} bytes for each write, which is {:.1} GB a day.",
+                it.node,
+                grouped(it.bytes_per_write),
+                it.bytes_per_day as f64 / 1e9
+            )?;
+        }
+        writeln!(f)
+    }
+
+    fn write_trends(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (trends, warm_up) = (self.trends(), self.options.warm_up);
+        if trends.is_empty() {
+            return writeln!(
+                f,
+                "No slopes: there are too few samples after the warm-up of {warm_up} s."
+            );
+        }
+        writeln!(f, "After the warm-up of {warm_up} s:")?;
+        writeln!(
+            f,
+            "{:<12}{:>5}{:>12}{:>12}{:>14}  verdict",
+            "figure", "node", "median", "max", "slope/hour"
+        )?;
+        for NodeTrend {
+            figure,
+            node,
+            trend,
+        } in trends
+        {
+            let Trend {
+                median,
+                max,
+                per_hour,
+                is_growing,
+            } = trend;
+            let verdict = if is_growing { "growing" } else { "flat" };
+            let spared = if node == self.spared_node {
+                " (never killed)"
+            } else {
+                ""
+            };
+            writeln!(
+                f,
+                "{:<12}{node:>5}{median:>12.0}{max:>12.0}{per_hour:>+14.1}  {verdict}{spared}",
+                figure.name()
+            )?;
+        }
+        Ok(())
+    }
+
+    fn write_counts(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let counts = &self.counts;
+        writeln!(
+            f,
+            "Achieved: {} requests a second; {} reads, {} changes, {} renewals, {} touches,\n\
+             {} logins, {} logouts, {} checks of ended sessions, {} rotations.",
+            grouped(self.per_second(|it| it.requests)),
+            grouped(counts.reads),
+            grouped(counts.changes),
+            grouped(counts.renewals),
+            grouped(counts.authentications),
+            grouped(counts.starts),
+            grouped(counts.revocations),
+            grouped(counts.ended_checks),
+            counts.rotations
+        )?;
+        if let Some(longest_ms) = counts.kills.iter().map(|kill| kill.down_ms).max() {
+            let leaders = counts.kills.iter().filter(|kill| kill.was_leader).count();
+            writeln!(
+                f,
+                "Kills: {}, {leaders} of the leader; a node was down for at most {} ms.",
+                counts.kills.len(),
+                grouped(longest_ms)
+            )?;
+        }
+        if counts.failures.is_empty() {
+            return writeln!(f, "No request failed, and no stream was lost.");
+        }
+        writeln!(f, "\n{:>12}{:>12}  failure", "during kills", "otherwise")?;
+        counts.failures.iter().try_for_each(|(kind, it)| {
+            writeln!(
+                f,
+                "{:>12}{:>12}  {kind}",
+                grouped(it.during_kills),
+                grouped(it.otherwise)
+            )
+        })
+    }
+}
+
+impl fmt::Display for SoakReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}\n", self.plan())?;
+        self.write_usages(f)?;
+        self.write_trends(f)?;
+        writeln!(f)?;
+        self.write_counts(f)?;
+        writeln!(f)?;
+        if let Some(witnesses) = self.witnesses {
+            writeln!(
+                f,
+                "Checked on each node: {witnesses} sampled sessions, half of them revoked."
+            )?;
+        }
+        if let Some(index) = self.equal_at_index {
+            writeln!(
+                f,
+                "The state digests are equal at index {}.",
+                grouped(index)
+            )?;
+        }
+        if self.has_passed() {
+            return writeln!(f, "Passed.");
+        }
+        self.reasons_to_fail()
+            .iter()
+            .try_for_each(|reason| writeln!(f, "Failed: {reason}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::soak::samples::NodeSample;
+    use clap::Parser as _;
+
+    /// Two finished hours at 1,000 planned requests a second, with one figure of node 2.
+    fn report(figure: Figure, rate: u64, value: fn(u64) -> u64) -> SoakReport {
+        let sample = |second| {
+            let figures = [
+                (figure, value(second) as f64),
+                (Figure::RowsMb, 56.0),
+                (Figure::Sessions, 0.0),
+            ]
+            .into();
+            let nodes = [(
+                2,
+                NodeSample {
+                    pid: 1,
+                    cpu_us: None,
+                    written_bytes: None,
+                    figures,
+                },
+            )]
+            .into();
+            Sample {
+                second,
+                requests: second * rate,
+                writes: 0,
+                starts: 0,
+                stored_mb: 50.0,
+                nodes,
+            }
+        };
+        SoakReport {
+            options: SoakOptions::parse_from("soak --requests 1000 --dir /d --node /n".split(' ')),
+            policy: Value::Null,
+            spared_node: 2,
+            counts: Counts::default(),
+            witnesses: Some(2),
+            equal_at_index: Some(7),
+            samples: (5..=7_200).step_by(5).map(sample).collect(),
+        }
+    }
+
+    #[test]
+    fn only_growth_after_the_warm_up_fails() {
+        assert!(report(Figure::OpenFiles, 1_000, |second| second.min(3_660)).has_passed());
+        let leaking = report(Figure::OpenFiles, 1_000, |second| 100 + second / 60);
+        assert!(!leaking.has_passed());
+        assert!(
+            leaking
+                .to_string()
+                .ends_with("Failed: growing on node 2: open files\n")
+        );
+    }
+
+    #[test]
+    fn large_process_hides_no_slow_leak() {
+        assert!(report(Figure::MemoryMb, 1_000, |second| 900 + second % 100).has_passed());
+        assert!(!report(Figure::MemoryMb, 1_000, |second| 900 + 33 * second / 3_600).has_passed());
+    }
+
+    #[test]
+    fn one_peak_gives_the_worst_ratio() {
+        let report = report(
+            Figure::TablesMb,
+            1_000,
+            |second| if second == 60 { 400 } else { 90 },
+        );
+        let worst = &report.worst_usages()[0];
+        assert_eq!((worst.figure, worst.second), (Figure::TablesMb, 60));
+        assert!(worst.ratio() > 1.0);
+    }
+
+    #[test]
+    fn missed_rate_or_failed_check_fails() {
+        assert!(!report(Figure::OpenFiles, 899, |_| 100).has_passed());
+        let mut report = report(Figure::OpenFiles, 900, |_| 100);
+        assert!(report.has_passed());
+        report.counts.problems.push("a session was lost".to_owned());
+        assert!(!report.has_passed());
+    }
+}

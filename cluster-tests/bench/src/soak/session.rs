@@ -1,0 +1,211 @@
+//! One session of the load: its requests, and what the cluster must respond.
+
+use super::connection::{Connections, RequestError};
+use super::options::SECOND_US;
+use crate::requests::{AUTHENTICATE, Credentials, REVOKE, START, credentials};
+use cluster_tests::chance::Chance;
+use cluster_tests::clock::now_us;
+use cluster_tests::redis_client::RedisAnswer;
+use serde_json::{Value, json};
+use std::fmt::Write as _;
+
+/// The lifetime after a login or a renewal: the shortest that a policy allows.
+pub(super) const TTL_SECONDS: u64 = 60;
+/// A node records a touch after a tenth of this time.
+const IDLE_TIMEOUT_SECONDS: u64 = 300;
+/// Longer than a request may take.
+const MARGIN_SECONDS: u64 = 15;
+
+/// A session whose login was acknowledged. Only one client uses it, with one request at a time.
+pub(super) struct Session {
+    /// The session token, or the key in the Redis protocol.
+    token: String,
+    /// The route of its data; `None` if it uses the Redis protocol.
+    data_route: Option<String>,
+    user: u64,
+    pub(super) bytes: usize,
+    /// The last acknowledged version of its data.
+    version: u64,
+    /// The versions whose outcome is unknown.
+    unknown_versions: Vec<u64>,
+    /// When the last acknowledged renewal was sent.
+    renewed_us: u64,
+    /// When the last renewal was sent, whatever its outcome.
+    attempted_us: u64,
+}
+
+/// Starts a session without data, by HTTP.
+pub(super) fn start(node: &mut Connections<'_>, user: u64) -> Result<Credentials, RequestError> {
+    let body = json!({
+        "user_id": format!("soak-{user:x}"),
+        "ttl_seconds": TTL_SECONDS,
+        "idle_timeout_seconds": IDLE_TIMEOUT_SECONDS,
+    });
+    Ok(credentials(&node.http(
+        "POST",
+        START,
+        &body.to_string(),
+        201,
+    )?))
+}
+
+impl Session {
+    pub(super) fn log_in(
+        node: &mut Connections<'_>,
+        user: u64,
+        bytes: usize,
+        uses_http: bool,
+    ) -> Result<Self, RequestError> {
+        let mut session = Self {
+            token: format!("sess:{user:032x}"),
+            data_route: None,
+            user,
+            bytes,
+            version: user,
+            unknown_versions: Vec::new(),
+            renewed_us: now_us(),
+            attempted_us: now_us(),
+        };
+        if uses_http {
+            let started = start(node, user)?;
+            session.token = started.token;
+            session.data_route = Some(format!("{START}/{}/data", started.session_id));
+        }
+        session.change(node, user)?;
+        Ok(session)
+    }
+
+    /// Whether the session outlives a request that is sent now.
+    pub(super) fn is_usable(&self) -> bool {
+        now_us() < self.renewed_us + (TTL_SECONDS - MARGIN_SECONDS) * SECOND_US
+    }
+
+    /// When the session must have expired. A node may keep it a tenth longer than asked.
+    pub(super) fn expired_us(&self) -> u64 {
+        self.attempted_us + (TTL_SECONDS * 11 / 10 + MARGIN_SECONDS) * SECOND_US
+    }
+
+    pub(super) fn read(&self, node: &mut Connections<'_>) -> Result<(), RequestError> {
+        let data = match &self.data_route {
+            Some(route) => node
+                .http("GET", &format!("{route}?consistency=strict"), "", 200)?
+                .into_bytes(),
+            None => match node.redis(&["GET", &self.token])? {
+                RedisAnswer::Value(Some(data)) => data,
+                _ => return require(false, "an acknowledged session is lost"),
+            },
+        };
+        let mut allowed = [&self.version].into_iter().chain(&self.unknown_versions);
+        let is_allowed = allowed.any(|version| self.data(*version).as_bytes() == data);
+        require(
+            is_allowed,
+            "the data is not that of the last acknowledged change",
+        )
+    }
+
+    pub(super) fn change(
+        &mut self,
+        node: &mut Connections<'_>,
+        version: u64,
+    ) -> Result<(), RequestError> {
+        let data = self.data(version);
+        let result = match &self.data_route {
+            Some(route) => node.http("PUT", route, &data, 204).map(drop),
+            None => self.renew_with(|it| {
+                node.redis(&["SET", &it.token, &data, "EX", &TTL_SECONDS.to_string()])
+                    .map(drop)
+            }),
+        };
+        match result {
+            Ok(()) => self.version = version,
+            Err(RequestError::Unknown(_)) => self.unknown_versions.push(version),
+            Err(_) => {}
+        }
+        result
+    }
+
+    pub(super) fn renew(&mut self, node: &mut Connections<'_>) -> Result<(), RequestError> {
+        self.renew_with(|it| match it.data_route {
+            Some(_) => it.post(
+                node,
+                AUTHENTICATE,
+                json!({"extend_seconds": TTL_SECONDS}),
+                200,
+            ),
+            None => find(node, &["EXPIRE", &it.token, &TTL_SECONDS.to_string()]),
+        })
+    }
+
+    pub(super) fn touch(&self, node: &mut Connections<'_>) -> Result<(), RequestError> {
+        match self.data_route {
+            Some(_) => self.post(node, AUTHENTICATE, json!({}), 200),
+            None => find(node, &["TOUCH", &self.token]),
+        }
+    }
+
+    pub(super) fn log_out(&self, node: &mut Connections<'_>) -> Result<(), RequestError> {
+        match self.data_route {
+            Some(_) => self.post(node, REVOKE, json!({}), 200),
+            None => node.redis(&["DEL", &self.token]).map(drop),
+        }
+    }
+
+    pub(super) fn check_ended(&self, node: &mut Connections<'_>) -> Result<(), RequestError> {
+        match self.data_route {
+            Some(_) => self.post(node, AUTHENTICATE, json!({"consistency": "strict"}), 401),
+            None => require(
+                node.redis(&["GET", &self.token])? == RedisAnswer::Value(None),
+                "an ended session has a value",
+            ),
+        }
+    }
+
+    fn renew_with(
+        &mut self,
+        send: impl FnOnce(&Self) -> Result<(), RequestError>,
+    ) -> Result<(), RequestError> {
+        self.attempted_us = now_us();
+        send(self)?;
+        self.renewed_us = self.attempted_us;
+        Ok(())
+    }
+
+    fn post(
+        &self,
+        node: &mut Connections<'_>,
+        route: &str,
+        mut body: Value,
+        status: u16,
+    ) -> Result<(), RequestError> {
+        body["session_token"] = json!(self.token);
+        node.http("POST", route, &body.to_string(), status)
+            .map(drop)
+    }
+
+    /// What Express stores for a user, filled up with digits that follow from the version.
+    fn data(&self, version: u64) -> String {
+        const COOKIE: &str = r#"{"originalMaxAge":null,"httpOnly":true,"path":"/"}"#;
+        let (user, mut chance) = (self.user, Chance::from_seed(version));
+        let mut data =
+            format!(r#"{{"cookie":{COOKIE},"passport":{{"user":"soak-{user:x}"}},"basket":""#);
+        while data.len() < self.bytes {
+            write!(data, "{:x}", chance.bits()).expect("a string grows");
+        }
+        data.truncate(self.bytes - 2);
+        data + "\"}"
+    }
+}
+
+/// Sends a command that counts the keys that it has found.
+fn find(node: &mut Connections<'_>, words: &[&str]) -> Result<(), RequestError> {
+    require(
+        node.redis(words)? == RedisAnswer::Number(1),
+        "an acknowledged session is lost",
+    )
+}
+
+fn require(holds: bool, problem: &str) -> Result<(), RequestError> {
+    holds
+        .then_some(())
+        .ok_or_else(|| RequestError::Wrong(problem.to_owned()))
+}

@@ -1,0 +1,131 @@
+//! Decides whether a figure grows.
+//!
+//! Snapshots and restarts make a saw-tooth of most figures. So the samples are cut into windows, and
+//! each window counts with its median. The slope is the median of the slopes between all pairs of
+//! windows (the Theil-Sen estimator).
+
+use crate::spread::RoundSpread;
+use serde::Serialize;
+
+const WINDOWS: usize = 10;
+/// With fewer samples there is no trend.
+const SAMPLES_MIN: usize = 3 * WINDOWS;
+/// A figure grows only if the later window is higher in at least this share of all pairs. In a slow
+/// saw-tooth, it is higher in about half of them.
+const RISING_PAIRS_MIN: f64 = 0.75;
+const HOUR_SECONDS: f64 = 3_600.0;
+
+/// From the first sample to the last, a flat figure rises by at most the larger of these.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Tolerance {
+    /// In the figure's unit.
+    pub(super) amount: f64,
+    /// Of the figure's median.
+    pub(super) percent: f64,
+}
+
+/// How a figure has developed.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub(super) struct Trend {
+    /// The median of the samples.
+    pub(super) median: f64,
+    /// The largest sample.
+    pub(super) max: f64,
+    /// The slope, in the figure's unit per hour.
+    pub(super) per_hour: f64,
+    /// The verdict.
+    pub(super) is_growing: bool,
+}
+
+impl Trend {
+    /// The trend of samples, each a second and a value, in the order of time. `None` if there are
+    /// too few samples.
+    pub(super) fn fit(samples: &[(f64, f64)], tolerance: Tolerance) -> Option<Self> {
+        if samples.len() < SAMPLES_MIN {
+            return None;
+        }
+        let window = |nth: usize| {
+            let part = &samples[nth * samples.len() / WINDOWS..(nth + 1) * samples.len() / WINDOWS];
+            let (seconds, values) = part.iter().copied().unzip();
+            Some((
+                RoundSpread::from_rounds(seconds)?.median,
+                RoundSpread::from_rounds(values)?.median,
+            ))
+        };
+        let windows: Vec<(f64, f64)> = (0..WINDOWS).map(window).collect::<Option<_>>()?;
+        let mut slopes = Vec::new();
+        for (nth, later) in windows.iter().enumerate() {
+            let earlier = windows[..nth].iter().filter(|earlier| earlier.0 < later.0);
+            slopes.extend(earlier.map(|earlier| (later.1 - earlier.1) / (later.0 - earlier.0)));
+        }
+        let rising_share =
+            slopes.iter().filter(|slope| **slope > 0.0).count() as f64 / slopes.len() as f64;
+        let slope = RoundSpread::from_rounds(slopes)?.median;
+        let values = RoundSpread::from_rounds(samples.iter().map(|sample| sample.1).collect())?;
+        let rise = slope * (samples.last()?.0 - samples.first()?.0);
+        Some(Self {
+            median: values.median,
+            max: values.max,
+            per_hour: slope * HOUR_SECONDS,
+            is_growing: rise
+                > tolerance
+                    .amount
+                    .max(values.median * tolerance.percent / 100.0)
+                && rising_share >= RISING_PAIRS_MIN,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TOLERANCE: Tolerance = Tolerance {
+        amount: 16.0,
+        percent: 10.0,
+    };
+
+    /// The trend of 50 minutes with a sample every five seconds.
+    fn trend(value: impl Fn(f64) -> f64) -> Trend {
+        let seconds = (0..600).map(|nth| f64::from(nth) * 5.0);
+        let samples: Vec<_> = seconds.map(|second| (second, value(second))).collect();
+        Trend::fit(&samples, TOLERANCE).unwrap()
+    }
+
+    #[test]
+    fn saw_tooth_is_flat_at_any_period() {
+        for period in [35.0, 130.0, 300.0, 600.0, 900.0, 1_400.0] {
+            let trend = trend(|second| 1_000.0 + 1_000.0 * (second % period) / period);
+            assert!(!trend.is_growing, "{period}: {trend:?}");
+        }
+    }
+
+    #[test]
+    fn leak_under_a_saw_tooth_grows() {
+        let trend = trend(|second| 1_000.0 + 10.0 * (second % 60.0) + second / 10.0);
+        assert!(trend.is_growing);
+        assert!((trend.per_hour - 360.0).abs() < 18.0, "{trend:?}");
+    }
+
+    #[test]
+    fn one_peak_does_not_tilt_the_slope() {
+        let trend = trend(|second| if second > 2_700.0 { 9_000.0 } else { 100.0 });
+        assert_eq!(
+            (trend.per_hour, trend.max, trend.is_growing),
+            (0.0, 9_000.0, false)
+        );
+    }
+
+    #[test]
+    fn small_rise_and_fall_are_no_growth() {
+        assert!(!trend(|second| 10.0 + second / 300.0).is_growing);
+        assert!(!trend(|second| 10_000.0 + second / 10.0).is_growing);
+        assert!(!trend(|second| 5_000.0 - second).is_growing);
+        assert!(trend(|second| 10.0 + second / 100.0).is_growing);
+    }
+
+    #[test]
+    fn few_samples_have_no_trend() {
+        assert_eq!(Trend::fit(&[(0.0, 1.0), (5.0, 900.0)], TOLERANCE), None);
+    }
+}

@@ -1,0 +1,112 @@
+//! Runs wrk, which makes the load on HTTP servers.
+
+use super::NoFigure;
+use super::program::{self, Program};
+use super::rounds::Turn;
+use serde::Deserialize;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+/// In a single request, wrk's script replaces this with another number of the same length each time.
+pub(crate) const UNIQUE: &str = "############";
+const THREADS: &str = "2";
+/// How much longer than planned a run may take.
+const GRACE: Duration = Duration::from_secs(15);
+
+/// wrk with a number of clients. Each client sends one request at a time.
+#[derive(Debug)]
+pub(crate) struct Wrk<'a> {
+    folder: &'a Path,
+    clients: u64,
+}
+
+/// The line that `replay.lua` prints at the end.
+#[derive(Debug, Deserialize)]
+pub(crate) struct WrkResult {
+    requests: u64,
+    us: u64,
+    p99_us: u64,
+    /// Responses with a status of 400 or more.
+    refused: u64,
+    /// Timeouts, and connections that failed.
+    unanswered: u64,
+}
+
+impl<'a> Wrk<'a> {
+    pub(crate) fn new(folder: &'a Path, clients: u64) -> Result<Self, NoFigure> {
+        program::require("wrk", "wrk")?;
+        std::fs::write(folder.join("replay.lua"), include_str!("replay.lua"))?;
+        Ok(Self { folder, clients })
+    }
+
+    /// Sends the requests again and again during the turn. Every response must be a success.
+    pub(crate) fn run(
+        &self,
+        turn: Turn,
+        to: SocketAddr,
+        requests: &[Vec<u8>],
+    ) -> Result<WrkResult, NoFigure> {
+        std::fs::write(self.folder.join("wrk.requests"), requests.join(&0))?;
+        let mut command = Command::new("wrk");
+        command
+            .current_dir(self.folder)
+            .args(["--threads", THREADS, "--timeout", "10s"])
+            .args(["--connections", &self.clients.to_string()])
+            .args(["--duration", &format!("{}s", turn.seconds)])
+            .args(["--script", "replay.lua", &format!("http://{to}/")])
+            .args(["--", "wrk.requests", THREADS]);
+        let wrk = Program::start("wrk", self.folder, &mut command)?;
+        WrkResult::parse(&wrk.finish(Duration::from_secs(turn.seconds) + GRACE)?)
+    }
+}
+
+impl WrkResult {
+    pub(crate) fn per_second(&self) -> f64 {
+        self.requests as f64 * 1e6 / self.us as f64
+    }
+
+    pub(crate) fn p99_ms(&self) -> f64 {
+        self.p99_us as f64 / 1_000.0
+    }
+
+    fn parse(output: &str) -> Result<Self, NoFigure> {
+        let result: Self = serde_json::from_str(output.lines().last().unwrap_or_default())?;
+        if result.requests > 0 && result.refused + result.unanswered == 0 {
+            return Ok(result);
+        }
+        Err(NoFigure::because(format!(
+            "{} of {} responses were errors, and {} requests had no response",
+            result.refused, result.requests, result.unanswered
+        )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn parse(requests: u64, refused: u64, unanswered: u64) -> Result<WrkResult, NoFigure> {
+        let line = json!({
+            "requests": requests, "us": 2_000_000, "p99_us": 6_500,
+            "refused": refused, "unanswered": unanswered,
+        });
+        WrkResult::parse(&format!("Running 2s test\nRequests/sec: 1.00\n\n{line}\n"))
+    }
+
+    #[test]
+    fn last_line_has_the_figures() {
+        let result = parse(9_000, 0, 0).unwrap();
+        assert_eq!((result.per_second(), result.p99_ms()), (4_500.0, 6.5));
+    }
+
+    #[test]
+    fn run_with_errors_is_no_result() {
+        assert!(parse(9_000, 1, 0).is_err());
+        assert!(parse(9_000, 0, 1).is_err());
+        assert!(parse(0, 0, 0).is_err());
+        assert!(WrkResult::parse("unable to connect\n").is_err());
+    }
+}

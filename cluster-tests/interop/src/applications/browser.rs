@@ -1,0 +1,61 @@
+//! A browser as far as an application with sessions sees one: it keeps cookies.
+
+use cluster_tests::cluster::PATIENCE;
+use cluster_tests::http::{answer_of, http_client};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+/// The cookies of a user. A clone is another window that has opened the same pages so far.
+#[derive(Clone)]
+pub(super) struct CookieBrowser {
+    application: SocketAddr,
+    cookies: BTreeMap<String, String>,
+}
+
+impl CookieBrowser {
+    pub(super) fn new(application: SocketAddr) -> Self {
+        Self {
+            application,
+            cookies: BTreeMap::new(),
+        }
+    }
+
+    /// Finds the application at another address from now on.
+    pub(super) fn move_to(&mut self, application: SocketAddr) {
+        self.application = application;
+    }
+
+    /// Opens a page, and returns its text.
+    pub(super) fn open(&mut self, path: &str) -> Result<String, String> {
+        let cookies: Vec<_> = self
+            .cookies
+            .iter()
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect();
+        let request = http_client(PATIENCE)
+            .get(format!("http://{}{path}", self.application))
+            .header("Cookie", cookies.join("; "));
+        let page = answer_of(request.call()).map_err(|error| format!("{path}: {error}"))?;
+        for (_, cookie) in page.headers.iter().filter(|(name, _)| name == "set-cookie") {
+            self.take(cookie);
+        }
+        if page.status == 200 {
+            Ok(page.text)
+        } else {
+            Err(format!("{path} answers {}: {}", page.status, page.text))
+        }
+    }
+
+    fn take(&mut self, cookie: &str) {
+        let (pair, attributes) = cookie.split_once(';').unwrap_or((cookie, ""));
+        let Some((name, value)) = pair.split_once('=') else {
+            return;
+        };
+        let attributes = attributes.to_lowercase();
+        if value.is_empty() || attributes.contains("max-age=0") || attributes.contains("1970") {
+            self.cookies.remove(name);
+        } else {
+            self.cookies.insert(name.to_owned(), value.to_owned());
+        }
+    }
+}

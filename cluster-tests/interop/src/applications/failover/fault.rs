@@ -1,0 +1,79 @@
+//! The ways in which the node of an application fails.
+
+use crate::faults::Silence;
+use cluster_tests::clock;
+use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::facts::wait_until;
+use serde_json::json;
+use std::time::Duration;
+
+/// How long a node hangs before it is killed, so that each browser has a command under way.
+const LAST_MOMENT: Duration = Duration::from_millis(200);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Fault {
+    /// SIGTERM.
+    Restart,
+    /// SIGKILL.
+    Kill,
+    /// SIGSTOP.
+    Pause,
+    /// The node hears no other node. Clients still reach it.
+    Cut,
+    /// SIGKILL, and new connections get no answer.
+    Gone,
+}
+
+impl Fault {
+    /// The caller drops the result before [`Self::end`].
+    pub(super) fn begin(self, cluster: &TestCluster, node: u64) -> Option<[Silence; 2]> {
+        match self {
+            Self::Restart => assert!(cluster.terminate(node, PATIENCE).success()),
+            Self::Kill | Self::Gone => {
+                cluster.pause(node);
+                clock::park(LAST_MOMENT);
+                cluster.kill(node);
+            }
+            Self::Pause => cluster.pause(node),
+            Self::Cut => cluster.cut_off(node),
+        }
+        (self == Self::Gone).then(|| [cluster.sentinel(node), cluster.redis(node)].map(Silence::at))
+    }
+
+    pub(super) fn end(self, cluster: &TestCluster, node: u64) {
+        match self {
+            Self::Restart | Self::Kill | Self::Gone => cluster.start(node),
+            Self::Pause => cluster.resume(node),
+            Self::Cut => cluster.heal(),
+        }
+        cluster.all_fresh();
+    }
+}
+
+/// What the node is when it fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    Leader,
+    Follower,
+}
+
+impl Role {
+    pub(super) fn give_to(self, cluster: &TestCluster, node: u64) {
+        let leader = match self {
+            Self::Leader => node,
+            Self::Follower => node % 3 + 1,
+        };
+        let (path, body) = (
+            "/admin/v1/cluster/leader/transfer",
+            json!({"node_id": leader}),
+        );
+        wait_until(&format!("node {leader} leads"), PATIENCE, || {
+            if cluster.all_fresh() == leader {
+                return Ok(());
+            }
+            let client = cluster.client("interop");
+            let answer = client.ask_admin(node, "POST", path, Some(&body));
+            Err(format!("{answer:?}"))
+        });
+    }
+}

@@ -1,0 +1,252 @@
+//! Runs the applications of `docs/use/redis-clients.md`. Each is written as the users of its
+//! framework write theirs, and keeps its sessions in Curfew.
+
+mod browser;
+mod catalog;
+mod express;
+mod failover;
+mod journey;
+mod programs;
+mod server;
+mod way_back;
+
+pub use express::install_express;
+
+use super::ExampleResult;
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
+use failover::Demands;
+use journey::Journey;
+use programs::Runtime;
+use server::{ApplicationServer, ApplicationStart};
+use std::path::Path;
+
+const PAGE: &str = "redis-clients.md";
+
+/// The fields in which applications without a login library keep the user.
+const USER_FIELDS: &[&str] = &["userId", "user_id"];
+
+// The set-ups of the page that ask the Sentinels.
+const NODE_REDIS: Route = Route::Sentinels(&[("Express", "js")]);
+const IOREDIS: Route = Route::Sentinels(&[("With ioredis", "js")]);
+const KOA: Route = Route::Sentinels(&[("With ioredis", "js"), ("Koa", "js")]);
+const REDIS_PY: (&str, &str) = ("Python", "python");
+const DJANGO: Route = Route::Sentinels(&[REDIS_PY, ("Django", "python")]);
+const DJANGO_REDIS: Route = Route::Sentinels(&[REDIS_PY, ("With django-redis", "python")]);
+const FLASK: Route = Route::Sentinels(&[REDIS_PY, ("Flask", "python")]);
+const STARLETTE: Route = Route::Sentinels(&[("Starlette and FastAPI", "python")]);
+const PREDIS: Route = Route::Sentinels(&[("PHP", "php")]);
+const SYMFONY: Route = Route::Sentinels(&[("Symfony", "yaml")]);
+const LARAVEL: Route = Route::Sentinels(&[("Laravel", "php")]);
+const RUBY: Route = Route::Sentinels(&[("Rails and Rack", "ruby")]);
+
+/// A cluster of three for the applications.
+#[must_use]
+pub fn cluster_plan(story: &str) -> ClusterPlan {
+    ClusterPlan::new(story, 3).redis(USER_FIELDS).sentinels()
+}
+
+/// Runs the journey of Express or Django with one address. Installs nothing: without its packages the
+/// application is skipped.
+///
+/// # Panics
+/// When there is no such application.
+#[must_use]
+pub fn run(name: &str, cluster: &TestCluster) -> ExampleResult {
+    let folder = tempfile::tempdir().expect("there is room for files");
+    installed(name, |route| route == Route::OneNode)
+        .and_then(|application| application.journey(cluster, folder.path()))
+        .err()
+        .unwrap_or(ExampleResult::Works)
+}
+
+/// Lets the node of these applications fail in each way, and passes each result to `tell`. It does not
+/// judge how long a page takes. Installs nothing.
+///
+/// # Panics
+/// When there is no such application.
+pub fn run_failover(
+    names: &[&str],
+    cluster: &TestCluster,
+    tell: &mut impl FnMut(&str, &ExampleResult),
+) {
+    let folder = tempfile::tempdir().expect("there is room for files");
+    let mut applications = Vec::new();
+    for name in names {
+        match installed(name, |route| route != Route::OneNode) {
+            Ok(application) => applications.push(application),
+            Err(result) => tell(name, &result),
+        }
+    }
+    failover::run(cluster, folder.path(), &applications, Demands::STORY, tell);
+}
+
+/// Runs each wanted journey, and then the failover of all wanted applications together.
+pub(crate) fn run_all(
+    cluster: &TestCluster,
+    folder: &Path,
+    is_wanted: impl Fn(&str) -> bool,
+    tell: &mut impl FnMut(&str, &ExampleResult),
+) {
+    let mut report = |name: &str, run: &dyn Fn(&Path) -> Result<(), ExampleResult>| {
+        if is_wanted(name) {
+            let ran = run(&folder.join(name));
+            tell(
+                &format!("{name:46}"),
+                &ran.err().unwrap_or(ExampleResult::Works),
+            );
+        }
+    };
+    for application in catalog::ALL.iter().filter(|it| it.route != Route::HaProxy) {
+        report(&format!("Journey {}", application.title()), &|folder| {
+            application.journey(cluster, folder)
+        });
+    }
+    report("The way back", &|folder| {
+        way_back::way_back(cluster, folder)
+    });
+    let surviving: Vec<_> = catalog::ALL
+        .iter()
+        .filter(|it| it.route != Route::OneNode && it.login_option.is_empty())
+        .filter(|it| is_wanted(&failover::title(it)))
+        .collect();
+    failover::run(cluster, folder, &surviving, Demands::PAGE, tell);
+}
+
+fn installed(
+    name: &str,
+    has_route: impl Fn(Route) -> bool,
+) -> Result<&'static Application, ExampleResult> {
+    let found = catalog::ALL
+        .iter()
+        .find(|it| it.name == name && has_route(it.route));
+    let application = found.unwrap_or_else(|| panic!("there is no application {name}"));
+    let missing = "its packages are missing: run scripts/install-tools";
+    programs::has_packages(application)
+        .then_some(application)
+        .ok_or_else(|| ExampleResult::Skipped(missing.to_owned()))
+}
+
+/// How an application reaches the cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Route {
+    /// It has the address of one node.
+    OneNode,
+    /// It has the address of HAProxy, which runs `configs/haproxy-redis.cfg`.
+    HaProxy,
+    /// It has the addresses of all nodes, and takes them for a Redis Cluster.
+    Seeds,
+    /// It has these blocks of the page, each named by its heading and its language.
+    Sentinels(&'static [(&'static str, &'static str)]),
+}
+
+/// A program in `cluster-tests/applications`, and how it is used.
+#[derive(Clone, Copy)]
+struct Application {
+    name: &'static str,
+    file: &'static str,
+    runtime: Runtime,
+    /// The folder of its packages, in `target/applications`.
+    packages_folder: &'static str,
+    /// A text in the file, and the text that this application has in its place.
+    replaces: Option<(&'static str, &'static str)>,
+    route: Route,
+    /// Is added to the path of the login.
+    login_option: &'static str,
+    /// Whether another page can be opened while a slow one runs.
+    reads_between: bool,
+    /// Whether it has the page `/jwt`.
+    gives_jwts: bool,
+    /// Whether a deleted session without a user stays deleted after a late save.
+    keeps_visitors_out: bool,
+    /// Whether the API key says that each login gets a new key.
+    new_key_at_login: bool,
+}
+
+impl Application {
+    const fn new(name: &'static str, file: &'static str, runtime: Runtime) -> Self {
+        Self {
+            name,
+            file,
+            runtime,
+            packages_folder: file,
+            replaces: None,
+            route: Route::OneNode,
+            login_option: "",
+            reads_between: true,
+            gives_jwts: false,
+            keeps_visitors_out: false,
+            new_key_at_login: false,
+        }
+    }
+
+    const fn by(self, route: Route) -> Self {
+        Self { route, ..self }
+    }
+
+    fn title(&self) -> String {
+        match self.route {
+            Route::OneNode => self.name.to_owned(),
+            Route::HaProxy => format!("{}, HAProxy", self.name),
+            Route::Seeds => format!("{}, seeds", self.name),
+            Route::Sentinels(_) => format!("{}, Sentinel", self.name),
+        }
+    }
+
+    fn journey(&self, cluster: &TestCluster, folder: &Path) -> Result<(), ExampleResult> {
+        let start = ApplicationStart::new(cluster, folder, self);
+        let server = ApplicationServer::start(&start)?;
+        let journey = Journey {
+            cluster,
+            application: self,
+            listen: server.listen,
+            user: &start.user,
+        };
+        journey.run().map_err(|why| start.failure(&why))
+    }
+}
+
+fn read(file: &Path) -> String {
+    std::fs::read_to_string(file).expect("the file is there")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::server::SENTINELS_VARIABLE;
+    use super::{PAGE, Route, catalog, programs, read};
+    use crate::page::code;
+
+    /// The sections of the pages, and the applications that have their lines.
+    const SHOWN: &[(&str, &str, &str, &str)] = &[
+        (PAGE, "Fastify", "js", "fastify.mjs"),
+        (PAGE, "Go", "go", "scs.go"),
+        ("redis.md", "JWTs for other services", "js", "express.mjs"),
+        ("import.md", "The way back", "python", "to-redis.py"),
+    ];
+
+    #[test]
+    fn page_shows_lines_of_applications() {
+        for (page, heading, language, file) in SHOWN {
+            let application = read(&programs::source(file));
+            let lines: Vec<_> = application.lines().map(str::trim).collect();
+            let block = code(page, heading, language);
+            let shown: Vec<_> = block.lines().map(str::trim).collect();
+            assert!(
+                lines.windows(shown.len()).any(|lines| lines == shown),
+                "{file} does not have the lines under {heading}:\n{block}"
+            );
+        }
+    }
+
+    #[test]
+    fn each_set_up_names_three_sentinels() {
+        for application in catalog::ALL {
+            if let Route::Sentinels(blocks) = application.route {
+                let set_up = programs::set_up(blocks);
+                for node in ["node-1", "node-2", "node-3"] {
+                    let is_named = set_up.contains(node) || set_up.contains(SENTINELS_VARIABLE);
+                    assert!(is_named, "{node} is not in:\n{set_up}");
+                }
+            }
+        }
+    }
+}

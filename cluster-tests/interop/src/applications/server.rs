@@ -1,0 +1,127 @@
+//! Starts and ends the server of an application.
+
+use super::browser::CookieBrowser;
+use super::{Application, Route, programs, read};
+use crate::{ExampleResult, create_api_key, free_port};
+use cluster_tests::binary;
+use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::facts::wait_for;
+use rustix::process::{Pid, Signal, kill_process_group};
+use serde_json::json;
+use std::fs::File;
+use std::net::{SocketAddr, TcpStream};
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Stdio};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The variable with the addresses of the Sentinels.
+pub(super) const SENTINELS_VARIABLE: &str = "REDIS_SENTINELS";
+
+/// The id of the next user. No two applications share a user.
+static NEXT_USER: AtomicU64 = AtomicU64::new(4701);
+
+/// What an application needs to start.
+#[derive(Clone)]
+pub(super) struct ApplicationStart<'a> {
+    pub(super) cluster: &'a TestCluster,
+    pub(super) application: &'a Application,
+    /// Where its own files may be.
+    pub(super) folder: PathBuf,
+    /// The address in `REDIS_URL`.
+    pub(super) store: SocketAddr,
+    pub(super) api_key: String,
+    pub(super) user: String,
+}
+
+impl<'a> ApplicationStart<'a> {
+    /// Adds the application to the cluster, as the page does.
+    pub(super) fn new(
+        cluster: &'a TestCluster,
+        folder: &Path,
+        application: &'a Application,
+    ) -> Self {
+        std::fs::create_dir_all(folder).expect("there is room for a folder");
+        let user = NEXT_USER.fetch_add(1, Ordering::Relaxed).to_string();
+        let body = json!({
+            "name": format!("application-{user}"),
+            "new_key_at_login": application.new_key_at_login,
+        });
+        Self {
+            cluster,
+            application,
+            folder: folder.to_owned(),
+            store: cluster.redis(1),
+            api_key: create_api_key(cluster, "/admin/v1/applications", &body),
+            user,
+        }
+    }
+
+    pub(super) fn redis_url(&self) -> String {
+        format!("redis://:{}@{}", self.api_key, self.store)
+    }
+
+    /// A failure, with the end of the application's log.
+    pub(super) fn failure(&self, why: &str) -> ExampleResult {
+        let log = read(&self.folder.join("log"));
+        let lines: Vec<_> = log.lines().collect();
+        let last = lines[lines.len().saturating_sub(20)..].join("\n");
+        ExampleResult::Failed(format!("{why}\n{last}"))
+    }
+}
+
+/// A running application. Dropping this value ends its processes.
+pub(super) struct ApplicationServer {
+    process: Child,
+    pub(super) listen: SocketAddr,
+}
+
+impl ApplicationServer {
+    /// Returns when the application accepts connections.
+    pub(super) fn start(start: &ApplicationStart<'_>) -> Result<Self, ExampleResult> {
+        let listen = free_port();
+        let log = File::create(start.folder.join("log")).expect("there is room for a file");
+        let mut command = programs::command(start, listen)?;
+        if matches!(start.application.route, Route::Sentinels(_)) {
+            let sentinels = [1, 2, 3].map(|node| start.cluster.sentinel(node).to_string());
+            command
+                .env(SENTINELS_VARIABLE, sentinels.join(","))
+                .env("REDIS_SENTINEL_NAME", "curfew");
+        }
+        command
+            .current_dir(&start.folder)
+            .env("PORT", listen.port().to_string())
+            .env("REDIS_URL", start.redis_url())
+            .env("CURFEW_URL", format!("http://{}", start.cluster.api(1)))
+            .env("CURFEW_API_KEY", &start.api_key)
+            .stdin(Stdio::null())
+            .stderr(log.try_clone().expect("a descriptor"))
+            .stdout(log)
+            // The workers of PHP do not end with their parent.
+            .process_group(0);
+        let process = binary::start(&mut command)
+            .map_err(|error| ExampleResult::Failed(error.to_string()))?;
+        let mut server = Self { process, listen };
+        let listens = wait_for("the application listens or ends", PATIENCE, || {
+            let has_ended = server.process.try_wait().is_ok_and(|it| it.is_some());
+            (has_ended || TcpStream::connect(listen).is_ok()).then_some(!has_ended)
+        });
+        listens
+            .then_some(server)
+            .ok_or_else(|| start.failure("the application does not start"))
+    }
+
+    pub(super) fn browser(&self) -> CookieBrowser {
+        CookieBrowser::new(self.listen)
+    }
+}
+
+impl Drop for ApplicationServer {
+    fn drop(&mut self) {
+        let id = i32::try_from(self.process.id()).ok();
+        if let Some(pid) = id.and_then(Pid::from_raw) {
+            let _ = kill_process_group(pid, Signal::KILL);
+        }
+        let _ = self.process.wait();
+    }
+}

@@ -1,0 +1,35 @@
+//! Reads the examples of the manual: blocks of code in the pages of `docs/use/`, and whole files.
+
+use std::path::Path;
+
+/// The text of a file, by its path from the root of the repository.
+///
+/// # Panics
+/// When the file cannot be read.
+pub(crate) fn example(path: &str) -> String {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../..")
+        .join(path);
+    std::fs::read_to_string(file).unwrap_or_else(|error| panic!("{path}: {error}"))
+}
+
+/// The first code block in this language under this heading.
+///
+/// # Panics
+/// When the page cannot be read, or has no such block.
+pub(crate) fn code(page: &str, heading: &str, language: &str) -> String {
+    let text = example(&format!("docs/use/{page}")).replace("\n### ", "\n## ");
+    let section = text
+        .split("\n## ")
+        .find(|section| section.lines().next() == Some(heading));
+    let block = section.and_then(|section| {
+        section
+            .split_once(&format!("```{language}\n"))?
+            .1
+            .split_once("```")
+    });
+    block
+        .unwrap_or_else(|| panic!("{page} has no {language} under {heading}"))
+        .0
+        .to_owned()
+}

@@ -1,0 +1,26 @@
+//! An application loses its node. No user is logged out, and the pages go on.
+//!
+//! Express and Django have the set-ups of `docs/use/redis-clients.md`, which ask the Sentinels.
+//!
+//! 1. A user logs in to each. The browser reloads and saves every 100 ms.
+//! 2. The node that serves both is the leader. It is restarted, killed, paused, and cut off.
+//! 3. Each page shows the user, and has the save of the page before. Only at the cut may a page fail.
+//! 4. A revocation logs both users out, so the test would have noticed a logout.
+//!
+//! `scripts/interop failover` also measures the time, and runs the other frameworks.
+
+use cluster_interop::{ExampleResult, applications};
+use cluster_tests::cluster::TestCluster;
+use cluster_tests::facts;
+
+#[test]
+fn t89_lost_node_logs_nobody_out() {
+    let cluster = TestCluster::formed_as(applications::cluster_plan("t89"));
+    let mut judge = |name: &str, result: &ExampleResult| match result {
+        ExampleResult::Works => println!("{name}"),
+        ExampleResult::Skipped(why) => test_skip::skip(&format!("{name}: {why}")),
+        ExampleResult::Failed(why) => panic!("{name}: {why}"),
+    };
+    applications::run_failover(&["Express", "Django"], &cluster, &mut judge);
+    facts::happy_end(&cluster);
+}

@@ -1,0 +1,215 @@
+//! What the console shows of the cluster, and the receipt of a revocation while it arrives.
+//!
+//! 1. Node 3 runs an earlier release. All members say how fresh they are, and the others name node 3
+//!    as the one to upgrade. After its upgrade, they name none.
+//! 2. The leader is killed. Every other node names the new one first among the recent leaders.
+//! 3. In a browser: a node is paused, and a user's sessions end. The receipt first shows which
+//!    nodes refuse them and after how long, then that the lease of the paused node has expired.
+//! 4. The node of the console is cut off. The page says so, and shows no old good news. A reload
+//!    keeps the reader signed in. The page continues when the node is back.
+//! 5. The sessions of all users end, that of the console too. The receipt stays over the form for
+//!    signing in.
+
+use super::console::{choose, close, confirm_number, view};
+use cluster_tests::browser::Browser;
+use cluster_tests::browser::looks::Looks;
+use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::facts::wait_until;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// The peer protocol of the earlier release.
+const EARLIER: u64 = 13;
+
+fn cluster_seen_by(cluster: &TestCluster, node: u64) -> Value {
+    let answer = cluster
+        .client("t96")
+        .ask_admin(node, "GET", "/admin/v1/cluster", None)
+        .expect("an answer");
+    assert_eq!(answer.status, 200, "{:?}", answer.body);
+    answer.body
+}
+
+#[track_caller]
+fn shows_fresh(cluster: &TestCluster, expected: &Value) {
+    for node in 1..=3 {
+        wait_until(
+            &format!("node {node} shows how fresh the members are"),
+            PATIENCE,
+            || {
+                let seen = cluster_seen_by(cluster, node);
+                let fresh: Vec<&Value> = seen["members"]
+                    .as_array()
+                    .expect("members")
+                    .iter()
+                    .map(|member| &member["fresh"])
+                    .collect();
+                // A node always knows about itself.
+                let all = expected.as_array().expect("a list").iter().enumerate();
+                let is_so = all.clone().all(|(at, wanted)| {
+                    fresh[at] == wanted || at as u64 + 1 == node && fresh[at] == true
+                });
+                if is_so {
+                    Ok(())
+                } else {
+                    Err(format!("{fresh:?}"))
+                }
+            },
+        );
+    }
+}
+
+#[track_caller]
+fn names_earlier_releases(cluster: &TestCluster, expected: &Value) {
+    for node in [1, 2] {
+        wait_until("the node names the earlier releases", PATIENCE, || {
+            let seen = cluster_seen_by(cluster, node);
+            let named = &seen["earlier_releases"];
+            if named == expected {
+                Ok(())
+            } else {
+                Err(named.to_string())
+            }
+        });
+    }
+}
+
+#[test]
+fn t96_members_say_how_fresh_they_are() {
+    let cluster = TestCluster::planned(ClusterPlan::new("t96", 3));
+    cluster.speaks(3, EARLIER);
+    cluster.start_all();
+    cluster.all_fresh();
+    shows_fresh(&cluster, &json!([true, true, true]));
+    names_earlier_releases(&cluster, &json!([3]));
+    let client = cluster.client("t96");
+    let session = client.start_surely(3, "ada");
+    client.revoke_surely(1, &session);
+
+    cluster.speaks_newest(3);
+    cluster.terminate(3, Duration::from_secs(10));
+    cluster.start(3);
+    cluster.all_fresh();
+    shows_fresh(&cluster, &json!([true, true, true]));
+    names_earlier_releases(&cluster, &Value::Null);
+
+    let killed = cluster.wait_leader();
+    cluster.kill(killed);
+    let others: Vec<u64> = (1..=3).filter(|node| *node != killed).collect();
+    cluster.fresh(&others);
+    for node in others {
+        wait_until("the new leader is the first", PATIENCE, || {
+            let seen = cluster_seen_by(&cluster, node);
+            let leaders = &seen["recent_leaders"];
+            let is_so = leaders[0]["node_id"] == seen["leader"]["node_id"]
+                && leaders[1]["node_id"] == killed;
+            if is_so { Ok(()) } else { Err(seen.to_string()) }
+        });
+    }
+}
+
+#[test]
+fn t96_receipt_is_drawn_while_it_arrives() {
+    let browser = match Browser::start() {
+        Ok(browser) => browser,
+        Err(why) => return test_skip::skip(&why),
+    };
+    let cluster = TestCluster::formed("t96-receipt", 3);
+    let client = cluster.client("t96-receipt");
+    browser.go(&format!("http://{}/console", cluster.admin(1)));
+    // On a busy machine, the cluster may have no leader for a moment. Then the form can be sent
+    // again.
+    wait_until("the console opens", PATIENCE, || {
+        if browser.run("return document.querySelector('.signin button')?.disabled ?? null")
+            == json!(false)
+        {
+            browser.types("key", &format!("{}\n", cluster.root_key()));
+        }
+        let shown = browser.run("return document.body.innerText");
+        if shown
+            .as_str()
+            .is_some_and(|shown| shown.contains("Sign out"))
+        {
+            Ok(())
+        } else {
+            Err(shown.to_string())
+        }
+    });
+
+    client.start_surely(1, "ada");
+    let paused = if cluster.wait_leader() == 3 { 2 } else { 3 };
+    view(&browser, "sessions/ada", "1 active session");
+    browser.clicks("End all");
+    browser.sees("This ends 1 session");
+    // The page notes everything that the receipt has said.
+    let _ = browser.run(
+        "window.said = '';
+         new MutationObserver(() => { window.said += document.querySelector('dialog')?.innerText ?? '' })
+           .observe(document.body, {subtree: true, childList: true, characterData: true})",
+    );
+    cluster.pause(paused);
+    browser.clicks("End 1 session");
+    browser.sees(&format!(
+        "Node {paused} did not answer; its lease has expired"
+    ));
+    cluster.resume(paused);
+    browser.sees("Refused everywhere after");
+    browser.sees("Refused on 2 of 3 nodes after");
+    let said = browser.run("return window.said");
+    let said = said.as_str().expect("a text");
+    let before_the_end = said.split("Refused everywhere").next().expect("a text");
+    for words in [
+        "has not answered yet",
+        "Refused on 2 of 3 nodes after",
+        "Waiting for the others",
+    ] {
+        assert!(before_the_end.contains(words), "{words}: {said}");
+    }
+    close(&browser);
+    cluster.all_fresh();
+
+    is_cut_off_and_back(&browser, &cluster);
+
+    client.start_surely(1, "eve");
+    view(&browser, "sessions", "After a leak");
+    browser.clicks("End older sessions of all users");
+    browser.clicks("Now");
+    browser.clicks("Count them");
+    browser.sees("Consoles that were opened before that moment end too");
+    confirm_number(&browser);
+    choose(&browser);
+    browser.sees("Your session of the console has ended");
+    browser.sees("Refused everywhere after");
+}
+
+fn is_cut_off_and_back(browser: &Browser, cluster: &TestCluster) {
+    view(browser, "cluster", "Healthy: 3 of 3 nodes, 1 may fail");
+    cluster.cut_off(1);
+    browser.sees("Node 1 is cut off since");
+    browser.sees("nodes 2 and 3 do not answer");
+    browser.sees("Start node 2 again");
+    browser.sees("Out of date");
+    let page = browser.run("return document.querySelector('main').textContent");
+    let page = page.as_str().expect("a text");
+    for old_news in ["Up to date", "fresh", "Leader", "Healthy"] {
+        assert!(!page.contains(old_news), "{old_news}: {page}");
+    }
+    let states = "return [...document.querySelectorAll('tbody .badge')].map((it) => it.innerText)";
+    assert_eq!(
+        browser.run(states),
+        json!(["Cut off", "Unknown", "Unknown"])
+    );
+    Looks::load().check(browser, "a node that is cut off");
+
+    browser.reload();
+    browser.sees("Node 1 is cut off since");
+    browser.sees("You are on node 1");
+    let has_form = "return document.querySelector('.signin') !== null";
+    assert_eq!(browser.run(has_form), json!(false));
+    view(browser, "sessions/ada", "This node cannot show this now");
+
+    cluster.heal();
+    cluster.all_fresh();
+    browser.sees("This user has no active session.");
+    browser.sees("Healthy");
+}

@@ -1,0 +1,162 @@
+//! The dialogs of the console before and after a step that cannot be undone. Skipped if `chromium`
+//! or `chromedriver` is not installed.
+//!
+//! 1. The reader presses Enter again and again at the button that ends the sessions of all users.
+//!    All of them stay. So does a signing key.
+//! 2. The page under a dialog changes, and the dialog closes.
+//! 3. The reader rotates the API key that has opened the console. So the console's session ends.
+//!    The new secret stays on the page until the reader has stored it.
+//! 4. The sessions of all users end after the reader has typed their number.
+//!
+//! Before that, the overview and the dialog for one user say that Curfew sees no user in a stored session.
+
+use super::console::{ENTER, ESCAPE, choose, close, confirm_number, has_dialog, sign_in, view};
+use cluster_tests::browser::Browser;
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
+use cluster_tests::redis_client::RedisClient;
+use serde_json::json;
+
+const USERS: usize = 3;
+
+/// Presses Enter several times, beginning at the first dangerous button of the page.
+#[track_caller]
+fn press_enter_again_and_again(browser: &Browser) {
+    let _ = browser.run("document.querySelector('main button.danger').focus()");
+    browser.presses(ENTER);
+    has_dialog(browser, true);
+    for _ in 0..4 {
+        browser.presses(ENTER);
+        // A request that the dialog may have sent is answered before this one.
+        let _ = browser.run(
+            "return fetch('/livez').then(() => new Promise((resolve) => setTimeout(resolve)))",
+        );
+    }
+}
+
+#[test]
+fn t98_dangerous_dialogs_need_more_than_enter() {
+    let browser = match Browser::start() {
+        Ok(browser) => browser,
+        Err(why) => return test_skip::skip(&why),
+    };
+    let cluster = TestCluster::formed_as(
+        ClusterPlan::new("t98", 1)
+            .redis(&[])
+            .settings(cluster_tests::cluster::PATIENT_SETTINGS),
+    );
+    let client = cluster.client("t98");
+    let sessions: Vec<_> = (0..USERS)
+        .map(|user| client.start_surely(1, &format!("user-{user}")))
+        .collect();
+    let scopes = json!([
+        "sessions:read",
+        "sessions:write",
+        "sessions:revoke",
+        "revocations:read",
+        "admin:read",
+        "admin:write",
+        "admin:keys"
+    ]);
+    let made = client
+        .admin(
+            1,
+            "POST",
+            "/admin/v1/api-keys",
+            Some(&json!({"name": "operator", "scopes": scopes})),
+        )
+        .done("an API key");
+    let view = |name: &str, text: &str| view(&browser, name, text);
+    let is_active = |session: &str| {
+        client
+            .ask_admin(1, "GET", &format!("/v1/sessions/{session}"), None)
+            .expect("an answer")
+            .body["session"]["status"]
+            == "active"
+    };
+
+    browser.go(&format!("http://{}/console", cluster.admin(1)));
+    sign_in(
+        &browser,
+        made.body["key"].as_str().expect("the API key"),
+        "Sign out",
+    );
+    let mut redis =
+        RedisClient::connect(cluster.redis(1), cluster.root_key()).expect("a connection");
+    redis.ask_surely(&["SET", "sess:unseen", r#"{"userId":"ann"}"#]);
+    view("overview", "root: 1 session, 0 with a user");
+    view("sessions/ann", "root: 1 session, 0 with a user");
+    view(
+        "overview?dialog=end&dialog.user=ann",
+        "Curfew sees no session of this user, but may miss some.",
+    );
+    close(&browser);
+    redis.ask_surely(&["DEL", "sess:unseen"]);
+
+    view("sessions", "After a leak");
+    press_enter_again_and_again(&browser);
+    has_dialog(&browser, true);
+    assert!(
+        sessions.iter().all(|session| is_active(&session.session)),
+        "Enter has ended sessions"
+    );
+
+    view("keys", "Withdraw");
+    has_dialog(&browser, false);
+    press_enter_again_and_again(&browser);
+    let keys = client
+        .ask_admin(1, "GET", "/admin/v1/keys", None)
+        .expect("an answer")
+        .body;
+    assert!(
+        !keys.to_string().contains("withdrawn"),
+        "Enter has withdrawn a key: {keys}"
+    );
+
+    view("api-keys", "made by root");
+    browser.clicks("Rotate");
+    has_dialog(&browser, true);
+    // Without an overlap, the console's session ends at once.
+    let _ = browser.run("document.querySelector('[name=minutes]').value = 0");
+    // The reader presses Escape while the node has not answered yet.
+    cluster.pause(1);
+    choose(&browser);
+    browser.presses(ESCAPE);
+    cluster.resume(1);
+    browser.sees("Your session of the console has ended");
+    for _ in 0..2 {
+        browser.presses(ENTER);
+        browser.presses(ESCAPE);
+    }
+    let secret = browser.run("return document.querySelector('dialog pre').innerText");
+    browser.clicks("I have stored it");
+    has_dialog(&browser, false);
+    browser.waits("!location.hash.includes('dialog')");
+    sign_in(
+        &browser,
+        secret.as_str().expect("the new secret"),
+        "Sign out",
+    );
+
+    view("sessions", "After a leak");
+    browser.clicks("End older sessions of all users");
+    browser.clicks("Now");
+    browser.clicks("Count them");
+    browser.types("typed", "7");
+    choose(&browser);
+    assert!(
+        is_active(&sessions[0].session),
+        "a wrong number has ended sessions"
+    );
+    let _ = browser.run("document.querySelector('[name=typed]').value = ''");
+    confirm_number(&browser);
+    choose(&browser);
+    browser.sees("Refused everywhere after");
+    browser.sees("Node 1 refuses");
+    assert!(!sessions.iter().any(|session| is_active(&session.session)));
+    let complaints: Vec<String> = browser
+        .complaints()
+        .into_iter()
+        .filter(|line| !line.contains("401"))
+        .collect();
+    assert_eq!(complaints, Vec::<String>::new());
+}

@@ -1,0 +1,196 @@
+//! The console for a reader, with very many users and sessions. Skipped if `chromium` or
+//! `chromedriver` is not installed.
+//!
+//! 1. There are 100,000 users. One more has 10,000 sessions.
+//! 2. An API key that can only read opens the console. It finds one of the users by the beginning of
+//!    the id. It turns the pages of the sessions, each with little work for the browser. Back, a
+//!    reload and "Previous" keep the page.
+//! 3. It sees every view, and none has a button or a field that changes something.
+//! 4. The root key ends all 10,000 sessions at once.
+
+use super::console::{ENTER, UP, close, sign_in, view};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use cluster_tests::browser::Browser;
+use cluster_tests::client::RecordingClient;
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const IMPORTED_AT_ONCE: usize = 1_000;
+const USERS: usize = 100_000;
+const SESSIONS_OF_ADA: usize = 10_000;
+const PAGES: usize = 5;
+/// The processor time that the browser may need to show the next sessions. It needs about 50 ms,
+/// and much more if it gets all of them at once.
+const WORK_OF_A_PAGE_MAX: Duration = Duration::from_millis(300);
+
+/// This button leads to the search.
+const HARMLESS: [&str; 1] = ["Find"];
+/// Returns the buttons and fields of the view, without its filters.
+const CONTROLS: &str =
+    "return [...document.querySelectorAll('main :is(button, input, select, textarea)')]
+    .filter((it) => !it.closest('[role=search]')).map((it) => it.innerText || it.name)";
+
+#[test]
+fn t97_readers_see_100000_users_and_change_none() {
+    let browser = match Browser::start() {
+        Ok(browser) => browser,
+        Err(why) => return test_skip::skip(&why),
+    };
+    let cluster = TestCluster::formed_as(
+        ClusterPlan::new("t97", 1).settings(cluster_tests::cluster::PATIENT_SETTINGS),
+    );
+    let client = cluster.client("t97");
+    let shop = json!({"name": "shop", "scopes": ["sessions:read", "sessions:write"]});
+    client
+        .admin(1, "POST", "/admin/v1/api-keys", Some(&shop))
+        .done("an application");
+    import_many(&client, USERS, |at| format!("User-{at:06}"));
+    import_many(&client, SESSIONS_OF_ADA, |_| "ada".to_owned());
+    let reader =
+        json!({"name": "support", "scopes": ["sessions:read", "revocations:read", "admin:read"]});
+    let reader = client
+        .admin(1, "POST", "/admin/v1/api-keys", Some(&reader))
+        .done("an API key");
+
+    browser.go(&format!("http://{}/console", cluster.admin(1)));
+    sign_in(
+        &browser,
+        reader.body["key"].as_str().expect("the API key"),
+        "Sign out",
+    );
+    browser.sees("110,000");
+    finds_one_of_many(&browser);
+
+    view(&browser, "sessions/ada", "Page 1");
+    browser.devtools("Performance.enable", &json!({"timeDomain": "threadTicks"}));
+    let before = work(&browser);
+    for page in 2..=PAGES {
+        browser.clicks("Next");
+        browser.sees(&format!("Page {page}"));
+        assert_eq!(
+            browser.run("return document.querySelectorAll('.devices > li').length"),
+            json!(50)
+        );
+    }
+    let each = (work(&browser) - before) / u32::try_from(PAGES - 1).expect("few");
+    println!("t97: each page of sessions takes the browser {each:?}");
+    assert!(
+        each < WORK_OF_A_PAGE_MAX,
+        "each page of sessions takes the browser {each:?}"
+    );
+
+    keeps_the_page(&browser);
+
+    for (name, text) in [
+        ("overview", "Newest logins"),
+        ("sessions", "on any page to find"),
+        ("sessions/ada", "Page 1"),
+        ("cluster", "1 of 1 node"),
+        ("live", "Revocations"),
+        ("keys", "Signs next"),
+        ("policy", "max_staleness_ms"),
+        ("api-keys", "made by root"),
+        ("audit", "POST /console/session"),
+    ] {
+        view(&browser, name, text);
+        only_shows(&browser, name);
+    }
+    // A link cannot open a dialog that the API key may not use.
+    view(
+        &browser,
+        "sessions/ada?dialog=end&dialog.user=ada",
+        "Page 1",
+    );
+    browser.waits("location.hash === '#/sessions/ada' && !document.querySelector('dialog')");
+
+    browser.clicks("Sign out");
+    browser.sees("You have signed out.");
+    sign_in(&browser, cluster.root_key(), "Sign out");
+    browser.clicks("End all");
+    browser.sees("This ends 10,000 sessions");
+    browser.clicks("End 10,000 sessions");
+    browser.sees("Refused everywhere after");
+    browser.sees("Node 1 refuses");
+    close(&browser);
+    browser.sees("This user has no active session.");
+    assert_eq!(browser.complaints(), Vec::<String>::new());
+}
+
+fn finds_one_of_many(browser: &Browser) {
+    browser.types("what", "user-0");
+    browser.sees("More users");
+    browser.presses(&format!("{UP}{ENTER}"));
+    browser.sees("These are the first 100.");
+    browser.types("what", "uSER-09999");
+    browser.sees("User-099997");
+    browser.presses("9\n");
+    browser.waits("document.querySelector('h1').innerText === 'User-099999'");
+    browser.types("what", "user-1\n");
+    browser.sees("No such user");
+}
+
+/// The browser shows the last page of those that were turned.
+fn keeps_the_page(browser: &Browser) {
+    let first = "return document.querySelector('.devices > li').dataset.key";
+    let before = browser.run(first);
+    browser.clicks("Details");
+    browser.clicks("ses_");
+    browser.sees("Expires if unused");
+    only_shows(browser, "a session");
+    browser.back();
+    browser.sees(&format!("Page {PAGES}"));
+    browser.reload();
+    browser.sees(&format!("Page {PAGES}"));
+    assert_eq!(browser.run(first), before);
+    browser.clicks("Previous");
+    browser.sees(&format!("Page {}", PAGES - 1));
+}
+
+/// Imports so many sessions of an Express application. That is quicker than to start them, because
+/// the node signs no JWT.
+fn import_many(client: &RecordingClient, sessions: usize, user: fn(usize) -> String) {
+    let session = |at: usize| {
+        let (user, encode) = (user(at), |text: String| STANDARD.encode(text));
+        let value = json!({"cookie": {"path": "/"}, "passport": {"user": user}});
+        json!({"key": encode(format!("sess:{user}-{at:020}")), "value": encode(value.to_string())})
+    };
+    for first in (0..sessions).step_by(IMPORTED_AT_ONCE) {
+        let part: Vec<Value> = (first..first + IMPORTED_AT_ONCE).map(session).collect();
+        let body = json!({"application": "shop", "sessions": part});
+        let imported = client.admin(1, "POST", "/admin/v1/sessions/import", Some(&body));
+        let words = &imported.done("an import").body["sessions"];
+        assert_eq!(*words, json!(vec!["stored"; IMPORTED_AT_ONCE]));
+    }
+}
+
+/// Checks that the view has no button and no field that changes something.
+#[track_caller]
+fn only_shows(browser: &Browser, view: &str) {
+    let controls = browser.run(CONTROLS);
+    let controls: Vec<&str> = controls
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str)
+        .collect();
+    assert!(
+        controls.iter().all(|control| HARMLESS.contains(control)),
+        "{view} offers a reader more than to read: {controls:?}"
+    );
+}
+
+/// The processor time that the page has used so far.
+fn work(browser: &Browser) -> Duration {
+    let metrics = browser.devtools("Performance.getMetrics", &json!({}));
+    let work = metrics["metrics"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .find(|metric| metric["name"] == "TaskDuration");
+    Duration::from_secs_f64(
+        work.and_then(|metric| metric["value"].as_f64())
+            .expect("a time"),
+    )
+}

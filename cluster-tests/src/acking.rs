@@ -1,0 +1,70 @@
+//! A subscriber that counts in confirmations.
+
+use crate::cluster::{PATIENCE, TestCluster};
+use crate::feed::FeedSubscriber;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A subscriber that acknowledges every revocation at once.
+pub struct AckingSubscriber(pub Arc<FeedSubscriber>);
+
+impl AckingSubscriber {
+    /// Follows the feed of a node.
+    pub fn on(cluster: &TestCluster, node: u64) -> Self {
+        let follower = Arc::new(cluster.follow(node, None, "ack=1&stale=fail_closed"));
+        let (theirs, client) = (Arc::downgrade(&follower), cluster.client("verifier"));
+        std::thread::spawn(move || {
+            let mut done = 0;
+            while let Some(follower) = theirs.upgrade() {
+                let told = follower.told();
+                let mut subscriber = Value::Null;
+                for (at, one) in told.iter().enumerate() {
+                    match one.event.as_str() {
+                        "hello" => subscriber = one.json()["subscriber"].clone(),
+                        "revocation" | "confirm" if at >= done => {
+                            let body =
+                                json!({"subscriber": subscriber, "index": one.json()["index"]});
+                            // The stream may have ended already.
+                            let _ =
+                                client.ask(one.node, "POST", "/v1/revocations/ack", Some(&body));
+                        }
+                        _ => {}
+                    }
+                }
+                done = told.len();
+                drop(follower);
+                crate::clock::park(Duration::from_millis(2));
+            }
+        });
+        Self(follower)
+    }
+
+    /// Waits until the node has a lease that is younger than the stream. By then the node has told
+    /// the leader about this verifier.
+    pub fn wait_counted(&self) {
+        self.0.wait("a lease of after it began", PATIENCE, |told| {
+            let mut beats = told
+                .iter()
+                .filter(|it| it.event == "heartbeat")
+                .map(|it| it.json());
+            let at = |beat: &Value| beat["t_ms"].as_u64();
+            let began = at(&beats.next()?)?;
+            beats
+                .find(|beat| {
+                    beat["fresh"] == true
+                        && at(beat) > beat["staleness_ms"].as_u64().map(|stale| began + stale)
+                })
+                .map(|_| ())
+        });
+    }
+
+    /// Waits until the stream with this number has begun.
+    pub fn wait_hello(&self, connection: u64) {
+        self.0.wait("a hello", PATIENCE, |told| {
+            told.iter()
+                .any(|it| it.event == "hello" && it.connection >= connection)
+                .then_some(())
+        });
+    }
+}

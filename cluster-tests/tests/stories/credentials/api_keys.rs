@@ -1,0 +1,335 @@
+//! An API key is the same on every node, through rotations, leader kills, restarts and snapshots.
+//! Its revocation reaches every node.
+//!
+//! 1. A key is made through a follower, and every node accepts it. It is rotated with an overlap.
+//!    Every node accepts both secrets, also after the leader was killed, until another rotation
+//!    ends the overlap.
+//! 2. A key with open streams on all nodes is revoked. The streams end within a second, and every
+//!    node refuses the key.
+//! 3. A node is cut off while another key is revoked. It does no write for that key. Once it is
+//!    connected again, it refuses the key.
+//! 4. All nodes are killed and restarted, and a fourth joins by snapshot. All of them know the same
+//!    keys.
+//! 5. In another cluster, an acknowledged change of a key counts at once on the other nodes. They
+//!    accept a new key with the next request. They refuse a revoked key if the request is `strict`
+//!    or has the position of the revocation. A restarted node that cannot know the keys yet says
+//!    so.
+//! 6. No log and no disk contains any of these secrets (as after every test).
+
+use cluster_tests::client::{ReadLevel, RecordingClient, WriteOutcome};
+use cluster_tests::clock::now_us;
+use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::facts::{self, wait_until};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// How long after the acknowledgement a stream may go on, in microseconds. One second is the
+/// promise, another one is for a busy machine.
+const STREAM_END_US: u64 = 2_000_000;
+
+struct IssuedApiKey {
+    id: String,
+    secret: String,
+}
+
+struct ApiKeyCluster {
+    cluster: TestCluster,
+    root: RecordingClient,
+}
+
+impl ApiKeyCluster {
+    #[track_caller]
+    fn write(&self, node: u64, method: &str, path: &str, body: &Value) -> Value {
+        wait_until(
+            &format!("{method} {path} at node {node}"),
+            PATIENCE,
+            || match self.root.admin(node, method, path, Some(body)) {
+                WriteOutcome::Done(answer) => Ok(answer.body),
+                other => Err(format!("{other:?}")),
+            },
+        )
+    }
+
+    #[track_caller]
+    fn make(&self, node: u64, name: &str) -> IssuedApiKey {
+        let scopes = ["sessions:read", "sessions:write", "revocations:read"];
+        let made = self.write(
+            node,
+            "POST",
+            "/admin/v1/api-keys",
+            &json!({"name": name, "scopes": scopes}),
+        );
+        IssuedApiKey {
+            id: text(&made["api_key"]["id"]),
+            secret: text(&made["key"]),
+        }
+    }
+
+    #[track_caller]
+    fn rotate(&self, node: u64, key: &IssuedApiKey, overlap_seconds: u64) -> IssuedApiKey {
+        let path = format!("/admin/v1/api-keys/{}/rotate", key.id);
+        let rotated = self.write(
+            node,
+            "POST",
+            &path,
+            &json!({ "overlap_seconds": overlap_seconds }),
+        );
+        IssuedApiKey {
+            id: key.id.clone(),
+            secret: text(&rotated["key"]),
+        }
+    }
+
+    #[track_caller]
+    fn revoke(&self, node: u64, key: &IssuedApiKey) {
+        let path = format!("/admin/v1/api-keys/{}", key.id);
+        self.root
+            .admin(node, "DELETE", &path, None)
+            .done("a revocation of a key");
+    }
+
+    /// Waits until each of these nodes answers a request with this key by this status.
+    #[track_caller]
+    fn all_say(&self, nodes: &[u64], key: &IssuedApiKey, status: u16) {
+        let client = self.cluster.client("holder").with_key(&key.secret);
+        for node in nodes {
+            wait_until(
+                &format!("node {node} answers {status}"),
+                PATIENCE,
+                || match client.ask(*node, "GET", "/v1/users/ada/sessions", None) {
+                    Ok(answer) if answer.status == status => Ok(()),
+                    other => Err(format!("{other:?}")),
+                },
+            );
+        }
+    }
+}
+
+#[test]
+fn t92_every_node_knows_the_same_api_keys() {
+    let cluster = TestCluster::planned(
+        ClusterPlan::new("t92", 3)
+            .spares(1)
+            .settings(crate::SHORT_LOG),
+    );
+    cluster.start_all();
+    cluster.all_fresh();
+    let root = cluster.client("t92");
+    let story = ApiKeyCluster { cluster, root };
+    let (first, second, third) = rotated_under_a_leader_kill(&story);
+    let streaming = revoked_with_streams(&story);
+    let missed = revoked_behind_the_back_of_a_node(&story);
+
+    (1..=3).for_each(|node| story.cluster.kill(node));
+    story.cluster.start_all();
+    let leader = story.cluster.all_fresh();
+    crate::snapshot_and_purge(&story.cluster, &[1, 2, 3]);
+    story.cluster.start(4);
+    crate::add_member(&story.cluster, leader, 4);
+    story.cluster.fresh(&[1, 2, 3, 4]);
+    for (key, status) in [
+        (&first, 401),
+        (&second, 401),
+        (&third, 200),
+        (&streaming, 401),
+        (&missed, 401),
+    ] {
+        story.all_say(&[1, 2, 3, 4], key, status);
+    }
+    facts::happy_end(&story.cluster);
+}
+
+fn rotated_under_a_leader_kill(
+    story: &ApiKeyCluster,
+) -> (IssuedApiKey, IssuedApiKey, IssuedApiKey) {
+    let first = story.make(story.cluster.a_follower(), "app");
+    story.all_say(&[1, 2, 3], &first, 200);
+    let second = story.rotate(story.cluster.a_follower(), &first, 3_600);
+    story.all_say(&[1, 2, 3], &first, 200);
+    story.all_say(&[1, 2, 3], &second, 200);
+
+    let killed = story.cluster.wait_leader();
+    story.cluster.kill(killed);
+    let rest: Vec<u64> = (1..=3).filter(|node| *node != killed).collect();
+    story.cluster.fresh(&rest);
+    story.all_say(&rest, &first, 200);
+    story.all_say(&rest, &second, 200);
+    let third = story.rotate(rest[0], &second, 0);
+    story.cluster.start(killed);
+    story.cluster.all_fresh();
+    for (key, status) in [(&first, 401), (&second, 401), (&third, 200)] {
+        story.all_say(&[1, 2, 3], key, status);
+    }
+    (first, second, third)
+}
+
+fn revoked_with_streams(story: &ApiKeyCluster) -> IssuedApiKey {
+    let key = story.make(1, "streams");
+    story.all_say(&[1, 2, 3], &key, 200);
+    let streams: Vec<_> = (1..=3)
+        .map(|node| story.cluster.follow_with_key(node, &key.secret))
+        .collect();
+    for stream in &streams {
+        stream.wait("a heartbeat", PATIENCE, |told| {
+            told.iter().any(|it| it.event == "heartbeat").then_some(())
+        });
+    }
+    story.revoke(2, &key);
+    let revoked = now_us();
+    for stream in &streams {
+        let last = || stream.told().last().map_or(0, |it| it.at);
+        wait_until("the stream has ended", PATIENCE, || {
+            let silent_us = now_us().saturating_sub(last().max(revoked));
+            if silent_us > STREAM_END_US {
+                Ok(())
+            } else {
+                Err(format!("its last event is {silent_us} us old"))
+            }
+        });
+        assert!(
+            last() < revoked + STREAM_END_US,
+            "the stream went on for {} us",
+            last().saturating_sub(revoked)
+        );
+    }
+    story.all_say(&[1, 2, 3], &key, 401);
+    key
+}
+
+fn revoked_behind_the_back_of_a_node(story: &ApiKeyCluster) -> IssuedApiKey {
+    let lonely = story.cluster.a_follower();
+    let other = (1..=3).find(|node| *node != lonely).expect("another node");
+    let key = story.make(other, "missed");
+    story.all_say(&[1, 2, 3], &key, 200);
+    let holder = story
+        .cluster
+        .client("holder")
+        .with_key(&key.secret)
+        .patience(Duration::from_secs(11));
+    let session = holder.start_surely(lonely, "ada");
+
+    story.cluster.cut_off(lonely);
+    wait_until("the key is revoked", PATIENCE, || {
+        let path = format!("/admin/v1/api-keys/{}", key.id);
+        story
+            .root
+            .admin(other, "DELETE", &path, None)
+            .ok()
+            .map(drop)
+            .ok_or_else(|| "not yet".to_owned())
+    });
+    wait_until("the lonely node is stale", PATIENCE, || {
+        match holder.authenticate(lonely, &session, ReadLevel::Local) {
+            cluster_tests::client::ReadOutcome::NotNow(code) if code == "node_stale" => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
+    let asked = holder.start(lonely, "eve");
+    assert!(
+        matches!(&asked, WriteOutcome::Refused(code) if code == "no_leader"),
+        "a node that may have missed the end of a key wrote: {asked:?}"
+    );
+    story.cluster.heal();
+    story.cluster.all_fresh();
+    story.all_say(&[1, 2, 3], &key, 401);
+    key
+}
+
+/// How often the test tries. A follower lags behind the leader for less than a millisecond only.
+const TRIES: u64 = 60;
+
+#[test]
+fn t92_changes_of_api_keys_count_everywhere_at_once() {
+    let cluster = TestCluster::formed("t92-at-once", 3);
+    let root = cluster.client("t92");
+    let story = ApiKeyCluster { cluster, root };
+    let path = "/v1/users/ada/sessions";
+    for at in 0..TRIES {
+        let (made_by, asked) = (1 + at % 3, 1 + (at + 1) % 3);
+        let key = story.make(made_by, &format!("at once {at}"));
+        let holder = story.cluster.client("holder").with_key(&key.secret);
+        let new = holder.ask(asked, "GET", path, None).expect("an answer");
+        assert_eq!(
+            new.status, 200,
+            "made at node {made_by}, unknown to node {asked}: {new:?}"
+        );
+
+        let revoked = story
+            .root
+            .admin(
+                made_by,
+                "DELETE",
+                &format!("/admin/v1/api-keys/{}", key.id),
+                None,
+            )
+            .done("a revocation of a key");
+        let position = revoked.position.expect("a write says where it stands");
+        let ended = match at % 2 {
+            0 => holder.ask(asked, "GET", &format!("{path}?consistency=strict"), None),
+            _ => holder.ask_with(asked, "GET", path, None, &[("Curfew-Position", &position)]),
+        };
+        let ended = ended.expect("an answer");
+        assert_eq!(
+            ended.status, 401,
+            "revoked at node {made_by}, good at node {asked}: {ended:?}"
+        );
+    }
+    who_cannot_know_says_so(&story);
+    facts::happy_end(&story.cluster);
+}
+
+fn who_cannot_know_says_so(story: &ApiKeyCluster) {
+    let key = story.make(1, "of the others");
+    (1..=3).for_each(|node| story.cluster.kill(node));
+    story.cluster.start(1);
+    let unknown = story
+        .cluster
+        .client("holder")
+        .with_key("cfk_a-key-that-no-node-has-ever-heard-of-so-far");
+    let answer = wait_until("an answer of the lonely node", PATIENCE, || {
+        unknown
+            .ask(1, "GET", "/v1/users/ada/sessions", None)
+            .map_err(|error| error.to_string())
+    });
+    assert_eq!(
+        (answer.status, answer.code().as_str()),
+        (503, "node_stale"),
+        "{answer:?}"
+    );
+    let keyed = story
+        .root
+        .ask_with(
+            1,
+            "POST",
+            "/v1/sessions",
+            Some(&json!({"user_id": "ada"})),
+            &[("Idempotency-Key", "k")],
+        )
+        .expect("an answer");
+    assert!(
+        keyed.status == 503
+            && keyed
+                .text
+                .contains("an earlier one with the same Idempotency-Key may have been applied"),
+        "{keyed:?}"
+    );
+    story.cluster.start(2);
+    story.cluster.start(3);
+    story.cluster.all_fresh();
+    story.all_say(&[1, 2, 3], &key, 200);
+    assert_eq!(
+        unknown
+            .ask(1, "GET", "/v1/users/ada/sessions", None)
+            .expect("an answer")
+            .status,
+        401
+    );
+}
+
+#[track_caller]
+fn text(value: &Value) -> String {
+    value
+        .as_str()
+        .unwrap_or_else(|| panic!("a text was expected, not {value}"))
+        .to_owned()
+}

@@ -1,0 +1,8 @@
+//! Signing keys, API keys and the cluster secret change while the cluster serves.
+
+mod after_a_theft;
+mod another_secret;
+mod api_keys;
+mod rewrap_of_stored_sessions;
+mod rotation_under_load;
+mod withdrawal;

@@ -1,0 +1,72 @@
+//! G1, G9: an empty node joins by snapshot, and can then take the place of another node.
+//!
+//! 1. Three nodes have sessions and revocations. They take snapshots and purge their logs up to
+//!    them.
+//! 2. A fourth, empty node is added as a learner. It gets the snapshot and has the same state.
+//! 3. It is promoted. One of the first three is killed for good. The others go on, and the fourth
+//!    answers correctly.
+
+use cluster_tests::client::{ReadLevel, StartedSession};
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
+use cluster_tests::facts::{self, wait_until};
+use serde_json::json;
+use std::time::Duration;
+
+#[test]
+fn t31_join_from_nothing_by_snapshot() {
+    let cluster = TestCluster::planned(
+        ClusterPlan::new("t31", 3)
+            .spares(1)
+            .settings(crate::SHORT_LOG),
+    );
+    cluster.start_all();
+    let leader = cluster.all_fresh();
+    let client = cluster.client("t31");
+    let sessions: Vec<StartedSession> = (0..30)
+        .map(|at| client.start_surely(1 + at % 3, "ada"))
+        .collect();
+    for session in sessions.iter().step_by(2) {
+        client.revoke_surely(leader, session);
+    }
+    let snapshot = crate::snapshot_and_purge(&cluster, &[1, 2, 3]);
+
+    cluster.start(4);
+    crate::add_member(&cluster, leader, 4);
+    cluster.applied(4, snapshot);
+    let status = cluster.status(4).expect("a status");
+    assert!(
+        status.node.snapshot_index >= Some(snapshot),
+        "it came by snapshot: {status:?}"
+    );
+    cluster.fresh(&[1, 2, 3, 4]);
+    facts::equal_digests(&cluster);
+
+    wait_until("node 4 is promoted", Duration::from_secs(20), || {
+        client
+            .admin(
+                leader,
+                "POST",
+                "/admin/v1/cluster/members/4/promote",
+                Some(&json!({})),
+            )
+            .ok()
+            .ok_or_else(|| "not yet".to_owned())
+    });
+    let victim = (1..=3).find(|it| *it != leader).expect("a follower");
+    cluster.kill(victim);
+    cluster.all_fresh();
+    for (at, session) in sessions.iter().enumerate() {
+        let seen = client.authenticate(4, session, ReadLevel::Strict);
+        assert!(
+            if at % 2 == 0 {
+                seen.is_no("session_revoked")
+            } else {
+                seen.is_active()
+            },
+            "session {at}: {seen:?}"
+        );
+    }
+    let late = client.start_surely(4, "ada");
+    client.revoke_surely(4, &late);
+    facts::happy_end(&cluster);
+}

@@ -1,0 +1,219 @@
+//! G1, G5: one node of three survives, and goes on without accepting what was revoked.
+//!
+//! 1. `curfew recover quorum` asks on a stopped follower. Before the operator answers, the node
+//!    runs again and gets a new session. The command notices that, and changes nothing.
+//! 2. The follower misses a revocation. Then all nodes stop, and the two that have it lose their
+//!    disks.
+//! 3. The survivor runs without a majority, and makes a backup of what it has.
+//! 4. `curfew recover quorum` on the survivor shows what there is. Without a confirmation it
+//!    changes nothing.
+//! 5. Confirmed, it makes the survivor the only member of a new cluster. It accepts neither the
+//!    revoked session nor any other credential from before. New sessions start at once.
+//! 6. Two empty nodes join. The recovery cannot be repeated by mistake.
+
+use cluster_tests::binary;
+use cluster_tests::client::{ReadLevel, StartedSession};
+use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::facts::{self, wait_until};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::process::{Child, Command, Stdio};
+
+/// Starts `curfew recover quorum` on the machine of a node.
+fn begin_recovery(cluster: &TestCluster, node: u64, arguments: &[&str]) -> Child {
+    let mut command = Command::new(binary::with_faults());
+    command
+        .args(["recover", "quorum", "--config"])
+        .arg(cluster.config_file(node))
+        .arg("--data-dir")
+        .arg(cluster.data_dir(node));
+    command
+        .args(arguments)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    binary::start(&mut command).expect("the command can be run")
+}
+
+/// Waits for the end of a command. Returns whether it succeeded, and what it printed.
+fn end(command: Child) -> (bool, String) {
+    let output = command.wait_with_output().expect("it is our child");
+    (
+        output.status.success(),
+        format!(
+            "{}{}",
+            String::from_utf8_lossy(&output.stdout),
+            String::from_utf8_lossy(&output.stderr)
+        ),
+    )
+}
+
+fn recover(cluster: &TestCluster, node: u64, arguments: &[&str]) -> (bool, String) {
+    end(begin_recovery(cluster, node, arguments))
+}
+
+/// Makes a backup through a node that reaches no majority. Returns what `curfew backup check` says
+/// about the backup.
+fn back_up(cluster: &TestCluster, node: u64) -> String {
+    let file = cluster.data_dir(node).with_extension("backup");
+    let run = |arguments: &[&str]| {
+        let mut command = Command::new(binary::with_faults());
+        command
+            .arg("backup")
+            .args(arguments)
+            .env("CURFEW_API_KEY", cluster.root_key());
+        command
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        let (done, said) = end(binary::start(&mut command).expect("the command can be run"));
+        assert!(done, "{said}");
+        said
+    };
+    let path = file.to_str().expect("the path is text");
+    run(&[
+        "--admin-url",
+        &format!("http://{}", cluster.admin(node)),
+        "--out",
+        path,
+    ]);
+    run(&[
+        "check",
+        path,
+        "--config",
+        cluster
+            .config_file(node)
+            .to_str()
+            .expect("the path is text"),
+    ])
+}
+
+#[test]
+fn t34_survivor_goes_on_alone() {
+    let cluster = TestCluster::planned(ClusterPlan::new("t34", 3).spares(2));
+    cluster.start_all();
+    cluster.all_fresh();
+    let client = cluster.client("t34");
+    let mut sessions: Vec<StartedSession> = (0..9)
+        .map(|at| client.start_surely(1 + at % 3, "ada"))
+        .collect();
+    let survivor = cluster.a_follower();
+    let lost: Vec<u64> = (1..=3).filter(|node| *node != survivor).collect();
+    let (done, said) = recover(&cluster, survivor, &["--yes"]);
+    assert!(
+        !done && said.contains("in use by another process"),
+        "{said}"
+    );
+
+    cluster.kill(survivor);
+    let mut asking = begin_recovery(&cluster, survivor, &[]);
+    let mut shown = BufReader::new(asking.stdout.take().expect("nobody has read it")).lines();
+    assert!(
+        shown.any(|line| line.is_ok_and(|line| line.starts_with("other members:"))),
+        "it says what there is"
+    );
+    cluster.start(survivor);
+    cluster.all_fresh();
+    sessions.push(client.start_surely(survivor, "eve"));
+    // A killed follower may not have written the entry yet, which a majority already has.
+    cluster.terminate(survivor, PATIENCE);
+    asking
+        .stdin
+        .take()
+        .expect("nobody has written")
+        .write_all(b"yes\n")
+        .expect("the command still reads");
+    let (done, said) = end(asking);
+    assert!(
+        !done && said.contains("has run since you were asked"),
+        "{said}"
+    );
+
+    client.revoke_surely(cluster.fresh(&lost), &sessions[0]);
+    for node in &lost {
+        cluster.kill(*node);
+        cluster.wipe(*node);
+    }
+
+    cluster.start(survivor);
+    wait_until("the survivor answers", PATIENCE, || {
+        cluster
+            .status(survivor)
+            .map(|_| ())
+            .ok_or_else(|| "no status".to_owned())
+    });
+    let checked = back_up(&cluster, survivor);
+    // The survivor may have stopped before it knew that the last session was committed.
+    let has = |count: &str| {
+        checked
+            .lines()
+            .any(|line| line.split_whitespace().eq(["active", "sessions", count]))
+    };
+    assert!(has("9") || has("10"), "{checked}");
+    assert!(
+        cluster
+            .log(survivor)
+            .contains("a backup was made of a node that reaches no majority"),
+        "it is on record"
+    );
+    cluster.kill(survivor);
+
+    let (done, said) = recover(&cluster, survivor, &[]);
+    assert!(
+        !done && said.contains("active sessions 10") && said.contains("--yes"),
+        "{said}"
+    );
+    let (done, said) = recover(&cluster, survivor, &["--yes"]);
+    assert!(
+        done && said.contains("only member of the new cluster"),
+        "{said}"
+    );
+    cluster.start(survivor);
+    cluster.fresh(&[survivor]);
+    assert!(
+        cluster
+            .log(survivor)
+            .contains("audit: the cluster was restored"),
+        "it is on record"
+    );
+    for session in &sessions {
+        assert!(
+            !client
+                .authenticate(survivor, session, ReadLevel::Strict)
+                .is_active(),
+            "its token is accepted"
+        );
+        assert!(
+            !client
+                .authenticate_jwt(survivor, session, ReadLevel::Strict)
+                .is_active(),
+            "its JWT is accepted"
+        );
+    }
+    let young = client.start_surely(survivor, "ada");
+
+    for node in [4, 5] {
+        cluster.start(node);
+        crate::add_member(&cluster, survivor, node);
+    }
+    cluster.fresh(&[survivor, 4, 5]);
+    assert!(
+        client
+            .authenticate(4, &young, ReadLevel::Strict)
+            .is_active()
+    );
+    assert!(
+        !client
+            .authenticate_jwt(5, &sessions[1], ReadLevel::Strict)
+            .is_active()
+    );
+    facts::equal_digests(&cluster);
+
+    [survivor, 4, 5]
+        .into_iter()
+        .for_each(|node| cluster.kill(node));
+    let (done, said) = recover(&cluster, survivor, &["--yes"]);
+    assert!(!done && said.contains("delete it"), "{said}");
+    cluster.start(survivor);
+    cluster.start(4);
+    cluster.fresh(&[survivor, 4]);
+}

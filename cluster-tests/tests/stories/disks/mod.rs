@@ -1,0 +1,10 @@
+//! What was acknowledged survives kills, and lost or damaged disks.
+
+mod all_killed;
+mod backup_under_load;
+mod damaged_directory;
+mod disk_copies;
+mod join_by_snapshot;
+mod lost_majority;
+mod sync_is_real;
+mod wiped_disk;

@@ -1,0 +1,87 @@
+//! G1, G5: a node with a wiped disk cannot help to undo what was acknowledged.
+//!
+//! 1. Node 3 is down. Nodes 1 and 2 acknowledge revocations.
+//! 2. Node 2 loses its disk, and node 1 goes down. Node 2, empty and with its old id, and node 3
+//!    are started. Together they would be a majority.
+//! 3. They must not go on without the log of node 1: neither is ready, no write is done, and no
+//!    revoked session is accepted.
+//! 4. Node 1 comes back. Nodes 1 and 3 go on, and every acknowledged revocation holds. Node 2 stays
+//!    out.
+//! 5. Node 2 is removed, and a node with a new id takes its place.
+
+use cluster_tests::client::{ReadLevel, StartedSession, WriteOutcome};
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
+use cluster_tests::facts::{self, holds_for, wait_until};
+use std::time::Duration;
+
+/// Ten times the longest election time-out, and more than `max_staleness`.
+const LONG_ENOUGH: Duration = Duration::from_secs(3);
+
+#[test]
+fn t32_wiped_disk_cannot_take_part() {
+    let cluster = TestCluster::planned(ClusterPlan::new("t32", 3).spares(1));
+    cluster.start_all();
+    cluster.all_fresh();
+    let client = cluster.client("t32").patience(Duration::from_millis(800));
+    let sessions: Vec<StartedSession> = (0..12)
+        .map(|at| client.start_surely(1 + at % 3, "ada"))
+        .collect();
+    cluster.kill(3);
+    cluster.fresh(&[1, 2]);
+    for session in &sessions {
+        client.revoke_surely(1, session);
+    }
+
+    cluster.kill(2);
+    cluster.kill(1);
+    cluster.wipe(2);
+    cluster.start(2);
+    cluster.start(3);
+    wait_until("node 3 answers", Duration::from_secs(20), || {
+        cluster.readyz(3).ok_or_else(|| "not yet".to_owned())
+    });
+    holds_for(
+        "the wiped node and the one that slept do not go on",
+        LONG_ENOUGH,
+        || {
+            let idle = [2, 3]
+                .iter()
+                .all(|node| cluster.readyz(*node).is_none_or(|it| it.status == 503));
+            let refused = [2, 3].iter().all(|node| {
+                !client
+                    .authenticate(*node, &sessions[0], ReadLevel::Local)
+                    .is_active()
+            });
+            let undone = !matches!(client.start(3, "eve"), WriteOutcome::Done(_));
+            idle && refused && undone
+        },
+    );
+
+    cluster.start(1);
+    cluster.fresh(&[1, 3]);
+    for session in &sessions {
+        for node in [1, 3] {
+            let seen = client.authenticate(node, session, ReadLevel::Strict);
+            assert!(seen.is_no("session_revoked"), "node {node}: {seen:?}");
+        }
+    }
+    assert!(
+        cluster.readyz(2).is_none_or(|it| it.status == 503),
+        "the wiped node takes no part"
+    );
+
+    cluster.kill(2);
+    let leader = cluster.fresh(&[1, 3]);
+    wait_until(
+        "node 2 is removed",
+        Duration::from_secs(20),
+        || match client.admin(leader, "DELETE", "/admin/v1/cluster/members/2", None) {
+            WriteOutcome::Done(_) => Ok(()),
+            other => Err(format!("{other:?}")),
+        },
+    );
+    cluster.start(4);
+    crate::add_member(&cluster, leader, 4);
+    cluster.fresh(&[1, 3, 4]);
+    facts::happy_end(&cluster);
+}

@@ -1,0 +1,96 @@
+//! G8: a subscriber that stops reading loses nothing, and delays no other subscriber.
+//!
+//! 1. Six subscribers follow the feed, some on one node and some on the others. A seventh opens a
+//!    stream on that node, and stops reading after the first event.
+//! 2. Sessions end until the socket of the stalled subscriber is full, and the node's ring buffer
+//!    has dropped events that this subscriber still needs. (The ring buffer is short in this test.)
+//!    The node counts these events.
+//! 3. Meanwhile each of the others gets everything, in order.
+//! 4. The stalled subscriber reads on, and gets everything too, in order and once. (A `resync`
+//!    would be correct as well. The subscriber would then fetch the list.)
+
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
+use cluster_tests::load::mill;
+use cluster_tests::{check, facts};
+use serde_json::json;
+use std::collections::BTreeSet;
+
+/// A ring buffer that is soon full.
+const SHORT_RING: &str = "[feed]\nsubscriber_queue_max = 32\n";
+/// How many revocations are made between two looks at the lag.
+const AT_A_TIME: u64 = 500;
+/// The lag, in entries, at which the subscriber counts as stalled. It is more than the ring buffer
+/// holds, so the events cannot just be under way.
+const LAG: f64 = 300.0;
+/// The test fails after this many revocations. A kernel can buffer a few megabytes, and a
+/// revocation has about 450 bytes.
+const MOST: usize = 30_000;
+const WORKERS: u64 = 48;
+
+#[test]
+fn t53_a_stalled_subscriber_loses_nothing_and_delays_nobody() {
+    let cluster = TestCluster::formed_as(ClusterPlan::new("t53", 3).settings(SHORT_RING));
+    let began = crate::change_policy(
+        &cluster,
+        1,
+        &json!({"sessions_per_user_max": 1, "sessions_per_user_mode": "evict_oldest"}),
+    );
+    let node = cluster.a_follower();
+    let others = [node, node, node, 1, 2, 3].map(|on| cluster.follow_only(on, Some(&began)));
+    let dropped_before = dropped(&cluster, node);
+    let mut stalled = cluster.stall(node, Some(&began));
+
+    let mut revoked = BTreeSet::new();
+    let last = loop {
+        revoked.extend(mill::during(&cluster, WORKERS, AT_A_TIME, |_| ()).1);
+        let last = *revoked.last().expect("some were revoked");
+        // Wait for the others too. If they fell behind, the ring buffer would drop their events as
+        // well.
+        others.iter().for_each(|it| it.wait_index(last));
+        if cluster.metric(node, "curfew_feed_lag_entries") > LAG {
+            break last;
+        }
+        stalled.stay_connected();
+        assert!(
+            revoked.len() < MOST,
+            "{} revocations did not fill its socket",
+            revoked.len()
+        );
+    };
+    let told: Vec<_> = others
+        .iter()
+        .map(cluster_tests::feed::FeedSubscriber::told)
+        .collect();
+    check::none_of(&check::feeds(&told, &revoked));
+
+    let late = stalled.read_on(last);
+    println!(
+        "t53: it stalled over {} revocations, and was told {}",
+        revoked.len(),
+        late.iter().filter(|it| it.event == "revocation").count()
+    );
+    assert!(
+        dropped(&cluster, node) > dropped_before,
+        "the ring went over it, and it read on from the state"
+    );
+    check::none_of(&check::feeds(std::slice::from_ref(&late), &revoked));
+    if late.iter().all(|it| it.event != "resync") {
+        let told = |events: &[cluster_tests::feed::ReceivedEvent]| -> Vec<_> {
+            events
+                .iter()
+                .filter(|it| it.event == "revocation" && it.index() <= Some(last))
+                .map(|it| it.data.clone())
+                .collect()
+        };
+        assert_eq!(
+            told(&late),
+            told(&others[0].told()),
+            "what the others were told, byte for byte"
+        );
+    }
+    facts::happy_end(&cluster);
+}
+
+fn dropped(cluster: &TestCluster, node: u64) -> f64 {
+    cluster.metric(node, "curfew_feed_dropped_total")
+}

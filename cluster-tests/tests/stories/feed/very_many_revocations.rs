@@ -1,0 +1,134 @@
+//! G8: very many revocations reach the subscribers without a gap or a duplicate, while leaders die
+//! and subscribers resume on other nodes.
+//!
+//! 1. There is a subscriber at each node, and a verifier. Each user may have one session, and
+//!    starts one after the other, so that every start ends a session.
+//! 2. Meanwhile, several times, the leader is killed, every subscriber is disconnected and resumes
+//!    at another node, and the killed node restarts.
+//! 3. Each subscriber got exactly the committed revocations, in order, byte for byte the same, and
+//!    no session twice. The verifier remembers as many, and never had to fetch the list again.
+//!
+//! `CURFEW_TEST_REVOCATIONS` sets the number of revocations. The default is small, for the usual
+//! run of all tests.
+
+use crate::service::ProxiedVerifier;
+use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::feed::ReceivedEvent;
+use cluster_tests::load::mill;
+use cluster_tests::{check, facts};
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// As many as a debug build makes in half a minute on two cores.
+const REVOCATIONS: u64 = 12_000;
+const LEADER_KILLS: u64 = 3;
+const WORKERS: u64 = 96;
+
+#[test]
+fn t55_many_revocations_arrive_exactly_once() {
+    let wanted = std::env::var("CURFEW_TEST_REVOCATIONS")
+        .ok()
+        .and_then(|it| it.parse().ok())
+        .unwrap_or(REVOCATIONS);
+    let cluster = TestCluster::formed("t55", 3);
+    let began = crate::change_policy(
+        &cluster,
+        1,
+        &json!({"sessions_per_user_max": 1, "sessions_per_user_mode": "evict_oldest"}),
+    );
+    let subscribers = [1, 2, 3].map(|node| cluster.follow(node, Some(&began), ""));
+    let verifier = ProxiedVerifier::ready(&cluster, 1);
+    let t0 = cluster_tests::clock::now_us();
+    let ((), revoked) = mill::during(&cluster, WORKERS, wanted, |so_far| {
+        for round in 1..=LEADER_KILLS {
+            wait_for(so_far, wanted * round / (LEADER_KILLS + 1));
+            let leader = cluster.wait_leader();
+            cluster.kill(leader);
+            cluster.wait_leader();
+            subscribers
+                .iter()
+                .for_each(cluster_tests::feed::FeedSubscriber::break_off);
+            cluster.start(leader);
+            cluster.all_fresh();
+            println!(
+                "t55: round {round}: node {leader} led, died and came back after {} revocations",
+                so_far.load(Ordering::SeqCst)
+            );
+        }
+    });
+    println!(
+        "t55: {} revocations in {} ms",
+        revoked.len(),
+        (cluster_tests::clock::now_us() - t0) / 1_000
+    );
+    assert!(revoked.len() as u64 >= wanted);
+
+    let last = cluster.client("t55").start_surely(1, "last");
+    let last = cluster.client("t55").revoke_surely(2, &last);
+    let told = subscribers.map(|subscriber| {
+        subscriber.wait_index(last.index);
+        subscriber.told()
+    });
+    assert!(
+        told.iter()
+            .all(|it| it.last().is_some_and(|it| it.connection > LEADER_KILLS)),
+        "every subscriber has resumed after each kill"
+    );
+    assert!(
+        told.iter().flatten().all(|it| it.event != "resync"),
+        "the backlog reached back far enough"
+    );
+    check::none_of(&check::feeds(&told, &revoked));
+    let sessions = told.each_ref().map(|it| sessions_once(it));
+    assert!(sessions[0].len() as u64 > wanted);
+    assert!(
+        sessions.iter().all(|it| *it == sessions[0]),
+        "all were told the same"
+    );
+    facts::wait_until("the verifier remembers as many", PATIENCE, || {
+        let status = verifier.status();
+        if status.revocations == sessions[0].len() {
+            Ok(())
+        } else {
+            Err(format!("{} were told: {status:?}", sessions[0].len()))
+        }
+    });
+    let status = verifier.status();
+    assert_eq!(
+        (status.resyncs_total, status.revoked_total),
+        (0, sessions[0].len() as u64),
+        "each told once: {status:?}"
+    );
+    facts::happy_end(&cluster);
+}
+
+fn wait_for(so_far: &AtomicU64, wanted: u64) {
+    facts::wait_until(&format!("{wanted} revocations"), PATIENCE * 20, || {
+        let now = so_far.load(Ordering::SeqCst);
+        if now >= wanted {
+            Ok(())
+        } else {
+            Err(format!("there are {now}"))
+        }
+    });
+}
+
+/// The sessions whose ending the subscriber got. Fails when it got one twice.
+#[track_caller]
+fn sessions_once(told: &[ReceivedEvent]) -> BTreeSet<String> {
+    let mut sessions = BTreeSet::new();
+    for event in told.iter().filter(|it| it.event == "revocation") {
+        for revocation in event.json()["revocations"]
+            .as_array()
+            .expect("a revocation has its list")
+        {
+            let session = revocation["session_id"]
+                .as_str()
+                .expect("a session was ended")
+                .to_owned();
+            assert!(sessions.insert(session), "told twice: {event:?}");
+        }
+    }
+    sessions
+}

@@ -1,0 +1,176 @@
+//! G1, G7, G9: a cluster is upgraded node by node, while it serves requests.
+//!
+//! 1. Three nodes run the earlier release. A setting of the policy that only this release knows
+//!    cannot be changed, and the refusal has the reason.
+//! 2. Node 3 is stopped. The other two start as this release, and have never heard node 3. They
+//!    refuse the change too: node 3 could not read it when it comes back.
+//! 3. One node after the other is stopped, and started as this release. Meanwhile clients start,
+//!    authenticate and revoke on all nodes. One client knows all addresses, and sends a start to
+//!    the next node when a node does not do it. None of its starts fails.
+//! 4. When all nodes run this release, the change is made. Node 4 joins by hand and takes the place
+//!    of node 3, while the clients go on.
+//! 5. Node 4 starts again as the earlier release. The others refuse it, because it cannot read the
+//!    log any more. As this release, it works again.
+//!
+//! The earlier release is this program with an older peer protocol, or the program that the
+//! variable `CURFEW_EARLIER_BIN` names: a debug build of commit `70f2a7d`.
+
+use cluster_tests::chance::Chance;
+use cluster_tests::client::WriteOutcome;
+use cluster_tests::clock;
+use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::facts::{self, wait_until};
+use cluster_tests::load;
+use serde_json::json;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+/// How long the client that knows all addresses pauses between two starts. The test upgrades the
+/// nodes; it does not measure them.
+const PAUSE: Duration = Duration::from_millis(20);
+/// The peer protocol of the earlier release.
+const EARLIER: u64 = 13;
+
+#[test]
+fn t68_nodes_are_upgraded_one_by_one() {
+    let chance = Chance::of_this_run("t68");
+    let cluster = TestCluster::planned(ClusterPlan::new("t68", 3).spares(1));
+    let earlier_program = std::env::var_os("CURFEW_EARLIER_BIN").map(PathBuf::from);
+    let as_earlier = |node| match &earlier_program {
+        Some(binary) => cluster.runs(node, binary),
+        None => cluster.speaks(node, EARLIER),
+    };
+    let as_this = |node| {
+        cluster.runs(node, cluster_tests::binary::with_faults());
+        cluster.speaks_newest(node);
+    };
+    (1..=3).for_each(as_earlier);
+    cluster.start_all();
+    cluster.all_fresh();
+    let client = cluster.client("t68");
+    let change = |node: u64| {
+        let new = json!({"session_data_max_bytes": 1024});
+        client.admin(node, "PATCH", "/admin/v1/policy", Some(&new))
+    };
+    let is_refused = |node: u64| {
+        let refused = change(node);
+        assert!(
+            matches!(&refused, WriteOutcome::Refused(code) if code == "conflict"),
+            "{refused:?}"
+        );
+    };
+    if earlier_program.is_none() {
+        is_refused(1);
+    }
+    (1..=3).for_each(|node| cluster.kill(node));
+    for node in [1, 2] {
+        // Without this file, the nodes do not know which protocol node 3 speaks.
+        let _ = std::fs::remove_file(cluster.data_dir(node).join("formed.json"));
+        as_this(node);
+        cluster.start(node);
+    }
+    cluster.fresh(&[1, 2]);
+    is_refused(1);
+    cluster.start(3);
+    cluster.all_fresh();
+    is_refused(2);
+    for node in [1, 2] {
+        as_earlier(node);
+        cluster.kill(node);
+        cluster.start(node);
+    }
+    cluster.all_fresh();
+    let starts = AtomicU64::new(0);
+    let starting = |_, over: &AtomicBool| start_somewhere(&cluster, &starts, over);
+    let upgrade = || {
+        for node in 1..=3 {
+            as_this(node);
+            let status = cluster.terminate(node, Duration::from_secs(10));
+            assert_eq!(status.code(), Some(0), "node {node}: {status}");
+            cluster.start(node);
+            cluster.all_fresh();
+        }
+        wait_until(
+            "several settings change in one step",
+            PATIENCE,
+            || match change(2) {
+                WriteOutcome::Done(_) => Ok(()),
+                other => Err(format!("{other:?}")),
+            },
+        );
+        let leader = cluster.wait_leader();
+        as_this(4);
+        cluster.start(4);
+        crate::add_member(&cluster, leader, 4);
+        wait_until(
+            "node 4 takes the place of node 3",
+            PATIENCE,
+            || match client.admin(
+                1,
+                "POST",
+                "/admin/v1/cluster/members/3/replace",
+                Some(&json!({"by": 4})),
+            ) {
+                WriteOutcome::Done(_) => Ok(()),
+                other => Err(format!("{other:?}")),
+            },
+        );
+    };
+    load::during(&cluster, &chance, 3, &[1, 2, 3], || {
+        load::beside(1, starting, upgrade)
+    });
+    println!(
+        "{} starts, none of which failed",
+        starts.load(Ordering::SeqCst)
+    );
+    cluster.kill(3);
+    cluster.kill(4);
+    as_earlier(4);
+    cluster.start(4);
+    // The program of the earlier release ends when it reads its own data.
+    let (refused_by, reason) = match earlier_program {
+        Some(_) => (4, "has the store format"),
+        None => (1, "node 4 speaks peer protocols"),
+    };
+    wait_until("node 4 is refused", PATIENCE, || {
+        let log = cluster.log(refused_by);
+        if log.contains(reason) {
+            Ok(())
+        } else {
+            Err(log)
+        }
+    });
+    cluster.kill(4);
+    as_this(4);
+    cluster.start(4);
+    facts::happy_end(&cluster);
+}
+
+/// Starts one session after the other. Sends each start to one node after the other, until a node
+/// acknowledges it.
+fn start_somewhere(cluster: &TestCluster, starts: &AtomicU64, over: &AtomicBool) {
+    let client = cluster
+        .client("everywhere-known")
+        .patience(Duration::from_secs(4));
+    while !over.load(Ordering::SeqCst) {
+        let number = starts.fetch_add(1, Ordering::SeqCst);
+        let key = format!("start-{number}");
+        let mut said = Vec::new();
+        let is_started = (0..3).map(|at| 1 + (number + at) % 3).any(|node| {
+            let body = json!({"user_id": format!("user-{number}")});
+            let answer = client.ask_with(
+                node,
+                "POST",
+                "/v1/sessions",
+                Some(&body),
+                &[("Idempotency-Key", &key)],
+            );
+            let is_done = answer.as_ref().is_ok_and(|answer| answer.status == 201);
+            said.push(format!("node {node}: {answer:?}"));
+            is_done
+        });
+        assert!(is_started, "start {number} failed at all nodes: {said:#?}");
+        clock::park(PAUSE);
+    }
+}

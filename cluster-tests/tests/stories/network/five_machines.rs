@@ -1,0 +1,151 @@
+//! G1, G2: a cluster of five machines survives faults of the network.
+//!
+//! 1. Machines 2, 3 and 4 join machine 1 at the same time. Then machine 1, the leader, is killed.
+//!    At the same moment machine 5 joins, and the next leader admits it.
+//! 2. Machine 1 comes back. Two of the five are killed. The other three go on, and the two come
+//!    back.
+//! 3. A follower cannot send to the leader, but still hears it. It becomes stale and says so. When
+//!    it can send again, it is fresh.
+//! 4. A machine gets another address. Its node tells the others at its next start, and they reach
+//!    it there.
+
+use cluster_tests::binary;
+use cluster_tests::cluster::PATIENCE;
+use cluster_tests::facts::wait_until;
+use cluster_tests::machines::{NetworkMachines, said_by};
+use cluster_tests::machines::{reachable, voters};
+use serde_json::Value;
+
+const NEW_ADDRESS: &str = "10.74.2.99";
+
+#[test]
+fn t69_five_machines_survive_their_network() {
+    let mut machines = match NetworkMachines::start(5) {
+        Ok(machines) => machines,
+        Err(why) => return test_skip::skip(&why),
+    };
+    let node = binary::with_faults();
+    let first = ["serve", "--advertise", &NetworkMachines::address(1)];
+    machines.serve(1, node, &first);
+    let invitation = cluster_tests::machines::invitation(&machines, 3);
+    (2..=4).for_each(|machine| machines.join(machine, &invitation, ""));
+    all_vote(&machines, 1, 4);
+
+    (2..=4).for_each(|machine| machines.share_root_key(machine));
+    // This invitation names all four members.
+    let invitation = cluster_tests::machines::invitation(&machines, 1);
+    machines.stop(1);
+    machines.join(5, &invitation, "");
+    all_vote(&machines, 2, 5);
+    machines.serve(1, node, &first);
+    (1..=5).for_each(|machine| reachable(&machines, 2, machine));
+
+    machines.stop(1);
+    machines.stop(5);
+    wait_until("three of five go on", PATIENCE, || {
+        starts_a_session(&machines, 2)
+    });
+    machines.serve(1, node, &first);
+    machines.serve(5, node, &["join"]);
+    (1..=5).for_each(|machine| reachable(&machines, 2, machine));
+
+    let leader = wait_until("a leader is known", PATIENCE, || {
+        machines
+            .members(2)?
+            .iter()
+            .find(|member| member["role"] == "leader")
+            .map(machine_of)
+            .ok_or_else(|| "none".to_owned())
+    });
+    let (mute, other) = match leader {
+        2 => (3, 4),
+        3 => (4, 2),
+        _ => (2, 3),
+    };
+    machines.mute(mute, leader, true);
+    wait_until("the muted node is stale", PATIENCE, || {
+        is_ready(&machines, mute, false)
+    });
+    wait_until("the others go on", PATIENCE, || {
+        starts_a_session(&machines, other)
+    });
+    machines.mute(mute, leader, false);
+    wait_until("the node that can send again is fresh", PATIENCE, || {
+        is_ready(&machines, mute, true)
+    });
+
+    // The machines joined at the same time, so the order of the node ids is not that of the
+    // machines.
+    let members = machines.members(leader).expect("a status");
+    let id = members
+        .iter()
+        .find(|member| machine_of(member) == other)
+        .and_then(|member| member["node_id"].as_u64())
+        .expect("a member");
+    machines.stop(other);
+    machines.renumber(other, NEW_ADDRESS);
+    machines.serve(other, node, &["serve", "--advertise", NEW_ADDRESS]);
+    wait_until("the moved node serves", PATIENCE, || {
+        starts_a_session(&machines, other)
+    });
+    reachable(&machines, leader, id);
+    let peer = |member: &Value| (member["node_id"] == id).then(|| member["peer"].clone());
+    let peers: Vec<_> = machines
+        .members(leader)
+        .expect("a status")
+        .iter()
+        .filter_map(peer)
+        .collect();
+    assert_eq!(peers, [format!("{NEW_ADDRESS}:7402")]);
+}
+
+/// The machine on which a member runs, found by its address.
+fn machine_of(member: &Value) -> u64 {
+    let peer = member["peer"].as_str().expect("an address");
+    (1..=5)
+        .find(|machine| peer == format!("{}:7402", NetworkMachines::address(*machine)))
+        .expect("one of the five")
+}
+
+fn all_vote(machines: &NetworkMachines, asked: u64, count: u64) {
+    wait_until(
+        &format!("all {count} nodes vote"),
+        PATIENCE,
+        || match voters(machines, asked) {
+            Ok(voters) if voters.len() as u64 == count => Ok(()),
+            other => Err(format!("{other:?}\n{}", machines.log(count))),
+        },
+    );
+}
+
+fn starts_a_session(machines: &NetworkMachines, machine: u64) -> Result<(), String> {
+    let started = machines.curfew(machine, &["session", "start", "ada"]);
+    if started.status.success() {
+        Ok(())
+    } else {
+        Err(said_by(&started))
+    }
+}
+
+/// Asks for a session that does not exist. A fresh node answers `session_not_found`, a stale one
+/// `node_stale`.
+fn is_ready(machines: &NetworkMachines, machine: u64, expected: bool) -> Result<(), String> {
+    std::fs::write(
+        machines.home(machine).join("token"),
+        "cft_AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA",
+    )
+    .expect("written");
+    let said = said_by(&machines.curfew(
+        machine,
+        &["session", "authenticate", "--token-file", "token"],
+    ));
+    if said.contains(if expected {
+        "session_not_found"
+    } else {
+        "node_stale"
+    }) {
+        Ok(())
+    } else {
+        Err(said)
+    }
+}

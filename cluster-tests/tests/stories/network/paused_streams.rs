@@ -1,0 +1,101 @@
+//! G3, G8: a process that gets no processor for a while costs no stream. The lease alone decides.
+//!
+//! - A sidecar is paused (SIGSTOP) for longer than a lease, and a session is revoked meanwhile. After
+//!   SIGCONT it does not accept that session, and becomes fresh on the same stream.
+//! - The only node is paused until the sidecar is stale. After SIGCONT the sidecar becomes fresh on
+//!   the same stream.
+//! - One of three nodes is paused. The other nodes are fresh, so the sidecar changes to one of them.
+
+use crate::verifiers::sidecar::{followed, sidecar, verify};
+use cluster_tests::client::StartedSession;
+use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::facts::{self, wait_for};
+use cluster_tests::service::ServiceProcess;
+
+#[test]
+fn t43_paused_sidecar_keeps_its_stream() {
+    let cluster = TestCluster::formed("t43s", 1);
+    let client = cluster.client("t43s");
+    let sidecar = sidecar(&cluster, &[1]);
+    let [ended, active] = ["ada", "eve"].map(|user| client.start_surely(1, user));
+    accepts(&sidecar, &ended);
+
+    sidecar.pause();
+    // The sidecar cannot acknowledge, so the response comes when its lease has ended.
+    let confirming = cluster.client("t43s confirms").everywhere();
+    confirming.revoke_surely(1, &ended);
+    sidecar.resume();
+    assert_ne!(verify(&sidecar, &ended.jwt).status, 200);
+    accepts(&sidecar, &active);
+    assert_eq!(
+        verify(&sidecar, &ended.jwt).verdict(),
+        "401 session_revoked"
+    );
+    has_had_one_stream(&cluster, &sidecar, &active);
+    facts::happy_end(&cluster);
+}
+
+#[test]
+fn t43_paused_node_keeps_its_streams() {
+    let cluster = TestCluster::formed("t43n", 1);
+    let sidecar = sidecar(&cluster, &[1]);
+    let session = cluster.client("t43n").start_surely(1, "ada");
+    accepts(&sidecar, &session);
+
+    cluster.pause(1);
+    sidecar.wait("503 verifier_stale", PATIENCE, |it| {
+        verify(it, &session.jwt)
+    });
+    cluster.resume(1);
+    accepts(&sidecar, &session);
+    has_had_one_stream(&cluster, &sidecar, &session);
+    facts::happy_end(&cluster);
+}
+
+#[test]
+fn t43_paused_node_is_left_for_a_fresh_one() {
+    let cluster = TestCluster::formed("t43f", 3);
+    let sidecar = sidecar(&cluster, &[1, 2, 3]);
+    let session = cluster.client("t43f").start_surely(1, "ada");
+    accepts(&sidecar, &session);
+
+    let paused = followed(&cluster, &sidecar);
+    cluster.pause(paused);
+    wait_for("a second stream", PATIENCE, || {
+        (streams(&sidecar) > 1).then_some(())
+    });
+    accepts(&sidecar, &session);
+    assert_ne!(followed(&cluster, &sidecar), paused);
+    cluster.resume(paused);
+    facts::happy_end(&cluster);
+}
+
+#[track_caller]
+fn accepts(sidecar: &ServiceProcess, session: &StartedSession) {
+    sidecar.wait("200", PATIENCE, |it| verify(it, &session.jwt));
+}
+
+/// Checks that the first stream of the sidecar is its only one, and still delivers.
+#[track_caller]
+fn has_had_one_stream(cluster: &TestCluster, sidecar: &ServiceProcess, session: &StartedSession) {
+    cluster.client("t43 ends").revoke_surely(1, session);
+    sidecar.wait("401 session_revoked", PATIENCE, |it| {
+        verify(it, &session.jwt)
+    });
+    assert_eq!(streams(sidecar), 1, "{}", sidecar.log());
+}
+
+/// How many streams the sidecar has opened.
+#[track_caller]
+fn streams(sidecar: &ServiceProcess) -> u64 {
+    let metrics = sidecar.get("/metrics", &[]).text;
+    let count = |line: &str| {
+        line.strip_prefix("curfew_verifier_streams_total ")?
+            .parse()
+            .ok()
+    };
+    metrics
+        .lines()
+        .find_map(count)
+        .expect("the metric is there")
+}

@@ -1,0 +1,331 @@
+//! G4: once a revocation is confirmed everywhere, it holds everywhere. The response names the nodes
+//! whose leases had to expire first.
+//!
+//! 1. Verifiers on three nodes acknowledge. The response is early, counts all of them, and comes
+//!    after each of them got the revocation. No node accepts the session any more.
+//! 2. A verifier loses its stream and resumes on another node from its old position. It also counts
+//!    at the old node until its lease there expires.
+//! 3. A node is paused. The response comes when the node's lease has expired, not later than
+//!    `max_staleness` and a round trip. It names the node and counts the verifiers that followed
+//!    it.
+//! 4. The node that is asked lags behind, because it hears nothing from the leader. It still hears
+//!    the other nodes, and the response names it.
+//! 5. A node has just restarted, or was just removed. No response comes before every lease that the
+//!    node may have granted has expired.
+
+use cluster_tests::acking::AckingSubscriber;
+use cluster_tests::client::{AckedRevocation, ReadLevel, RecordingClient};
+use cluster_tests::clock::now_us;
+use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::facts::{self, MAX_STALENESS_MS, wait_until};
+use cluster_tests::proxy::LinkState;
+use serde_json::json;
+
+/// How much later the response may come on a busy machine. The promise is `max_staleness` and one
+/// round trip.
+const GENEROUS_MS: u64 = 4_000;
+
+/// Revokes a new session everywhere through a node, and checks the numbers and the time of the
+/// response.
+#[track_caller]
+fn revoke(client: &RecordingClient, node: u64) -> AckedRevocation {
+    let session = client.start_surely(node, "ada");
+    let revoked = client.revoke_surely(node, &session);
+    let parts = |what: &str, names: &[&str]| {
+        names
+            .iter()
+            .map(|name| revoked.confirmed[what][*name].as_u64().expect("a number"))
+            .sum::<u64>()
+    };
+    assert_eq!(
+        parts("nodes", &["acked", "lease_expired"]),
+        parts("nodes", &["total"]),
+        "{revoked:?}"
+    );
+    assert_eq!(
+        parts("verifiers", &["acked", "lease_expired", "unbounded"]),
+        parts("verifiers", &["total"]),
+        "{revoked:?}"
+    );
+    assert!(
+        revoked.t1 - revoked.t0 <= (MAX_STALENESS_MS + GENEROUS_MS) * 1_000,
+        "later than promised: {revoked:?}"
+    );
+    revoked
+}
+
+/// Waits until confirmations are early. A node that has just started does not know all leases, so
+/// its confirmations are not.
+fn settled(client: &RecordingClient, node: u64) {
+    wait_until("an early confirmation", PATIENCE, || {
+        let revoked = revoke(client, node);
+        if revoked.confirmed["early"] == true {
+            Ok(())
+        } else {
+            Err(format!("{revoked:?}"))
+        }
+    });
+}
+
+fn waited_for(revoked: &AckedRevocation, why: &str) -> Vec<u64> {
+    let all = revoked.confirmed["waited_for"]
+        .as_array()
+        .cloned()
+        .unwrap_or_default();
+    all.iter()
+        .filter(|one| one["why"] == why)
+        .filter_map(|one| one["node_id"].as_u64())
+        .collect()
+}
+
+#[test]
+fn t54_confirmation_is_early_when_all_acknowledge() {
+    let cluster = TestCluster::formed("t54a", 3);
+    let client = cluster.client("t54").everywhere();
+    settled(&client, 1);
+    let verifiers: Vec<AckingSubscriber> = (1..=3)
+        .map(|node| AckingSubscriber::on(&cluster, node))
+        .collect();
+    let plain = cluster.follow(2, None, "");
+    verifiers.iter().for_each(|verifier| verifier.wait_hello(1));
+    plain.wait("a hello", PATIENCE, |told| (!told.is_empty()).then_some(()));
+
+    let session = client.start_surely(2, "ada");
+    let revoked = client.revoke_surely(3, &session);
+    assert_eq!(
+        revoked.confirmed["nodes"],
+        json!({"acked": 3, "lease_expired": 0, "total": 3}),
+        "{revoked:?}"
+    );
+    assert_eq!(
+        revoked.confirmed["verifiers"],
+        json!({"acked": 3, "lease_expired": 0, "unbounded": 0, "total": 3}),
+        "{revoked:?}"
+    );
+    assert_eq!(
+        (
+            &revoked.confirmed["early"],
+            &revoked.confirmed["waited_for"]
+        ),
+        (&json!(true), &json!([]))
+    );
+    for verifier in &verifiers {
+        let told = verifier
+            .0
+            .revocations()
+            .into_iter()
+            .find(|it| it.index() == Some(revoked.index))
+            .expect("it was told");
+        assert!(
+            told.at <= revoked.t1,
+            "the answer was there before a verifier was told: {told:?}, {revoked:?}"
+        );
+    }
+    for node in 1..=3 {
+        assert!(
+            client
+                .authenticate(node, &session, ReadLevel::Local)
+                .is_no("session_revoked"),
+            "node {node}"
+        );
+    }
+    facts::happy_end(&cluster);
+}
+
+#[test]
+fn t54_moved_verifier_also_counts_at_its_old_node() {
+    let cluster = TestCluster::formed("t54b", 3);
+    let client = cluster.client("t54").everywhere();
+    settled(&client, 3);
+    let verifier = AckingSubscriber::on(&cluster, 1);
+    verifier.wait_hello(1);
+    let mut connections = 1;
+    // The lease of the verifier at its old node lasts two seconds. On a slow machine it may expire
+    // before the revocation; then try again.
+    wait_until("it is counted twice", PATIENCE, || {
+        verifier.0.break_off();
+        connections += 1;
+        verifier.wait_hello(connections);
+        let revoked = revoke(&client, 3);
+        let verifiers = &revoked.confirmed["verifiers"];
+        let twice =
+            verifiers["acked"] == 1 && verifiers["lease_expired"] == 1 && verifiers["total"] == 2;
+        if twice {
+            Ok(())
+        } else {
+            Err(format!("{revoked:?}"))
+        }
+    });
+    facts::happy_end(&cluster);
+}
+
+#[test]
+fn t54_confirmation_names_the_paused_node() {
+    let cluster = TestCluster::formed("t54c", 3);
+    let client = cluster.client("t54").everywhere();
+    let home = cluster.wait_leader();
+    let verifier = AckingSubscriber::on(&cluster, home);
+    verifier.wait_hello(1);
+    settled(&client, 1);
+    let awake = cluster.wait_leader();
+    // The leader may have changed, and the first verifier must not be on the node that sleeps.
+    let sleeper = (1..=3)
+        .find(|node| ![home, awake].contains(node))
+        .expect("a third node");
+    let lost = AckingSubscriber::on(&cluster, sleeper);
+    lost.wait_counted();
+    cluster.pause(sleeper);
+    let session = client.start_surely(awake, "ada");
+    let revoked = client.revoke_surely(awake, &session);
+    assert_eq!(
+        revoked.confirmed["nodes"],
+        json!({"acked": 2, "lease_expired": 1, "total": 3}),
+        "{revoked:?}"
+    );
+    assert_eq!(
+        (
+            waited_for(&revoked, "no_answer"),
+            &revoked.confirmed["early"]
+        ),
+        (vec![sleeper], &json!(false)),
+        "{revoked:?}"
+    );
+    assert_eq!(
+        revoked.confirmed["verifiers"],
+        json!({"acked": 1, "lease_expired": 1, "unbounded": 0, "total": 2}),
+        "{revoked:?}"
+    );
+    assert_eq!(
+        revoked.confirmed["waited_for"],
+        json!([{"node_id": sleeper, "why": "no_answer", "verifiers": 1}]),
+        "{revoked:?}"
+    );
+    let took_us = revoked.t1 - revoked.t0;
+    assert!(
+        took_us >= MAX_STALENESS_MS * 1_000,
+        "before its last lease was over: {revoked:?}"
+    );
+    assert!(
+        took_us <= (MAX_STALENESS_MS + GENEROUS_MS) * 1_000,
+        "later than promised: {revoked:?}"
+    );
+    let answers = crate::ask_a_sleeper(&cluster, sleeper, &session);
+    assert!(
+        answers.iter().all(crate::network::paused_follower::honest),
+        "{answers:?}"
+    );
+    facts::happy_end(&cluster);
+}
+
+#[test]
+fn t54_lagging_node_still_hears_the_others() {
+    let cluster = TestCluster::formed("t54f", 3);
+    let client = cluster.client("t54").everywhere();
+    settled(&client, 1);
+    let other = cluster.a_follower();
+    let verifier = AckingSubscriber::on(&cluster, other);
+    verifier.wait_hello(1);
+    // The asked node forwards the revocation, but does not get the log entry. Soon this node
+    // decides that the leader is lost, and forwards nothing. Then the test tries again. It also
+    // tries again after a change of leader, because a new leader would send the entry.
+    let (leader, asked, revoked) =
+        wait_until("it is asked while it knows the leader", PATIENCE, || {
+            cluster.heal();
+            let leader = cluster.all_fresh();
+            let asked = (1..=3)
+                .find(|node| *node != leader && *node != other)
+                .expect("another");
+            let session = client.start_surely(leader, "ada");
+            cluster.set_link(leader, asked, LinkState::Cut);
+            let revoked = client
+                .revoke(asked, &session)
+                .ok()
+                .ok_or("refused, or unknown")?;
+            cluster.heal();
+            if cluster.wait_leader() == leader {
+                Ok((leader, asked, revoked))
+            } else {
+                Err("another leader".to_owned())
+            }
+        });
+    let heard = |node: u64| {
+        !waited_for(&revoked, "no_answer").contains(&node)
+            && !waited_for(&revoked, "behind").contains(&node)
+    };
+    assert!(heard(leader) && heard(other), "{revoked:?}");
+    assert_eq!(
+        (
+            &revoked.confirmed["early"],
+            &revoked.confirmed["verifiers"]["acked"]
+        ),
+        (&json!(false), &json!(1)),
+        "{revoked:?}"
+    );
+    assert_eq!(waited_for(&revoked, "behind"), [asked], "{revoked:?}");
+    facts::happy_end(&cluster);
+}
+
+#[test]
+fn t54_confirmation_waits_for_a_restarted_node() {
+    let cluster = TestCluster::formed("t54d", 3);
+    let client = cluster.client("t54").everywhere();
+    settled(&client, 1);
+    let victim = cluster.a_follower();
+    cluster.kill(victim);
+    let before_us = now_us();
+    cluster.start(victim);
+    cluster.all_fresh();
+    let asked = (1..=3).find(|node| *node != victim).expect("another");
+    let revoked = revoke(&client, asked);
+    assert_eq!(revoked.confirmed["nodes"]["acked"], 3, "{revoked:?}");
+    assert!(
+        revoked.t1 - before_us >= MAX_STALENESS_MS * 1_000,
+        "who followed the killed process may be fresh yet: {revoked:?}"
+    );
+    // The restarted node also does not know which nodes have left the cluster.
+    let revoked = revoke(&client, victim);
+    assert!(revoked.t1 - before_us >= MAX_STALENESS_MS * 1_000);
+    facts::happy_end(&cluster);
+}
+
+#[test]
+fn t54_removed_node_counts_until_its_lease_expires() {
+    let cluster = TestCluster::formed("t54e", 3);
+    let client = cluster.client("t54").everywhere();
+    settled(&client, 1);
+    let leaver = cluster.a_follower();
+    let leader = cluster.wait_leader();
+    let before_us = now_us();
+    wait_until("the node is removed", PATIENCE, || {
+        client
+            .admin(
+                leader,
+                "DELETE",
+                &format!("/admin/v1/cluster/members/{leaver}"),
+                None,
+            )
+            .ok()
+            .ok_or_else(|| "not yet".to_owned())
+    });
+    let revoked = revoke(&client, leader);
+    assert!(
+        revoked.t1 - before_us >= MAX_STALENESS_MS * 1_000,
+        "it may be fresh yet: {revoked:?}"
+    );
+    if revoked.t0 - before_us < (MAX_STALENESS_MS - 500) * 1_000 {
+        assert_eq!(
+            revoked.confirmed["nodes"],
+            json!({"acked": 2, "lease_expired": 1, "total": 3}),
+            "{revoked:?}"
+        );
+        assert_eq!(waited_for(&revoked, "removed"), [leaver], "{revoked:?}");
+    }
+    let later = revoke(&client, leader);
+    assert_eq!(
+        later.confirmed["nodes"],
+        json!({"acked": 2, "lease_expired": 0, "total": 2}),
+        "{later:?}"
+    );
+    cluster.kill(leaver);
+    facts::happy_end(&cluster);
+}

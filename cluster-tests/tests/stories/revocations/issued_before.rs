@@ -1,0 +1,198 @@
+//! G2, G3: all sessions that started before a moment end at once, and no node becomes stale
+//! meanwhile.
+//!
+//! 1. Three nodes have 6,000 sessions of 600 users. A dry run counts them. A moment in the future
+//!    is refused.
+//! 2. All sessions that started before a moment are revoked through a follower. One log entry does
+//!    this: the feed sends one revocation of scope `all`. Until the last ending is written, every
+//!    node is asked again and again, and none is stale.
+//! 3. Every node refuses the sessions that started before the moment, and accepts the one that
+//!    started at it. `explain` gives the reason.
+
+use cluster_tests::client::{ReadLevel, RecordingClient, StartedSession};
+use cluster_tests::clock;
+use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::facts::{self, wait_until};
+use serde_json::{Value, json};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
+
+/// As many as fit into the time of this test. `node/state/src/tests/sessions/wide.rs` does the same
+/// with 200,000.
+const SESSIONS: usize = 6_000;
+const USERS: usize = 600;
+const STARTERS: usize = 24;
+
+#[test]
+fn t22_wide_revocation_makes_no_node_stale() {
+    let cluster = TestCluster::formed("t22", 3);
+    let client = cluster.client("t22");
+    let leader = cluster.wait_leader();
+    let follower = cluster.a_follower();
+    let feed = cluster.follow(follower, None, "");
+    let old = start_many(&cluster, &client);
+    cluster.all_fresh();
+
+    let before = |moment: &str| json!({"issued_before": moment, "reason": "leak"});
+    let future = client
+        .ask(
+            follower,
+            "POST",
+            "/v1/sessions/revoke",
+            Some(&before("2999-01-01T00:00:00.000Z")),
+        )
+        .expect("an answer");
+    assert_eq!(
+        (future.status, future.code()),
+        (400, "invalid_field".to_owned())
+    );
+    // The cutoff is the start of this session. All other sessions started earlier.
+    let kept = client.start_surely(leader, "kept");
+    let moment = text(
+        &client
+            .ask(
+                leader,
+                "GET",
+                &format!("/v1/sessions/{}", kept.session),
+                None,
+            )
+            .expect("an answer")
+            .body,
+        "/session/started_at",
+    );
+    let dry = client
+        .ask(
+            follower,
+            "POST",
+            "/v1/sessions/revoke",
+            Some(&json!({"issued_before": moment, "dry_run": true})),
+        )
+        .expect("an answer");
+    assert_eq!(dry.body["revoked"], SESSIONS, "{:?}", dry.body);
+
+    let stop = AtomicBool::new(false);
+    let revoked = thread::scope(|scope| {
+        for node in 1..=3 {
+            let (cluster, kept, stop) = (&cluster, &kept, &stop);
+            scope.spawn(move || stays_fresh(&cluster.client("t22-fresh"), node, kept, stop));
+        }
+        let revoked = client
+            .revoke_before(follower, &moment, &kept)
+            .done("a revocation of all before");
+        for node in 1..=3 {
+            let seen = cluster
+                .client("t22-refused")
+                .authenticate(node, &old[0], ReadLevel::Strict);
+            assert!(seen.is_no("session_revoked"), "node {node}: {seen:?}");
+        }
+        // Once all endings are written, there are as many tombstones as there were sessions.
+        wait_until("the keeper has written every ending", PATIENCE * 4, || {
+            let tombstones = cluster.metric(leader, "curfew_sessions_tombstones");
+            if tombstones >= SESSIONS as f64 {
+                Ok(())
+            } else {
+                Err(format!("there are {tombstones}"))
+            }
+        });
+        stop.store(true, Ordering::Relaxed);
+        revoked
+    });
+    assert_eq!(revoked.count, SESSIONS as u64);
+    let index = revoked.index;
+    feed.wait_index(index);
+    let told = feed.revocations();
+    let entry = told
+        .iter()
+        .find(|it| it.index() == Some(index))
+        .expect("the feed told it")
+        .json();
+    assert_eq!(entry["revocations"].as_array().map(Vec::len), Some(1));
+    assert_eq!(entry["revocations"][0]["scope"], "all");
+
+    for session in old.iter().step_by(old.len() / 50) {
+        for node in 1..=3 {
+            assert!(
+                client
+                    .authenticate(node, session, ReadLevel::Strict)
+                    .is_no("session_revoked"),
+                "{} at node {node}",
+                session.session
+            );
+            assert!(
+                client
+                    .authenticate_jwt(node, session, ReadLevel::Strict)
+                    .is_no("session_revoked"),
+                "{} at node {node}",
+                session.session
+            );
+        }
+    }
+    for node in 1..=3 {
+        assert!(
+            client
+                .authenticate(node, &kept, ReadLevel::Strict)
+                .is_active(),
+            "what started at the moment lives at node {node}"
+        );
+        let why = client
+            .ask(
+                node,
+                "GET",
+                &format!("/v1/sessions/{}/explain", old[0].session),
+                None,
+            )
+            .expect("an answer");
+        assert_eq!(
+            (text(&why.body, "/rule"), &why.body["revoked"]["index"]),
+            ("revoked".to_owned(), &json!(index))
+        );
+    }
+    facts::happy_end(&cluster);
+}
+
+fn text(body: &Value, pointer: &str) -> String {
+    body.pointer(pointer)
+        .and_then(Value::as_str)
+        .unwrap_or_else(|| panic!("{pointer} in {body}"))
+        .to_owned()
+}
+
+/// Starts the sessions in parallel, on all nodes.
+fn start_many(cluster: &TestCluster, client: &RecordingClient) -> Vec<StartedSession> {
+    let starters: Vec<Vec<StartedSession>> = thread::scope(|scope| {
+        let starter = |at: usize| {
+            let numbers = (at..SESSIONS).step_by(STARTERS);
+            numbers
+                .map(|number| {
+                    client.start_surely(1 + number as u64 % 3, &format!("user-{}", number % USERS))
+                })
+                .collect()
+        };
+        let running: Vec<_> = (0..STARTERS)
+            .map(|at| scope.spawn(move || starter(at)))
+            .collect();
+        running
+            .into_iter()
+            .map(|it| it.join().expect("a starter ended well"))
+            .collect()
+    });
+    cluster.all_fresh();
+    starters.into_iter().flatten().collect()
+}
+
+/// How often each node is asked. Readers without a pause would take the processor from the nodes
+/// and make them stale.
+const ASK_EVERY: Duration = Duration::from_millis(50);
+
+/// Authenticates `kept` again and again. A stale node would not accept it.
+fn stays_fresh(client: &RecordingClient, node: u64, kept: &StartedSession, stop: &AtomicBool) {
+    while !stop.load(Ordering::Relaxed) {
+        let seen = client.authenticate(node, kept, ReadLevel::Local);
+        assert!(
+            seen.is_active(),
+            "node {node} answered {seen:?} while the sessions of others ended"
+        );
+        clock::park(ASK_EVERY);
+    }
+}

@@ -1,0 +1,12 @@
+//! A revocation holds on all nodes, and its confirmation is true.
+
+mod accepting_while_stale;
+mod confirmed_everywhere;
+mod everywhere_under_faults;
+mod issued_before;
+mod leader_killed_mid_revocation;
+mod nobody_accepts;
+mod providers_and_webhooks;
+mod receipts_and_activity;
+mod revoke_on_a_follower;
+mod revoked_while_logging_in;

@@ -1,0 +1,287 @@
+//! G4: after the response to a confirmed revocation, no node and no verifier accepts the session.
+//! The response comes in time, whatever is broken.
+//!
+//! 1. There are three nodes and three verifiers. Readers ask all of them all the time, each node by
+//!    token and by JWT. While all are healthy, all confirm a revocation.
+//! 2. A follower is paused (SIGSTOP). The connections of one verifier are held, those of another
+//!    are slow. A session and a user are revoked everywhere at the same time, through two nodes,
+//!    and then everything that was issued before a moment. Each response comes within the bound,
+//!    and says which leases had to expire.
+//! 3. After each response, none of them accepts: not the healthy ones, and not the verifier that is
+//!    cut off. Nor does the paused node, which is resumed when its kernel has requests that began
+//!    after the response. Held data that arrives late, all at once, changes nothing.
+//! 4. When all are healthy again, all of them accept the session that was spared.
+
+use crate::service::ProxiedVerifier;
+use cluster_tests::client::{AckedRevocation, ReadLevel, RecordingClient, StartedSession};
+use cluster_tests::clock::now_us;
+use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::facts::{self, MAX_STALENESS_MS, holds_for, wait_until};
+use cluster_tests::history::OperationOutcome;
+use cluster_tests::lateness::Lateness;
+use cluster_tests::load::tries::{self, CredentialReader, SharedSessions, answered_since};
+use cluster_tests::proxy::LinkState;
+use serde_json::Value;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+/// How long a reader of a node pauses between two tries. Six such readers make a few hundred
+/// requests a second.
+const NODE_PACE: Duration = Duration::from_millis(25);
+/// The delay in each direction of the slow verifier's connections.
+const SLOW_MS: u64 = 200;
+/// How long the readers go on asking after a response.
+const WATCHED: Duration = Duration::from_millis(1_200);
+/// After the last response, each reader must get at least this many answers about the revoked
+/// sessions.
+const TRIES_OF_A_NODE_MIN: usize = 10;
+const TRIES_OF_A_VERIFIER_MIN: usize = 100;
+
+#[test]
+fn t59_what_was_revoked_everywhere_is_accepted_nowhere() {
+    let cluster = TestCluster::formed("t59", 3);
+    let client = cluster.client("t59").everywhere();
+    let (well, slow, cut) = (
+        ProxiedVerifier::ready(&cluster, 1),
+        ProxiedVerifier::ready(&cluster, 2),
+        ProxiedVerifier::ready(&cluster, 3),
+    );
+    let verifiers = [&well, &slow, &cut];
+    let first = client.start_surely(1, "first");
+    let victim = client.start_surely(2, "victim");
+    let of_user: Vec<StartedSession> = (1..=3)
+        .map(|node| client.start_surely(node, "ada"))
+        .collect();
+    let before: Vec<StartedSession> = (1..=3)
+        .map(|node| client.start_surely(node, &format!("user-{node}")))
+        .collect();
+    let spared = client.start_surely(1, "spared");
+    let moment = started_at(&client, &spared);
+    let victims: Vec<StartedSession> = [&first, &victim]
+        .into_iter()
+        .chain(&of_user)
+        .chain(&before)
+        .cloned()
+        .collect();
+    let everything: Vec<StartedSession> = victims.iter().chain([&spared]).cloned().collect();
+
+    let readers = CredentialReader::of_nodes(&cluster, &[1, 2, 3], NODE_PACE)
+        .into_iter()
+        .chain(verifiers.iter().map(|it| it.reader()));
+    let readers: Vec<_> = readers.collect();
+    let names: Vec<String> = readers.iter().map(|it| it.name().to_owned()).collect();
+    let last = tries::during(readers, &SharedSessions::these(&everything), || {
+        all_accept(&cluster, &names, &everything, 0);
+        let revoked = client.revoke(1, &first).done("a revocation with all well");
+        told_by_all(&revoked.confirmed);
+
+        let paused = cluster.a_follower();
+        let up: Vec<u64> = (1..=3).filter(|it| *it != paused).collect();
+        slow.set(LinkState::Delay(SLOW_MS));
+        cut.set(LinkState::Hold);
+        cluster.pause(paused);
+        let in_time = InTime::begin(&cluster, up[0]);
+        let (one, user) = std::thread::scope(|scope| {
+            let user = scope.spawn(|| {
+                client
+                    .revoke_user(up[1], "ada", None)
+                    .done("a revocation of a user")
+            });
+            (
+                client
+                    .revoke(up[0], &victim)
+                    .done("a revocation of a session"),
+                user.join().expect("it was done"),
+            )
+        });
+        let wide = client
+            .revoke_before(up[1], &moment, &spared)
+            .done("a revocation of all before");
+        in_time.check(&[&one, &user, &wide]);
+        [&one, &user, &wide]
+            .into_iter()
+            .for_each(|it| waited_out(&it.confirmed, paused));
+
+        holds_for("everybody is being asked", WATCHED, || true);
+        wakes_and_tells_the_truth(&cluster, paused, &victims);
+        holds_for("everybody is being asked", WATCHED, || true);
+        // Now the held data arrives late, all at once.
+        cut.set(LinkState::Pass);
+        slow.set(LinkState::Pass);
+        let healed = now_us();
+        cluster.all_fresh();
+        verifiers.iter().for_each(|it| it.fresh());
+        all_accept(&cluster, &names, std::slice::from_ref(&spared), healed);
+        wide
+    });
+    let tries = answered_since(&cluster.recorder().lines(), &victims, last.t1);
+    println!("t59: answered about what was revoked: {tries:?}");
+    for name in &names {
+        let least = if name.starts_with("node") {
+            TRIES_OF_A_NODE_MIN
+        } else {
+            TRIES_OF_A_VERIFIER_MIN
+        };
+        assert!(
+            tries.get(name).is_some_and(|it| *it >= least),
+            "{name} was not asked often enough: {tries:?}"
+        );
+    }
+    // This also checks G4: no request that began after a confirmation was accepted.
+    facts::happy_end(&cluster);
+}
+
+/// Measures how long a confirmation may take: the largest `max_staleness` in force, the drift of
+/// two clocks, one round trip, and the delays of this machine.
+///
+/// One round trip is the time of a revocation without confirmation, at the same time and through
+/// one of the same nodes. It includes the commit, the forwarding and the work of a debug build. The
+/// delays of the machine are measured too. The response passes four more hand-overs between
+/// threads: the timer's, the coordinator's, its connection's and the client's. Each may wait as
+/// long as a thread of this test has waited at worst.
+struct InTime<'a> {
+    lateness: Lateness,
+    over: &'static AtomicBool,
+    worst_us: &'static AtomicU64,
+    beside: std::thread::JoinHandle<()>,
+    cluster: std::marker::PhantomData<&'a TestCluster>,
+}
+
+const HAND_OVERS: u32 = 4;
+/// What a debug build computes between the commit and the response, beyond the work of a revocation
+/// without confirmation.
+const OWN_WORK: Duration = Duration::from_millis(50);
+
+impl<'a> InTime<'a> {
+    fn begin(cluster: &'a TestCluster, node: u64) -> Self {
+        let over: &'static AtomicBool = Box::leak(Box::default());
+        let worst_us: &'static AtomicU64 = Box::leak(Box::default());
+        let client = cluster.client("beside");
+        let beside = std::thread::spawn(move || {
+            while !over.load(Ordering::SeqCst) {
+                let session = client.start_surely(node, "beside");
+                let plain = client.revoke_surely(node, &session);
+                worst_us.fetch_max(plain.t1 - plain.t0, Ordering::SeqCst);
+            }
+        });
+        Self {
+            lateness: Lateness::begin(),
+            over,
+            worst_us,
+            beside,
+            cluster: std::marker::PhantomData,
+        }
+    }
+
+    #[track_caller]
+    fn check(self, revoked: &[&AckedRevocation]) {
+        self.over.store(true, Ordering::SeqCst);
+        self.beside.join().expect("a plain revocation is done");
+        let (late, round_trip) = (
+            self.lateness.worst(),
+            Duration::from_micros(self.worst_us.load(Ordering::SeqCst)),
+        );
+        let staleness = Duration::from_millis(MAX_STALENESS_MS);
+        let bound = staleness + staleness / 1_000 + round_trip + late * HAND_OVERS + OWN_WORK;
+        for revoked in revoked {
+            let took = Duration::from_micros(revoked.t1 - revoked.t0);
+            println!(
+                "t59: confirmed in {took:?}; the bound is {bound:?} (a round trip {round_trip:?}, the machine late by {late:?})"
+            );
+            assert!(
+                took <= bound,
+                "{took:?} is later than {bound:?}: {revoked:?}"
+            );
+        }
+    }
+}
+
+/// Checks that all three nodes and all three verifiers have acknowledged.
+#[track_caller]
+fn told_by_all(confirmed: &Value) {
+    for whom in ["nodes", "verifiers"] {
+        let part = &confirmed[whom];
+        assert_eq!(
+            (&part["acked"], &part["total"]),
+            (&Value::from(3), &Value::from(3)),
+            "{whom}: {confirmed}"
+        );
+    }
+}
+
+/// Checks that the parts sum to the total, and that all nodes but the paused one have acknowledged.
+#[track_caller]
+fn waited_out(confirmed: &Value, paused: u64) {
+    for whom in ["nodes", "verifiers"] {
+        let part = |name: &str| confirmed[whom][name].as_u64().unwrap_or(0);
+        assert_eq!(
+            part("acked") + part("lease_expired") + part("unbounded"),
+            part("total"),
+            "{whom}: {confirmed}"
+        );
+    }
+    assert_eq!(
+        (&confirmed["nodes"]["total"], &confirmed["nodes"]["acked"]),
+        (&Value::from(3), &Value::from(2)),
+        "node {paused} slept: {confirmed}"
+    );
+}
+
+/// Sends requests to the paused node, which begin after the confirmations, and then resumes it. It
+/// must not accept any.
+#[track_caller]
+fn wakes_and_tells_the_truth(cluster: &TestCluster, paused: u64, victims: &[StartedSession]) {
+    let client = cluster.client("asks a sleeper");
+    let held: Vec<_> = victims
+        .iter()
+        .flat_map(|it| {
+            [
+                client.authenticate_held(paused, it, ReadLevel::Local),
+                client.authenticate_jwt_held(paused, it, ReadLevel::Local),
+            ]
+        })
+        .collect();
+    cluster.resume(paused);
+    for held in held {
+        let seen = held.answer();
+        assert!(
+            crate::network::paused_follower::honest(&seen),
+            "node {paused} slept, and says {seen:?}"
+        );
+    }
+}
+
+/// Waits until every reader has accepted each of these sessions, in a request that began after
+/// `since`.
+#[track_caller]
+fn all_accept(cluster: &TestCluster, names: &[String], sessions: &[StartedSession], since: u64) {
+    wait_until("everybody accepts what is good", PATIENCE, || {
+        let lines: Vec<_> = cluster
+            .recorder()
+            .lines()
+            .into_iter()
+            .filter(|it| it.ending == OperationOutcome::Accepted)
+            .collect();
+        let not_yet = sessions.iter().find_map(|session| {
+            let accepted = answered_since(&lines, std::slice::from_ref(session), since);
+            names
+                .iter()
+                .find(|name| !accepted.contains_key(*name))
+                .map(|name| format!("{name} has not accepted {}", session.session))
+        });
+        not_yet.map_or(Ok(()), Err)
+    });
+}
+
+#[track_caller]
+fn started_at(client: &RecordingClient, session: &StartedSession) -> String {
+    let shown = client
+        .ask(1, "GET", &format!("/v1/sessions/{}", session.session), None)
+        .expect("an answer")
+        .body;
+    shown
+        .pointer("/session/started_at")
+        .and_then(Value::as_str)
+        .unwrap_or_else(|| panic!("no start in {shown}"))
+        .to_owned()
+}

@@ -1,0 +1,12 @@
+//! Sessions start and live on all nodes alike.
+
+mod acting;
+mod behind_by_a_moment;
+mod idle_edge;
+mod keyed_starts;
+mod parallel_refreshes;
+mod policy;
+mod racing_starts;
+mod retried_start_revives_nothing;
+mod sessions_per_user;
+mod start_anywhere;

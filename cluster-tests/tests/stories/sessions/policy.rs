@@ -1,0 +1,212 @@
+//! The policy is replicated state. A change through one node holds on all nodes, after a restart,
+//! and on a node that joins by snapshot.
+//!
+//! 1. The policy is changed through a follower. Every node shows the same version, and the
+//!    heartbeats of every node's feed carry the new `max_staleness`.
+//! 2. Changes race on three nodes. Each is applied on top of the others. A change that names an
+//!    outdated version is refused.
+//! 3. The life of JWTs is lowered. A revocation made right afterwards is still listed for as long
+//!    as the older JWTs live.
+//! 4. A lower `max_staleness` takes effect: a follower that is cut off stops accepting within it.
+//! 5. All nodes are killed and restarted, and a fourth joins by snapshot. All have the policy, and
+//!    the bounds of earlier policies that still apply (`lingering`).
+
+use cluster_tests::client::{ReadLevel, RecordingClient};
+use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::facts::{self, wait_until};
+use serde_json::{Value, json};
+
+const DAY_SECONDS: u64 = 86_400;
+
+#[test]
+fn t17_policy_is_state() {
+    let cluster = TestCluster::planned(
+        ClusterPlan::new("t17", 3)
+            .spares(1)
+            .settings(crate::SHORT_LOG),
+    );
+    cluster.start_all();
+    cluster.all_fresh();
+    let client = cluster.client("t17");
+    let feeds: Vec<_> = (1..=3)
+        .map(|node| cluster.follow_only(node, None))
+        .collect();
+
+    let position = crate::change_policy(
+        &cluster,
+        cluster.a_follower(),
+        &json!({"max_staleness_ms": 1500, "jwt_ttl_seconds": 3600}),
+    );
+    for node in 1..=3 {
+        let answer = client
+            .ask_admin_with(
+                node,
+                "GET",
+                "/admin/v1/policy",
+                None,
+                &[("Curfew-Position", &position)],
+            )
+            .expect("an answer");
+        let shown = answer.body;
+        assert_eq!(
+            (&shown["version"], &shown["policy"]["max_staleness_ms"]),
+            (&json!(2), &json!(1500)),
+            "node {node}: {shown}"
+        );
+    }
+    for feed in &feeds {
+        feed.wait("a heartbeat with the new bound", PATIENCE, |told| {
+            told.iter()
+                .any(|it| it.event == "heartbeat" && it.json()["max_staleness_ms"] == 1500)
+                .then_some(())
+        });
+    }
+
+    changes_race(&client);
+
+    let long = client.start_surely(1, "ada");
+    let position = crate::change_policy(&cluster, 2, &json!({"jwt_ttl_seconds": 60}));
+    let revoked = client.revoke_surely(3, &long);
+    for node in 1..=3 {
+        // The position in the request below is that of the policy change, which is older than the
+        // revocation.
+        cluster.applied(node, revoked.index);
+        let after = format!("/v1/revocations?after={}", long.position);
+        let listed = client
+            .ask_with(node, "GET", &after, None, &[("Curfew-Position", &position)])
+            .expect("a list");
+        let entry = listed.body["revocations"]
+            .as_array()
+            .and_then(|all| all.iter().find(|it| it["index"] == revoked.index))
+            .cloned();
+        let entry =
+            entry.unwrap_or_else(|| panic!("node {node} has not the revocation: {listed:?}"));
+        let kept = (seconds_of_the_day(&entry["until"]) + DAY_SECONDS
+            - seconds_of_the_day(&entry["at"]))
+            % DAY_SECONDS;
+        assert!(kept >= 3_600, "{entry}");
+    }
+
+    a_lower_bound_binds(&cluster);
+    survives(&cluster, &client);
+}
+
+fn a_lower_bound_binds(cluster: &TestCluster) {
+    let client = cluster.client("lower bound");
+    crate::change_policy(cluster, 1, &json!({"max_staleness_ms": 1100}));
+    let leader = cluster.all_fresh();
+    let follower = cluster.a_follower();
+    let session = client.start_surely(leader, "bob");
+    cluster.applied(follower, session.index);
+    cluster.cut_off(follower);
+    client.revoke_surely(leader, &session);
+    wait_until(
+        "the follower that is cut off stops answering",
+        PATIENCE,
+        || match client.authenticate(follower, &session, ReadLevel::Local) {
+            seen if seen.is_active() => Err(format!("{seen:?}")),
+            _ => Ok(()),
+        },
+    );
+    // The recorded history shows whether it stopped in time.
+    facts::none_later_than(cluster, 1_100);
+    cluster.heal();
+    crate::change_policy(cluster, leader, &json!({"max_staleness_ms": 2000}));
+    cluster.all_fresh();
+}
+
+/// Each node changes a setting of its own several times, without naming a version. Then a change
+/// with an outdated version is refused, and one with the current version is done.
+fn changes_race(client: &RecordingClient) {
+    let settings = [
+        "leeway_seconds",
+        "sessions_per_user_max",
+        "tombstone_retention_seconds",
+    ];
+    std::thread::scope(|scope| {
+        for (node, name) in (1..=3).zip(settings) {
+            scope.spawn(move || {
+                for value in [7, 8, 9] {
+                    let value = if name == "tombstone_retention_seconds" {
+                        value * 100
+                    } else {
+                        value
+                    };
+                    let body = json!({ name: value });
+                    wait_until(&format!("{name} is {value}"), PATIENCE, || {
+                        match client.ask_admin(node, "PUT", "/admin/v1/policy", Some(&body)) {
+                            Ok(answer) if answer.status == 200 => Ok(()),
+                            other => Err(format!("{other:?}")),
+                        }
+                    });
+                }
+            });
+        }
+    });
+    let shown = client
+        .ask_admin(1, "GET", "/admin/v1/policy?consistency=strict", None)
+        .expect("an answer")
+        .body;
+    let got: Vec<&Value> = settings
+        .iter()
+        .map(|name| &shown["policy"][*name])
+        .collect();
+    assert_eq!(
+        got,
+        [&json!(9), &json!(9), &json!(900)],
+        "no change was lost: {shown}"
+    );
+    assert_eq!(shown["version"], 11, "each counts once");
+    for (version, status) in [("\"10\"", 412), ("\"11\"", 200)] {
+        let answer = client.ask_admin_with(
+            2,
+            "PUT",
+            "/admin/v1/policy",
+            Some(&json!({"leeway_seconds": 5})),
+            &[("If-Match", version)],
+        );
+        assert_eq!(answer.expect("an answer").status, status, "{version}");
+    }
+}
+
+fn survives(cluster: &TestCluster, client: &RecordingClient) {
+    let shown = |node: u64| {
+        let mut shown = client
+            .ask_admin(node, "GET", "/admin/v1/policy?consistency=strict", None)
+            .expect("an answer")
+            .body;
+        shown.as_object_mut().expect("an object").remove("position");
+        shown
+    };
+    let before = shown(1);
+    assert!(
+        before["lingering"]
+            .as_array()
+            .is_some_and(|it| !it.is_empty()),
+        "{before}"
+    );
+    (1..=3).for_each(|node| cluster.kill(node));
+    cluster.start_all();
+    let leader = cluster.all_fresh();
+    for node in 1..=3 {
+        assert_eq!(shown(node), before);
+    }
+    let snapshot = crate::snapshot_and_purge(cluster, &[1, 2, 3]);
+    cluster.start(4);
+    crate::add_member(cluster, leader, 4);
+    cluster.applied(4, snapshot);
+    cluster.fresh(&[1, 2, 3, 4]);
+    assert_eq!(shown(4), before);
+    facts::happy_end(cluster);
+}
+
+#[track_caller]
+fn seconds_of_the_day(moment: &Value) -> u64 {
+    let text = moment
+        .as_str()
+        .unwrap_or_else(|| panic!("no moment: {moment}"));
+    let time = text.split(['T', '.']).nth(1).expect("a time of the day");
+    time.split(':').fold(0, |seconds, part| {
+        seconds * 60 + part.parse::<u64>().expect("digits")
+    })
+}

@@ -1,0 +1,254 @@
+//! G3: a verifier refuses a revoked session even after it has forgotten the revocation, whatever
+//! its wall clock shows. And it does forget revocations.
+//!
+//! 1. The policy lets JWTs live for ten seconds. One verifier has the right wall clock, one is ten
+//!    minutes slow, one is ten minutes fast.
+//! 2. Sessions start. The right and the slow verifier accept their JWTs, because they judge by the
+//!    time that the nodes tell. (The fast one calls them expired: it cannot know that the nodes are
+//!    not slow.) Half of the sessions are revoked, and all three verifiers remember the
+//!    revocations.
+//! 3. Each verifier is asked about every JWT again and again, until it has forgotten all
+//!    revocations. It never accepts a revoked session. It never accepts an expired JWT either, also
+//!    after it has forgotten the revocation.
+//! 4. With JWTs that live for an hour, all three verifiers accept good sessions and refuse revoked
+//!    ones.
+//!
+//! G5: a new cluster does not take over the clock of its first leader.
+//!
+//! 1. The clock of node 1, which forms the cluster, is an hour slow. Node 1 does not hear the
+//!    clocks of the others, so it writes no first command.
+//! 2. Node 1 hears them. It says that its clock is behind, and the others do not. A verifier with
+//!    the right clock accepts the JWTs of all nodes.
+//! 3. Another node leads. A session with a life of one minute is still active.
+
+use crate::service::ProxiedVerifier;
+use cluster_tests::client::{ReadLevel, StartedSession};
+use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::facts::{self, holds_for, wait_until};
+use cluster_tests::history::{HistoryLine, OperationOutcome};
+use cluster_tests::load::tries::{self, SharedSessions};
+use cluster_tests::proxy::LinkState;
+use curfew_verifier::Refused;
+use curfew_verifier::clock::{Clock, SystemClock};
+use serde_json::json;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// JWTs with a short life, and frequent heartbeats: a verifier forgets some revocations with each
+/// heartbeat.
+const SHORT_LIVES: &str =
+    "[policy]\njwt_ttl_seconds = 10\nleeway_seconds = 0\n[feed]\nheartbeat_ms = 100\n";
+const LIFE_US: u64 = 10_000_000;
+const TEN_MINUTES_MS: i64 = 600_000;
+const HOUR_MS: i64 = 3_600_000;
+const SESSIONS: usize = 8;
+
+struct WrongWall(i64);
+
+impl Clock for WrongWall {
+    fn boot_us(&self) -> u64 {
+        SystemClock.boot_us()
+    }
+
+    fn wall_ms(&self) -> u64 {
+        SystemClock
+            .wall_ms()
+            .checked_add_signed(self.0)
+            .expect("years after 1970")
+    }
+}
+
+#[test]
+fn t64_forgotten_revocation_never_reopens_a_session() {
+    let cluster = TestCluster::formed_as(ClusterPlan::new("t64", 3).settings(SHORT_LIVES));
+    let client = cluster.client("t64");
+    let verifier = |number: u64, wrong: i64| {
+        let built = ProxiedVerifier::built(&cluster, number, |it| {
+            it.leeway(Duration::ZERO).clock(Arc::new(WrongWall(wrong)))
+        });
+        built.wait_fresh()
+    };
+    let (right, slow, fast) = (
+        verifier(1, 0),
+        verifier(2, -TEN_MINUTES_MS),
+        verifier(3, TEN_MINUTES_MS),
+    );
+    let all = [&right, &slow, &fast];
+
+    let sessions: Vec<StartedSession> = (0..SESSIONS as u64)
+        .map(|number| {
+            let session = client.start_surely(1 + number % 3, "ada");
+            accepted(&right, &session);
+            accepted(&slow, &session);
+            session
+        })
+        .collect();
+    let (revoked, left) = sessions.split_at(SESSIONS / 2);
+    tries::during(
+        all.iter().map(|it| it.reader()).collect(),
+        &SharedSessions::these(&sessions),
+        || {
+            let t1 = revoked
+                .iter()
+                .map(|it| client.revoke_surely(2, it).t1)
+                .max()
+                .expect("some were revoked");
+            for verifier in all {
+                wait_until(&format!("{} remembers", verifier.name()), PATIENCE, || {
+                    let remembered = verifier.status().revocations;
+                    if remembered == revoked.len() {
+                        Ok(())
+                    } else {
+                        Err(format!("it has {remembered}"))
+                    }
+                });
+            }
+            for verifier in all {
+                wait_until(
+                    &format!("{} has forgotten", verifier.name()),
+                    PATIENCE * 4,
+                    || {
+                        let remembered = verifier.status().revocations;
+                        if remembered == 0 {
+                            Ok(())
+                        } else {
+                            Err(format!("it has {remembered}"))
+                        }
+                    },
+                );
+                // The verifier may forget a revocation only when no JWT can need it.
+                assert!(
+                    cluster_tests::clock::now_us() > t1 + LIFE_US,
+                    "{} forgot what a JWT could still need",
+                    verifier.name()
+                );
+                for session in &sessions {
+                    refused(verifier, session, &Refused::Expired);
+                }
+            }
+        },
+    );
+    let lines = cluster.recorder().lines();
+    for session in left {
+        not_after_its_life(&lines, session);
+    }
+
+    crate::change_policy(
+        &cluster,
+        1,
+        &json!({"jwt_ttl_seconds": 3600, "idle_timeout_seconds": null}),
+    );
+    let (good, bad) = (client.start_surely(1, "bob"), client.start_surely(2, "bob"));
+    for verifier in all {
+        accepted(verifier, &good);
+        accepted(verifier, &bad);
+    }
+    client.revoke_surely(3, &bad);
+    for verifier in all {
+        refused(verifier, &bad, &Refused::Revoked);
+        accepted(verifier, &good);
+    }
+    facts::happy_end(&cluster);
+}
+
+#[test]
+fn t64_slow_first_leader_waits_for_other_clocks() {
+    let cluster = TestCluster::planned(ClusterPlan::new("t64-form", 3));
+    cluster.step_wall_clock(1, -HOUR_MS);
+    // Nodes 2 and 3 tell their clocks when they ask the leader for its read index.
+    [2, 3]
+        .into_iter()
+        .for_each(|node| cluster.set_link(node, 1, LinkState::Cut));
+    cluster.start_all();
+    wait_until("node 1 leads", PATIENCE, || {
+        if cluster.log(1).contains("leader=1") {
+            Ok(())
+        } else {
+            Err(cluster.log(1))
+        }
+    });
+    holds_for(
+        "there is no first command",
+        Duration::from_millis(500),
+        || !cluster.log(1).contains("is ready"),
+    );
+
+    cluster.heal();
+    cluster.all_fresh();
+    let behind = |node: u64| {
+        cluster
+            .readyz(node)
+            .is_some_and(|answer| answer.text.contains("clock_behind"))
+    };
+    assert_eq!([1, 2, 3].map(behind), [true, false, false]);
+    let client = cluster.client("t64-form");
+    let right = ProxiedVerifier::built(&cluster, 1, |it| it.leeway(Duration::ZERO)).wait_fresh();
+    let short = client
+        .start_with(1, "ada", json!({"ttl_seconds": 60}))
+        .done("a start with a short life");
+    (1..=3).for_each(|node| accepted(&right, &client.start_surely(node, "ada")));
+    wait_until("node 1 hands on", PATIENCE, || match cluster.leader() {
+        Some(2 | 3) => Ok(()),
+        other => Err(format!("{other:?} leads")),
+    });
+    (1..=3).for_each(|node| {
+        assert!(
+            client
+                .authenticate(node, &short, ReadLevel::Strict)
+                .is_active()
+        )
+    });
+    facts::happy_end(&cluster);
+}
+
+/// Fails if a verifier accepted the session's JWT later than the JWT lived. Its life is counted
+/// from a moment within the request that started the session. `iat` and `exp` are whole seconds,
+/// rounded down.
+#[track_caller]
+fn not_after_its_life(lines: &[HistoryLine], session: &StartedSession) {
+    use cluster_tests::history::Operation;
+    let of = |line: &&HistoryLine| match &line.operation {
+        Operation::Start {
+            session: Some(it), ..
+        }
+        | Operation::Read { session: it, .. } => *it == session.session,
+        _ => false,
+    };
+    let start = lines
+        .iter()
+        .filter(of)
+        .find(|it| matches!(it.operation, Operation::Start { .. }))
+        .expect("it was started");
+    let accepts = lines
+        .iter()
+        .filter(of)
+        .filter(|it| it.ending == OperationOutcome::Accepted && it.node > tries::NOT_A_NODE);
+    let last = accepts.max_by_key(|it| it.t0).expect("it was accepted");
+    assert!(
+        last.t0 <= start.t1 + LIFE_US,
+        "accepted {} us after its life: {last:?}",
+        last.t0 - start.t1 - LIFE_US
+    );
+}
+
+#[track_caller]
+fn accepted(verifier: &ProxiedVerifier<'_>, session: &StartedSession) {
+    let what = format!("{} accepts what is good", verifier.name());
+    wait_until(&what, PATIENCE, || {
+        verifier
+            .try_it(session)
+            .map_err(|refused| format!("{refused:?}: {:?}", verifier.status()))
+    });
+}
+
+#[track_caller]
+fn refused(verifier: &ProxiedVerifier<'_>, session: &StartedSession, why: &Refused) {
+    wait_until(
+        &format!("{} refuses", verifier.name()),
+        PATIENCE,
+        || match verifier.try_it(session) {
+            Err(refused) if refused == *why => Ok(()),
+            other => Err(format!("{other:?}: {:?}", verifier.status())),
+        },
+    );
+}

@@ -1,0 +1,6 @@
+//! The tools of operators and developers, on a real cluster.
+
+mod bench;
+mod doctor;
+mod no_faults_in_a_release;
+mod soak;

@@ -1,0 +1,59 @@
+//! The driver of `scripts/soak` works on a cluster of three nodes.
+//!
+//! 1. A small load runs for nine seconds, with two rotations and two kills.
+//! 2. The leader is killed first, then a follower. One node is never killed.
+//! 3. The sampled sessions and revocations hold, and the digests are equal. Each read returns the
+//!    acknowledged data. The disk stays within its bounds.
+//! 4. The JSON has every figure of the node that was never killed.
+
+use clap::Parser as _;
+use cluster_bench::soak::{self, SoakOptions};
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
+use serde_json::Value;
+
+#[test]
+fn t83_soak_rotates_kills_samples_and_checks() {
+    let cluster = TestCluster::formed_as(ClusterPlan::new("t83", soak::NODES).redis(&[]));
+    let first_pids: Vec<u32> = (1..=soak::NODES).map(|node| cluster.pid(node)).collect();
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let file = folder.path().join("soak.json");
+    let arguments = "soak --minutes 0.15 --requests 100 --rate 10 --rotate-every 3 --kill-every 3 --verifiers 2 --dir unused --node unused";
+    let mut options = SoakOptions::parse_from(arguments.split(' '));
+    options.json = Some(file.clone());
+
+    let report = soak::run(&cluster, &options);
+    let counts = &report.counts;
+    // The bound of the memory is for a release build.
+    let is_memory = |problem: &String| problem.ends_with("memory, MB");
+    assert!(counts.problems.iter().all(is_memory), "{report}");
+    assert!(
+        counts.starts > 0 && counts.reads > 0 && counts.changes > 0,
+        "{report}"
+    );
+    assert_eq!(counts.rotations, 2);
+    let roles: Vec<bool> = counts.kills.iter().map(|kill| kill.was_leader).collect();
+    assert_eq!(roles, [true, false]);
+    let spared = report.spared_node;
+    assert!(first_pids.contains(&cluster.pid(spared)));
+    assert!(
+        report.witnesses >= Some(2) && report.equal_at_index.is_some(),
+        "{report}"
+    );
+
+    let json: Value = serde_json::from_slice(&std::fs::read(file).expect("the JSON is written"))
+        .expect("it is JSON");
+    let first = &json["samples"][0]["nodes"][spared.to_string()];
+    for figure in [
+        "memory_mb",
+        "open_files",
+        "threads",
+        "data_files",
+        "disk_mb",
+        "tables_mb",
+    ] {
+        assert!(first[figure].as_f64() > Some(0.0), "{figure}: {first}");
+    }
+    assert!(first["sessions"].is_number(), "{first}");
+    assert_eq!(json["worst_usages"].as_array().map(Vec::len), Some(4));
+    assert_eq!(json["counts"]["starts"], counts.starts);
+}

@@ -1,0 +1,153 @@
+//! G3: a verifier whose stream passes a buffering proxy becomes stale in time, accepts nothing that
+//! was revoked, and recovers.
+//!
+//! 1. A verifier follows the feed through proxies. Its other requests (acknowledgements, lists,
+//!    keys) always pass at once.
+//! 2. The proxies begin to buffer the streams, for ten seconds at a time. A session is revoked.
+//! 3. From `max_staleness` after that moment on, the verifier accepts nothing, neither the revoked
+//!    session nor a good one. It has not received what the nodes said since, and does not take late
+//!    data for new.
+//! 4. The proxies let the streams pass. The verifier becomes fresh, accepts the good session, and
+//!    refuses the revoked one.
+//! 5. The streams lag further and further behind, without a silence that would make the verifier
+//!    reconnect. A heartbeat that is older than the bound renews nothing. So a session that is
+//!    revoked now is not accepted beyond the bound either, although the verifier hears of it too
+//!    late.
+
+use crate::service::ProxiedVerifier;
+use cluster_tests::client::StartedSession;
+use cluster_tests::clock::now_us;
+use cluster_tests::cluster::{PATIENCE, TestCluster};
+use cluster_tests::facts::{self, MAX_STALENESS_MS, holds_for, wait_until};
+use cluster_tests::history::{HistoryLine, Operation, OperationOutcome};
+use cluster_tests::load::tries::{self, SharedSessions};
+use cluster_tests::proxy::LinkState;
+use curfew_verifier::Refused;
+use std::time::Duration;
+
+const BUFFER_MS: u64 = 10_000;
+/// How fast the streams fall behind, in percent. What a node says one second after the beginning
+/// arrives after two seconds. So after four seconds, the newest data is two seconds old.
+const STRETCH: u64 = 100;
+const OLD: Duration = Duration::from_millis(3_700);
+/// How long the verifier is asked: the ten seconds of the buffer, and a little more.
+const WATCHED: Duration = Duration::from_millis(BUFFER_MS + 1_500);
+/// How often the verifier must be asked, at least, in the time that is checked. It is asked every
+/// few milliseconds.
+const TRIES_MIN: usize = 200;
+
+#[test]
+fn t63_verifier_behind_a_buffer_becomes_stale() {
+    let cluster = TestCluster::formed("t63", 3);
+    let client = cluster.client("t63");
+    let verifier = ProxiedVerifier::ready(&cluster, 1);
+    let (good, bad, later) = (
+        client.start_surely(1, "good"),
+        client.start_surely(2, "bad"),
+        client.start_surely(3, "later"),
+    );
+    for session in [&good, &bad, &later] {
+        accepted(&verifier, session);
+    }
+    let wanted = SharedSessions::these(&[good.clone(), bad.clone(), later.clone()]);
+    tries::during(vec![verifier.reader()], &wanted, || {
+        verifier.set_streams(LinkState::BufferDown(BUFFER_MS));
+        // The verifier may have received what the nodes said before this moment, but nothing that
+        // they say later.
+        let from = now_us();
+        let revoked = client.revoke_surely(1, &bad);
+        holds_for("it is being asked", WATCHED, || true);
+        let until = from + BUFFER_MS * 1_000;
+        stale_in_time(
+            &cluster.recorder().lines(),
+            verifier.name(),
+            from + MAX_STALENESS_MS * 1_000,
+            until,
+        );
+        assert!(!verifier.status().fresh, "{:?}", verifier.status());
+
+        verifier.set_streams(LinkState::Pass);
+        accepted(&verifier, &good);
+        refused(&verifier, &bad);
+        println!(
+            "t63: revoked at {}, stale in time, and back: {:?}",
+            revoked.index,
+            verifier.status()
+        );
+
+        lags_behind(&cluster, &verifier, &later);
+        verifier.set_streams(LinkState::Pass);
+        accepted(&verifier, &good);
+        refused(&verifier, &later);
+    });
+    facts::happy_end(&cluster);
+}
+
+/// The delay of the stream grows all the time. A verifier that counted staleness from the arrival
+/// of a heartbeat would accept for longer and longer.
+#[track_caller]
+fn lags_behind(cluster: &TestCluster, verifier: &ProxiedVerifier<'_>, later: &StartedSession) {
+    let client = cluster.client("t63-later");
+    verifier.set_streams(LinkState::StretchDown(STRETCH));
+    holds_for("it hears what is ever older", OLD, || true);
+    let revoked = client.revoke_surely(2, later);
+    holds_for(
+        "it is being asked",
+        Duration::from_millis(MAX_STALENESS_MS * 2),
+        || true,
+    );
+    let bound = revoked.t1 + MAX_STALENESS_MS * 1_000;
+    stale_in_time(
+        &cluster.recorder().lines(),
+        verifier.name(),
+        bound,
+        bound + MAX_STALENESS_MS * 1_000,
+    );
+}
+
+/// Fails if the verifier accepted a request that began within this time, or if there were too few
+/// requests.
+#[track_caller]
+fn stale_in_time(lines: &[HistoryLine], verifier: &str, from: u64, until: u64) {
+    let mut tries = lines
+        .iter()
+        .filter(|it| it.client == verifier && (from..until).contains(&it.t0))
+        .peekable();
+    assert!(tries.peek().is_some());
+    let tries: Vec<&HistoryLine> = tries.collect();
+    let accepted = tries.iter().find(|it| {
+        it.ending == OperationOutcome::Accepted && matches!(it.operation, Operation::Read { .. })
+    });
+    if let Some(accepted) = accepted {
+        panic!(
+            "accepted {} us after the bound: {accepted:?}",
+            accepted.t0 - from
+        );
+    }
+    assert!(
+        tries.len() >= TRIES_MIN,
+        "it was asked only {} times",
+        tries.len()
+    );
+}
+
+#[track_caller]
+fn accepted(verifier: &ProxiedVerifier<'_>, session: &StartedSession) {
+    wait_until("the verifier accepts what is good", PATIENCE, || {
+        verifier
+            .try_it(session)
+            .map_err(|refused| format!("{refused:?}: {:?}", verifier.status()))
+    });
+}
+
+#[track_caller]
+fn refused(verifier: &ProxiedVerifier<'_>, session: &StartedSession) {
+    wait_until(
+        "the verifier refuses what was revoked",
+        PATIENCE,
+        || match verifier.try_it(session) {
+            Err(Refused::Revoked) => Ok(()),
+            other => Err(format!("{other:?}: {:?}", verifier.status())),
+        },
+    );
+}

@@ -1,4 +1,0 @@
-//! Sends the revocations to the receivers of webhooks, by Standard Webhooks.
-
-pub(crate) mod message;
-pub(crate) mod sender;

@@ -1,0 +1,67 @@
+//! For how long the bytes that a thread reads may have waited in their socket.
+//!
+//! The kernel accepts data while a process is stopped or a thread is blocked, and a read does not
+//! tell its age. So each thread of a listener notes when it runs.
+
+use curfew_base::clock::{BootTime, Clock, wait};
+use std::cell::Cell;
+use std::time::Duration;
+
+const TICK: Duration = Duration::from_millis(50);
+
+thread_local! {
+    static CLOCK: Clock = Clock::system();
+    /// The last ticks of this thread, oldest first. After a stall, the next tick may come before the
+    /// thread has looked at its sockets. Two further ticks leave it time for that.
+    static TICKS: Cell<Option<[BootTime; 3]>> = const { Cell::new(None) };
+}
+
+/// Starts the ticks of this thread. They end with its runtime.
+pub(crate) fn watch_this_thread() {
+    if TICKS.replace(Some([CLOCK.with(Clock::boot); 3])).is_some() {
+        return;
+    }
+    actix_rt::spawn(async {
+        let mut ticks = wait::ticks(TICK);
+        loop {
+            ticks.next().await;
+            let now = CLOCK.with(Clock::boot);
+            TICKS.set(TICKS.get().map(|[_, second, third]| [second, third, now]));
+        }
+    });
+}
+
+/// The earliest time at which the bytes can have arrived that have just woken a task of this thread.
+pub fn earliest_arrival(clock: &Clock) -> BootTime {
+    let now = clock.boot();
+    let waited_us = TICKS
+        .get()
+        .map_or(0, |[oldest, ..]| CLOCK.with(Clock::boot).us_since(oldest));
+    BootTime(now.0.saturating_sub(waited_us))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[actix_rt::test]
+    async fn stall_counts_also_after_the_next_tick() {
+        let clock = Clock::system();
+        watch_this_thread();
+        let before = clock.boot();
+        wait::sleep_thread(4 * TICK);
+        let seen = TICKS.get();
+        while TICKS.get() == seen {
+            wait::sleep(Duration::from_millis(1)).await;
+        }
+        assert!(earliest_arrival(&clock) <= before);
+        let woken = clock.boot();
+        while TICKS
+            .get()
+            .is_some_and(|[oldest, ..]| oldest <= woken.plus_ms(10))
+        {
+            wait::sleep(TICK).await;
+        }
+        assert!(earliest_arrival(&clock) > before.plus_ms(100));
+    }
+}

@@ -1,0 +1,67 @@
+//! The certificates that the listeners of this node show to their clients at present.
+
+use super::tls::{IssuedCertificate, ListenerTls, ReadAgain};
+use arc_swap::ArcSwap;
+use curfew_consensus::raft::Validity;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+#[derive(Default)]
+pub struct ShownCertificates(Vec<(&'static str, Source)>);
+
+enum Source {
+    Files(Arc<ArcSwap<Validity>>),
+    Issued(IssuedCertificate),
+}
+
+impl ShownCertificates {
+    /// Notes the certificate of a listener, and each one that replaces it.
+    pub fn follow(
+        &mut self,
+        listener: &'static str,
+        tls: Option<ListenerTls>,
+    ) -> Option<ListenerTls> {
+        let (source, tls) = match tls? {
+            ListenerTls::Issued(issued) => {
+                (Source::Issued(issued.clone()), ListenerTls::Issued(issued))
+            }
+            ListenerTls::Files {
+                certificate,
+                read_again,
+            } => {
+                let last = Arc::new(ArcSwap::from_pointee(certificate.validity()));
+                let read_again = noting(read_again, last.clone());
+                (
+                    Source::Files(last),
+                    ListenerTls::Files {
+                        certificate,
+                        read_again,
+                    },
+                )
+            }
+        };
+        self.0.push((listener, source));
+        Some(tls)
+    }
+
+    /// `None` for a listener that waits for its first certificate.
+    pub fn by_listener(&self) -> BTreeMap<String, Option<Validity>> {
+        let present = |source: &Source| match source {
+            Source::Files(last) => Some(**last.load()),
+            Source::Issued(issued) => issued.current().map(|it| it.validity()),
+        };
+        let all = self.0.iter();
+        all.map(|(listener, source)| ((*listener).to_owned(), present(source)))
+            .collect()
+    }
+}
+
+fn noting(mut read_again: ReadAgain, last: Arc<ArcSwap<Validity>>) -> ReadAgain {
+    Box::new(move || {
+        let next = read_again();
+        if let Some(Ok(certificate)) = &next {
+            last.store(Arc::new(certificate.validity()));
+        }
+        next
+    })
+}

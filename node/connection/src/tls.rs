@@ -1,0 +1,309 @@
+//! TLS of a listener: the handshake, and the replacement of the certificate while the node runs.
+
+use super::certificate::Certificate;
+use super::refusal::{http_refusal, refuse};
+use arc_swap::ArcSwapOption;
+use curfew_base::clock::{Clock, wait};
+use curfew_base::telemetry::names;
+use curfew_core::domain::Moment;
+use metrics::gauge;
+use rustls::ServerConfig;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError, Weak};
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+
+const LOG_TARGET: &str = "curfew_api::connection::tls";
+
+/// How often the node looks for a new certificate.
+const CHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// How long a client may take for the handshake.
+const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(5);
+/// The first byte of a TLS connection.
+const TLS_HANDSHAKE: u8 = 22;
+/// A record with the fatal alert `internal_error` (RFC 8446, section 6). An alert has no text.
+const NO_CERTIFICATE_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 80];
+
+/// Where the certificates of a listener come from.
+pub enum ListenerTls {
+    /// From files.
+    Files {
+        /// The first certificate.
+        certificate: Certificate,
+        /// Reads the next certificate; `None` if nothing has changed since the last call. It may block.
+        read_again: ReadAgain,
+    },
+    /// From the cluster's CA.
+    Issued(IssuedCertificate),
+}
+
+/// See [`ListenerTls::Files`].
+pub(crate) type ReadAgain = Box<dyn FnMut() -> Option<Result<Certificate, String>> + Send>;
+
+/// The certificate that the cluster's CA has issued to this node. All clones share it.
+#[derive(Clone, Default)]
+pub struct IssuedCertificate(Arc<Mutex<Subscribers>>);
+
+#[derive(Default)]
+struct Subscribers {
+    current: Option<Certificate>,
+    servers: Vec<Weak<TlsServer>>,
+}
+
+impl IssuedCertificate {
+    /// Shows a certificate to the new connections of all listeners that have none from files.
+    pub fn show(&self, certificate: &Certificate) {
+        let mut subscribers = self.lock();
+        for server in subscribers.servers.iter().filter_map(Weak::upgrade) {
+            server.show(certificate.clone());
+        }
+        subscribers.current = Some(certificate.clone());
+    }
+
+    /// The certificate in use, if the node has one yet.
+    #[must_use]
+    pub fn current(&self) -> Option<Certificate> {
+        self.lock().current.clone()
+    }
+
+    fn subscribe(&self, server: &Arc<TlsServer>) {
+        let mut subscribers = self.lock();
+        subscribers.servers.push(Arc::downgrade(server));
+        match subscribers.current.clone() {
+            Some(certificate) => server.show(certificate),
+            None => server.report_expiry(None),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Subscribers> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// What clients speak that forget TLS.
+#[derive(Clone, Copy)]
+pub enum PlainClients {
+    Http,
+    Redis,
+}
+
+/// Puts the connections of a listener under TLS.
+pub struct TlsServer {
+    listener: &'static str,
+    plain_clients: PlainClients,
+    /// Empty until the node has a certificate.
+    server: ArcSwapOption<ServerConfig>,
+    first_refusal: Once,
+}
+
+impl TlsServer {
+    /// Begins with a certificate, and looks for the next one until the last clone is dropped.
+    pub fn start(
+        listener: &'static str,
+        tls: ListenerTls,
+        plain_clients: PlainClients,
+    ) -> io::Result<Arc<Self>> {
+        let server = Arc::new(Self {
+            listener,
+            plain_clients,
+            server: ArcSwapOption::empty(),
+            first_refusal: Once::new(),
+        });
+        match tls {
+            ListenerTls::Issued(issued) => issued.subscribe(&server),
+            ListenerTls::Files {
+                certificate,
+                read_again,
+            } => {
+                server.show(certificate);
+                let weak = Arc::downgrade(&server);
+                let renewal = Renewal {
+                    read_again,
+                    unusable: None,
+                };
+                // The files may be on a network drive, where reading can hang.
+                std::thread::Builder::new()
+                    .name("certificate".to_owned())
+                    .spawn(move || renew(&weak, renewal))?;
+            }
+        }
+        Ok(server)
+    }
+
+    fn report_expiry(&self, unix_seconds: Option<u64>) {
+        // A float represents these seconds exactly, far beyond the end of any certificate.
+        #[allow(clippy::cast_precision_loss)]
+        gauge!(names::CERTIFICATE_EXPIRATION_TIMESTAMP_SECONDS, "listener" => self.listener)
+            .set(unix_seconds.unwrap_or(0) as f64);
+    }
+
+    /// Shows this certificate to new connections. TLS sessions of the old one are not resumed,
+    /// because each configuration has its own.
+    fn show(&self, certificate: Certificate) {
+        self.report_expiry(certificate.expires_at);
+        if let Some(doubt) = certificate.doubt(Moment(Clock::system().wall_ms())) {
+            tracing::warn!(target: LOG_TARGET, listener = self.listener, "the certificate {doubt}");
+        }
+        self.server.store(Some(certificate.server));
+    }
+
+    /// Like [`Self::accept`]. A server that stops does not wait for handshakes: they are not requests
+    /// in progress.
+    pub async fn accept_until(
+        self: Arc<Self>,
+        stream: TcpStream,
+        stopped: impl Future<Output = ()>,
+    ) -> Option<TlsStream<TcpStream>> {
+        tokio::select! {
+            accepted = self.accept(stream) => accepted,
+            () = stopped => None,
+        }
+    }
+
+    /// Completes the handshake; `None` if there is no TLS connection to serve.
+    async fn accept(&self, stream: TcpStream) -> Option<TlsStream<TcpStream>> {
+        let accepted = wait::timeout(HANDSHAKE_WAIT_MAX, self.handshake(stream)).await;
+        let failed = match accepted {
+            Ok(Ok(stream)) => return stream,
+            Ok(Err(error)) => error.to_string(),
+            Err(timed_out) => timed_out.to_string(),
+        };
+        tracing::debug!(
+            target: LOG_TARGET,
+            listener = self.listener,
+            error = failed,
+            "a TLS handshake failed"
+        );
+        None
+    }
+
+    async fn handshake(&self, stream: TcpStream) -> io::Result<Option<TlsStream<TcpStream>>> {
+        let mut first = [TLS_HANDSHAKE];
+        if stream.peek(&mut first).await? == 1
+            && let Some(refusal) = self.plain_clients.refusal(first[0])
+        {
+            refuse(stream, &[], &refusal).await?;
+            return Ok(None);
+        }
+        let Some(server) = self.server.load_full() else {
+            self.first_refusal.call_once(|| {
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    listener = self.listener,
+                    "the listener refuses TLS handshakes, because the node has no certificate yet; it issues one when it is in a cluster that has a leader and a CA"
+                );
+            });
+            refuse(stream, &NO_CERTIFICATE_ALERT, "").await?;
+            return Ok(None);
+        };
+        TlsAcceptor::from(server).accept(stream).await.map(Some)
+    }
+}
+
+impl PlainClients {
+    /// The answer to a client whose first byte shows that it speaks without TLS.
+    fn refusal(self, first: u8) -> Option<String> {
+        match self {
+            // HTTP begins with a capital letter.
+            Self::Http => first.is_ascii_uppercase().then(|| {
+                http_refusal("this port speaks https: use an address that begins with https://")
+            }),
+            Self::Redis => (first != TLS_HANDSHAKE).then(|| {
+                "-ERR this port speaks TLS; use an address that begins with rediss://\r\n"
+                    .to_owned()
+            }),
+        }
+    }
+}
+
+fn renew(tls: &Weak<TlsServer>, mut renewal: Renewal) {
+    loop {
+        wait::sleep_thread(CHECK_INTERVAL);
+        let Some(tls) = tls.upgrade() else { return };
+        match renewal.look() {
+            RenewalResult::Nothing => {}
+            RenewalResult::Certificate(certificate) => {
+                tracing::info!(target: LOG_TARGET, listener = tls.listener, "a new certificate is in use");
+                tls.show(certificate);
+            }
+            RenewalResult::Unusable(error) => {
+                tracing::error!(
+                    target: LOG_TARGET,
+                    listener = tls.listener,
+                    error,
+                    "the new certificate cannot be used: the old one stays in use"
+                );
+            }
+        }
+    }
+}
+
+/// Looks for the next certificate.
+struct Renewal {
+    read_again: ReadAgain,
+    /// The error of the previous look. The two files are replaced one after the other, so the next
+    /// look may find a valid pair.
+    unusable: Option<String>,
+}
+
+enum RenewalResult {
+    Nothing,
+    Certificate(Certificate),
+    /// Two reads in a row found the certificate unusable, for this reason.
+    Unusable(String),
+}
+
+impl Renewal {
+    fn look(&mut self) -> RenewalResult {
+        match (self.read_again)() {
+            None => self
+                .unusable
+                .take()
+                .map_or(RenewalResult::Nothing, RenewalResult::Unusable),
+            Some(Ok(certificate)) => {
+                self.unusable = None;
+                RenewalResult::Certificate(certificate)
+            }
+            Some(Err(why)) => {
+                self.unusable = Some(why);
+                RenewalResult::Nothing
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unusable_certificate_is_reported_once() {
+        let key = rcgen::KeyPair::generate().unwrap();
+        let pem = rcgen::CertificateParams::new(["x".to_owned()])
+            .unwrap()
+            .self_signed(&key)
+            .unwrap()
+            .pem();
+        let good = || {
+            Some(Ok(
+                Certificate::from_pem(&pem, &key.serialize_pem()).unwrap()
+            ))
+        };
+        let bad = || Some(Err("wrong".to_owned()));
+        // A pair that is only half replaced, then the complete pair; then a pair that stays wrong,
+        // then the next one.
+        let mut looks = vec![None, bad(), good(), None, bad(), None, None, good()].into_iter();
+        let mut renewal = Renewal {
+            read_again: Box::new(move || looks.next().flatten()),
+            unusable: None,
+        };
+        let found = [0; 8].map(|_| match renewal.look() {
+            RenewalResult::Nothing => "-",
+            RenewalResult::Certificate(_) => "new",
+            RenewalResult::Unusable(_) => "wrong",
+        });
+        assert_eq!(found, ["-", "-", "new", "-", "-", "wrong", "-", "new"]);
+    }
+}

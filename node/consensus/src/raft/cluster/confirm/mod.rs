@@ -1,0 +1,493 @@
+//! Confirmed revocation (G4): waits until no node and no counted verifier can accept what was
+//! revoked.
+//!
+//! There are two paths. The early path counts acknowledgements. It is complete when every member
+//! has applied the revocation, and when every verifier that follows a member, or recently followed
+//! one, has acknowledged it or has no valid lease left.
+//!
+//! The timer path waits until every lease from before the commit has expired. It counts on this
+//! node's boot clock, from the moment at which this node knew of the commit. It needs no response
+//! from any node, and is taken whenever the early path is in doubt.
+
+pub(crate) mod confirm_report;
+
+use super::followers::FollowerCounts;
+use crate::feed::{Hub, Report, lease_ms};
+use crate::propose::Done;
+use crate::raft::engine::member_history::MemberHistory;
+use crate::raft::engine::state_machine::AppliedIndex;
+use crate::raft::peers::calls::Calls;
+use crate::raft::peers::local::Local;
+use crate::raft::peers::wire::{Answered, AskConfirm, Followers, PeerRequest};
+use confirm_report::{NodeConfirmed, NodeReply, UnboundedVerifiers, decode_report, encode_report};
+use curfew_base::clock::BootTime;
+use curfew_base::clock::wait::{sleep, timeout};
+use curfew_base::telemetry::names;
+use curfew_core::domain::{LogIndex, NodeId};
+use futures::future::join_all;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::task::JoinSet;
+
+/// How many confirmations a node runs at once. Further ones wait for a place.
+pub const CONFIRMS_MAX: usize = 256;
+/// How long a confirmation waits for a place. Then it is refused, before anything is revoked. As
+/// long as all nodes and verifiers respond, a confirmation takes only some milliseconds.
+const PLACE_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How many confirmations of other nodes may wait on a node. A further one gets the present status
+/// at once, and asks again.
+///
+/// The confirmations that one node runs take half of the requests that its connection to a peer may
+/// have in flight. The other half stays free, for example for the read index that keeps the node
+/// fresh.
+const CONFIRM_WAITS_MAX: usize = 3 * CONFIRMS_MAX;
+/// How long ago a confirmation can have begun at most, milliseconds. This is more than the longest
+/// lease.
+const ASKED_MAX_MS: u64 = 120_000;
+/// How long before the timer a member must report, milliseconds, so that its report arrives in
+/// time.
+const REPORT_BEFORE_MS: u64 = 100;
+/// How long a member waits between two reports, milliseconds. If the member fails, its last report
+/// is at most this old.
+const REPORT_EVERY_MS: u64 = 500;
+/// The same while a caller watches the confirmation.
+const REPORT_TO_WATCHER_EVERY_MS: u64 = 100;
+/// How long to wait before a member that could not report is asked again, milliseconds.
+const ASK_AGAIN_MS: u64 = 50;
+/// How long a member may take to count its verifiers, milliseconds.
+const COUNT_TIMEOUT_MS: u64 = 500;
+/// How many reports of members may be queued.
+const REPORTS_MAX: usize = 64;
+
+/// The place of one confirmation among [`CONFIRMS_MAX`]. The caller must take it before it proposes
+/// the write. Otherwise a write that was done could be reported as refused.
+pub struct ConfirmPlace(OwnedSemaphorePermit);
+
+/// A completed write that is to be confirmed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Confirmable {
+    /// The log index of the write.
+    pub(crate) index: LogIndex,
+    /// When this node knew that the write is committed.
+    pub(crate) known: BootTime,
+    /// The largest `max_staleness` under which a lease may still be valid, milliseconds.
+    pub(crate) lease_bound_ms: u64,
+}
+
+impl Confirmable {
+    /// Describes a write that this node has proposed.
+    #[must_use]
+    pub fn from_done(done: &Done) -> Self {
+        Self {
+            index: done.index,
+            known: done.known,
+            lease_bound_ms: done.lease_bound_ms,
+        }
+    }
+}
+
+/// The result of a confirmation. No node and no counted verifier accepts what was revoked, except
+/// verifiers that accept while stale.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Confirmed {
+    /// `true` if every lease was accounted for; `false` if the timer has waited until the leases
+    /// expired.
+    pub early: bool,
+    /// The nodes that took part, by id.
+    pub nodes: Vec<NodeConfirmed>,
+    /// Whether nodes may have left the cluster unnoticed. That is so when the node that ran the
+    /// confirmation has started, or installed a snapshot, a short time ago.
+    pub leavers_unknown: bool,
+    /// Verifiers that may accept while stale and could not be counted.
+    pub unbounded_verifiers: UnboundedVerifiers,
+}
+
+/// The report of one member; `None` if the member has not applied the index.
+type MemberReport = (NodeId, Option<Report>);
+
+/// What the members have reported so far. A member that has not reported is [`NodeReply::Silent`].
+pub type Reports = BTreeMap<NodeId, NodeConfirmed>;
+
+/// Adds the report of a member, which came at `now`.
+fn note_report(all: &mut Reports, (node_id, report): MemberReport, now: BootTime) {
+    let node = match report {
+        Some(report) => NodeConfirmed {
+            node_id,
+            reply: NodeReply::Applied,
+            applied_at: all
+                .get(&node_id)
+                .and_then(|node| node.applied_at)
+                .or(Some(now)),
+            refused_at: report.complete.then_some(now),
+            verifiers: Some(report),
+        },
+        None => NodeConfirmed::unconfirmed(node_id, NodeReply::Behind, None),
+    };
+    all.insert(node_id, node);
+}
+
+/// Runs confirmations, and reports to those of other nodes.
+pub(crate) struct Confirmations {
+    local: Arc<Local>,
+    calls: Arc<Calls>,
+    hub: Hub,
+    applied: AppliedIndex,
+    followers: Arc<FollowerCounts>,
+    /// Present and departed members, according to the applied log.
+    member_history: Arc<Mutex<MemberHistory>>,
+    /// The places for the confirmations that this node runs.
+    places: Arc<Semaphore>,
+    /// The places for the confirmations of other nodes that wait on this node.
+    wait_places: Semaphore,
+}
+
+impl Confirmations {
+    pub(crate) fn new(
+        local: Arc<Local>,
+        calls: Arc<Calls>,
+        hub: Hub,
+        applied: AppliedIndex,
+        followers: Arc<FollowerCounts>,
+        member_history: Arc<Mutex<MemberHistory>>,
+    ) -> Self {
+        let (places, wait_places) = (
+            Arc::new(Semaphore::new(CONFIRMS_MAX)),
+            Semaphore::new(CONFIRM_WAITS_MAX),
+        );
+        Self {
+            local,
+            calls,
+            hub,
+            applied,
+            followers,
+            member_history,
+            places,
+            wait_places,
+        }
+    }
+
+    /// How many confirmations this node runs at present.
+    pub(crate) fn under_way(&self) -> u64 {
+        CONFIRMS_MAX.saturating_sub(self.places.available_permits()) as u64
+    }
+
+    /// Describes an earlier write that is to be confirmed from now on.
+    pub(crate) fn confirmable(&self, index: LogIndex) -> Confirmable {
+        let known = self.local.clock.boot();
+        Confirmable {
+            index,
+            known,
+            lease_bound_ms: self.hub.lease_bound_ms(known),
+        }
+    }
+
+    /// Reserves a place for a confirmation; `None` when no place becomes free in time.
+    pub(crate) async fn place(&self) -> Option<ConfirmPlace> {
+        timeout(PLACE_WAIT_MAX, self.places.clone().acquire_owned())
+            .await
+            .ok()?
+            .ok()
+            .map(ConfirmPlace)
+    }
+
+    fn member_history(&self) -> MutexGuard<'_, MemberHistory> {
+        self.member_history
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Puts each report into `received`, where the caller can watch them arrive.
+    pub(crate) async fn confirm(
+        self: &Arc<Self>,
+        what: Confirmable,
+        place: ConfirmPlace,
+        received: watch::Sender<Reports>,
+    ) -> Confirmed {
+        let _place = place.0;
+        let until = what.known.plus_ms(lease_ms(what.lease_bound_ms));
+        let clock = &self.local.clock;
+        let (sender, mut reports) = mpsc::channel(REPORTS_MAX);
+        let report_every_ms = if received.receiver_count() > 0 {
+            REPORT_TO_WATCHER_EVERY_MS
+        } else {
+            REPORT_EVERY_MS
+        };
+        let mut asking = JoinSet::new();
+        let mut ask = |id: NodeId| {
+            let (confirmations, sender) = (self.clone(), sender.clone());
+            asking.spawn(async move {
+                confirmations
+                    .ask_to_confirm(id, what.index, until, report_every_ms, sender)
+                    .await
+            });
+        };
+        // Ask all members at once: this node may be behind while the others are not.
+        let asked = self.member_history().members().clone();
+        asked.iter().copied().for_each(&mut ask);
+        let silent = |id| (id, NodeConfirmed::unconfirmed(id, NodeReply::Silent, None));
+        received.send_replace(asked.iter().copied().map(silent).collect());
+        self.collect_until_applied(&mut reports, &received, what.index, until)
+            .await;
+        // Read the members from a state that has the revocation: a node that joins later starts
+        // after the revocation.
+        let (members, left, leavers_unknown) = {
+            let (member_history, now) = (self.member_history(), clock.boot());
+            (
+                member_history.members().clone(),
+                member_history.left(now, what.lease_bound_ms),
+                member_history.unknown(now, what.lease_bound_ms),
+            )
+        };
+        members.difference(&asked).copied().for_each(ask);
+        let early = self
+            .collect_until_complete(
+                &members.iter().copied().collect::<Vec<_>>(),
+                &mut reports,
+                &received,
+                what,
+                until,
+            )
+            .await;
+        metrics::counter!(names::REVOCATION_CONFIRMS_TOTAL, "path" => if early { "early" } else { "timer" }).increment(1);
+        let mut received = received.borrow().clone();
+        let not_reported =
+            |id, reply| NodeConfirmed::unconfirmed(id, reply, self.last_known(id, what));
+        let of_member = |id: NodeId| match received.remove(&id) {
+            Some(report) if report.reply == NodeReply::Applied => report,
+            Some(report) => not_reported(id, report.reply),
+            None => not_reported(id, NodeReply::Silent),
+        };
+        let left = left
+            .into_iter()
+            .map(|node_id| not_reported(node_id, NodeReply::Left));
+        let mut nodes: Vec<NodeConfirmed> =
+            members.into_iter().map(of_member).chain(left).collect();
+        nodes.sort_unstable_by_key(|node| node.node_id);
+        let unbounded_verifiers = self.unbounded_verifiers(&nodes, what.index);
+        Confirmed {
+            early,
+            nodes,
+            leavers_unknown,
+            unbounded_verifiers,
+        }
+    }
+
+    /// The verifiers of a node that does not report them itself. None of them counts as having
+    /// acknowledged.
+    fn last_known(&self, node_id: NodeId, what: Confirmable) -> Option<Report> {
+        let own = node_id == self.local.node_id();
+        let counts = if own {
+            Some(self.followers.own())
+        } else {
+            self.followers
+                .last_counts()
+                .estimate(node_id, what.known, what.lease_bound_ms)
+        };
+        counts.map(|Followers { bounded, accepting }| Report {
+            waiting: bounded,
+            unbounded: accepting,
+            ..Report::default()
+        })
+    }
+
+    /// The verifiers that may accept while stale and cannot be counted. A state that has the
+    /// revocation also has every API key that was recorded before it. If this node has not applied
+    /// the revocation, the result says so.
+    fn unbounded_verifiers(&self, nodes: &[NodeConfirmed], index: LogIndex) -> UnboundedVerifiers {
+        let state = self.local.view.read();
+        let behind = (state.last_applied() < index).then(|| self.local.node_id());
+        UnboundedVerifiers::collect(nodes, state.accepting(), behind)
+    }
+
+    /// Collects reports until this node has applied the index, or until the timer expires.
+    async fn collect_until_applied(
+        &self,
+        reports: &mut mpsc::Receiver<MemberReport>,
+        received: &watch::Sender<Reports>,
+        index: LogIndex,
+        until: BootTime,
+    ) {
+        let mut applied = std::pin::pin!(self.applied_by(index, until));
+        loop {
+            tokio::select! {
+                _ = &mut applied => return,
+                Some(report) = reports.recv() => {
+                    received.send_modify(|all| note_report(all, report, self.local.clock.boot()));
+                }
+            }
+        }
+    }
+
+    /// Collects reports until all members report that no verifier is left, or until the timer
+    /// expires. Returns whether all members did.
+    async fn collect_until_complete(
+        &self,
+        members: &[NodeId],
+        reports: &mut mpsc::Receiver<MemberReport>,
+        received: &watch::Sender<Reports>,
+        what: Confirmable,
+        until: BootTime,
+    ) -> bool {
+        let clock = &self.local.clock;
+        loop {
+            let now = clock.boot();
+            let complete = {
+                let received = received.borrow();
+                let complete = |id: &NodeId| {
+                    received
+                        .get(id)
+                        .and_then(|node| node.verifiers.as_ref())
+                        .is_some_and(|report| report.complete)
+                };
+                !members.is_empty()
+                    && self.applied.get() >= what.index
+                    && members.iter().all(complete)
+            };
+            let in_doubt = self.member_history().settled_at(now, what.lease_bound_ms);
+            if complete && in_doubt.is_none() {
+                return true;
+            }
+            if now >= until {
+                return false;
+            }
+            let wake_at = if complete {
+                in_doubt.unwrap_or(until).min(until)
+            } else {
+                until
+            };
+            let next = async {
+                match reports.recv().await {
+                    Some(report) => report,
+                    None => std::future::pending().await,
+                }
+            };
+            // The loop reads the clock again: how long a wait was meant to last is not a
+            // measurement.
+            if let Ok(report) = timeout(span(now, wake_at), next).await {
+                received.send_modify(|all| note_report(all, report, clock.boot()));
+            }
+        }
+    }
+
+    /// Asks one member again and again, until it reports that no verifier is left, or until the
+    /// time is up. Sends each report to `sender`.
+    async fn ask_to_confirm(
+        &self,
+        id: NodeId,
+        index: LogIndex,
+        until: BootTime,
+        report_every_ms: u64,
+        sender: mpsc::Sender<MemberReport>,
+    ) {
+        let first = self.local.clock.boot();
+        loop {
+            let now = self.local.clock.boot();
+            let left_ms = until.ms_since(now);
+            let wait_ms = left_ms
+                .saturating_sub(REPORT_BEFORE_MS.min(left_ms / 10))
+                .min(report_every_ms);
+            let report = if id == self.local.node_id() {
+                Some(self.report(index, first, now.plus_ms(wait_ms)).await)
+            } else {
+                let ask = AskConfirm {
+                    index,
+                    wait_ms,
+                    asked_ms_ago: now.ms_since(first),
+                };
+                match self
+                    .calls
+                    .ask(id, PeerRequest::Confirm(ask), left_ms.max(1))
+                    .await
+                {
+                    Ok(Answered::Confirm(response)) => Some(response.map(decode_report)),
+                    _ => None,
+                }
+            };
+            if let Some(report) = report {
+                let complete = report.as_ref().is_some_and(|report| report.complete);
+                if sender.send((id, report)).await.is_err() || complete {
+                    return;
+                }
+            }
+            let responded_at = self.local.clock.boot();
+            if responded_at.plus_ms(ASK_AGAIN_MS) >= until {
+                return;
+            }
+            // A member that has waited can be asked again at once. A member that responds sooner
+            // has no place for this confirmation, or cannot be reached.
+            if responded_at.ms_since(now) < wait_ms {
+                sleep(Duration::from_millis(ASK_AGAIN_MS)).await;
+            }
+        }
+    }
+
+    /// The report of this node, made when all verifiers have acknowledged, or at `until`. `asked`
+    /// is when the confirmation began. `None` if this node has not applied the index by then.
+    async fn report(&self, index: LogIndex, asked: BootTime, until: BootTime) -> Option<Report> {
+        if self.applied_by(index, until).await {
+            Some(self.hub.confirm(index, asked, until).await)
+        } else {
+            None
+        }
+    }
+
+    /// Waits until this node has applied an index. Returns `false` if it has not by `until`.
+    async fn applied_by(&self, index: LogIndex, until: BootTime) -> bool {
+        let clock = &self.local.clock;
+        while self.applied.get() < index {
+            let now = clock.boot();
+            if now >= until {
+                return false;
+            }
+            let _ = timeout(span(now, until), self.applied.at_least(index)).await;
+        }
+        true
+    }
+
+    /// How many verifiers do not know changes, and accept the older JWTs of a changed session until
+    /// these expire. `None` if a member did not answer.
+    pub(crate) async fn older_verifiers(&self) -> Option<u64> {
+        let own = self.local.node_id();
+        let members = self.member_history().members().clone();
+        let others = members.into_iter().filter(|id| *id != own);
+        let counts = join_all(others.map(async |id| {
+            let asked = self
+                .calls
+                .ask(id, PeerRequest::OlderVerifiers(()), COUNT_TIMEOUT_MS);
+            match asked.await {
+                Ok(Answered::OlderVerifiers(count)) => Some(count),
+                _ => None,
+            }
+        }));
+        let others: Option<u64> = counts.await.into_iter().sum();
+        others.map(|others| others.saturating_add(self.hub.without_changes()))
+    }
+
+    /// Responds to a member that runs a confirmation.
+    pub(crate) async fn respond(&self, ask: &AskConfirm) -> Answered {
+        let now = self.local.clock.boot();
+        let place = self.wait_places.try_acquire();
+        let wait_ms = if place.is_ok() {
+            ask.wait_ms.min(REPORT_EVERY_MS)
+        } else {
+            0
+        };
+        let asked = BootTime(
+            now.0
+                .saturating_sub(ask.asked_ms_ago.min(ASKED_MAX_MS) * 1000),
+        );
+        Answered::Confirm(
+            self.report(ask.index, asked, now.plus_ms(wait_ms))
+                .await
+                .map(encode_report),
+        )
+    }
+}
+
+/// The time from one moment to another, plus a microsecond, so that the later moment has certainly
+/// passed.
+fn span(from: BootTime, until: BootTime) -> Duration {
+    Duration::from_micros(until.us_since(from).saturating_add(1))
+}

@@ -1,0 +1,527 @@
+//! Transfers of the leadership. A leader whose disk is full or slow, or whose wall clock is wrong,
+//! transfers it to a fitter member. A fit leader transfers it to a fit voter in a better place.
+//!
+//! The leader learns about the disks of the other members with a `Propose` request that contains no
+//! command. A node of an older release responds with an empty list, and counts as fit.
+
+pub(crate) mod disk_pace;
+mod placement;
+
+use super::membership_error::{Changed, MembershipError, not_a_member};
+use super::monitor::MemberMonitor;
+use super::reads::Reads;
+use crate::raft::engine::Raft;
+use crate::raft::engine::types::Engine;
+use crate::raft::peers::calls::Calls;
+use crate::raft::peers::local::Local;
+use crate::raft::peers::wire::{
+    Answered, NOT_DONE_DISK_FULL, NOT_DONE_DISK_SLOW, PeerRequest, ProposalResult, Proposed,
+};
+use curfew_base::clock::wait::{sleep, timeout};
+use curfew_base::clock::{BootTime, STEP_MS, lower_median};
+use curfew_core::domain::{Moment, NodeId};
+use disk_pace::DiskPace;
+use futures::future::join_all;
+use openraft::async_runtime::WatchReceiver;
+use openraft::type_config::alias::StoredMembershipOf;
+use placement::BetterPlace;
+use std::cmp::Reverse;
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// How long a member may take to respond, milliseconds.
+const ASK_TIMEOUT_MS: u64 = 300;
+/// How long a leader with a full disk waits before it transfers the leadership, milliseconds. In
+/// that time the store deletes its ballast file: the vote for the next leader needs the space.
+const BALLAST_MS: u64 = 700;
+/// The shortest time between two transfers, milliseconds: writes wait until the next leader is
+/// elected.
+const TRANSFER_PAUSE_MS: u64 = 10_000;
+/// A leader transfers the leadership when its disk was slow for this many checks, which take at
+/// least 10 s. A member whose disk was slow for a single check is no better.
+const SLOW_CHECKS: u32 = 50;
+/// How long a node with a bad disk leaves an election to the others, milliseconds. Then it
+/// campaigns too, because nothing can be revoked without a leader.
+const STAND_BACK_MS: u64 = 1_500;
+/// How long to wait until a transfer of the leadership is complete, milliseconds.
+const TRANSFER_WAIT_MS: u64 = 2_000;
+/// How many of the last leaders a node remembers.
+const LEADERS_MAX: usize = 16;
+
+/// A leader that a node has seen.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LeaderSeen {
+    /// Its id.
+    pub node_id: NodeId,
+    /// The term in which it began to lead.
+    pub term: u64,
+    /// When the node first saw it as the leader, by cluster time.
+    pub at: Moment,
+}
+
+/// Why a node should not lead, from the least to the most serious reason.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, thiserror::Error)]
+pub(crate) enum Unfit {
+    #[error("the disk is slow")]
+    SlowDisk,
+    #[error("the wall clock disagrees with those of the other members")]
+    WrongClock,
+    /// The leader's disk decides whether a session can start.
+    #[error("the disk is full")]
+    FullDisk,
+    #[error("the node does not answer")]
+    NoAnswer,
+}
+
+/// The leadership of this node, and how fit the node is for it.
+pub(crate) struct Leadership {
+    local: Arc<Local>,
+    calls: Arc<Calls>,
+    monitor: Arc<MemberMonitor>,
+    reads: Arc<Reads>,
+    /// The last result of [`DiskPace`].
+    disk_slow_looks: AtomicU32,
+    /// How often this node has seen the leader change.
+    leader_changes: AtomicU64,
+    /// The last leaders, the newest first.
+    leaders: Mutex<VecDeque<LeaderSeen>>,
+    better_place: Mutex<BetterPlace>,
+}
+
+impl Leadership {
+    pub(crate) fn new(
+        local: Arc<Local>,
+        calls: Arc<Calls>,
+        monitor: Arc<MemberMonitor>,
+        reads: Arc<Reads>,
+    ) -> Self {
+        Self {
+            local,
+            calls,
+            monitor,
+            reads,
+            disk_slow_looks: AtomicU32::new(0),
+            leader_changes: AtomicU64::new(0),
+            leaders: Mutex::default(),
+            better_place: Mutex::default(),
+        }
+    }
+
+    fn leaders(&self) -> MutexGuard<'_, VecDeque<LeaderSeen>> {
+        self.leaders.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn note_leader(&self, node_id: NodeId, term: u64) {
+        let mut leaders = self.leaders();
+        leaders.push_front(LeaderSeen {
+            node_id,
+            term,
+            at: self.local.time.now(),
+        });
+        leaders.truncate(LEADERS_MAX);
+    }
+
+    pub(crate) fn recent_leaders(&self) -> Vec<LeaderSeen> {
+        self.leaders().iter().copied().collect()
+    }
+
+    pub(crate) fn leader_changes(&self) -> u64 {
+        self.leader_changes.load(Ordering::Relaxed)
+    }
+
+    /// If this node leads and should not: the fitter member that should lead instead. `last` is the
+    /// time of the last transfer.
+    pub(crate) async fn fitter_leader(&self, last: &mut Option<BootTime>) -> Option<NodeId> {
+        let (now, placed) = (self.local.clock.boot(), self.better_placed());
+        if !self.local.is_leader() || last.is_some_and(|at| now.ms_since(at) < TRANSFER_PAUSE_MS) {
+            return None;
+        }
+        let Some(own) = self.disk_fault(SLOW_CHECKS).max(self.clock_fault()) else {
+            let to = placed?;
+            self.fittest(Some(to))
+                .await
+                .filter(|(fault, _)| fault.is_none())?;
+            *last = Some(now);
+            tracing::info!(to, "transferring the leadership to a better place");
+            return Some(to);
+        };
+        // Among members with the same fault, the leadership would move in circles.
+        let (_, to) = self
+            .fittest(None)
+            .await
+            .filter(|(fault, _)| *fault < Some(own))?;
+        *last = Some(now);
+        if own == Unfit::FullDisk {
+            sleep(Duration::from_millis(BALLAST_MS)).await;
+        }
+        tracing::warn!(to, reason = %own, "transferring the leadership");
+        Some(to)
+    }
+
+    /// On the leader: a voter that has long been a better place than this node.
+    fn better_placed(&self) -> Option<NodeId> {
+        let (local, voters) = (&self.local, self.local.other_voters());
+        let others = (self.monitor.replication_lags().into_iter())
+            .filter(|(id, _)| local.is_leader() && voters.contains(id))
+            .filter_map(|(id, lag)| Some((id, local.known_peers.place(id)?, lag)));
+        let mut better = (self.better_place.lock()).unwrap_or_else(PoisonError::into_inner);
+        better.look(local.place(), others, local.clock.boot())
+    }
+
+    /// Transfers the leadership to a voter; without `to`, to the fittest one.
+    pub(crate) async fn transfer(&self, to: Option<NodeId>) -> Changed {
+        let (raft, membership) = leading(&self.local)?;
+        let facts = self.monitor.facts();
+        let able = |id: NodeId| facts.iter().any(|one| one.node_id == id && one.reachable);
+        let me = self.local.node_id();
+        let target = match to {
+            Some(id) if id == me => return Ok(self.reads.applied()),
+            Some(id) if !membership.voter_ids().any(|voter| voter == id) => {
+                return Err(not_a_member(id));
+            }
+            Some(id) if !able(id) => {
+                return Err(MembershipError::Refused(format!(
+                    "node {id} is not reachable"
+                )));
+            }
+            Some(id) => id,
+            None => {
+                self.fittest(None)
+                    .await
+                    .ok_or_else(|| {
+                        MembershipError::Refused("no other voter is reachable".to_owned())
+                    })?
+                    .1
+            }
+        };
+        raft.trigger()
+            .transfer_leader(target)
+            .await
+            .map_err(|_| MembershipError::Unknown)?;
+        let mut metrics = raft.server_metrics();
+        let moved = async {
+            while metrics.borrow_watched().current_leader != Some(target) {
+                if metrics.changed().await.is_err() {
+                    break;
+                }
+            }
+        };
+        let wait_ms = TRANSFER_WAIT_MS + 2 * self.local.slack_ms();
+        timeout(Duration::from_millis(wait_ms), moved)
+            .await
+            .map_err(|_| MembershipError::Unknown)?;
+        tracing::info!(to = target, "transferred the leadership");
+        Ok(self.reads.applied())
+    }
+
+    /// Checks how long committed entries wait until they are applied.
+    pub(crate) fn look_at_disk(&self, pace: &mut DiskPace) {
+        let Some(raft) = self.local.raft() else {
+            return;
+        };
+        let (committed, applied) = {
+            let metrics = raft.metrics();
+            let metrics = metrics.borrow_watched();
+            (
+                metrics.local_committed.map_or(0, |at| at.index()),
+                metrics.last_applied.map_or(0, |at| at.index()),
+            )
+        };
+        self.disk_slow_looks
+            .store(pace.look(committed, applied), Ordering::Relaxed);
+    }
+
+    /// Whether this node may start an election. It stands back while its disk is bad, unless it has
+    /// heard no leader for [`STAND_BACK_MS`]. `unheard` is the time since the last heartbeat: a leader
+    /// whose transfer has failed still answers reads, but takes no writes.
+    pub(crate) fn may_campaign(&self, unheard: Duration) -> bool {
+        let reading = self.local.clock.reading();
+        let silent_ms = self
+            .reads
+            .freshness_at(reading)
+            .staleness_ms
+            .min(reading.boot.ms_since(self.local.started));
+        let patience = Duration::from_millis(STAND_BACK_MS + self.local.slack_ms());
+        let fit = self.disk_fault(SLOW_CHECKS).is_none()
+            || Duration::from_millis(silent_ms).max(unheard) >= patience;
+        // A member with a newer disk must lead, so that the cluster keeps what only that disk has.
+        fit && !self.local.disks.went_back()
+    }
+
+    /// Responds to a `Propose` request without commands: with what is wrong with the disk.
+    pub(crate) fn respond_disk_fault(&self) -> Answered {
+        let code = self.disk_fault(1).map(|fault| {
+            if fault == Unfit::FullDisk {
+                NOT_DONE_DISK_FULL
+            } else {
+                NOT_DONE_DISK_SLOW
+            }
+        });
+        Answered::Propose(Proposed {
+            endings: code.map(ProposalResult::NotDone).into_iter().collect(),
+            lease_bound_ms: 0,
+        })
+    }
+
+    /// On the leader: the reachable voter that should lead instead, and the reason why it is not
+    /// fully fit, if there is one. Among equal voters, it is the one that lacks the fewest entries.
+    /// With `only`, no other voter is considered.
+    async fn fittest(&self, only: Option<NodeId>) -> Option<(Option<Unfit>, NodeId)> {
+        let membership = self.local.effective_membership()?;
+        let facts = self.monitor.facts();
+        let clocks: Vec<_> = facts.iter().filter_map(|one| one.clock_offset_ms).collect();
+        let others = facts
+            .iter()
+            .filter(|one| one.reachable && one.node_id != self.local.node_id())
+            .filter(|one| only.is_none_or(|id| id == one.node_id));
+        let voters = others.filter(|one| membership.voter_ids().any(|id| id == one.node_id));
+        let judged = voters.map(async |one| {
+            let wrong_clock = one
+                .clock_offset_ms
+                .is_none_or(|offset| disagrees(offset, &clocks))
+                .then_some(Unfit::WrongClock);
+            let answered = self
+                .calls
+                .ask(
+                    one.node_id,
+                    PeerRequest::Propose(Vec::new()),
+                    ASK_TIMEOUT_MS,
+                )
+                .await;
+            (
+                reported_disk_fault(answered.ok()).max(wrong_clock),
+                Reverse(one.matched),
+                one.node_id,
+            )
+        });
+        join_all(judged)
+            .await
+            .into_iter()
+            .min()
+            .map(|(fault, _, id)| (fault, id))
+    }
+
+    /// What is wrong with the disk of this node. The disk counts as slow after `slow_looks` checks
+    /// that found it slow.
+    fn disk_fault(&self, slow_looks: u32) -> Option<Unfit> {
+        let slow = self.disk_slow_looks.load(Ordering::Relaxed) >= slow_looks;
+        if self.local.store.health.writable() {
+            slow.then_some(Unfit::SlowDisk)
+        } else {
+            Some(Unfit::FullDisk)
+        }
+    }
+
+    /// On the leader: whether its own wall clock is the wrong one. If all wall clocks agree, no
+    /// other member is fitter.
+    fn clock_fault(&self) -> Option<Unfit> {
+        self.local.time.disbelief()?;
+        let clocks: Vec<_> = self
+            .monitor
+            .facts()
+            .iter()
+            .filter_map(|one| one.clock_offset_ms)
+            .collect();
+        disagrees(0, &clocks).then_some(Unfit::WrongClock)
+    }
+}
+
+/// The running engine and the effective membership, if this node leads.
+pub(crate) fn leading(
+    local: &Local,
+) -> Result<(&Raft, Arc<StoredMembershipOf<Engine>>), MembershipError> {
+    let raft = local.raft().ok_or(MembershipError::NoLeader)?;
+    if !local.is_leader() {
+        return Err(MembershipError::NoLeader);
+    }
+    let membership = raft.metrics().borrow_watched().membership_config.clone();
+    Ok((raft, membership))
+}
+
+/// Logs each new leader once, and counts the changes.
+pub(crate) async fn watch_leader(leadership: Arc<Leadership>) {
+    let Some(raft) = leadership.local.raft() else {
+        return;
+    };
+    let mut metrics = raft.server_metrics();
+    let mut known = None;
+    loop {
+        let (leader, term) = {
+            let seen = metrics.borrow_watched();
+            (seen.current_leader, seen.vote.leader_id().term)
+        };
+        if let Some(node_id) = leader.filter(|_| leader != known) {
+            tracing::info!(leader, term, "a leader is known");
+            leadership.note_leader(node_id, term);
+            if known.is_some() {
+                leadership.leader_changes.fetch_add(1, Ordering::Relaxed);
+            }
+            known = leader;
+        }
+        if metrics.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Whether a wall clock is more than 5 s away from the lower median of all wall clocks. Offsets are
+/// relative to the clock of this node, milliseconds.
+fn disagrees(offset_ms: i64, all_ms: &[i64]) -> bool {
+    lower_median(all_ms).is_some_and(|median| offset_ms.abs_diff(median) > STEP_MS)
+}
+
+fn reported_disk_fault(answered: Option<Answered>) -> Option<Unfit> {
+    let Some(Answered::Propose(Proposed { endings, .. })) = answered else {
+        return Some(Unfit::NoAnswer);
+    };
+    endings.first().map(|ending| {
+        if *ending == ProposalResult::NotDone(NOT_DONE_DISK_FULL) {
+            Unfit::FullDisk
+        } else {
+            Unfit::SlowDisk
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::propose::{NotDone, ProposeError};
+    use crate::raft::testing::{Plan, TestNode, wait_for};
+    use crate::test_store::SyncGate;
+
+    #[test]
+    fn g5_clocks_are_judged_by_their_median() {
+        let decade = 315_360_000_000;
+        assert!(disagrees(0, &[0, -decade, 12 - decade]), "a decade ahead");
+        assert!(disagrees(0, &[0, decade, 12 + decade]), "a decade behind");
+        assert!(
+            disagrees(
+                -decade - 60_000,
+                &[0, -decade - 60_000, -decade, 9 - decade, 5 - decade]
+            ),
+            "another fault"
+        );
+        assert!(!disagrees(
+            -decade,
+            &[0, -decade - 60_000, -decade, 9 - decade, 5 - decade]
+        ));
+        assert!(!disagrees(0, &[0, -4_000, 40]));
+        assert!(
+            disagrees(0, &[0, -11_000]) && !disagrees(0, &[0, 11_000]),
+            "of two, the lower clock is the median"
+        );
+        assert!(!disagrees(0, &[0]));
+    }
+
+    #[test]
+    fn older_release_counts_as_fit() {
+        let fault = |endings| {
+            reported_disk_fault(Some(Answered::Propose(Proposed {
+                endings,
+                lease_bound_ms: 0,
+            })))
+        };
+        assert_eq!(fault(vec![]), None);
+        assert_eq!(
+            fault(vec![ProposalResult::NotDone(NOT_DONE_DISK_FULL)]),
+            Some(Unfit::FullDisk)
+        );
+        assert_eq!(
+            fault(vec![ProposalResult::NotDone(NOT_DONE_DISK_SLOW)]),
+            Some(Unfit::SlowDisk)
+        );
+        assert_eq!(reported_disk_fault(None), Some(Unfit::NoAnswer));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn full_leader_hands_on_to_member_with_room() {
+        let nodes =
+            TestNode::together(vec![Plan::new(1).full(), Plan::new(2).full(), Plan::new(3)]).await;
+        wait_for("the node with room leads", || nodes[2].cluster.is_leader()).await;
+        for node in &nodes {
+            assert!(
+                node.start_session().await.is_ok(),
+                "only the leader's disk decides"
+            );
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn leader_with_a_hanging_disk_hands_on() {
+        let disk = SyncGate::open();
+        let plans = vec![
+            Plan::new(1).syncer(disk.clone()).queued_rows_max(1),
+            Plan::new(2),
+            Plan::new(3),
+        ];
+        let nodes = TestNode::together(plans).await;
+        wait_for("a leader is known", || {
+            nodes.iter().any(|node| node.cluster.is_leader())
+        })
+        .await;
+        if let Some(leader) = nodes[1..].iter().find(|node| node.cluster.is_leader()) {
+            leader
+                .cluster
+                .transfer(Some(1))
+                .await
+                .expect("node 1 leads");
+        }
+
+        disk.shut(true);
+        let writes = async {
+            loop {
+                let _ = nodes[1].start_session().await;
+            }
+        };
+        let hand_on = async {
+            while !nodes[1..].iter().any(|node| node.cluster.is_leader()) {
+                sleep(Duration::from_millis(5)).await;
+            }
+        };
+        let handed_on = timeout(Duration::from_secs(60), async {
+            tokio::select! {
+                () = writes => {}
+                () = hand_on => {}
+            }
+        });
+        let handed_on = handed_on.await.is_ok() && nodes[1].start_session().await.is_ok();
+        // A node can stop only when its disk works.
+        disk.shut(false);
+        assert!(handed_on);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn full_node_campaigns_when_heartbeats_stop_but_reads_work() {
+        let node = TestNode::alone(Plan::new(1).full()).await;
+        let core = &node.cluster.0;
+        let (local, calls) = (core.local.clone(), core.calls.clone());
+        let leadership = Leadership::new(local, calls, core.monitor.clone(), core.reads.clone());
+        wait_for("only the missing heartbeats make it campaign", || {
+            leadership.may_campaign(Duration::from_secs(60))
+                && !leadership.may_campaign(Duration::ZERO)
+        })
+        .await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn leader_stays_when_all_disks_are_full() {
+        let nodes = TestNode::together(vec![Plan::new(1).full(), Plan::new(2).full()]).await;
+        let leader = nodes
+            .iter()
+            .find(|node| node.cluster.is_leader())
+            .expect("the leader made the first command");
+        let mut last = None;
+        leader.cluster.0.changes.transfer_if_unfit(&mut last).await;
+        assert_eq!(last, None);
+        for node in &nodes {
+            assert_eq!(
+                node.start_session().await,
+                Err(ProposeError::NotDone(NotDone::DiskFull))
+            );
+            assert!(node.revoke_all().await.is_ok());
+        }
+    }
+}

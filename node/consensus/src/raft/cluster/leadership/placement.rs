@@ -1,0 +1,87 @@
+//! Decides whether another voter is a better place for the leader. It does no I/O.
+
+use crate::raft::cluster::monitor::PROMOTE_LAG_MAX;
+use crate::raft::peers::wire::Place;
+use curfew_base::clock::BootTime;
+use curfew_core::domain::{LogIndex, NodeId};
+use std::cmp::Reverse;
+
+/// How long a voter must be the better place before it gets the leadership, milliseconds.
+const LASTING_MS: u64 = 10_000;
+/// A transfer must save this much of a write's time, microseconds, and a fifth of it. Otherwise the
+/// leader would wander among equal places.
+const SAVING_MIN_US: u64 = 5_000;
+
+/// The voter that has been the better place without a break, and since when.
+#[derive(Default)]
+pub(crate) struct BetterPlace(Option<(NodeId, BootTime)>);
+
+impl BetterPlace {
+    /// Looks at the places of the other voters that answer, and at how many entries each lacks. Returns
+    /// one when it should lead. A transfer to one that lags would fail, and stop the writes until an election.
+    pub(crate) fn look(
+        &mut self,
+        own: Place,
+        others: impl Iterator<Item = (NodeId, Place, LogIndex)>,
+        now: BootTime,
+    ) -> Option<NodeId> {
+        let others =
+            others.filter_map(|(id, it, lag)| (lag <= PROMOTE_LAG_MAX).then_some((id, it)));
+        let better: Vec<_> = others.filter(|(_, it)| is_better(*it, own)).collect();
+        // Two voters that are equally good must not take turns at being the best.
+        self.0 = self.0.filter(|(id, _)| better.iter().any(|it| it.0 == *id));
+        let rank = |(_, it): &(NodeId, Place)| (Reverse(it.priority), it.write_us);
+        let (best, _) = better.into_iter().min_by_key(rank)?;
+        let (_, since) = *self.0.get_or_insert((best, now));
+        (now.ms_since(since) >= LASTING_MS).then(|| {
+            self.0 = None;
+            best
+        })
+    }
+}
+
+fn is_better(other: Place, own: Place) -> bool {
+    let saves_time = own
+        .write_us
+        .zip(other.write_us)
+        .is_some_and(|(own, other)| own.saturating_sub(other) >= SAVING_MIN_US.max(own / 5));
+    other.priority > own.priority || other.priority == own.priority && saves_time
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn place(priority: u64, write_ms: u64) -> Place {
+        Place {
+            priority,
+            write_us: Some(write_ms * 1000),
+        }
+    }
+
+    #[test]
+    fn priority_wins_and_small_savings_do_not() {
+        assert!(is_better(place(1, 300), place(0, 100)));
+        assert!(!is_better(place(0, 100), place(1, 300)));
+        assert!(is_better(place(0, 80), place(0, 100)));
+        assert!(!is_better(place(0, 81), place(0, 100)));
+        assert!(!is_better(place(0, 0), place(0, 4)), "one region");
+    }
+
+    #[test]
+    fn better_place_must_last() {
+        let mut better = BetterPlace::default();
+        let mut look = |others: &[(NodeId, Place, LogIndex)], ms: u64| {
+            better.look(place(0, 290), others.iter().copied(), BootTime(ms * 1000))
+        };
+        let both = [(2, place(0, 200), 0), (3, place(0, 170), 0)];
+        assert_eq!((look(&both, 0), look(&[], 9_000)), (None, None));
+        assert_eq!((look(&both, 10_000), look(&both, 19_999)), (None, None));
+        assert_eq!((look(&both, 20_000), look(&both, 20_001)), (Some(3), None));
+        let lagging = [(3, place(1, 170), PROMOTE_LAG_MAX + 1)];
+        assert_eq!(
+            (look(&lagging, 30_000), look(&lagging, 50_000)),
+            (None, None)
+        );
+    }
+}

@@ -1,0 +1,475 @@
+//! A node announces its addresses to the other members after each start, and whenever the
+//! membership has other addresses for it.
+//!
+//! The membership takes an address only if another member reaches the node there. So a wrong
+//! address in the settings leaves the old, working one in place. If the node hears no leader, it
+//! also looks for members that have moved.
+
+use super::membership::{Membership, check_addresses};
+use crate::raft::cluster::leadership::leading;
+use crate::raft::cluster::membership_error::{Changed, MembershipError};
+use crate::raft::cluster::reads::Reads;
+use crate::raft::peers::addresses::{advice, is_loopback};
+use crate::raft::peers::calls::Calls;
+use crate::raft::peers::handshake::dial;
+use crate::raft::peers::join::check_address;
+use crate::raft::peers::local::{Advertised, Local};
+use crate::raft::peers::wire::{
+    ANNOUNCE_SINCE, Addresses, Answered, ConnectionKind, Hello, PeerRequest, Reached,
+};
+use curfew_base::clock::wait;
+use curfew_core::domain::{NodeId, NodeKeyHash};
+use futures::future::join_all;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+const LOG_TARGET: &str = "curfew_consensus::raft::cluster::announce";
+
+/// How long after the start the node announces its addresses for the first time.
+const FIRST_PAUSE: Duration = Duration::from_millis(200);
+/// The pause between two rounds.
+const PAUSE: Duration = Duration::from_secs(1);
+/// The pause after an address was refused repeatedly.
+const REFUSED_PAUSE: Duration = Duration::from_secs(5);
+/// How often an address is refused before the node reports the problem. A new DNS record may need a
+/// moment.
+const REFUSALS: u32 = 2;
+/// After how many rounds without a leader the node looks for members that have moved.
+const LEADERLESS_ROUNDS: u32 = 2;
+/// After how many rounds without any response the node reports the problem. The machines of a
+/// cluster may start one after the other.
+const SILENT_ROUNDS: u32 = 5;
+/// How long a member may take to check and record the addresses, milliseconds.
+const ANNOUNCE_TIMEOUT_MS: u64 = 3_000;
+
+/// Announces the addresses of this node, and checks those of other members.
+pub(crate) struct Announcer {
+    local: Arc<Local>,
+    calls: Arc<Calls>,
+    membership: Arc<Membership>,
+    reads: Arc<Reads>,
+    progress: Mutex<Progress>,
+}
+
+#[derive(Default)]
+struct Progress {
+    /// Whether the leader has recorded the addresses since this node started.
+    recorded: bool,
+    /// How many rounds in a row the addresses were refused.
+    refusals: u32,
+    /// Why the other members cannot reach this node at its address, and what to do.
+    problem: Option<String>,
+    /// How many rounds in a row this node heard no leader.
+    leaderless: u32,
+    /// How many rounds in a row this node heard neither a leader nor any other member.
+    silent: u32,
+}
+
+/// Announces the addresses until this node stops.
+pub(crate) async fn run(announcer: Arc<Announcer>) {
+    wait::sleep(FIRST_PAUSE).await;
+    while !announcer.local.is_draining() {
+        announcer.look().await;
+        let is_refused = announcer.progress().problem.is_some();
+        wait::sleep(if is_refused { REFUSED_PAUSE } else { PAUSE }).await;
+    }
+}
+
+impl Announcer {
+    pub(crate) fn new(
+        local: Arc<Local>,
+        calls: Arc<Calls>,
+        membership: Arc<Membership>,
+        reads: Arc<Reads>,
+    ) -> Self {
+        Self {
+            local,
+            calls,
+            membership,
+            reads,
+            progress: Mutex::default(),
+        }
+    }
+
+    fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Why the other members cannot reach this node at its address.
+    pub(crate) fn problem(&self) -> Option<String> {
+        self.progress().problem.clone()
+    }
+
+    /// Says that no other member answers, and names the members; `None` when any of them answers.
+    pub(crate) fn silence(&self) -> Option<String> {
+        if self.progress().silent < SILENT_ROUNDS {
+            return None;
+        }
+        let others: Vec<_> = self
+            .local
+            .newest_addresses()
+            .into_iter()
+            .map(|(id, address)| format!("node {id} at {address}"))
+            .collect();
+        Some(format!(
+            "no other member answers ({}): start them. If their addresses have changed, start this node with --members and the new address of one",
+            others.join(", ")
+        ))
+    }
+
+    fn own_addresses(&self) -> Addresses {
+        let Advertised { peer, api } = self.local.settings.advertised.clone();
+        Addresses { peer, api }
+    }
+
+    /// Announces the addresses if that is due.
+    async fn look(&self) {
+        let Some(known) = self.local.member(self.local.node_id()) else {
+            return;
+        };
+        let own = self.own_addresses();
+        let is_known = known.peer == own.peer && known.api == own.api && known.key.is_some();
+        let is_lost = self.note_leader(self.reads.leader_heard().is_some());
+        if is_lost {
+            self.find_members().await;
+        }
+        // If the node has lost its leader, the other members may have restarted, and must learn the
+        // address again.
+        if self.progress().recorded && is_known && !is_lost {
+            return;
+        }
+        if self.local.members().len() == 1 {
+            // There is no other member that could check the address.
+            let recorded = is_known || self.record_own(own).await;
+            self.progress().recorded = recorded;
+            return;
+        }
+        let announced = match loopback_refusal(&self.local, self.local.node_id(), &own.peer) {
+            Some(why) => Err(why),
+            None => self.announce(&own).await,
+        };
+        self.note(announced, &own.peer, &known.peer);
+    }
+
+    /// Asks all members whether they reach this node. Returns whether the leader has recorded the
+    /// addresses.
+    ///
+    /// # Errors
+    /// Why a member cannot reach this node.
+    async fn announce(&self, own: &Addresses) -> Result<bool, String> {
+        let others = self.local.newest_addresses();
+        let is_older = |id| self.local.known_peers.speaks_less_than(id, ANNOUNCE_SINCE);
+        let asked = others.iter().map(|(id, address)| async move {
+            let call = if is_older(*id) {
+                PeerRequest::SetAddresses(own.clone())
+            } else {
+                PeerRequest::Announce(own.clone())
+            };
+            (
+                address,
+                self.calls.ask(*id, call, ANNOUNCE_TIMEOUT_MS).await,
+            )
+        });
+        let (mut is_reached, mut is_recorded, mut refusal) = (false, false, None);
+        let answers = join_all(asked).await;
+        self.note_silence(answers.iter().all(|(_, answered)| answered.is_err()));
+        for (address, answered) in answers {
+            match answered {
+                Ok(Answered::Reached(Reached { recorded, members })) => {
+                    is_reached = true;
+                    is_recorded |= recorded;
+                    self.note_moved(members);
+                }
+                Ok(Answered::Changed(_)) => is_recorded = true,
+                Ok(Answered::Refused(refused)) => {
+                    if let MembershipError::Refused(why) = MembershipError::from_refusal(refused) {
+                        refusal = Some((why, address.clone()));
+                    }
+                }
+                _ => {}
+            }
+        }
+        // An earlier release cannot check the address.
+        let may_record =
+            is_reached || refusal.is_none() && others.iter().any(|(id, _)| is_older(*id));
+        if is_recorded || self.local.is_leader() && may_record && self.record_own(own.clone()).await
+        {
+            return Ok(true);
+        }
+        let Some((why, member)) = refusal else {
+            return Ok(false);
+        };
+        let is_listed = self
+            .local
+            .settings
+            .peers
+            .iter()
+            .any(|peer| peer.node_id == self.local.node_id());
+        let (peer, setting) = (
+            own.peer.clone(),
+            if is_listed {
+                "cluster.peers"
+            } else {
+                "--advertise"
+            },
+        );
+        // `advice` may look up a host name, which blocks the thread.
+        let advice = tokio::task::spawn_blocking(move || advice(&peer, &member, setting))
+            .await
+            .unwrap_or_default();
+        Err(format!("{why}; {advice}"))
+    }
+
+    /// Returns whether this node hears no leader for longer than an election takes.
+    fn note_leader(&self, is_heard: bool) -> bool {
+        let mut progress = self.progress();
+        if is_heard {
+            (progress.leaderless, progress.silent) = (0, 0);
+        } else {
+            progress.leaderless += 1;
+        }
+        progress.leaderless >= LEADERLESS_ROUNDS
+    }
+
+    fn note_silence(&self, is_silent: bool) {
+        let silent = if is_silent {
+            self.progress().silent + 1
+        } else {
+            0
+        };
+        self.progress().silent = silent;
+        if silent == SILENT_ROUNDS
+            && let Some(reason) = self.silence()
+        {
+            self.local
+                .warn_of_peer("", &reason, "this node does not find its cluster");
+        }
+    }
+
+    /// Records the addresses of this node, if it leads.
+    async fn record_own(&self, own: Addresses) -> bool {
+        self.membership
+            .set_addresses(self.local.node_id(), self.local.tls.key(), own)
+            .await
+            .is_ok()
+    }
+
+    /// Updates the progress, and logs each change of it once.
+    fn note(&self, announced: Result<bool, String>, own: &str, known: &str) {
+        let mut progress = self.progress();
+        match announced {
+            Ok(true) => {
+                if !progress.recorded || progress.problem.is_some() {
+                    tracing::info!(
+                        target: LOG_TARGET,
+                        address = own,
+                        "the cluster reaches this node at its address"
+                    );
+                }
+                *progress = Progress {
+                    recorded: true,
+                    refusals: 0,
+                    problem: None,
+                    ..*progress
+                };
+            }
+            Ok(false) => {}
+            Err(why) => {
+                progress.refusals += 1;
+                if progress.refusals < REFUSALS {
+                    return;
+                }
+                let kept = if own == known {
+                    String::new()
+                } else {
+                    format!("; until then, the cluster keeps {known}")
+                };
+                let problem = format!("{why}{kept}");
+                if progress.problem.is_none() {
+                    tracing::warn!(
+                        target: LOG_TARGET,
+                        reason = problem,
+                        "the other members cannot reach this node at its address"
+                    );
+                }
+                progress.problem = Some(problem);
+            }
+        }
+    }
+
+    /// Notes at which addresses another member reaches the members. Ignores an address that the
+    /// membership has already.
+    fn note_moved(&self, members: Vec<(NodeId, String)>) {
+        for (id, address) in members {
+            if id != self.local.node_id()
+                && self
+                    .local
+                    .member(id)
+                    .is_some_and(|member| member.peer != address)
+            {
+                self.local.note_address(id, &address);
+            }
+        }
+    }
+
+    /// Looks for members at the addresses in the settings. The membership of this node may be out
+    /// of date.
+    async fn find_members(&self) {
+        let settings = &self.local.settings;
+        let addresses = settings
+            .join
+            .iter()
+            .chain(settings.peers.iter().map(|peer| &peer.peer));
+        let looks = addresses
+            .filter(|address| **address != settings.advertised.peer)
+            .map(|address| async move {
+                if let Ok(found) = dial(&self.local, None, address, ConnectionKind::Calls(())).await
+                {
+                    self.local.note_address(found.hello.node_id, address);
+                }
+            });
+        join_all(looks).await;
+    }
+
+    /// Responds to the announcement of another member.
+    pub(crate) async fn respond(&self, from: &Hello, addresses: Addresses) -> Answered {
+        if let Err(error) = self.check(from.node_id, from.key, &addresses).await {
+            return error.into_answer();
+        }
+        self.local.note_address(from.node_id, &addresses.peer);
+        let recorded = self.local.is_leader()
+            && self
+                .membership
+                .set_addresses(from.node_id, from.key, addresses)
+                .await
+                .is_ok();
+        let members = self
+            .local
+            .newest_addresses()
+            .into_iter()
+            .filter(|(id, _)| *id != from.node_id)
+            .collect();
+        Answered::Reached(Reached { recorded, members })
+    }
+
+    /// Records the addresses of a member that runs an earlier release. Works on the leader only.
+    pub(crate) async fn record(
+        &self,
+        id: NodeId,
+        key: NodeKeyHash,
+        addresses: Addresses,
+    ) -> Changed {
+        leading(&self.local)?;
+        self.check(id, key, &addresses).await?;
+        self.membership.set_addresses(id, key, addresses).await
+    }
+
+    /// Checks that this node reaches a member at its addresses.
+    async fn check(
+        &self,
+        id: NodeId,
+        key: NodeKeyHash,
+        addresses: &Addresses,
+    ) -> Result<(), MembershipError> {
+        check_addresses(&addresses.peer, &addresses.api)?;
+        if let Some(why) = loopback_refusal(&self.local, id, &addresses.peer) {
+            return Err(MembershipError::Refused(why));
+        }
+        let reached = check_address(&self.local.tls, &addresses.peer, key).await;
+        let me = self.local.node_id();
+        reached.map_err(|why| {
+            MembershipError::Refused(format!(
+                "node {me} cannot reach node {id} at {}: {why}",
+                addresses.peer
+            ))
+        })
+    }
+}
+
+/// Why a member cannot have a loopback address: other members are on other machines.
+fn loopback_refusal(local: &Local, id: NodeId, address: &str) -> Option<String> {
+    let stored = local
+        .effective_membership()
+        .filter(|_| is_loopback(address))?;
+    let (other, member) = stored
+        .nodes()
+        .find(|(other, member)| **other != id && !is_loopback(&member.peer))?;
+    Some(format!(
+        "{address} is loopback, so other machines cannot reach node {id} there, and node {other} is at {}: start node {id} with --advertise \
+         ADDRESS, or set node.advertise",
+        member.peer
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::testing::{Plan, TestNode, wait_for};
+
+    /// Three nodes. Node 3 has `address` in its own settings.
+    async fn cluster_with(address: &str) -> Vec<TestNode> {
+        TestNode::together(vec![
+            Plan::new(1),
+            Plan::new(2),
+            Plan::new(3).advertised(address),
+        ])
+        .await
+    }
+
+    fn recorded(nodes: &[TestNode]) -> String {
+        nodes[0]
+            .cluster
+            .member_addresses()
+            .remove(&3)
+            .expect("a member")
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn wrong_address_leaves_the_old_one() {
+        let nodes = cluster_with("127.0.0.1:1").await;
+        let before = recorded(&nodes);
+        wait_for("node 3 names the problem", || {
+            nodes[2].cluster.address_problem().is_some()
+        })
+        .await;
+        let problem = nodes[2].cluster.address_problem().expect("named");
+        assert!(
+            problem.contains("cannot reach node 3 at 127.0.0.1:1: ")
+                && problem.contains(&format!("the cluster keeps {before}")),
+            "{problem}"
+        );
+        assert_eq!(recorded(&nodes), before);
+        nodes[2]
+            .start_session()
+            .await
+            .expect("the node still serves");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn reachable_new_address_is_recorded() {
+        let nodes = cluster_with("localhost:PORT").await;
+        wait_for("the membership has the new address", || {
+            recorded(&nodes).starts_with("localhost:")
+        })
+        .await;
+        assert_eq!(nodes[2].cluster.address_problem(), None);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn address_of_another_member_is_refused() {
+        let nodes = cluster_with("127.0.0.1:1").await;
+        let (leader, from) = (&nodes[0].cluster.0, nodes[2].cluster.0.local.tls.key());
+        let foreign = Addresses {
+            peer: nodes[1].new_member().peer,
+            api: String::new(),
+        };
+        let refused = leader
+            .changes
+            .announcer
+            .check(3, from, &foreign)
+            .await
+            .expect_err("node 2 responds there")
+            .to_string();
+        assert!(refused.contains("another node answers there"), "{refused}");
+    }
+}

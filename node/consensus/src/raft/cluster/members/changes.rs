@@ -1,0 +1,78 @@
+//! Changes of the membership and of the leadership. The leader makes them; other nodes send them to
+//! the leader.
+
+use super::admission::Admission;
+use super::announce::Announcer;
+use super::membership::{CHANGE_TIMEOUT_MS, Membership};
+use crate::raft::cluster::leadership::Leadership;
+use crate::raft::cluster::membership_error::{Changed, MembershipError, answer};
+use crate::raft::peers::calls::{CallError, Calls};
+use crate::raft::peers::local::Local;
+use crate::raft::peers::wire::{Answered, PeerRequest};
+use curfew_base::clock::BootTime;
+use curfew_core::domain::{NodeId, NodeKeyHash};
+use std::sync::Arc;
+
+const LOG_TARGET: &str = "curfew_consensus::raft::cluster::changes";
+
+/// Makes changes on the leader.
+pub(crate) struct Changes {
+    pub(crate) local: Arc<Local>,
+    pub(crate) calls: Arc<Calls>,
+    pub(crate) membership: Arc<Membership>,
+    pub(crate) admission: Admission,
+    pub(crate) announcer: Arc<Announcer>,
+    pub(crate) leadership: Arc<Leadership>,
+}
+
+impl Changes {
+    /// Sends a change to the leader, which may be this node.
+    pub(crate) async fn change(&self, call: PeerRequest) -> Changed {
+        let leader = self.local.leader().ok_or(MembershipError::NoLeader)?;
+        let answered = if leader == self.local.node_id() {
+            self.make(call, leader, self.local.tls.key()).await
+        } else {
+            match self.calls.ask(leader, call, CHANGE_TIMEOUT_MS).await {
+                Ok(answered) => answered,
+                Err(CallError::NotSent(..)) => return Err(MembershipError::NoLeader),
+                Err(CallError::NoAnswer(_)) => return Err(MembershipError::Unknown),
+            }
+        };
+        match answered {
+            Answered::Changed(index) => Ok(index),
+            Answered::Refused(refusal) => Err(MembershipError::from_refusal(refusal)),
+            _ => Err(MembershipError::Unknown),
+        }
+    }
+
+    /// Makes a change on the leader, for the node `from` with the TLS key `key`.
+    pub(crate) async fn make(&self, call: PeerRequest, from: NodeId, key: NodeKeyHash) -> Answered {
+        answer(match call {
+            PeerRequest::AddLearner(new) => self.membership.add_learner(new).await,
+            PeerRequest::Admit(new) => self.admission.admit(new).await,
+            PeerRequest::Promote(id) => self.membership.promote(id).await,
+            PeerRequest::Demote(id) => self.membership.demote(id).await,
+            PeerRequest::Replace(replacement) => self.membership.replace(replacement).await,
+            PeerRequest::Remove(id) => self.membership.remove(id).await,
+            PeerRequest::TransferTo(id) => self.leadership.transfer(id).await,
+            PeerRequest::SetAddresses(addresses) => {
+                self.announcer.record(from, key, addresses).await
+            }
+            _ => Err(MembershipError::Refused(
+                "not a membership change".to_owned(),
+            )),
+        })
+    }
+
+    /// Transfers the leadership if this node leads and a fitter member is reachable. `last` is the
+    /// time of the last transfer. The request is not forwarded: if another node leads by now, it
+    /// keeps the leadership.
+    pub(crate) async fn transfer_if_unfit(&self, last: &mut Option<BootTime>) {
+        let Some(to) = self.leadership.fitter_leader(last).await else {
+            return;
+        };
+        if let Err(error) = self.leadership.transfer(Some(to)).await {
+            tracing::warn!(target: LOG_TARGET, to, %error, "the leadership was not transferred");
+        }
+    }
+}

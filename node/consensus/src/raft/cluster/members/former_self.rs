@@ -1,0 +1,77 @@
+//! A machine that was installed again, or has lost its disk, joins as a new node. Its former node
+//! is still a member, and would stay a voter that never answers. So the leader removes the former
+//! node before it admits the new one.
+
+use crate::raft::cluster::membership_error::MembershipError;
+use crate::raft::cluster::monitor::{MemberMonitor, REACHABLE_MS};
+use crate::raft::peers::join::check_address;
+use crate::raft::peers::local::Local;
+use curfew_base::clock::wait::sleep;
+use curfew_core::domain::{NodeId, NodeKeyHash, StoreUuid};
+use futures::future::join_all;
+use std::time::Duration;
+
+/// How long to wait until the former node counts as silent, milliseconds. It may have answered
+/// until a moment ago.
+const SILENCE_WAIT_MS: u64 = 3 * REACHABLE_MS;
+/// Milliseconds between two checks of the former node.
+const LOOK_INTERVAL_MS: u64 = 100;
+
+/// A new node that has answered at its address with its key.
+pub(crate) struct Arrival<'a> {
+    pub(crate) peer: &'a str,
+    pub(crate) key: NodeKeyHash,
+    pub(crate) store_uuid: StoreUuid,
+}
+
+/// On the leader: the members that do not answer, and whose address now belongs to the new node.
+pub(crate) async fn former_selves(
+    local: &Local,
+    monitor: &MemberMonitor,
+    new: &Arrival<'_>,
+) -> Result<Vec<NodeId>, MembershipError> {
+    let Some(membership) = local.effective_membership() else {
+        return Ok(Vec::new());
+    };
+    let others = membership
+        .nodes()
+        .filter(|(id, member)| **id != local.node_id() && member.store_uuid != new.store_uuid);
+    let checks = others.map(|(id, member)| async move {
+        // A silent member may have another name for the same address.
+        let is_there = member.peer == new.peer
+            || !monitor.answers(*id)
+                && check_address(&local.tls, &member.peer, new.key)
+                    .await
+                    .is_ok();
+        is_there.then_some(*id)
+    });
+    let former: Vec<_> = join_all(checks).await.into_iter().flatten().collect();
+    for id in &former {
+        if !falls_silent(monitor, *id).await {
+            return Err(MembershipError::Refused(format!(
+                "node {id} has the address {} too, and still answers: choose another address with --advertise, or stop node {id} and run \
+                 `curfew cluster remove {id}`",
+                new.peer
+            )));
+        }
+    }
+    Ok(former)
+}
+
+/// Waits until a member has been silent for a second. A new leader has heard no member yet, so one
+/// check is not enough.
+async fn falls_silent(monitor: &MemberMonitor, id: NodeId) -> bool {
+    let mut silent_ms = 0;
+    for _ in 0..SILENCE_WAIT_MS / LOOK_INTERVAL_MS {
+        sleep(Duration::from_millis(LOOK_INTERVAL_MS)).await;
+        silent_ms = if monitor.answers(id) {
+            0
+        } else {
+            silent_ms + LOOK_INTERVAL_MS
+        };
+        if silent_ms >= REACHABLE_MS {
+            return true;
+        }
+    }
+    false
+}

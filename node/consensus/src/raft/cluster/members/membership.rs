@@ -1,0 +1,804 @@
+//! Changes of the membership.
+
+use super::former_self::{Arrival, former_selves};
+use crate::raft::cluster::leadership::leading;
+use crate::raft::cluster::membership_error::{Changed, MembershipError, not_a_member, only_voter};
+use crate::raft::cluster::monitor::{MemberMonitor, PROMOTE_LAG_MAX};
+use crate::raft::cluster::writes::Writes;
+use crate::raft::engine::state_machine::AppliedIndex;
+use crate::raft::engine::types::{Engine, Member, Promotion};
+use crate::raft::peers::handshake::dial;
+use crate::raft::peers::local::Local;
+use crate::raft::peers::wire::{Addresses, ConnectionKind, NewLearner, Replacement};
+use curfew_base::clock::wait::{TimedOut, sleep, timeout};
+use curfew_base::dice;
+use curfew_core::codec::LAST_UNRECORDED_LEVEL;
+use curfew_core::command::{Command, Outcome, RetireNode};
+use curfew_core::domain::{NodeId, NodeKeyHash, StoreUuid};
+use openraft::ChangeMembers;
+use openraft::async_runtime::WatchReceiver;
+use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::raft::ClientWriteResponse;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex as AsyncMutex;
+use tokio::task::JoinError;
+
+const LOG_TARGET: &str = "curfew_consensus::raft::cluster::membership";
+
+/// How long a membership change may take, milliseconds.
+pub(crate) const CHANGE_TIMEOUT_MS: u64 = 10_000;
+/// How many nodes a cluster may have, voters and learners together. Even with the longest
+/// addresses, such a membership fits into every store.
+pub(crate) const MEMBERS_MAX: usize = 32;
+/// The longest address, bytes.
+const ADDRESS_MAX_BYTES: usize = 262;
+/// How long to wait for a response of a learner before it is promoted, milliseconds. A learner that
+/// was just added has not heard of the leader yet.
+const ANSWER_WAIT_MS: u64 = 2_000;
+/// How often to check whether the learner has responded, milliseconds.
+const ANSWER_CHECK_INTERVAL_MS: u64 = 20;
+
+/// A node to be added.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct NewMember {
+    /// Its id, which was never used before.
+    pub node_id: NodeId,
+    /// Address of its peer listener.
+    pub peer: String,
+    /// Address of its API listener.
+    pub api: String,
+    /// The store that the node must have; `None` accepts any store.
+    pub store_uuid: Option<StoreUuid>,
+}
+
+/// Checks the addresses of a member. They are limited because a committed membership must fit into
+/// every store. A membership that does not fit would stop all nodes.
+pub(crate) fn check_addresses(peer: &str, api: &str) -> Result<(), MembershipError> {
+    if peer.len().max(api.len()) > ADDRESS_MAX_BYTES {
+        return Err(MembershipError::Refused(format!(
+            "the address is too long: use at most {ADDRESS_MAX_BYTES} bytes"
+        )));
+    }
+    let has_port = peer.rsplit_once(':').is_some_and(|(host, port)| {
+        !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0)
+    });
+    if has_port {
+        Ok(())
+    } else {
+        Err(MembershipError::Refused(format!(
+            "peer address {peer:?} is not a host and a port, such as 10.0.0.4:7402"
+        )))
+    }
+}
+
+/// Changes the membership. Works on the leader only.
+pub(crate) struct Membership {
+    local: Arc<Local>,
+    writes: Arc<Writes>,
+    applied: AppliedIndex,
+    monitor: Arc<MemberMonitor>,
+    /// Held while the membership is written.
+    turn: Arc<AsyncMutex<()>>,
+}
+
+impl Membership {
+    pub(crate) fn new(
+        local: Arc<Local>,
+        writes: Arc<Writes>,
+        applied: AppliedIndex,
+        monitor: Arc<MemberMonitor>,
+    ) -> Self {
+        Self {
+            local,
+            writes,
+            applied,
+            monitor,
+            turn: Arc::default(),
+        }
+    }
+
+    pub(crate) async fn add_learner(&self, new: NewLearner) -> Changed {
+        check_addresses(&new.peer, &new.api)?;
+        if self.local.view.read().retired(new.node_id).is_some() {
+            let id = new.node_id;
+            return Err(MembershipError::Refused(format!(
+                "node id {id} was used before and is never used again; choose another"
+            )));
+        }
+        let hello = dial(
+            &self.local,
+            Some(new.node_id),
+            &new.peer,
+            ConnectionKind::Calls(()),
+        )
+        .await;
+        let hello = hello
+            .map_err(|error| {
+                MembershipError::Refused(format!("node {} at {}: {error}", new.node_id, new.peer))
+            })?
+            .hello;
+        if hello.protocol < self.local.protocol() {
+            return Err(MembershipError::Refused(format!(
+                "node {} runs an earlier release: upgrade it first",
+                new.node_id
+            )));
+        }
+        if new.store_uuid.is_some_and(|uuid| uuid != hello.store_uuid) {
+            return Err(MembershipError::Refused(format!(
+                "node {} has store {}, which is not the one in the request",
+                new.node_id, hello.store_uuid
+            )));
+        }
+        if !hello.empty && hello.cluster != self.local.cluster_id() {
+            return Err(MembershipError::Refused(format!(
+                "node {} is not empty: start it with an empty data directory",
+                new.node_id
+            )));
+        }
+        let members = self.local.members();
+        if members.len() >= MEMBERS_MAX && !members.iter().any(|(id, _)| *id == new.node_id) {
+            return Err(MembershipError::Refused(format!(
+                "the cluster has {MEMBERS_MAX} members, which is the maximum: remove one first"
+            )));
+        }
+        let member = Member {
+            peer: new.peer,
+            api: new.api,
+            store_uuid: hello.store_uuid,
+            key: Some(hello.key),
+            promotion: Promotion::default(),
+        };
+        if let Some(known) = self.local.member(new.node_id) {
+            return if (Member {
+                promotion: member.promotion,
+                ..known
+            }) == member
+            {
+                Ok(self.applied.get())
+            } else {
+                Err(MembershipError::Refused(format!(
+                    "node {} is already a member, with other addresses",
+                    new.node_id
+                )))
+            };
+        }
+        self.remove_former_self(&Arrival {
+            peer: &member.peer,
+            key: hello.key,
+            store_uuid: hello.store_uuid,
+        })
+        .await?;
+        self.write(
+            ChangeMembers::AddNodes([(new.node_id, member)].into()),
+            true,
+        )
+        .await
+    }
+
+    pub(crate) async fn promote(&self, id: NodeId) -> Changed {
+        let (_, membership) = leading(&self.local)?;
+        if membership.get_node(&id).is_none() {
+            return Err(not_a_member(id));
+        }
+        if is_joint(&membership) {
+            return Err(MembershipError::UnderWay);
+        }
+        if membership.voter_ids().any(|voter| voter == id) {
+            return Ok(self.applied.get());
+        }
+        self.must_have_caught_up(id).await?;
+        self.must_keep_a_majority(&membership.voter_ids().chain([id]).collect())?;
+        self.write(ChangeMembers::AddVoterIds([id].into()), true)
+            .await
+    }
+
+    /// Refuses a learner that cannot vote yet. The log of a learner that has stopped may still be
+    /// close enough, but its vote would be missing.
+    async fn must_have_caught_up(&self, id: NodeId) -> Result<(), MembershipError> {
+        let (raft, _) = leading(&self.local)?;
+        let answering = async {
+            while !self.monitor.answers(id) {
+                sleep(Duration::from_millis(ANSWER_CHECK_INTERVAL_MS)).await;
+            }
+        };
+        if timeout(Duration::from_millis(ANSWER_WAIT_MS), answering)
+            .await
+            .is_err()
+        {
+            return Err(MembershipError::Refused(format!(
+                "node {id} does not answer; promote it when it runs"
+            )));
+        }
+        let metrics = raft.metrics().borrow_watched().clone();
+        let matched = metrics
+            .replication
+            .as_ref()
+            .and_then(|all| all.get(&id).cloned().flatten())
+            .map_or(0, |at| at.index());
+        let last = metrics.last_log_index.unwrap_or(0);
+        if matched + PROMOTE_LAG_MAX < last {
+            return Err(MembershipError::Refused(format!(
+                "node {id} has {matched} of {last} entries; promote it when it has caught up"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Refuses voters of which no majority responds: after such a change, no write could be
+    /// committed.
+    fn must_keep_a_majority(&self, voters: &BTreeSet<NodeId>) -> Result<(), MembershipError> {
+        let facts = self.monitor.facts();
+        let (there, silent): (Vec<NodeId>, Vec<NodeId>) = voters.iter().partition(|id| {
+            **id == self.local.node_id()
+                || facts
+                    .iter()
+                    .any(|member| member.node_id == **id && member.reachable)
+        });
+        let majority = voters.len() / 2 + 1;
+        if there.len() >= majority {
+            return Ok(());
+        }
+        let silent: Vec<_> = silent.iter().map(ToString::to_string).collect();
+        Err(MembershipError::Refused(format!(
+            "the cluster would stop: {} of {} voters would answer, and a majority is {majority}. Bring back node {} first",
+            there.len(),
+            voters.len(),
+            silent.join(" or ")
+        )))
+    }
+
+    pub(crate) async fn demote(&self, id: NodeId) -> Changed {
+        let (_, membership) = leading(&self.local)?;
+        let member = membership
+            .get_node(&id)
+            .cloned()
+            .ok_or_else(|| not_a_member(id))?;
+        let mut voters: BTreeSet<NodeId> = membership.voter_ids().collect();
+        let is_voter = voters.remove(&id);
+        if is_voter {
+            if voters.is_empty() {
+                return Err(only_voter(id));
+            }
+            if id == self.local.node_id() {
+                return Err(MembershipError::IsLeader);
+            }
+            self.must_keep_a_majority(&voters)?;
+        }
+        if member.promotion != Promotion::default() {
+            // Otherwise the leader would promote the member, also one that has no vote yet.
+            let plain = Member {
+                promotion: Promotion::default(),
+                ..member
+            };
+            self.write(ChangeMembers::SetNodes([(id, plain)].into()), true)
+                .await?;
+        }
+        if !is_voter {
+            return Ok(self.applied.get());
+        }
+        self.write(ChangeMembers::RemoveVoters([id].into()), true)
+            .await
+    }
+
+    /// Replaces a member in one change of the voters, so that there are never fewer voters than
+    /// before.
+    pub(crate) async fn replace(&self, Replacement { old, new }: Replacement) -> Changed {
+        let (_, membership) = leading(&self.local)?;
+        let leaving = membership
+            .get_node(&old)
+            .cloned()
+            .ok_or_else(|| not_a_member(old))?;
+        if old == new {
+            return Err(MembershipError::Refused(format!(
+                "node {old} cannot replace itself"
+            )));
+        }
+        if membership.get_node(&new).is_none() {
+            let how = "let it join first, with an invitation from `curfew cluster invite`";
+            return Err(MembershipError::NotAMember(format!(
+                "node {new} is not a member: {how}"
+            )));
+        }
+        if is_joint(&membership) {
+            return Err(MembershipError::UnderWay);
+        }
+        if old == self.local.node_id() {
+            return Err(MembershipError::IsLeader);
+        }
+        let mut voters: BTreeSet<NodeId> = membership.voter_ids().collect();
+        if !voters.contains(&new) {
+            self.must_have_caught_up(new).await?;
+        }
+        voters.remove(&old);
+        voters.insert(new);
+        self.must_keep_a_majority(&voters)?;
+        self.retire(old, leaving.store_uuid).await?;
+        if membership.voter_ids().any(|voter| voter == old) {
+            return self
+                .write(ChangeMembers::ReplaceAllVoters(voters), false)
+                .await;
+        }
+        self.write(ChangeMembers::ReplaceAllVoters(voters), false)
+            .await?;
+        self.write(ChangeMembers::RemoveNodes([old].into()), false)
+            .await
+    }
+
+    /// Retires the id first, so that no other disk is accepted under it, whatever fails afterwards.
+    /// Peers still talk to the node until the membership drops it, so that its vote for its own
+    /// removal counts.
+    pub(crate) async fn remove(&self, id: NodeId) -> Changed {
+        let (_, membership) = leading(&self.local)?;
+        let member = membership
+            .get_node(&id)
+            .cloned()
+            .ok_or_else(|| not_a_member(id))?;
+        let mut voters: BTreeSet<NodeId> = membership.voter_ids().collect();
+        let is_voter = voters.remove(&id);
+        if is_voter && voters.is_empty() {
+            return Err(only_voter(id));
+        }
+        if id == self.local.node_id() {
+            return Err(MembershipError::IsLeader);
+        }
+        if is_voter {
+            self.must_keep_a_majority(&voters)?;
+        }
+        self.retire(id, member.store_uuid).await?;
+        let change = if is_voter {
+            ChangeMembers::RemoveVoters([id].into())
+        } else {
+            ChangeMembers::RemoveNodes([id].into())
+        };
+        self.write(change, false).await
+    }
+
+    /// Removes the former node of a machine on which a new node asks for admission.
+    pub(crate) async fn remove_former_self(
+        &self,
+        new: &Arrival<'_>,
+    ) -> Result<(), MembershipError> {
+        for id in former_selves(&self.local, &self.monitor, new).await? {
+            tracing::info!(
+                target: LOG_TARGET,
+                node = id,
+                peer = new.peer,
+                "a new node takes the place of a member that had its address and does not answer"
+            );
+            self.remove(id).await?;
+        }
+        Ok(())
+    }
+
+    async fn retire(&self, node_id: NodeId, store_uuid: StoreUuid) -> Result<(), MembershipError> {
+        let retire = Command::RetireNode(RetireNode {
+            node_id,
+            store_uuid,
+        });
+        match self
+            .writes
+            .propose(dice::command_id(), retire)
+            .await?
+            .outcome
+        {
+            Outcome::Refused(_) => Err(MembershipError::Refused(
+                "this cluster has removed as many nodes as it can remember".to_owned(),
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Finishes a change of the voters that an earlier leader has begun. Between the two steps of
+    /// such a change, the cluster needs a majority of the old voters and a majority of the new
+    /// ones.
+    pub(crate) async fn finish_change(&self) {
+        let Ok((raft, membership)) = leading(&self.local) else {
+            return;
+        };
+        let is_committed = raft
+            .metrics()
+            .borrow_watched()
+            .committed_membership_config
+            .log_id()
+            == membership.log_id();
+        let Some(voters) = membership
+            .membership()
+            .get_joint_config()
+            .last()
+            .filter(|_| is_joint(&membership) && is_committed)
+        else {
+            return;
+        };
+        match self
+            .write(ChangeMembers::ReplaceAllVoters(voters.clone()), false)
+            .await
+        {
+            Ok(index) => {
+                tracing::info!(target: LOG_TARGET, index, ?voters, "finished a change of the membership")
+            }
+            Err(error) => {
+                tracing::debug!(target: LOG_TARGET, %error, "a change of the membership is not finished yet")
+            }
+        }
+    }
+
+    /// Writes a membership, and waits a limited time for the result. The write runs in its own
+    /// task: a change of the voters has two steps, and a caller that stops waiting must not end the
+    /// change between them.
+    pub(crate) async fn write(
+        &self,
+        change: ChangeMembers<NodeId, Member>,
+        retain: bool,
+    ) -> Changed {
+        let raft = self
+            .local
+            .raft()
+            .cloned()
+            .ok_or(MembershipError::NoLeader)?;
+        let turn = self
+            .turn
+            .clone()
+            .try_lock_owned()
+            .map_err(|_| MembershipError::UnderWay)?;
+        let writing = tokio::spawn(async move {
+            let written = raft.change_membership(change, retain).await;
+            drop(turn);
+            written
+        });
+        concluded(timeout(CHANGE, writing).await)
+    }
+
+    /// Raises the format level of the cluster to the newest one that all members know, if this node
+    /// leads. No member joins meanwhile, so none can be older than the level.
+    pub(crate) async fn raise_level(&self) {
+        let Ok(_turn) = self.turn.try_lock() else {
+            return;
+        };
+        let present = (self.local.view.read().cluster()).map(|facts| facts.format_level);
+        let level = self.local.common_protocol();
+        if !self.local.is_leader()
+            || level <= LAST_UNRECORDED_LEVEL
+            || present.is_none_or(|present| present >= level)
+        {
+            return;
+        }
+        let raise = Command::RaiseLevel(level);
+        match self.writes.propose(dice::command_id(), raise).await {
+            Ok(_) => tracing::info!(
+                target: LOG_TARGET,
+                level,
+                "all members know a newer format level; the cluster uses it from now on"
+            ),
+            Err(error) => {
+                tracing::debug!(target: LOG_TARGET, %error, "the format level was not raised; the leader tries again")
+            }
+        }
+    }
+
+    /// `key` is the key that the member uses for TLS. It is recorded if the membership has none.
+    /// The handshake has already refused a member whose key differs from the recorded one.
+    pub(crate) async fn set_addresses(
+        &self,
+        id: NodeId,
+        key: NodeKeyHash,
+        addresses: Addresses,
+    ) -> Changed {
+        check_addresses(&addresses.peer, &addresses.api)?;
+        let (_, membership) = leading(&self.local)?;
+        let known = membership
+            .get_node(&id)
+            .cloned()
+            .ok_or_else(|| not_a_member(id))?;
+        let member = Member {
+            peer: addresses.peer,
+            api: addresses.api,
+            key: Some(key),
+            ..known.clone()
+        };
+        if member == known {
+            return Ok(self.applied.get());
+        }
+        self.write(ChangeMembers::SetNodes([(id, member)].into()), true)
+            .await
+    }
+}
+
+const CHANGE: Duration = Duration::from_millis(CHANGE_TIMEOUT_MS);
+
+/// Whether a change of the voters is between its two steps (joint consensus).
+fn is_joint(membership: &openraft::type_config::alias::StoredMembershipOf<Engine>) -> bool {
+    membership.membership().get_joint_config().len() > 1
+}
+
+type MembershipWritten =
+    Result<ClientWriteResponse<Engine>, RaftError<Engine, ClientWriteError<Engine>>>;
+
+fn concluded(written: Result<Result<MembershipWritten, JoinError>, TimedOut>) -> Changed {
+    match written {
+        Ok(Ok(Ok(response))) => Ok(response.log_id.index()),
+        Ok(Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))))) => {
+            Err(MembershipError::NoLeader)
+        }
+        Ok(Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error))))) => {
+            Err(refusal(&error))
+        }
+        Ok(Ok(Err(_)) | Err(_)) | Err(_) => Err(MembershipError::Unknown),
+    }
+}
+
+fn refusal(
+    error: &ChangeMembershipError<
+        openraft::type_config::alias::CommittedLeaderIdOf<Engine>,
+        NodeId,
+    >,
+) -> MembershipError {
+    match error {
+        ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_) => {
+            MembershipError::UnderWay
+        }
+        other => MembershipError::Refused(other.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::propose::{NotDone, ProposeError};
+    use crate::raft::engine::types::encode_membership;
+    use crate::raft::testing::{Plan, TestNode, wait_for};
+    use curfew_core::domain::AuditRecord;
+    use curfew_store::MEMBERSHIP_BYTES_MAX;
+    use openraft::Membership;
+    use std::collections::BTreeMap;
+
+    #[test]
+    fn peer_address_needs_host_and_port() {
+        for good in ["10.0.0.4:7402", "node-4.example:7402", "[::1]:7402"] {
+            assert_eq!(check_addresses(good, ""), Ok(()), "{good}");
+        }
+        for wrong in [
+            "",
+            "7402",
+            ":7402",
+            "node-4.example",
+            "node-4.example:0",
+            "node-4.example:x",
+        ] {
+            assert!(check_addresses(wrong, "").is_err(), "{wrong:?}");
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn silent_learner_is_not_promoted() {
+        let leader = TestNode::alone(Plan::new(1)).await;
+        let learner = TestNode::joining(Plan::new(2), &leader).await;
+        leader
+            .cluster
+            .add_learner(learner.new_member())
+            .await
+            .expect("added");
+        leader
+            .cluster
+            .promote(2)
+            .await
+            .expect("a learner that answers is promoted");
+        leader.cluster.remove(2).await.expect("removed");
+        let silent = TestNode::joining(Plan::new(3), &leader).await;
+        leader
+            .cluster
+            .add_learner(silent.new_member())
+            .await
+            .expect("added");
+        silent.cluster.shutdown().await.expect("stopped");
+        drop(silent);
+        wait_for("the learner is silent", || {
+            leader
+                .cluster
+                .0
+                .monitor
+                .facts()
+                .iter()
+                .any(|member| member.node_id == 3 && !member.reachable)
+        })
+        .await;
+        let refused = leader
+            .cluster
+            .promote(3)
+            .await
+            .expect_err("refused")
+            .to_string();
+        assert!(refused.contains("does not answer"), "{refused}");
+        leader.start_session().await.expect("the cluster goes on");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn demoted_learner_waits_for_no_vote() {
+        let leader = TestNode::alone(Plan::new(1)).await;
+        let learner = TestNode::joining(Plan::new(2), &leader).await;
+        let (cluster, local) = (&leader.cluster, &leader.cluster.0.local);
+        let added = cluster.add_learner(learner.new_member()).await;
+        added.expect("added");
+        let invited = Member {
+            promotion: Promotion::WithAnother(()),
+            ..local.member(2).expect("a member")
+        };
+        let change = ChangeMembers::SetNodes([(2, invited)].into());
+        let raft = local.raft().expect("it runs");
+        raft.change_membership(change, true).await.expect("changed");
+        let promotion = || local.member(2).map(|member| member.promotion);
+        wait_for("node 2 waits for its vote", || {
+            promotion() == Some(Promotion::WithAnother(()))
+        })
+        .await;
+        cluster.demote(2).await.expect("demoted");
+        wait_for("only the operator promotes node 2", || {
+            promotion() == Some(Promotion::ByOperator(()))
+        })
+        .await;
+    }
+
+    async fn cluster_of(ids: std::ops::RangeInclusive<NodeId>) -> Vec<TestNode> {
+        let nodes = TestNode::together(ids.map(Plan::new).collect()).await;
+        wait_for("node 1 leads", || nodes[0].cluster.is_leader()).await;
+        nodes
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn change_that_loses_the_majority_is_refused() {
+        let nodes = cluster_of(1..=3).await;
+        nodes[2].cluster.shutdown().await.expect("stopped");
+        let facts = || nodes[0].cluster.0.monitor.facts();
+        wait_for("node 3 is silent", || {
+            facts()
+                .iter()
+                .any(|member| member.node_id == 3 && !member.reachable)
+        })
+        .await;
+        for refused in [
+            nodes[0].cluster.remove(2).await,
+            nodes[0].cluster.demote(2).await,
+        ] {
+            let refused = refused.expect_err("refused").to_string();
+            assert!(
+                refused.contains("a majority is 2. Bring back node 3"),
+                "{refused}"
+            );
+        }
+        nodes[0]
+            .cluster
+            .remove(3)
+            .await
+            .expect("the silent node can go");
+        nodes[0].start_session().await.expect("the cluster goes on");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn removed_node_still_writes_its_last_calls() {
+        let nodes = cluster_of(1..=3).await;
+        let audit = || {
+            nodes[2].cluster.propose(
+                dice::command_id(),
+                Command::Audit(vec![AuditRecord::default()]),
+            )
+        };
+        nodes[2].cluster.remove(3).await.expect("removed");
+        assert_eq!(
+            audit().await.map(|done| done.outcome),
+            Ok(Outcome::Count(1))
+        );
+        assert_eq!(
+            nodes[2].start_session().await,
+            Err(ProposeError::NotDone(NotDone::Removed)),
+            "nothing else"
+        );
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn node_takes_the_place_of_another() {
+        let nodes = cluster_of(1..=3).await;
+        let unknown = nodes[0]
+            .cluster
+            .replace(3, 4)
+            .await
+            .expect_err("refused")
+            .to_string();
+        assert!(
+            unknown.contains("node 4 is not a member: let it join first"),
+            "{unknown}"
+        );
+        let new = TestNode::joining(Plan::new(4), &nodes[0]).await;
+        nodes[0]
+            .cluster
+            .add_learner(new.new_member())
+            .await
+            .expect("added");
+        nodes[1].cluster.replace(3, 4).await.expect("replaced");
+        let voters = || {
+            nodes[0]
+                .cluster
+                .0
+                .local
+                .committed_membership()
+                .map(|stored| stored.voter_ids().collect::<Vec<_>>())
+        };
+        wait_for("node 4 has the vote of node 3", || {
+            voters() == Some(vec![1, 2, 4])
+        })
+        .await;
+        assert!(nodes[0].cluster.0.local.member(3).is_none());
+        let refused = nodes[2].start_session().await;
+        assert_eq!(
+            refused,
+            Err(ProposeError::NotDone(NotDone::Removed)),
+            "a removed node says so at once"
+        );
+        nodes[0].cluster.demote(4).await.expect("demoted");
+        assert_eq!(voters(), Some(vec![1, 2]));
+        assert!(
+            nodes[0].cluster.0.local.member(4).is_some(),
+            "it keeps its copy"
+        );
+    }
+
+    /// The state that an earlier leader leaves when it fails between the two steps.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn leader_finishes_a_joint_membership() {
+        let leader = TestNode::alone(Plan::new(1)).await;
+        let learner = TestNode::joining(Plan::new(2), &leader).await;
+        leader
+            .cluster
+            .add_learner(learner.new_member())
+            .await
+            .expect("added");
+        let raft = leader.cluster.0.local.raft().expect("it runs");
+        let nodes: BTreeMap<NodeId, Member> = {
+            let metrics = raft.metrics().borrow_watched().clone();
+            metrics
+                .membership_config
+                .nodes()
+                .map(|(id, member)| (*id, member.clone()))
+                .collect()
+        };
+        let joint =
+            Membership::new(vec![[1].into(), [1, 2].into()], nodes).expect("a joint membership");
+        raft.append_membership(joint, openraft::EntryPayload::Blank, [])
+            .await
+            .expect("written");
+        let voters = || {
+            leader
+                .cluster
+                .0
+                .local
+                .committed_membership()
+                .map(|stored| stored.membership().get_joint_config().clone())
+        };
+        wait_for("the membership is uniform", || {
+            voters() == Some(vec![[1, 2].into()])
+        })
+        .await;
+    }
+
+    #[test]
+    fn the_largest_membership_fits_into_the_store() {
+        let longest = format!("{}:65535", "a".repeat(ADDRESS_MAX_BYTES - 6));
+        let key = Some(NodeKeyHash([255; 32]));
+        let member = Member {
+            peer: longest.clone(),
+            api: longest.clone(),
+            store_uuid: StoreUuid([255; 16]),
+            key,
+            promotion: Promotion::WithAnother(()),
+        };
+        assert!(
+            check_addresses(&longest, &longest).is_ok()
+                && check_addresses(&longest, &format!("a{longest}")).is_err()
+        );
+        let ids = (0..MEMBERS_MAX as NodeId).map(|n| NodeId::MAX - n);
+        let nodes: BTreeMap<NodeId, Member> = ids.clone().map(|id| (id, member.clone())).collect();
+        let joint = Membership::new(vec![ids.clone().collect(), ids.skip(1).collect()], nodes)
+            .expect("a joint membership");
+        assert!(encode_membership(&joint).len() <= MEMBERSHIP_BYTES_MAX);
+    }
+}

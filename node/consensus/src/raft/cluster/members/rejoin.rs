@@ -1,0 +1,161 @@
+//! How an empty node with the settings of a member comes back, for example a pod that has lost its
+//! volume.
+//!
+//! Its old id can never be used again, so it must join under a new one. The cluster secret alone
+//! does not make the node a member. So an operator admits it with one command,
+//! `curfew cluster admit`. That command creates an invitation whose secret follows from the cluster
+//! secret and from `node.id` in the settings. The empty node knows both. It asks for admission with
+//! that invitation until it exists.
+
+use crate::raft::cluster::membership_error::{Changed, MembershipError};
+use crate::raft::cluster::writes::Writes;
+use crate::raft::peers::join::invitation_code::InvitationCode;
+use crate::raft::peers::join::{Admitted, Applicant, JoinError, ask_once};
+use crate::raft::peers::local::Local;
+use curfew_base::clock::wait::{Deadline, sleep};
+use curfew_base::dice;
+use curfew_base::secret::AdmissionSecret;
+use curfew_core::command::{Command, CreateInvitation, Outcome};
+use curfew_core::domain::{ClusterId, InvitationId, LogIndex, NodeId};
+use std::time::Duration;
+
+/// How long a member waits for the empty node, milliseconds.
+const ARRIVAL_MAX_MS: u64 = 10_000;
+/// How long the invitation is valid, milliseconds. The command revokes it earlier.
+const INVITATION_LIFE_MS: u64 = 60_000;
+/// Milliseconds between two checks of the invitation.
+const LOOK_INTERVAL_MS: u64 = 50;
+
+fn code(
+    AdmissionSecret { id, secret }: AdmissionSecret,
+    cluster: ClusterId,
+    addresses: Vec<String>,
+) -> InvitationCode {
+    InvitationCode {
+        cluster,
+        id: InvitationId(id),
+        secret,
+        addresses,
+    }
+}
+
+/// Admits the empty node that has this id in its settings. Also returns its new id.
+pub(crate) async fn admit(
+    local: &Local,
+    writes: &Writes,
+    id: NodeId,
+    by: String,
+) -> Result<(LogIndex, NodeId), MembershipError> {
+    let cluster = local.cluster_id().ok_or(MembershipError::NoLeader)?;
+    let secret = local
+        .secret
+        .admission_secrets(id)
+        .into_iter()
+        .next()
+        .ok_or(MembershipError::NoLeader)?;
+    let invitation = code(secret, cluster, Vec::new());
+    // An earlier command may have been interrupted.
+    close(writes, invitation.id).await?;
+    let create = CreateInvitation {
+        id: invitation.id,
+        hash: invitation.hash(),
+        uses: 1,
+        life_ms: INVITATION_LIFE_MS,
+        by,
+    };
+    if let Outcome::Refused(_) = writes
+        .propose(dice::command_id(), Command::CreateInvitation(create))
+        .await?
+        .outcome
+    {
+        return Err(MembershipError::Refused(
+            "the cluster has too many invitations: revoke one, then run this again".to_owned(),
+        ));
+    }
+    let arrived = arrival(local, invitation.id).await;
+    let index = close(writes, invitation.id).await?;
+    arrived.map(|new| (index, new)).ok_or_else(|| {
+        MembershipError::Refused(format!(
+            "no empty node with node.id = {id} was admitted: start it with its settings and an empty data directory, then run this again. If it \
+             runs, its log says why"
+        ))
+    })
+}
+
+/// Waits until a node has used the invitation. Returns its id.
+async fn arrival(local: &Local, id: InvitationId) -> Option<NodeId> {
+    let deadline = Deadline::after(Duration::from_millis(ARRIVAL_MAX_MS));
+    while !deadline.has_passed() {
+        let store = local
+            .view
+            .read()
+            .invitation(id)
+            .and_then(|invitation| invitation.used_by.first().copied());
+        let member = store.and_then(|store| {
+            local
+                .members()
+                .into_iter()
+                .find(|(_, known)| *known == store)
+        });
+        if let Some((id, _)) = member {
+            return Some(id);
+        }
+        sleep(Duration::from_millis(LOOK_INTERVAL_MS)).await;
+    }
+    None
+}
+
+/// Revokes the invitation, so that only one node can use it, and only now.
+async fn close(writes: &Writes, id: InvitationId) -> Changed {
+    Ok(writes
+        .propose(dice::command_id(), Command::RevokeInvitation(id))
+        .await?
+        .index)
+}
+
+/// On the empty node: asks the members once. `None` if no operator has admitted it yet.
+pub(crate) async fn ask_to_join(local: &Local) -> Result<Option<Admitted>, JoinError> {
+    let Some(cluster) = local.former_cluster.answered() else {
+        return Ok(None);
+    };
+    let settings = &local.settings;
+    let others = settings
+        .peers
+        .iter()
+        .filter(|peer| peer.node_id != settings.node_id)
+        .map(|peer| peer.peer.clone());
+    let addresses: Vec<_> = others.chain(settings.join.iter().cloned()).collect();
+    let applicant = Applicant {
+        store_uuid: local.store_uuid(),
+        peer: settings.advertised.peer.clone(),
+        api: settings.advertised.api.clone(),
+    };
+    for secret in local.secret.admission_secrets(settings.node_id) {
+        if let Some(admitted) = ask_once(
+            &code(secret, cluster, addresses.clone()),
+            &applicant,
+            &local.tls,
+        )
+        .await?
+        {
+            let members = admitted
+                .members
+                .into_iter()
+                .filter(|member| *member != settings.advertised.peer)
+                .collect();
+            return Ok(Some(Admitted {
+                members,
+                ..admitted
+            }));
+        }
+    }
+    Ok(None)
+}
+
+/// What an operator does to let this empty node join.
+pub(crate) fn advice(local: &Local) -> String {
+    format!(
+        "to let this empty node join, run `curfew cluster admit {}` on a member",
+        local.node_id()
+    )
+}

@@ -1,0 +1,112 @@
+//! The reads that wait for a read-index round. Rounds overlap, so a read need not wait for the end of
+//! one that began before it. This type does no I/O.
+
+use crate::raft::cluster::gather::{Pickup, Pickups};
+use curfew_core::domain::LogIndex;
+use std::collections::VecDeque;
+use tokio::sync::oneshot;
+
+/// How many reads may wait here. As many again may wait in the channel before it.
+pub(crate) const WAITERS_MAX: usize = 16_384;
+
+/// Gets the read index that this node has applied.
+pub(crate) type Waiter = oneshot::Sender<(LogIndex, Pickup)>;
+
+/// The waiting reads, oldest first.
+#[derive(Default)]
+pub(crate) struct Barriers {
+    /// Each with the number of the first round that begins after it.
+    waiting: VecDeque<(u64, Waiter)>,
+    next_round: u64,
+    /// Whether a read may have no running round that began after it.
+    needs_round: bool,
+}
+
+impl Barriers {
+    pub(crate) fn has_room(&self) -> bool {
+        self.waiting.len() < WAITERS_MAX
+    }
+
+    pub(crate) fn needs_round(&self) -> bool {
+        self.needs_round
+    }
+
+    pub(crate) fn add(&mut self, waiter: Waiter) {
+        self.waiting.push_back((self.next_round, waiter));
+        self.needs_round = true;
+    }
+
+    /// Returns the number of a round that begins now.
+    pub(crate) fn begin_round(&mut self) -> u64 {
+        self.needs_round = false;
+        self.next_round += 1;
+        self.next_round - 1
+    }
+
+    /// Releases the reads that came before the round began, and no others (G2).
+    pub(crate) fn round_succeeded(&mut self, round: u64, index: LogIndex) -> Pickups {
+        let (pickups, pickup) = Pickups::new();
+        while let Some((_, waiter)) = self.waiting.pop_front_if(|(first, _)| *first <= round) {
+            let _ = waiter.send((index, pickup.clone()));
+        }
+        self.needs_round &= !self.waiting.is_empty();
+        pickups
+    }
+
+    /// Forgets the reads that have given up. The others need another round.
+    pub(crate) fn round_failed(&mut self) {
+        self.waiting.retain(|(_, waiter)| !waiter.is_closed());
+        self.needs_round = !self.waiting.is_empty();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(barriers: &mut Barriers) -> impl FnMut() -> Option<LogIndex> + use<> {
+        let (waiter, mut answer) = oneshot::channel();
+        barriers.add(waiter);
+        move || answer.try_recv().ok().map(|(index, _)| index)
+    }
+
+    #[test]
+    fn g2_earlier_round_releases_no_later_read() {
+        let mut barriers = Barriers::default();
+        let mut early = read(&mut barriers);
+        let first = barriers.begin_round();
+        let mut late = read(&mut barriers);
+        let pickups = barriers.round_succeeded(first, 7);
+        assert!(!pickups.are_done());
+        assert_eq!((early(), late()), (Some(7), None));
+        assert!(barriers.needs_round() && pickups.are_done());
+    }
+
+    #[test]
+    fn later_round_overtakes_a_stuck_one() {
+        let mut barriers = Barriers::default();
+        let mut answer = read(&mut barriers);
+        let (_stuck, later) = (barriers.begin_round(), barriers.begin_round());
+        barriers.round_succeeded(later, 9);
+        assert_eq!(answer(), Some(9));
+        barriers.round_failed();
+        assert!(!barriers.needs_round());
+    }
+
+    #[test]
+    fn waiting_reads_are_bounded_while_rounds_fail() {
+        let (mut barriers, mut kept) = (Barriers::default(), Vec::new());
+        for _ in 0..3 {
+            while barriers.has_room() {
+                kept.push(read(&mut barriers));
+            }
+            barriers.begin_round();
+            barriers.round_failed();
+            assert!(barriers.needs_round());
+        }
+        assert_eq!(kept.len(), WAITERS_MAX);
+        drop(kept);
+        barriers.round_failed();
+        assert!(barriers.has_room() && !barriers.needs_round());
+    }
+}

@@ -1,0 +1,358 @@
+//! Read barriers and freshness. One loop of read-index rounds serves both; the rounds may overlap.
+//!
+//! In each round this node asks the leader for its read index, at a time `t0` of its own clock.
+//! When this node has applied that index, every strict read that has waited since before `t0` may
+//! read the state, and the node is fresh as of `t0`. Freshness counts from the request, never from
+//! the response (G2, G3).
+
+mod barriers;
+pub(crate) mod pair_read;
+pub(crate) mod read_index;
+
+use super::gather::Pickups;
+use crate::raft::engine::state_machine::AppliedIndex;
+use crate::raft::peers::local::Local;
+use arc_swap::ArcSwapOption;
+use barriers::{Barriers, WAITERS_MAX, Waiter};
+use curfew_base::clock::wait::{Deadline, ticks, timeout, timeout_at};
+use curfew_base::clock::{BootTime, ClockReading, DRIFT_PPM};
+use curfew_core::domain::{LogIndex, NodeId};
+use futures::StreamExt as _;
+use futures::future::OptionFuture;
+use futures::stream::FuturesUnordered;
+use read_index::ReadIndexRounds;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+
+/// How long a strict read may wait for its barrier, milliseconds.
+const BARRIER_WAIT_MS: u64 = 2_000;
+/// How many rounds may run at the same time.
+const ROUNDS_MAX: usize = 64;
+/// How many rounds reads may begin within one round trip. A read waits for that share of it longer.
+const ROUNDS_PER_TRIP: u64 = 16;
+/// The least time between two rounds that overlap, milliseconds. Within one LAN a round ends sooner, and
+/// the reads that came meanwhile share the next one.
+const OVERLAP_MIN_MS: u64 = 2;
+/// How long to wait after a failed round while reads are waiting, milliseconds.
+const ROUND_RETRY_MS: u64 = 20;
+
+/// Why a barrier failed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum BarrierError {
+    /// No leader or no majority responded in time.
+    #[error("no majority responded in time")]
+    Stale,
+    /// Too many reads wait.
+    #[error("too many reads wait for a barrier")]
+    Overloaded,
+    /// The cluster may have been off for more than 30 days, and does not know the time yet.
+    #[error("the clocks are not confirmed after a long outage")]
+    ClockUnconfirmed,
+}
+
+/// Why this node did not reach an index.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum CatchUpError {
+    /// The leader has not committed that index.
+    #[error("the position is beyond the end of the log")]
+    Ahead,
+    /// This node did not reach the index in time.
+    #[error("this node did not reach the position in time")]
+    TimedOut,
+}
+
+/// Reads of the replicated state.
+pub(crate) struct Reads {
+    local: Arc<Local>,
+    applied: AppliedIndex,
+    pub(crate) rounds: ReadIndexRounds,
+    lease: ArcSwapOption<Lease>,
+    waiters: mpsc::Sender<Waiter>,
+}
+
+impl Reads {
+    /// Also starts the task that runs the rounds.
+    pub(crate) fn start(rounds: ReadIndexRounds) -> Arc<Self> {
+        let (waiters, waiting) = mpsc::channel(WAITERS_MAX);
+        let (local, applied) = (rounds.local.clone(), rounds.applied.clone());
+        let reads = Arc::new(Self {
+            local,
+            applied,
+            rounds,
+            lease: ArcSwapOption::empty(),
+            waiters,
+        });
+        tokio::spawn(refresh(reads.clone(), waiting));
+        reads
+    }
+
+    /// The last log index that this node has applied.
+    pub(crate) fn applied(&self) -> LogIndex {
+        self.applied.get()
+    }
+
+    /// How fresh this node is. The caller must take the reading before it reads the state, never
+    /// after.
+    pub(crate) fn freshness_at(&self, reading: ClockReading) -> Freshness {
+        // A node whose data contradicts the cluster knows nothing for sure.
+        let lease = self.lease.load();
+        let lease = lease
+            .as_deref()
+            .filter(|_| self.local.contradiction.why().is_none());
+        Lease::judge(lease, reading, self.max_staleness_ms())
+    }
+
+    /// The leader, if this node is fresh. With pre-vote, openraft still names a leader that has
+    /// died without a successor. Only freshness shows that the leader is alive.
+    pub(crate) fn leader_heard(&self) -> Option<NodeId> {
+        let fresh = self.freshness_at(self.local.clock.reading()).fresh;
+        self.local.leader().filter(|_| fresh)
+    }
+
+    fn max_staleness_ms(&self) -> u64 {
+        self.local.view.read().policy().max_staleness_ms
+    }
+
+    /// Waits until this node has applied every write that was acknowledged before the call.
+    pub(crate) async fn barrier(&self) -> Result<LogIndex, BarrierError> {
+        if self.local.time.outage().is_some() {
+            return Err(BarrierError::ClockUnconfirmed);
+        }
+        if self.is_alone() && self.freshness_at(self.local.clock.reading()).fresh {
+            return Ok(self.applied.get());
+        }
+        let (reply, answer) = oneshot::channel();
+        self.waiters
+            .try_send(reply)
+            .map_err(|_| BarrierError::Overloaded)?;
+        match timeout(Duration::from_millis(BARRIER_WAIT_MS), answer).await {
+            Ok(Ok((index, _pickup))) => Ok(index),
+            Ok(Err(_)) | Err(_) => Err(BarrierError::Stale),
+        }
+    }
+
+    /// Whether this node leads and the cluster has no other node. Then each write is applied here
+    /// before it is acknowledged.
+    fn is_alone(&self) -> bool {
+        let membership = self.local.effective_membership();
+        membership.is_some_and(|stored| stored.nodes().take(2).count() == 1)
+            && self.local.is_leader()
+    }
+
+    /// Waits until this node has applied `index`. If it has not yet, a barrier first finds out
+    /// whether the leader has that index at all.
+    pub(crate) async fn caught_up(
+        &self,
+        index: LogIndex,
+        within: Duration,
+    ) -> Result<(), CatchUpError> {
+        if self.applied.get() >= index {
+            return Ok(());
+        }
+        let reach = async {
+            // A barrier that ends below the index proves that the index was not committed when we
+            // asked.
+            match self.barrier().await {
+                Ok(_) if self.applied.get() >= index => Ok(()),
+                Ok(_) => Err(CatchUpError::Ahead),
+                Err(_) => {
+                    self.applied.at_least(index).await;
+                    Ok(())
+                }
+            }
+        };
+        timeout(within, reach)
+            .await
+            .unwrap_or(Err(CatchUpError::TimedOut))
+    }
+}
+
+/// Runs rounds without end: one per refresh interval, and more while reads are waiting.
+async fn refresh(reads: Arc<Reads>, mut waiters: mpsc::Receiver<Waiter>) {
+    let after_ms = |ms| Deadline::after(Duration::from_millis(ms));
+    let mut tick = ticks(Duration::from_millis(
+        reads.local.settings.refresh_interval_ms,
+    ));
+    let (mut barriers, mut rounds) = (Barriers::default(), FuturesUnordered::new());
+    // When reads may begin the next round, and the round that gave the lease.
+    let (mut next_due, mut leased) = (after_ms(0), None);
+    // The readers of the last round, if no other one runs. The next may begin as soon as they all go on.
+    let mut readers: Option<Pickups> = None;
+    let run = async |round: u64| {
+        let question = Question::new(reads.local.clock.reading(), reads.max_staleness_ms());
+        (round, question, reads.rounds.run().await)
+    };
+    loop {
+        let has_room = rounds.len() < ROUNDS_MAX;
+        let mut is_due = false;
+        tokio::select! {
+            Some((round, question, index)) = rounds.next() => {
+                if let Some(index) = index {
+                    if leased < Some(round) {
+                        let lease = Question::answered(question, index, reads.applied.get());
+                        reads.lease.store(lease.map(Arc::new));
+                        leased = Some(round);
+                    }
+                    readers = Some(barriers.round_succeeded(round, index)).filter(|_| rounds.is_empty());
+                } else if leased < Some(round) {
+                    // No later round has released its reads.
+                    barriers.round_failed();
+                    next_due = after_ms(ROUND_RETRY_MS);
+                }
+            }
+            // While a round is needed anyway, further reads need not wake this task.
+            waiter = waiters.recv(), if !barriers.needs_round() && barriers.has_room() => match waiter {
+                Some(waiter) => barriers.add(waiter),
+                None => return,
+            },
+            Some(()) = OptionFuture::from(readers.as_mut().map(Pickups::done)), if barriers.needs_round() => {}
+            () = tick.next(), if has_room => is_due = true,
+            _ = timeout_at(next_due, std::future::pending::<()>()), if has_room && barriers.needs_round() => {}
+        }
+        while barriers.has_room()
+            && let Ok(waiter) = waiters.try_recv()
+        {
+            barriers.add(waiter);
+        }
+        let may_begin = readers.as_ref().is_some_and(Pickups::are_done) || next_due.has_passed();
+        if is_due || barriers.needs_round() && may_begin && rounds.len() < ROUNDS_MAX {
+            readers = None;
+            rounds.push(run(barriers.begin_round()));
+            let share_ms = reads.local.farthest_voter_ms() / ROUNDS_PER_TRIP;
+            next_due = after_ms(share_ms.max(OVERLAP_MIN_MS));
+        }
+    }
+}
+
+// The lease: how long a node may answer reads from its own state (G2, G3). It does no I/O; readings
+// of the node's clock are arguments.
+//
+// A lease counts from the moment at which the node sent its read-index request, not from the
+// response. The types enforce this: a [`Lease`] comes only from a [`Question`] that was made at
+// that moment, and only after the node has applied the index in the response. The simulation
+// `cluster-tests/lease` runs the same code in a loop of its own.
+
+/// How old the knowledge of this node is, and whether it is fresh enough for a `local` read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Freshness {
+    /// Whether this node may answer a `local` read.
+    pub fresh: bool,
+    /// Milliseconds since the last moment at which this node provably knew every acknowledged
+    /// write; `u64::MAX` before the first one.
+    pub staleness_ms: u64,
+    /// The `max_staleness` in force, milliseconds.
+    pub max_staleness_ms: u64,
+}
+
+/// A read-index request that is about to be sent.
+#[derive(Clone, Copy, Debug)]
+pub struct Question {
+    asked: ClockReading,
+    max_staleness_ms: u64,
+}
+
+impl Question {
+    /// Takes the clock reading and the bound from before the request is sent. So a lease never
+    /// relies on a later time or a later bound.
+    #[must_use]
+    pub fn new(asked: ClockReading, max_staleness_ms: u64) -> Self {
+        Self {
+            asked,
+            max_staleness_ms,
+        }
+    }
+
+    /// The lease that a response with `read_index` gives. `applied` is the last index that is
+    /// visible here and published to the feed. `None` while it is below `read_index`.
+    #[must_use]
+    pub fn answered(self, read_index: LogIndex, applied: LogIndex) -> Option<Lease> {
+        let Self {
+            asked,
+            max_staleness_ms,
+        } = self;
+        (applied >= read_index).then_some(Lease {
+            as_of: asked.boot,
+            jumps: asked.jumps,
+            max_staleness_ms,
+        })
+    }
+}
+
+/// A proof of freshness: the moment from which it counts, and the bound that was in force then.
+#[derive(Clone, Copy, Debug)]
+pub struct Lease {
+    as_of: BootTime,
+    jumps: u64,
+    max_staleness_ms: u64,
+}
+
+impl Lease {
+    /// How fresh a node with this lease, or without one, is at the reading `now`.
+    /// `max_staleness_ms` is the bound that the node knows now. The caller must read the state
+    /// after it took the reading, never before.
+    #[must_use]
+    pub fn judge(lease: Option<&Self>, now: ClockReading, max_staleness_ms: u64) -> Freshness {
+        let Some(lease) = lease else {
+            return Freshness {
+                fresh: false,
+                staleness_ms: u64::MAX,
+                max_staleness_ms,
+            };
+        };
+        let bound = lease.max_staleness_ms.min(max_staleness_ms);
+        let age_us = now.boot.us_since(lease.as_of);
+        // The clock of this node may run slower than another one, by up to twice the drift bound.
+        let age_us = age_us.saturating_add(age_us / (1_000_000 / (2 * DRIFT_PPM)));
+        let fresh = lease.jumps == now.jumps && age_us < bound.saturating_mul(1000);
+        Freshness {
+            fresh,
+            staleness_ms: age_us.div_ceil(1000),
+            max_staleness_ms: bound,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(boot_ms: u64, jumps: u64) -> ClockReading {
+        ClockReading {
+            boot: BootTime(boot_ms * 1000),
+            wall_ms: 0,
+            jumps,
+        }
+    }
+
+    #[test]
+    fn g3_freshness_ends_before_its_bound() {
+        let question = Question::new(at(10_000, 0), 2_000);
+        assert!(
+            question.answered(7, 6).is_none(),
+            "what was not applied proves nothing"
+        );
+        let lease = question.answered(7, 7).expect("a lease");
+        assert!(Lease::judge(Some(&lease), at(11_990, 0), 2_000).fresh);
+        assert!(
+            !Lease::judge(Some(&lease), at(11_999, 0), 2_000).fresh,
+            "the drift of the clocks is counted against us"
+        );
+        assert!(
+            !Lease::judge(Some(&lease), at(12_000, 0), 10_000).fresh,
+            "a lease keeps the bound it was gained under"
+        );
+        assert!(
+            !Lease::judge(Some(&lease), at(11_600, 0), 1_500).fresh,
+            "a lower bound binds at once"
+        );
+        assert!(
+            !Lease::judge(Some(&lease), at(10_001, 1), 2_000).fresh,
+            "after a jump of the wall nothing is known"
+        );
+        assert!(
+            !Lease::judge(None, at(10_001, 0), 2_000).fresh,
+            "a restarted node has proven nothing"
+        );
+    }
+}

@@ -1,0 +1,404 @@
+//! The status of a node and of its cluster.
+
+pub(crate) mod tolerance;
+
+use super::followers::FollowerCounts;
+use super::leadership::{LeaderSeen, Leadership};
+use super::members::announce::Announcer;
+use super::members::forming::Forming;
+use super::monitor::{MEMBERS_TIMEOUT_MS, MemberMonitor, is_reachable};
+use super::reads::{Freshness, Reads};
+use crate::raft::engine::types::Engine;
+use crate::raft::peers::calls::Calls;
+use crate::raft::peers::local::{Local, RELEASE};
+use crate::raft::peers::wire::{
+    Answered, BackupStatus, MemberFacts, MemberHealth, NodeFacts, PROTOCOL, PeerRequest,
+};
+use curfew_core::codec::TICKETS_LEVEL;
+use curfew_core::domain::{ClusterId, LogIndex, Moment, NodeId, StoreUuid};
+use curfew_store::Stats;
+use futures::future::{join, join_all};
+use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
+use openraft::type_config::alias::LogIdOf;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use tolerance::failure_tolerance;
+
+/// The role of a node in Raft.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Role {
+    /// It leads.
+    Leader,
+    /// It follows.
+    Follower,
+    /// It campaigns to become the leader.
+    Candidate,
+    /// It receives the log and has no vote.
+    Learner,
+    /// It has stopped.
+    Shutdown,
+}
+
+/// A member as one node sees it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct MemberStatus {
+    /// Its id.
+    pub node_id: NodeId,
+    /// Leader, follower or learner, as far as this node knows.
+    pub role: Role,
+    /// Whether it votes.
+    pub voter: bool,
+    /// Address of its peer listener.
+    pub peer: String,
+    /// Address of its API listener.
+    pub api: String,
+    /// The id of its store.
+    pub store_uuid: StoreUuid,
+    /// Whether it has acknowledged the leader within the last second, or a little earlier at a
+    /// distance. If the leader could not be asked: whether it answers this node.
+    pub reachable: Option<bool>,
+    /// When it was last heard, by cluster time; `None` while it answers, or if that is not known.
+    pub unreachable_since: Option<Moment>,
+    /// The last index at which its log is known to match the leader's.
+    pub matched_index: Option<LogIndex>,
+    /// Milliseconds since it last acknowledged the leader.
+    pub lag_ms: Option<u64>,
+    /// How far its wall clock is ahead of the leader's, milliseconds.
+    pub clock_offset_ms: Option<i64>,
+    /// The round trip to it from the node that reports this, microseconds.
+    pub round_trip_us: Option<u64>,
+    /// Its release.
+    pub version: Option<String>,
+    /// The ids of the cluster secrets that it last announced. The first one wraps keys.
+    pub secret_ids: Option<Vec<[u8; 8]>>,
+    /// Whether it is fresh. `fresh`, `staleness_ms` and `backups` are `None` when the member did
+    /// not answer.
+    pub fresh: Option<bool>,
+    /// The maximum age of its state, milliseconds.
+    pub staleness_ms: Option<u64>,
+    /// Its backups.
+    pub backups: Option<BackupStatus>,
+    /// Its readiness and its certificates. `None` also if it has an earlier release.
+    pub health: Option<MemberHealth>,
+}
+
+/// The status of one node.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct NodeStatus {
+    /// Its role in Raft.
+    pub role: Role,
+    /// The last index of its log.
+    pub last_log_index: Option<LogIndex>,
+    /// The last index that it knows to be committed.
+    pub committed_index: Option<LogIndex>,
+    /// The last index that it has applied.
+    pub applied_index: Option<LogIndex>,
+    /// The last index of its newest snapshot.
+    pub snapshot_index: Option<LogIndex>,
+    /// The last index that was purged from its log.
+    pub purged_index: Option<LogIndex>,
+    /// How fresh it is.
+    pub freshness: Freshness,
+    /// The last applied index of the state that the digest covers.
+    pub digest_index: LogIndex,
+    /// The digest of its state.
+    pub digest: [u8; 32],
+    /// Its release.
+    pub version: &'static str,
+    /// Seconds since it started.
+    pub uptime_seconds: u64,
+}
+
+/// The cluster as one node sees it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ClusterStatus {
+    /// The id of the cluster, once it has formed.
+    pub cluster_id: Option<ClusterId>,
+    /// The node that reports this.
+    pub node_id: NodeId,
+    /// The leader, if the node knows one.
+    pub leader: Option<NodeId>,
+    /// The current term.
+    pub term: u64,
+    /// The leaders that this node has seen since it started, the newest first.
+    pub recent_leaders: Vec<LeaderSeen>,
+    /// How many more voters may fail before no majority is left; `None` when the leader could not
+    /// be asked.
+    pub failure_tolerance: Option<usize>,
+    /// The members that run an earlier release, or that this node has never heard. Until they run
+    /// this release, the cluster writes nothing that they could not read.
+    pub earlier_releases: Vec<NodeId>,
+    /// How much longer than within one LAN the loss of the leader may take, milliseconds.
+    pub leader_change_added_ms: u64,
+    /// All members.
+    pub members: Vec<MemberStatus>,
+    /// The status of the node that reports this.
+    pub node: NodeStatus,
+    /// Why there is no cluster yet, or why this node takes no part in it.
+    pub waiting_for: Option<String>,
+}
+
+type HealthSource = Box<dyn Fn() -> Option<MemberHealth> + Send + Sync>;
+
+/// Reports the status of this node and of the cluster.
+pub(crate) struct StatusReporter {
+    pub(crate) local: Arc<Local>,
+    pub(crate) calls: Arc<Calls>,
+    pub(crate) reads: Arc<Reads>,
+    pub(crate) monitor: Arc<MemberMonitor>,
+    pub(crate) forming: Arc<Forming>,
+    pub(crate) leadership: Arc<Leadership>,
+    pub(crate) announcer: Arc<Announcer>,
+    pub(crate) followers: Arc<FollowerCounts>,
+    pub(crate) backups: Mutex<BackupStatus>,
+    pub(crate) health: OnceLock<HealthSource>,
+}
+
+impl StatusReporter {
+    pub(crate) async fn cluster(&self) -> ClusterStatus {
+        let leader = self.reads.leader_heard();
+        let facts = self.monitor.facts_of(leader).await;
+        let tolerance = |facts: &Vec<MemberFacts>| {
+            let membership = self.local.effective_membership()?;
+            Some(failure_tolerance(
+                membership.membership().get_joint_config(),
+                |id| is_reachable(facts, id),
+            ))
+        };
+        let members = self.member_statuses(leader, facts.as_deref());
+        ClusterStatus {
+            cluster_id: self.local.cluster_id(),
+            node_id: self.local.node_id(),
+            leader,
+            term: self.term(),
+            recent_leaders: self.leadership.recent_leaders(),
+            failure_tolerance: facts.as_ref().and_then(tolerance),
+            earlier_releases: self.local.earlier_releases(),
+            leader_change_added_ms: super::timers::leader_change_added_ms(&self.local),
+            members: join_all(
+                members
+                    .into_iter()
+                    .map(|member| self.with_its_facts(member)),
+            )
+            .await,
+            node: self.node(),
+            waiting_for: self.why_apart(),
+        }
+    }
+
+    /// Adds what a member knows about itself. A member that does not answer the leader is not
+    /// asked.
+    async fn with_its_facts(&self, member: MemberStatus) -> MemberStatus {
+        let (facts, health) = if member.node_id == self.local.node_id() {
+            (Some(self.facts()), self.health(PROTOCOL))
+        } else if member.reachable == Some(false) {
+            (None, None)
+        } else {
+            let ask = |request| self.calls.ask(member.node_id, request, MEMBERS_TIMEOUT_MS);
+            match join(ask(PeerRequest::Facts(())), ask(PeerRequest::Health(()))).await {
+                (Ok(Answered::Facts(facts)), Ok(Answered::Health(health))) => (Some(facts), health),
+                (Ok(Answered::Facts(facts)), _) => (Some(facts), None),
+                _ => (None, None),
+            }
+        };
+        // Without a word from the leader, this answer decides.
+        let reachable = member.reachable.or(Some(facts.is_some()));
+        let Some(NodeFacts {
+            fresh,
+            staleness_ms,
+            backups,
+        }) = facts
+        else {
+            return MemberStatus {
+                reachable,
+                ..member
+            };
+        };
+        MemberStatus {
+            fresh: Some(fresh),
+            staleness_ms,
+            backups: Some(backups),
+            health,
+            reachable,
+            unreachable_since: member
+                .unreachable_since
+                .filter(|_| member.reachable.is_some()),
+            ..member
+        }
+    }
+
+    /// When a member was last heard. `known` is what the leader knows about it, if the leader has
+    /// answered. A new leader has never heard a member that failed before the election. Then this
+    /// node's own knowledge counts, or else the election.
+    fn last_heard(&self, id: NodeId, known: Option<&MemberFacts>) -> Option<Moment> {
+        let here = || {
+            let heard_at = self.followers.last_counts().heard_at(id)?;
+            Some(self.local.clock.boot().ms_since(heard_at))
+        };
+        match known.and_then(|known| known.lag_ms).or_else(here) {
+            Some(ms_ago) => Some(Moment(self.local.time.now().0.saturating_sub(ms_ago))),
+            None => known.and(
+                self.leadership
+                    .recent_leaders()
+                    .first()
+                    .map(|leader| leader.at),
+            ),
+        }
+    }
+
+    /// How many voters the cluster has. On the leader, also how many more of them may fail.
+    pub(crate) fn voters(&self) -> (usize, Option<usize>) {
+        let Some(membership) = self.local.effective_membership() else {
+            return (0, None);
+        };
+        let facts = self.local.is_leader().then(|| self.monitor.facts());
+        let tolerance = facts.map(|facts| {
+            failure_tolerance(membership.membership().get_joint_config(), |id| {
+                is_reachable(&facts, id)
+            })
+        });
+        (membership.voter_ids().count(), tolerance)
+    }
+
+    /// The health of this node, as far as a member with this protocol can read it.
+    pub(crate) fn health(&self, protocol: u32) -> Option<MemberHealth> {
+        let seconds = Stats::get(&self.local.store.health.stats().full_in_seconds);
+        Some(MemberHealth {
+            disk_full_in_seconds: (seconds > 0 && protocol >= TICKETS_LEVEL).then_some(seconds),
+            ..self.health.get()?()?
+        })
+    }
+
+    /// What this node knows about itself.
+    pub(crate) fn facts(&self) -> NodeFacts {
+        let Freshness {
+            fresh,
+            staleness_ms,
+            ..
+        } = self.reads.freshness_at(self.local.clock.reading());
+        let backups = self
+            .backups
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
+        NodeFacts {
+            fresh,
+            staleness_ms: Some(staleness_ms).filter(|ms| *ms != u64::MAX),
+            backups,
+        }
+    }
+
+    /// Why no cluster has formed yet. In a formed cluster: the wrong address of this node, the
+    /// refused handshakes, or that no other member answers. This may explain why this node is not
+    /// fresh.
+    fn why_apart(&self) -> Option<String> {
+        if self.local.cluster_id().is_none() {
+            return self.forming.waiting_for();
+        }
+        let fresh = self.reads.freshness_at(self.local.clock.reading()).fresh;
+        if fresh {
+            None
+        } else {
+            self.announcer
+                .problem()
+                .or_else(|| self.local.refusals())
+                .or_else(|| self.announcer.silence())
+        }
+    }
+
+    pub(crate) fn term(&self) -> u64 {
+        self.local
+            .raft()
+            .map_or(0, |raft| raft.metrics().borrow_watched().current_term)
+    }
+
+    fn member_statuses(
+        &self,
+        leader: Option<NodeId>,
+        facts: Option<&[MemberFacts]>,
+    ) -> Vec<MemberStatus> {
+        let Some(membership) = self.local.effective_membership() else {
+            return Vec::new();
+        };
+        let voters: Vec<_> = membership.voter_ids().collect();
+        let status = membership.nodes().map(|(id, member)| {
+            let known = facts.and_then(|facts| facts.iter().find(|one| one.node_id == *id));
+            let announced = self.local.announced(*id);
+            let voter = voters.contains(id);
+            let role = match (leader == Some(*id), voter) {
+                (true, _) => Role::Leader,
+                (false, true) => Role::Follower,
+                (false, false) => Role::Learner,
+            };
+            let answers = known.map_or(*id == self.local.node_id(), |one| one.reachable);
+            MemberStatus {
+                node_id: *id,
+                role,
+                voter,
+                peer: member.peer.clone(),
+                api: member.api.clone(),
+                store_uuid: member.store_uuid,
+                reachable: known.map(|one| one.reachable),
+                unreachable_since: self.last_heard(*id, known).filter(|_| !answers),
+                matched_index: known.and_then(|one| one.matched),
+                lag_ms: known.and_then(|one| one.lag_ms),
+                round_trip_us: self.local.round_trips.us_to(*id),
+                clock_offset_ms: known.and_then(|one| one.clock_offset_ms),
+                version: known
+                    .and_then(|one| one.release.clone())
+                    .or_else(|| announced.as_ref().map(|one| one.release.clone())),
+                secret_ids: known
+                    .and_then(|one| one.secret_ids.clone())
+                    .or_else(|| announced.map(|one| one.secret_ids)),
+                fresh: None,
+                staleness_ms: None,
+                backups: None,
+                health: None,
+            }
+        });
+        status.collect()
+    }
+
+    pub(crate) fn node(&self) -> NodeStatus {
+        let freshness = self.reads.freshness_at(self.local.clock.reading());
+        let (digest_index, digest) = {
+            let state = self.local.view.read();
+            (state.last_applied(), state.digest())
+        };
+        let uptime_seconds = self.local.clock.boot().ms_since(self.local.started) / 1000;
+        let metrics = self
+            .local
+            .raft()
+            .map(|raft| raft.metrics().borrow_watched().clone());
+        let index = |id: Option<LogIdOf<Engine>>| id.map(|id| id.index());
+        NodeStatus {
+            role: metrics
+                .as_ref()
+                .map_or(Role::Learner, |metrics| role(metrics.state)),
+            last_log_index: metrics.as_ref().and_then(|metrics| metrics.last_log_index),
+            committed_index: metrics
+                .as_ref()
+                .and_then(|metrics| index(metrics.local_committed)),
+            applied_index: metrics
+                .as_ref()
+                .and_then(|metrics| index(metrics.last_applied)),
+            snapshot_index: metrics.as_ref().and_then(|metrics| index(metrics.snapshot)),
+            purged_index: metrics.as_ref().and_then(|metrics| index(metrics.purged)),
+            freshness,
+            digest_index,
+            digest,
+            version: RELEASE,
+            uptime_seconds,
+        }
+    }
+}
+
+fn role(state: ServerState) -> Role {
+    match state {
+        ServerState::Leader => Role::Leader,
+        ServerState::Follower => Role::Follower,
+        ServerState::Candidate => Role::Candidate,
+        ServerState::Learner => Role::Learner,
+        ServerState::Shutdown => Role::Shutdown,
+    }
+}

@@ -1,0 +1,342 @@
+//! The periodic tasks of a node for its cluster: the first command, snapshots and purges, changes
+//! of the membership, and a transfer of the leadership when the node is not fit to lead.
+
+mod purge;
+
+use super::core::{ClusterCore, MakeInit};
+use super::leadership::disk_pace::DiskPace;
+use super::members::admission::InvitedLearners;
+use super::reads::Reads;
+use super::status::tolerance::ToleranceLog;
+use crate::raft::peers::local::Local;
+use curfew_base::clock::{BootTime, wait};
+use curfew_base::dice;
+use curfew_core::codec;
+use curfew_core::command::{Command, Init, Outcome};
+use curfew_store::Stats;
+use openraft::async_runtime::WatchReceiver;
+use purge::{clean_from, purge_log};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Milliseconds between two rounds of these tasks.
+const CHECK_INTERVAL_MS: u64 = 200;
+/// How long the leader waits for the node that has formed the cluster, before it makes the first
+/// command itself, milliseconds.
+const FORMER_SILENT_MAX_MS: u64 = 5_000;
+
+/// A snapshot is due when the log has this many bytes more than at the last one, whatever the number
+/// of entries. For a larger state, the log must also be as long as the last snapshot.
+const SNAPSHOT_LOG_BYTES_MIN: u64 = 256 << 20;
+/// The same on a disk with little free space.
+const SCARCE_LOG_BYTES_MIN: u64 = 8 << 20;
+
+/// How old the last entry may be before the leader writes another one that only carries the time,
+/// milliseconds (a day). After a restart, a cluster without recent entries looks as if it had been
+/// off.
+const LAST_ENTRY_AGE_MAX_MS: u64 = 24 * 3_600_000;
+
+/// Runs the tasks until this node stops.
+pub(crate) async fn run(core: Arc<ClusterCore>, init: MakeInit) {
+    let mut last_transfer = None;
+    let mut pace = DiskPace::default();
+    let mut last_snapshot = None;
+    let mut former_silent_since = None;
+    let mut learners = InvitedLearners::new(
+        core.local.clone(),
+        core.monitor.clone(),
+        core.changes.membership.clone(),
+    );
+    let mut tolerance = ToleranceLog::default();
+    loop {
+        wait::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
+        if core.local.is_draining() {
+            return;
+        }
+        first_command(&core, &init, &mut former_silent_since).await;
+        snapshot_when_due(&core.local, &mut last_snapshot).await;
+        purge_log(&core.local, &core.monitor).await;
+        core.changes.membership.finish_change().await;
+        learners.look_after().await;
+        tolerance.look(&core.local, &core.monitor);
+        core.changes.leadership.look_at_disk(&mut pace);
+        core.changes.transfer_if_unfit(&mut last_transfer).await;
+    }
+}
+
+/// Proposes what the leader has to record, until this node stops. A write may wait long for a slow
+/// disk, and [`run`] must notice such a disk.
+pub(crate) async fn record_when_due(core: Arc<ClusterCore>) {
+    let mut is_upgraded = false;
+    while !core.local.is_draining() {
+        wait::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
+        core.changes.membership.raise_level().await;
+        is_upgraded = is_upgraded || upgrade_format(&core.local).await;
+        bound_session_bytes(&core).await;
+        share_audit_log(&core).await;
+        record_time(&core).await;
+    }
+}
+
+/// Changes the data directory to the newest format, as soon as no member can go back to an earlier
+/// release. Returns whether it has that format.
+async fn upgrade_format(local: &Local) -> bool {
+    local.oldest_protocol() >= codec::FORMAT_4_LEVEL
+        && local.store.health.writable()
+        && local.store.log.upgrade_format().await.is_ok()
+}
+
+/// Makes the first command, if the cluster has none and it is the task of this node.
+async fn first_command(
+    core: &ClusterCore,
+    init: &MakeInit,
+    former_silent_since: &mut Option<BootTime>,
+) {
+    let Some(cluster) = core.local.cluster_id() else {
+        return;
+    };
+    if core.local.view.read().cluster().is_some() || !makes_first_command(core, former_silent_since)
+    {
+        return;
+    }
+    // The command may be committed and not applied here yet. A second one would leave a useless
+    // root key on this node.
+    if core.reads.barrier().await.is_err() || core.local.view.read().cluster().is_some() {
+        return;
+    }
+    let (make, now) = (init.clone(), core.local.time.now());
+    // Generating RSA keys takes long, and this thread must send heartbeats.
+    let made = tokio::task::spawn_blocking(move || make(cluster, now)).await;
+    let init = match made.unwrap_or_else(|error| Err(error.to_string())) {
+        Ok(init) => Init {
+            format_level: core.local.common_protocol(),
+            ..init
+        },
+        Err(error) => {
+            return core.local.warn_of_peer(
+                "",
+                &error,
+                "the node could not prepare the first command of the cluster",
+            );
+        }
+    };
+    match core
+        .writes
+        .propose(dice::command_id(), Command::Init(init))
+        .await
+    {
+        Ok(done) if done.outcome == Outcome::Done(()) => {
+            tracing::info!(%cluster, index = done.index, "the cluster is ready")
+        }
+        Ok(_) => {}
+        Err(error) => core.local.warn_of_peer(
+            "",
+            &error.to_string(),
+            "the first command of the cluster was not committed",
+        ),
+    }
+}
+
+/// Whether this node makes the first command. The node that makes it also gets the root API key.
+/// Operators expect the key on the node with the lowest id, which has formed the cluster, but
+/// another node may lead. The leader makes the command only if the node with the lowest id stays
+/// silent.
+fn makes_first_command(core: &ClusterCore, former_silent_since: &mut Option<BootTime>) -> bool {
+    let former = core.local.members().into_iter().map(|(id, _)| id).min();
+    if former.is_none_or(|former| former == core.local.node_id()) {
+        return former.is_some();
+    }
+    let is_heard = core
+        .monitor
+        .facts()
+        .iter()
+        .any(|one| Some(one.node_id) == former && one.reachable);
+    if !core.local.is_leader() || is_heard {
+        *former_silent_since = None;
+        return false;
+    }
+    let now = core.local.clock.boot();
+    now.ms_since(*former_silent_since.get_or_insert(now)) >= FORMER_SILENT_MAX_MS
+}
+
+/// Begins to bound the bytes of the sessions, if this node leads a cluster that needs the bound.
+async fn bound_session_bytes(core: &ClusterCore) {
+    if !core.local.is_leader() || !core.local.view.read().should_bound_session_bytes() {
+        return;
+    }
+    let bound = Command::BoundSessionBytes(core.local.view.read().session_bytes_average());
+    if let Err(error) = core.writes.propose(dice::command_id(), bound).await {
+        let what =
+            "the cluster could not set the memory limit for sessions; the leader tries again";
+        core.local.warn_of_peer("", &error.to_string(), what);
+    }
+}
+
+/// Gives each kind of call its own share of the audit log, as soon as all members can do that.
+async fn share_audit_log(core: &ClusterCore) {
+    let share = Command::ShareAuditLog(());
+    let is_due = core.local.is_leader() && {
+        let state = core.local.view.read();
+        state.cluster().is_some() && state.must_share_audit_log()
+    };
+    if is_due
+        && core.local.writable_level() >= codec::level_of(&share)
+        && let Err(error) = core.writes.propose(dice::command_id(), share).await
+    {
+        tracing::debug!(%error, "the audit log is not shared by kind yet; the leader tries again");
+    }
+}
+
+/// Records the time in the log of a cluster that has no other writes.
+async fn record_time(core: &ClusterCore) {
+    if !core.local.is_leader() || !core.local.time.is_common() {
+        return;
+    }
+    let now = core.local.time.now();
+    let is_due = {
+        let state = core.local.view.read();
+        state.cluster().is_some() && now.ms_since(state.last_at()) > LAST_ENTRY_AGE_MAX_MS
+    };
+    if is_due && let Err(error) = core.writes.carry_time().await {
+        tracing::debug!(%error, "the time was not recorded in the log; the leader tries again");
+    }
+}
+
+/// Asks openraft for snapshots. Its own policy counts only entries, and would write a large state
+/// again and again. After a theft, the snapshot must not have the stolen keys any more.
+async fn snapshot_when_due(local: &Local, last_snapshot: &mut Option<u64>) {
+    let Some(raft) = local.raft() else { return };
+    let (applied, snapshot) = {
+        let metrics = raft.metrics();
+        let metrics = metrics.borrow_watched();
+        (
+            metrics.last_applied.map_or(0, |at| at.index()),
+            metrics.snapshot.map_or(0, |at| at.index()),
+        )
+    };
+    let rows = {
+        let state = local.view.read();
+        state.active_sessions() + state.tombstones()
+    };
+    let settings = &local.settings;
+    let due = settings
+        .snapshot_min_entries
+        .max(rows.saturating_mul(settings.snapshot_state_share_percent) / 100);
+    let asked = last_snapshot.unwrap_or(0).max(snapshot);
+    let is_log_long = || {
+        let newest = local.store.snapshots.newest().map_or(0, |file| file.len());
+        local.store.log.bytes_after(asked) >= SNAPSHOT_LOG_BYTES_MIN.max(newest)
+    };
+    let frees_space = || {
+        let disk = &local.store.health;
+        let rows_bytes = Stats::get(&disk.stats().rows_bytes);
+        let has_shrunk =
+            (local.store.snapshots.newest()).is_some_and(|file| file.is_oversized(rows_bytes));
+        let is_log_in_the_way = disk.is_space_scarce()
+            && local.store.log.bytes_after(snapshot) >= SCARCE_LOG_BYTES_MIN.max(rows_bytes);
+        disk.has_room_for_snapshot() && (has_shrunk || is_log_in_the_way)
+    };
+    let is_clean_due =
+        || clean_from(local).is_some_and(|clean| snapshot < clean && clean <= applied);
+    if applied >= asked + due
+        || applied > asked && (is_clean_due() || is_log_long() || frees_space())
+    {
+        *last_snapshot = Some(applied);
+        if let Err(error) = raft.trigger().snapshot().await {
+            tracing::warn!(%error, "the node could not request a snapshot");
+        }
+    }
+}
+
+/// How often a node stores which entries the members have acknowledged, milliseconds.
+const DISKS_INTERVAL_MS: u64 = 5_000;
+
+/// Stores what this node knows about the disks of the members, while the node is up to date. It
+/// stores a new start of a member at once, and acknowledged entries every few seconds.
+pub(crate) async fn keep_disk_history(local: Arc<Local>, reads: Arc<Reads>) {
+    let mut last = local.clock.boot();
+    while !local.is_draining() {
+        wait::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
+        let now = local.clock.boot();
+        let is_due = now.ms_since(last) >= DISKS_INTERVAL_MS || local.disks.is_outdated();
+        if is_due && reads.freshness_at(local.clock.reading()).fresh {
+            last = now;
+            let local = local.clone();
+            let _ = tokio::task::spawn_blocking(move || local.disks.keep()).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::testing::{PATIENCE, Plan, TestNode, root_key_of, wait_for};
+    use curfew_base::clock::Clock;
+    use curfew_core::domain::{NodeId, SecretHash};
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    /// Forms a cluster of three, and moves the leadership to node 2. A node can make the root key
+    /// only when its flag is set.
+    async fn led_by_node_2() -> (Vec<TestNode>, [Arc<AtomicBool>; 3]) {
+        let can_init = [(); 3].map(|()| Arc::new(AtomicBool::new(false)));
+        let plans = (1..).zip(&can_init);
+        let plans = plans.map(|(id, flag)| Plan::new(id).can_init(flag.clone()));
+        let nodes = TestNode::forming(plans.collect()).await;
+        // On a busy machine, an election can come between. Then the transfer says that it failed.
+        let moved = async {
+            while !nodes[1].cluster.is_leader() {
+                if nodes[1].cluster.transfer(Some(2)).await.is_err() {
+                    wait::sleep(Duration::from_millis(20)).await;
+                }
+            }
+        };
+        wait::timeout(PATIENCE, moved).await.expect("node 2 leads");
+        (nodes, can_init)
+    }
+
+    /// Lets the nodes with these flags make the root key. Returns its hash, as `node` knows it.
+    async fn root_key(node: &TestNode, can_init: &[Arc<AtomicBool>]) -> Option<SecretHash> {
+        for flag in can_init {
+            flag.store(true, Ordering::Relaxed);
+        }
+        let is_ready = || node.cluster.view().read().cluster().is_some();
+        wait_for("the cluster is ready", is_ready).await;
+        node.cluster.view().read().root_key().copied()
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn idle_cluster_records_the_time_each_day() {
+        let (clock, hands) = Clock::manual();
+        let node = TestNode::alone(Plan::new(1).clock(clock)).await;
+        let last_at = || node.cluster.view().read().last_at();
+        let before = last_at();
+        hands.advance_ms(LAST_ENTRY_AGE_MAX_MS + 1);
+        wait_for("an entry has the new time", || {
+            last_at().ms_since(before) > LAST_ENTRY_AGE_MAX_MS
+        })
+        .await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn first_node_makes_root_key_though_another_leads() {
+        let (nodes, can_init) = led_by_node_2().await;
+        assert_eq!(root_key(&nodes[1], &can_init).await, Some(root_key_of(1)));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn leader_makes_root_key_if_first_node_stops() {
+        let (nodes, can_init) = led_by_node_2().await;
+        let term = nodes[1].cluster.status().await.term;
+        nodes[0].cluster.drain().await;
+        nodes[0].cluster.shutdown().await.expect("stopped");
+        let key = root_key(&nodes[1], &can_init[1..]).await;
+        // The leader waits for seconds. On a busy machine, node 3 may win an election meanwhile.
+        let status = nodes[1].cluster.status().await;
+        let leaders = status.recent_leaders.iter().filter(|it| it.term >= term);
+        let leaders: Vec<NodeId> = leaders.map(|it| it.node_id).collect();
+        assert!(
+            leaders.iter().any(|id| key == Some(root_key_of(*id))),
+            "none of the leaders {leaders:?} made the root key"
+        );
+    }
+}

@@ -1,0 +1,398 @@
+//! The writes that wait to be proposed or forwarded. Each queue has a task that empties it in
+//! batches.
+
+use crate::raft::cluster::gather::{BatchUnderWay, Pickup, ResultsPending};
+use crate::raft::engine::types::{BATCH_BYTES_MAX, Engine, Proposal};
+use crate::raft::peers::calls::{CallError, Calls};
+use crate::raft::peers::local::Local;
+use crate::raft::peers::wire::{
+    Answered, NOT_DONE_DISK_FULL, NOT_DONE_NO_LEADER, NOT_DONE_OVERLOADED, NOT_DONE_REMOVED,
+    NOT_DONE_UNHEARD, NOT_DONE_UNREADABLE, PROTOCOL, PeerRequest, ProposalResult, Proposed,
+    REFUSED_NOT_MEMBER, WireError,
+};
+use bytes::Bytes;
+use curfew_core::codec;
+use curfew_core::command::{Command, Request};
+use futures::{FutureExt as _, StreamExt};
+use openraft::error::ClientWriteError;
+use openraft::raft::WriteResult;
+use std::sync::Arc;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+
+const LOG_TARGET: &str = "curfew_consensus::raft::cluster::write_queues";
+
+/// How long the leader may take for a batch of forwarded writes, milliseconds.
+pub(crate) const FORWARD_TIMEOUT_MS: u64 = 5_000;
+/// How many writes may wait to be proposed or forwarded. Further ones are refused.
+const WRITES_WAITING_MAX: usize = 8_192;
+/// How much the writes of a queue may have together until they have their results, in KiB. Further
+/// ones are refused.
+const WRITES_WAITING_KIB_MAX: usize = 64 << 10;
+/// How many writes are sent in one batch, unless they have more than [`BATCH_BYTES_MAX`].
+const BATCH_MAX: usize = 512;
+/// When this many writes wait, they gather no longer. In larger batches all callers would wait for Raft
+/// together, and the threads that answer them would have nothing to do meanwhile.
+const BATCH_ENOUGH: usize = 96;
+
+/// An encoded request.
+pub(crate) struct Submission {
+    body: Bytes,
+    reply: Reply,
+}
+
+/// The channel for the result of a write, and the room that the write has until then.
+struct Reply {
+    ended: oneshot::Sender<(EndedWrite, Option<Pickup>)>,
+    /// Set when the write goes into a batch.
+    pickup: Option<Pickup>,
+    _room: OwnedSemaphorePermit,
+}
+
+impl Reply {
+    /// Sends the result. Does nothing if the caller has stopped waiting.
+    fn send(self, ended: impl Into<EndedWrite>) {
+        let _ = self.ended.send((ended.into(), self.pickup));
+    }
+}
+
+/// The result of a write. `lease_bound_ms` is the largest `max_staleness` that the leader knew,
+/// milliseconds; 0 if this node leads.
+pub(crate) struct EndedWrite {
+    pub(crate) ending: ProposalResult,
+    pub(crate) lease_bound_ms: u64,
+}
+
+impl From<ProposalResult> for EndedWrite {
+    fn from(ending: ProposalResult) -> Self {
+        Self {
+            ending,
+            lease_bound_ms: 0,
+        }
+    }
+}
+
+/// Writes that wait for the same task.
+pub(crate) struct WriteQueue {
+    waiting: mpsc::Sender<Submission>,
+    room: Arc<Semaphore>,
+    hurry: Arc<Notify>,
+}
+
+/// The end of a [`WriteQueue`] from which its task takes the writes.
+pub(crate) struct WaitingWrites {
+    pub(crate) waiting: mpsc::Receiver<Submission>,
+    hurry: Arc<Notify>,
+    /// The last batch that the task has sent.
+    under_way: Option<BatchUnderWay>,
+}
+
+impl WriteQueue {
+    pub(crate) fn new() -> (Self, WaitingWrites) {
+        let (waiting, queue) = mpsc::channel(WRITES_WAITING_MAX);
+        let room = Arc::new(Semaphore::new(WRITES_WAITING_KIB_MAX));
+        let hurry = Arc::new(Notify::new());
+        let queue = WaitingWrites {
+            waiting: queue,
+            hurry: hurry.clone(),
+            under_way: None,
+        };
+        (
+            Self {
+                waiting,
+                room,
+                hurry,
+            },
+            queue,
+        )
+    }
+
+    /// Queues an encoded request, and returns the wait for its result. Returns `None` if too much
+    /// waits already.
+    pub(crate) fn push(&self, body: Bytes) -> Option<impl Future<Output = EndedWrite> + use<>> {
+        let kib = u32::try_from(body.len() / 1024 + 1).ok()?;
+        let room = self.room.clone().try_acquire_many_owned(kib).ok()?;
+        let (ended, ending) = oneshot::channel();
+        let reply = Reply {
+            ended,
+            pickup: None,
+            _room: room,
+        };
+        self.waiting.try_send(Submission { body, reply }).ok()?;
+        if self.waiting.max_capacity() - self.waiting.capacity() == BATCH_ENOUGH {
+            self.hurry();
+        }
+        Some(ending.map(|ending| {
+            ending.map_or(ProposalResult::Unknown(()).into(), |(ended, _pickup)| ended)
+        }))
+    }
+
+    /// Lets the waiting writes go on without gathering further ones.
+    pub(crate) fn hurry(&self) {
+        self.hurry.notify_one();
+    }
+}
+
+impl WaitingWrites {
+    /// Moves the next writes into `writes`. Returns false when the queue is closed.
+    async fn take(&mut self, writes: &mut Vec<Submission>) -> bool {
+        if let Some(under_way) = self.under_way.take()
+            && self.waiting.len() < BATCH_ENOUGH
+        {
+            tokio::select! {
+                () = under_way.gather() => {}
+                () = self.hurry.notified() => {}
+            }
+        }
+        // A call to hurry was meant for the writes that are taken now.
+        let _ = self.hurry.notified().now_or_never();
+        self.waiting.recv_many(writes, BATCH_MAX).await > 0
+    }
+
+    /// Takes one batch from the beginning of `writes`.
+    fn batch(&mut self, writes: &mut Vec<Submission>) -> (Vec<Bytes>, BatchReplies) {
+        let (under_way, pickup, results) = BatchUnderWay::new();
+        self.under_way = Some(under_way);
+        let (bodies, replies) = writes
+            .drain(..fitting(writes))
+            .map(|one| {
+                let pickup = Some(pickup.clone());
+                (
+                    one.body,
+                    Reply {
+                        pickup,
+                        ..one.reply
+                    },
+                )
+            })
+            .unzip();
+        (
+            bodies,
+            BatchReplies {
+                replies,
+                _results: results,
+            },
+        )
+    }
+}
+
+/// The replies to the writes of a batch, in their order.
+struct BatchReplies {
+    replies: Vec<Reply>,
+    _results: ResultsPending,
+}
+
+/// The queues of local and of forwarded writes.
+pub(crate) struct WriteQueues {
+    pub(crate) here: WriteQueue,
+    pub(crate) forward: WriteQueue,
+}
+
+impl WriteQueues {
+    /// Also starts the tasks that empty the queues.
+    pub(crate) fn start(local: &Arc<Local>, calls: Arc<Calls>) -> Self {
+        let (here, to_propose) = WriteQueue::new();
+        let (forward, to_forward) = WriteQueue::new();
+        tokio::spawn(propose_waiting(local.clone(), to_propose));
+        tokio::spawn(forward_waiting(local.clone(), calls, to_forward));
+        Self { here, forward }
+    }
+}
+
+/// Stamps waiting writes with cluster time, and gives them to openraft in batches.
+async fn propose_waiting(local: Arc<Local>, mut queue: WaitingWrites) {
+    let mut batch = Vec::with_capacity(BATCH_MAX);
+    while queue.take(&mut batch).await {
+        let Some(raft) = local.raft() else { continue };
+        if !local.time.can_stamp() || !local.disks.has_served() {
+            // The first stamp sets the time of the whole cluster, so the leader must know the time.
+            // Before that, the leader must also record that it was up to date. Until then, the
+            // proposer tries again.
+            refuse(batch.drain(..), NOT_DONE_NO_LEADER);
+            continue;
+        }
+        if !local.store.health.writable() {
+            let growing = batch.extract_if(.., |one| needs_room(&one.body));
+            refuse(growing, NOT_DONE_DISK_FULL);
+        }
+        let level = local.writable_level();
+        if level < PROTOCOL {
+            // If no member is known to run an earlier release, the level rises within moments.
+            let code = if local.heard_protocol() < PROTOCOL {
+                NOT_DONE_UNREADABLE
+            } else {
+                NOT_DONE_UNHEARD
+            };
+            let unreadable = batch.extract_if(.., |one| !is_readable(&one.body, level));
+            refuse(unreadable, code);
+        }
+        let stamp = local.time.stamp();
+        while !batch.is_empty() {
+            let (bodies, replies) = queue.batch(&mut batch);
+            let proposals: Vec<_> = bodies
+                .iter()
+                .map(|body| Proposal::new(stamp, body))
+                .collect();
+            match raft.client_write_many(proposals).await {
+                Ok(results) => {
+                    tokio::spawn(send_endings(results, replies));
+                }
+                Err(_) if local.is_draining() => {}
+                Err(error) => {
+                    tracing::error!(target: LOG_TARGET, %error, "Raft accepts no more writes")
+                }
+            }
+        }
+    }
+}
+
+fn refuse(writes: impl Iterator<Item = Submission>, code: u8) {
+    writes.for_each(|one| one.reply.send(ProposalResult::NotDone(code)));
+}
+
+/// How many of the first writes go into one batch: until they have [`BATCH_BYTES_MAX`].
+fn fitting(writes: &[Submission]) -> usize {
+    let mut bytes = 0;
+    let last = writes.iter().position(|one| {
+        bytes += one.body.len();
+        bytes >= BATCH_BYTES_MAX
+    });
+    last.map_or(writes.len(), |last| last + 1)
+}
+
+async fn send_endings(
+    mut results: futures::stream::BoxStream<
+        'static,
+        Result<WriteResult<Engine>, openraft::error::Fatal<Engine>>,
+    >,
+    batch: BatchReplies,
+) {
+    for reply in batch.replies {
+        let ending = match results.next().await {
+            Some(Ok(Ok(written))) => ProposalResult::Done((written.response.0, written.response.1)),
+            Some(Ok(Err(error))) => refused(&error),
+            Some(Err(_)) | None => ProposalResult::Unknown(()),
+        };
+        reply.send(ending);
+    }
+}
+
+/// A discarded entry is not the same as `ForwardToLeader`: the entry may have been committed.
+fn refused(error: &ClientWriteError<Engine>) -> ProposalResult {
+    match error {
+        ClientWriteError::LogEntryDiscarded(_) => ProposalResult::Unknown(()),
+        ClientWriteError::ForwardToLeader(_) => ProposalResult::NotDone(NOT_DONE_NO_LEADER),
+        ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_) => {
+            ProposalResult::NotDone(NOT_DONE_OVERLOADED)
+        }
+    }
+}
+
+/// Sends waiting writes to the leader in batches. Several batches may be in flight.
+async fn forward_waiting(local: Arc<Local>, calls: Arc<Calls>, mut queue: WaitingWrites) {
+    let mut batch = Vec::with_capacity(BATCH_MAX);
+    while queue.take(&mut batch).await {
+        while !batch.is_empty() {
+            let (bodies, replies) = queue.batch(&mut batch);
+            tokio::spawn(forward(local.clone(), calls.clone(), bodies, replies));
+        }
+    }
+}
+
+async fn forward(local: Arc<Local>, calls: Arc<Calls>, bodies: Vec<Bytes>, batch: BatchReplies) {
+    let replies = batch.replies;
+    let all = |ending| Proposed {
+        endings: vec![ending; replies.len()],
+        lease_bound_ms: 0,
+    };
+    let not_done = |code| all(ProposalResult::NotDone(code));
+    let Proposed {
+        endings,
+        lease_bound_ms,
+    } = match local.leader() {
+        Some(leader) if leader != local.node_id() => match calls
+            .ask(leader, PeerRequest::Propose(bodies), FORWARD_TIMEOUT_MS)
+            .await
+        {
+            Ok(Answered::Propose(proposed)) => proposed,
+            Ok(Answered::Refused(refusal)) if refusal.code == REFUSED_NOT_MEMBER => {
+                not_done(NOT_DONE_REMOVED)
+            }
+            Err(CallError::NotSent(_, WireError::Removed(_))) => not_done(NOT_DONE_REMOVED),
+            Ok(_) | Err(CallError::NotSent(..)) => not_done(NOT_DONE_NO_LEADER),
+            Err(CallError::NoAnswer(_)) => all(ProposalResult::Unknown(())),
+        },
+        _ => not_done(NOT_DONE_NO_LEADER),
+    };
+    let mut endings = endings.into_iter();
+    for reply in replies {
+        let ending = endings.next().unwrap_or(ProposalResult::Unknown(()));
+        reply.send(EndedWrite {
+            ending,
+            lease_bound_ms,
+        });
+    }
+}
+
+/// Whether a full disk refuses the request. Requests that end sessions are always accepted.
+fn needs_room(body: &[u8]) -> bool {
+    codec::decode::<Request>(body).map_or(true, |request| grows(&request.command))
+}
+
+fn grows(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Start(_)
+            | Command::Patch(_)
+            | Command::Extend(_)
+            | Command::StoreSession(_)
+            | Command::PutData(_)
+    )
+}
+
+/// Whether members that know this format level can read a request. Decodes it only for members that
+/// are older than named levels.
+fn is_readable(body: &[u8], level: u32) -> bool {
+    match codec::named_level(body) {
+        Some(named) => named <= level,
+        None if level >= codec::LAST_UNRECORDED_LEVEL => true,
+        None => {
+            codec::decode::<Request>(body).is_ok_and(|request| codec::level_of(&request) <= level)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use curfew_core::domain::{CommandId, Moment};
+
+    #[test]
+    fn batch_ends_at_a_megabyte() {
+        let (queue, mut waiting) = WriteQueue::new();
+        for bytes in [10, BATCH_BYTES_MAX / 2, BATCH_BYTES_MAX, 10, 10] {
+            assert!(queue.push(Bytes::from(vec![0; bytes])).is_some());
+        }
+        let mut writes: Vec<_> = std::iter::from_fn(|| waiting.waiting.try_recv().ok()).collect();
+        assert_eq!(fitting(&writes), 3);
+        writes.drain(..3);
+        assert_eq!(fitting(&writes), 2);
+    }
+
+    #[test]
+    fn command_waits_until_every_member_can_read_it() {
+        let request = |command| {
+            codec::encode(&Request {
+                id: CommandId([1; 16]),
+                drawn_at: Moment(1),
+                command,
+                idempotency: None,
+                ticket: None,
+            })
+        };
+        let (old, new) = (
+            request(Command::Note(1)),
+            request(Command::ShareAuditLog(())),
+        );
+        assert!(is_readable(&old, 13) && is_readable(&new, 14) && !is_readable(&new, 13));
+    }
+}

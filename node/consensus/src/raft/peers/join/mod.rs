@@ -1,0 +1,623 @@
+//! How a new node and a member talk about an invitation, on the peer port and over TLS.
+//!
+//! First the member proves that it knows the hash of the invitation's secret. Then the new node
+//! sends the secret. The proof covers the TLS connection, so a relay between the two learns
+//! nothing. The new node receives its id, the cluster secrets, and the settings that it inherits.
+
+pub(crate) mod invitation_code;
+
+use super::handshake::{CONNECT_TIMEOUT_MS, HANDSHAKE_TIMEOUT_MS, connect};
+use super::local::{Local, RELEASE};
+use super::tls::{NodeKey, Secured, Tls};
+use super::wire::{
+    FRAME_MAX_BYTES, Frames, Inherited, Newcomer, WireError, frames, prepare, receive, send, within,
+};
+use aws_lc_rs::hmac;
+use bytes::Bytes;
+use curfew_base::clock::wait::{Deadline, sleep};
+use curfew_core::codec;
+use curfew_core::domain::{ClusterId, InvitationId, NodeId, NodeKeyHash, SecretHash, StoreUuid};
+use curfew_core::tagged;
+use futures::SinkExt as _;
+use invitation_code::{InvitationCode, hash_of};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpStream};
+
+/// How long a member may take to admit a new node, milliseconds. This includes a change of the
+/// membership, and a check that the new node can be reached.
+const ADMISSION_TIMEOUT_MS: u64 = 20_000;
+/// How long a new node keeps asking while no member can be reached.
+const UNREACHABLE_MAX: Duration = Duration::from_secs(10);
+/// How long a new node keeps asking while members respond but cannot admit it, for example during
+/// an election.
+const NOT_NOW_MAX: Duration = Duration::from_secs(60);
+/// The pause between two rounds of requests, milliseconds.
+const PAUSE_MS: u64 = 500;
+/// The first bytes of the message that the member authenticates.
+const LABEL: &[u8] = b"curfew join v1";
+
+/// The first message of the new node.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+struct Knock {
+    cluster: ClusterId,
+    invitation: InvitationId,
+    release: String,
+}
+
+tagged! {
+    /// The member's response to [`Knock`].
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    enum Greeting {
+        /// The proof that the member knows the invitation.
+        1 => Proof([u8; 32]),
+        /// The member cannot admit the node, and why.
+        2 => Refused(String),
+        /// The member does not know the invitation; another member may.
+        3 => Unknown(()),
+    }
+}
+
+/// What the new node sends after a valid proof.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Application {
+    secret: [u8; 32],
+    store_uuid: StoreUuid,
+    peer: String,
+    api: String,
+}
+
+tagged! {
+    /// The response to [`Application`]. After an admission, [`Inherited`] follows. Earlier releases
+    /// neither send nor read that message.
+    #[derive(Clone, PartialEq, Eq)]
+    pub(crate) enum Decision {
+        1 => Admitted(Admitted),
+        /// The node is refused, and why.
+        2 => Refused(String),
+        /// The node cannot be admitted at the moment, and must ask again.
+        3 => NotNow(String),
+    }
+}
+
+/// What a new node receives.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Admitted {
+    /// Its id.
+    pub node_id: NodeId,
+    /// The cluster secrets. The first one wraps keys.
+    pub secrets: Vec<Vec<u8>>,
+    /// The peer addresses of the other members.
+    pub members: Vec<String>,
+    /// The settings of the member that has admitted it. They are a message of their own.
+    #[serde(skip)]
+    pub inherited: Inherited,
+}
+
+fn prove(hash: &SecretHash, binding: &[u8; 32]) -> hmac::Tag {
+    let key = hmac::Key::new(hmac::HMAC_SHA256, &hash.0);
+    hmac::sign(&key, &[LABEL, binding].concat())
+}
+
+/// A new node that has shown the secret of its invitation.
+pub(crate) struct Guest {
+    frames: Frames,
+    pub(crate) newcomer: Newcomer,
+}
+
+/// Runs the exchange until both sides have proven themselves. `None` when the member has refused
+/// the node, and told it why.
+pub(crate) async fn greet(local: &Local, secured: Secured) -> Result<Option<Guest>, WireError> {
+    let Secured {
+        stream,
+        key,
+        binding,
+        ..
+    } = secured;
+    let mut frames = frames(stream);
+    let Knock {
+        cluster,
+        invitation,
+        ..
+    } = receive(&mut frames).await?;
+    let own = local.cluster_id();
+    if own != Some(cluster) {
+        let belongs = own.map_or_else(
+            || "no cluster yet".to_owned(),
+            |own| format!("cluster {own}"),
+        );
+        let why = format!(
+            "node {} belongs to {belongs}, and the invitation is from cluster {cluster}",
+            local.node_id()
+        );
+        return send(&mut frames, &Greeting::Refused(why))
+            .await
+            .map(|()| None);
+    }
+    let Some(hash) = local
+        .view
+        .read()
+        .invitation(invitation)
+        .map(|known| known.hash)
+    else {
+        return send(&mut frames, &Greeting::Unknown(()))
+            .await
+            .map(|()| None);
+    };
+    let proof = prove(&hash, &binding)
+        .as_ref()
+        .try_into()
+        .expect("HMAC-SHA256 has 32 bytes");
+    send(&mut frames, &Greeting::Proof(proof)).await?;
+    let Application {
+        secret,
+        store_uuid,
+        peer,
+        api,
+    } = receive(&mut frames).await?;
+    if hash_of(&secret) != hash {
+        return send(
+            &mut frames,
+            &Decision::Refused("the secret of the invitation is wrong".to_owned()),
+        )
+        .await
+        .map(|()| None);
+    }
+    frames.codec_mut().set_max_frame_length(FRAME_MAX_BYTES);
+    Ok(Some(Guest {
+        frames,
+        newcomer: Newcomer {
+            invitation,
+            store_uuid,
+            key,
+            peer,
+            api,
+        },
+    }))
+}
+
+impl Guest {
+    /// Sends the decision to the node.
+    pub(crate) async fn tell(mut self, local: &Local, decision: &Decision) {
+        let peer = &self.newcomer.peer;
+        match decision {
+            Decision::Admitted(admitted) => tracing::info!(
+                node = admitted.node_id,
+                peer,
+                "a new node has joined by invitation"
+            ),
+            Decision::Refused(reason) | Decision::NotNow(reason) => {
+                local.warn_of_peer(peer, reason, "a new node was not admitted")
+            }
+        }
+        if let Err(error) = decision.send(&mut self.frames).await {
+            local.warn_of_peer(
+                peer,
+                &error.to_string(),
+                "the decision did not reach the new node, which will ask again",
+            );
+        }
+    }
+}
+
+impl Decision {
+    /// Both messages of an admission go out in one write, so the new node gets both or neither.
+    async fn send(&self, frames: &mut Frames) -> Result<(), WireError> {
+        let Self::Admitted(admitted) = self else {
+            return send(frames, self).await;
+        };
+        frames.feed(Bytes::from(codec::encode(self))).await?;
+        send(frames, &admitted.inherited).await
+    }
+
+    /// Admits the node that has this store, if the membership names it.
+    pub(crate) fn by_membership(local: &Local, store_uuid: StoreUuid) -> Self {
+        let Some(membership) = local.effective_membership() else {
+            return Self::NotNow("the node is starting".to_owned());
+        };
+        let Some(node_id) = membership
+            .nodes()
+            .find(|(_, member)| member.store_uuid == store_uuid)
+            .map(|(id, _)| *id)
+        else {
+            return Self::Refused("the cluster has removed the new node again".to_owned());
+        };
+        let members = membership
+            .nodes()
+            .filter(|(id, _)| **id != node_id)
+            .map(|(_, member)| member.peer.clone())
+            .collect();
+        Self::Admitted(Admitted {
+            node_id,
+            secrets: local.secret.reveal(),
+            members,
+            inherited: local.settings.inherited,
+        })
+    }
+}
+
+/// What a node says about itself when it asks for admission.
+pub(crate) struct Applicant {
+    pub(crate) store_uuid: StoreUuid,
+    /// Its peer address, as the members reach it.
+    pub(crate) peer: String,
+    /// Its API address.
+    pub(crate) api: String,
+}
+
+/// A node that wants to join.
+pub struct NewNode {
+    /// Its key.
+    pub key: NodeKey,
+    /// The id of its store.
+    pub store_uuid: StoreUuid,
+    /// Its peer address, as the members reach it.
+    pub peer: String,
+    /// Its API address.
+    pub api: String,
+}
+
+/// Why a node could not join, as a sentence for the operator.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct JoinError(String);
+
+/// Asks the members that the invitation names, in turn and repeatedly, until one admits this node.
+///
+/// `peer_listener` must accept the connections to `node.peer`: the leader checks that this node
+/// responds there.
+///
+/// # Errors
+/// When a member refuses, or when no member can admit the node in time.
+pub async fn join(
+    code: &InvitationCode,
+    node: &NewNode,
+    peer_listener: std::net::TcpListener,
+) -> Result<Admitted, JoinError> {
+    let tls = Arc::new(Tls::new(&node.key).map_err(JoinError)?);
+    peer_listener
+        .set_nonblocking(true)
+        .map_err(|error| JoinError(error.to_string()))?;
+    let listener =
+        TcpListener::from_std(peer_listener).map_err(|error| JoinError(error.to_string()))?;
+    let applicant = Applicant {
+        store_uuid: node.store_uuid,
+        peer: node.peer.clone(),
+        api: node.api.clone(),
+    };
+    tokio::select! {
+        admitted = ask_all(code, &applicant, &tls) => admitted,
+        () = accept_checks(&tls, &listener) => Err(JoinError("the peer listener ended".to_owned())),
+    }
+}
+
+/// Accepts the connections with which the leader checks this node's address. The TLS handshake
+/// shows the node's key.
+async fn accept_checks(tls: &Arc<Tls>, listener: &TcpListener) {
+    loop {
+        match listener.accept().await {
+            Ok((stream, _)) => {
+                let tls = tls.clone();
+                tokio::spawn(async move {
+                    let _ = within(HANDSHAKE_TIMEOUT_MS, tls.accept(prepare(stream))).await;
+                });
+            }
+            Err(_) => sleep(Duration::from_millis(PAUSE_MS)).await,
+        }
+    }
+}
+
+/// The response of one member.
+enum InvitationReply {
+    Admitted(Admitted),
+    Refused(String),
+    NotNow(String),
+    /// The member does not know the invitation.
+    Unknown,
+}
+
+/// Asks each member once. `None` if the invitation does not exist yet, or no member can be reached.
+///
+/// # Errors
+/// When a member knows the invitation, and does not admit this node.
+pub(crate) async fn ask_once(
+    code: &InvitationCode,
+    node: &Applicant,
+    tls: &Tls,
+) -> Result<Option<Admitted>, JoinError> {
+    for address in &code.addresses {
+        match ask(code, node, tls, address).await {
+            Ok(InvitationReply::Admitted(admitted)) => return Ok(Some(admitted)),
+            Ok(InvitationReply::Refused(reason) | InvitationReply::NotNow(reason)) => {
+                return Err(JoinError(reason));
+            }
+            Ok(InvitationReply::Unknown) | Err(_) => {}
+        }
+    }
+    Ok(None)
+}
+
+async fn ask_all(
+    code: &InvitationCode,
+    node: &Applicant,
+    tls: &Tls,
+) -> Result<Admitted, JoinError> {
+    let (silent, patient) = (
+        Deadline::after(UNREACHABLE_MAX),
+        Deadline::after(NOT_NOW_MAX),
+    );
+    let mut last_reason = String::new();
+    loop {
+        let (mut why, mut has_answered, mut is_unknown) = (Vec::new(), false, false);
+        for address in &code.addresses {
+            match ask(code, node, tls, address).await {
+                Ok(InvitationReply::Admitted(admitted)) => return Ok(admitted),
+                Ok(InvitationReply::Refused(reason)) => return Err(JoinError(reason)),
+                Ok(InvitationReply::NotNow(reason)) => {
+                    has_answered = true;
+                    why.push(format!("{address}: {reason}"));
+                }
+                Ok(InvitationReply::Unknown) => is_unknown = true,
+                Err(error) => why.push(format!("{address}: {error}")),
+            }
+        }
+        if is_unknown && !has_answered && silent.has_passed() {
+            return Err(JoinError(
+                "the cluster does not know this invitation: it was revoked, or expired more than a day ago. Make another one".to_owned(),
+            ));
+        }
+        let why = why.join("; ");
+        if !is_unknown && !has_answered && silent.has_passed() {
+            let remedy = "open that port between the machines, or make another invitation if the cluster has moved";
+            return Err(JoinError(format!(
+                "no member of the cluster can be reached ({why}): {remedy}"
+            )));
+        }
+        if patient.has_passed() {
+            return Err(JoinError(format!(
+                "the cluster cannot admit a node at present ({why}): see whether it has a leader, then run this again"
+            )));
+        }
+        if !why.is_empty() && why != last_reason {
+            tracing::info!(reason = %why, "the cluster has not answered yet; asking again");
+            last_reason = why;
+        }
+        sleep(Duration::from_millis(PAUSE_MS)).await;
+    }
+}
+
+async fn ask(
+    code: &InvitationCode,
+    node: &Applicant,
+    tls: &Tls,
+    address: &str,
+) -> Result<InvitationReply, WireError> {
+    let stream = within(CONNECT_TIMEOUT_MS, connect(address)).await?;
+    let Secured {
+        stream,
+        binding,
+        is_join,
+        ..
+    } = within(HANDSHAKE_TIMEOUT_MS, tls.connect_to_join(prepare(stream))).await?;
+    if !is_join {
+        return Ok(InvitationReply::Refused(format!(
+            "{address} runs an earlier release, which takes no invitations: upgrade the cluster first"
+        )));
+    }
+    let mut frames = frames(stream);
+    let greeting = async {
+        send(
+            &mut frames,
+            &Knock {
+                cluster: code.cluster,
+                invitation: code.id,
+                release: RELEASE.to_owned(),
+            },
+        )
+        .await?;
+        receive::<Greeting>(&mut frames).await
+    };
+    match within(HANDSHAKE_TIMEOUT_MS, greeting).await? {
+        Greeting::Refused(why) => return Ok(InvitationReply::Refused(why)),
+        Greeting::Unknown(()) => return Ok(InvitationReply::Unknown),
+        Greeting::Proof(proof) => {
+            let key = hmac::Key::new(hmac::HMAC_SHA256, &code.hash().0);
+            if hmac::verify(&key, &[LABEL, &binding].concat(), &proof).is_err() {
+                return Ok(InvitationReply::Refused(format!(
+                    "{address} does not know the invitation: another program or another cluster uses this address"
+                )));
+            }
+        }
+    }
+    frames.codec_mut().set_max_frame_length(FRAME_MAX_BYTES);
+    let application = Application {
+        secret: code.secret,
+        store_uuid: node.store_uuid,
+        peer: node.peer.clone(),
+        api: node.api.clone(),
+    };
+    send(&mut frames, &application).await?;
+    Ok(
+        match within(ADMISSION_TIMEOUT_MS, receive::<Decision>(&mut frames)).await? {
+            Decision::Admitted(admitted) => InvitationReply::Admitted(Admitted {
+                inherited: inherited(&mut frames).await?,
+                ..admitted
+            }),
+            Decision::Refused(why) => InvitationReply::Refused(why),
+            Decision::NotNow(why) => InvitationReply::NotNow(why),
+        },
+    )
+}
+
+/// A member of an earlier release closes the connection, and passes nothing on.
+async fn inherited(frames: &mut Frames) -> Result<Inherited, WireError> {
+    match within(HANDSHAKE_TIMEOUT_MS, receive(frames)).await {
+        Err(WireError::Closed | WireError::Io(_)) => Ok(Inherited::default()),
+        received => received,
+    }
+}
+
+/// Checks that the node with this key responds at an address.
+pub(crate) async fn check_address(
+    tls: &Tls,
+    address: &str,
+    key: NodeKeyHash,
+) -> Result<(), String> {
+    let stream: Result<TcpStream, WireError> = within(CONNECT_TIMEOUT_MS, connect(address)).await;
+    let stream = stream.map_err(|error| error.to_string())?;
+    let secured = within(HANDSHAKE_TIMEOUT_MS, tls.connect(prepare(stream)))
+        .await
+        .map_err(|error| error.to_string())?;
+    if secured.key == key {
+        Ok(())
+    } else {
+        Err("another node answers there".to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::testing::{Plan, TestNode};
+    use curfew_base::dice;
+    use curfew_core::command::{Command, CreateInvitation, Outcome};
+
+    async fn invitation(member: &TestNode, uses: u64) -> InvitationCode {
+        let code = member
+            .cluster
+            .invitation_code(dice::invitation_id(), dice::bytes())
+            .expect("the cluster has formed");
+        let create = CreateInvitation {
+            id: code.id,
+            hash: code.hash(),
+            uses,
+            life_ms: 60_000,
+            by: "tests".to_owned(),
+        };
+        let done = member
+            .cluster
+            .propose(dice::command_id(), Command::CreateInvitation(create))
+            .await
+            .expect("made");
+        assert_eq!(done.outcome, Outcome::Done(()));
+        code
+    }
+
+    fn new_node() -> (NewNode, std::net::TcpListener) {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+        let peer = listener.local_addr().expect("bound").to_string();
+        (
+            NewNode {
+                key: NodeKey::generate(),
+                store_uuid: dice::store_uuid(),
+                peer,
+                api: "127.0.0.1:7400".to_owned(),
+            },
+            listener,
+        )
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn single_use_invitation_admits_only_one_node() {
+        let member = TestNode::alone(Plan::new(1)).await;
+        let code = invitation(&member, 1).await;
+        let (node, listener) = new_node();
+        for _ in 0..2 {
+            let admitted = join(&code, &node, listener.try_clone().expect("a descriptor"))
+                .await
+                .expect("admitted");
+            assert_eq!((admitted.node_id, admitted.members.len()), (2, 1));
+            assert_eq!(admitted.secrets, [b"a-cluster-secret-for-nodes-in-tests"]);
+        }
+        let (other, listener) = new_node();
+        let refused = join(&code, &other, listener)
+            .await
+            .err()
+            .expect("it is used")
+            .to_string();
+        assert!(refused.contains("has been used"), "{refused}");
+        assert_eq!(
+            member.cluster.status().await.members.len(),
+            2,
+            "a refused node leaves no member behind"
+        );
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn reinstalled_machine_replaces_its_former_node() {
+        let member = TestNode::alone(Plan::new(1)).await;
+        let code = invitation(&member, 2).await;
+        let (first, listener) = new_node();
+        join(&code, &first, listener.try_clone().expect("a descriptor"))
+            .await
+            .expect("admitted");
+        let again = NewNode {
+            key: NodeKey::generate(),
+            store_uuid: dice::store_uuid(),
+            peer: first.peer,
+            api: first.api,
+        };
+        assert_eq!(
+            join(&code, &again, listener)
+                .await
+                .expect("admitted")
+                .node_id,
+            3
+        );
+        let members: Vec<_> = member
+            .cluster
+            .status()
+            .await
+            .members
+            .iter()
+            .map(|member| member.node_id)
+            .collect();
+        assert_eq!(members, [1, 3], "node 2 would never answer again");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn node_is_told_why_it_cannot_join() {
+        let member = TestNode::alone(Plan::new(1)).await;
+        let code = invitation(&member, 9).await;
+        let refused = async |code: &InvitationCode, node: NewNode, listener| {
+            join(code, &node, listener)
+                .await
+                .err()
+                .expect("refused")
+                .to_string()
+        };
+        let (node, listener) = new_node();
+        let nowhere = NewNode {
+            peer: "127.0.0.1:1".to_owned(),
+            ..node
+        };
+        let refusal = refused(&code, nowhere, listener).await;
+        assert!(
+            refusal.contains("cannot reach the new node at 127.0.0.1:1")
+                && refusal.contains("port 1 "),
+            "{refusal}"
+        );
+        let (node, listener) = new_node();
+        let foreign = InvitationCode {
+            cluster: ClusterId(7),
+            ..code.clone()
+        };
+        assert!(
+            refused(&foreign, node, listener)
+                .await
+                .contains("the invitation is from cluster 00000007")
+        );
+        let (node, listener) = new_node();
+        let forged = InvitationCode {
+            secret: [0; 32],
+            ..code
+        };
+        assert!(
+            refused(&forged, node, listener)
+                .await
+                .contains("does not know the invitation")
+        );
+        assert_eq!(member.cluster.status().await.members.len(), 1);
+    }
+}

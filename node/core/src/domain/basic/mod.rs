@@ -1,0 +1,8 @@
+//! The values of which all records consist.
+
+pub(crate) mod blob;
+pub(crate) mod ids;
+pub(crate) mod moment;
+mod rfc3339;
+mod tagged;
+pub(crate) mod text;

@@ -1,0 +1,171 @@
+//! Moments of cluster time, and the time that a leader writes into a log entry.
+
+use super::rfc3339;
+use crate::domain::InvalidId;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::str::FromStr;
+
+/// A moment of cluster time: milliseconds since the Unix epoch.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default, Serialize, Deserialize)]
+pub struct Moment(pub u64);
+
+/// The last moment that can be written, 9999-12-30T22:00:00.000Z. `jiff` keeps the rest of the year
+/// 9999 free for time zone offsets. Later moments are written as this one.
+const LAST_MS: u64 = 253_402_207_200_000;
+
+impl Moment {
+    /// Adds `ms` milliseconds, up to the last moment that can be written.
+    #[must_use]
+    pub fn plus_ms(self, ms: u64) -> Self {
+        Self(self.0.saturating_add(ms).min(LAST_MS))
+    }
+
+    /// Milliseconds from `earlier` until this moment; 0 when `earlier` is later.
+    #[must_use]
+    pub fn ms_since(self, earlier: Self) -> u64 {
+        self.0.saturating_sub(earlier.0)
+    }
+
+    /// Whole seconds since the epoch, rounded down, as in the claims of a JWT.
+    #[must_use]
+    pub fn unix_seconds(self) -> u64 {
+        self.0 / 1000
+    }
+
+    /// Reads RFC 3339. Converts an offset to UTC and cuts fractions to milliseconds. `None` for any
+    /// other text. A time before 1970 becomes the epoch, because no moment in the state is older. A
+    /// time after the last moment that can be written becomes that moment.
+    #[must_use]
+    pub fn from_rfc3339(text: &str) -> Option<Self> {
+        let ms = rfc3339::unix_ms(text.as_bytes())?;
+        Some(Self(u64::try_from(ms).unwrap_or(0)).plus_ms(0))
+    }
+}
+
+impl fmt::Display for Moment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ms = i64::try_from(self.0.min(LAST_MS)).expect("bounded by the last moment");
+        let stamp = jiff::Timestamp::from_millisecond(ms).expect("bounded by the last moment");
+        write!(f, "{stamp:.3}")
+    }
+}
+
+impl FromStr for Moment {
+    type Err = InvalidId;
+
+    fn from_str(text: &str) -> Result<Self, InvalidId> {
+        Self::from_rfc3339(text).ok_or(InvalidId(
+            "a time has the format of RFC 3339, as in 2026-01-01T10:00:00.000Z",
+        ))
+    }
+}
+
+impl fmt::Debug for Moment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// How many bits of a stamp hold its moment. Every moment that can be written fits.
+const MOMENT_BITS: u32 = 48;
+
+/// Cluster time, and how often the leader had seen it set back when it stamped the entry.
+///
+/// Cluster time goes backwards only when an operator sets it back. A leader may stamp an entry
+/// before it applies that change, and the entry may follow the change in the log. Such an entry
+/// carries the wrong time, and this count shows it to every node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Stamp {
+    /// How often cluster time had been set back, as far as the leader had applied the log.
+    pub recoveries: u16,
+    /// Cluster time.
+    pub at: Moment,
+}
+
+impl Stamp {
+    /// The stamp as one number: the count in the high bits, the moment in the low bits.
+    #[must_use]
+    pub fn to_bits(self) -> u64 {
+        // `plus_ms` caps the moment at the last one that can be written, so that it fits.
+        let at = self.at.plus_ms(0).0;
+        (u64::from(self.recoveries) << MOMENT_BITS) | at
+    }
+
+    /// Reverses [`to_bits`](Self::to_bits).
+    #[must_use]
+    pub fn from_bits(bits: u64) -> Self {
+        let recoveries = u16::try_from(bits >> MOMENT_BITS).expect("16 bits are left");
+        Self {
+            recoveries,
+            at: Moment(bits & ((1 << MOMENT_BITS) - 1)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn moment_is_written_as_rfc3339_with_milliseconds() {
+        let moment = Moment(1_767_261_600_000);
+        assert_eq!(moment.to_string(), "2026-01-01T10:00:00.000Z");
+        assert_eq!(
+            Moment::from_rfc3339("2026-01-01T12:00:00.000+02:00"),
+            Some(moment)
+        );
+        assert_eq!(
+            Moment::from_rfc3339(&Moment(u64::MAX).to_string()),
+            Some(Moment(LAST_MS))
+        );
+        assert_eq!(
+            Moment::from_rfc3339("1969-07-20T00:00:00Z"),
+            Some(Moment(0))
+        );
+        assert_eq!(
+            Moment::from_rfc3339("9999-12-31T23:59:59Z"),
+            Some(Moment(LAST_MS))
+        );
+        assert_eq!(Moment::from_rfc3339("yesterday"), None);
+    }
+
+    #[test]
+    fn stamp_survives_the_trip_through_one_number() {
+        let last = Moment(u64::MAX).plus_ms(0);
+        for stamp in [
+            Stamp::default(),
+            Stamp {
+                recoveries: u16::MAX,
+                at: last,
+            },
+            Stamp {
+                recoveries: 1,
+                at: Moment(1_767_261_600_000),
+            },
+        ] {
+            assert_eq!(Stamp::from_bits(stamp.to_bits()), stamp);
+        }
+        assert_eq!(
+            Stamp {
+                recoveries: 0,
+                at: Moment(77)
+            }
+            .to_bits(),
+            77
+        );
+        assert_eq!(
+            Stamp::from_bits(
+                Stamp {
+                    recoveries: 3,
+                    at: Moment(u64::MAX)
+                }
+                .to_bits()
+            ),
+            Stamp {
+                recoveries: 3,
+                at: last
+            }
+        );
+    }
+}

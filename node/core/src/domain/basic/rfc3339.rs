@@ -1,0 +1,199 @@
+//! Reads the date and time of RFC 3339, and nothing else. General libraries also accept other forms
+//! of ISO 8601, such as `2026-01-01T10Z`.
+
+const DAY_S: i64 = 86_400;
+const DAYS_IN_MONTH: [i64; 12] = [31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
+
+/// Returns the milliseconds since the Unix epoch; `None` if the text has another form.
+///
+/// As section 5.6 allows, `T` and `Z` may be lower-case letters, and a space may stand in place of
+/// the `T`. Second 60 is accepted where a leap second can be, and means the first second of the
+/// next day.
+pub(crate) fn unix_ms(text: &[u8]) -> Option<i64> {
+    let [
+        y1,
+        y2,
+        y3,
+        y4,
+        b'-',
+        mo1,
+        mo2,
+        b'-',
+        d1,
+        d2,
+        b'T' | b't' | b' ',
+        h1,
+        h2,
+        b':',
+        mi1,
+        mi2,
+        b':',
+        s1,
+        s2,
+        rest @ ..,
+    ] = text
+    else {
+        return None;
+    };
+    let (year, month, day) = (
+        number(&[*y1, *y2, *y3, *y4])?,
+        number(&[*mo1, *mo2])?,
+        number(&[*d1, *d2])?,
+    );
+    let (hour, minute, second) = (
+        number(&[*h1, *h2])?,
+        number(&[*mi1, *mi2])?,
+        number(&[*s1, *s2])?,
+    );
+    let (ms, offset) = fraction(rest)?;
+    let days = days_since_epoch(year, month, day)?;
+    if hour > 23 || minute > 59 || second > 60 {
+        return None;
+    }
+    let seconds = days * DAY_S + hour * 3_600 + minute * 60 + second - offset_s(offset)?;
+    if second == 60 && seconds % DAY_S != 0 {
+        return None;
+    }
+    Some(seconds * 1_000 + ms)
+}
+
+/// Reads two or four digits.
+fn number(digits: &[u8]) -> Option<i64> {
+    digits.iter().try_fold(0, |number, digit| {
+        digit
+            .is_ascii_digit()
+            .then(|| number * 10 + i64::from(digit - b'0'))
+    })
+}
+
+/// Reads a fraction of any length. Returns its milliseconds, rounded down, and what follows it.
+fn fraction(text: &[u8]) -> Option<(i64, &[u8])> {
+    let Some(text) = text.strip_prefix(b".") else {
+        return Some((0, text));
+    };
+    let (digits, rest) = text.split_at(text.iter().position(|byte| !byte.is_ascii_digit())?);
+    let first = |at: usize| digits.get(at).map_or(0, |digit| i64::from(digit - b'0'));
+    (!digits.is_empty()).then(|| (first(0) * 100 + first(1) * 10 + first(2), rest))
+}
+
+/// Reads `Z`, or an offset such as `+02:00`, in seconds.
+fn offset_s(text: &[u8]) -> Option<i64> {
+    match text {
+        b"Z" | b"z" => Some(0),
+        [sign @ (b'+' | b'-'), h1, h2, b':', m1, m2] => {
+            let (hours, minutes) = (number(&[*h1, *h2])?, number(&[*m1, *m2])?);
+            let offset = hours * 3_600 + minutes * 60;
+            (hours <= 23 && minutes <= 59).then_some(if *sign == b'-' { -offset } else { offset })
+        }
+        _ => None,
+    }
+}
+
+/// Days from 1970-01-01 to a date of the Gregorian calendar; `None` if there is no such date.
+fn days_since_epoch(year: i64, month: i64, day: i64) -> Option<i64> {
+    let is_leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
+    let month = usize::try_from(month).ok()?.checked_sub(1)?;
+    let length = DAYS_IN_MONTH.get(month)? + i64::from(is_leap && month == 1);
+    if !(1..=length).contains(&day) {
+        return None;
+    }
+    let leap_days_before =
+        |year: i64| year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
+    let before_year = (year - 1970) * 365 + leap_days_before(year - 1) - leap_days_before(1969);
+    let before_month = DAYS_IN_MONTH[..month].iter().sum::<i64>() + i64::from(is_leap && month > 1);
+    Some(before_year + before_month + day - 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn ms(text: &str) -> Option<i64> {
+        unix_ms(text.as_bytes())
+    }
+
+    const TEN: i64 = 1_767_261_600_000;
+
+    #[test]
+    fn forms_of_the_rfc_are_read() {
+        for (text, expected) in [
+            ("2026-01-01T10:00:00Z", TEN),
+            ("2026-01-01t10:00:00z", TEN),
+            ("2026-01-01 10:00:00Z", TEN),
+            ("2026-01-01T10:00:00-00:00", TEN),
+            ("2026-01-01T12:30:00+02:30", TEN),
+            ("2025-12-31T22:00:00.5-12:00", TEN + 500),
+            ("2026-01-01T10:00:00.0789999999999999999999Z", TEN + 78),
+            ("2016-12-31T23:59:60Z", 1_483_228_800_000),
+            ("2017-01-01T00:59:60.25+01:00", 1_483_228_800_250),
+            ("0000-02-29T00:00:00Z", -62_162_121_600_000),
+        ] {
+            assert_eq!(ms(text), Some(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn other_forms_are_refused() {
+        for wrong in [
+            "",
+            "2026-01-01",
+            "2026-01-01T10Z",
+            "2026-01-01T10:00Z",
+            "2026-01-01T10:00:00",
+            "2026-01-01T10:00:00Z[Europe/Berlin]",
+            "2026-01-01T10:00:00+01:00[Europe/Berlin]",
+            "2026-01-01T10:00:00+01",
+            "2026-01-01T10:00:00+0100",
+            "2026-01-01T10:00:00+24:00",
+            "2026-01-01T10:00:00+01:60",
+            "2026-01-01T10:00:00,5Z",
+            "2026-01-01T10:00:00.Z",
+            "2026-01-01T10:00:00.5",
+            "2026-01-01_10:00:00Z",
+            "20260101T100000Z",
+            "+002026-01-01T10:00:00Z",
+            "2026-W01-4T10:00:00Z",
+            "2026-001T10:00:00Z",
+            " 2026-01-01T10:00:00Z",
+            "2026-01-01T10:00:00Z ",
+            "2026-01-01T24:00:00Z",
+            "2026-01-01T10:60:00Z",
+            "2026-01-01T10:00:60Z",
+            "2026-01-01T10:00:61Z",
+            "2026-02-29T10:00:00Z",
+            "1900-02-29T10:00:00Z",
+            "2026-04-31T10:00:00Z",
+            "2026-00-01T10:00:00Z",
+            "2026-13-01T10:00:00Z",
+            "2026-01-00T10:00:00Z",
+            "\u{ff12}026-01-01T10:00:00Z",
+        ] {
+            assert_eq!(ms(wrong), None, "{wrong:?}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn every_moment_reads_back(expected in -62_135_596_800_000_i64..253_402_207_200_000, offset in -1_439_i64..1_440) {
+            let local = jiff::Timestamp::from_millisecond(expected + offset * 60_000).unwrap_or_default();
+            prop_assume!(local.as_millisecond() == expected + offset * 60_000);
+            let (sign, minutes) = (if offset < 0 { '-' } else { '+' }, offset.abs());
+            let text = format!("{}{sign}{:02}:{:02}", format!("{local:.3}").trim_end_matches('Z'), minutes / 60, minutes % 60);
+            prop_assert_eq!(ms(&text), Some(expected), "{}", text);
+        }
+
+        #[test]
+        fn accepted_text_means_the_same_to_others(text in "(19|20)[0-9]{2}-[01][0-9]-[0-3][0-9][Tt ][0-2][0-9]:[0-6][0-9]:[0-5][0-9](\\.[0-9]{1,9})?([Zz]|[+-][0-2][0-9]:[0-6][0-9])") {
+            let theirs = text.parse::<jiff::Timestamp>().ok().map(|stamp| stamp.as_nanosecond().div_euclid(1_000_000));
+            if let Some(ours) = ms(&text) {
+                prop_assert_eq!(Some(i128::from(ours)), theirs, "{}", text);
+            }
+        }
+
+        #[test]
+        fn no_text_makes_reading_panic(bytes: Vec<u8>, text in "[0-9TZtz:.+ -]{0,40}") {
+            let _ = (unix_ms(&bytes), ms(&text));
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! The keys and credentials of the cluster.
+
+pub(crate) mod api_key;
+pub(crate) mod ca;
+pub(crate) mod encrypted;
+pub(crate) mod invitation;
+pub(crate) mod keyring;

@@ -1,0 +1,149 @@
+//! How long a session under a key of an application lives.
+
+use crate::domain::{Moment, Policy};
+
+/// Lifetimes below this are exact, milliseconds.
+const EXACT_BELOW_MS: u64 = 60_000;
+/// A longer lifetime is stored with this part added, so that most renewals need no log entry.
+const MARGIN_PART: u64 = 10;
+/// How far the clocks of two nodes may differ when they compare an expiry, milliseconds.
+const CLOCK_TOLERANCE_MS: u64 = 1_000;
+
+/// The lifetime of a session under a key of the application.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct StoredLifetime {
+    /// What the application asked for, limited by the policy, milliseconds.
+    pub asked_ms: u64,
+    /// After how many milliseconds the session expires without a renewal.
+    pub stored_ms: u64,
+    /// Whether the application has asked for more than the policy allows.
+    pub is_cut: bool,
+}
+
+impl StoredLifetime {
+    /// The lifetime of a session under a policy. `asked_ms` is `None` if the application names none.
+    /// The margin gets only what the limit of the policy leaves.
+    #[must_use]
+    pub fn new(policy: &Policy, asked_ms: Option<u64>, has_user: bool) -> Self {
+        let (_, max_ms) = limits(policy, has_user);
+        match asked_ms {
+            Some(asked_ms) => Self {
+                is_cut: asked_ms > max_ms,
+                ..Self::with_margin(asked_ms.min(max_ms), max_ms)
+            },
+            None => Self::with_whole_margin(policy, None, has_user),
+        }
+    }
+
+    /// Shortens the lifetime so that the whole margin fits into the limit. Below level 21, every
+    /// lifetime is made like this (G9).
+    pub fn with_whole_margin(policy: &Policy, asked_ms: Option<u64>, has_user: bool) -> Self {
+        let (default_ms, max_ms) = limits(policy, has_user);
+        match asked_ms.unwrap_or(default_ms) {
+            asked_ms @ ..EXACT_BELOW_MS => Self::exact(asked_ms.min(max_ms)),
+            asked_ms => {
+                let asked_ms = asked_ms.min(max_ms - max_ms / (MARGIN_PART + 1));
+                Self {
+                    stored_ms: asked_ms.saturating_add(asked_ms / MARGIN_PART).min(max_ms),
+                    ..Self::exact(asked_ms)
+                }
+            }
+        }
+    }
+
+    /// The setting of the policy that limits a lifetime.
+    #[must_use]
+    pub fn limit_setting(has_user: bool) -> &'static str {
+        if has_user {
+            "session_ttl_max_seconds"
+        } else {
+            "visitor_ttl_seconds"
+        }
+    }
+
+    fn with_margin(asked_ms: u64, max_ms: u64) -> Self {
+        let margin_ms = match asked_ms {
+            ..EXACT_BELOW_MS => 0,
+            _ => (asked_ms / MARGIN_PART).min(max_ms - asked_ms),
+        };
+        Self {
+            stored_ms: asked_ms + margin_ms,
+            ..Self::exact(asked_ms)
+        }
+    }
+
+    fn exact(ms: u64) -> Self {
+        Self {
+            asked_ms: ms,
+            stored_ms: ms,
+            is_cut: false,
+        }
+    }
+
+    /// Whether a session with this expiry needs no renewal at `now`.
+    #[must_use]
+    pub fn is_kept_by(self, expires_at: Moment, now: Moment) -> bool {
+        self.stored_ms > self.asked_ms
+            && now.plus_ms(self.asked_ms) <= expires_at
+            && expires_at <= now.plus_ms(self.stored_ms.saturating_add(CLOCK_TOLERANCE_MS))
+    }
+
+    /// How long a session with this expiry lives at `now` by the count of the application,
+    /// milliseconds.
+    #[must_use]
+    pub fn left_ms(self, expires_at: Moment, now: Moment) -> u64 {
+        expires_at
+            .ms_since(now)
+            .saturating_sub(self.stored_ms - self.asked_ms)
+    }
+}
+
+/// The default lifetime and the longest one, milliseconds.
+fn limits(policy: &Policy, has_user: bool) -> (u64, u64) {
+    if has_user {
+        (policy.session_ttl_ms, policy.session_ttl_max_ms)
+    } else {
+        (policy.visitor_ttl_ms, policy.visitor_ttl_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        /// No session ends before the time that its application asked for, and most renewals need no
+        /// entry.
+        #[test]
+        fn session_lives_as_long_as_asked(asked_ms in 1u64..40 * 86_400_000, has_user: bool, later_ms: u64) {
+            let policy = Policy::default();
+            let lifetime = StoredLifetime::new(&policy, Some(asked_ms), has_user);
+            prop_assert!(lifetime.stored_ms >= lifetime.asked_ms);
+            let most = if has_user { policy.session_ttl_max_ms } else { policy.visitor_ttl_ms };
+            prop_assert!(lifetime.stored_ms <= most);
+            prop_assert_eq!((lifetime.asked_ms, lifetime.is_cut), (asked_ms.min(most), asked_ms > most));
+            let (start, now) = (Moment(1_000), Moment(1_000 + later_ms % asked_ms));
+            let expires_at = start.plus_ms(lifetime.stored_ms);
+            if lifetime.is_kept_by(expires_at, now) {
+                prop_assert!(expires_at >= now.plus_ms(lifetime.asked_ms));
+            } else if asked_ms + asked_ms / MARGIN_PART <= most {
+                prop_assert!(asked_ms < EXACT_BELOW_MS || now.ms_since(start) > lifetime.asked_ms / MARGIN_PART - 1);
+            }
+        }
+    }
+
+    #[test]
+    fn policy_limits_every_lifetime() {
+        let policy = Policy::default();
+        for has_user in [true, false] {
+            for asked in [None, Some(u64::MAX), Some(0)] {
+                let lifetime = StoredLifetime::new(&policy, asked, has_user);
+                assert!(lifetime.stored_ms <= policy.session_ttl_max_ms);
+            }
+        }
+        let lifetime = StoredLifetime::new(&policy, Some(86_400_000), true);
+        let expires_at = Moment(0).plus_ms(lifetime.stored_ms);
+        assert_eq!(lifetime.left_ms(expires_at, Moment(0)), 86_400_000);
+    }
+}

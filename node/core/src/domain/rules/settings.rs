@@ -1,0 +1,179 @@
+//! The table of the settings of the policy. The configuration file, the API, the CLI and the
+//! console take name, unit, range and help from here.
+//!
+//! Most settings are numbers: one line makes such a setting readable and changeable everywhere. The
+//! others have a type of their own in the API.
+//!
+//! To add a setting (paths are below `node/`):
+//!
+//! 1. Add the member to `Policy` (`core/src/domain/rules/policy.rs`), with a format level as for a member
+//!    of the session (`core/src/codec/level.rs`). `SinceOr` gives a number its old value.
+//! 2. Add a line to [`SETTINGS`]. If the setting is not a number, also extend `NamedSettings` in
+//!    `http/src/routes/admin/policy/settings.rs`. Rules that compare settings are in
+//!    `core/src/domain/rules/policy_rules.rs`.
+//! 3. Describe it in `configs/reference.toml`.
+
+use crate::domain::{LimitMode, Policy, SessionLimit};
+use std::ops::RangeInclusive;
+
+/// The longest lifetime of a JWT that a policy may allow, seconds.
+pub(crate) const JWT_TTL_MAX_SECONDS: u64 = 3_600;
+pub(crate) const DAY_SECONDS: u64 = 86_400;
+pub(crate) const TEN_YEARS_SECONDS: u64 = 10 * 365 * DAY_SECONDS;
+
+/// A setting of the policy.
+pub struct Setting {
+    /// Its name in `[policy]`, in the API and in the CLI.
+    pub name: &'static str,
+    /// What it does, in one sentence.
+    pub help: &'static str,
+    /// How to read and change it, if it is a number.
+    pub number: Option<NumberSetting>,
+}
+
+/// What is special about a setting that is a number.
+pub struct NumberSetting {
+    /// What it counts.
+    pub unit: SettingUnit,
+    /// The allowed values. Some rules also compare settings with each other.
+    pub range: RangeInclusive<u64>,
+    /// Whether the setting can be absent: `null` in JSON.
+    pub can_be_absent: bool,
+    /// Reads it from a policy, in its unit.
+    pub of: fn(&Policy) -> Option<u64>,
+    /// Writes it into a policy.
+    pub put: fn(&mut Policy, Option<u64>),
+}
+
+/// What a number counts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SettingUnit {
+    /// Seconds. The policy stores most of these times in milliseconds.
+    Seconds,
+    /// Milliseconds.
+    Milliseconds,
+    /// Sessions.
+    Sessions,
+    /// Bytes.
+    Bytes,
+}
+
+impl SettingUnit {
+    /// Its name in texts.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Seconds => "seconds",
+            Self::Milliseconds => "milliseconds",
+            Self::Sessions => "sessions",
+            Self::Bytes => "bytes",
+        }
+    }
+}
+
+/// Only the type limits the value. Other rules bound the setting.
+const ANY: RangeInclusive<u64> = 0..=u64::MAX;
+
+/// Describes a number that the policy stores in the same unit, or multiplied by a factor.
+macro_rules! number {
+    ($name:literal, $member:ident $(* $factor:literal)?, $unit:ident, $range:expr, $help:literal) => {
+        Setting {
+            name: $name,
+            help: $help,
+            number: Some(NumberSetting {
+                unit: SettingUnit::$unit,
+                range: $range,
+                can_be_absent: false,
+                of: |policy| Some(policy.$member $(/ $factor)?),
+                put: |policy, value| {
+                    if let Some(value) = value {
+                        policy.$member = value$(.saturating_mul($factor))?;
+                    }
+                },
+            }),
+        }
+    };
+}
+
+/// Describes a time that the policy stores in milliseconds, and that can be absent.
+macro_rules! seconds_or_none {
+    ($name:literal, $member:ident, $help:literal) => {
+        Setting {
+            name: $name,
+            help: $help,
+            number: Some(NumberSetting {
+                unit: SettingUnit::Seconds,
+                range: ANY,
+                can_be_absent: true,
+                of: |policy| policy.$member.map(|ms| ms / 1000),
+                put: |policy, value| {
+                    policy.$member = value.map(|seconds| seconds.saturating_mul(1000));
+                },
+            }),
+        }
+    };
+}
+
+const fn other(name: &'static str, help: &'static str) -> Setting {
+    Setting {
+        name,
+        help,
+        number: None,
+    }
+}
+
+/// All settings, in the order in which the API shows them.
+#[rustfmt::skip] // One line for each setting is easier to compare.
+pub static SETTINGS: &[Setting] = &[
+    number!("session_ttl_seconds", session_ttl_ms * 1000, Seconds, 60..=TEN_YEARS_SECONDS, "Lifetime of a session that names none"),
+    number!("session_ttl_max_seconds", session_ttl_max_ms * 1000, Seconds, 60..=TEN_YEARS_SECONDS, "Longest lifetime that a session may ask for"),
+    seconds_or_none!("idle_timeout_seconds", idle_timeout_ms, "Idle time-out of a session that names none"),
+    seconds_or_none!("idle_timeout_max_seconds", idle_timeout_max_ms, "Longest idle time-out that a session may ask for"),
+    number!("jwt_ttl_seconds", jwt_ttl_seconds, Seconds, 10..=JWT_TTL_MAX_SECONDS, "Lifetime of a JWT"),
+    number!("leeway_seconds", leeway_seconds, Seconds, 0..=30, "How far the clocks of nodes and verifiers may differ"),
+    number!("max_staleness_ms", max_staleness_ms, Milliseconds, 500..=60_000, "How long a revoked session may still be accepted if the cluster is disturbed"),
+    other("refresh_by_expired_jwt", "How long an expired JWT can be exchanged for a new one: off, within, {\"within_seconds\":N} or on"),
+    other("rotate_on_reauthentication", "Whether a session gets a new token when a factor is added"),
+    number!("tombstone_retention_seconds", tombstone_retention_ms * 1000, Seconds, 60..=30 * DAY_SECONDS, "How long the end of a session can be explained"),
+    number!("sessions_max", sessions_max, Sessions, 1..=50_000_000, "Most sessions of the cluster, with those that have ended and are still kept"),
+    Setting {
+        name: "sessions_per_user_max",
+        help: "Most active sessions of one user",
+        number: Some(NumberSetting {
+            unit: SettingUnit::Sessions,
+            range: 1..=10_000,
+            can_be_absent: true,
+            of: |policy| policy.sessions_per_user.map(|limit| limit.max),
+            put: |policy, max| {
+                let mode = policy.sessions_per_user.map_or(LimitMode::EvictOldest(()), |limit| limit.mode);
+                policy.sessions_per_user = max.map(|max| SessionLimit { max, mode });
+            },
+        }),
+    },
+    other("sessions_per_user_mode", "What happens at that limit: evict_oldest or refuse"),
+    number!("key_lead_seconds", key_lead_ms * 1000, Seconds, 60..=30 * DAY_SECONDS, "How long the next signing key is published before it signs"),
+    number!("key_rotation_seconds", key_rotation_ms * 1000, Seconds, 60..=366 * DAY_SECONDS, "How long a key signs"),
+    other("jwt_alg", "Algorithm of new signing keys: ES256, RS256 or EdDSA"),
+    number!("idempotency_retention_seconds", idempotency_retention_ms * 1000, Seconds, 600..=DAY_SECONDS, "How long the cluster remembers a write with an Idempotency-Key"),
+    number!("session_data_max_bytes", session_data_max_bytes, Bytes, 0..=1_048_576, "Most bytes of the data beside a session, and of its attributes and claims together"),
+    number!("visitor_ttl_seconds", visitor_ttl_ms * 1000, Seconds, 60..=TEN_YEARS_SECONDS, "Longest lifetime of the session of a visitor who has not logged in"),
+    number!("visitors_max", visitors_max, Sessions, 0..=50_000_000, "Most sessions of visitors; a further one replaces the oldest one that was never changed"),
+    number!("data_total_max_bytes", data_total_max_bytes, Bytes, 1_048_576..=1_099_511_627_776, "Most bytes of the data beside all sessions"),
+    other("acr", "The combinations of factors that reach each assurance level"),
+];
+
+/// The settings that the cluster stores beside the policy. They are changed in the same way.
+pub static SETTINGS_BESIDE: &[Setting] = &[
+    other("issuer", "Issuer of the JWTs"),
+    other("jwt_typ", "Type in the header of the JWTs: at+jwt or JWT"),
+    other(
+        "audit_entries_max",
+        "Entries of the audit log that are kept, at most 1000000",
+    ),
+];
+
+/// The setting with this name.
+#[must_use]
+pub fn setting(name: &str) -> Option<&'static Setting> {
+    SETTINGS.iter().find(|setting| setting.name == name)
+}

@@ -1,0 +1,333 @@
+//! The HTTP response for an error: a problem document (RFC 9457), or the form that OAuth clients and
+//! proxies expect.
+
+use actix_web::HttpResponse;
+use actix_web::http::StatusCode;
+use actix_web::http::header::{ALLOW, CACHE_CONTROL, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
+use curfew_connection::refusal::problem_document;
+use curfew_service::error::{Kind, Problem, RefusedBy};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// The realm of every challenge (RFC 6750, section 3).
+const REALM: &str = "Bearer realm=\"curfew\"";
+
+/// `Retry-After`: seconds after which a request that was certainly not done may be sent again.
+const RETRY_AFTER_SECONDS: u64 = 1;
+
+/// The response header with the error code, for proxies that cannot read a body.
+pub const CURFEW_ERROR: &str = "curfew-error";
+
+/// The kind of client that gets an error.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ErrorRecipient {
+    /// An API client. It gets a problem document.
+    Caller,
+    /// The same, but the request has a user's session token in place of an API key.
+    User,
+    /// An OAuth client. It gets the errors of RFC 6749, section 5.2.
+    OAuth {
+        /// Whether it has sent its API key as a bearer token.
+        by_bearer: bool,
+    },
+    /// A login provider. It gets the errors of back-channel logout and of RFC 8935 in one object.
+    Provider,
+    /// A proxy that asks about each request of a user. It gets 401 if the user must log in, else
+    /// `unavailable`.
+    Proxy {
+        /// 403, or 503 if the proxy asks for that.
+        unavailable: u16,
+    },
+}
+
+/// An error of the OAuth routes.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct OAuthError<'a> {
+    error: &'static str,
+    error_description: &'a str,
+    code: &'static str,
+    request_id: &'a str,
+}
+
+/// An error for a login provider. `err` and `description` are those of RFC 8935.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct ProviderError<'a> {
+    #[serde(flatten)]
+    oauth: OAuthError<'a>,
+    err: &'static str,
+    description: &'a str,
+}
+
+/// The HTTP response for an API client.
+#[must_use]
+pub fn problem_response(problem: &Problem, request_id: &str) -> HttpResponse {
+    response_for(problem, ErrorRecipient::Caller, request_id)
+}
+
+/// The HTTP response for this kind of client.
+pub(crate) fn response_for(
+    problem: &Problem,
+    reader: ErrorRecipient,
+    request_id: &str,
+) -> HttpResponse {
+    let status = match reader {
+        ErrorRecipient::Proxy { .. } if is_of_user(problem) => 401,
+        ErrorRecipient::Proxy { unavailable } => unavailable,
+        ErrorRecipient::Caller
+        | ErrorRecipient::User
+        | ErrorRecipient::Provider
+        | ErrorRecipient::OAuth { .. } => problem.kind().status(),
+    };
+    let is_oauth = matches!(
+        reader,
+        ErrorRecipient::OAuth { .. } | ErrorRecipient::Provider
+    );
+    let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let mut answer = HttpResponse::build(status);
+    answer.content_type(if is_oauth {
+        "application/json"
+    } else {
+        "application/problem+json"
+    });
+    answer.insert_header((CACHE_CONTROL, "no-store"));
+    if matches!(status.as_u16(), 503 | 429) {
+        answer.insert_header((RETRY_AFTER, RETRY_AFTER_SECONDS));
+    }
+    if let Some(challenge) = challenge(problem, reader) {
+        answer.insert_header((WWW_AUTHENTICATE, challenge));
+    }
+    if matches!(reader, ErrorRecipient::Proxy { .. }) {
+        answer.insert_header((CURFEW_ERROR, problem.kind().code()));
+    }
+    if let Some(RefusedBy::Method(allow)) = problem.refused()
+        && let Ok(allow) = HeaderValue::from_str(allow)
+    {
+        answer.insert_header((ALLOW, allow));
+    }
+    if matches!(problem.kind(), Kind::BodyTooLarge | Kind::BodyTimeout) {
+        // The rest of the body is not read, so the connection cannot be used again.
+        answer.force_close();
+    }
+    let body = if is_oauth {
+        oauth_error(problem, reader, request_id)
+    } else {
+        problem_document(problem, status.as_u16(), request_id)
+    };
+    answer.body(body)
+}
+
+/// The value of `WWW-Authenticate`, which a 401 must have. `Bearer` refers to the credential in
+/// `Authorization`: to the user's if a proxy or the user's session asks, else to the API key. An
+/// OAuth client gets the scheme that it has used (RFC 6749, section 5.2).
+fn challenge(problem: &Problem, reader: ErrorRecipient) -> Option<HeaderValue> {
+    let is_proxy = matches!(reader, ErrorRecipient::Proxy { .. });
+    let invalid = |scheme: &str| {
+        format!(
+            "{scheme} realm=\"curfew\", error=\"invalid_token\", error_description=\"{}\"",
+            problem.kind().code()
+        )
+    };
+    let text = match (problem.refused(), problem.kind()) {
+        (Some(RefusedBy::Factors(wanted)), _) => {
+            format!("{REALM}, error=\"insufficient_user_authentication\"{wanted}")
+        }
+        // A scope without a known name has a description with spaces.
+        (Some(RefusedBy::Scope(scope)), _) if scope.contains(' ') => {
+            format!("{REALM}, error=\"insufficient_scope\"")
+        }
+        (Some(RefusedBy::Scope(scope)), _) => {
+            format!("{REALM}, error=\"insufficient_scope\", scope=\"{scope}\"")
+        }
+        (_, Kind::InvalidRequest) if is_proxy => {
+            format!("{REALM}, error=\"invalid_request\"")
+        }
+        (_, kind) if kind.status() != 401 => return None,
+        (_, Kind::ApiKeyMissing | Kind::ApiKeyInvalid) if is_proxy => return None,
+        (_, Kind::ApiKeyMissing | Kind::ApiKeyInvalid)
+            if reader == (ErrorRecipient::OAuth { by_bearer: false }) =>
+        {
+            "Basic realm=\"curfew\"".to_owned()
+        }
+        (_, Kind::ApiKeyMissing | Kind::TokenMissing) => REALM.to_owned(),
+        (_, Kind::ApiKeyInvalid) => invalid("Bearer"),
+        _ if is_proxy || reader == ErrorRecipient::User => invalid("Bearer"),
+        _ => invalid("Session"),
+    };
+    HeaderValue::from_str(&text).ok()
+}
+
+/// Whether the user must log in. A login does not help if the proxy or the node is at fault.
+fn is_of_user(problem: &Problem) -> bool {
+    let is_of_proxy = matches!(problem.kind(), Kind::ApiKeyMissing | Kind::ApiKeyInvalid);
+    problem.kind() == Kind::InvalidRequest || (problem.kind().status() == 401 && !is_of_proxy)
+}
+
+fn oauth_error(problem: &Problem, reader: ErrorRecipient, request_id: &str) -> String {
+    let error = match (problem.kind(), problem.kind().status()) {
+        (Kind::ApiKeyMissing | Kind::ApiKeyInvalid, _) => "invalid_client",
+        (Kind::ForeignToken, _) => "unauthorized_client",
+        (Kind::InsufficientScope, _) => "insufficient_scope",
+        (_, 503 | 429) => "temporarily_unavailable",
+        (_, 500..) => "server_error",
+        _ => "invalid_request",
+    };
+    let error = OAuthError {
+        error,
+        error_description: problem.detail(),
+        code: problem.kind().code(),
+        request_id,
+    };
+    let text = match (reader, problem.refused()) {
+        (ErrorRecipient::Provider, refused) => serde_json::to_string(&ProviderError {
+            err: match refused {
+                Some(RefusedBy::ProviderToken(err)) => err,
+                _ => error.error,
+            },
+            description: problem.detail(),
+            oauth: error,
+        }),
+        _ => serde_json::to_string(&error),
+    };
+    text.expect("texts always serialise")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use actix_web::body::to_bytes;
+
+    async fn read(problem: &Problem) -> (HttpResponse<()>, serde_json::Value) {
+        let (head, body) = problem_response(problem, "req-1").into_parts();
+        let bytes = to_bytes(body).await.expect("the body is in memory");
+        (
+            head,
+            serde_json::from_slice(&bytes).expect("a problem document is JSON"),
+        )
+    }
+
+    fn sent<'a>(head: &'a HttpResponse<()>, name: &str) -> &'a str {
+        head.headers()
+            .get(name)
+            .and_then(|value| value.to_str().ok())
+            .unwrap_or("")
+    }
+
+    #[actix_web::test]
+    async fn every_kind_becomes_a_problem_document() {
+        for kind in Kind::ALL {
+            let (head, body) = read(&Problem::new(*kind, "a sentence")).await;
+            assert_eq!(
+                sent(&head, "content-type"),
+                "application/problem+json",
+                "{kind:?}"
+            );
+            assert_eq!(sent(&head, "cache-control"), "no-store", "{kind:?}");
+            assert_eq!(body["status"], head.status().as_u16(), "{kind:?}");
+            assert_eq!(
+                (&body["code"], &body["request_id"], &body["detail"]),
+                (&kind.code().into(), &"req-1".into(), &"a sentence".into())
+            );
+            assert!(
+                body["type"]
+                    .as_str()
+                    .is_some_and(|t| t.ends_with(kind.code()))
+                    && body["title"].is_string(),
+                "{kind:?}"
+            );
+        }
+    }
+
+    #[actix_web::test]
+    async fn retry_after_and_challenge_match_the_status() {
+        for kind in Kind::ALL {
+            let (head, _) = read(&Problem::new(*kind, "a sentence")).await;
+            assert_eq!(
+                head.headers().contains_key("retry-after"),
+                matches!(kind.status(), 429 | 503),
+                "{kind:?}"
+            );
+            assert_eq!(
+                head.headers().contains_key("www-authenticate"),
+                kind.status() == 401,
+                "{kind:?}"
+            );
+        }
+        let challenge = |kind| async move {
+            sent(
+                &read(&Problem::new(kind, "a sentence")).await.0,
+                "www-authenticate",
+            )
+            .to_owned()
+        };
+        assert!(
+            challenge(Kind::ApiKeyInvalid)
+                .await
+                .starts_with("Bearer realm=\"curfew\", error=\"invalid_token\"")
+        );
+        assert!(
+            challenge(Kind::SessionRevoked)
+                .await
+                .starts_with("Session "),
+            "the API key is good"
+        );
+        let (head, _) = read(&Problem::scope("sessions:write")).await;
+        assert_eq!(
+            sent(&head, "www-authenticate"),
+            "Bearer realm=\"curfew\", error=\"insufficient_scope\", scope=\"sessions:write\""
+        );
+        let (head, _) = read(&Problem::scope("of a newer release")).await;
+        assert_eq!(
+            sent(&head, "www-authenticate"),
+            "Bearer realm=\"curfew\", error=\"insufficient_scope\""
+        );
+        let (head, _) = read(&Problem::method("GET, POST".to_owned())).await;
+        assert_eq!(sent(&head, "allow"), "GET, POST");
+    }
+
+    #[actix_web::test]
+    async fn proxies_and_oauth_clients_get_own_errors() {
+        for kind in Kind::ALL {
+            let said = |unavailable| {
+                response_for(
+                    &Problem::new(*kind, "a sentence"),
+                    ErrorRecipient::Proxy { unavailable },
+                    "req-1",
+                )
+                .status()
+                .as_u16()
+            };
+            let status = said(403);
+            assert_eq!(said(503), if status == 401 { 401 } else { 503 }, "{kind:?}");
+            let logs_in = kind.code().starts_with("session_") || kind.code().starts_with("token_");
+            assert_eq!(
+                status == 401,
+                (logs_in && kind.status() == 401)
+                    || matches!(
+                        kind,
+                        Kind::InvalidRequest | Kind::JwtTooOld | Kind::Reauthenticate
+                    )
+            );
+            assert!([401, 403].contains(&status), "{kind:?}");
+        }
+        let response = response_for(
+            &Problem::new(Kind::ApiKeyInvalid, "a sentence"),
+            ErrorRecipient::OAuth { by_bearer: false },
+            "req-1",
+        );
+        assert_eq!(
+            (
+                response.status().as_u16(),
+                response
+                    .headers()
+                    .get("www-authenticate")
+                    .map(HeaderValue::as_bytes)
+            ),
+            (401, Some(&b"Basic realm=\"curfew\""[..]))
+        );
+        let body = to_bytes(response.into_body())
+            .await
+            .expect("the body is in memory");
+        let body: serde_json::Value = serde_json::from_slice(&body).expect("JSON");
+        assert_eq!(body["error"], "invalid_client");
+    }
+}

@@ -1,0 +1,115 @@
+//! Findings about the certificates of a member.
+
+use super::check::{Check, Finding};
+use super::words::listed;
+use curfew_connection::certificate::EXPIRES_SOON_MS;
+use curfew_consensus::raft::Validity;
+use curfew_core::domain::{Moment, NodeId};
+use std::collections::BTreeMap;
+
+/// Warnings begin only in this last part of the lifetime. A certificate that renews itself has been
+/// replaced by then, however short its life is.
+const LAST_PART: u64 = 4;
+/// The listener that applications do not use.
+const FOR_OPERATORS: &str = "admin";
+const WHEN_ISSUED: &str = "the node issues one when its cluster has a leader and a CA";
+
+/// Why clients refuse a certificate, or will soon.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Doubt {
+    Missing,
+    Expired(Moment),
+    NotYetValid(Moment),
+    Expires(Moment),
+}
+
+fn doubt(validity: Option<Validity>, now: Moment) -> Option<Doubt> {
+    let Some(Validity { from, until }) = validity else {
+        return Some(Doubt::Missing);
+    };
+    if let Some(from) = from.filter(|from| now < *from) {
+        return Some(Doubt::NotYetValid(from));
+    }
+    let until = until?;
+    let soon_ms = EXPIRES_SOON_MS.min(until.ms_since(from.unwrap_or_default()) / LAST_PART);
+    match until.ms_since(now) {
+        0 => Some(Doubt::Expired(until)),
+        left_ms => (left_ms < soon_ms).then_some(Doubt::Expires(until)),
+    }
+}
+
+/// Why a node with these certificates is not ready; `None` if none for applications is missing or has
+/// expired.
+pub(crate) fn why_unusable(
+    certificates: &BTreeMap<String, Option<Validity>>,
+    now: Moment,
+) -> Option<String> {
+    certificates
+        .iter()
+        .find_map(|(listener, validity)| match doubt(*validity, now) {
+            _ if listener == FOR_OPERATORS => None,
+            Some(Doubt::Missing) => Some(format!("{listener} has no certificate yet: {WHEN_ISSUED}")),
+            Some(Doubt::Expired(at)) => Some(format!(
+                "the certificate of {listener} expired at {at}, and clients refuse it: replace the certificate"
+            )),
+            _ => None,
+        })
+}
+
+/// Listeners often share a certificate, and then get one finding.
+pub(super) fn check_certificates(
+    id: NodeId,
+    certificates: &BTreeMap<String, Option<Validity>>,
+    now: Moment,
+) -> Vec<Finding> {
+    let mut doubts: BTreeMap<Doubt, Vec<&str>> = BTreeMap::new();
+    for (listener, validity) in certificates {
+        if let Some(doubt) = doubt(*validity, now) {
+            doubts.entry(doubt).or_default().push(listener);
+        }
+    }
+    let findings = doubts.into_iter();
+    findings
+        .map(|(doubt, listeners)| finding(id, &listeners, doubt))
+        .collect()
+}
+
+fn finding(id: NodeId, listeners: &[&str], doubt: Doubt) -> Finding {
+    let which = format!("The certificate of node {id} for {}", listed(listeners));
+    let clients = match listeners {
+        [FOR_OPERATORS] => "browsers and Prometheus",
+        _ => "applications",
+    };
+    let refused = format!("Node {id} is closed to {clients}, because they refuse it.");
+    let finding = match doubt {
+        Doubt::Missing => {
+            return Check::CertificateMissing
+                .found(
+                    format!("{which} is not issued yet"),
+                    format!("Node {id} is closed to {clients}."),
+                )
+                .in_short("No certificate")
+                .step(format!(
+                    "Wait a moment: {WHEN_ISSUED}. Else look for the reason in its log."
+                ));
+        }
+        Doubt::Expired(at) => Check::CertificateExpired
+            .found(format!("{which} expired at {at}"), refused)
+            .in_short("Certificate expired"),
+        Doubt::NotYetValid(from) => Check::CertificateNotYetValid
+            .found(format!("{which} is not valid before {from}"), refused)
+            .in_short("Certificate not yet valid")
+            .step("Check the clocks of the nodes, and of the machine that made the certificate."),
+        Doubt::Expires(at) => Check::CertificateExpires
+            .found(
+                format!("{which} expires at {at}"),
+                format!("From then on, {clients} cannot connect to node {id}."),
+            )
+            .in_short("Certificate expires"),
+    };
+    finding
+        .step(format!(
+            "Replace the certificate files on the machine of node {id}. The node needs no restart."
+        ))
+        .step("If you have done that, or the cluster's CA gives the certificate, look for the reason in the node's log.")
+}

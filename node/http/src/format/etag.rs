@@ -1,0 +1,171 @@
+//! Entity tags: what `If-Match` and `If-None-Match` ask for (RFC 9110, sections 8.8.3 and 13.1).
+
+use actix_web::http::header::{HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH};
+use curfew_service::error::Problem;
+use curfew_service::sessions::versions::Expected;
+
+/// The tag of a version.
+pub(crate) fn of_version(version: u64) -> String {
+    format!("\"{version}\"")
+}
+
+/// Reads `If-Match`. Weak tags, and tags that this release never sends, match no version.
+///
+/// # Errors
+/// A field error when the header is not a list of tags.
+pub(crate) fn if_match(headers: &HeaderMap) -> Result<Expected, Problem> {
+    let malformed =
+        || Problem::field("If-Match must contain versions in quotes, for example \"3\"");
+    let mut versions = None;
+    for text in values(headers, &IF_MATCH) {
+        let text = text.ok_or_else(malformed)?;
+        if text.trim() == "*" {
+            return Ok(Expected(None));
+        }
+        let tags = tags(text).ok_or_else(malformed)?;
+        versions
+            .get_or_insert_with(Vec::new)
+            .extend(tags.iter().filter_map(Tag::version));
+    }
+    Ok(Expected(versions))
+}
+
+/// Like [`if_match`]. `If-None-Match: *` allows only version 0: there is nothing yet.
+///
+/// # Errors
+/// As [`if_match`], and for any other `If-None-Match`.
+pub(crate) fn if_match_or_new(headers: &HeaderMap) -> Result<Expected, Problem> {
+    let Some(tags) = headers.get(IF_NONE_MATCH) else {
+        return if_match(headers);
+    };
+    if tags.as_bytes() == b"*" && !headers.contains_key(IF_MATCH) {
+        Ok(Expected::only(0))
+    } else {
+        Err(Problem::field(
+            "If-None-Match must be *, without If-Match; to replace a version, send it in If-Match",
+        ))
+    }
+}
+
+/// Whether `If-None-Match` names the tag; weak tags count too.
+pub(crate) fn is_known(headers: &HeaderMap, etag: &str) -> bool {
+    let names = |text: &str| {
+        text.trim() == "*"
+            || tags(text)
+                .is_some_and(|tags| tags.iter().any(|tag| etag.trim_matches('"') == tag.text))
+    };
+    values(headers, &IF_NONE_MATCH).flatten().any(names)
+}
+
+fn values<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = Option<&'a str>> {
+    headers.get_all(name).map(|value| value.to_str().ok())
+}
+
+#[derive(PartialEq, Eq, Debug)]
+struct Tag<'a> {
+    is_weak: bool,
+    text: &'a str,
+}
+
+impl Tag<'_> {
+    /// The version in the tag, if it is written exactly as this product writes it.
+    fn version(&self) -> Option<u64> {
+        let version = self.text.parse().ok().filter(|_| !self.is_weak)?;
+        (u64::to_string(&version) == self.text).then_some(version)
+    }
+}
+
+/// Reads a list of tags; `None` when it is malformed. A tag may contain a comma.
+fn tags(text: &str) -> Option<Vec<Tag<'_>>> {
+    const BLANK: [char; 2] = [' ', '\t'];
+    let (mut tags, mut rest) = (Vec::new(), text);
+    loop {
+        rest = rest.trim_start_matches([' ', '\t', ',']);
+        if rest.is_empty() {
+            return Some(tags).filter(|tags| !tags.is_empty());
+        }
+        let (is_weak, tag) = rest
+            .strip_prefix("W/")
+            .map_or((false, rest), |tag| (true, tag));
+        let (text, after) = tag.strip_prefix('"')?.split_once('"')?;
+        rest = after.trim_start_matches(BLANK);
+        if !rest.is_empty() && !rest.starts_with(',') {
+            return None;
+        }
+        tags.push(Tag { is_weak, text });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use actix_web::http::header::HeaderValue;
+    use proptest::prelude::*;
+
+    fn headers(name: &HeaderName, values: &[&str]) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        for value in values {
+            headers.append(
+                name.clone(),
+                HeaderValue::from_str(value).expect("a header value"),
+            );
+        }
+        headers
+    }
+
+    #[test]
+    fn if_match_names_versions() {
+        let read = |values: &[&str]| if_match(&headers(&IF_MATCH, values));
+        let versions = |values: &[&str]| read(values).expect("tags").0;
+        assert_eq!(versions(&[]), None);
+        assert_eq!((versions(&["*"]), versions(&["\"1\"", "*"])), (None, None));
+        assert_eq!(versions(&["\"3\""]), Some(vec![3]));
+        assert_eq!(versions(&["\"3\", \"4\",,\"a,b\""]), Some(vec![3, 4]));
+        assert_eq!(versions(&["\"3\"", "\"4\""]), Some(vec![3, 4]));
+        for matches_nothing in [
+            "W/\"3\"",
+            "\"\"",
+            "\"+3\"",
+            "\"03\"",
+            "\"99999999999999999999\"",
+            "\"abc\"",
+        ] {
+            let expected = read(&[matches_nothing]).expect("a tag");
+            assert!(
+                expected.is_given() && !expected.allows(3),
+                "{matches_nothing}"
+            );
+        }
+        for malformed in ["3", "\"3", "", ",", "\"3\" \"4\"", "w/\"3\"", "'3'"] {
+            assert!(read(&[malformed]).is_err(), "{malformed:?}");
+        }
+    }
+
+    #[test]
+    fn if_none_match_accepts_weak_and_listed_tags() {
+        let knows = |values: &[&str]| is_known(&headers(&IF_NONE_MATCH, values), "\"abc\"");
+        assert!(
+            knows(&["\"abc\""])
+                && knows(&["W/\"abc\""])
+                && knows(&["\"x\", \"abc\""])
+                && knows(&["*"])
+                && knows(&["\"x\"", "\"abc\""])
+        );
+        assert!(!knows(&["\"abcd\""]) && !knows(&["abc"]) && !knows(&[""]) && !knows(&[]));
+    }
+
+    proptest! {
+        #[test]
+        fn tags_come_back_from_a_list(texts in proptest::collection::vec("[!#-~]{0,6}", 1..5), weak: bool) {
+            let prefix = if weak { "W/" } else { "" };
+            let list = texts.iter().map(|text| format!("{prefix}\"{text}\"")).collect::<Vec<_>>().join(" , ");
+            let expected: Vec<Tag<'_>> = texts.iter().map(|text| Tag { is_weak: weak, text }).collect();
+            prop_assert_eq!(tags(&list), Some(expected));
+        }
+
+        #[test]
+        fn no_text_makes_reading_panic(text in ".*") {
+            let _ = tags(&text);
+        }
+    }
+}

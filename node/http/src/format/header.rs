@@ -1,0 +1,30 @@
+//! Reads headers strictly.
+
+use actix_web::http::header::{HeaderMap, HeaderName};
+use curfew_service::error::{Kind, Problem};
+
+/// The value of a header; `None` if it is absent.
+///
+/// # Errors
+/// [`Kind::InvalidRequest`] when it is there twice or is not visible ASCII.
+pub(crate) fn one_header<'a>(
+    headers: &'a HeaderMap,
+    name: &HeaderName,
+) -> Result<Option<&'a str>, Problem> {
+    let mut sent = headers.get_all(name);
+    let Some(value) = sent.next() else {
+        return Ok(None);
+    };
+    if sent.next().is_some() {
+        return Err(Problem::new(
+            Kind::InvalidRequest,
+            format!("the header {name} occurs more than once; send it once"),
+        ));
+    }
+    value.to_str().map(Some).map_err(|_| {
+        Problem::new(
+            Kind::InvalidRequest,
+            format!("the header {name} must be visible ASCII"),
+        )
+    })
+}

@@ -1,0 +1,40 @@
+//! Pages of lists.
+
+use super::cursor::{self, List};
+use super::query::Query;
+use curfew_core::domain::LogIndex;
+use curfew_service::error::Problem;
+
+/// The default number of entries on a page.
+const PAGE_DEFAULT: u64 = 100;
+/// The most entries that a page may have.
+const PAGE_MAX: u64 = 1000;
+
+/// Reads `limit` and `cursor`: the number of entries, and the index after which the page begins.
+///
+/// # Errors
+/// A field error that names the invalid parameter.
+pub(crate) fn page(query: &Query, list: List) -> Result<(usize, Option<LogIndex>), Problem> {
+    let limit = query.number("limit", 1..=PAGE_MAX)?.unwrap_or(PAGE_DEFAULT);
+    let after = query
+        .get("cursor")
+        .map(|cursor| cursor::read(list, cursor))
+        .transpose()?;
+    Ok((usize::try_from(limit).unwrap_or(usize::MAX), after))
+}
+
+/// Cuts the found entries down to one page. Returns the cursor of the next page, if there are more
+/// entries.
+pub(crate) fn cut<T>(
+    found: &mut Vec<T>,
+    limit: usize,
+    list: List,
+    index: impl Fn(&T) -> LogIndex,
+) -> Option<String> {
+    let has_more = found.len() > limit;
+    found.truncate(limit);
+    found
+        .last()
+        .filter(|_| has_more)
+        .map(|last| cursor::write(list, index(last)))
+}

@@ -1,0 +1,45 @@
+//! The HTTP API of a node: two listeners, and one table of routes.
+//!
+//! The listeners read requests strictly, call the session service, and turn its results into
+//! responses. Between two requests, they keep only responses that are still the same
+//! (`request/kept_responses.rs`).
+
+#![forbid(unsafe_code)]
+
+mod error_response;
+mod findings;
+mod format;
+mod listeners;
+#[expect(missing_docs, reason = "see `types`")]
+mod request;
+mod router;
+mod routes;
+#[cfg(test)]
+#[path = "../../service/src/sample.rs"]
+mod sample;
+mod server;
+mod starting;
+pub mod types;
+
+pub use error_response::{CURFEW_ERROR, problem_response};
+pub use listeners::{ListenerDeps, Listeners, TlsOfListeners};
+pub use request::call::Effect;
+pub use request::context::{ApiDeps, HttpSettings};
+pub use request::route::{ListenerName, Route, RouteAccess, status_unavailable};
+pub use routes::admin::policy::{AlgName, Exchange, LimitName, NamedSettings};
+pub use routes::table::ROUTES;
+pub use starting::StartProgress;
+
+// A scheduled backup is made like one that is requested.
+pub use routes::admin::backup::{begin_backup, note_backup};
+
+// The page of the demo shows the same programs as the console.
+pub use routes::console::page::console_file;
+
+// The sidecar gives the same responses.
+pub use format::query::Query;
+pub use request::body::object_of;
+pub use request::enter::{RequestIds, asks_for_upgrade, seal};
+pub use routes::forward_auth::passed;
+pub use routes::health::{Condition, alive, readiness, scraped};
+pub use server::{answering, start_http};

@@ -1,0 +1,331 @@
+//! The listeners of a node. They answer while the node is still starting, and stop without
+//! breaking a request.
+
+use crate::request::context::{ApiContext, ApiDeps, HttpSettings, sweep_responses};
+use crate::request::enter::enter;
+use crate::request::route::{ListenerName, PathRoutes};
+use crate::router;
+use crate::routes::health;
+use crate::server::start_http;
+use crate::starting::{StartProgress, Starting};
+use actix_web::http::Uri;
+use actix_web::web::ServiceConfig;
+use curfew_base::clock::Clock;
+use curfew_base::open_files::Shares;
+use curfew_base::telemetry::{Telemetry, names};
+use curfew_connection::server::RunningServer;
+use curfew_connection::shown::ShownCertificates;
+use curfew_connection::tls::ListenerTls;
+use curfew_redis::listener::{RedisListener, RunningRedis};
+use curfew_service::provider::keys::keep_keys_fresh;
+use curfew_service::stored::walk_while_leading;
+use curfew_service::webhooks::sender::send_while_leading;
+use std::io;
+use std::net::TcpListener;
+use std::rc::Rc;
+use std::sync::{Arc, OnceLock};
+
+/// The metadata that clients look for with the path of the issuer at the end.
+const METADATA: [&str; 2] = [
+    "/.well-known/oauth-authorization-server",
+    "/.well-known/openid-configuration",
+];
+
+/// Threads of the `admin` listener. Only operators, their tools and Prometheus use it.
+const ADMIN_WORKERS: usize = 1;
+
+/// What the listeners of a starting node need.
+pub struct ListenerDeps {
+    /// The socket for applications. It is already bound, so that a port in use is reported before
+    /// the node writes to disk.
+    pub api: TcpListener,
+    /// The socket for operators.
+    pub admin: TcpListener,
+    /// The listener for applications that keep their sessions in Redis; `None` if it is off.
+    pub redis: Option<RedisListener>,
+    /// The certificates of the listeners that speak HTTPS.
+    pub tls: TlsOfListeners,
+    /// How many connections each listener may have.
+    pub shares: Shares,
+    /// The settings.
+    pub settings: HttpSettings,
+    /// The boot clock.
+    pub clock: Clock,
+    /// The source of the metrics.
+    pub telemetry: Telemetry,
+}
+
+/// The certificates of the listeners that use TLS.
+#[derive(Default)]
+pub struct TlsOfListeners {
+    /// For applications.
+    pub api: Option<ListenerTls>,
+    /// For operators.
+    pub admin: Option<ListenerTls>,
+    /// For applications that keep their sessions in Redis.
+    pub redis: Option<ListenerTls>,
+}
+
+/// The listeners of a node. All clones control the same listeners.
+#[derive(Clone)]
+pub struct Listeners {
+    entrance: Arc<Entrance>,
+    servers: [RunningServer; 2],
+    redis: Option<RunningRedis>,
+    shown: Arc<ShownCertificates>,
+}
+
+/// What answers the requests: `starting` until the node is complete, then `node`.
+struct Entrance {
+    starting: Starting,
+    node: OnceLock<Arc<ApiContext>>,
+}
+
+impl Listeners {
+    /// Starts the listeners on threads of their own. Until [`Self::open`] they report the progress
+    /// of the start. Must be called on an actix system.
+    ///
+    /// # Errors
+    /// When a socket cannot be listened on.
+    pub fn start(deps: ListenerDeps) -> io::Result<Self> {
+        let ListenerDeps {
+            api,
+            admin,
+            redis,
+            tls,
+            shares,
+            settings,
+            clock,
+            telemetry,
+        } = deps;
+        let redis_clock = clock.clone();
+        let starting = Starting {
+            progress: StartProgress::new(),
+            clock,
+            telemetry,
+            metrics_public: settings.metrics_public,
+        };
+        let entrance = Arc::new(Entrance {
+            starting,
+            node: OnceLock::new(),
+        });
+        let mut shown = ShownCertificates::default();
+        let api_is_local = is_loopback(&api)? && !settings.api_is_proxied;
+        let admin_is_local = is_loopback(&admin)? && !settings.admin_is_proxied;
+        let api = listen(
+            ListenerName::Api,
+            api_is_local,
+            api,
+            shown.follow("api", tls.api),
+            settings.workers,
+            shares.api,
+            &entrance,
+        )?;
+        let admin = listen(
+            ListenerName::Admin,
+            admin_is_local,
+            admin,
+            shown.follow("admin", tls.admin),
+            ADMIN_WORKERS,
+            shares.admin,
+            &entrance,
+        )?;
+        let redis = redis
+            .map(|mut redis| {
+                redis.tls = shown.follow("redis", redis.tls.take());
+                redis.start(shares.redis, redis_clock, settings.timing)
+            })
+            .transpose()?;
+        Ok(Self {
+            entrance,
+            servers: [api, admin],
+            redis,
+            shown: Arc::new(shown),
+        })
+    }
+
+    /// Where the starting node reports its progress.
+    #[must_use]
+    pub fn progress(&self) -> StartProgress {
+        self.entrance.starting.progress.clone()
+    }
+
+    /// Serves the complete node from the next request on, also on connections that are open
+    /// already.
+    pub fn open(&self, deps: ApiDeps) {
+        begin_metrics();
+        let node = Arc::new(ApiContext::new(deps, self.shown.clone()));
+        health::tell_members(&node);
+        if let Some(redis) = &self.redis {
+            redis.open(&node.service);
+        }
+        actix_web::rt::spawn(walk_while_leading(Arc::downgrade(&node.service)));
+        actix_web::rt::spawn(keep_keys_fresh(Arc::downgrade(&node.service)));
+        actix_web::rt::spawn(send_while_leading(Arc::downgrade(&node.service)));
+        actix_web::rt::spawn(sweep_responses(Arc::downgrade(&node)));
+        let opened = self.entrance.node.set(node);
+        debug_assert!(opened.is_ok(), "a node starts once");
+    }
+
+    /// Reports in `/readyz` that this node is about to stop, so that load balancers choose another
+    /// node. Requests are still answered.
+    pub fn drain(&self) {
+        if let Some(node) = self.entrance.node.get() {
+            node.drain();
+        }
+        if let Some(redis) = &self.redis {
+            redis.drain();
+        }
+    }
+
+    /// After [`Self::drain`], gives the Redis clients time to go to another node.
+    pub async fn hand_over(&self) {
+        if let Some(redis) = &self.redis {
+            redis.hand_over().await;
+        }
+    }
+
+    /// Stops: ends the streams cleanly, takes no new connection, and gives running requests a few
+    /// seconds to finish.
+    pub async fn stop(&self) {
+        self.drain();
+        if let Some(node) = self.entrance.node.get() {
+            node.hub.close_all();
+        }
+        futures::future::join_all(self.servers().map(RunningServer::stop)).await;
+        if let Some(node) = self.entrance.node.get() {
+            node.service.wait_for_unfinished_logouts().await;
+        }
+    }
+
+    /// Closes all at once, after a start that has failed.
+    pub async fn abort(&self) {
+        futures::future::join_all(self.servers().map(RunningServer::abort)).await;
+    }
+
+    fn servers(&self) -> impl Iterator<Item = &RunningServer> {
+        let redis = self.redis.iter().flat_map(|redis| &redis.servers);
+        self.servers.iter().chain(redis)
+    }
+}
+
+/// Lets the metrics begin at 0 that an alert watches: Prometheus sees no rise of a series that
+/// begins at 1.
+fn begin_metrics() {
+    metrics::counter!(names::JWT_REJECTED_TOTAL, "reason" => "withdrawn_key").increment(0);
+    metrics::counter!(names::AUDIT_DROPPED_TOTAL).increment(0);
+}
+
+fn is_loopback(socket: &TcpListener) -> io::Result<bool> {
+    Ok(socket.local_addr()?.ip().is_loopback())
+}
+
+fn listen(
+    listener: ListenerName,
+    is_local: bool,
+    socket: TcpListener,
+    tls: Option<ListenerTls>,
+    workers: usize,
+    connections_max: usize,
+    entrance: &Arc<Entrance>,
+) -> io::Result<RunningServer> {
+    let entrance = entrance.clone();
+    let routes = move |config: &mut ServiceConfig| {
+        // Each request clones this. Other threads do not share the counter of an `Rc`.
+        let entrance = Rc::new(entrance.clone());
+        let of_issuer = entrance.clone();
+        let other_uri = move |uri: &Uri| {
+            let node = of_issuer
+                .node
+                .get()
+                .filter(|_| listener == ListenerName::Api)?;
+            without_issuer(node, uri)
+        };
+        let answer = move |path: Rc<PathRoutes>, request, payload| {
+            let entrance = entrance.clone();
+            async move {
+                match entrance.node.get() {
+                    Some(shared) => enter(shared.clone(), &path, request, payload).await,
+                    None => entrance.starting.answer(&path, &request),
+                }
+            }
+        };
+        router::register(config, (listener, is_local), other_uri, answer);
+    };
+    start_http(
+        listener.name(),
+        socket,
+        workers,
+        connections_max,
+        tls,
+        routes,
+    )
+}
+
+/// The address without the path of the issuer; `None` if it does not have that path.
+fn without_issuer(shared: &ApiContext, uri: &Uri) -> Option<Uri> {
+    let state = shared.cluster.view().read();
+    let path = state
+        .issuer()
+        .into_iter()
+        .chain(state.earlier_issuers())
+        .find_map(|issuer| without(path_of(issuer)?, uri.path()))?;
+    let query = uri
+        .query()
+        .map(|query| format!("?{query}"))
+        .unwrap_or_default();
+    format!("{path}{query}").parse().ok()
+}
+
+/// The path of a URL, without the last slash; `None` if it has none.
+fn path_of(issuer: &str) -> Option<&str> {
+    let (_, rest) = issuer.split_once("://")?;
+    let path = rest[rest.find('/')?..].trim_end_matches('/');
+    Some(path).filter(|path| !path.is_empty())
+}
+
+fn without<'a>(issuer_path: &str, path: &'a str) -> Option<&'a str> {
+    let metadata = METADATA.into_iter().find(|known| {
+        path.strip_prefix(known)
+            .is_some_and(|end| end.trim_end_matches('/') == issuer_path)
+    });
+    metadata.or_else(|| {
+        path.strip_prefix(issuer_path)
+            .filter(|rest| rest.starts_with('/'))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn issuer_path_is_taken_off() {
+        for (issuer, path) in [
+            ("https://a.example", None),
+            ("https://a.example/", None),
+            ("https://a.example/id/x", Some("/id/x")),
+            ("http://a/id/", Some("/id")),
+        ] {
+            assert_eq!(path_of(issuer), path, "{issuer}");
+        }
+        for (path, meant) in [
+            (
+                "/.well-known/oauth-authorization-server/id",
+                Some("/.well-known/oauth-authorization-server"),
+            ),
+            (
+                "/.well-known/openid-configuration/id/",
+                Some("/.well-known/openid-configuration"),
+            ),
+            ("/id/.well-known/jwks.json", Some("/.well-known/jwks.json")),
+            ("/id/oauth2/introspect", Some("/oauth2/introspect")),
+            ("/.well-known/oauth-authorization-server/other", None),
+            ("/.well-known/jwks.json/id", None),
+            ("/identity/.well-known/jwks.json", None),
+            ("/id", None),
+        ] {
+            assert_eq!(without("/id", path), meant, "{path}");
+        }
+    }
+}

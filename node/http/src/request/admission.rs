@@ -1,0 +1,330 @@
+//! Admits a request: checks its method, its query string, its API key with the scope, and its
+//! headers. Then it waits for the position that the client has seen.
+//!
+//! `service/identify.rs` finds the caller.
+
+use super::body::has_body;
+use super::call::{Call, Effect};
+use super::console_cookie;
+use super::context::ApiContext;
+use super::oauth_client::{self, ClientApiKey};
+use super::route::{ListenerName, PathRoutes, Route, RouteAccess};
+use crate::format::header::one_header;
+use crate::format::query::Query;
+use actix_web::HttpRequest;
+use actix_web::dev::Payload;
+use actix_web::http::Method;
+use actix_web::http::header::{AUTHORIZATION, HeaderMap, HeaderName};
+use bytes::Bytes;
+use curfew_base::clock::BootTime;
+use curfew_base::tokens::{self, API_KEY_PREFIX, SessionToken};
+use curfew_connection::awake::earliest_arrival;
+use curfew_core::domain::{SecretHash, TokenHash};
+use curfew_service::actors::Audited;
+use curfew_service::arrival::Arrival;
+use curfew_service::audit::AuditNote;
+use curfew_service::caller::Caller;
+use curfew_service::error::{Kind, Problem};
+use curfew_service::identify::{API_KEY_MAX_BYTES, is_api_key};
+use curfew_service::json::is_jwt;
+use curfew_service::own_token::{MALFORMED_TOKEN, hash_of_own};
+use curfew_service::scope::ApiScope;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// The API key of the proxy.
+static PROXY_KEY: HeaderName = HeaderName::from_static("curfew-api-key");
+
+impl Call {
+    /// Checks the method, the query string, the headers and the API key of a request.
+    ///
+    /// # Errors
+    /// When the route does not take the method, the query string or a header is malformed, or the
+    /// caller lacks the scope.
+    pub(crate) async fn admit(
+        shared: Arc<ApiContext>,
+        path: &PathRoutes,
+        request: HttpRequest,
+        payload: Payload,
+        started: BootTime,
+        audit: Rc<AuditNote>,
+    ) -> Result<Self, Problem> {
+        let route = path.find(request.method())?;
+        let is_of_proxy = matches!(route.access, RouteAccess::Proxy(_));
+        // A proxy passes on the query string of the user's request. It is not meant for this route.
+        let query = if is_of_proxy {
+            Query::default()
+        } else {
+            Query::parse(request.uri().query().unwrap_or_default(), route.parameters)?
+        };
+        let console = if path.listener == ListenerName::Admin {
+            console_cookie::read(request.headers())
+        } else {
+            None
+        };
+        // Read the freshness before the state, never after it. Read later, it would prove nothing
+        // about that state.
+        let stale_write = route.effect.changes() && !shared.cluster.freshness().fresh;
+        let arrival = Arrival::new(match route.effect.changes() {
+            true => earliest_arrival(&shared.clock),
+            false => started,
+        });
+        let mut call = Self {
+            shared,
+            caller: Caller::NOBODY,
+            query,
+            started,
+            is_local: path.is_local,
+            is_on_admin: path.listener == ListenerName::Admin,
+            arrival,
+            audit,
+            console,
+            pattern: route.pattern,
+            effect: route.effect,
+            body_limit: route.body_limit,
+            handler: route.handler,
+            request,
+            payload: Some(payload),
+            body: Bytes::new(),
+            name: None,
+        };
+        call.caller = call.identify(route.access).await?;
+        // The service notes the few starts that belong in the audit log.
+        if let Some(kind) = route.audited().filter(|kind| *kind != Audited::Start) {
+            call.audit.begin(kind, &call.caller);
+        }
+        if route.audited() == Some(Audited::Read) {
+            call.only_reads();
+        }
+        if !is_of_proxy {
+            check_headers(route, call.headers())?;
+        }
+        if stale_write {
+            call.service().catch_up().await?;
+        }
+        match route.effect {
+            Effect::Read => call.wait_for_position().await?,
+            Effect::Write | Effect::CertainWrite | Effect::ClusterChange => call.take_key().await?,
+            Effect::Watch => {}
+        }
+        Ok(call)
+    }
+
+    /// Finds the caller, and checks the scope.
+    async fn identify(&mut self, access: RouteAccess) -> Result<Caller, Problem> {
+        let shared = self.shared.clone();
+        let (scope, caller) = match access {
+            RouteAccess::Open | RouteAccess::Provider => return Ok(Caller::NOBODY),
+            RouteAccess::AnyKey => return self.bearer_or_console().await,
+            RouteAccess::User => return shared.identify_user(user_token(self.headers())?).await,
+            RouteAccess::Metrics if shared.settings.metrics_public => return Ok(Caller::NOBODY),
+            RouteAccess::Metrics => (ApiScope::AdminRead, self.bearer_or_console().await?),
+            RouteAccess::Scope(scope) => (scope, self.bearer_or_console().await?),
+            RouteAccess::Proxy(scope) => {
+                (scope, shared.identify(&proxy_key(self.headers())?).await?)
+            }
+            RouteAccess::Client(scope) => {
+                let is_known = |hash: &SecretHash| shared.knows_api_key(hash);
+                let ClientApiKey { hash, client_ids } =
+                    oauth_client::key_of(self, is_known).await?;
+                let caller = shared.identify(&hash).await?;
+                caller.need(scope)?;
+                if client_ids.is_empty() || client_ids.iter().any(|id| caller.is_called(id)) {
+                    return Ok(caller);
+                }
+                let detail = "client_id must be the name or the id of this API key";
+                return Err(Problem::new(Kind::ApiKeyInvalid, detail).of_key(Some(hash)));
+            }
+        };
+        caller.need(scope).map(|()| caller)
+    }
+
+    async fn bearer_or_console(&self) -> Result<Caller, Problem> {
+        match self.checked_console()? {
+            Some(token) => self.shared.identify_console(token).await,
+            None => {
+                self.shared
+                    .identify(&tokens::hash_key(bearer(self.headers())?))
+                    .await
+            }
+        }
+    }
+
+    /// The token in the cookie of a console. Browsers add the cookie by themselves, so another site may
+    /// have sent the request.
+    fn checked_console(&self) -> Result<Option<&SessionToken>, Problem> {
+        if self.console.is_some() {
+            console_cookie::must_be_from_console(
+                self.headers(),
+                self.shared.settings.admin_has_tls,
+            )?;
+        }
+        Ok(self.console.as_ref())
+    }
+
+    /// Finds the caller on an open route that shows more to callers with this scope.
+    ///
+    /// # Errors
+    /// When the request has no API key, or the key lacks the scope.
+    pub(crate) fn identify_for(&self, scope: ApiScope) -> Result<Caller, Problem> {
+        let caller = match self.checked_console()? {
+            Some(token) => self.shared.console_caller(token)?,
+            None => self
+                .shared
+                .current_caller(&tokens::hash_key(bearer(self.headers())?))?,
+        };
+        caller.need(scope).map(|()| caller)
+    }
+}
+
+/// The session token of a request to a route that a user's own session calls.
+fn user_token(headers: &HeaderMap) -> Result<TokenHash, Problem> {
+    let bearer = one_header(headers, &AUTHORIZATION)?
+        .and_then(|text| text.split_once(' '))
+        .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
+    let Some(text) = bearer.map(|(_, text)| text.trim()) else {
+        let detail = "send the session token of the user as Authorization: Bearer <token>";
+        return Err(Problem::new(Kind::TokenMissing, detail));
+    };
+    let invalid = |detail| Err(Problem::new(Kind::TokenInvalid, detail));
+    if is_jwt(text) {
+        return invalid(
+            "this route takes the session token, not a JWT, because every service gets the JWT",
+        );
+    }
+    if text.starts_with(API_KEY_PREFIX) {
+        return invalid("this route takes the session token of the user, not an API key");
+    }
+    let made = SessionToken::parse(text).map(|token| token.hash());
+    made.or_else(|_| hash_of_own(text))
+        .or_else(|_| invalid(MALFORMED_TOKEN))
+}
+
+fn check_headers(route: &Route, headers: &HeaderMap) -> Result<(), Problem> {
+    let takes_body = match route.method {
+        Method::GET => false,
+        // A `DELETE` that takes query parameters accepts the same values in a body.
+        Method::DELETE => !route.parameters.is_empty(),
+        _ => true,
+    };
+    if !takes_body && has_body(headers) {
+        return Err(Problem::new(
+            Kind::InvalidRequest,
+            "this request takes no body; send it without one",
+        ));
+    }
+    Ok(())
+}
+
+/// The API key of a request, as it was sent.
+///
+/// # Errors
+/// [`Kind::ApiKeyMissing`] without one, [`Kind::InvalidRequest`] when the header is malformed or
+/// there twice.
+fn bearer(headers: &HeaderMap) -> Result<&str, Problem> {
+    let mut sent = headers.get_all(AUTHORIZATION);
+    let Some(header) = sent.next() else {
+        return Err(Problem::new(
+            Kind::ApiKeyMissing,
+            "send an API key as Authorization: Bearer <key>",
+        ));
+    };
+    if sent.next().is_some() {
+        return Err(Problem::new(
+            Kind::InvalidRequest,
+            "the header Authorization occurs more than once; send it once",
+        ));
+    }
+    let malformed = || {
+        Problem::new(
+            Kind::InvalidRequest,
+            "the header Authorization must be Bearer, a space and the API key",
+        )
+    };
+    let (scheme, key) = header
+        .to_str()
+        .ok()
+        .and_then(|text| text.split_once(' '))
+        .ok_or_else(malformed)?;
+    if !scheme.eq_ignore_ascii_case("bearer") {
+        return Err(Problem::new(
+            Kind::ApiKeyMissing,
+            "send the API key as Authorization: Bearer <key>",
+        ));
+    }
+    let key = key.trim_start_matches(' ');
+    if key.len() > API_KEY_MAX_BYTES && is_jwt(key) {
+        return Err(Problem::new(
+            Kind::InvalidRequest,
+            "the header Authorization contains a JWT; send an API key there, and the JWT in the body",
+        ));
+    }
+    if is_api_key(key) {
+        Ok(key)
+    } else {
+        Err(malformed())
+    }
+}
+
+/// The API key of a proxy.
+///
+/// # Errors
+/// [`Kind::ApiKeyMissing`] without one, [`Kind::ApiKeyInvalid`] for several.
+fn proxy_key(headers: &HeaderMap) -> Result<SecretHash, Problem> {
+    let sent = one_header(headers, &PROXY_KEY)
+        .map_err(|problem| Problem::new(Kind::ApiKeyInvalid, problem.detail()))?;
+    let missing = || {
+        Problem::new(
+            Kind::ApiKeyMissing,
+            "the proxy must send an API key with the scope sessions:read in the header Curfew-Api-Key",
+        )
+    };
+    sent.map(|key| tokens::hash_key(key.trim()))
+        .ok_or_else(missing)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use actix_web::http::header::HeaderValue;
+
+    fn headers(values: &[&str]) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        for value in values {
+            headers.append(
+                AUTHORIZATION,
+                HeaderValue::from_str(value).expect("a header value"),
+            );
+        }
+        headers
+    }
+
+    #[test]
+    fn key_is_read_from_one_bearer_header() {
+        for accepted in ["Bearer k", "bearer k", "BEARER k", "Bearer  k"] {
+            assert_eq!(
+                bearer(&headers(&[accepted])).expect("a key"),
+                "k",
+                "{accepted}"
+            );
+        }
+        let kind = |values: &[&str]| bearer(&headers(values)).expect_err("no key").kind();
+        assert_eq!(kind(&[]), Kind::ApiKeyMissing);
+        assert_eq!(kind(&["Basic dXNlcjpwYXNz"]), Kind::ApiKeyMissing);
+        assert_eq!(kind(&["Bearer k", "Bearer k"]), Kind::InvalidRequest);
+        for malformed in [
+            "Bearer",
+            "Bearer ",
+            "Bearer  ",
+            "Bearer k k",
+            "Bearer k, Bearer l",
+            "Bearer k\t",
+        ] {
+            assert_eq!(kind(&[malformed]), Kind::InvalidRequest, "{malformed:?}");
+        }
+        assert_eq!(
+            kind(&[&format!("Bearer {}", "k".repeat(API_KEY_MAX_BYTES + 1))]),
+            Kind::InvalidRequest
+        );
+    }
+}

@@ -1,0 +1,171 @@
+//! Hands a request to the audit log when it has ended, however it has ended.
+
+use super::context::ApiContext;
+use super::route::Route;
+use crate::format::query;
+use actix_web::HttpRequest;
+use curfew_core::domain::{ApiKeyId, InvitationId, NodeId, SessionId};
+use curfew_service::audit::{AuditNote, EndedCall};
+use curfew_service::error::Problem;
+use curfew_state::State;
+use std::net::IpAddr;
+use std::rc::Rc;
+
+/// The status of a call whose client closed the connection before the response, as proxies log it.
+const CLIENT_GONE: u16 = 499;
+
+/// Reports a request when it is dropped. A client that closes the connection early ends the handling
+/// of its request, but not a change that the request has already begun.
+pub(crate) struct AuditGuard<'a> {
+    shared: &'a ApiContext,
+    route: Option<&'static Route>,
+    request: HttpRequest,
+    request_id: &'a str,
+    client: Option<IpAddr>,
+    pub(crate) note: Rc<AuditNote>,
+    pub(crate) status: u16,
+    pub(crate) problem: Option<Problem>,
+}
+
+impl<'a> AuditGuard<'a> {
+    pub(crate) fn new(
+        shared: &'a ApiContext,
+        route: Option<&'static Route>,
+        request: &HttpRequest,
+        request_id: &'a str,
+        client: Option<IpAddr>,
+    ) -> Self {
+        Self {
+            shared,
+            route,
+            request: request.clone(),
+            request_id,
+            client,
+            note: Rc::default(),
+            status: CLIENT_GONE,
+            problem: None,
+        }
+    }
+}
+
+impl Drop for AuditGuard<'_> {
+    fn drop(&mut self) {
+        // A second panic would end the process.
+        let Some(route) = self.route.filter(|_| !std::thread::panicking()) else {
+            return;
+        };
+        let full_path = || {
+            filled(
+                route.pattern,
+                self.request.uri().path(),
+                &self.shared.cluster.view().read(),
+            )
+        };
+        let call = EndedCall {
+            method: route.method.as_str(),
+            path: route.pattern,
+            full_path: Some(&full_path),
+            client: self.client,
+            request_id: self.request_id,
+            caller: None,
+            status: self.status,
+            problem: self.problem.as_ref(),
+        };
+        self.shared.audit(&self.note, &call);
+    }
+}
+
+/// The pattern with the values of its parameters. A value that is not an id of the expected kind
+/// may be a credential that the caller has pasted there, so the parameter stays in braces.
+fn filled(pattern: &str, path: &str, state: &State) -> String {
+    let parts = pattern
+        .split('/')
+        .zip(path.split('/'))
+        .map(|(of_pattern, raw)| {
+            let name = of_pattern
+                .strip_prefix('{')
+                .and_then(|rest| rest.strip_suffix('}'));
+            let value = name
+                .zip(query::decode(raw, false))
+                .filter(|(name, value)| is_id(name, value, state));
+            value.map_or_else(|| of_pattern.to_owned(), |(_, value)| value)
+        });
+    parts.collect::<Vec<_>>().join("/")
+}
+
+fn is_id(name: &str, value: &str, state: &State) -> bool {
+    match name {
+        "session_id" => value.parse::<SessionId>().is_ok(),
+        "key_id" => value.parse::<ApiKeyId>().is_ok(),
+        "invitation_id" => value.parse::<InvitationId>().is_ok(),
+        "id" => value.parse::<NodeId>().is_ok(),
+        "application" => state.application(value).is_some(),
+        "provider" => state.provider(value).is_some(),
+        "webhook" => state.webhook(value).is_some(),
+        "kid" => state.keyring().get(value).is_some(),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use curfew_service::audit::open;
+
+    #[test]
+    fn path_shows_ids_and_nothing_else() {
+        let state = State::default();
+        let path = |pattern: &str, path: &str| filled(pattern, path, &state);
+        let (session, key) = (SessionId([1; 16]), ApiKeyId([2; 12]));
+        assert_eq!(
+            path(
+                "/v1/sessions/{session_id}",
+                &format!("/v1/sessions/{session}")
+            ),
+            format!("/v1/sessions/{session}")
+        );
+        assert_eq!(
+            path(
+                "/admin/v1/api-keys/{key_id}/rotate",
+                &format!("/admin/v1/api-keys/{key}/rotate")
+            ),
+            format!("/admin/v1/api-keys/{key}/rotate")
+        );
+        assert_eq!(
+            path(
+                "/admin/v1/cluster/members/{id}",
+                "/admin/v1/cluster/members/3"
+            ),
+            "/admin/v1/cluster/members/3"
+        );
+        for pasted in [
+            "cft_abc",
+            "a-root-key-of-at-least-32-characters",
+            "ses_x",
+            "%ff",
+        ] {
+            assert_eq!(
+                path(
+                    "/v1/sessions/{session_id}",
+                    &format!("/v1/sessions/{pasted}")
+                ),
+                "/v1/sessions/{session_id}"
+            );
+            assert_eq!(
+                path(
+                    "/admin/v1/keys/{kid}/withdraw",
+                    &format!("/admin/v1/keys/{pasted}/withdraw")
+                ),
+                "/admin/v1/keys/{kid}/withdraw"
+            );
+        }
+    }
+
+    #[test]
+    fn credentials_are_left_out_of_texts() {
+        assert_eq!(open("logout"), "logout");
+        for secret in ["my cfk_abc", "cft_abc", "eyJh.eyJz.c2ln"] {
+            assert_eq!(open(secret), "(a credential)");
+        }
+    }
+}

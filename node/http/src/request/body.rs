@@ -1,0 +1,317 @@
+//! Reads the body of a request strictly.
+
+use super::call::{BodyLimit, Call};
+use crate::format::form::{FORM, Form};
+use crate::format::header::one_header;
+use actix_web::dev::Payload;
+use actix_web::http::header::{
+    CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, TRANSFER_ENCODING, UPGRADE,
+};
+use bytes::{Bytes, BytesMut};
+use curfew_base::clock::wait;
+use curfew_connection::awake::earliest_arrival;
+use curfew_connection::connections::wake_soon;
+use curfew_service::error::{Kind, Problem};
+use curfew_service::json::{self, JsonObject, Nothing};
+use futures::StreamExt as _;
+use serde::de::DeserializeOwned;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+/// The longest body with many sessions.
+const MANY_SESSIONS_MAX_BYTES: usize = 4 << 20;
+/// How long a body may take to arrive.
+const BODY_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// If the body is complete later than this after the head, the API key is checked again,
+/// milliseconds.
+const IDENTITY_GOOD_MS: u64 = 100;
+
+impl Call {
+    /// The body, which must be a JSON object.
+    ///
+    /// # Errors
+    /// When the content type is wrong, the body is too large or arrives too late, or it is not one
+    /// valid JSON object.
+    pub(crate) async fn body(&mut self) -> Result<JsonObject, Problem> {
+        self.body_of_type(&["application/json"]).await
+    }
+
+    /// Like [`Self::body`], if this member has the data beside a session. The rest of the body may
+    /// not be larger than any other body.
+    ///
+    /// # Errors
+    /// As [`Self::body`].
+    pub(crate) async fn body_with_data(&mut self, member: &str) -> Result<JsonObject, Problem> {
+        let body = self.body().await;
+        let of_data = body.as_ref().map_or(0, |body| body.text_bytes(member));
+        let max = self.shared.settings.body_max_bytes;
+        if self.body.len().saturating_sub(of_data) > max {
+            return Err(too_large(max));
+        }
+        body
+    }
+
+    /// The JSON body, read into a request type.
+    ///
+    /// # Errors
+    /// As [`Self::body`] and [`JsonObject::read`].
+    pub(crate) async fn request<T: DeserializeOwned>(&mut self) -> Result<T, Problem> {
+        check_type(self.headers(), &["application/json"])?;
+        json::read(&self.bytes().await?)
+    }
+
+    /// The body, which must be a JSON object with one of these content types.
+    ///
+    /// # Errors
+    /// As [`Self::body`].
+    pub(crate) async fn body_of_type(&mut self, types: &[&str]) -> Result<JsonObject, Problem> {
+        check_type(self.headers(), types)?;
+        json::parse_object(&self.bytes().await?)
+    }
+
+    /// The body, which must be a form.
+    ///
+    /// # Errors
+    /// When the content type is wrong, the body is too large or arrives too late, or it is not a
+    /// valid form.
+    pub(crate) async fn form(&mut self) -> Result<Form, Problem> {
+        check_type(self.headers(), &[FORM])?;
+        Form::parse(&self.bytes().await?)
+    }
+
+    /// The body, or an empty object if the request has no body.
+    ///
+    /// # Errors
+    /// As [`Self::body`].
+    pub(crate) async fn optional_body(&mut self) -> Result<JsonObject, Problem> {
+        // Some clients send no body as chunks, which shows only at their end.
+        if has_body(self.headers()) && !self.bytes().await?.is_empty() {
+            self.body().await
+        } else {
+            Ok(JsonObject::none())
+        }
+    }
+
+    /// Checks that the request has no body, or an empty object.
+    ///
+    /// # Errors
+    /// As [`Self::body`].
+    pub(crate) async fn no_members(&mut self) -> Result<(), Problem> {
+        self.optional_body()
+            .await?
+            .read::<Nothing>()
+            .map(|Nothing {}| ())
+    }
+
+    /// The body as it was sent.
+    ///
+    /// # Errors
+    /// When the body is too large, arrives too late, or ends too early.
+    pub(crate) async fn bytes(&mut self) -> Result<Bytes, Problem> {
+        if let Some(payload) = self.payload.take() {
+            let began = self.shared.clock.boot();
+            let collected = collected(self.headers(), payload, self.body_max_bytes()).await;
+            self.body = collected.map_err(|problem| self.naming_the_setting(problem))?;
+            let now = self.shared.clock.boot();
+            // A write with a slow body has arrived with its end. One that has waited for this node stays old.
+            if now.ms_since(began) > IDENTITY_GOOD_MS && !self.arrival.is_late(began) {
+                self.arrival
+                    .not_before(earliest_arrival(&self.shared.clock));
+            }
+            if now.ms_since(self.started) > IDENTITY_GOOD_MS {
+                // A slow body must not allow a write with a key that was revoked in the meantime.
+                self.service().check_caller()?;
+            }
+        }
+        Ok(self.body.clone())
+    }
+
+    /// Names the setting that has refused the data beside a session.
+    fn naming_the_setting(&self, problem: Problem) -> Problem {
+        if problem.kind() == Kind::BodyTooLarge && self.body_limit == BodyLimit::Data {
+            let detail = format!("{}, as session_data_max_bytes says", problem.detail());
+            Problem::new(Kind::BodyTooLarge, detail)
+        } else {
+            problem
+        }
+    }
+
+    fn body_max_bytes(&self) -> usize {
+        let of_setting = self.shared.settings.body_max_bytes;
+        let of_data = || {
+            let state = self.shared.cluster.view().read();
+            usize::try_from(state.policy().session_data_max_bytes).unwrap_or(usize::MAX)
+        };
+        match self.body_limit {
+            BodyLimit::Setting => of_setting,
+            BodyLimit::Data => of_data(),
+            BodyLimit::ManySessions => MANY_SESSIONS_MAX_BYTES,
+            // In Base64, four characters stand for three bytes.
+            BodyLimit::SettingAndData => of_setting.saturating_add(of_data().div_ceil(3) * 4),
+        }
+    }
+}
+
+/// Whether a request announces a body.
+pub(crate) fn has_body(headers: &HeaderMap) -> bool {
+    headers.contains_key(TRANSFER_ENCODING)
+        || headers
+            .get(CONTENT_LENGTH)
+            .is_some_and(|length| length.as_bytes() != b"0")
+}
+
+/// Checks the content type of a body.
+///
+/// # Errors
+/// [`Kind::UnsupportedMediaType`] for any type but these, for a parameter, and for a compressed
+/// body.
+pub(crate) fn check_type(headers: &HeaderMap, types: &[&str]) -> Result<(), Problem> {
+    let refuse = |what: &str| {
+        Err(Problem::new(
+            Kind::UnsupportedMediaType,
+            format!("{what}; send {}", types.join(" or ")),
+        ))
+    };
+    let Some(sent) = one_header(headers, &CONTENT_TYPE)? else {
+        return refuse("the header Content-Type is missing");
+    };
+    let (essence, parameters) = sent.split_once(';').unwrap_or((sent, ""));
+    if !types
+        .iter()
+        .any(|known| essence.trim().eq_ignore_ascii_case(known))
+    {
+        return refuse("the content type of the body is not supported");
+    }
+    let parameters = parameters.trim().to_ascii_lowercase();
+    if !matches!(
+        parameters.as_str(),
+        "" | "charset=utf-8" | "charset=\"utf-8\""
+    ) {
+        return refuse("the content type may have no parameter but charset=utf-8");
+    }
+    must_be_plain(headers)
+}
+
+/// Checks that a body is not compressed.
+///
+/// # Errors
+/// [`Kind::UnsupportedMediaType`].
+pub(crate) fn must_be_plain(headers: &HeaderMap) -> Result<(), Problem> {
+    let is_plain = headers
+        .get(CONTENT_ENCODING)
+        .is_none_or(|coding| coding.as_bytes().eq_ignore_ascii_case(b"identity"));
+    if is_plain {
+        return Ok(());
+    }
+    Err(Problem::new(
+        Kind::UnsupportedMediaType,
+        "the body must not be compressed; send it without Content-Encoding",
+    ))
+}
+
+/// A body that must be one JSON object, of at most `max` bytes.
+///
+/// # Errors
+/// When the content type is wrong, the body is too large or arrives too late, or it is not one
+/// valid JSON object.
+pub async fn object_of(
+    headers: &HeaderMap,
+    payload: Payload,
+    max: usize,
+) -> Result<JsonObject, Problem> {
+    check_type(headers, &["application/json"])?;
+    json::parse_object(&collected(headers, payload, max).await?)
+}
+
+/// The whole body of a request, of at most `max` bytes.
+///
+/// # Errors
+/// When the body is too large, arrives too late, or ends too early.
+pub(crate) async fn collected(
+    headers: &HeaderMap,
+    mut payload: Payload,
+    max: usize,
+) -> Result<Bytes, Problem> {
+    let announced = headers
+        .get(CONTENT_LENGTH)
+        .and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
+    if announced.is_some_and(|length| length > max) {
+        return Err(too_large(max));
+    }
+    // With `Upgrade: websocket`, the HTTP library takes all that follows the head for the body.
+    let end = announced.filter(|_| headers.contains_key(UPGRADE));
+    let mut collecting = pin!(collect(&mut payload, max, end));
+    // Nearly every body arrives with the head. The server polls the request, takes its body from
+    // the same buffer, and polls again at once. So the first poll needs no wake-up by the body, and
+    // only bodies that are still incomplete at the second poll need a timer.
+    let mut is_first = true;
+    let soon = poll_fn(|cx| {
+        if std::mem::take(&mut is_first) {
+            let polled = collecting
+                .as_mut()
+                .poll(&mut Context::from_waker(Waker::noop()));
+            if polled.is_pending() {
+                wake_soon(cx);
+            }
+            return polled.map(Some);
+        }
+        Poll::Ready(match collecting.as_mut().poll(cx) {
+            Poll::Ready(collected) => Some(collected),
+            Poll::Pending => None,
+        })
+    });
+    if let Some(collected) = soon.await {
+        return collected;
+    }
+    let slow = |_| {
+        Problem::new(
+            Kind::BodyTimeout,
+            format!(
+                "the body did not arrive within {} s",
+                BODY_WAIT_MAX.as_secs()
+            ),
+        )
+    };
+    wait::timeout(BODY_WAIT_MAX, collecting)
+        .await
+        .map_err(slow)?
+}
+
+/// Reads the body until its end, or until it has `end` bytes.
+async fn collect(payload: &mut Payload, max: usize, end: Option<usize>) -> Result<Bytes, Problem> {
+    let (mut first, mut all) = (Bytes::new(), BytesMut::new());
+    while end != Some(first.len() + all.len())
+        && let Some(chunk) = payload.next().await
+    {
+        let mut chunk = chunk.map_err(|_| {
+            Problem::new(
+                Kind::InvalidRequest,
+                "the body ended before it was complete",
+            )
+        })?;
+        if let Some(end) = end {
+            chunk.truncate(end - first.len() - all.len());
+        }
+        if first.len() + all.len() + chunk.len() > max {
+            return Err(too_large(max));
+        }
+        if first.is_empty() && all.is_empty() {
+            // Most bodies arrive in one chunk, which need not be copied.
+            first = chunk;
+        } else {
+            all.extend_from_slice(&std::mem::take(&mut first));
+            all.extend_from_slice(&chunk);
+        }
+    }
+    Ok(if all.is_empty() { first } else { all.freeze() })
+}
+
+fn too_large(max: usize) -> Problem {
+    Problem::new(
+        Kind::BodyTooLarge,
+        format!("the body may have at most {max} bytes"),
+    )
+}

@@ -1,0 +1,214 @@
+//! The cookie of the console. It holds a session token that stands for the API key that has signed
+//! in.
+
+use crate::format::header::one_header;
+use actix_web::http::header::{AUTHORIZATION, COOKIE, HOST, HeaderMap, HeaderName, ORIGIN};
+use curfew_base::tokens::SessionToken;
+use curfew_service::error::{Kind, Problem};
+use curfew_service::json::is_jwt;
+use std::net::IpAddr;
+
+/// With this prefix, a browser accepts the cookie only from this host itself, for all paths, and
+/// over HTTPS or from this machine.
+const NAME: &str = "__Host-curfew-console";
+const ATTRIBUTES: &str = "Path=/; Secure; HttpOnly; SameSite=Strict";
+
+/// The value of `Set-Cookie` that signs a browser in.
+pub(crate) fn set(token: &SessionToken) -> String {
+    format!("{NAME}={}; {ATTRIBUTES}", token.reveal())
+}
+
+/// The value of `Set-Cookie` that deletes the cookie.
+pub(crate) fn unset() -> String {
+    format!("{NAME}=; Max-Age=0; {ATTRIBUTES}")
+}
+
+/// The session token in the cookie; `None` without one, or if the request has an API key of its
+/// own.
+pub(crate) fn read(headers: &HeaderMap) -> Option<SessionToken> {
+    if headers
+        .get_all(AUTHORIZATION)
+        .any(|value| value.to_str().is_ok_and(may_be_api_key))
+    {
+        return None;
+    }
+    let cookies = headers
+        .get_all(COOKIE)
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|value| value.split(';'));
+    cookies
+        .filter_map(|cookie| cookie.trim().strip_prefix(NAME)?.strip_prefix('='))
+        .find_map(|text| SessionToken::parse(text.trim_matches('"')).ok())
+}
+
+/// Whether a value of `Authorization` may hold an API key. A proxy with a login of its own passes
+/// on what the browser sent for that login, or a JWT.
+fn may_be_api_key(value: &str) -> bool {
+    let (scheme, sent) = value.split_once(' ').unwrap_or((value, ""));
+    scheme.eq_ignore_ascii_case("bearer") && !is_jwt(sent.trim_start())
+}
+
+/// Checks that a page of this listener has sent the request.
+///
+/// If browsers reach the listener with HTTPS, they have compared the certificate with the name of
+/// the host. Without HTTPS, a foreign name could point to this machine (DNS rebinding), so the host
+/// must be this machine by name or address.
+///
+/// # Errors
+/// [`Kind::InvalidRequest`] for another origin, or a foreign host.
+pub(crate) fn must_be_from_console(headers: &HeaderMap, has_tls: bool) -> Result<(), Problem> {
+    let host = must_be_this_host(headers, has_tls)?;
+    let site = one_header(headers, &HeaderName::from_static("sec-fetch-site"))?;
+    let origin = one_header(headers, &ORIGIN)?.unwrap_or_default();
+    let over_http = origin
+        .strip_prefix("http://")
+        .filter(|_| is_this_machine(host));
+    let is_of_this_origin = origin.strip_prefix("https://").or(over_http) == Some(host);
+    if site.map_or(is_of_this_origin, |site| site == "same-origin") {
+        return Ok(());
+    }
+    Err(Problem::new(
+        Kind::InvalidRequest,
+        "only the page of the console may use its cookie, or sign in; other clients send an API key as Authorization: Bearer <key>",
+    ))
+}
+
+/// The header `Host`, if browsers may use the console under this name.
+///
+/// # Errors
+/// [`Kind::InvalidRequest`] for a foreign name.
+pub(crate) fn must_be_this_host(headers: &HeaderMap, has_tls: bool) -> Result<&str, Problem> {
+    let host = one_header(headers, &HOST)?.unwrap_or_default();
+    if has_tls || is_this_machine(host) {
+        return Ok(host);
+    }
+    let detail = "without HTTPS, the console works only at localhost or 127.0.0.1. If a TLS proxy passes this request on, set admin.behind_tls_proxy = true";
+    Err(Problem::new(Kind::InvalidRequest, detail))
+}
+
+/// Whether a value of `Host` always means the machine of the browser.
+fn is_this_machine(host: &str) -> bool {
+    let name = match host.rsplit_once(':') {
+        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
+        _ => host,
+    };
+    let address = name
+        .strip_prefix('[')
+        .and_then(|name| name.strip_suffix(']'))
+        .unwrap_or(name);
+    name.eq_ignore_ascii_case("localhost")
+        || address
+            .parse::<IpAddr>()
+            .is_ok_and(|address| address.is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use actix_web::http::header::HeaderValue;
+
+    fn headers(sent: &[(&'static str, &str)]) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        for (name, value) in sent {
+            headers.append(
+                HeaderName::from_static(name),
+                HeaderValue::from_str(value).expect("a header value"),
+            );
+        }
+        headers
+    }
+
+    #[test]
+    fn only_the_console_itself_may_use_the_cookie() {
+        let checked = |host: &str, other: (&'static str, &str), tls| {
+            must_be_from_console(&headers(&[("host", host), other]), tls)
+                .map_err(|problem| problem.kind())
+        };
+        for host in [
+            "localhost",
+            "localhost:7401",
+            "127.0.0.1:7401",
+            "[::1]:7401",
+            "127.0.0.1",
+        ] {
+            assert_eq!(
+                checked(host, ("sec-fetch-site", "same-origin"), false),
+                Ok(()),
+                "{host}"
+            );
+            assert_eq!(
+                checked(host, ("origin", &format!("http://{host}")), false),
+                Ok(()),
+                "{host}"
+            );
+        }
+        for host in [
+            "evil.example:7401",
+            "localhost.evil.example",
+            "127.0.0.1.evil.example",
+            "10.0.0.1:7401",
+            "",
+        ] {
+            assert_eq!(
+                checked(host, ("sec-fetch-site", "same-origin"), false),
+                Err(Kind::InvalidRequest),
+                "{host}"
+            );
+        }
+        assert_eq!(
+            checked("curfew.example", ("sec-fetch-site", "same-origin"), true),
+            Ok(())
+        );
+        assert_eq!(
+            checked("curfew.example", ("origin", "https://curfew.example"), true),
+            Ok(())
+        );
+        for other in [
+            ("sec-fetch-site", "same-site"),
+            ("sec-fetch-site", "cross-site"),
+            ("sec-fetch-site", "none"),
+            ("origin", "http://curfew.example"),
+            ("origin", "https://evil.example"),
+            ("origin", "null"),
+            ("accept", "*/*"),
+        ] {
+            assert_eq!(
+                checked("curfew.example", other, true),
+                Err(Kind::InvalidRequest),
+                "{other:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn cookie_counts_only_without_an_api_key() {
+        let token = SessionToken::from_bytes([7; 32]);
+        let sent = format!("theme=dark; {NAME}={}; x=y", token.reveal());
+        let read = |sent: &[(&'static str, &str)]| read(&headers(sent)).map(|token| token.hash());
+        assert_eq!(read(&[("cookie", &sent)]), Some(token.hash()));
+        assert_eq!(
+            read(&[("cookie", &sent), ("authorization", "Bearer k")]),
+            None
+        );
+        for of_a_proxy in [
+            "Basic dXNlcjpwYXNz",
+            "Bearer eyJh.eyJz.c2ln",
+            "Negotiate YII=",
+        ] {
+            assert_eq!(
+                read(&[("cookie", &sent), ("authorization", of_a_proxy)]),
+                Some(token.hash()),
+                "{of_a_proxy}"
+            );
+        }
+        assert_eq!(
+            read(&[("cookie", &format!("{NAME}=; {sent}"))]),
+            Some(token.hash())
+        );
+        assert_eq!(
+            read(&[("cookie", "theme=dark; __Host-curfew-console=x")]),
+            None
+        );
+        assert!(set(&token).ends_with("; Path=/; Secure; HttpOnly; SameSite=Strict"));
+    }
+}

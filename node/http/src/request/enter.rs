@@ -1,0 +1,411 @@
+//! Handles every request: finds its ids, admits it, calls the handler of its route, and completes
+//! the response with its log line and metrics.
+
+use super::audit_note::AuditGuard;
+use super::call::{About, Call};
+use super::client_address::client_address;
+use super::context::ApiContext;
+use super::idempotency::IDEMPOTENCY_KEY;
+use super::route::{ListenerName, PathRoutes, RouteAccess};
+use crate::error_response::{ErrorRecipient, response_for};
+use actix_web::body::{BodySize, MessageBody as _};
+use actix_web::dev::Payload;
+use actix_web::http::header::{
+    CACHE_CONTROL, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS,
+};
+use actix_web::http::{ConnectionType, Method};
+use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
+use curfew_base::clock::BootTime;
+use curfew_base::dice;
+use curfew_base::telemetry::names;
+use curfew_core::domain::AuditRecord;
+use curfew_service::audit::open;
+use curfew_service::error::Problem;
+use metrics::{Counter, Histogram};
+use std::cell::RefCell;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::field::display;
+use tracing::{Instrument as _, Span};
+
+const LOG_TARGET: &str = "curfew_api::request::enter";
+
+/// The header of the request id, in requests and responses.
+pub(crate) const REQUEST_ID: &str = "x-request-id";
+/// The parsed header name: a name given as text would be parsed for each lookup.
+pub(crate) static REQUEST_ID_NAME: HeaderName = HeaderName::from_static(REQUEST_ID);
+static TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
+
+/// The longest request id that is accepted from a client, characters.
+const REQUEST_ID_MAX: usize = 128;
+
+/// Handles one request, from its headers to its response.
+pub(crate) async fn enter(
+    shared: Arc<ApiContext>,
+    path: &PathRoutes,
+    request: HttpRequest,
+    payload: Payload,
+) -> HttpResponse {
+    let arrival = RequestArrival::note(&shared, path, &request);
+    let mut audited = arrival.watch(&shared, &request);
+    let is_keyed = arrival.changes && request.headers().contains_key(&IDEMPOTENCY_KEY);
+    let asks_for_upgrade = asks_for_upgrade(&request);
+    let reader = path.reader(&arrival.method, request.headers());
+    if reader == ErrorRecipient::Provider {
+        request
+            .extensions_mut()
+            .insert(arrival.audit_record(&request));
+    }
+    let work = async {
+        let admitted = Call::admit(
+            shared.clone(),
+            path,
+            request,
+            payload,
+            arrival.started,
+            audited.note.clone(),
+        )
+        .await;
+        let answer = match admitted {
+            Ok(call) => call.handle().await,
+            Err(problem) => Err(problem),
+        };
+        let mut response = answer.unwrap_or_else(|problem| {
+            let problem = if is_keyed {
+                problem.of_one_attempt()
+            } else {
+                problem
+            };
+            arrival.log_failure(&problem);
+            response_for(
+                audited.problem.insert(problem),
+                reader,
+                &arrival.ids.request_id,
+            )
+        });
+        seal(&mut response, &arrival.ids.request_id);
+        // Close the connection of a draining node, so that the client sends its next request to
+        // another node.
+        if shared.draining() || asks_for_upgrade {
+            response
+                .head_mut()
+                .set_connection_type(ConnectionType::Close);
+        }
+        arrival.log_and_count(&shared, &response);
+        audited.status = response.status().as_u16();
+        drop(audited);
+        response
+    };
+    work.instrument(arrival.span()).await
+}
+
+/// Whether the client asks for another protocol (`Upgrade`), as Java's HTTP client does with each
+/// first request. The server closes such a connection after the response and must announce that.
+/// Otherwise the client's next request would fail.
+pub fn asks_for_upgrade(request: &HttpRequest) -> bool {
+    request.head().upgrade()
+}
+
+/// Adds the headers that every response has.
+pub fn seal(response: &mut HttpResponse, request_id: &str) {
+    let headers = response.headers_mut();
+    if let Ok(value) = HeaderValue::from_str(request_id) {
+        headers.insert(REQUEST_ID_NAME.clone(), value);
+    }
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    if !headers.contains_key(CACHE_CONTROL) {
+        headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    }
+    let has_body = !matches!(response.body().size(), BodySize::None | BodySize::Sized(0));
+    debug_assert!(!has_body || response.headers().contains_key(CONTENT_TYPE));
+}
+
+/// What is known of a request before it is admitted.
+struct RequestArrival<'a> {
+    started: BootTime,
+    path: &'a PathRoutes,
+    method: Method,
+    ids: RequestIds,
+    /// The address of the client, behind trusted proxies.
+    client: Option<IpAddr>,
+    /// Whether the route may change something.
+    changes: bool,
+}
+
+impl<'a> RequestArrival<'a> {
+    fn note(shared: &ApiContext, path: &'a PathRoutes, request: &HttpRequest) -> Self {
+        let route = path.route(request.method());
+        // The headers of a question about a user's request describe that request, not the proxy
+        // that asks.
+        let is_of_proxy = route.is_some_and(|route| matches!(route.access, RouteAccess::Proxy(_)));
+        let trusted = match path.listener {
+            _ if is_of_proxy => &[][..],
+            ListenerName::Api => &shared.settings.api_trusted_proxies,
+            ListenerName::Admin => &shared.settings.admin_trusted_proxies,
+        };
+        Self {
+            started: shared.clock.boot(),
+            path,
+            method: request.method().clone(),
+            ids: RequestIds::read(request.headers()),
+            client: request
+                .peer_addr()
+                .map(|peer| client_address(peer, request.headers(), trusted)),
+            changes: route.is_some_and(|route| route.effect.changes()),
+        }
+    }
+
+    /// Notes the request for the audit log, if it belongs there.
+    fn watch<'b>(&'b self, shared: &'b ApiContext, request: &HttpRequest) -> AuditGuard<'b> {
+        let route = self.path.route(&self.method);
+        AuditGuard::new(shared, route, request, &self.ids.request_id, self.client)
+    }
+
+    /// What the audit log gets of a request whose work may outlast it.
+    fn audit_record(&self, request: &HttpRequest) -> AuditRecord {
+        AuditRecord {
+            client: self.client.map_or("-".to_owned(), |it| it.to_string()),
+            method: self.method.to_string(),
+            path: request.path().to_owned(),
+            request_id: open(&self.ids.request_id),
+            count: 1,
+            ..AuditRecord::default()
+        }
+    }
+
+    /// The span of the log lines. At the default log level a read writes no line, and an unused
+    /// span costs as much as the lookup of the session.
+    fn span(&self) -> Span {
+        if self.changes || tracing::enabled!(target: LOG_TARGET, tracing::Level::DEBUG) {
+            self.ids.span()
+        } else {
+            Span::none()
+        }
+    }
+
+    /// Logs why the request failed. Only a fault of this node (500) is logged above `debug`.
+    fn log_failure(&self, problem: &Problem) {
+        let (code, detail) = (problem.kind().code(), problem.detail());
+        match problem.kind().status() {
+            500 => {
+                self.inside(|| tracing::error!(target: LOG_TARGET, code, detail, "request failed"))
+            }
+            501.. => tracing::debug!(target: LOG_TARGET, code, detail, "request not answered"),
+            _ => tracing::debug!(target: LOG_TARGET, code, detail, "request refused"),
+        }
+    }
+
+    /// Writes the access log line, and counts the request. Operators look for writes, bugs (500)
+    /// and unknown outcomes (504): these are logged at `info`. Reads and probes are many: they are
+    /// logged at `debug`, and the metrics count them.
+    fn log_and_count(&self, shared: &ApiContext, response: &HttpResponse) {
+        let (status, method) = (response.status().as_u16(), &self.method);
+        let elapsed_us = shared.clock.boot().us_since(self.started);
+        let (listener, route) = (self.path.listener.name(), self.path.pattern);
+        let client = self.client.map(display);
+        let about = || {
+            let extensions = response.extensions();
+            let about = extensions.get::<About>();
+            about.map(|About(id)| shared.log_key.tag(id))
+        };
+        if self.changes || matches!(status, 500 | 504) {
+            self.inside(
+                || tracing::info!(target: LOG_TARGET, listener, %method, route, status, elapsed_us, client, about = about(), "request"),
+            );
+        } else {
+            tracing::debug!(target: LOG_TARGET, listener, %method, route, status, elapsed_us, client, about = about(), "request");
+        }
+        count(self.path, method, status, elapsed_us);
+    }
+
+    /// Writes a log line inside the span of the request. Creates the span if the request has none
+    /// yet.
+    fn inside(&self, line: impl FnOnce()) {
+        if Span::current().is_none() {
+            self.ids.span().in_scope(line)
+        } else {
+            line()
+        }
+    }
+}
+
+/// The ids of one request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RequestIds {
+    /// The client's id if it is 1 to 128 visible ASCII characters, else a random one.
+    pub request_id: String,
+    /// The trace id of `traceparent` (W3C Trace Context), if there is a well-formed one.
+    pub(crate) trace_id: Option<String>,
+}
+
+impl RequestIds {
+    /// The span that the log lines of the request are written in.
+    pub(crate) fn span(&self) -> Span {
+        tracing::info_span!(target: LOG_TARGET, "request", request_id = %self.request_id, trace_id = self.trace_id)
+    }
+
+    /// Reads the ids from the headers.
+    pub fn read(headers: &HeaderMap) -> Self {
+        let sent = |name: &HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
+        let request_id = sent(&REQUEST_ID_NAME)
+            .filter(|id| is_request_id(id))
+            .map_or_else(dice::request_id, ToOwned::to_owned);
+        Self {
+            request_id,
+            trace_id: sent(&TRACEPARENT).and_then(trace_id).map(ToOwned::to_owned),
+        }
+    }
+}
+
+fn is_request_id(text: &str) -> bool {
+    (1..=REQUEST_ID_MAX).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic())
+}
+
+/// The trace id of a `traceparent`; later versions may have more parts, version `ff` is forbidden.
+fn trace_id(text: &str) -> Option<&str> {
+    let mut parts = text.split('-');
+    let (version, trace, parent, flags) =
+        (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
+    let lower_hex = |part: &str, len: usize| {
+        part.len() == len
+            && part
+                .bytes()
+                .all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b))
+    };
+    let well_formed = lower_hex(version, 2)
+        && version != "ff"
+        && lower_hex(trace, 32)
+        && lower_hex(parent, 16)
+        && lower_hex(flags, 2);
+    let nonzero = |part: &str| part.bytes().any(|b| b != b'0');
+    (well_formed
+        && nonzero(trace)
+        && nonzero(parent)
+        && (version != "00" || parts.next().is_none()))
+    .then_some(trace)
+}
+
+/// Listener, route, method and status. Each has few possible values, so the number of combinations
+/// is bounded.
+type RequestLabels = (&'static str, &'static str, &'static str, u16);
+
+struct RequestMetrics {
+    requests: Counter,
+    seconds: Histogram,
+}
+
+impl RequestMetrics {
+    fn new((listener, route, method, status): RequestLabels) -> Self {
+        let status = status.to_string();
+        Self {
+            requests: metrics::counter!(names::HTTP_REQUESTS_TOTAL, "listener" => listener, "route" => route, "method" => method, "status" => status),
+            seconds: metrics::histogram!(names::HTTP_REQUEST_DURATION_SECONDS, "listener" => listener, "route" => route, "method" => method),
+        }
+    }
+}
+
+thread_local! {
+    /// A node answers few kinds of requests. Searching a short list is faster than computing the
+    /// hash of a key.
+    static METRICS: RefCell<Vec<(RequestLabels, RequestMetrics)>> = RefCell::default();
+}
+
+/// Counts an answered request.
+pub(crate) fn count(path: &PathRoutes, method: &Method, status: u16, elapsed_us: u64) {
+    let key = (
+        path.listener.name(),
+        path.pattern,
+        known_method(method),
+        status,
+    );
+    METRICS.with_borrow_mut(|tallies| {
+        let at = tallies
+            .iter()
+            .position(|(known, _)| *known == key)
+            .unwrap_or_else(|| {
+                tallies.push((key, RequestMetrics::new(key)));
+                tallies.len() - 1
+            });
+        let (_, tally) = &tallies[at];
+        tally.requests.increment(1);
+        tally
+            .seconds
+            .record(Duration::from_micros(elapsed_us).as_secs_f64());
+    });
+}
+
+/// The metric label of a method. All unknown methods share one label, so that clients cannot add
+/// labels.
+fn known_method(method: &Method) -> &'static str {
+    match *method {
+        Method::GET => "GET",
+        Method::HEAD => "HEAD",
+        Method::POST => "POST",
+        Method::PUT => "PUT",
+        Method::PATCH => "PATCH",
+        Method::DELETE => "DELETE",
+        _ => "other",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use actix_web::http::header::{HeaderName, HeaderValue};
+
+    fn trace(name: &'static str, value: &[u8]) -> RequestIds {
+        let mut headers = HeaderMap::new();
+        headers.insert(
+            HeaderName::from_static(name),
+            HeaderValue::from_bytes(value).expect("a header value"),
+        );
+        RequestIds::read(&headers)
+    }
+
+    #[test]
+    fn unprintable_or_long_request_id_is_replaced() {
+        assert_eq!(trace(REQUEST_ID, b"req-42").request_id, "req-42");
+        assert_eq!(
+            trace(REQUEST_ID, "x".repeat(128).as_bytes())
+                .request_id
+                .len(),
+            128
+        );
+        for replaced in [
+            &b""[..],
+            b"two words",
+            b"tab\there",
+            b"\xc3\xa9",
+            "x".repeat(129).as_bytes(),
+        ] {
+            let made = trace(REQUEST_ID, replaced).request_id;
+            assert!(is_request_id(&made) && made.as_bytes() != replaced);
+        }
+    }
+
+    #[test]
+    fn malformed_traceparent_is_ignored() {
+        let id = "4bf92f3577b34da6a3ce929d0e0e4736";
+        let good = format!("00-{id}-00f067aa0ba902b7-01");
+        assert_eq!(
+            trace("traceparent", good.as_bytes()).trace_id.as_deref(),
+            Some(id)
+        );
+        let zero = "0".repeat(32);
+        for wrong in [
+            format!("{good}-x"),
+            good.to_uppercase(),
+            good.replacen("00", "ff", 1),
+            good.replace(id, &zero),
+            "00".to_owned(),
+            String::new(),
+        ] {
+            assert_eq!(
+                trace("traceparent", wrong.as_bytes()).trace_id,
+                None,
+                "{wrong}"
+            );
+        }
+    }
+}

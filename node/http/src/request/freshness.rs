@@ -1,0 +1,75 @@
+//! How a request asks for recent data: by `consistency`, or by `Curfew-Position`, with which the answer
+//! includes that write.
+
+use super::call::Call;
+use super::position::POSITION;
+use curfew_core::domain::Position;
+use curfew_service::consistency::ReadConsistency;
+use curfew_service::error::Problem;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// How recent the data in the answer must be.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Consistency {
+    /// The node answers from memory, at most `max_staleness` behind the cluster.
+    Local,
+    /// The node asks a majority first. The answer includes every write that was acknowledged before
+    /// the request.
+    Strict,
+}
+
+impl From<Consistency> for ReadConsistency {
+    fn from(consistency: Consistency) -> Self {
+        match consistency {
+            Consistency::Local => Self::Local,
+            Consistency::Strict => Self::Strict,
+        }
+    }
+}
+
+/// For routes that answer even if the node is not fresh: asks a majority only if the caller wants
+/// `consistency=strict`.
+///
+/// # Errors
+/// As [`ReadConsistency::ready`].
+pub(crate) async fn strict_if_asked(call: &Call) -> Result<(), Problem> {
+    if ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::Local)?
+        == ReadConsistency::Strict
+    {
+        ReadConsistency::Strict.ready(call.service()).await?;
+    }
+    Ok(())
+}
+
+/// How long a read waits for a position.
+const POSITION_WAIT_MAX: Duration = Duration::from_secs(2);
+
+impl Call {
+    /// Waits until this node has applied the position that the caller sent. A position of another
+    /// cluster is ignored.
+    ///
+    /// # Errors
+    /// A field error when the position is malformed, `Kind::PositionAhead` when the cluster's log
+    /// has not reached it, and `Kind::NodeStale` when the wait takes too long.
+    /// `Kind::ApiKeyInvalid` when the caller's key was revoked in the meantime.
+    pub(crate) async fn wait_for_position(&self) -> Result<(), Problem> {
+        let Some(text) = self.header(&POSITION)? else {
+            return Ok(());
+        };
+        let position: Position = text
+            .parse()
+            .map_err(|error| Problem::field(format!("Curfew-Position: {error}")))?;
+        if self.shared.cluster.cluster_id() != Some(position.cluster) {
+            return Ok(());
+        }
+        self.shared
+            .cluster
+            .caught_up(position.index, POSITION_WAIT_MAX)
+            .await
+            .map_err(Problem::from)?;
+        self.service().check_caller()
+    }
+}

@@ -1,0 +1,158 @@
+//! The two kinds of handlers. A route is a type that implements [`ReadRequest`] or
+//! [`WriteRequest`]: the type defines how the request is read, what is decided from the state, and
+//! how the response looks. This module does the rest: it applies the read level, decides again when
+//! this node may have been behind, and replays the responses of recorded writes.
+
+use super::call::{Call, HandlerResult};
+use super::{idempotency, position};
+use actix_web::HttpResponse;
+use curfew_base::telemetry::names;
+use curfew_core::domain::Moment;
+use curfew_service::consistency::ReadConsistency;
+use curfew_service::error::{Kind, Problem};
+use curfew_service::write::AppliedWrite;
+use curfew_state::State;
+
+/// A request that is answered from the state.
+pub(crate) trait ReadRequest: Sized {
+    /// What the response needs from the state.
+    type Found;
+
+    /// The read level if the caller does not choose one.
+    const LEVEL: ReadConsistency = ReadConsistency::PreferStrict;
+
+    /// Reads the parameters and the body.
+    async fn read(call: &mut Call) -> Result<Self, Problem>;
+
+    /// Looks up the answer in the state. A refusal that may be outdated is decided again after a
+    /// barrier.
+    fn decide(&self, call: &Call, state: &State, now: Moment) -> Result<Self::Found, Problem>;
+
+    /// Builds the response.
+    fn answer(&self, call: &Call, found: Self::Found) -> HandlerResult;
+}
+
+/// A request that changes something.
+pub(crate) trait WriteRequest: Sized {
+    /// Reads the parameters and the body. Checks that depend on the state or the time belong in
+    /// [`Self::act`], which does not run for a replay.
+    async fn read(call: &mut Call) -> Result<Self, Problem>;
+
+    /// Makes the change. Runs again after a refusal that may come from an outdated state.
+    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten>;
+
+    /// Builds the response: for the write itself, and for each retry with the same
+    /// `Idempotency-Key`.
+    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult;
+}
+
+/// Why nothing was written.
+pub(crate) enum Unwritten {
+    /// The request needed no write. This is its response.
+    Answer(Box<HttpResponse>),
+    /// The write was refused, or its outcome is unknown.
+    Refused(Problem),
+}
+
+impl From<HttpResponse> for Unwritten {
+    fn from(response: HttpResponse) -> Self {
+        Self::Answer(Box::new(response))
+    }
+}
+
+impl From<Problem> for Unwritten {
+    fn from(problem: Problem) -> Self {
+        Self::Refused(problem)
+    }
+}
+
+/// Answers a request from the state.
+///
+/// # Errors
+/// The errors of the route, or that this node cannot guarantee the read level.
+pub(crate) async fn read<R: ReadRequest>(mut call: Call) -> HandlerResult {
+    let request = R::read(&mut call).await?;
+    let level = ReadConsistency::parse(call.query.get("consistency"), R::LEVEL)?;
+    let found = level
+        .decide(call.service(), |state, now| {
+            request.decide(&call, state, now)
+        })
+        .await?;
+    request.answer(&call, found)
+}
+
+/// Makes the change that a request asks for. If an earlier request with the same `Idempotency-Key`
+/// made it, its response is replayed.
+///
+/// # Errors
+/// The errors of the route. A refusal that may come from an outdated state is decided again after
+/// this node has caught up.
+pub(crate) async fn write<W: WriteRequest>(mut call: Call) -> HandlerResult {
+    let before = idempotency::known_before(&call).await?;
+    let mut request = W::read(&mut call).await?;
+    if let Some(written) = before {
+        return answer_again(&call, &request, written).await;
+    }
+    let mut is_certain = call.must_be_certain();
+    if is_certain {
+        call.service().catch_up().await?;
+    }
+    loop {
+        let (problem, may_be_behind) = match request.act(&call).await {
+            Ok(written) => match answer(&call, &request, written).await {
+                // The write is applied, but its response could not be built. With an
+                // `Idempotency-Key` it is replayed below.
+                Err(problem) if problem.kind() == Kind::OutcomeUnknown => (problem, false),
+                answer => return answer,
+            },
+            // This node may have learned only now that the first request has left nothing to do.
+            Err(Unwritten::Answer(response)) => {
+                return match call.service().done_before()? {
+                    Some(written) => answer_again(&call, &request, written).await,
+                    None => Ok(*response),
+                };
+            }
+            Err(Unwritten::Refused(problem)) => {
+                let may_be_behind = !is_certain && problem.may_be_outdated();
+                (problem, may_be_behind)
+            }
+        };
+        if !may_be_behind && !idempotency::may_be_repeated(&call, &problem) {
+            return Err(problem);
+        }
+        match call.service().catch_up().await {
+            Ok(()) => is_certain = true,
+            // The outcome stays unknown. The first error says more than the second.
+            Err(_) if problem.kind() == Kind::OutcomeUnknown => return Err(problem),
+            Err(cannot_tell) => return Err(cannot_tell),
+        }
+        if let Some(written) = call.service().done_before()? {
+            return answer_again(&call, &request, written).await;
+        }
+        if !may_be_behind {
+            return Err(problem);
+        }
+    }
+}
+
+/// Builds the response to a write.
+async fn answer<W: WriteRequest>(call: &Call, request: &W, written: AppliedWrite) -> HandlerResult {
+    let index = written.index;
+    let mut response = request.answer(call, written).await?;
+    if !response.headers().contains_key(&position::POSITION) {
+        position::put(&mut response, position::at(&call.shared, index)?);
+    }
+    Ok(response)
+}
+
+/// Replays the response to a recorded write, and marks it as a replay.
+async fn answer_again<W: WriteRequest>(
+    call: &Call,
+    request: &W,
+    written: AppliedWrite,
+) -> HandlerResult {
+    metrics::counter!(names::KEYED_WRITES_REPLAYED_TOTAL).increment(1);
+    let mut response = answer(call, request, written).await?;
+    idempotency::mark(&mut response);
+    Ok(response)
+}

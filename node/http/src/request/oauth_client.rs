@@ -1,0 +1,166 @@
+//! The API key of an OAuth client: sent as a bearer token, with Basic authentication, or in the
+//! form (RFC 6749, section 2.3.1).
+
+use super::call::Call;
+use crate::format::form::Form;
+use crate::format::header::one_header;
+use crate::format::query::decode;
+use actix_web::http::header::AUTHORIZATION;
+use base64::Engine as _;
+use base64::alphabet::STANDARD;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use curfew_base::tokens;
+use curfew_core::domain::SecretHash;
+use curfew_service::error::{Kind, Problem};
+
+/// Padding is optional, because some clients leave it out.
+const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &STANDARD,
+    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
+
+/// The API key that a client sent.
+pub(crate) struct ClientApiKey {
+    pub(crate) hash: SecretHash,
+    /// The client ids that came with the key: one of them must be its name or its id. Empty if only
+    /// the key was sent.
+    pub(crate) client_ids: Vec<String>,
+}
+
+/// The API key of a request.
+///
+/// `is_known` says whether this node knows a key with this hash.
+///
+/// # Errors
+/// [`Kind::ApiKeyMissing`] without a key, [`Kind::InvalidRequest`] when it is sent in two ways.
+pub(super) async fn key_of(
+    call: &mut Call,
+    is_known: impl Fn(&SecretHash) -> bool,
+) -> Result<ClientApiKey, Problem> {
+    let form = call.form().await?;
+    let header = one_header(call.headers(), &AUTHORIZATION)?;
+    let shown = match (header, form.get("client_secret")) {
+        (Some(_), Some(_)) => {
+            return Err(Problem::new(
+                Kind::InvalidRequest,
+                "the API key is in the header Authorization and in the form; send it only once",
+            ));
+        }
+        (Some(header), None) => in_header(header)?,
+        (None, Some(secret)) => vec![(form.get("client_id").map(str::to_owned), secret.to_owned())],
+        (None, None) => return Err(missing()),
+    };
+    Ok(known_one(shown, &form, is_known))
+}
+
+fn missing() -> Problem {
+    Problem::new(
+        Kind::ApiKeyMissing,
+        "send an API key as Authorization: Bearer, as Authorization: Basic with its name, or as client_id and client_secret in the form",
+    )
+}
+
+/// The possible readings of an `Authorization` header. By the standard, a client form-encodes name
+/// and key before it puts them into Basic. Some clients do this, others do not.
+fn in_header(header: &str) -> Result<Vec<(Option<String>, String)>, Problem> {
+    let (scheme, sent) = header.split_once(' ').ok_or_else(missing)?;
+    let sent = sent.trim_start_matches(' ');
+    if scheme.eq_ignore_ascii_case("bearer") {
+        return Ok(vec![(None, sent.to_owned())]);
+    }
+    if !scheme.eq_ignore_ascii_case("basic") {
+        return Err(missing());
+    }
+    let malformed = || {
+        Problem::new(
+            Kind::InvalidRequest,
+            "Authorization: Basic must be the name of the API key, a colon and the key, in base64",
+        )
+    };
+    let pair = BASE64
+        .decode(sent)
+        .ok()
+        .and_then(|bytes| String::from_utf8(bytes).ok())
+        .ok_or_else(malformed)?;
+    let (id, secret) = pair.split_once(':').ok_or_else(malformed)?;
+    let named = |id: String| Some(id).filter(|id| !id.is_empty());
+    let mut ways = vec![(named(id.to_owned()), secret.to_owned())];
+    // The name of an API key may contain a colon, its secret does not.
+    if let Some((id, secret)) = pair.rsplit_once(':').filter(|(_, last)| *last != secret) {
+        ways.push((named(id.to_owned()), secret.to_owned()));
+    }
+    if let (Some(id), Some(secret)) = (decode(id, true), decode(secret, true)) {
+        ways.push((named(id), secret));
+    }
+    Ok(ways)
+}
+
+/// Chooses the reading whose key this node knows. If this node knows no such key, the last reading
+/// counts, and the admission looks up its key again after a barrier.
+fn known_one(
+    ways: Vec<(Option<String>, String)>,
+    form: &Form,
+    is_known: impl Fn(&SecretHash) -> bool,
+) -> ClientApiKey {
+    let in_form = form.get("client_id").map(str::to_owned);
+    let ways: Vec<_> = ways
+        .into_iter()
+        .map(|(id, secret)| (id.or_else(|| in_form.clone()), tokens::hash_key(&secret)))
+        .collect();
+    let hash = ways
+        .iter()
+        .map(|way| way.1)
+        .find(|hash| is_known(hash))
+        .unwrap_or_else(|| ways.last().expect("there is one way at least").1);
+    ClientApiKey {
+        hash,
+        client_ids: ways
+            .into_iter()
+            .filter(|way| way.1 == hash)
+            .filter_map(|way| way.0)
+            .collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ways(header: &str) -> Result<Vec<(Option<String>, String)>, Kind> {
+        in_header(header).map_err(|problem| problem.kind())
+    }
+
+    #[test]
+    fn basic_is_read_encoded_or_not() {
+        let basic = |pair: &str| ways(&format!("Basic {}", BASE64.encode(pair))).expect("a pair");
+        let pair = |id: &str, secret: &str| (Some(id.to_owned()), secret.to_owned());
+        assert_eq!(
+            basic("shop:cfk_a-b"),
+            [pair("shop", "cfk_a-b"), pair("shop", "cfk_a-b")]
+        );
+        assert_eq!(
+            basic("my%20shop:cfk%5Fa%2Db"),
+            [pair("my%20shop", "cfk%5Fa%2Db"), pair("my shop", "cfk_a-b")]
+        );
+        assert_eq!(basic("50%:k"), [pair("50%", "k")], "that is no encoding");
+        assert!(basic("my:shop:cfk_a").contains(&pair("my:shop", "cfk_a")));
+        assert_eq!(basic(":k")[0], (None, "k".to_owned()));
+        assert_eq!(
+            ways("basic c2hvcDpr").expect("without padding")[0],
+            pair("shop", "k")
+        );
+        assert_eq!(ways("bearer  k"), Ok(vec![(None, "k".to_owned())]));
+    }
+
+    #[test]
+    fn malformed_authorization_is_refused() {
+        assert_eq!(
+            (ways("Digest x"), ways("Basic")),
+            (Err(Kind::ApiKeyMissing), Err(Kind::ApiKeyMissing))
+        );
+        assert_eq!(
+            (ways("Basic ***"), ways("Basic a2V5")),
+            (Err(Kind::InvalidRequest), Err(Kind::InvalidRequest))
+        );
+    }
+}

@@ -1,0 +1,58 @@
+//! `Curfew-Position`: a write returns its position in the log. If a read sends this position, the
+//! node first waits until it has applied the log up to there (`freshness`). So a client reads its
+//! own writes on any node.
+
+use super::call::{Call, HandlerResult};
+use super::context::ApiContext;
+use actix_web::HttpResponse;
+use actix_web::http::header::{HeaderName, HeaderValue};
+use curfew_core::domain::{LogIndex, Position};
+use curfew_service::error::{Problem, problems};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The header of requests and responses.
+pub(crate) static POSITION: HeaderName = HeaderName::from_static("curfew-position");
+
+/// The position of an index in this cluster's log.
+///
+/// # Errors
+/// `Kind::NotFormed` on a node that belongs to no cluster.
+pub(crate) fn at(shared: &ApiContext, index: LogIndex) -> Result<Position, Problem> {
+    let cluster = shared
+        .cluster
+        .cluster_id()
+        .ok_or_else(problems::not_formed)?;
+    Ok(Position { cluster, index })
+}
+
+/// Adds the position of a write to its response.
+pub(crate) fn put(response: &mut HttpResponse, position: Position) {
+    if let Ok(value) = HeaderValue::from_str(&position.to_string()) {
+        response.headers_mut().insert(POSITION.clone(), value);
+    }
+}
+
+/// The index and the position of a write.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Done")]
+pub struct WritePosition {
+    pub index: LogIndex,
+    pub position: String,
+}
+
+impl WritePosition {
+    /// The response to a write that has nothing else to show.
+    ///
+    /// # Errors
+    /// On a node that belongs to no cluster.
+    pub(crate) fn at(call: &Call, index: LogIndex) -> HandlerResult {
+        let position = at(&call.shared, index)?;
+        let mut response = HttpResponse::Ok().json(Self {
+            index,
+            position: position.to_string(),
+        });
+        put(&mut response, position);
+        Ok(response)
+    }
+}

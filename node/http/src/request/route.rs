@@ -1,0 +1,259 @@
+//! The table of routes consists of these types: a route, the routes of one path, and all paths of a
+//! listener.
+
+use super::call::{BodyLimit, Effect, RouteHandler};
+use crate::error_response::ErrorRecipient;
+use actix_web::http::Method;
+use actix_web::http::header::{AUTHORIZATION, HeaderMap, HeaderName};
+use curfew_service::actors::Audited;
+use curfew_service::error::{Kind, Problem};
+use curfew_service::scope::ApiScope;
+use schemars::{Schema, SchemaGenerator};
+use std::fmt;
+
+/// The status that the proxy wants instead of 403 when the node cannot decide.
+static UNAVAILABLE: HeaderName = HeaderName::from_static("curfew-unavailable-status");
+/// Which listener a route is on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ListenerName {
+    /// For applications and verifiers.
+    Api,
+    /// For operators.
+    Admin,
+}
+
+impl ListenerName {
+    /// The name as metrics, logs and settings use it.
+    #[must_use]
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Api => "api",
+            Self::Admin => "admin",
+        }
+    }
+}
+
+impl fmt::Display for ListenerName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+/// Who may call a route.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RouteAccess {
+    /// Everybody.
+    Open,
+    /// Callers with a valid API key, whatever its scopes are.
+    AnyKey,
+    /// Callers whose API key has this scope.
+    Scope(ApiScope),
+    /// Callers with the scope `admin:read`; everybody if the setting `metrics_public` is on.
+    Metrics,
+    /// Like [`Self::Scope`]. OAuth clients can also send the key with Basic authentication or in
+    /// the form.
+    Client(ApiScope),
+    /// A proxy whose API key has this scope. The key has a header of its own. Any method is
+    /// accepted, because some proxies keep the method of the user's request.
+    Proxy(ApiScope),
+    /// A user's own session, by its session token.
+    User,
+    /// A login provider, by the signature of the token in the body.
+    Provider,
+}
+
+/// One route.
+pub struct Route {
+    /// The name of the route's group: its tag in the OpenAPI document.
+    pub(crate) group: &'static str,
+    /// The route's doc comment in the table: a summary, then the details.
+    pub(crate) about: &'static str,
+    /// The HTTP method. `HEAD` is answered like `GET`.
+    pub method: Method,
+    /// The path. Parts in braces are parameters.
+    pub pattern: &'static str,
+    /// The listeners that have the route.
+    pub listeners: &'static [ListenerName],
+    /// Who may call the route.
+    pub access: RouteAccess,
+    /// What a request does.
+    pub effect: Effect,
+    /// The known query parameters. All others are refused.
+    pub parameters: &'static [&'static str],
+    /// The type of the JSON body that the route takes.
+    pub(crate) takes: Option<SchemaOf>,
+    /// Whether that body may be left out.
+    pub(crate) may_lack_body: bool,
+    pub(crate) body_limit: BodyLimit,
+    /// The status of a successful response.
+    pub(crate) status: u16,
+    /// The type of the response's JSON body; `None` if the body is not JSON.
+    pub(crate) gives: Option<SchemaOf>,
+    /// The errors of this route, besides those that all routes of its kind have.
+    pub(crate) refuses: &'static [Kind],
+    pub(crate) handler: RouteHandler,
+}
+
+impl Route {
+    /// How the audit log records a call that was admitted; `None`: not at all.
+    pub(crate) fn audited(&self) -> Option<Audited> {
+        use ApiScope::{
+            AdminKeys, AdminMembers, AdminRead, AdminWrite, SessionsRevoke, SessionsWrite,
+        };
+        match self.access {
+            RouteAccess::Scope(SessionsRevoke) | RouteAccess::Client(SessionsRevoke) => {
+                Some(Audited::Revocation)
+            }
+            RouteAccess::Scope(SessionsWrite) if self.pattern == "/v1/sessions" => {
+                Some(Audited::Start)
+            }
+            RouteAccess::User if self.effect.changes() => Some(Audited::Revocation),
+            RouteAccess::Scope(AdminRead) if !self.effect.changes() => Some(Audited::Read),
+            RouteAccess::Scope(AdminRead | AdminWrite | AdminMembers | AdminKeys)
+                if self.method == Method::GET =>
+            {
+                Some(Audited::Read)
+            }
+            RouteAccess::Scope(AdminRead | AdminWrite | AdminMembers | AdminKeys) => {
+                Some(Audited::Change)
+            }
+            _ => None,
+        }
+    }
+}
+
+/// The status for the proxy when the node cannot decide. The default is 403, because nginx turns
+/// every status but 401 and 403 into 500. A proxy can ask for 503.
+pub fn status_unavailable(headers: &HeaderMap) -> u16 {
+    if headers
+        .get(&UNAVAILABLE)
+        .is_some_and(|status| status.as_bytes() == b"503")
+    {
+        503
+    } else {
+        403
+    }
+}
+
+/// Adds the schema of a type to the OpenAPI document, and returns a reference to it.
+pub(crate) type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
+
+/// All routes of one path on one listener.
+pub(crate) struct PathRoutes {
+    pub(crate) listener: ListenerName,
+    /// Whether the listener accepts connections only from this machine.
+    pub(crate) is_local: bool,
+    pub(crate) pattern: &'static str,
+    pub(crate) routes: Vec<&'static Route>,
+}
+
+impl PathRoutes {
+    /// The paths of a listener, in the order of `routes`.
+    pub(crate) fn all(
+        routes: &'static [Route],
+        listener: ListenerName,
+        is_local: bool,
+    ) -> Vec<Self> {
+        let mut paths: Vec<Self> = Vec::new();
+        for route in routes
+            .iter()
+            .filter(|route| route.listeners.contains(&listener))
+        {
+            match paths.iter_mut().find(|path| path.pattern == route.pattern) {
+                Some(path) => path.routes.push(route),
+                None => paths.push(Self {
+                    listener,
+                    is_local,
+                    pattern: route.pattern,
+                    routes: vec![route],
+                }),
+            }
+        }
+        paths
+    }
+
+    /// All unknown paths.
+    pub(crate) fn unknown(listener: ListenerName) -> Self {
+        Self {
+            listener,
+            is_local: false,
+            pattern: "unknown",
+            routes: Vec::new(),
+        }
+    }
+
+    /// The route for a method.
+    pub(crate) fn route(&self, method: &Method) -> Option<&'static Route> {
+        let wanted = if *method == Method::HEAD {
+            &Method::GET
+        } else {
+            method
+        };
+        self.routes
+            .iter()
+            .copied()
+            .find(|route| route.method == *wanted || matches!(route.access, RouteAccess::Proxy(_)))
+    }
+
+    /// The route that answers a request.
+    ///
+    /// # Errors
+    /// [`Kind::NoRoute`] for an unknown path, [`Kind::MethodNotAllowed`] when no route of the path
+    /// takes the method.
+    pub(crate) fn find(&self, method: &Method) -> Result<&'static Route, Problem> {
+        if self.routes.is_empty() {
+            let detail = "there is no such resource on this listener; docs/reference/http-api.md lists the routes of each listener";
+            return Err(Problem::new(Kind::NoRoute, detail));
+        }
+        self.route(method)
+            .ok_or_else(|| Problem::method(self.allow()))
+    }
+
+    /// The kind of client that gets the errors of a request.
+    pub(crate) fn reader(&self, method: &Method, headers: &HeaderMap) -> ErrorRecipient {
+        match self.route(method).map(|route| route.access) {
+            Some(RouteAccess::Client(_)) => ErrorRecipient::OAuth {
+                by_bearer: sends_bearer(headers),
+            },
+            Some(RouteAccess::Proxy(_)) => ErrorRecipient::Proxy {
+                unavailable: status_unavailable(headers),
+            },
+            Some(RouteAccess::User) => ErrorRecipient::User,
+            Some(RouteAccess::Provider) => ErrorRecipient::Provider,
+            _ => ErrorRecipient::Caller,
+        }
+    }
+
+    /// The path patterns to register. Envoy appends the path of the user's request to the path of a
+    /// proxy's route, so that route also accepts longer paths.
+    pub(crate) fn paths(&self) -> Vec<String> {
+        let is_of_proxy = self
+            .routes
+            .iter()
+            .any(|route| matches!(route.access, RouteAccess::Proxy(_)));
+        let longer = is_of_proxy.then(|| format!("{}/{{rest:.*}}", self.pattern));
+        std::iter::once(self.pattern.to_owned())
+            .chain(longer)
+            .collect()
+    }
+
+    /// The value of the header `Allow`.
+    pub(crate) fn allow(&self) -> String {
+        let mut allowed = Vec::new();
+        for route in &self.routes {
+            allowed.push(route.method.as_str());
+            if route.method == Method::GET {
+                allowed.push("HEAD");
+            }
+        }
+        allowed.join(", ")
+    }
+}
+
+/// Whether a request has a bearer token in `Authorization`.
+pub(crate) fn sends_bearer(headers: &HeaderMap) -> bool {
+    headers
+        .get(AUTHORIZATION)
+        .and_then(|value| value.as_bytes().split(|byte| *byte == b' ').next())
+        .is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"bearer"))
+}

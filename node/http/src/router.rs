@@ -1,0 +1,119 @@
+//! Gives the table of routes to the router of actix-web. The router finds the path; the method is
+//! checked later, so that a wrong one gets the same headers, log line and metrics as any request.
+
+use crate::request::route::{ListenerName, PathRoutes};
+use crate::routes::table::ROUTES;
+use crate::server::answering;
+use actix_web::dev::{Payload, Service as _};
+use actix_web::http::Uri;
+use actix_web::web::{self, ServiceConfig};
+use actix_web::{HttpRequest, HttpResponse};
+use std::rc::Rc;
+
+/// Registers the paths of a listener. `answer` also gets the requests for unknown paths. Before
+/// that, `other_uri` may name another address for such a request, which is then routed once more.
+pub(crate) fn register<Answer: Future<Output = HttpResponse> + 'static>(
+    config: &mut ServiceConfig,
+    (listener, is_local): (ListenerName, bool),
+    other_uri: impl Fn(&Uri) -> Option<Uri> + Clone + 'static,
+    answer: impl Fn(Rc<PathRoutes>, HttpRequest, Payload) -> Answer + Clone + 'static,
+) {
+    let service = |path: Rc<PathRoutes>| {
+        let answer = answer.clone();
+        answering(move |request, payload| answer(path.clone(), request, payload))
+    };
+    let mut patterns = Vec::new();
+    for path in PathRoutes::all(ROUTES, listener, is_local)
+        .into_iter()
+        .map(Rc::new)
+    {
+        patterns.extend(
+            path.paths()
+                .into_iter()
+                .map(|pattern| (pattern, path.clone())),
+        );
+    }
+    // The router tries one pattern after the other. Most requests authenticate, and comparing texts is
+    // cheaper than matching regular expressions.
+    patterns
+        .sort_by_key(|(pattern, _)| (!pattern.ends_with("/authenticate"), pattern.contains('{')));
+    let known = |config: &mut ServiceConfig| {
+        for (pattern, path) in &patterns {
+            config.service(web::service(pattern).finish(service(path.clone())));
+        }
+    };
+    let once_more = web::scope("")
+        .configure(known)
+        .wrap_fn(move |mut request, router| {
+            if let Some(uri) = other_uri(request.uri()) {
+                request.match_info_mut().get_mut().update(&uri);
+                request.head_mut().uri = uri;
+            }
+            router.call(request)
+        });
+    config
+        .configure(known)
+        .service(once_more)
+        .default_service(service(Rc::new(PathRoutes::unknown(listener))));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use actix_web::App;
+    use actix_web::test::{TestRequest, call_and_read_body, init_service};
+
+    /// Checks that each address reaches its pattern. Addresses may begin with `/issuer`.
+    async fn assert_routed(listener: ListenerName, table: &[(&str, &str)]) {
+        let other_uri = |uri: &Uri| uri.path().strip_prefix("/issuer")?.parse().ok();
+        let answer =
+            |path: Rc<PathRoutes>, _, _| async move { HttpResponse::Ok().body(path.pattern) };
+        let app =
+            App::new().configure(|config| register(config, (listener, true), other_uri, answer));
+        let app = init_service(app).await;
+        for (uri, pattern) in table {
+            let request = TestRequest::get().uri(uri).to_request();
+            assert_eq!(call_and_read_body(&app, request).await, *pattern, "{uri}");
+        }
+    }
+
+    #[actix_rt::test]
+    async fn path_is_found_by_its_pattern() {
+        let table = [
+            ("/v1/sessions/authenticate", "/v1/sessions/authenticate"),
+            ("/v1/sessions/%61uthenticate", "/v1/sessions/authenticate"),
+            ("/v1/sessions/ses_x", "/v1/sessions/{session_id}"),
+            ("/v1/sessions/ses%2Fx", "/v1/sessions/{session_id}"),
+            ("/v1/sessions/%FF%00", "/v1/sessions/{session_id}"),
+            ("/v1/forward-auth", "/v1/forward-auth"),
+            ("/v1/forward-auth/app/x?y", "/v1/forward-auth"),
+            ("/issuer/oauth2/introspect", "/oauth2/introspect"),
+            ("/issuer/keys/a.pem", "/keys/{kid}.pem"),
+            ("/issuer/issuer/livez", "unknown"),
+            ("/v1/forward-authority", "unknown"),
+            ("/v1/sessions/", "unknown"),
+            ("/v1/sessions/ses_x/", "unknown"),
+            ("/metrics", "unknown"),
+            ("/", "unknown"),
+            ("*", "unknown"),
+        ];
+        assert_routed(ListenerName::Api, &table).await;
+    }
+
+    #[actix_rt::test]
+    async fn no_pattern_hides_another() {
+        for listener in [ListenerName::Api, ListenerName::Admin] {
+            let paths = PathRoutes::all(ROUTES, listener, true);
+            let uris: Vec<_> = paths
+                .iter()
+                .map(|path| path.pattern.replace(['{', '}'], ""))
+                .collect();
+            let table: Vec<_> = uris
+                .iter()
+                .zip(&paths)
+                .map(|(uri, path)| (uri.as_str(), path.pattern))
+                .collect();
+            assert_routed(listener, &table).await;
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! What providers and webhooks have in common: the rule for their names, and how they last fared.
+
+use curfew_core::domain::Attempts;
+use curfew_service::error::Problem;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The last success and the last error, of all nodes.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct AttemptsShape {
+    pub last_success_at: Option<String>,
+    pub last_error_at: Option<String>,
+    pub last_error: Option<String>,
+    /// Whether no success has followed the last error.
+    pub is_failing: bool,
+}
+
+impl From<&Attempts> for AttemptsShape {
+    fn from(attempts: &Attempts) -> Self {
+        let (at, error) = attempts.failed.clone().unzip();
+        Self {
+            last_success_at: attempts.succeeded_at.map(|it| it.to_string()),
+            last_error_at: at.map(|it| it.to_string()),
+            last_error: error,
+            is_failing: attempts.is_failing,
+        }
+    }
+}
+
+/// The name is a part of a URL, and a label of metrics.
+pub(super) fn check_name(name: &str) -> Result<(), Problem> {
+    let is_plain = name
+        .bytes()
+        .all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it));
+    if is_plain && name.len() <= 64 && name.starts_with(char::is_alphanumeric) {
+        return Ok(());
+    }
+    Err(Problem::field(
+        "name must have 1 to 64 letters, digits, dots, hyphens or underscores, and begin with a letter or a digit",
+    ))
+}

@@ -1,0 +1,223 @@
+//! The audit log: who has called what, from where, and with which result. `request/audit_note.rs`
+//! notes the calls.
+
+use crate::format::cursor::{self, List};
+use crate::format::page::page;
+use crate::request::call::{Call, HandlerResult};
+use crate::request::handler::ReadRequest;
+use actix_web::HttpResponse;
+use curfew_base::as_text::AsText;
+use curfew_core::domain::{ApiKeyId, AuditEntry, Moment};
+use curfew_service::error::Problem;
+use curfew_state::{AuditChain, State};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The most entries that one request compares with `key_name`. The next page continues after them.
+const COMPARED_MAX: usize = 10_000;
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct AuditPage<Entry = AuditShape> {
+    pub entries: Vec<Entry>,
+    /// The last entry of the whole log.
+    pub head: ChainEnd,
+    /// The last entry that was deleted because of the policy; index 0 if none was.
+    pub deleted: ChainEnd,
+    pub next_cursor: Option<String>,
+}
+
+/// An entry at one end of the audit log.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ChainEnd {
+    pub index: u64,
+    pub hash: String,
+}
+
+/// An entry. `hash` is the SHA-256 of the other members: as JSON without spaces, sorted by name.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct AuditShape {
+    #[serde(flatten)]
+    pub link: AuditLink,
+    /// The cluster time of the response.
+    pub at: AsText<Moment>,
+    /// The name of the API key; `-` for an unknown one. If a user ends devices, this is the user's
+    /// session id.
+    pub key_name: String,
+    /// `null` for an unknown API key, and for the root key.
+    pub key_id: Option<AsText<ApiKeyId>>,
+    /// The address of the client, or of a proxy that is not trusted.
+    pub client: String,
+    /// The method of the route, or `REDIS`.
+    pub method: String,
+    /// The path of the route, or the Redis command. Braces stand for a value that was no valid id.
+    pub path: String,
+    /// What the call selected, such as `user_id ann` or the changed settings.
+    pub target: Option<String>,
+    /// The caller's reason.
+    pub reason: Option<String>,
+    pub request_id: String,
+    /// The HTTP status, also for Redis. 499: the client left first, so the outcome is unknown.
+    pub status: u16,
+    /// The error code.
+    pub code: Option<String>,
+    /// The number of equal calls that the entry stands for.
+    pub count: u64,
+}
+
+// The members that put an entry into the chain.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct AuditLink {
+    /// The place of the entry in the audit log, from 1.
+    pub index: u64,
+    /// The hash of the previous entry.
+    pub previous: String,
+    pub hash: String,
+}
+
+impl AuditShape {
+    fn from_entry(entry: &AuditEntry) -> Self {
+        let record = &entry.record;
+        Self {
+            link: AuditLink {
+                index: entry.index,
+                previous: entry.previous.to_string(),
+                hash: entry.hash.to_string(),
+            },
+            at: AsText(record.at),
+            key_name: record.key_name.clone(),
+            key_id: record.key_id.map(AsText),
+            client: record.client.clone(),
+            method: record.method.clone(),
+            path: record.path.clone(),
+            target: record.target.clone(),
+            reason: record.reason.clone(),
+            request_id: record.request_id.clone(),
+            status: record.status,
+            code: record.code.clone(),
+            count: record.count,
+        }
+    }
+}
+
+/// `GET /admin/v1/audit`
+pub(crate) struct ListAudit {
+    limit: usize,
+    after: u64,
+    key_name: Option<String>,
+}
+
+/// A page of the audit log.
+pub(crate) struct AuditEntries {
+    entries: Vec<Arc<AuditEntry>>,
+    /// The index after which the next page begins, if there are more entries.
+    next_after: Option<u64>,
+    chain: AuditChain,
+}
+
+impl ReadRequest for ListAudit {
+    type Found = AuditEntries;
+
+    async fn read(call: &mut Call) -> Result<Self, Problem> {
+        let (limit, cursor) = page(&call.query, List::Audit)?;
+        let after = cursor
+            .or(call.query.number("after", 0..=u64::MAX)?)
+            .unwrap_or(0);
+        Ok(Self {
+            limit,
+            after,
+            key_name: call.query.get("key_name").map(str::to_owned),
+        })
+    }
+
+    fn decide(&self, _: &Call, state: &State, _: Moment) -> Result<AuditEntries, Problem> {
+        Ok(self.find(state))
+    }
+
+    fn answer(
+        &self,
+        _: &Call,
+        AuditEntries {
+            entries,
+            next_after,
+            chain,
+        }: AuditEntries,
+    ) -> HandlerResult {
+        Ok(HttpResponse::Ok().json(AuditPage {
+            entries: entries
+                .iter()
+                .map(|entry| AuditShape::from_entry(entry))
+                .collect(),
+            head: ChainEnd {
+                index: chain.last,
+                hash: chain.last_hash.to_string(),
+            },
+            deleted: ChainEnd {
+                index: chain.deleted,
+                hash: chain.deleted_hash.to_string(),
+            },
+            next_cursor: next_after.map(|after| cursor::write(List::Audit, after)),
+        }))
+    }
+}
+
+impl ListAudit {
+    fn find(&self, state: &State) -> AuditEntries {
+        let mut found = AuditEntries {
+            entries: Vec::new(),
+            next_after: None,
+            chain: state.audit_chain(),
+        };
+        for (compared, entry) in state.audit_after(self.after).enumerate() {
+            if found.entries.len() == self.limit || compared == COMPARED_MAX {
+                found.next_after = Some(entry.index - 1);
+                break;
+            }
+            if self
+                .key_name
+                .as_ref()
+                .is_none_or(|name| *name == entry.record.key_name)
+            {
+                found.entries.push(entry.clone());
+            }
+        }
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use curfew_core::domain::AuditHash;
+    use curfew_core::domain::AuditRecord;
+    use curfew_service::json::canonical;
+    use serde_json::Value;
+
+    #[test]
+    fn shown_entry_has_the_text_that_is_hashed() {
+        let record = AuditRecord {
+            at: Moment(1_767_261_600_000),
+            key_name: "billing".to_owned(),
+            key_id: Some(ApiKeyId([1; 12])),
+            client: "::1".to_owned(),
+            method: "DELETE".to_owned(),
+            path: "/v1/sessions/{session_id}".to_owned(),
+            target: Some("\u{7f}\"ü\\\u{2028}".to_owned()),
+            reason: Some("logout".to_owned()),
+            request_id: "r-1".to_owned(),
+            status: 403,
+            code: Some("insufficient_scope".to_owned()),
+            count: 7,
+        };
+        let entry = AuditEntry::after(4, AuditHash([9; 32]), record);
+        let Ok(Value::Object(mut shown)) = serde_json::to_value(AuditShape::from_entry(&entry))
+        else {
+            panic!("an entry is an object")
+        };
+        assert_eq!(
+            shown.remove("hash"),
+            Some(Value::from(entry.hash.to_string()))
+        );
+        assert_eq!(canonical(&shown), entry.text());
+    }
+}

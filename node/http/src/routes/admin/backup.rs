@@ -1,0 +1,240 @@
+//! `POST /admin/v1/backup`: a backup of the state of this node, made while it is sent.
+//!
+//! A caller can lose a backup after it was sent, for example on a full disk. So a caller can ask
+//! the node to count the backup only when the caller has stored it. Other callers need not know of
+//! this.
+
+use crate::format::header::one_header;
+use crate::request::call::{Call, HandlerResult};
+use actix_web::HttpResponse;
+use actix_web::http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName};
+use bytes::Bytes;
+use curfew_base::backup::{self, BackupHeader, BackupKey, PASSPHRASE_MIN_CHARS, Protection};
+use curfew_base::dice;
+use curfew_base::telemetry::names;
+use curfew_consensus::raft::Cluster;
+use curfew_core::domain::{Moment, Position};
+use curfew_service::error::{Problem, problems};
+use futures::{Stream, stream};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::io::{self, Read, Write};
+use std::time::Duration;
+use tokio::sync::mpsc::{Receiver, Sender, channel};
+use tokio::task::{JoinHandle, spawn_blocking};
+
+const LOG_TARGET: &str = "curfew_api::admin::backup";
+
+/// The longest passphrase, bytes.
+const PASSPHRASE_MAX_BYTES: usize = 1_024;
+/// How long the snapshot may take.
+const SNAPSHOT_MAX: Duration = Duration::from_secs(600);
+/// How many parts of about 1 MiB wait for a slow client.
+const PARTS_WAITING_MAX: usize = 2;
+
+/// What encrypts the backup: `passphrase` or, without it, the first cluster secret of the node.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BackupRequest {
+    /// At least 12 characters.
+    #[schemars(length(min = PASSPHRASE_MIN_CHARS, max = PASSPHRASE_MAX_BYTES))]
+    pub passphrase: Option<String>,
+}
+
+/// In a request: the caller will report when it has stored the backup. In the response: the node
+/// counts the backup only then.
+static COUNTS: HeaderName = HeaderName::from_static("curfew-backup-counts");
+const WHEN_STORED: &str = "when-stored";
+
+/// Answers with the backup. The backup contains every write that was acknowledged before the
+/// request. Without a majority, it contains what this node has applied.
+pub(crate) async fn make(mut call: Call) -> HandlerResult {
+    let BackupRequest { passphrase } = call.optional_body().await?.read()?;
+    let counts_when_stored = match one_header(call.headers(), &COUNTS)? {
+        Some(WHEN_STORED) => true,
+        Some(_) => {
+            return Err(Problem::field(format!(
+                "Curfew-Backup-Counts must be {WHEN_STORED}, or absent"
+            )));
+        }
+        None => false,
+    };
+    if passphrase.as_ref().is_some_and(|it| {
+        it.chars().count() < PASSPHRASE_MIN_CHARS || it.len() > PASSPHRASE_MAX_BYTES
+    }) {
+        return Err(Problem::field(format!(
+            "passphrase must have at least {PASSPHRASE_MIN_CHARS} characters, and at most {PASSPHRASE_MAX_BYTES} bytes"
+        )));
+    }
+    let (cluster, ring) = (call.shared.cluster.clone(), call.shared.secrets.clone());
+    if cluster.cluster_id().is_none() {
+        return Err(problems::not_formed());
+    }
+    let protection = if passphrase.is_some() {
+        Protection::by_passphrase()
+    } else {
+        Protection::by_secret(&ring)
+    };
+    let (snapshot, header, is_current) = begin_backup(&cluster, protection)
+        .await
+        .map_err(|reason| problems::no_snapshot(&reason))?;
+    call.service().check_caller()?;
+    let (position, by) = (header.position(), call.caller.name().to_owned());
+    let (parts, sent) = channel(PARTS_WAITING_MAX);
+    let writer = spawn_blocking(move || {
+        let key = BackupKey::derive(&header, Some(&ring), passphrase.as_deref())
+            .map_err(io::Error::other)?;
+        backup::write(snapshot, &header, &key, PartSender(parts))
+    });
+    // A backup that may lack writes never counts.
+    let waits = counts_when_stored && is_current;
+    let done = move || {
+        if waits {
+            tracing::info!(target: LOG_TARGET, by, %position, "a backup was sent; it counts when the caller has stored it");
+        } else {
+            note_backup(&cluster, &by, position, is_current);
+        }
+    };
+    let mut response = HttpResponse::Ok();
+    if waits {
+        response.insert_header((COUNTS.clone(), WHEN_STORED));
+    }
+    let mut response = response
+        .insert_header((CONTENT_TYPE, "application/octet-stream"))
+        .insert_header((CACHE_CONTROL, "no-store"))
+        .streaming(BackupBody { sent, writer, done }.stream());
+    call.end_by_closing(&mut response);
+    Ok(response)
+}
+
+/// The backup that the caller has stored.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct StoredRequest {
+    /// Its position, as `curfew backup check` shows it.
+    pub position: String,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct BackupCounted {
+    /// When this node last counted a backup.
+    last_at: String,
+}
+
+/// `POST /admin/v1/backup/stored`: the caller has stored a backup, so the node counts it.
+pub(crate) async fn stored(mut call: Call) -> HandlerResult {
+    let StoredRequest { position } = call.request().await?;
+    let position: Position = position
+        .parse()
+        .map_err(|error| Problem::field(format!("position: {error}")))?;
+    let cluster = &call.shared.cluster;
+    if cluster.cluster_id() != Some(position.cluster) {
+        return Err(Problem::field(
+            "position belongs to another cluster; send the position of a backup of this one",
+        ));
+    }
+    let last_at = note_stored(cluster, call.caller.name(), position).to_string();
+    Ok(HttpResponse::Ok().json(BackupCounted { last_at }))
+}
+
+/// Takes a snapshot of this node. Returns the bytes of the snapshot, the header for a backup, and
+/// whether the snapshot has every write that was acknowledged before. If not, the time in the
+/// header is that of the last write in it.
+///
+/// # Errors
+/// A sentence for the operator.
+pub async fn begin_backup(
+    cluster: &Cluster,
+    protection: Protection,
+) -> Result<(impl Read + Send + use<>, BackupHeader, bool), String> {
+    // A cluster that has lost its majority needs a backup most of all.
+    let is_current = cluster.barrier().await.is_ok();
+    let snapshot = cluster.new_snapshot(SNAPSHOT_MAX).await?;
+    let header = BackupHeader {
+        cluster: cluster
+            .cluster_id()
+            .ok_or("this node belongs to no cluster yet")?,
+        index: snapshot.meta().last.map_or(0, |last| last.index),
+        at: if is_current {
+            cluster.now()
+        } else {
+            cluster.view().read().last_at()
+        },
+        release: env!("CARGO_PKG_VERSION").to_owned(),
+        content_bytes: snapshot.len(),
+        protection,
+        salt: dice::bytes(),
+    };
+    Ok((snapshot.reader(), header, is_current))
+}
+
+/// Records a complete backup in the log, and in the metrics if it is current.
+pub fn note_backup(cluster: &Cluster, by: &str, position: Position, is_current: bool) {
+    if is_current {
+        note_stored(cluster, by, position);
+    } else {
+        tracing::warn!(target: LOG_TARGET, by, %position, "a backup was made of a node that reaches no majority, so it may lack later writes");
+    }
+}
+
+/// Counts a backup that is stored and has every write that was acknowledged before it. Returns the
+/// present time.
+fn note_stored(cluster: &Cluster, by: &str, position: Position) -> Moment {
+    let now = Moment(cluster.clock().wall_ms());
+    cluster.note_backups(|backups| backups.last_at = Some(now));
+    metrics::gauge!(names::BACKUP_LAST_SUCCESS_TIMESTAMP_SECONDS)
+        .set(u32::try_from(now.0 / 1_000).unwrap_or(u32::MAX));
+    tracing::info!(target: LOG_TARGET, by, %position, "a backup was made");
+    now
+}
+
+/// Passes on what the writer writes. Waits while the client is slow, and fails when it is gone.
+struct PartSender(Sender<Bytes>);
+
+impl Write for PartSender {
+    fn write(&mut self, part: &[u8]) -> io::Result<usize> {
+        let passed = self.0.blocking_send(Bytes::copy_from_slice(part));
+        passed
+            .map(|()| part.len())
+            .map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// A response in progress.
+struct BackupBody<F> {
+    sent: Receiver<Bytes>,
+    writer: JoinHandle<io::Result<()>>,
+    /// Runs when the client has taken the whole backup.
+    done: F,
+}
+
+impl<F: FnOnce()> BackupBody<F> {
+    /// The parts of the body. After a failure, the last one is an error, which closes the
+    /// connection. So the client notices that the backup is incomplete.
+    fn stream(self) -> impl Stream<Item = io::Result<Bytes>> {
+        stream::unfold(Some(self), |body| async {
+            let mut body = body?;
+            if let Some(part) = body.sent.recv().await {
+                return Some((Ok(part), Some(body)));
+            }
+            match body
+                .writer
+                .await
+                .unwrap_or_else(|error| Err(io::Error::other(error)))
+            {
+                Ok(()) => {
+                    (body.done)();
+                    None
+                }
+                Err(error) => {
+                    tracing::warn!(target: LOG_TARGET, %error, "a backup was not finished");
+                    Some((Err(error), None))
+                }
+            }
+        })
+    }
+}

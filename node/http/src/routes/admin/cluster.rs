@@ -1,0 +1,841 @@
+//! Routes for operators: the state of the cluster, its members, its leader, and the counters of the
+//! session actors.
+
+use crate::findings::check::Finding;
+use crate::request::call::{Call, HandlerResult};
+use crate::request::freshness::strict_if_asked;
+use crate::request::handler::{Unwritten, WriteRequest};
+use crate::request::position;
+use crate::routes::health;
+use crate::routes::sessions::store_report::StoreReport;
+use actix_web::{HttpResponse, HttpResponseBuilder};
+use curfew_base::as_text::AsText;
+use curfew_base::secret::hex;
+use curfew_consensus::raft::{
+    BackupStatus, ClusterStatus, LeaderSeen, MemberStatus, NewMember, NodeStatus, Role, Validity,
+};
+use curfew_core::domain::{ClusterId, LogIndex, Moment, NodeId, StoreUuid};
+use curfew_service::error::{Kind, Problem, problems};
+use curfew_service::json::JsonObject;
+use curfew_service::write::AppliedWrite;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The longest address of a member, bytes.
+const ADDRESS_MAX_BYTES: usize = 255;
+
+/// `GET /admin/v1/cluster`: shows the cluster as this node sees it. Without `consistency=strict`
+/// the node answers even if there is no leader or no cluster.
+pub(crate) async fn cluster(call: Call) -> HandlerResult {
+    strict_if_asked(&call).await?;
+    let mut shape = ClusterShape::current(&call).await;
+    shape.stored_sessions = StoreReport::all(&call.service().state()).collect();
+    Ok(HttpResponse::Ok().json(shape))
+}
+
+/// `POST /admin/v1/cluster/init`
+pub(crate) struct FormCluster;
+
+impl WriteRequest for FormCluster {
+    async fn read(call: &mut Call) -> Result<Self, Problem> {
+        call.no_members().await.map(|()| Self)
+    }
+
+    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+        let cluster = &call.shared.cluster;
+        cluster.init().await.map_err(Problem::from)?;
+        // Wait so that the response shows the working cluster. The cluster is formed even if this
+        // wait fails.
+        let _ = cluster.barrier().await;
+        Ok(noted(call, cluster.applied()).await)
+    }
+
+    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        let at = position::at(&call.shared, written.noted())?;
+        let mut response = HttpResponse::Ok().json(ClusterShape::current(call).await);
+        position::put(&mut response, at);
+        Ok(response)
+    }
+}
+
+/// `POST /admin/v1/cluster/members`
+pub(crate) struct AddMember(NewMember);
+
+impl WriteRequest for AddMember {
+    async fn read(call: &mut Call) -> Result<Self, Problem> {
+        let new = new_member(call.body().await?)?;
+        call.selects(Some(format!("node_id {}", new.node_id)), None);
+        Ok(Self(new))
+    }
+
+    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+        let index = call
+            .shared
+            .cluster
+            .add_learner(self.0.clone())
+            .await
+            .map_err(Problem::from)?;
+        Ok(noted(call, index).await)
+    }
+
+    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        changed(
+            HttpResponse::Accepted(),
+            call,
+            &written,
+            Some(self.0.node_id),
+        )
+        .await
+    }
+}
+
+/// `POST /admin/v1/cluster/members/{id}/promote`
+pub(crate) struct PromoteMember(NodeId);
+
+impl WriteRequest for PromoteMember {
+    async fn read(call: &mut Call) -> Result<Self, Problem> {
+        let id = member_id(call)?;
+        call.no_members().await.map(|()| Self(id))
+    }
+
+    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+        let index = call
+            .shared
+            .cluster
+            .promote(self.0)
+            .await
+            .map_err(Problem::from)?;
+        Ok(noted(call, index).await)
+    }
+
+    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        changed(HttpResponse::Ok(), call, &written, Some(self.0)).await
+    }
+}
+
+/// `POST /admin/v1/cluster/members/{id}/demote`
+pub(crate) struct DemoteMember(NodeId);
+
+impl WriteRequest for DemoteMember {
+    async fn read(call: &mut Call) -> Result<Self, Problem> {
+        let id = member_id(call)?;
+        call.no_members().await.map(|()| Self(id))
+    }
+
+    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+        let index = call
+            .shared
+            .cluster
+            .demote(self.0)
+            .await
+            .map_err(Problem::from)?;
+        Ok(noted(call, index).await)
+    }
+
+    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        changed(HttpResponse::Ok(), call, &written, Some(self.0)).await
+    }
+}
+
+/// `DELETE /admin/v1/cluster/members/{id}`
+pub(crate) struct RemoveMember(NodeId);
+
+impl WriteRequest for RemoveMember {
+    async fn read(call: &mut Call) -> Result<Self, Problem> {
+        member_id(call).map(Self)
+    }
+
+    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+        let index = call
+            .shared
+            .cluster
+            .remove(self.0)
+            .await
+            .map_err(Problem::from)?;
+        Ok(noted(call, index).await)
+    }
+
+    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        changed(HttpResponse::Ok(), call, &written, None).await
+    }
+}
+
+/// `POST /admin/v1/cluster/members/{id}/replace`
+pub(crate) struct ReplaceMember {
+    old: NodeId,
+    new: NodeId,
+}
+
+impl WriteRequest for ReplaceMember {
+    async fn read(call: &mut Call) -> Result<Self, Problem> {
+        let old = member_id(call)?;
+        let ReplaceRequest { by: new } = call.body().await?.read()?;
+        call.selects(Some(format!("by node_id {new}")), None);
+        Ok(Self { old, new })
+    }
+
+    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+        let index = call
+            .shared
+            .cluster
+            .replace(self.old, self.new)
+            .await
+            .map_err(Problem::from)?;
+        Ok(noted(call, index).await)
+    }
+
+    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        changed(HttpResponse::Ok(), call, &written, Some(self.new)).await
+    }
+}
+
+/// `POST /admin/v1/cluster/members/{id}/admit`: admits an empty node that has this id in its
+/// settings, and gives it a new id.
+pub(crate) struct AdmitNode {
+    id: NodeId,
+    new: Option<NodeId>,
+}
+
+impl WriteRequest for AdmitNode {
+    async fn read(call: &mut Call) -> Result<Self, Problem> {
+        let id = member_id(call)?;
+        call.no_members().await.map(|()| Self { id, new: None })
+    }
+
+    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+        let (index, new) = call
+            .shared
+            .cluster
+            .admit(self.id, call.caller.name().to_owned())
+            .await
+            .map_err(Problem::from)?;
+        self.new = Some(new);
+        Ok(noted(call, index).await)
+    }
+
+    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        changed(HttpResponse::Ok(), call, &written, self.new).await
+    }
+}
+
+/// `POST /admin/v1/cluster/leader/transfer`
+pub(crate) struct TransferLead(TransferRequest);
+
+impl WriteRequest for TransferLead {
+    async fn read(call: &mut Call) -> Result<Self, Problem> {
+        call.optional_body().await?.read().map(Self)
+    }
+
+    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+        let index = call
+            .shared
+            .cluster
+            .transfer(self.0.node_id)
+            .await
+            .map_err(Problem::from)?;
+        Ok(noted(call, index).await)
+    }
+
+    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        changed(HttpResponse::Ok(), call, &written, None).await
+    }
+}
+
+/// `POST /admin/v1/cluster/snapshots`: builds a snapshot on this node.
+pub(crate) struct BuildSnapshot;
+
+impl WriteRequest for BuildSnapshot {
+    async fn read(call: &mut Call) -> Result<Self, Problem> {
+        call.no_members().await.map(|()| Self)
+    }
+
+    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+        let index = call
+            .shared
+            .cluster
+            .snapshot()
+            .await
+            .map_err(|reason| problems::no_snapshot(&reason))?;
+        Ok(noted(call, index).await)
+    }
+
+    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        let snapshot_index = written.noted();
+        let mut response = HttpResponse::Ok().json(SnapshotBuilt { snapshot_index });
+        position::put(&mut response, position::at(&call.shared, snapshot_index)?);
+        Ok(response)
+    }
+}
+
+/// Records a change outside the replicated state, so that a retry with the same `Idempotency-Key`
+/// finds it.
+async fn noted(call: &Call, index: LogIndex) -> AppliedWrite {
+    call.service().note(index).await;
+    AppliedWrite::at(index)
+}
+
+/// The node that replaces the member.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ReplaceRequest {
+    /// The id of that node.
+    pub by: NodeId,
+}
+
+/// The voter that becomes the leader.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TransferRequest {
+    /// The default is the voter with the most complete log. Voters with a bad disk or a wrong clock
+    /// then come last.
+    pub node_id: Option<NodeId>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct SnapshotBuilt {
+    snapshot_index: LogIndex,
+}
+
+/// `GET /admin/v1/actors`
+pub(crate) async fn actors(call: Call) -> HandlerResult {
+    let seen = call.shared.actors.observe();
+    Ok(HttpResponse::Ok().json(seen))
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct MembershipChanged {
+    pub index: LogIndex,
+    pub position: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub member: Option<MemberShape>,
+}
+
+/// The response to a membership change: its position in the log, and the member that it changed.
+async fn changed(
+    mut answer: HttpResponseBuilder,
+    call: &Call,
+    written: &AppliedWrite,
+    member: Option<NodeId>,
+) -> HandlerResult {
+    let index = written.noted();
+    let at = position::at(&call.shared, index)?;
+    let status = call.shared.cluster.status().await;
+    let member = status
+        .members
+        .iter()
+        .find(|known| Some(known.node_id) == member)
+        .map(MemberShape::from_status);
+    let mut response = answer.json(MembershipChanged {
+        index,
+        position: at.to_string(),
+        member,
+    });
+    position::put(&mut response, at);
+    Ok(response)
+}
+
+fn member_id(call: &Call) -> Result<NodeId, Problem> {
+    call.part("id")?.parse().map_err(|_| {
+        Problem::new(
+            Kind::UnknownMember,
+            "the id in the path must be the node id of a member, which is a number",
+        )
+    })
+}
+
+/// The node to add to the cluster.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewMemberRequest {
+    pub node_id: NodeId,
+    /// The host and the port of its `peer` listener.
+    pub peer: String,
+    /// The host and the port of its `api` listener.
+    pub api: String,
+    /// The cluster then admits only the disk with this id.
+    pub store_uuid: Option<String>,
+}
+
+fn new_member(body: JsonObject) -> Result<NewMember, Problem> {
+    let NewMemberRequest {
+        node_id,
+        peer,
+        api,
+        store_uuid,
+    } = body.read()?;
+    if node_id == 0 {
+        return Err(Problem::field("node_id must be at least 1"));
+    }
+    let store_uuid = store_uuid
+        .map(|text| text.parse())
+        .transpose()
+        .map_err(|error| Problem::field(format!("store_uuid: {error}")))?;
+    Ok(NewMember {
+        node_id,
+        peer: address("peer", peer)?,
+        api: address("api", api)?,
+        store_uuid,
+    })
+}
+
+fn address(member: &str, text: String) -> Result<String, Problem> {
+    let port = text
+        .rsplit_once(':')
+        .filter(|(host, _)| !host.is_empty())
+        .and_then(|(_, port)| port.parse::<u16>().ok());
+    let well_formed = text.len() <= ADDRESS_MAX_BYTES
+        && text.bytes().all(|b| b.is_ascii_graphic())
+        && port.is_some_and(|port| port > 0);
+    if well_formed {
+        Ok(text)
+    } else {
+        Err(Problem::field(format!(
+            "{member} must be a host and a port, for example 10.0.0.4:7402"
+        )))
+    }
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ClusterShape {
+    pub cluster_id: Option<AsText<ClusterId>>,
+    pub position: Option<String>,
+    pub node_id: NodeId,
+    pub leader: Option<LeaderShape>,
+    pub term: u64,
+    /// The leaders that this node has seen since it started: the newest first, at most 16.
+    #[serde(default)]
+    #[schemars(!default)]
+    pub recent_leaders: Vec<LeaderSeenShape>,
+    /// How many more voters may fail before the cluster stops; `null` if no leader answered.
+    pub failure_tolerance: Option<usize>,
+    /// The members that run an earlier release, or that this node has never heard. Until they are
+    /// upgraded, the cluster uses nothing that they could not read. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier_releases: Vec<NodeId>,
+    pub members: Vec<MemberShape>,
+    pub node: NodeShape,
+    /// Why the node belongs to no cluster yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waiting_for: Option<String>,
+    /// A report for each application that keeps sessions by the Redis protocol. Absent if there are
+    /// none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stored_sessions: Vec<StoreReport>,
+    /// The verdict: what is wrong with the cluster, the worst first; or the one finding `healthy`.
+    #[serde(default)]
+    #[schemars(!default)]
+    pub findings: Vec<Finding>,
+}
+
+impl ClusterShape {
+    async fn current(call: &Call) -> Self {
+        let cluster = &call.shared.cluster;
+        let status = cluster.status().await;
+        Self {
+            findings: health::facts(&call.shared, &status, true).verdict(),
+            ..Self::from_status(&status)
+        }
+    }
+
+    fn from_status(status: &ClusterStatus) -> Self {
+        let applied = status.node.applied_index.unwrap_or(0);
+        let leader = status.leader.map(|id| LeaderShape {
+            node_id: id,
+            api: status
+                .members
+                .iter()
+                .find(|m| m.node_id == id)
+                .map(|m| m.api.clone()),
+        });
+        Self {
+            cluster_id: status.cluster_id.map(AsText),
+            position: status.cluster_id.map(|cluster| {
+                curfew_core::domain::Position {
+                    cluster,
+                    index: applied,
+                }
+                .to_string()
+            }),
+            node_id: status.node_id,
+            leader,
+            term: status.term,
+            recent_leaders: status
+                .recent_leaders
+                .iter()
+                .map(LeaderSeenShape::new)
+                .collect(),
+            failure_tolerance: status.failure_tolerance,
+            earlier_releases: status.earlier_releases.clone(),
+            members: status
+                .members
+                .iter()
+                .map(MemberShape::from_status)
+                .collect(),
+            node: NodeShape::from_status(&status.node),
+            waiting_for: status.waiting_for.clone(),
+            stored_sessions: Vec::new(),
+            findings: Vec::new(),
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct LeaderShape {
+    pub node_id: NodeId,
+    pub api: Option<String>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct LeaderSeenShape {
+    pub node_id: NodeId,
+    pub term: u64,
+    pub at: AsText<Moment>,
+}
+
+impl LeaderSeenShape {
+    fn new(&LeaderSeen { node_id, term, at }: &LeaderSeen) -> Self {
+        Self {
+            node_id,
+            term,
+            at: AsText(at),
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct MemberShape {
+    pub node_id: NodeId,
+    pub role: String,
+    pub voter: bool,
+    pub peer: String,
+    pub api: String,
+    pub store_uuid: AsText<StoreUuid>,
+    /// Whether the member answers the leader. If no leader answered: whether it answers this node.
+    pub reachable: Option<bool>,
+    /// When the member was last heard, to about a second; `null` while it answers, or if that is
+    /// not known. If neither the leader nor this node has heard it, this is when this node first
+    /// saw the leader.
+    pub unreachable_since: Option<AsText<Moment>>,
+    pub matched_index: Option<LogIndex>,
+    pub lag_ms: Option<u64>,
+    pub clock_offset_ms: Option<i64>,
+    /// The round trip from the node that answers to this member, microseconds; `null` for that node
+    /// itself, and for a member that it has not measured.
+    pub round_trip_us: Option<u64>,
+    pub version: Option<String>,
+    /// The commit from which its program was built; `null` for a release before 0.2.0.
+    pub commit: Option<String>,
+    pub secret_ids: Option<Vec<String>>,
+    /// Whether the member is fresh. The member itself reports this, `staleness_ms` and `backups`.
+    /// They are `null` if it did not answer, or has an earlier release.
+    pub fresh: Option<bool>,
+    pub staleness_ms: Option<u64>,
+    pub backups: Option<BackupShape>,
+    /// The names of its conditions of `/readyz` that do not hold. This and `certificates` are `null`
+    /// if it did not answer, or has an earlier release.
+    pub failing: Option<Vec<String>>,
+    pub certificates: Option<Vec<CertificateShape>>,
+}
+
+/// The present certificate of a listener. A time is `null` if it cannot be read, or the listener
+/// has no certificate yet.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct CertificateShape {
+    pub listener: String,
+    pub valid_from: Option<AsText<Moment>>,
+    pub expires_at: Option<AsText<Moment>>,
+}
+
+impl CertificateShape {
+    fn new((listener, validity): (&String, &Option<Validity>)) -> Self {
+        Self {
+            listener: listener.clone(),
+            valid_from: validity.and_then(|it| it.from).map(AsText),
+            expires_at: validity.and_then(|it| it.until).map(AsText),
+        }
+    }
+}
+
+/// The backups of a member.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct BackupShape {
+    /// The time from one scheduled backup to the next; `null` if the member makes none by itself.
+    pub every_seconds: Option<u64>,
+    /// When the last complete backup was made, as far as the member knows.
+    pub last_at: Option<AsText<Moment>>,
+    /// When a scheduled backup last failed since the member started, and why.
+    pub failed_at: Option<AsText<Moment>>,
+    pub failure: Option<String>,
+}
+
+impl BackupShape {
+    fn from_status(
+        BackupStatus {
+            every_seconds,
+            last_at,
+            failed_at,
+            failure,
+        }: &BackupStatus,
+    ) -> Self {
+        Self {
+            every_seconds: *every_seconds,
+            last_at: last_at.map(AsText),
+            failed_at: failed_at.map(AsText),
+            failure: failure.clone(),
+        }
+    }
+}
+
+impl MemberShape {
+    fn from_status(member: &MemberStatus) -> Self {
+        let mut release = member.version.iter().flat_map(|it| it.splitn(2, '+'));
+        let health = member.health.as_ref();
+        Self {
+            node_id: member.node_id,
+            role: role(member.role).to_owned(),
+            voter: member.voter,
+            peer: member.peer.clone(),
+            api: member.api.clone(),
+            store_uuid: AsText(member.store_uuid),
+            reachable: member.reachable,
+            unreachable_since: member.unreachable_since.map(AsText),
+            matched_index: member.matched_index,
+            lag_ms: member.lag_ms,
+            clock_offset_ms: member.clock_offset_ms,
+            round_trip_us: member.round_trip_us,
+            version: release.next().map(str::to_owned),
+            commit: release.next().map(str::to_owned),
+            secret_ids: member
+                .secret_ids
+                .as_ref()
+                .map(|ids| ids.iter().map(|id| hex(id)).collect()),
+            fresh: member.fresh,
+            staleness_ms: member.staleness_ms,
+            backups: member.backups.as_ref().map(BackupShape::from_status),
+            failing: health.map(|it| it.failing.keys().cloned().collect()),
+            certificates: health
+                .map(|it| it.certificates.iter().map(CertificateShape::new).collect()),
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct NodeShape {
+    pub role: String,
+    pub last_log_index: Option<LogIndex>,
+    pub committed_index: Option<LogIndex>,
+    pub applied_index: Option<LogIndex>,
+    pub snapshot_index: Option<LogIndex>,
+    pub fresh: bool,
+    pub staleness_ms: Option<u64>,
+    pub digest: DigestShape,
+    pub version: String,
+    pub uptime_seconds: u64,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct DigestShape {
+    pub index: LogIndex,
+    pub sha256: String,
+}
+
+impl NodeShape {
+    fn from_status(node: &NodeStatus) -> Self {
+        Self {
+            role: role(node.role).to_owned(),
+            last_log_index: node.last_log_index,
+            committed_index: node.committed_index,
+            applied_index: node.applied_index,
+            snapshot_index: node.snapshot_index,
+            fresh: node.freshness.fresh,
+            // `u64::MAX`: the node has not been fresh since it started, so its staleness is
+            // unknown.
+            staleness_ms: Some(node.freshness.staleness_ms).filter(|ms| *ms != u64::MAX),
+            digest: DigestShape {
+                index: node.digest_index,
+                sha256: hex(&node.digest),
+            },
+            version: node.version.to_owned(),
+            uptime_seconds: node.uptime_seconds,
+        }
+    }
+}
+
+fn role(role: Role) -> &'static str {
+    match role {
+        Role::Leader => "leader",
+        Role::Follower => "follower",
+        Role::Candidate => "candidate",
+        Role::Learner => "learner",
+        Role::Shutdown => "shutdown",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use curfew_consensus::raft::{Freshness, MemberHealth};
+    use curfew_service::json;
+    use serde_json::{Value, json};
+
+    const AT: Moment = Moment(1_767_261_600_000);
+    const UUID: &str = "01020304-0506-0708-090a-0b0c0d0e0f10";
+
+    fn status() -> ClusterStatus {
+        let member = MemberStatus {
+            node_id: 1,
+            role: Role::Leader,
+            voter: true,
+            peer: "127.0.0.1:7412".to_owned(),
+            api: "127.0.0.1:7410".to_owned(),
+            store_uuid: UUID.parse().expect("a uuid"),
+            reachable: Some(true),
+            unreachable_since: None,
+            matched_index: Some(4711),
+            lag_ms: Some(2),
+            clock_offset_ms: Some(1),
+            round_trip_us: Some(230),
+            version: Some("0.1.0+a3d5782a".to_owned()),
+            secret_ids: Some(vec![[0x17; 8]]),
+            fresh: Some(true),
+            staleness_ms: Some(12),
+            backups: Some(BackupStatus {
+                every_seconds: Some(86_400),
+                last_at: Some(AT),
+                failed_at: None,
+                failure: None,
+            }),
+            health: Some(MemberHealth {
+                disk_full_in_seconds: None,
+                failing: [("disk".to_owned(), "the disk is full".to_owned())].into(),
+                certificates: [(
+                    "api".to_owned(),
+                    Some(Validity {
+                        from: None,
+                        until: Some(AT),
+                    }),
+                )]
+                .into(),
+            }),
+        };
+        let node = NodeStatus {
+            role: Role::Follower,
+            last_log_index: Some(4711),
+            committed_index: Some(4711),
+            applied_index: Some(4711),
+            snapshot_index: Some(4000),
+            purged_index: None,
+            freshness: Freshness {
+                fresh: true,
+                staleness_ms: 12,
+                max_staleness_ms: 2000,
+            },
+            digest_index: 4711,
+            digest: [0xab; 32],
+            version: "0.1.0",
+            uptime_seconds: 61,
+        };
+        let cluster_id = Some(ClusterId(0x7f3a_c210));
+        let recent_leaders = vec![LeaderSeen {
+            node_id: 1,
+            term: 3,
+            at: AT,
+        }];
+        ClusterStatus {
+            cluster_id,
+            node_id: 2,
+            leader: Some(1),
+            term: 3,
+            recent_leaders,
+            failure_tolerance: Some(0),
+            earlier_releases: vec![3],
+            leader_change_added_ms: 0,
+            members: vec![member],
+            node,
+            waiting_for: None,
+        }
+    }
+
+    #[test]
+    fn cluster_response_has_the_documented_shape() {
+        let shown =
+            serde_json::to_value(ClusterShape::from_status(&status())).expect("a shape is JSON");
+        let expected = json!({"cluster_id": "7f3ac210", "position": "7f3ac210.4711", "node_id": 2,
+            "leader": {"node_id": 1, "api": "127.0.0.1:7410"}, "term": 3,
+            "recent_leaders": [{"node_id": 1, "term": 3, "at": "2026-01-01T10:00:00.000Z"}], "failure_tolerance": 0,
+            "earlier_releases": [3], "members": [{"node_id": 1, "role": "leader", "voter": true, "peer": "127.0.0.1:7412", "api": "127.0.0.1:7410", "store_uuid": UUID,
+                "reachable": true, "unreachable_since": null,
+                "matched_index": 4711, "lag_ms": 2, "clock_offset_ms": 1, "round_trip_us": 230, "version": "0.1.0", "commit": "a3d5782a",
+                "secret_ids": ["1717171717171717"], "fresh": true, "staleness_ms": 12,
+                "backups": {"every_seconds": 86400, "last_at": "2026-01-01T10:00:00.000Z", "failed_at": null, "failure": null},
+                "failing": ["disk"], "certificates": [{"listener": "api", "valid_from": null, "expires_at": "2026-01-01T10:00:00.000Z"}]}],
+            "findings": [],
+            "node": {"role": "follower", "last_log_index": 4711, "committed_index": 4711, "applied_index": 4711, "snapshot_index": 4000,
+                "fresh": true, "staleness_ms": 12, "digest": {"index": 4711, "sha256": "ab".repeat(32)},
+                "version": "0.1.0", "uptime_seconds": 61}});
+        assert_eq!(shown, expected);
+    }
+
+    #[test]
+    fn node_without_cluster_reports_what_it_waits_for() {
+        let unproven = Freshness {
+            fresh: false,
+            staleness_ms: u64::MAX,
+            max_staleness_ms: 2000,
+        };
+        let waiting_for = Some("node 2 does not answer".to_owned());
+        let node = NodeStatus {
+            applied_index: None,
+            freshness: unproven,
+            ..status().node
+        };
+        let alone = ClusterStatus {
+            cluster_id: None,
+            leader: None,
+            members: Vec::new(),
+            node,
+            waiting_for,
+            ..status()
+        };
+        let shown =
+            serde_json::to_value(ClusterShape::from_status(&alone)).expect("a shape is JSON");
+        assert_eq!(
+            (&shown["cluster_id"], &shown["position"], &shown["leader"]),
+            (&Value::Null, &Value::Null, &Value::Null)
+        );
+        assert_eq!(
+            (&shown["waiting_for"], &shown["node"]["staleness_ms"]),
+            (&json!("node 2 does not answer"), &Value::Null)
+        );
+    }
+
+    #[test]
+    fn a_new_member_is_read_strictly() {
+        let read = |body: Value| {
+            new_member(json::parse_object(body.to_string().as_bytes()).expect("an object"))
+        };
+        let good =
+            json!({"node_id": 4, "peer": "10.0.0.4:7402", "api": "[::1]:7400", "store_uuid": UUID});
+        let member = read(good.clone()).expect("a member");
+        assert_eq!((member.node_id, member.store_uuid.is_some()), (4, true));
+        for (name, wrong) in [
+            ("node_id", json!(0)),
+            ("node_id", json!("4")),
+            ("node_id", Value::Null),
+            ("peer", json!("10.0.0.4")),
+            ("peer", json!(":7402")),
+            ("peer", json!("10.0.0.4:0")),
+            ("api", json!("10.0.0.4:70000")),
+            ("api", json!("a b:7400")),
+            ("store_uuid", json!("x")),
+            ("role", json!("voter")),
+        ] {
+            let mut body = good.clone();
+            body[name] = wrong.clone();
+            assert!(
+                read(body).expect_err(name).detail().contains(name),
+                "{name}: {wrong}"
+            );
+        }
+    }
+}

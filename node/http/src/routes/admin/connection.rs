@@ -1,0 +1,351 @@
+//! What an application needs to connect to the cluster, as environment variables. The command line
+//! and the console only show it.
+
+use crate::request::context::ApiContext;
+use crate::routes::ca::trusted_pem;
+use curfew_consensus::raft::{Encryption, Endpoint, MemberEndpoints, is_loopback};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Stands for the API key in a response that cannot show it.
+pub const KEY_PLACEHOLDER: &str = "YOUR_API_KEY";
+/// The name under which the operator saves the CAs.
+pub const CA_FILE: &str = "curfew-ca.pem";
+/// How many nodes a cluster needs to survive the loss of one.
+const NODES_FOR_FAILOVER: usize = 3;
+
+/// How an application connects to the cluster.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ConnectionShape {
+    /// Its environment variables.
+    pub environment: Vec<VariableShape>,
+    /// The content of the file in `CURFEW_CA_FILE`; `null` if no node uses the CA of the cluster.
+    pub ca_pem: Option<String>,
+    /// Why these values may not work on another machine, or after the loss of a node.
+    pub warnings: Vec<String>,
+}
+
+/// An environment variable.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct VariableShape {
+    pub name: String,
+    pub value: String,
+}
+
+/// What the connections of all applications have in common.
+pub(super) struct ClusterAccess {
+    members: Vec<MemberEndpoints>,
+    ca_pem: Option<String>,
+    issuer: String,
+}
+
+impl ClusterAccess {
+    /// Asks the members. Waits up to a second for a member that is down.
+    pub(super) async fn gather(node: &ApiContext) -> Self {
+        let members = node.cluster.client_endpoints().await;
+        let issuer = node.cluster.view().read().issuer().map(str::to_owned);
+        // A CA file can replace the CAs of the system, so only an application that needs it gets it.
+        let uses_ca = |it: &Endpoint| it.encryption == Encryption::ClusterCa(());
+        let is_needed = members.iter().any(|member| has_listener(member, uses_ca));
+        let ca_pem = trusted_pem(node).filter(|_| is_needed);
+        Self {
+            members,
+            ca_pem,
+            issuer: issuer.unwrap_or_default(),
+        }
+    }
+
+    /// The URL at which others reach the cluster: its issuer, unless that is a loopback address.
+    pub(super) async fn public_url(node: &ApiContext) -> String {
+        let issuer = node.cluster.view().read().issuer().map(str::to_owned);
+        let issuer = issuer.unwrap_or_default();
+        if issuer.split('/').nth(2).is_some_and(|it| !is_loopback(it)) {
+            return issuer.trim_end_matches('/').to_owned();
+        }
+        let mut access = Self::gather(node).await;
+        access
+            .members
+            .sort_by_key(|it| it.node_id != node.cluster.node_id());
+        access.api_urls().into_iter().next().unwrap_or(issuer)
+    }
+
+    pub(super) fn connection(&self, audience: &str, api_key: &str) -> ConnectionShape {
+        let sentinels: Vec<_> = self.sentinels().map(|(address, _)| address).collect();
+        let redis_url = self.redis().next().map(|redis| {
+            let scheme = if has_tls(redis) { "rediss" } else { "redis" };
+            format!("{scheme}://:{api_key}@{}", redis.address)
+        });
+        let variables = [
+            ("CURFEW_URL", Some(self.api_urls().join(","))),
+            ("CURFEW_API_KEY", Some(api_key.to_owned())),
+            ("CURFEW_AUDIENCE", Some(audience.to_owned())),
+            ("CURFEW_ISSUER", Some(self.issuer.clone())),
+            (
+                "CURFEW_CA_FILE",
+                self.ca_pem.as_ref().map(|_| CA_FILE.to_owned()),
+            ),
+            ("REDIS_URL", redis_url),
+            (
+                "REDIS_SENTINELS",
+                (!sentinels.is_empty()).then(|| sentinels.join(",")),
+            ),
+            (
+                "REDIS_SENTINEL_NAME",
+                self.sentinels().next().map(|(_, name)| name.to_owned()),
+            ),
+        ];
+        let environment = variables.into_iter().filter_map(|(name, value)| {
+            Some(VariableShape {
+                name: name.to_owned(),
+                value: value?,
+            })
+        });
+        ConnectionShape {
+            environment: environment.collect(),
+            ca_pem: self.ca_pem.clone(),
+            warnings: self.warnings(),
+        }
+    }
+
+    /// A silent member is listed at its recorded address, with the encryption of the others.
+    fn api_urls(&self) -> Vec<String> {
+        let mut reported = self.members.iter().filter_map(|it| it.reported.as_ref());
+        let any_has_tls = reported.any(|it| has_tls(&it.api));
+        let mut urls = Vec::new();
+        for member in &self.members {
+            let (address, has_tls) = match &member.reported {
+                Some(reported) => (&reported.api.address, has_tls(&reported.api)),
+                None => (&member.recorded_api, any_has_tls),
+            };
+            let url = format!("{}://{address}", if has_tls { "https" } else { "http" });
+            // Members on different machines can have the same loopback address.
+            if !urls.contains(&url) {
+                urls.push(url);
+            }
+        }
+        urls
+    }
+
+    fn redis(&self) -> impl Iterator<Item = &Endpoint> {
+        let members = self.members.iter();
+        members.filter_map(|it| it.reported.as_ref()?.redis.as_ref())
+    }
+
+    /// The address of each Sentinel, and the first name of its master.
+    fn sentinels(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.members.iter().filter_map(|member| {
+            let sentinel = member.reported.as_ref()?.sentinel.as_ref()?;
+            Some((&*sentinel.address, &*sentinel.name))
+        })
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let has_redis = self.redis().next().is_some();
+        let redis_schemes_differ = self.redis().any(has_tls) && !self.redis().all(has_tls);
+        let by_node = [
+            (
+                self.nodes(|it| it.reported.is_none()),
+                "no answer, so the lines may lack addresses. Start or upgrade the node, then run `curfew applications show`",
+            ),
+            (
+                self.nodes_with(|it| is_loopback(&it.address)),
+                "a loopback address, which works only on the node's own machine. For other machines, start the node with --advertise ADDRESS --tls",
+            ),
+            (
+                self.nodes(|it| {
+                    has_redis && it.reported.as_ref().is_some_and(|it| it.sentinel.is_none())
+                }),
+                "no Sentinel, so Redis clients cannot change to it. Start the node with --redis",
+            ),
+            (
+                self.nodes(|it| {
+                    let redis = it.reported.as_ref().and_then(|it| it.redis.as_ref());
+                    redis_schemes_differ && redis.is_some_and(|it| !has_tls(it))
+                }),
+                "no TLS for Redis clients, unlike other nodes, and a client cannot use both. Start the node with --tls",
+            ),
+            (
+                self.nodes_with(|it| it.encryption == Encryption::CertificateFiles(())),
+                "a certificate from a file, whose CA the cluster does not know. If that CA is your own, add it to the file in CURFEW_CA_FILE",
+            ),
+            (
+                self.nodes_with(|it| it.encryption == Encryption::Proxy(()) && has_tls(it)),
+                "a TLS proxy, which the cluster cannot check. The lines must have the address of the proxy, and the application must trust its CA",
+            ),
+        ];
+        let mut warnings: Vec<_> = by_node
+            .into_iter()
+            .filter_map(|(nodes, problem)| Some(format!("{}: {problem}", nodes?)))
+            .collect();
+        if self.has_outgrown_its_issuer() {
+            warnings.push(format!(
+                "the issuer is {}, so discovery names URLs that other machines cannot reach. Run `curfew policy set issuer=URL` with the URL of a node, then give each application the new CURFEW_ISSUER",
+                self.issuer
+            ));
+        }
+        if self.members.len() < NODES_FOR_FAILOVER {
+            warnings.push(format!(
+                "the cluster needs {NODES_FOR_FAILOVER} nodes to survive the loss of one, and has {}. Add nodes with `curfew cluster invite`, then run `curfew applications show`",
+                self.members.len()
+            ));
+        }
+        warnings
+    }
+
+    /// Whether the issuer is a loopback URL, although a node serves other machines.
+    fn has_outgrown_its_issuer(&self) -> bool {
+        let mut reported = self.members.iter().filter_map(|it| it.reported.as_ref());
+        self.issuer.split('/').nth(2).is_some_and(is_loopback)
+            && reported.any(|it| !is_loopback(&it.api.address))
+    }
+
+    /// Names the members that have such a listener.
+    fn nodes_with(&self, is_meant: impl Fn(&Endpoint) -> bool) -> Option<String> {
+        self.nodes(|member| has_listener(member, &is_meant))
+    }
+
+    /// Names these members; `None` if there are none.
+    fn nodes(&self, is_meant: impl Fn(&MemberEndpoints) -> bool) -> Option<String> {
+        let members = self.members.iter().filter(|member| is_meant(member));
+        let ids: Vec<_> = members.map(|it| it.node_id.to_string()).collect();
+        match &*ids {
+            [] => None,
+            [id] => Some(format!("node {id}")),
+            _ => Some(format!("nodes {}", ids.join(", "))),
+        }
+    }
+}
+
+fn has_listener(member: &MemberEndpoints, is_meant: impl Fn(&Endpoint) -> bool) -> bool {
+    let reported = member.reported.as_ref();
+    reported.is_some_and(|it| is_meant(&it.api) || it.redis.as_ref().is_some_and(&is_meant))
+}
+
+fn has_tls(endpoint: &Endpoint) -> bool {
+    match endpoint.encryption {
+        Encryption::Plain(()) => false,
+        // A loopback address is the listener itself, not its proxy.
+        Encryption::Proxy(()) => !is_loopback(&endpoint.address),
+        Encryption::ClusterCa(()) | Encryption::CertificateFiles(()) => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use curfew_consensus::raft::{ClientEndpoints, SentinelEndpoint};
+
+    fn member(node_id: u64, host: &str, encryption: Encryption) -> MemberEndpoints {
+        let endpoint = |port: u16| Endpoint {
+            address: format!("{host}:{port}"),
+            encryption,
+        };
+        MemberEndpoints {
+            node_id,
+            recorded_api: format!("{host}:7400"),
+            reported: Some(ClientEndpoints {
+                api: endpoint(7400),
+                redis: Some(endpoint(7406)),
+                sentinel: Some(SentinelEndpoint {
+                    address: format!("{host}:7407"),
+                    name: "curfew".to_owned(),
+                }),
+            }),
+        }
+    }
+
+    fn three_nodes() -> ClusterAccess {
+        let member = |id| member(id, &format!("n{id}"), Encryption::ClusterCa(()));
+        ClusterAccess {
+            members: (1..=3).map(member).collect(),
+            ca_pem: Some("pem".to_owned()),
+            issuer: "https://n1:7400".to_owned(),
+        }
+    }
+
+    fn lines(access: &ClusterAccess) -> Vec<String> {
+        let environment = access.connection("shop", "KEY").environment;
+        let line = |it: &VariableShape| format!("{}={}", it.name, it.value);
+        environment.iter().map(line).collect()
+    }
+
+    #[test]
+    fn three_nodes_give_all_lines_without_warnings() {
+        let access = three_nodes();
+        assert_eq!(
+            lines(&access),
+            [
+                "CURFEW_URL=https://n1:7400,https://n2:7400,https://n3:7400",
+                "CURFEW_API_KEY=KEY",
+                "CURFEW_AUDIENCE=shop",
+                "CURFEW_ISSUER=https://n1:7400",
+                "CURFEW_CA_FILE=curfew-ca.pem",
+                "REDIS_URL=rediss://:KEY@n1:7406",
+                "REDIS_SENTINELS=n1:7407,n2:7407,n3:7407",
+                "REDIS_SENTINEL_NAME=curfew",
+            ]
+        );
+        assert_eq!(access.warnings(), [""; 0]);
+    }
+
+    #[test]
+    fn each_obstacle_has_its_warning() {
+        let changed = |change: fn(&mut ClientEndpoints)| {
+            let mut second = member(2, "n2", Encryption::ClusterCa(()));
+            second.reported.iter_mut().for_each(change);
+            second
+        };
+        let silent = MemberEndpoints {
+            reported: None,
+            ..changed(|_| {})
+        };
+        for (second, warning) in [
+            (silent, "node 2: no answer"),
+            (
+                member(2, "127.0.0.1", Encryption::ClusterCa(())),
+                "node 2: a loopback",
+            ),
+            (
+                changed(|it| (it.redis, it.sentinel) = (None, None)),
+                "node 2: no Sentinel",
+            ),
+            (
+                member(2, "n2", Encryption::Plain(())),
+                "node 2: no TLS for Redis",
+            ),
+            (
+                member(2, "n2", Encryption::CertificateFiles(())),
+                "node 2: a certificate",
+            ),
+            (
+                member(2, "n2", Encryption::Proxy(())),
+                "node 2: a TLS proxy",
+            ),
+        ] {
+            let mut access = three_nodes();
+            access.members[1] = second;
+            let warnings = access.warnings();
+            assert!(
+                matches!(&*warnings, [only] if only.starts_with(warning)),
+                "{warning}: {warnings:?}"
+            );
+        }
+        let mut access = three_nodes();
+        access.members.pop();
+        assert!(access.warnings()[0].contains("and has 2"));
+        access.issuer = "http://127.0.0.1:7400".to_owned();
+        assert!(access.warnings()[0].contains("the new CURFEW_ISSUER"));
+    }
+
+    #[test]
+    fn silent_member_keeps_its_recorded_address() {
+        let mut access = three_nodes();
+        access.members[0].reported = None;
+        let lines = lines(&access);
+        assert_eq!(
+            lines[0],
+            "CURFEW_URL=https://n1:7400,https://n2:7400,https://n3:7400"
+        );
+        assert_eq!(lines[5], "REDIS_URL=rediss://:KEY@n2:7406");
+    }
+}

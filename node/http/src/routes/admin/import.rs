@@ -1,0 +1,276 @@
+//! `POST /admin/v1/sessions/import`: takes over sessions of another store, as `curfew import` reads
+//! them from a Redis.
+
+use crate::request::call::{Call, HandlerResult};
+use crate::request::handler::{Unwritten, WriteRequest};
+use crate::request::position;
+use actix_web::HttpResponse;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use curfew_core::domain::{LogIndex, Position, TokenHash};
+use curfew_service::error::{Kind, Problem};
+use curfew_service::stored::{ImportRun, Imported, ImportedValue};
+use curfew_service::write::AppliedWrite;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// The most sessions in a request.
+const SESSIONS_MAX: usize = 1_000;
+
+/// How many applications an error names.
+const SHOWN_MAX: usize = 10;
+
+/// Sessions of another store.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ImportRequest {
+    /// The application that the sessions will belong to. It must have an API key. The default is
+    /// the application of the caller's API key; the root key has none.
+    pub application: Option<String>,
+    /// The position of an earlier response. The node does not take over the sessions of users who
+    /// were revoked after it.
+    pub read_after: Option<String>,
+    /// A name of the other store. Send it, so that logouts count across runs. A later run finds the
+    /// logouts in the other store with `GET /admin/v1/applications/{application}/imported`.
+    pub source: Option<String>,
+    /// The number of the Redis database, as the label of the sessions.
+    pub database: Option<u16>,
+    /// `true`: the logouts since an earlier import do not count.
+    pub anew: Option<bool>,
+    /// At most 1,000 sessions. The request may have 4 MiB in all.
+    #[serde(default)]
+    pub sessions: Vec<SessionToImport>,
+    /// The SHA-256 hashes, in Base64, of at most 1,000 keys that were deleted in the other store.
+    /// Their sessions end. A session that came without `source` stays if it has changed here.
+    #[serde(default)]
+    pub removed: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SessionToImport {
+    /// In Base64.
+    pub key: String,
+    /// In Base64.
+    pub value: String,
+    /// Without it, the policy decides.
+    pub ttl_ms: Option<u64>,
+}
+
+/// The result of an import.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ImportAnswer {
+    /// A word for each session of the request.
+    pub sessions: Vec<ImportResult>,
+    pub removed: u64,
+    /// Why a session was not taken over.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// The application whose logouts the cluster remembers. Only for a request with `source`, and only if
+    /// no member runs an earlier release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remembered_for: Option<String>,
+    pub position: String,
+}
+
+/// What became of a session.
+///
+/// `stored`, `unchanged`: the session is here.
+///
+/// `ended_here`, `changed_here`: a session under this key has ended here, or the application has
+/// changed it here. It stays as it is.
+///
+/// `revoked`: the sessions of this user were revoked after `read_after`. With `source`, every
+/// revocation since the first request counts.
+///
+/// `retry`: the cluster had no leader, or too much to do.
+///
+/// `refused`: a limit of the policy is reached, or the key belongs to another application. `error`
+/// says why.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ImportResult {
+    Stored,
+    Unchanged,
+    EndedHere,
+    ChangedHere,
+    Revoked,
+    Retry,
+    // A later release may know more results.
+    #[serde(other)]
+    Refused,
+}
+
+/// The route.
+pub(crate) struct ImportSessions {
+    run: ImportRun,
+    sessions: Vec<ImportedValue>,
+    removed: Vec<TokenHash>,
+    results: Vec<ImportResult>,
+    ended: u64,
+    error: Option<Problem>,
+}
+
+impl WriteRequest for ImportSessions {
+    async fn read(call: &mut Call) -> Result<Self, Problem> {
+        let request: ImportRequest = call.request().await?;
+        if request.sessions.len().max(request.removed.len()) > SESSIONS_MAX {
+            return Err(Problem::field(format!(
+                "sessions and removed may have at most {SESSIONS_MAX} items each"
+            )));
+        }
+        let sessions = request.sessions.into_iter().map(|one| {
+            Ok::<_, Problem>(ImportedValue {
+                key: decoded("key", &one.key)?,
+                value: decoded("value", &one.value)?,
+                ttl_ms: one.ttl_ms,
+            })
+        });
+        let removed = request.removed.iter().map(|hash| {
+            let hash = decoded("removed", hash)?.try_into();
+            hash.map(TokenHash)
+                .map_err(|_| Problem::field("removed must have SHA-256 hashes of keys, in Base64"))
+        });
+        Ok(Self {
+            run: ImportRun {
+                application: application(call, request.application)?,
+                read_after: read_after(call, request.read_after.as_deref())?,
+                source: request.source,
+                database: request.database.unwrap_or(0),
+                anew: request.anew.unwrap_or(false),
+            },
+            sessions: sessions.collect::<Result<_, _>>()?,
+            removed: removed.collect::<Result<_, _>>()?,
+            results: Vec::new(),
+            ended: 0,
+            error: None,
+        })
+    }
+
+    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+        let import = call
+            .service()
+            .import(&self.run, &self.sessions, &self.removed);
+        let (imported, ended) = import.await.map_err(|problem| match problem.kind() {
+            // The API key has its scope; the request names a session of another application.
+            Kind::InsufficientScope => Problem::field(problem.detail()),
+            _ => problem,
+        })?;
+        self.ended = ended;
+        self.error = imported.iter().find_map(|result| result.clone().err());
+        self.results = imported.into_iter().map(ImportResult::from).collect();
+        Ok(AppliedWrite::at(call.shared.cluster.applied()))
+    }
+
+    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        let application = &self.run.application;
+        let remembers =
+            self.run.source.is_some() && call.service().state().has_open_import(application);
+        Ok(HttpResponse::Ok().json(ImportAnswer {
+            remembered_for: remembers.then(|| application.clone()),
+            sessions: self.results.clone(),
+            removed: self.ended,
+            error: self.error.as_ref().map(|error| error.detail().to_owned()),
+            position: position::at(&call.shared, written.index)?.to_string(),
+        }))
+    }
+}
+
+/// Imported sessions that no application has changed here.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ImportedPage {
+    /// The SHA-256 hashes of the keys that the source must still have, in Base64.
+    pub keys: Vec<String>,
+    /// How many sessions on this page come from another source.
+    pub of_other_sources: u64,
+    /// Send it as `cursor` until it is `null`. A page before the last may be empty.
+    pub next_cursor: Option<String>,
+}
+
+/// `GET /admin/v1/applications/{application}/imported`
+pub(crate) async fn imported(call: Call) -> HandlerResult {
+    let application = call.part("application")?;
+    let source = call.query.get("source");
+    let source =
+        source.ok_or_else(|| Problem::field("source must name the old store, as in the import"))?;
+    let cursor = call.query.get("cursor").map_or(Ok(0), str::parse);
+    let cursor =
+        cursor.map_err(|_| Problem::field("cursor must be the next_cursor of the page before"))?;
+    let found = call
+        .service()
+        .imported_keys(&application, source, cursor)
+        .await?;
+    Ok(HttpResponse::Ok().json(ImportedPage {
+        keys: found
+            .tokens
+            .iter()
+            .map(|it| STANDARD.encode(it.0))
+            .collect(),
+        of_other_sources: found.of_other_sources,
+        next_cursor: found.next.map(|next| next.to_string()),
+    }))
+}
+
+impl From<Result<Imported, Problem>> for ImportResult {
+    fn from(result: Result<Imported, Problem>) -> Self {
+        match result {
+            Ok(Imported::Stored) => Self::Stored,
+            Ok(Imported::Unchanged) => Self::Unchanged,
+            Ok(Imported::Ended) => Self::EndedHere,
+            Ok(Imported::Changed) => Self::ChangedHere,
+            Ok(Imported::Revoked) => Self::Revoked,
+            Err(error) if error.kind().status() >= 503 && !error.is_full() => Self::Retry,
+            Err(_) => Self::Refused,
+        }
+    }
+}
+
+/// The application that the sessions will belong to. Its API key must exist, so that a wrong name
+/// does not hide a million sessions.
+fn application(call: &Call, named: Option<String>) -> Result<String, Problem> {
+    let state = call.shared.cluster.view().read();
+    let keys = state.api_keys_after(None, usize::MAX);
+    let known: BTreeSet<&str> = keys.iter().map(|key| key.application.as_str()).collect();
+    let name = named.or_else(|| {
+        let own = !call.caller.is_root();
+        own.then(|| call.caller.application().to_owned())
+    });
+    let advice = if known.is_empty() {
+        "create an API key for it first".to_owned()
+    } else {
+        let known: Vec<_> = known.iter().take(SHOWN_MAX).copied().collect();
+        format!("these have one: {}", known.join(", "))
+    };
+    match name {
+        Some(name) if known.contains(name.as_str()) => Ok(name),
+        Some(name) => Err(Problem::field(format!(
+            "application {name:?} has no API key; {advice}"
+        ))),
+        None => Err(Problem::field(format!(
+            "application must say to which application the sessions belong; {advice}"
+        ))),
+    }
+}
+
+fn read_after(call: &Call, position: Option<&str>) -> Result<Option<LogIndex>, Problem> {
+    let Some(text) = position else {
+        return Ok(None);
+    };
+    let position: Position = text
+        .parse()
+        .map_err(|error| Problem::field(format!("read_after: {error}")))?;
+    if Some(position.cluster) == call.shared.cluster.cluster_id() {
+        Ok(Some(position.index))
+    } else {
+        Err(Problem::field(
+            "read_after is a position of another cluster",
+        ))
+    }
+}
+
+fn decoded(member: &str, text: &str) -> Result<Vec<u8>, Problem> {
+    STANDARD
+        .decode(text)
+        .map_err(|_| Problem::field(format!("{member} must be Base64 with padding")))
+}

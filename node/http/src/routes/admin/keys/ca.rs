@@ -1,0 +1,198 @@
+//! Routes for the CA of the cluster: show it, and the steps that replace it.
+
+use crate::request::call::{Call, HandlerResult};
+use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
+use crate::routes::ca::no_ca;
+use actix_web::HttpResponse;
+use curfew_base::as_text::AsText;
+use curfew_base::ca;
+use curfew_base::secret::hex;
+use curfew_core::command::Command;
+use curfew_core::domain::{Ca, CaChange, CaRing, Moment, OtherCa};
+use curfew_service::error::{Kind, Problem};
+use curfew_service::write::AppliedWrite;
+use curfew_state::State;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+const LOG_TARGET: &str = "curfew_api::admin::ca";
+
+/// How long the response to a write waits until this node has applied the write.
+const SHOWN_WAIT_MAX: Duration = Duration::from_secs(2);
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct CaList {
+    /// The CA that signs, then the other one. Empty if the cluster has no CA.
+    pub cas: Vec<CaShape>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct CaShape {
+    pub name: String,
+    /// `next`, `signing` or `previous`.
+    pub state: String,
+    /// The SHA-256 of the certificate, in hexadecimal digits.
+    pub fingerprint: String,
+    pub created_at: AsText<Moment>,
+    pub expires_at: AsText<Moment>,
+    /// Whether this is the CA that clients should trust, which `/ca.pem` returns.
+    pub trusted: bool,
+    pub pem: String,
+}
+
+impl CaList {
+    fn from_state(state: &State) -> Self {
+        let shapes = state.cas().into_iter().flat_map(|ring| {
+            ring.all().map(move |ca| CaShape {
+                name: ca.name.clone(),
+                state: state_of(ring, ca).to_owned(),
+                fingerprint: hex(&ca.fingerprint),
+                created_at: AsText(ca.created_at),
+                expires_at: AsText(ca.expires_at),
+                trusted: ca == ring.trusted(),
+                pem: ca.pem.clone(),
+            })
+        });
+        Self {
+            cas: shapes.collect(),
+        }
+    }
+}
+
+fn state_of(ring: &CaRing, ca: &Ca) -> &'static str {
+    if *ca == ring.signing {
+        "signing"
+    } else if ca == ring.trusted() {
+        "next"
+    } else {
+        "previous"
+    }
+}
+
+/// `GET /admin/v1/ca`
+pub(crate) struct ShowCa;
+
+impl ReadRequest for ShowCa {
+    type Found = CaList;
+
+    async fn read(_: &mut Call) -> Result<Self, Problem> {
+        Ok(Self)
+    }
+
+    fn decide(&self, _: &Call, state: &State, _: Moment) -> Result<CaList, Problem> {
+        Ok(CaList::from_state(state))
+    }
+
+    fn answer(&self, _: &Call, list: CaList) -> HandlerResult {
+        Ok(HttpResponse::Ok().json(list))
+    }
+}
+
+/// A step of an operator, with a route of its own.
+pub(crate) trait CaStep: Default {
+    /// The change for these CAs, and the name of the CA that it concerns.
+    async fn change(call: &Call, ring: &CaRing) -> Result<(CaChange, String), Problem>;
+}
+
+/// `POST /admin/v1/ca/add`
+#[derive(Default)]
+pub(crate) struct AddCa;
+
+impl CaStep for AddCa {
+    async fn change(call: &Call, ring: &CaRing) -> Result<(CaChange, String), Problem> {
+        if ring.other.is_some() {
+            return Err(out_of_order(ring));
+        }
+        let (cluster, secrets) = (&call.shared.cluster, &call.shared.secrets);
+        // Prefer the first secret: after a theft, a CA that only the new secret has encrypted stays.
+        let secret_id = match cluster.holders_that_encrypt().await {
+            Ok(_) => secrets.first_id(),
+            Err(_) => cluster.view().read().common_secret_id().ok_or_else(no_ca)?,
+        };
+        let next = ca::create(secrets, secret_id, cluster.now())
+            .and_then(|next| ca::cross_sign(secrets, &ring.signing, next))
+            .map_err(|error| Problem::new(Kind::Conflict, format!("nothing was done: {error}")))?;
+        let name = next.ca.name.clone();
+        Ok((CaChange::Add((ring.signing.fingerprint, next)), name))
+    }
+}
+
+/// `POST /admin/v1/ca/activate`
+#[derive(Default)]
+pub(crate) struct ActivateCa;
+
+impl CaStep for ActivateCa {
+    async fn change(_: &Call, ring: &CaRing) -> Result<(CaChange, String), Problem> {
+        let next = other(ring, |other| other.is_next)?;
+        Ok((CaChange::Activate(ring.signing.fingerprint), next))
+    }
+}
+
+/// `POST /admin/v1/ca/retire`
+#[derive(Default)]
+pub(crate) struct RetireCa;
+
+impl CaStep for RetireCa {
+    async fn change(_: &Call, ring: &CaRing) -> Result<(CaChange, String), Problem> {
+        let previous = other(ring, |other| !other.is_next)?;
+        Ok((CaChange::Retire(ring.signing.fingerprint), previous))
+    }
+}
+
+/// `POST /admin/v1/ca/reset`
+#[derive(Default)]
+pub(crate) struct ResetCa;
+
+impl CaStep for ResetCa {
+    async fn change(_: &Call, ring: &CaRing) -> Result<(CaChange, String), Problem> {
+        let Ca {
+            fingerprint, name, ..
+        } = &ring.signing;
+        Ok((CaChange::Reset(*fingerprint), name.clone()))
+    }
+}
+
+impl<Step: CaStep> WriteRequest for Step {
+    async fn read(call: &mut Call) -> Result<Self, Problem> {
+        call.no_members().await.map(|()| Self::default())
+    }
+
+    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+        let ring = call.shared.cluster.view().read().cas().cloned();
+        let (change, name) = Step::change(call, &ring.ok_or_else(no_ca)?).await?;
+        call.selects(Some(name.clone()), None);
+        let step = change.variant();
+        let done = call.service().propose(Command::ChangeCa(change), None);
+        let written = AppliedWrite::from_done(done.await?)?;
+        tracing::info!(target: LOG_TARGET, step, ca = name, index = written.index, by = %call.caller.name(), "the CAs have changed");
+        Ok(written)
+    }
+
+    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        let cluster = &call.shared.cluster;
+        // The write is committed. If this node does not apply it in time, the response shows the old CAs.
+        let _ = cluster.caught_up(written.index, SHOWN_WAIT_MAX).await;
+        Ok(HttpResponse::Ok().json(CaList::from_state(&cluster.view().read())))
+    }
+}
+
+/// The name of the CA that does not sign, if it fits the step.
+fn other(ring: &CaRing, fits: impl Fn(&OtherCa) -> bool) -> Result<String, Problem> {
+    let other = ring.other.as_ref().filter(|other| fits(other));
+    other
+        .map(|other| other.ca.name.clone())
+        .ok_or_else(|| out_of_order(ring))
+}
+
+fn out_of_order(ring: &CaRing) -> Problem {
+    let (state, step) = match &ring.other {
+        None => ("the cluster has only one CA", "add"),
+        Some(other) if other.is_next => ("the next CA does not sign yet", "activate"),
+        Some(_) => ("the new CA signs, and the previous one is left", "retire"),
+    };
+    Problem::new(
+        Kind::Conflict,
+        format!("nothing was done: {state}. The next step is `curfew ca {step}`"),
+    )
+}

@@ -1,0 +1,255 @@
+//! Moves all that the cluster secret encrypts to another one. Secrets are shown by their ids only.
+
+use crate::request::call::{Call, HandlerResult};
+use crate::request::handler::{Unwritten, WriteRequest};
+use crate::request::position;
+use actix_web::HttpResponse;
+use curfew_base::dice;
+use curfew_base::rewrap::{self, EncryptedCount};
+use curfew_base::secret::{SecretRing, hex};
+use curfew_consensus::propose::{NotDone, ProposeError};
+use curfew_consensus::raft::{Rewrap, RewrapError};
+use curfew_core::command::{Command, Outcome, Refusal};
+use curfew_core::domain::{EncryptedKind, LogIndex, NodeId};
+use curfew_service::error::{Kind, Problem, problems};
+use curfew_service::write::{AppliedWrite, still_there};
+use curfew_state::EncryptedSlice;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+const LOG_TARGET: &str = "curfew_api::admin::secrets";
+
+/// How often a rewrap is tried while other requests change the keyring.
+const TRIES_MAX: usize = 3;
+/// How long a rewrap waits until this node has applied one of its entries.
+const APPLIED_WAIT_MAX: Duration = Duration::from_secs(10);
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct Rewrapped {
+    /// The id of the cluster secret that encrypts the current and the next signing key.
+    pub secret_id: String,
+    /// The ids of these two keys.
+    pub kids: Vec<String>,
+    /// The ids of the keys that this request moved from another secret.
+    pub rewrapped: Vec<String>,
+    /// `true`: the other cluster secrets may be removed from the nodes. The status 200 alone does
+    /// not say that.
+    #[serde(default)]
+    #[schemars(!default)]
+    pub complete: bool,
+    /// Why they may not, and what to do.
+    #[serde(default)]
+    #[schemars(!default)]
+    pub obstacles: Vec<String>,
+    /// For each kind of encrypted value, how many are under which secret now.
+    #[serde(default)]
+    #[schemars(!default)]
+    pub encrypted: Vec<EncryptedCount>,
+    /// The cluster secrets that each member has.
+    pub members: Vec<SecretHolder>,
+    pub index: LogIndex,
+    pub position: String,
+}
+
+/// The ids of the cluster secrets that a member has announced.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Holder")]
+pub struct SecretHolder {
+    pub node_id: NodeId,
+    pub secret_ids: Option<Vec<String>>,
+}
+
+impl From<(NodeId, Option<Vec<[u8; 8]>>)> for SecretHolder {
+    fn from((node_id, ids): (NodeId, Option<Vec<[u8; 8]>>)) -> Self {
+        Self {
+            node_id,
+            secret_ids: ids.map(|ids| ids.iter().map(|id| hex(id)).collect()),
+        }
+    }
+}
+
+/// `POST /admin/v1/secrets/rewrap`: encrypts the values of every kind with the first cluster secret
+/// of this node.
+#[derive(Default)]
+pub(crate) struct KeyRewrap {
+    /// The keys that this request moved; empty when its response is replayed.
+    rewrapped: Vec<String>,
+    /// Whether a member of an earlier release has stopped this request.
+    has_older_member: bool,
+}
+
+impl KeyRewrap {
+    /// The signing keys have a command of their own, which every release reads.
+    async fn move_signing_keys(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+        for _ in 0..TRIES_MAX {
+            let Rewrap {
+                secret_id, command, ..
+            } = call.shared.cluster.rewrap().await.map_err(Problem::from)?;
+            self.rewrapped = command.wrapped.iter().map(|(kid, _)| kid.clone()).collect();
+            if self.rewrapped.is_empty() {
+                let index = call.shared.cluster.applied();
+                call.service().note(index).await;
+                return Ok(AppliedWrite::at(index));
+            }
+            let done = call
+                .service()
+                .propose(Command::RewrapSigningKeys(command), None)
+                .await?;
+            if !matches!(done.outcome, Outcome::Refused(Refusal::KeyringChanged(_))) {
+                let written = AppliedWrite::from_done(done)?;
+                tracing::info!(
+                    target: LOG_TARGET,
+                    secret = hex(&secret_id),
+                    keys = self.rewrapped.len(),
+                    index = written.index,
+                    "the signing keys were rewrapped"
+                );
+                return Ok(written);
+            }
+        }
+        Err(problems::refused(Refusal::KeyringChanged(0))
+            .for_good()
+            .into())
+    }
+
+    /// Proposes one entry after the other, until this node finds no more values of this kind.
+    async fn move_values(&mut self, call: &Call, kind: EncryptedKind) -> Result<(), Problem> {
+        let (cluster, mut from) = (&call.shared.cluster, 0);
+        while let Some((command, next)) = walk(call, move |ring, read| {
+            rewrap::next_command(ring, kind, from, |from| read(kind, from))
+        })
+        .await?
+        {
+            let proposed = cluster.propose(dice::command_id(), Command::Reseal(command));
+            let done = match proposed.await {
+                Err(ProposeError::NotDone(NotDone::MixedReleases)) => {
+                    self.has_older_member = true;
+                    break;
+                }
+                done => done?,
+            };
+            if let Outcome::Refused(refusal) = done.outcome {
+                return Err(problems::refused(refusal));
+            }
+            // The next slice must show a value that a write has moved before this entry.
+            cluster.caught_up(done.index, APPLIED_WAIT_MAX).await?;
+            from = next;
+        }
+        Ok(())
+    }
+
+    /// Why the other secrets must stay. `not_first` names the members that encrypt with one of them.
+    fn obstacles(&self, not_first: Option<String>, counts: &[EncryptedCount]) -> Vec<String> {
+        let advice = if self.has_older_member {
+            "a member runs an earlier release, or the leader has never heard it; upgrade and start all nodes, then run this again"
+        } else {
+            "run this again"
+        };
+        let left = counts.iter().filter(|count| count.left > 0).map(|count| {
+            let (what, left) = (count.what(), count.left);
+            format!("{what}: {left} not rewrapped yet; {advice}")
+        });
+        let unreadable = counts.iter().filter_map(EncryptedCount::unreadable_text);
+        let unreadable = unreadable.map(|what| {
+            format!("{what}; add it behind the first one on this node, and run this again. If it is lost, end these sessions, or wait until they expire")
+        });
+        not_first
+            .into_iter()
+            .chain(left)
+            .chain(unreadable)
+            .collect()
+    }
+}
+
+impl WriteRequest for KeyRewrap {
+    async fn read(call: &mut Call) -> Result<Self, Problem> {
+        call.no_members().await.map(|()| Self::default())
+    }
+
+    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+        let written = self.move_signing_keys(call).await?;
+        let rest = async {
+            // A member that encrypts with another secret would add values all the while. And its
+            // secret may be the new one.
+            if not_first(call).await?.is_none() {
+                for kind in EncryptedKind::ALL {
+                    self.move_values(call, *kind).await?;
+                }
+            }
+            Ok(())
+        };
+        rest.await.map_err(|problem| stopped(&problem).for_good())?;
+        Ok(written)
+    }
+
+    /// Counts the values again, so that a replay is as true as the first response.
+    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        let not_first = not_first(call).await.map_err(|problem| stopped(&problem))?;
+        let encrypted = walk(call, |ring, read| rewrap::count(Some(ring), read)).await?;
+        let obstacles = self.obstacles(not_first, &encrypted);
+        let keyring = call.shared.cluster.view().read().keyring().clone();
+        let secret_id = still_there("the signing key", keyring.signing())?
+            .wrapped
+            .secret_id;
+        let kids = keyring
+            .signing()
+            .into_iter()
+            .chain(keyring.next())
+            .map(|key| key.kid.clone())
+            .collect();
+        let members = call.shared.cluster.status().await.members.into_iter();
+        let members = members
+            .map(|member| SecretHolder::from((member.node_id, member.secret_ids)))
+            .collect();
+        let (index, secret_id, rewrapped) =
+            (written.noted(), hex(&secret_id), self.rewrapped.clone());
+        let at = position::at(&call.shared, index)?;
+        let mut response = HttpResponse::Ok().json(Rewrapped {
+            secret_id,
+            kids,
+            rewrapped,
+            complete: obstacles.is_empty(),
+            obstacles,
+            encrypted,
+            members,
+            index,
+            position: at.to_string(),
+        });
+        position::put(&mut response, at);
+        Ok(response)
+    }
+}
+
+/// Catches up with a majority, and names the members that encrypt with another secret than this node.
+async fn not_first(call: &Call) -> Result<Option<String>, Problem> {
+    match call.shared.cluster.holders_that_encrypt().await {
+        Ok(_) => Ok(None),
+        Err(error @ (RewrapError::NotFirst { .. } | RewrapError::Lacking { .. })) => {
+            Ok(Some(error.to_string()))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Runs a walk over encrypted values on a blocking thread. It holds the lock of the state for one
+/// slice at a time.
+async fn walk<T: Send + 'static>(
+    call: &Call,
+    work: impl FnOnce(&SecretRing, &dyn Fn(EncryptedKind, u64) -> EncryptedSlice) -> T + Send + 'static,
+) -> Result<T, Problem> {
+    let (ring, cluster) = (call.shared.secrets.clone(), &call.shared.cluster);
+    let (view, now) = (cluster.view().clone(), cluster.now());
+    let walk = move || work(&ring, &|kind, from| view.read().encrypted(kind, from, now));
+    let result = tokio::task::spawn_blocking(walk).await;
+    result.map_err(|_| NotDone::Draining.into())
+}
+
+/// The error of a rewrap that has done a part of its work.
+fn stopped(problem: &Problem) -> Problem {
+    let cause = problems::cause_in(problem).trim_start_matches("nothing was done: ");
+    Problem::new(
+        Kind::OutcomeUnknown,
+        format!("the rewrap has stopped: {cause}. Keep all cluster secrets, and run it again"),
+    )
+}

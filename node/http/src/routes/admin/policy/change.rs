@@ -1,0 +1,434 @@
+//! A request to change the policy: a preset, and new values for some settings. All other settings
+//! stay as they are.
+
+use super::settings::{NamedSettings, schemas};
+use super::values::{LimitName, TypName};
+use curfew_core::domain::{ACR_SETS_MAX, AcrTable, JwtTyp, NodeTiming, Policy, check_issuer};
+use curfew_service::error::Problem;
+use curfew_service::json::{self, JsonObject};
+use curfew_state::AUDIT_ENTRIES_MAX;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::de::{IgnoredAny, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::{Map, Value, json};
+use std::borrow::Cow;
+use std::fmt;
+
+/// The settings to change. Settings that are left out stay as they are. `null` is allowed only
+/// where it means "none".
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct PolicyRequest {
+    dry_run: Option<bool>,
+    settings: NamedSettings,
+    issuer: Option<String>,
+    jwt_typ: Option<TypName>,
+    audit_entries_max: Option<u64>,
+}
+
+impl<'de> Deserialize<'de> for PolicyRequest {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct SettingsVisitor;
+        impl<'de> Visitor<'de> for SettingsVisitor {
+            type Value = PolicyRequest;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("an object")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<PolicyRequest, A::Error> {
+                let mut request = PolicyRequest::default();
+                while let Some(name) = map.next_key::<String>()? {
+                    match name.as_str() {
+                        "dry_run" => request.dry_run = map.next_value()?,
+                        "issuer" => request.issuer = Some(map.next_value()?),
+                        "jwt_typ" => request.jwt_typ = Some(map.next_value()?),
+                        "audit_entries_max" => request.audit_entries_max = Some(map.next_value()?),
+                        name => request.settings.read(name, &mut map)?,
+                    }
+                }
+                Ok(request)
+            }
+        }
+        deserializer.deserialize_map(SettingsVisitor)
+    }
+}
+
+impl JsonSchema for PolicyRequest {
+    fn schema_name() -> Cow<'static, str> {
+        "PolicyRequest".into()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        let mut properties = schemas(generator);
+        properties.append(&mut besides(generator));
+        properties.insert("dry_run".to_owned(), json!({"type": ["boolean", "null"]}));
+        let presets = json!({"type": "string", "enum": ["aal1", "aal2", "aal3"]});
+        properties.insert("preset".to_owned(), presets);
+        json_schema!({
+            "type": "object",
+            "description": "The settings to change. Settings that are left out stay as they are. `null` is allowed only where it means \"none\".",
+            "properties": properties,
+            "additionalProperties": false,
+        })
+    }
+}
+
+/// The schemas of the settings that are stored beside the policy.
+pub(super) fn besides(generator: &mut SchemaGenerator) -> Map<String, Value> {
+    let mut typ = generator.subschema_for::<TypName>().to_value();
+    typ["description"] = json!("The type in the header of the JWTs");
+    let members = [
+        (
+            "issuer",
+            json!({"type": "string", "description": "The issuer of the JWTs"}),
+        ),
+        ("jwt_typ", typ),
+        (
+            "audit_entries_max",
+            json!({
+                "type": "integer", "format": "uint64", "minimum": 0, "maximum": AUDIT_ENTRIES_MAX,
+                "description": "How many entries of the audit log are kept",
+            }),
+        ),
+    ];
+    members
+        .map(|(name, schema)| (name.to_owned(), schema))
+        .into_iter()
+        .collect()
+}
+
+/// A policy in the form of a response, with the settings under `policy`, so that a caller can edit
+/// a response and send it back. `version` must be the current version. The other members are
+/// accepted and ignored.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PolicyDocument {
+    policy: PolicyRequest,
+    version: Option<u64>,
+    dry_run: Option<bool>,
+    #[serde(rename = "since")]
+    _since: Option<IgnoredAny>,
+    #[serde(rename = "position")]
+    _position: Option<IgnoredAny>,
+    #[serde(rename = "lingering")]
+    _lingering: Option<IgnoredAny>,
+    #[serde(rename = "changed")]
+    _changed: Option<IgnoredAny>,
+}
+
+/// A checked [`PolicyRequest`].
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct PolicyChange {
+    /// Whether the caller only wants to see the result.
+    pub(super) dry_run: bool,
+    /// The `version` in the body, if the body is a [`PolicyDocument`].
+    pub(super) version: Option<u64>,
+    /// The new issuer, if the request names one.
+    pub(super) issuer: Option<String>,
+    /// The new type of the JWTs, if the request names one.
+    pub(super) jwt_typ: Option<JwtTyp>,
+    /// The new number of audit entries to keep, if the request names one.
+    pub(super) audit_entries_max: Option<u64>,
+    settings: NamedSettings,
+}
+
+impl PolicyChange {
+    /// Reads the body of a change: the settings themselves, or a [`PolicyDocument`].
+    ///
+    /// # Errors
+    /// Names the member that is unknown or invalid.
+    pub(super) fn read(body: JsonObject) -> Result<Self, Problem> {
+        if !body.has("policy") {
+            return Self::from_request(body.read()?);
+        }
+        let PolicyDocument {
+            policy,
+            version,
+            dry_run,
+            ..
+        } = body.read()?;
+        Ok(Self {
+            version,
+            dry_run: dry_run.unwrap_or(false),
+            ..Self::from_request(policy)?
+        })
+    }
+
+    fn from_request(request: PolicyRequest) -> Result<Self, Problem> {
+        let PolicyRequest {
+            dry_run,
+            settings,
+            issuer,
+            jwt_typ,
+            audit_entries_max,
+        } = request;
+        issuer
+            .as_deref()
+            .map_or(Ok(()), check_issuer)
+            .map_err(|error| Problem::field(format!("issuer: {error}")))?;
+        if let Some(AcrTable { aal2, aal3 }) = &settings.acr {
+            json::check_count("acr.aal2", aal2.len(), ACR_SETS_MAX)?;
+            json::check_count("acr.aal3", aal3.len(), ACR_SETS_MAX)?;
+        }
+        if audit_entries_max.is_some_and(|max| max > AUDIT_ENTRIES_MAX) {
+            return Err(Problem::field(format!(
+                "audit_entries_max: must be 0 to {AUDIT_ENTRIES_MAX}"
+            )));
+        }
+        Ok(Self {
+            dry_run: dry_run.unwrap_or(false),
+            version: None,
+            issuer,
+            jwt_typ: jwt_typ.map(JwtTyp::from),
+            audit_entries_max,
+            settings,
+        })
+    }
+
+    /// The policy after the change.
+    ///
+    /// # Errors
+    /// Names the rules that the new policy would break, and what they allow.
+    pub(super) fn applied_to(
+        &self,
+        present: &Policy,
+        timing: &NodeTiming,
+    ) -> Result<Policy, Problem> {
+        let policy = self.settings.applied_to(present);
+        if policy.sessions_per_user.is_none()
+            && self.settings.sessions_per_user_mode == Some(LimitName::Refuse)
+        {
+            return Err(Problem::field(
+                "sessions_per_user_mode: refuse needs a limit; set sessions_per_user_max too",
+            ));
+        }
+        let broken = policy.broken_rules(self.settings.preset, timing);
+        if broken.is_empty() {
+            return Ok(policy);
+        }
+        let said: Vec<String> = broken
+            .iter()
+            .map(|rule| format!("{}: {}", rule.setting, rule.message))
+            .collect();
+        Err(Problem::field(said.join("; ")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use curfew_core::domain::{Alg, LimitMode, Preset, RefreshByExpiredJwt, SessionLimit};
+    use curfew_service::error::Kind;
+    use curfew_service::json::parse_object;
+    use serde_json::{Value, json};
+
+    const TIMING: NodeTiming = NodeTiming {
+        refresh_interval_ms: 100,
+        feed_heartbeat_ms: 250,
+        leader_change_ms: 700,
+    };
+
+    fn changed(body: &Value, present: &Policy) -> Result<Policy, Problem> {
+        PolicyChange::read(parse_object(body.to_string().as_bytes())?)?.applied_to(present, &TIMING)
+    }
+
+    #[test]
+    fn omitted_settings_stay() {
+        let limit = Some(SessionLimit {
+            max: 5,
+            mode: LimitMode::Refuse(()),
+        });
+        let present = Policy {
+            sessions_per_user: limit,
+            idle_timeout_ms: Some(900_000),
+            ..Policy::default()
+        };
+        assert_eq!(changed(&json!({}), &present).expect("no change"), present);
+        let next = changed(
+            &json!({"jwt_ttl_seconds": 60, "sessions_per_user_max": 7}),
+            &present,
+        )
+        .expect("a change");
+        assert_eq!(
+            next,
+            Policy {
+                jwt_ttl_seconds: 60,
+                sessions_per_user: Some(SessionLimit {
+                    max: 7,
+                    mode: LimitMode::Refuse(())
+                }),
+                ..present.clone()
+            }
+        );
+        let none = changed(
+            &json!({"idle_timeout_seconds": null, "sessions_per_user_max": null}),
+            &present,
+        )
+        .expect("a change");
+        assert_eq!((none.idle_timeout_ms, none.sessions_per_user), (None, None));
+    }
+
+    #[test]
+    fn named_settings_override_the_preset() {
+        let present = Policy {
+            jwt_ttl_seconds: 60,
+            sessions_max: 9,
+            ..Policy::default()
+        };
+        let next = changed(
+            &json!({"preset": "aal2", "session_ttl_seconds": 3600}),
+            &present,
+        )
+        .expect("a change");
+        let aal2 = Policy::preset(Preset::Aal2);
+        assert_eq!(
+            (next.session_ttl_ms, next.session_ttl_max_ms),
+            (3_600_000, aal2.session_ttl_max_ms)
+        );
+        assert_eq!(
+            (
+                next.idle_timeout_ms,
+                next.jwt_ttl_seconds,
+                next.sessions_max
+            ),
+            (aal2.idle_timeout_ms, 60, 9)
+        );
+        let above = changed(
+            &json!({"preset": "aal3", "session_ttl_max_seconds": 86_400}),
+            &present,
+        )
+        .expect_err("NIST");
+        assert!(
+            above
+                .detail()
+                .contains("session_ttl_max_seconds: preset aal3 allows at most 43200"),
+            "{above:?}"
+        );
+        let above = changed(
+            &json!({"preset": "aal3", "session_ttl_seconds": 90_000}),
+            &present,
+        )
+        .expect_err("NIST");
+        assert!(
+            above
+                .detail()
+                .starts_with("session_ttl_seconds: preset aal3 allows at most 43200"),
+            "{above:?}"
+        );
+    }
+
+    #[test]
+    fn every_setting_can_be_changed() {
+        let body = json!({"session_ttl_seconds": 3600, "session_ttl_max_seconds": 7200, "idle_timeout_seconds": 600, "idle_timeout_max_seconds": 900,
+            "jwt_ttl_seconds": 60, "leeway_seconds": 1, "max_staleness_ms": 1500, "refresh_by_expired_jwt": {"within_seconds": 5},
+            "rotate_on_reauthentication": false, "tombstone_retention_seconds": 120, "sessions_max": 10, "sessions_per_user_max": 2,
+            "sessions_per_user_mode": "refuse", "key_lead_seconds": 60, "key_rotation_seconds": 120, "jwt_alg": "EdDSA",
+            "idempotency_retention_seconds": 600, "acr": {"aal2": [["x"]], "aal3": []}});
+        let next = changed(&body, &Policy::default()).expect("sound");
+        let expected = Policy {
+            session_ttl_ms: 3_600_000,
+            session_ttl_max_ms: 7_200_000,
+            idle_timeout_ms: Some(600_000),
+            idle_timeout_max_ms: Some(900_000),
+            jwt_ttl_seconds: 60,
+            leeway_seconds: 1,
+            max_staleness_ms: 1_500,
+            refresh_by_expired_jwt: RefreshByExpiredJwt::Within(Some(5_000)),
+            rotate_on_reauthentication: false,
+            tombstone_retention_ms: 120_000,
+            sessions_max: 10,
+            sessions_per_user: Some(SessionLimit {
+                max: 2,
+                mode: LimitMode::Refuse(()),
+            }),
+            acr: AcrTable {
+                aal2: vec![vec!["x".to_owned()]],
+                aal3: Vec::new(),
+            },
+            key_lead_ms: 60_000,
+            key_rotation_ms: 120_000,
+            jwt_alg: Alg::EdDsa(()),
+            idempotency_retention_ms: 600_000,
+            ..Policy::default()
+        };
+        assert_eq!(next, expected);
+    }
+
+    #[test]
+    fn a_refusal_names_the_member_and_its_bound() {
+        for (body, kind, says) in [
+            (json!({"jwt_ttl": 60}), Kind::UnknownField, "jwt_ttl"),
+            (
+                json!({"jwt_ttl_seconds": 5}),
+                Kind::InvalidField,
+                "jwt_ttl_seconds: must be 10 to 3600, not 5",
+            ),
+            (
+                json!({"jwt_ttl_seconds": null}),
+                Kind::InvalidField,
+                "jwt_ttl_seconds must not be null",
+            ),
+            (
+                json!({"jwt_ttl_seconds": "60"}),
+                Kind::InvalidField,
+                "jwt_ttl_seconds must be a whole number",
+            ),
+            (
+                json!({"max_staleness_ms": 1049}),
+                Kind::InvalidField,
+                "raft.refresh_interval_ms (100)",
+            ),
+            (
+                json!({"jwt_alg": "HS256"}),
+                Kind::InvalidField,
+                "jwt_alg must be ES256, RS256 or EdDSA",
+            ),
+            (
+                json!({"refresh_by_expired_jwt": {"hours": 1}}),
+                Kind::UnknownField,
+                "refresh_by_expired_jwt.hours",
+            ),
+            (
+                json!({"refresh_by_expired_jwt": {}}),
+                Kind::InvalidField,
+                "refresh_by_expired_jwt.within_seconds is required",
+            ),
+            (
+                json!({"refresh_by_expired_jwt": {"within_seconds": 1, "x": 1}}),
+                Kind::UnknownField,
+                "refresh_by_expired_jwt.x",
+            ),
+            (
+                json!({"sessions_per_user_mode": "refuse"}),
+                Kind::InvalidField,
+                "sessions_per_user_max",
+            ),
+            (
+                json!({"acr": {"aal2": []}}),
+                Kind::InvalidField,
+                "acr.aal3 is required",
+            ),
+            (
+                json!({"acr": {"aal2": [["a", 1]], "aal3": []}}),
+                Kind::InvalidField,
+                "acr.aal2[0][1] must be a string, not 1",
+            ),
+            (
+                json!({"key_rotation_seconds": 3600}),
+                Kind::InvalidField,
+                "key_lead_seconds",
+            ),
+            (
+                json!({"idle_timeout_max_seconds": 700, "idle_timeout_seconds": 800, "leeway_seconds": 31}),
+                Kind::InvalidField,
+                "leeway_seconds: must be 0 to 30, not 31",
+            ),
+        ] {
+            let problem = changed(&body, &Policy::default()).expect_err(&body.to_string());
+            assert!(
+                problem.kind() == kind && problem.detail().contains(says),
+                "{body}: {problem:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,274 @@
+//! Login providers: add, list, remove.
+
+use super::attempts::{AttemptsShape, check_name};
+use super::connection::ClusterAccess;
+use super::fields::{check_paths, must_know_application};
+use crate::request::call::{Call, HandlerResult};
+use crate::request::handler::{Unwritten, WriteRequest};
+use crate::request::position::WritePosition;
+use actix_web::HttpResponse;
+use actix_web::http::header::LOCATION;
+use curfew_core::command::{Command, Refusal};
+use curfew_core::domain::{Provider, ROOT_KEY_NAME, SignalStream, check_issuer};
+use curfew_service::consistency::ReadConsistency;
+use curfew_service::error::{Problem, problems};
+use curfew_service::provider_keys::{KeySource, Published, TokenKind};
+use curfew_service::scope::ApiScope;
+use curfew_service::write::{AppliedWrite, still_there};
+use curfew_state::{AddedProvider, State};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The longest client id or audience, bytes.
+const AUDIENCE_MAX_BYTES: usize = 1_024;
+
+/// One client of a login provider.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ProviderShape {
+    pub name: String,
+    pub issuer: String,
+    pub client_id: String,
+    pub application: String,
+    pub sub_is_user: bool,
+    pub id_token_fields: Vec<String>,
+    pub signals_issuer: Option<String>,
+    pub signals_audience: Option<String>,
+    /// The back-channel logout URL for the provider's form. It begins with the cluster's issuer.
+    pub logout_url: String,
+    /// Where the provider pushes signals; `null` without `signals_audience`.
+    pub events_url: Option<String>,
+    /// How many sessions a logout at the provider can find by their ID token.
+    pub linked_sessions: u64,
+    /// Errors are those of tokens with the provider's signature, of fetching its keys, and of the very
+    /// first token.
+    #[serde(flatten)]
+    pub attempts: AttemptsShape,
+    pub created_at: String,
+    pub created_by: String,
+}
+
+impl ProviderShape {
+    fn new(state: &State, added: &AddedProvider, base_url: &str) -> Self {
+        let provider = Provider::clone(&added.provider);
+        let url = |end| format!("{base_url}/v1/providers/{}/{end}", provider.name);
+        let (signals_issuer, signals_audience) =
+            provider.signals.map(|it| (it.issuer, it.audience)).unzip();
+        Self {
+            logout_url: url("logout"),
+            events_url: signals_issuer.as_ref().map(|_| url("events")),
+            name: provider.name,
+            issuer: provider.issuer,
+            client_id: provider.client_id,
+            application: provider.application,
+            sub_is_user: provider.sub_is_user,
+            id_token_fields: provider.id_token_fields,
+            signals_issuer,
+            signals_audience,
+            linked_sessions: state.linked_sessions(&added.provider),
+            attempts: (&added.attempts).into(),
+            created_at: added.created_at.to_string(),
+            created_by: provider.created_by,
+        }
+    }
+}
+
+/// All providers, oldest first.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ProviderList {
+    pub providers: Vec<ProviderShape>,
+}
+
+/// A provider that was added.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ProviderAdded {
+    pub provider: ProviderShape,
+    /// Why its logouts may not arrive, and whether its earlier settings were replaced.
+    pub warnings: Vec<String>,
+}
+
+/// `GET /admin/v1/providers`
+pub(crate) async fn list(call: Call) -> HandlerResult {
+    let level =
+        ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::PreferStrict)?;
+    level.ready(call.service()).await?;
+    let base_url = ClusterAccess::public_url(&call.shared).await;
+    let state = call.service().state();
+    let shapes = state
+        .providers()
+        .map(|it| ProviderShape::new(&state, it, &base_url));
+    let providers = shapes.collect();
+    Ok(HttpResponse::Ok().json(ProviderList { providers }))
+}
+
+/// The provider to add.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ProviderRequest {
+    /// A unique name for its URLs: up to 64 letters, digits, dots, hyphens and underscores.
+    pub name: String,
+    /// `iss` of its ID tokens.
+    pub issuer: String,
+    /// The id of your client at the provider.
+    pub client_id: String,
+    /// The application whose sessions the logouts end. The default is the client id.
+    pub application: Option<String>,
+    /// Whether `sub` is the user id in the application. A stored session without a user then gets that
+    /// one, and a logout also ends the user's sessions that have no link.
+    pub sub_is_user: Option<bool>,
+    /// Where stored values have the ID token, besides `id_token`, `oidc_id_token`,
+    /// `token.id_token`, `user.id_token` and `tokenSet.id_token`. At most 16 paths.
+    pub id_token_fields: Option<Vec<String>>,
+    /// `aud` of its Shared Signals. Without it, the cluster takes none.
+    pub signals_audience: Option<String>,
+    /// `iss` of its Shared Signals. The default is `issuer`.
+    pub signals_issuer: Option<String>,
+}
+
+/// `POST /admin/v1/providers`
+pub(crate) struct ProviderCreation {
+    request: ProviderRequest,
+    warnings: Vec<String>,
+}
+
+impl WriteRequest for ProviderCreation {
+    async fn read(call: &mut Call) -> Result<Self, Problem> {
+        let request: ProviderRequest = call.body().await?.read()?;
+        check_name(&request.name)?;
+        call.selects(Some(format!("provider {}", request.name)), None);
+        call.caller.need(ApiScope::SessionsRevoke)?;
+        check_audience("client_id", Some(&request.client_id))?;
+        check_audience("signals_audience", request.signals_audience.as_ref())?;
+        check_paths(
+            "id_token_fields",
+            request.id_token_fields.as_deref().unwrap_or_default(),
+        )?;
+        if request.signals_issuer.is_some() && request.signals_audience.is_none() {
+            return Err(Problem::field("signals_issuer needs signals_audience"));
+        }
+        let warnings = Vec::new();
+        Ok(Self { request, warnings })
+    }
+
+    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+        let request = &self.request;
+        let application = request.application.as_ref().unwrap_or(&request.client_id);
+        if application != ROOT_KEY_NAME {
+            must_know_application(call, application).map_err(|it| {
+                Problem::new(
+                    it.kind(),
+                    format!("application, by default the client id: {}", it.detail()),
+                )
+            })?;
+        }
+        let published = fetch(call, TokenKind::Logout, &request.issuer).await?;
+        let mut signals = None;
+        if let Some(audience) = request.signals_audience.clone() {
+            let issuer = request.signals_issuer.as_ref().unwrap_or(&published.issuer);
+            let issuer = fetch(call, TokenKind::Signal, issuer).await?.issuer;
+            signals = Some(SignalStream { issuer, audience });
+        }
+        self.warnings.clear();
+        if !published.announces_logout {
+            self.warnings.push(
+                "the provider does not announce back-channel logout. Glewlwyd sends it all the same; Entra, Google and Okta do not. Test a logout".to_owned(),
+            );
+        }
+        if call.service().state().provider(&request.name).is_some() {
+            self.warnings.push(
+                "the provider was there already; these settings replace all earlier ones"
+                    .to_owned(),
+            );
+        }
+        let provider = Provider {
+            name: request.name.clone(),
+            issuer: published.issuer,
+            client_id: request.client_id.clone(),
+            application: application.clone(),
+            sub_is_user: request.sub_is_user.unwrap_or(false),
+            id_token_fields: request.id_token_fields.clone().unwrap_or_default(),
+            signals,
+            created_by: call.caller.name().to_owned(),
+        };
+        call.service().check_caller()?;
+        Ok(call
+            .service()
+            .write(Command::AddProvider(Box::new(provider)), None)
+            .await?)
+    }
+
+    async fn answer(&self, call: &Call, _: AppliedWrite) -> HandlerResult {
+        let base_url = ClusterAccess::public_url(&call.shared).await;
+        let state = call.service().state();
+        let added = still_there("the provider", state.provider(&self.request.name))?;
+        let mut response = HttpResponse::Created();
+        response.insert_header((
+            LOCATION,
+            format!("/admin/v1/providers/{}", self.request.name),
+        ));
+        Ok(response.json(ProviderAdded {
+            provider: ProviderShape::new(&state, added, &base_url),
+            warnings: self.warnings.clone(),
+        }))
+    }
+}
+
+fn check_audience(member: &str, text: Option<&String>) -> Result<(), Problem> {
+    let is_good = |it: &String| {
+        (1..=AUDIENCE_MAX_BYTES).contains(&it.len())
+            && it.trim() == it
+            && !it.contains(char::is_control)
+    };
+    match text.is_none_or(is_good) {
+        true => Ok(()),
+        false => Err(Problem::field(format!(
+            "{member} must have 1 to {AUDIENCE_MAX_BYTES} bytes, without control characters or white space around it"
+        ))),
+    }
+}
+
+/// Takes the URL of the metadata too: the consoles of providers show that one.
+async fn fetch(call: &Call, kind: TokenKind, issuer: &str) -> Result<Published, Problem> {
+    let member = match kind {
+        TokenKind::Logout => "issuer",
+        TokenKind::Signal => "signals_issuer",
+    };
+    let refuse = |why: String| Problem::field(format!("{member}: {why}"));
+    let issuer = issuer
+        .trim()
+        .trim_end_matches("/.well-known/openid-configuration");
+    let outbound = &call.shared.outbound;
+    outbound
+        .check(issuer)
+        .await
+        .map_err(|it| refuse(it.to_string()))?;
+    check_issuer(issuer).map_err(|it| refuse(it.to_string()))?;
+    let issuer = issuer.to_owned();
+    KeySource { kind, issuer }
+        .fetch(outbound)
+        .await
+        .map_err(refuse)
+}
+
+/// `DELETE /admin/v1/providers/{provider}`
+pub(crate) struct ProviderRemoval(String);
+
+impl WriteRequest for ProviderRemoval {
+    async fn read(call: &mut Call) -> Result<Self, Problem> {
+        call.part("provider").map(Self)
+    }
+
+    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+        if call.service().state().provider(&self.0).is_none() {
+            return Err(problems::refused(Refusal::UnknownProvider(())).into());
+        }
+        call.selects(Some(format!("provider {}", self.0)), None);
+        Ok(call
+            .service()
+            .write(Command::RemoveProvider(self.0.clone()), None)
+            .await?)
+    }
+
+    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        WritePosition::at(call, written.index)
+    }
+}

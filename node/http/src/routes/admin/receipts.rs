@@ -1,0 +1,169 @@
+//! Shows the receipt of a confirmed revocation. `sessions/keep_receipt.rs` writes it.
+
+use crate::format::display::display;
+use crate::request::call::{Call, HandlerResult};
+use crate::request::confirm::{Confirmation, NodeProgress};
+use actix_web::HttpResponse;
+use curfew_base::clock::wait::{self, Deadline};
+use curfew_core::domain::{
+    LogIndex, Moment, NodeId, Position, Receipt, ReceiptDevice, ReceiptScope, SessionId,
+};
+use curfew_service::consistency::ReadConsistency;
+use curfew_service::error::{Kind, Problem};
+use curfew_service::scope::ApiScope;
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::value::RawValue;
+use std::time::Duration;
+
+/// A receipt is written after the response that names it. So a request waits this long for the
+/// receipt of a recent revocation.
+const WAIT_MAX: Duration = Duration::from_secs(2);
+/// How often it looks during that wait.
+const LOOK_EVERY: Duration = Duration::from_millis(10);
+/// A revocation is recent for `max_staleness` and this much more, milliseconds.
+const RECENT_MS: u64 = 10_000;
+
+/// `GET /admin/v1/receipts/{position}`
+pub(crate) async fn show(call: Call) -> HandlerResult {
+    let position: Position = call.part("position")?.parse().map_err(|error| {
+        Problem::new(
+            Kind::UnknownReceipt,
+            format!("there is no such receipt: {error}"),
+        )
+    })?;
+    let level = ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::Local)?;
+    let find = || {
+        level.decide(call.service(), |state, _| {
+            state
+                .receipt(position)
+                .cloned()
+                .ok_or_else(|| unknown(position))
+        })
+    };
+    let receipt = match find().await {
+        Err(problem)
+            if problem.kind() == Kind::UnknownReceipt && arrives(&call, position).await =>
+        {
+            find().await?
+        }
+        found => found?,
+    };
+    if receipt.user_id.is_some() || receipt.device.is_some() {
+        call.caller.need(ApiScope::SessionsRead)?;
+    }
+    Ok(HttpResponse::Ok().json(ReceiptShape::from_receipt(&receipt)?))
+}
+
+/// Waits for the receipt of a recent revocation. Returns whether it has arrived.
+async fn arrives(call: &Call, position: Position) -> bool {
+    let cluster = &call.shared.cluster;
+    let (now, deadline) = (cluster.now(), Deadline::after(WAIT_MAX));
+    let is_recent = cluster.cluster_id() == Some(position.cluster) && {
+        let state = cluster.view().read();
+        let recent_ms = state.policy().max_staleness_ms.saturating_add(RECENT_MS);
+        let entry = state.last_revocation_upto(position.index);
+        entry.is_some_and(|it| it.index == position.index && now.ms_since(it.at) < recent_ms)
+    };
+    while is_recent && !deadline.has_passed() {
+        wait::sleep(LOOK_EVERY).await;
+        if cluster.view().read().receipt(position).is_some() {
+            return true;
+        }
+    }
+    false
+}
+
+fn unknown(position: Position) -> Problem {
+    Problem::new(
+        Kind::UnknownReceipt,
+        format!(
+            "there is no receipt {position}; the cluster keeps only the newest receipts of \
+             revocations with confirm=everywhere"
+        ),
+    )
+}
+
+/// The receipt of a confirmed revocation. `confirmed` and `nodes` are those of the response to the
+/// revocation. Their lists are cut if the receipt would have more than 16 KiB.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Receipt")]
+pub(crate) struct ReceiptShape<'a> {
+    position: String,
+    index: LogIndex,
+    #[serde(serialize_with = "display")]
+    #[schemars(with = "String")]
+    at: Moment,
+    /// The node that waited for the confirmation.
+    node_id: NodeId,
+    /// The name of the API key that revoked.
+    by: &'a str,
+    reason: Option<&'a str>,
+    revoked: u64,
+    /// `session`, `user`, `all` or `application`.
+    scope: &'static str,
+    user_id: Option<&'a str>,
+    application: Option<&'a str>,
+    device: Option<EndedDevice<'a>>,
+    elapsed_ms: u64,
+    #[schemars(with = "Confirmation")]
+    confirmed: &'a RawValue,
+    #[schemars(with = "Vec<NodeProgress>")]
+    nodes: &'a RawValue,
+}
+
+/// The device of the session, as it was at the revocation.
+#[derive(Serialize, JsonSchema)]
+struct EndedDevice<'a> {
+    #[serde(serialize_with = "display")]
+    #[schemars(with = "String")]
+    session_id: SessionId,
+    name: Option<&'a str>,
+    browser: Option<&'a str>,
+    system: Option<&'a str>,
+    ip_address: Option<&'a str>,
+    place: Option<&'a str>,
+}
+
+impl<'a> ReceiptShape<'a> {
+    fn from_receipt(receipt: &'a Receipt) -> Result<Self, Problem> {
+        let raw = |json: &'a str| {
+            serde_json::from_str(json)
+                .map_err(|_| Problem::new(Kind::Internal, "the stored receipt cannot be read"))
+        };
+        Ok(Self {
+            position: receipt.position().to_string(),
+            index: receipt.index,
+            at: receipt.at,
+            node_id: receipt.node_id,
+            by: &receipt.revoked.by,
+            reason: receipt.revoked.reason.as_deref(),
+            revoked: receipt.sessions,
+            scope: match receipt.scope {
+                ReceiptScope::Session(()) => "session",
+                ReceiptScope::User(()) => "user",
+                ReceiptScope::All(()) => "all",
+                ReceiptScope::Application(()) => "application",
+            },
+            user_id: receipt.user_id.as_deref(),
+            application: receipt.application.as_deref(),
+            device: receipt.device.as_ref().map(EndedDevice::from_receipt),
+            elapsed_ms: receipt.elapsed_ms,
+            confirmed: raw(&receipt.confirmed)?,
+            nodes: raw(&receipt.nodes)?,
+        })
+    }
+}
+
+impl<'a> EndedDevice<'a> {
+    fn from_receipt(device: &'a ReceiptDevice) -> Self {
+        Self {
+            session_id: device.session_id,
+            name: device.name.as_deref(),
+            browser: device.browser.as_deref(),
+            system: device.system.as_deref(),
+            ip_address: device.ip_address.as_deref(),
+            place: device.place.as_deref(),
+        }
+    }
+}

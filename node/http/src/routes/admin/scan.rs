@@ -1,0 +1,150 @@
+//! Visits all sessions, for searches that have no index. An index of user ids or addresses would
+//! cost memory for each session and time for each start.
+//!
+//! A scan runs on a thread of its own, and holds the lock of the state for one slice at a time. It
+//! stops when its request is dropped.
+
+use crate::request::call::Call;
+use crate::routes::sessions::device::Attributes;
+use curfew_base::clock::wait;
+use curfew_core::domain::{CONSOLE_CLIENT_ID, LogIndex, Session};
+use curfew_service::error::{Kind, Problem};
+use curfew_state::{State, StoredSession, View};
+use std::net::{IpAddr, SocketAddr};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// How many sessions are visited while the lock is held once.
+const SLICE: usize = 512;
+/// How long a search waits until other scans have ended.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// What a running scan may use.
+pub(super) struct Scan<'a> {
+    pub(super) view: &'a View,
+    is_abandoned: &'a dyn Fn() -> bool,
+}
+
+/// Runs `work` on a blocking thread.
+///
+/// # Errors
+/// [`Kind::Overloaded`] when other scans leave no room for this one.
+pub(super) async fn run<T: Send + 'static>(
+    call: &Call,
+    work: impl FnOnce(&Scan) -> T + Send + 'static,
+) -> Result<T, Problem> {
+    let place = wait::timeout(WAIT_MAX, call.shared.scans.clone().acquire_owned()).await;
+    let Ok(Ok(place)) = place else {
+        return Err(Problem::new(
+            Kind::Overloaded,
+            "this node runs too many searches; retry later",
+        ));
+    };
+    let view = call.shared.cluster.view().clone();
+    let (sender, result) = oneshot::channel();
+    tokio::task::spawn_blocking(move || {
+        let _place = place;
+        let found = work(&Scan {
+            view: &view,
+            is_abandoned: &|| sender.is_closed(),
+        });
+        let _ = sender.send(found);
+    });
+    result
+        .await
+        .map_err(|_| Problem::new(Kind::Internal, "the search has failed"))
+}
+
+impl Scan<'_> {
+    /// Visits every session, newest first, until `visit` breaks.
+    pub(super) fn all(&self, mut visit: impl FnMut(&State, StoredSession) -> ControlFlow<()>) {
+        let mut below = LogIndex::MAX;
+        while !(self.is_abandoned)() {
+            let state = self.view.read();
+            let before = below;
+            for stored in state.stored_sessions(below).take(SLICE) {
+                below = stored.rev;
+                if visit(&state, stored).is_break() {
+                    return;
+                }
+            }
+            if below == before {
+                return;
+            }
+        }
+    }
+
+    /// Visits the sessions with an address, newest first. Sessions of the console are left out.
+    pub(super) fn at_address(
+        &self,
+        wanted: IpAddr,
+        mut visit: impl FnMut(&State, Arc<Session>) -> ControlFlow<()>,
+    ) {
+        self.all(|state, stored| {
+            let is_wanted =
+                has_address(stored.attributes(), wanted) && stored.client_id() != CONSOLE_CLIENT_ID;
+            let session = is_wanted
+                .then(|| state.session_by_rev(stored.rev))
+                .flatten();
+            session.map_or(ControlFlow::Continue(()), |session| visit(state, session))
+        });
+    }
+}
+
+/// Reads an IP address in any spelling: also in brackets, with a port, or IPv4 mapped to IPv6.
+pub(super) fn address(text: &str) -> Option<IpAddr> {
+    let bare = text
+        .strip_prefix('[')
+        .and_then(|text| text.strip_suffix(']'));
+    let with_port = || text.parse().ok().map(|socket: SocketAddr| socket.ip());
+    let address = bare.unwrap_or(text).parse().ok().or_else(with_port);
+    address.map(|address| address.to_canonical())
+}
+
+/// Whether the canonical JSON of a session's attributes has this address. Only a text that seems to
+/// have it is parsed.
+fn has_address(attributes: &str, wanted: IpAddr) -> bool {
+    let is_wanted = |text: &str| address(text) == Some(wanted);
+    let mut values = attributes.split("\"ip").skip(1).filter_map(|rest| {
+        let value = rest
+            .strip_prefix("_address")
+            .unwrap_or(rest)
+            .strip_prefix("\":\"")?;
+        value.split('"').next()
+    });
+    values.any(is_wanted)
+        && Attributes::parse(attributes)
+            .ip_address()
+            .is_some_and(is_wanted)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn address_is_found_in_any_spelling() {
+        for (attributes, text, wanted) in [
+            (
+                r#"{"ip_address":"2001:db8::1"}"#,
+                "2001:DB8:0:0::0001",
+                true,
+            ),
+            (r#"{"ip":"[2001:db8::1]:443"}"#, "[2001:db8::1]", true),
+            (r#"{"ip":"::ffff:192.0.2.7"}"#, "192.0.2.7", true),
+            (r#"{"ip":"192.0.2.70"}"#, "192.0.2.7", false),
+            (
+                r#"{"ip":"192.0.2.7","ip_address":"192.0.2.8"}"#,
+                "192.0.2.7",
+                false,
+            ),
+            (r#"{"proxy":{"ip":"192.0.2.7"}}"#, "192.0.2.7", false),
+            (r#"{"ip":7}"#, "192.0.2.7", false),
+        ] {
+            let address = address(text).expect("an address");
+            assert_eq!(has_address(attributes, address), wanted, "{attributes}");
+        }
+    }
+}

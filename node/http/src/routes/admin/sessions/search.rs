@@ -1,0 +1,191 @@
+//! Finds users by a part of their id, and addresses. The text may be a credential that an
+//! operator has pasted, so it comes in the body and goes into no log.
+
+use crate::format::display::display;
+use crate::request::call::{Call, HandlerResult};
+use crate::routes::admin::scan::{self, Scan};
+use actix_web::HttpResponse;
+use curfew_core::domain::{CONSOLE_CLIENT_ID, Moment};
+use curfew_service::consistency::ReadConsistency;
+use curfew_service::error::Problem;
+use curfew_service::scope::ApiScope;
+use curfew_state::SessionCounts;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::ops::ControlFlow;
+
+const LIMIT_DEFAULT: usize = 10;
+const LIMIT_MAX: usize = 100;
+/// The most sessions of one address that are counted.
+pub(crate) const ADDRESS_COUNTED_MAX: u64 = 100_000;
+
+/// What to search for.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct SearchRequest {
+    /// A part of a user id, or an IP address. The text goes into no log, so it does no harm if it
+    /// is a credential.
+    text: String,
+    /// The most users to show: 1 to 100, by default 10.
+    limit: Option<usize>,
+}
+
+/// The users and addresses that match a text.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct SearchResult {
+    /// The users whose id contains the text, case ignored. First come the ids that begin with it,
+    /// then those in which a word does. A user is found while the record of one session is kept,
+    /// active or ended. Only a text that begins with `console` finds the users of the console.
+    users: Vec<UserMatch>,
+    /// Whether more users match than `limit` allows.
+    more_users: bool,
+    /// The text, if it is an IP address that sessions have. The spelling of an IPv6 address does
+    /// not matter.
+    addresses: Vec<AddressMatch>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct UserMatch {
+    user_id: String,
+    active_sessions: u64,
+    /// The node counts up to 100,000.
+    ended_sessions: u64,
+    #[serde(serialize_with = "display")]
+    #[schemars(with = "String")]
+    last_seen_at: Moment,
+}
+
+/// The sessions with an address. The node counts up to 100,000.
+#[derive(Serialize, JsonSchema)]
+struct AddressMatch {
+    ip_address: String,
+    active_sessions: u64,
+    ended_sessions: u64,
+}
+
+/// `POST /admin/v1/search`
+pub(crate) async fn search(mut call: Call) -> HandlerResult {
+    call.caller.need(ApiScope::SessionsRead)?;
+    let SearchRequest { text, limit } = call.body().await?.read()?;
+    let limit = limit.unwrap_or(LIMIT_DEFAULT);
+    if !(1..=LIMIT_MAX).contains(&limit) {
+        return Err(Problem::field(format!(
+            "limit must be a whole number from 1 to {LIMIT_MAX}"
+        )));
+    }
+    let level =
+        ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::PreferStrict)?;
+    let now = level.ready(call.service()).await?;
+    let result = scan::run(&call, move |scan| {
+        let ids = first_user_ids(scan, &text, limit + 1);
+        let address = scan::address(&text).and_then(|address| count_address(scan, address, now));
+        SearchResult {
+            more_users: ids.len() > limit,
+            users: ids
+                .into_iter()
+                .take(limit)
+                .filter_map(|id| count_user(scan, id, now))
+                .collect(),
+            addresses: address.into_iter().collect(),
+        }
+    });
+    Ok(HttpResponse::Ok().json(result.await?))
+}
+
+/// Where a user id has the text, the best place first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Place {
+    Beginning,
+    BeginningOfWord,
+    Inside,
+}
+
+fn place_in(id: &str, wanted: &str) -> Option<Place> {
+    if id.starts_with(wanted) {
+        return Some(Place::Beginning);
+    }
+    // Most ids lack the text, and `contains` finds that out faster than `match_indices`.
+    if !id.contains(wanted) {
+        return None;
+    }
+    let begins_word = |(at, _): (usize, &str)| !id[..at].ends_with(char::is_alphanumeric);
+    Some(if id.match_indices(wanted).any(begins_word) {
+        Place::BeginningOfWord
+    } else {
+        Place::Inside
+    })
+}
+
+/// The first user ids that contain a text, case ignored: the text itself, then by their [`Place`],
+/// then in the order of their lower case.
+fn first_user_ids(scan: &Scan, text: &str, most: usize) -> Vec<String> {
+    let (mut wanted, mut lower) = (String::new(), String::new());
+    write_lower_case(text, &mut wanted);
+    let with_consoles = wanted.starts_with("console");
+    // The place, the lower case of an id, whether the id differs from the text, and the id.
+    let mut first = BTreeSet::<(Place, String, bool, String)>::new();
+    let mut last: Option<(Place, String)> = None;
+    scan.all(|_, stored| {
+        let id = stored.user();
+        write_lower_case(id, &mut lower);
+        if let Some(place) = place_in(&lower, &wanted).filter(|_| !id.is_empty())
+            && (last.as_ref()).is_none_or(|last| (place, &lower) <= (last.0, &last.1))
+        {
+            if with_consoles || stored.client_id() != CONSOLE_CLIENT_ID {
+                first.insert((place, lower.clone(), id != text, id.to_owned()));
+            }
+            if first.len() > most {
+                first.pop_last();
+                last = first
+                    .last()
+                    .map(|(place, lower, ..)| (*place, lower.clone()));
+            }
+        }
+        ControlFlow::Continue(())
+    });
+    first.into_iter().map(|(.., id)| id).collect()
+}
+
+/// Replaces `lower` by the lower case of a text. A Greek sigma has one form here: the end of a
+/// search text need not be the end of a word.
+fn write_lower_case(text: &str, lower: &mut String) {
+    lower.clear();
+    if text.is_ascii() {
+        lower.push_str(text);
+        lower.make_ascii_lowercase();
+    } else {
+        let letters = text.chars().flat_map(char::to_lowercase);
+        lower.extend(letters.map(|letter| if letter == 'ς' { 'σ' } else { letter }));
+    }
+}
+
+/// `None` if the last record of the user was deleted during the scan.
+fn count_user(scan: &Scan, user_id: String, now: Moment) -> Option<UserMatch> {
+    let counts = scan.view.read().count_sessions_of_user(&user_id, now);
+    (counts.active + counts.ended > 0).then_some(UserMatch {
+        user_id,
+        active_sessions: counts.active,
+        ended_sessions: counts.ended,
+        last_seen_at: counts.last_seen_at,
+    })
+}
+
+/// `None` if no session has the address.
+fn count_address(scan: &Scan, address: IpAddr, now: Moment) -> Option<AddressMatch> {
+    let mut counts = SessionCounts::default();
+    scan.at_address(address, |state, session| {
+        counts.add(&session, &state.session_status(&session, now));
+        if counts.active + counts.ended < ADDRESS_COUNTED_MAX {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        }
+    });
+    (counts.active + counts.ended > 0).then(|| AddressMatch {
+        ip_address: address.to_string(),
+        active_sessions: counts.active,
+        ended_sessions: counts.ended,
+    })
+}

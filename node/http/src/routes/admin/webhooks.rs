@@ -1,0 +1,259 @@
+//! Webhooks: add, list, test, rotate, resume, remove.
+
+use super::attempts::{AttemptsShape, check_name};
+use crate::request::call::{Call, HandlerResult};
+use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
+use crate::request::position::WritePosition;
+use actix_web::http::header::LOCATION;
+use actix_web::{HttpResponse, HttpResponseBuilder};
+use curfew_base::dice;
+use curfew_core::command::{ChangeWebhook, Command, NewWebhook, Refusal, WebhookChange};
+use curfew_core::domain::{Moment, NodeId, Owner, SealedSecret, Webhook, WebhookPause};
+use curfew_service::error::{Problem, problems};
+use curfew_service::scope::ApiScope;
+use curfew_service::webhooks::message::{Message, secret_text};
+use curfew_service::write::{AppliedWrite, still_there};
+use curfew_state::State;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// A receiver of revocations.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct WebhookShape {
+    pub name: String,
+    /// A query is shown as `?...`, because it often has a secret.
+    pub url: String,
+    /// The application whose users it hears of; `null`: all applications.
+    pub application: Option<String>,
+    /// Why the leader sends nothing: `gone` after a 410, `restored` or `stolen`; else `null`.
+    pub paused: Option<String>,
+    /// How many messages wait. The leader records its progress once a second.
+    pub backlog: u64,
+    /// The time of the oldest of them.
+    pub backlog_since: Option<String>,
+    /// Whether messages were dropped, and the receiver does not know that yet.
+    pub has_dropped: bool,
+    #[serde(flatten)]
+    pub attempts: AttemptsShape,
+    pub created_at: String,
+    pub created_by: String,
+}
+
+impl WebhookShape {
+    fn new(state: &State, webhook: &Webhook) -> Self {
+        let backlog = state.backlog(webhook);
+        let paused = webhook.pause.map(|pause| match pause {
+            WebhookPause::Gone(()) => "gone",
+            WebhookPause::Restored(()) => "restored",
+            WebhookPause::Stolen(()) => "stolen",
+        });
+        Self {
+            name: webhook.name.clone(),
+            url: match webhook.url.split_once('?') {
+                Some((before, _)) => format!("{before}?..."),
+                None => webhook.url.clone(),
+            },
+            application: webhook.application.as_ref().map(|(name, _)| name.clone()),
+            paused: paused.map(str::to_owned),
+            backlog: backlog.messages,
+            backlog_since: backlog.since.map(|it| it.to_string()),
+            has_dropped: webhook.dropped_through.is_some(),
+            attempts: (&webhook.attempts).into(),
+            created_at: webhook.created_at.to_string(),
+            created_by: webhook.created_by.clone(),
+        }
+    }
+}
+
+/// All webhooks, oldest first.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct WebhookList {
+    pub webhooks: Vec<WebhookShape>,
+}
+
+/// A webhook with its new secret.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct WebhookShown {
+    pub webhook: WebhookShape,
+    /// The secret for the receiver. It begins with `whsec_`. Only this response shows it.
+    pub secret: String,
+}
+
+/// How a test message has fared.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct WebhookTested {
+    /// The node that has sent it.
+    pub node_id: NodeId,
+    /// Whether the receiver has responded with 2xx.
+    pub delivered: bool,
+    /// Why not.
+    pub error: Option<String>,
+}
+
+/// `GET /admin/v1/webhooks`
+pub(crate) struct ListWebhooks;
+
+impl ReadRequest for ListWebhooks {
+    type Found = Vec<WebhookShape>;
+
+    async fn read(_: &mut Call) -> Result<Self, Problem> {
+        Ok(Self)
+    }
+
+    fn decide(&self, _: &Call, state: &State, _: Moment) -> Result<Self::Found, Problem> {
+        Ok(state
+            .webhooks()
+            .map(|it| WebhookShape::new(state, it))
+            .collect())
+    }
+
+    fn answer(&self, _: &Call, webhooks: Self::Found) -> HandlerResult {
+        Ok(HttpResponse::Ok().json(WebhookList { webhooks }))
+    }
+}
+
+/// The webhook to add.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct WebhookRequest {
+    /// A unique name: up to 64 letters, digits, dots, hyphens and underscores.
+    pub name: String,
+    /// Where the messages go. It needs HTTPS and a public address, unless `outbound.allow_networks`
+    /// of the nodes lists its network.
+    pub url: String,
+    /// An added application. The receiver then hears only of its users. By default, it hears of all.
+    pub application: Option<String>,
+}
+
+/// `POST /admin/v1/webhooks`
+pub(crate) struct WebhookCreation(WebhookRequest);
+
+impl WriteRequest for WebhookCreation {
+    async fn read(call: &mut Call) -> Result<Self, Problem> {
+        let request: WebhookRequest = call.body().await?.read()?;
+        check_name(&request.name)?;
+        call.selects(Some(format!("webhook {}", request.name)), None);
+        call.caller.need(ApiScope::RevocationsRead)?;
+        Ok(Self(request))
+    }
+
+    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+        let url = call.shared.outbound.check(&self.0.url).await;
+        let url = url.map_err(|error| Problem::field(format!("url: {error}")))?;
+        let (drawn, secret) = new_secret(call, &self.0.name);
+        let new = NewWebhook {
+            url: url.into(),
+            application: self.0.application.clone(),
+            secret,
+            by: call.caller.name().to_owned(),
+        };
+        Ok(change(call, &self.0.name, WebhookChange::Add(new), Some(drawn)).await?)
+    }
+
+    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        let mut response = HttpResponse::Created();
+        response.insert_header((LOCATION, format!("/admin/v1/webhooks/{}", self.0.name)));
+        with_secret(call, response, &self.0.name, &written)
+    }
+}
+
+/// `POST /admin/v1/webhooks/{webhook}/rotate`
+pub(crate) struct WebhookRotation(String);
+
+impl WriteRequest for WebhookRotation {
+    async fn read(call: &mut Call) -> Result<Self, Problem> {
+        call.no_members().await?;
+        call.caller.need(ApiScope::RevocationsRead)?;
+        call.part("webhook").map(Self)
+    }
+
+    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+        find(call, &self.0)?;
+        let (drawn, secret) = new_secret(call, &self.0);
+        Ok(change(call, &self.0, WebhookChange::Rotate(secret), Some(drawn)).await?)
+    }
+
+    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        with_secret(call, HttpResponse::Ok(), &self.0, &written)
+    }
+}
+
+/// `DELETE /admin/v1/webhooks/{webhook}`, or with `RESUMES` `POST /admin/v1/webhooks/{webhook}/resume`
+pub(crate) struct WebhookSwitch<const RESUMES: bool>(String);
+
+pub(crate) type WebhookRemoval = WebhookSwitch<false>;
+pub(crate) type WebhookResumption = WebhookSwitch<true>;
+
+impl<const RESUMES: bool> WriteRequest for WebhookSwitch<RESUMES> {
+    async fn read(call: &mut Call) -> Result<Self, Problem> {
+        call.no_members().await?;
+        call.part("webhook").map(Self)
+    }
+
+    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+        find(call, &self.0)?;
+        let wanted = match RESUMES {
+            true => WebhookChange::Resume(()),
+            false => WebhookChange::Remove(()),
+        };
+        Ok(change(call, &self.0, wanted, None).await?)
+    }
+
+    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        WritePosition::at(call, written.index)
+    }
+}
+
+/// `POST /admin/v1/webhooks/{webhook}/test`
+pub(crate) async fn test(mut call: Call) -> HandlerResult {
+    call.no_members().await?;
+    call.service().catch_up().await?;
+    let webhook = find(&call, &call.part("webhook")?)?;
+    let message = Message::test(&webhook, call.service().now());
+    let sent = message.send(&call.shared, &webhook).await;
+    Ok(HttpResponse::Ok().json(WebhookTested {
+        node_id: call.shared.cluster.node_id(),
+        delivered: sent.is_ok(),
+        error: sent.err().map(|error| error.to_string()),
+    }))
+}
+
+fn find(call: &Call, name: &str) -> Result<Arc<Webhook>, Problem> {
+    let found = call.service().state().webhook(name).cloned();
+    let found = found.ok_or_else(|| problems::refused(Refusal::UnknownWebhook(())))?;
+    call.selects(Some(format!("webhook {name}")), None);
+    Ok(found)
+}
+
+fn new_secret(call: &Call, name: &str) -> ([u8; 32], SealedSecret) {
+    let (drawn, owner) = (dice::token_bytes(), Owner::WebhookSecret(name.to_owned()));
+    (
+        drawn,
+        call.shared.secrets.encrypt(&owner, &drawn, dice::bytes()),
+    )
+}
+
+async fn change(
+    call: &Call,
+    name: &str,
+    change: WebhookChange,
+    shown: Option<[u8; 32]>,
+) -> Result<AppliedWrite, Problem> {
+    let name = name.to_owned();
+    let command = Command::ChangeWebhook(ChangeWebhook { name, change });
+    call.service().write(command, shown).await
+}
+
+fn with_secret(
+    call: &Call,
+    mut response: HttpResponseBuilder,
+    name: &str,
+    written: &AppliedWrite,
+) -> HandlerResult {
+    let state = call.service().state();
+    Ok(response.json(WebhookShown {
+        webhook: WebhookShape::new(&state, still_there("the webhook", state.webhook(name))?),
+        secret: secret_text(&written.must_have_shown()?),
+    }))
+}

@@ -1,0 +1,28 @@
+//! Publishes the CA that clients trust. It is public, and a client needs it before it can send an
+//! API key safely.
+
+use crate::request::call::{Call, HandlerResult};
+use crate::request::context::ApiContext;
+use actix_web::HttpResponse;
+use curfew_service::error::{Kind, Problem};
+
+/// The certificate that clients should trust; `None` if the cluster has no CA.
+pub(crate) fn trusted_pem(node: &ApiContext) -> Option<String> {
+    let state = node.cluster.view().read();
+    state.cas().map(|cas| cas.trusted().pem.clone())
+}
+
+/// `GET /ca.pem`
+pub(crate) async fn pem(call: Call) -> HandlerResult {
+    let pem = trusted_pem(&call.shared).ok_or_else(no_ca)?;
+    Ok(HttpResponse::Ok()
+        .content_type("application/x-pem-file")
+        .body(pem))
+}
+
+pub(crate) fn no_ca() -> Problem {
+    Problem::new(
+        Kind::NoCa,
+        "the cluster has no CA; it makes one when a node starts with node.tls = true",
+    )
+}

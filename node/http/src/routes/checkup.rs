@@ -1,0 +1,222 @@
+//! The routes of `curfew doctor`: the findings that concern a caller, and the facts with which it
+//! checks its own settings. They also answer while the node is not fresh.
+
+use super::admin::applications::SCOPES;
+use super::health::{self, may_see_details};
+use super::sessions::store_report::StoreReport;
+use crate::findings::check::{Check, Finding};
+use crate::findings::logouts;
+use crate::request::call::{Call, HandlerResult};
+use actix_web::HttpResponse;
+use curfew_base::as_text::AsText;
+use curfew_consensus::raft::{ClusterStatus, MemberEndpoints, is_loopback};
+use curfew_core::domain::{Moment, NodeId};
+use curfew_service::caller::Caller;
+use curfew_service::error::{Kind, Problem};
+use curfew_service::scope::ApiScope;
+use curfew_state::State;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// How the cluster is, as far as that concerns the caller.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+pub struct Checkup {
+    /// The node that answers.
+    pub node_id: NodeId,
+    /// Cluster time.
+    pub now: AsText<Moment>,
+    /// The verdict on the cluster, the worst first. With an API key, the other findings follow.
+    pub findings: Vec<Finding>,
+    /// Where clients reach the members.
+    pub nodes: Vec<NodeListeners>,
+    /// The API key of the request.
+    pub key: Option<KeyFacts>,
+}
+
+/// The advertised addresses of a member.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+pub struct NodeListeners {
+    /// The member.
+    pub node_id: NodeId,
+    /// Its `api` listener.
+    pub api: String,
+    /// Its `redis` listener; `null` if that is off, or the member did not answer.
+    pub redis: Option<String>,
+    /// The same for its Sentinel.
+    pub sentinel: Option<String>,
+    /// The listeners that speak TLS; `null` if the member did not answer.
+    pub tls: Option<Vec<String>>,
+    /// Whether it runs on the machine of the node that answers.
+    pub is_on_same_machine: bool,
+}
+
+/// An API key, and the JWTs of its sessions.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+pub struct KeyFacts {
+    /// Its name.
+    pub name: String,
+    /// Its scopes.
+    pub scopes: Vec<String>,
+    /// The scopes of a new application that it does not have.
+    pub lacks: Vec<String>,
+    /// From when the secret that was sent is refused.
+    pub expires_at: Option<AsText<Moment>>,
+    /// `aud`; `null` if the key belongs to no added application, and can choose it.
+    pub audience: Option<String>,
+    /// `iss`; `null` until the cluster has formed.
+    pub issuer: Option<String>,
+}
+
+/// `GET /v1/findings`
+pub(crate) async fn for_key(call: Call) -> HandlerResult {
+    let is_operator = call.caller.scopes.has(ApiScope::AdminRead);
+    let (mut checkup, provisions) = look(&call, is_operator).await;
+    call.service().check_caller()?;
+    checkup.findings.extend(provisions);
+    let state = call.shared.cluster.view().read();
+    let reports = StoreReport::all(&state);
+    let own = reports.filter(|it| is_operator || it.application == call.caller.application());
+    checkup.findings.extend(own.filter_map(check_stored));
+    checkup.key = Some(KeyFacts::new(&call.caller, &state));
+    Ok(HttpResponse::Ok().json(checkup))
+}
+
+/// `GET /verdict`. A node that is not fresh refuses the cookie of every console. So it tells anybody
+/// who reaches `admin` why, without details.
+pub(crate) async fn without_key(call: Call) -> HandlerResult {
+    let has_details = may_see_details(&call)?;
+    if !has_details && call.shared.cluster.freshness().fresh {
+        let detail = "send an API key with the scope admin:read as Authorization: Bearer <key>";
+        return Err(Problem::new(Kind::ApiKeyMissing, detail));
+    }
+    let (mut checkup, provisions) = look(&call, has_details).await;
+    if !has_details {
+        checkup.nodes.clear();
+    } else if call.shared.cluster.freshness().fresh {
+        checkup.findings.extend(provisions);
+    }
+    Ok(HttpResponse::Ok().json(checkup))
+}
+
+/// The verdict, and apart from it the findings about what production needs.
+async fn look(call: &Call, has_details: bool) -> (Checkup, Vec<Finding>) {
+    let cluster = &call.shared.cluster;
+    let (status, members) = futures::join!(cluster.status(), cluster.client_endpoints());
+    let facts = health::facts(&call.shared, &status, has_details);
+    let checkup = Checkup {
+        node_id: status.node_id,
+        now: AsText(cluster.now()),
+        findings: facts.verdict(),
+        nodes: members
+            .into_iter()
+            .map(|it| NodeListeners::new(it, &status))
+            .collect(),
+        key: None,
+    };
+    let mut provisions = facts.provisions();
+    if has_details {
+        provisions.extend(logouts::troubles(&cluster.view().read()));
+    }
+    (checkup, provisions)
+}
+
+fn check_stored(report: StoreReport) -> Option<Finding> {
+    let (check, effect) = match (report.sees_no_user(), report.warnings.is_empty()) {
+        _ if report.sessions == 0 => return None,
+        (true, _) => (
+            Check::UsersNotSeen,
+            "Ending the sessions of a user ends none of these.",
+        ),
+        (false, false) => (
+            Check::StoredSessionsDoubtful,
+            "Some sessions may end early, or miss a logout.",
+        ),
+        (false, true) => (Check::UsersSeen, ""),
+    };
+    let finding = check.found(report.summary, effect);
+    let steps = report.warnings.iter().map(|it| format!("{it}."));
+    Some(steps.fold(finding, Finding::step))
+}
+
+impl NodeListeners {
+    fn new(member: MemberEndpoints, status: &ClusterStatus) -> Self {
+        let MemberEndpoints {
+            node_id,
+            recorded_api,
+            reported,
+        } = member;
+        let known = status.members.iter().find(|it| it.node_id == node_id);
+        let health = known.and_then(|it| it.health.as_ref());
+        let has_local_peer = known.is_some_and(|it| is_loopback(&it.peer));
+        let reported = reported.as_ref();
+        Self {
+            node_id,
+            api: reported.map_or(recorded_api, |it| it.api.address.clone()),
+            redis: reported.and_then(|it| Some(it.redis.as_ref()?.address.clone())),
+            sentinel: reported.and_then(|it| Some(it.sentinel.as_ref()?.address.clone())),
+            tls: health.map(|it| it.certificates.keys().cloned().collect()),
+            is_on_same_machine: node_id == status.node_id || has_local_peer,
+        }
+    }
+}
+
+impl KeyFacts {
+    fn new(caller: &Caller, state: &State) -> Self {
+        let lacks = SCOPES
+            .into_iter()
+            .filter(|scope| !caller.scopes.has(*scope));
+        let expires_at = caller.api_key().and_then(|key| {
+            let replaced = key
+                .previous
+                .iter()
+                .filter(|it| Some(it.hash) == caller.presented);
+            replaced.map(|it| it.until).chain(key.expires_at).min()
+        });
+        let application = caller
+            .added_application()
+            .and_then(|it| state.application(it));
+        Self {
+            name: caller.name().to_owned(),
+            scopes: caller
+                .scopes
+                .names()
+                .into_iter()
+                .map(str::to_owned)
+                .collect(),
+            lacks: lacks.map(|scope| scope.name().to_owned()).collect(),
+            expires_at: expires_at.map(AsText),
+            audience: application.map(|it| it.audience.clone()),
+            issuer: state.issuer().map(str::to_owned),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_sessions_get_their_warnings_as_remedy() {
+        let found = |sessions, with_user, warnings: &[&str]| {
+            let finding = check_stored(StoreReport {
+                application: "shop".to_owned(),
+                sessions,
+                with_user,
+                unreadable: 0,
+                cut: 0,
+                databases: vec![0],
+                reading_again: false,
+                summary: String::new(),
+                warnings: warnings.iter().map(|it| (*it).to_owned()).collect(),
+            });
+            finding.map(|it| format!("{} {}", it.name, it.remedy.concat()))
+        };
+        assert_eq!(found(0, 0, &[]), None);
+        assert_eq!(found(2, 1, &[]).unwrap(), "users_seen ");
+        assert_eq!(found(2, 0, &["set it"]).unwrap(), "users_not_seen set it.");
+        assert_eq!(
+            found(2, 1, &["cut"]).unwrap(),
+            "stored_sessions_doubtful cut."
+        );
+    }
+}

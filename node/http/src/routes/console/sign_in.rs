@@ -1,0 +1,92 @@
+//! Signs operators in to the console and out of it. `page.rs` serves the page itself.
+//!
+//! Signing in exchanges an API key for a session of the cluster. The session token is in a cookie,
+//! and stands for the API key in each request of the page. So the page has the current scopes of
+//! the key, and it uses the same routes as any other client.
+
+use crate::format::display::display_if_there;
+use crate::request::call::{Call, HandlerResult};
+use crate::request::console_cookie;
+use crate::request::handler::{Unwritten, WriteRequest};
+use actix_web::HttpResponse;
+use actix_web::http::header::SET_COOKIE;
+use curfew_base::tokens::SessionToken;
+use curfew_core::domain::ApiKeyId;
+use curfew_service::error::{Kind, Problem};
+use curfew_service::write::AppliedWrite;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// The API key of the caller, for the console.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct SignedIn<'a> {
+    key_name: &'a str,
+    /// `null` for the root key.
+    #[serde(serialize_with = "display_if_there")]
+    #[schemars(with = "Option<String>")]
+    key_id: Option<ApiKeyId>,
+    scopes: Vec<&'static str>,
+}
+
+impl<'a> SignedIn<'a> {
+    fn from_call(call: &'a Call) -> Self {
+        let caller = &call.caller;
+        Self {
+            key_name: caller.name(),
+            key_id: caller.api_key().map(|key| key.id),
+            scopes: caller.scopes.names(),
+        }
+    }
+}
+
+/// `GET /console/session`
+pub(crate) async fn signed_in(call: Call) -> HandlerResult {
+    Ok(HttpResponse::Ok().json(SignedIn::from_call(&call)))
+}
+
+/// `POST /console/session`: exchanges the API key for a cookie.
+pub(crate) struct SignIn;
+
+impl WriteRequest for SignIn {
+    async fn read(call: &mut Call) -> Result<Self, Problem> {
+        console_cookie::must_be_from_console(call.headers(), call.shared.settings.admin_has_tls)?;
+        // The cookie of a console must not open another one, or consoles would never end.
+        if call.console().is_some() {
+            return Err(Problem::new(
+                Kind::ApiKeyMissing,
+                "send an API key as Authorization: Bearer <key>",
+            ));
+        }
+        call.no_members().await.map(|()| Self)
+    }
+
+    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+        Ok(call.service().open_console().await?)
+    }
+
+    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        let token = SessionToken::from_bytes(written.must_have_shown()?);
+        Ok(HttpResponse::Created()
+            .insert_header((SET_COOKIE, console_cookie::set(&token)))
+            .json(SignedIn::from_call(call)))
+    }
+}
+
+/// `DELETE /console/session`: ends the session of the console.
+pub(crate) struct SignOut;
+
+impl WriteRequest for SignOut {
+    async fn read(_: &mut Call) -> Result<Self, Problem> {
+        Ok(Self)
+    }
+
+    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+        Ok(call.service().close_console().await?)
+    }
+
+    async fn answer(&self, call: &Call, _: AppliedWrite) -> HandlerResult {
+        Ok(HttpResponse::Ok()
+            .insert_header((SET_COOKIE, console_cookie::unset()))
+            .json(SignedIn::from_call(call)))
+    }
+}

@@ -1,0 +1,96 @@
+//! Session tokens of an application in the cookies of a user's request.
+//!
+//! A web framework keeps a session under a key. The cookie has the end of that key, and often a
+//! signature. The signature needs no check here: an id that was drawn at random cannot be guessed.
+
+use crate::format::query::decode;
+use curfew_core::domain::SESSION_TOKEN_PREFIX;
+use curfew_service::json::is_jwt;
+use curfew_service::own_token::hash_of_own;
+
+/// The most tokens of one request. Further ones are ignored.
+const OWN_TOKENS_MAX: usize = 16;
+/// Express writes this before an id that it has signed.
+const SIGNED_BY_EXPRESS: &str = "s:";
+
+/// The tokens that the cookies with this name may stand for. `prefix` is the begin of the key, which
+/// the cookies lack. Cookies with a credential that Curfew has made are left out.
+pub(crate) fn own_tokens<'a>(
+    name: &str,
+    prefix: &str,
+    cookies: impl Iterator<Item = &'a [u8]>,
+) -> Vec<String> {
+    let values = cookies
+        .filter_map(|header| std::str::from_utf8(header).ok())
+        .flat_map(|header| header.split(';'))
+        .filter_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
+        .filter_map(|value| decode(value.trim_matches('"'), false))
+        .filter(|value| !value.starts_with(SESSION_TOKEN_PREFIX) && !is_jwt(value));
+    let mut tokens = Vec::new();
+    for value in values {
+        for id in [Some(value.as_str()), without_signature(&value)] {
+            let token = id.map(|id| format!("{prefix}{id}"));
+            let token = token.filter(|token| hash_of_own(token).is_ok());
+            tokens.extend(token.filter(|token| !tokens.contains(token)));
+        }
+    }
+    tokens.truncate(OWN_TOKENS_MAX);
+    tokens
+}
+
+/// The id in a signed cookie: `<id>.<signature>`, in Express `s:<id>.<signature>`.
+fn without_signature(value: &str) -> Option<&str> {
+    let (id, _) = value.rsplit_once('.')?;
+    Some(id.strip_prefix(SIGNED_BY_EXPRESS).unwrap_or(id))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    const ID: &str = "GzQoI0jwk7Qm2xZp9LwR4tYv";
+
+    fn found(prefix: &str, cookies: &[&str]) -> Vec<String> {
+        own_tokens("sid", prefix, cookies.iter().map(|it| it.as_bytes()))
+    }
+
+    #[test]
+    fn cookie_stands_for_the_key_of_its_session() {
+        let key = format!("sess:{ID}");
+        for cookie in [
+            format!("sid={ID}"),
+            format!("a=b; sid=\"{ID}\""),
+            format!("sid={ID}; sid={ID}"),
+        ] {
+            assert_eq!(found("sess:", &[&cookie]), [key.as_str()], "{cookie}");
+        }
+        for signed in [format!("sid=s%3A{ID}.c2ln"), format!("sid={ID}.c2ln")] {
+            assert_eq!(found("sess:", &[&signed]).last(), Some(&key), "{signed}");
+        }
+        assert_eq!(found("", &[&format!("sid={ID}")]), [ID]);
+    }
+
+    #[test]
+    fn other_cookies_are_ignored() {
+        for cookie in [
+            format!("xsid={ID}"),
+            format!("sid=cft_{ID}"),
+            "sid=eyJfZnJlc2giOmZhbHNlfQ.aUvVxQ.k0x".to_owned(),
+            "sid=short".to_owned(),
+            "sid=%zz".to_owned(),
+            "sid".to_owned(),
+        ] {
+            assert_eq!(found("", &[&cookie]), [""; 0], "{cookie}");
+        }
+        let many: Vec<String> = (0..99).map(|n| format!("sid={ID}{n}")).collect();
+        assert_eq!(found("", &[&many.join(";")]).len(), OWN_TOKENS_MAX);
+    }
+
+    proptest! {
+        #[test]
+        fn no_cookie_makes_reading_panic(cookie: Vec<u8>, prefix in ".*") {
+            let _ = own_tokens("sid", &prefix, [cookie.as_slice()].into_iter());
+        }
+    }
+}

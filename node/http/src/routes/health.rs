@@ -1,0 +1,311 @@
+//! The health of a process, and its metrics.
+
+use crate::findings::certificates::why_unusable;
+use crate::findings::cluster::ClusterFacts;
+use crate::request::call::{Call, HandlerResult};
+use crate::request::context::ApiContext;
+use actix_web::HttpResponse;
+use actix_web::http::header::{AUTHORIZATION, RETRY_AFTER};
+use curfew_base::clock::{ACCEPT_COMMAND, ClockRejection, LongOutage, SET_BACK_COMMAND, STEP_MS};
+use curfew_base::telemetry::Telemetry;
+use curfew_consensus::raft::{Cluster, ClusterStatus, Freshness, MemberHealth};
+use curfew_core::domain::Moment;
+use curfew_service::error::Problem;
+use curfew_service::jwt;
+use curfew_service::scope::ApiScope;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// Headers that a proxy adds to the request of another machine.
+const FORWARDED: [&str; 2] = ["forwarded", "x-forwarded-for"];
+
+/// A condition that the process needs to be ready, or that its operator should know of.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+pub struct Condition {
+    pub name: String,
+    pub ok: bool,
+    pub needed: bool,
+    pub detail: String,
+}
+
+impl Condition {
+    fn new(name: &'static str, needed: bool, held: Result<String, String>) -> Self {
+        let ok = held.is_ok();
+        Self {
+            name: name.to_owned(),
+            ok,
+            needed,
+            detail: held.unwrap_or_else(|why| why),
+        }
+    }
+
+    /// A condition without which the process is not ready.
+    pub fn needed(name: &'static str, held: Result<String, String>) -> Self {
+        Self::new(name, true, held)
+    }
+
+    /// A condition without which the process is still ready. Requests that need it get an error of
+    /// their own.
+    pub fn wanted(name: &'static str, held: Result<String, String>) -> Self {
+        Self::new(name, false, held)
+    }
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct Readiness {
+    pub status: String,
+    pub failing: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub conditions: Option<Vec<Condition>>,
+}
+
+/// `GET /livez`: the process answers.
+pub(crate) async fn livez(_: Call) -> HandlerResult {
+    Ok(alive())
+}
+
+/// The response of `/livez`.
+pub fn alive() -> HttpResponse {
+    HttpResponse::Ok().json(Readiness {
+        status: "alive".to_owned(),
+        failing: Vec::new(),
+        conditions: None,
+    })
+}
+
+/// `GET /readyz`: whether this node should get requests.
+pub(crate) async fn readyz(call: Call) -> HandlerResult {
+    let verbose = call.query.get("verbose").is_some() && may_see_details(&call)?;
+    Ok(readiness(&conditions(&call.shared), verbose))
+}
+
+/// The details of a route without an API key name other nodes and cluster secrets. So if other
+/// machines can reach the listener, they need one.
+///
+/// # Errors
+/// When the request has such a key, and the node refuses it.
+pub(crate) fn may_see_details(call: &Call) -> Result<bool, Problem> {
+    let is_forwarded = FORWARDED
+        .iter()
+        .any(|name| call.headers().contains_key(*name));
+    if call.is_local && !is_forwarded {
+        return Ok(true);
+    }
+    match call.identify_for(ApiScope::AdminRead) {
+        Err(problem) if call.headers().contains_key(AUTHORIZATION) => Err(problem),
+        // A browser adds its cookie by itself, so a refused cookie counts like no cookie.
+        identified => Ok(identified.is_ok()),
+    }
+}
+
+/// Lets every member learn the failing conditions and the certificates of this node.
+pub(crate) fn tell_members(shared: &Arc<ApiContext>) {
+    let node = Arc::downgrade(shared);
+    shared.cluster.report_health(move || {
+        let shared = node.upgrade()?;
+        let failing = conditions(&shared).into_iter().filter(|it| !it.ok);
+        Some(MemberHealth {
+            disk_full_in_seconds: None,
+            failing: failing.map(|it| (it.name, it.detail)).collect(),
+            certificates: shared.shown.by_listener(),
+        })
+    });
+}
+
+/// What the checks look at.
+pub(crate) fn facts<'a>(
+    shared: &ApiContext,
+    status: &'a ClusterStatus,
+    has_details: bool,
+) -> ClusterFacts<'a> {
+    let cluster = &shared.cluster;
+    ClusterFacts {
+        status,
+        timing: shared.settings.timing,
+        now: earliest_now(cluster),
+        has_details,
+        has_stored_sessions: !cluster.view().read().stored_counts().is_empty(),
+    }
+}
+
+/// The time by which a certificate or a backup is too old. The wall clock or cluster time can be in
+/// the future, and neither alone may take a node out of service.
+fn earliest_now(cluster: &Cluster) -> Moment {
+    cluster.now().min(Moment(cluster.clock().wall_ms()))
+}
+
+/// The response of `/readyz`.
+pub fn readiness(conditions: &[Condition], verbose: bool) -> HttpResponse {
+    let failing: Vec<_> = conditions
+        .iter()
+        .filter(|condition| condition.needed && !condition.ok)
+        .map(|condition| condition.name.clone())
+        .collect();
+    let conditions = verbose.then(|| conditions.to_vec());
+    if failing.is_empty() {
+        return HttpResponse::Ok().json(Readiness {
+            status: "ready".to_owned(),
+            failing,
+            conditions,
+        });
+    }
+    HttpResponse::ServiceUnavailable()
+        .insert_header((RETRY_AFTER, 1))
+        .json(Readiness {
+            status: "not_ready".to_owned(),
+            failing,
+            conditions,
+        })
+}
+
+/// `GET /metrics`: Prometheus text, format 0.0.4.
+pub(crate) async fn metrics(call: Call) -> HandlerResult {
+    Ok(scraped(&call.shared.telemetry))
+}
+
+/// The response of `/metrics`.
+pub fn scraped(telemetry: &Telemetry) -> HttpResponse {
+    HttpResponse::Ok()
+        .content_type("text/plain; version=0.0.4; charset=utf-8")
+        .body(telemetry.render())
+}
+
+fn conditions(shared: &ApiContext) -> Vec<Condition> {
+    let (cluster, freshness) = (&shared.cluster, shared.cluster.freshness());
+    let staleness = staleness(freshness);
+    let waiting = cluster
+        .waiting_for()
+        .unwrap_or_else(|| "this node belongs to no cluster yet".to_owned());
+    vec![
+        Condition::needed(
+            "formed",
+            cluster
+                .cluster_id()
+                .map(|id| format!("cluster {id}"))
+                .ok_or(waiting),
+        ),
+        Condition::needed(
+            "keys",
+            held(
+                shared.keys.load().is_some(),
+                "this node has the signing keys",
+                jwt::why_without_keys(shared),
+            ),
+        ),
+        Condition::needed(
+            "data",
+            cluster.contradiction().map_or_else(
+                || Ok("the data of this node fits the cluster".to_owned()),
+                |why| Err(why.to_owned()),
+            ),
+        ),
+        Condition::needed("fresh", held(freshness.fresh, &staleness, &staleness)),
+        Condition::needed(
+            "serving",
+            held(
+                !shared.draining(),
+                "this node accepts requests",
+                "this node is shutting down",
+            ),
+        ),
+        Condition::needed(
+            "certificate",
+            why_unusable(&shared.shown.by_listener(), earliest_now(cluster)).map_or_else(
+                || Ok("no certificate for applications is missing or has expired".to_owned()),
+                Err,
+            ),
+        ),
+        Condition::wanted(
+            "leader",
+            cluster
+                .leader_heard()
+                .map(|id| format!("node {id}"))
+                .ok_or_else(|| "no leader is known".to_owned()),
+        ),
+        Condition::wanted(
+            "peers",
+            cluster
+                .refusals()
+                .map_or_else(|| Ok("no other node refuses this node".to_owned()), Err),
+        ),
+        Condition::wanted(
+            "address",
+            cluster.address_problem().map_or_else(
+                || Ok("no other node fails to reach this node".to_owned()),
+                Err,
+            ),
+        ),
+        cluster.long_outage().map_or_else(
+            || Condition::wanted("clock", clock(cluster)),
+            |outage| Condition::needed("clock", Err(unconfirmed(outage))),
+        ),
+        Condition::wanted(
+            "disk",
+            held(
+                cluster.writable(),
+                "the disk has enough space",
+                "the disk is full: free some space; until then another node must lead",
+            ),
+        ),
+    ]
+}
+
+/// Whether the wall clock is followed. A clock behind cluster time is reported first, because
+/// accepting that clock does not set cluster time back.
+fn clock(cluster: &Cluster) -> Result<String, String> {
+    let offset_ms = cluster.clock_offset_ms();
+    if offset_ms < 0 && offset_ms.unsigned_abs() > STEP_MS {
+        return Err(format!(
+            "clock_behind: cluster time is {} s ahead of this wall clock, and does not go back by itself; set the clock right. If the clocks of \
+             all machines are right, run `{SET_BACK_COMMAND} --data-dir DIR` on this machine, which ends every session",
+            offset_ms.unsigned_abs() / 1000
+        ));
+    }
+    cluster.clock_disbelief().map_or_else(
+        || Ok("this node follows its wall clock".to_owned()),
+        |why| Err(disbelieved(why)),
+    )
+}
+
+/// A text for the operator of a cluster that does not know the time.
+fn unconfirmed(LongOutage { last_at, wall }: LongOutage) -> String {
+    format!(
+        "clock_unconfirmed: the last entry of the cluster is from {last_at}, this wall clock shows {wall}, and the cluster serves no sessions until \
+         the clocks of more than half of its voters are synchronised and agree; set the clocks right, and run NTP. If this clock is right, run \
+         `{ACCEPT_COMMAND} --data-dir DIR` on this machine"
+    )
+}
+
+/// A text for the operator: what is wrong with the clock, then what to do.
+fn disbelieved(why: ClockRejection) -> String {
+    let what = match why {
+        ClockRejection::Stepped => "the wall clock jumped, and this node does not follow it",
+        ClockRejection::LongOutage => {
+            "at the start, the wall clock was more than 30 days ahead of cluster time, and this node does not follow it"
+        }
+    };
+    format!(
+        "clock_stepped: {what}; set the clock right. If it is right, run `{ACCEPT_COMMAND} --data-dir DIR` on this machine"
+    )
+}
+
+fn staleness(freshness: Freshness) -> String {
+    let Freshness {
+        staleness_ms,
+        max_staleness_ms,
+        ..
+    } = freshness;
+    if staleness_ms == u64::MAX {
+        return "this node has not yet proved that it is up to date since it started".to_owned();
+    }
+    format!("staleness {staleness_ms} ms of at most {max_staleness_ms} ms")
+}
+
+fn held(ok: bool, yes: &str, no: &str) -> Result<String, String> {
+    if ok {
+        Ok(yes.to_owned())
+    } else {
+        Err(no.to_owned())
+    }
+}

@@ -1,0 +1,18 @@
+//! The HTTP routes. [`table`] lists them all; the other modules have their handlers and bodies.
+
+#[expect(missing_docs, reason = "see `types`")]
+pub(crate) mod admin;
+mod ca;
+pub(crate) mod checkup;
+pub(crate) mod console;
+pub(crate) mod forward_auth;
+#[expect(missing_docs, reason = "see `types`")]
+pub(crate) mod health;
+mod oauth;
+mod openapi;
+mod providers;
+#[expect(missing_docs, reason = "see `types`")]
+pub(crate) mod revocations;
+#[expect(missing_docs, reason = "see `types`")]
+pub(crate) mod sessions;
+pub(crate) mod table;

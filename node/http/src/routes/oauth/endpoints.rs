@@ -1,0 +1,172 @@
+//! OAuth routes for clients that know only the issuer: metadata (RFC 8414), introspection (RFC
+//! 7662), revocation (RFC 7009).
+//!
+//! A client gets answers about sessions that its application started, and about sessions with its
+//! application in their audience. These routes neither issue a token nor extend its life.
+
+use crate::request::call::{Call, HandlerResult, about};
+use crate::request::context::ApiContext;
+use crate::request::handler::{Unwritten, WriteRequest};
+use actix_web::HttpResponse;
+use actix_web::http::header::CACHE_CONTROL;
+use curfew_base::tokens::{Mint, said_of};
+use curfew_core::domain::Alg;
+use curfew_service::caller::Access;
+use curfew_service::consistency::ReadConsistency;
+use curfew_service::credential::{AcceptedSession, VerifiedCredential};
+use curfew_service::error::{Kind, Problem, problems};
+use curfew_service::write::AppliedWrite;
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::{Map, Value};
+
+/// How a client can send its API key, besides as a bearer token.
+const AUTH_METHODS: [&str; 2] = ["client_secret_basic", "client_secret_post"];
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Metadata<'a> {
+    issuer: &'a str,
+    jwks_uri: String,
+    introspection_endpoint: String,
+    introspection_endpoint_auth_methods_supported: [&'static str; 2],
+    revocation_endpoint: String,
+    revocation_endpoint_auth_methods_supported: [&'static str; 2],
+    /// Always empty: Curfew has no authorization endpoint. Applications log in their users
+    /// themselves.
+    #[schemars(with = "Vec<String>")]
+    response_types_supported: [&'static str; 0],
+    #[schemars(with = "Vec<String>")]
+    grant_types_supported: [&'static str; 0],
+    subject_types_supported: [&'static str; 1],
+    id_token_signing_alg_values_supported: [&'static str; 1],
+}
+
+/// `GET /.well-known/oauth-authorization-server` and `/.well-known/openid-configuration`
+pub(crate) async fn metadata(call: Call) -> HandlerResult {
+    let (issuer, alg): (String, Alg) = {
+        let state = call.shared.cluster.view().read();
+        (
+            state.issuer().ok_or_else(problems::not_formed)?.to_owned(),
+            state.policy().jwt_alg,
+        )
+    };
+    let at = |path: &str| format!("{}{path}", issuer.trim_end_matches('/'));
+    let metadata = Metadata {
+        issuer: &issuer,
+        jwks_uri: at("/.well-known/jwks.json"),
+        introspection_endpoint: at("/oauth2/introspect"),
+        introspection_endpoint_auth_methods_supported: AUTH_METHODS,
+        revocation_endpoint: at("/oauth2/revoke"),
+        revocation_endpoint_auth_methods_supported: AUTH_METHODS,
+        response_types_supported: [],
+        grant_types_supported: [],
+        subject_types_supported: ["public"],
+        id_token_signing_alg_values_supported: [alg.name()],
+    };
+    // Cache only for a minute: the policy can change the issuer and the algorithm.
+    Ok(HttpResponse::Ok()
+        .insert_header((CACHE_CONTROL, "public, max-age=60"))
+        .json(metadata))
+}
+
+/// `POST /oauth2/introspect`
+pub(crate) async fn introspect(mut call: Call) -> HandlerResult {
+    let level = ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::Local)?;
+    let token = token(&mut call).await?;
+    let (accepted, presented) = match call
+        .service()
+        .check_login(Access::OAuth, level, &token)
+        .await
+    {
+        Ok(found) => found,
+        Err(problem) if problem.kind().status() == 401 => return Ok(inactive()),
+        Err(problem) => return Err(problem),
+    };
+    let mut response = HttpResponse::Ok().json(described(&call.shared, &accepted, &presented)?);
+    about(&mut response, &accepted.session.id.0);
+    Ok(response)
+}
+
+/// Whether a credential is valid, and its claims.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Introspected {
+    active: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token_type: Option<&'static str>,
+    /// The claims of a JWT of the session.
+    #[serde(flatten)]
+    said: Map<String, Value>,
+}
+
+/// The claims that a JWT of the session has. Custom claims that are named like a member of the
+/// response are removed.
+fn described(
+    shared: &ApiContext,
+    accepted: &AcceptedSession,
+    presented: &VerifiedCredential,
+) -> Result<Introspected, Problem> {
+    let mut said: Map<String, Value> = match presented {
+        VerifiedCredential::Jwt(verified) => verified
+            .all
+            .iter()
+            .map(|(name, value)| (name.clone(), value.clone()))
+            .collect(),
+        VerifiedCredential::Token(_) => {
+            let state = shared.cluster.view().read();
+            let issuer = state.issuer().ok_or_else(problems::not_formed)?;
+            let mint = Mint {
+                issuer,
+                session: &accepted.session,
+                policy: state.policy(),
+                now: accepted.at,
+                jti: [0; 16],
+            };
+            said_of(&mint).map_err(problems::not_minted)?
+        }
+    };
+    said.remove("active");
+    said.remove("token_type");
+    Ok(Introspected {
+        active: true,
+        token_type: Some("Bearer"),
+        said,
+    })
+}
+
+/// `POST /oauth2/revoke`: ends the session of a credential. A credential that is unknown or not
+/// valid any more is not an error.
+pub(crate) struct RevokeToken(String);
+
+impl WriteRequest for RevokeToken {
+    async fn read(call: &mut Call) -> Result<Self, Problem> {
+        token(call).await.map(Self)
+    }
+
+    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+        let written = call.service().end_credential(&self.0).await?;
+        written.ok_or_else(|| inactive().into())
+    }
+
+    async fn answer(&self, _: &Call, written: AppliedWrite) -> HandlerResult {
+        let mut response = inactive();
+        if let Ok(found) = written.session() {
+            about(&mut response, &found.session.id.0);
+        }
+        Ok(response)
+    }
+}
+
+async fn token(call: &mut Call) -> Result<String, Problem> {
+    let form = call.form().await?;
+    form.get("token")
+        .map(str::to_owned)
+        .ok_or_else(|| Problem::new(Kind::InvalidRequest, "the form must have the field token"))
+}
+
+fn inactive() -> HttpResponse {
+    HttpResponse::Ok().json(Introspected {
+        active: false,
+        token_type: None,
+        said: Map::new(),
+    })
+}

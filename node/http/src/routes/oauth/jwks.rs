@@ -1,0 +1,137 @@
+//! The public keys, for services that verify JWTs.
+
+use crate::format::etag;
+use crate::request::call::{Call, HandlerResult};
+use actix_web::HttpResponse;
+use actix_web::http::header::{
+    ACCEPT, ACCESS_CONTROL_ALLOW_ORIGIN, CACHE_CONTROL, ETAG, HeaderMap, VARY,
+};
+use aws_lc_rs::digest::{SHA256, digest};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use curfew_base::tokens::SigningKeys;
+use curfew_core::domain::Alg;
+use curfew_service::error::{Kind, Problem};
+use curfew_service::jwt;
+
+/// The longest time for which clients may cache the public keys, seconds. It is never longer than
+/// half of the lead time. Otherwise a cache without the next key could still be in use when that
+/// key begins to sign. The keys of a node that is not fresh may not be cached at all: a key may
+/// have been withdrawn without this node's knowledge.
+const CACHED_MAX_SECONDS: u64 = 300;
+
+/// The content type that every client accepts for a JWK Set.
+const JSON: &str = "application/json";
+/// The registered content type of a JWK Set (RFC 7517, section 8.5.1), for clients that ask for it.
+const JWK_SET: &str = "application/jwk-set+json";
+/// The usual content type of PEM.
+const PEM: &str = "application/x-pem-file";
+
+/// `GET /.well-known/jwks.json`: the keys of one algorithm, by default the one of the key that
+/// signs.
+pub(crate) async fn jwks(call: Call) -> HandlerResult {
+    // Read the freshness before the keys. Read later, it would prove nothing about these keys.
+    let fresh = call.shared.cluster.freshness().fresh;
+    let keys = jwt::keys(&call.shared)?;
+    let document = document(&keys, call.query.get("alg"))?;
+    let media_type = if asks_for(call.headers(), JWK_SET) {
+        JWK_SET
+    } else {
+        JSON
+    };
+    Ok(published(&call, fresh, document, media_type))
+}
+
+fn document<'a>(keys: &'a SigningKeys, alg: Option<&str>) -> Result<&'a str, Problem> {
+    match alg {
+        None => Ok(keys.jwks()),
+        Some("all") => Ok(keys.jwks_of_all()),
+        Some(name) => {
+            let known = || Alg::ALL.map(Alg::name).join(", ");
+            Alg::named(name)
+                .map(|alg| keys.jwks_of(alg))
+                .ok_or_else(|| Problem::field(format!("alg must be {} or all", known())))
+        }
+    }
+}
+
+/// `GET /keys/{kid}.pem`
+pub(crate) async fn pem(call: Call) -> HandlerResult {
+    let fresh = call.shared.cluster.freshness().fresh;
+    let keys = jwt::keys(&call.shared)?;
+    let unknown = || {
+        Problem::new(
+            Kind::UnknownSigningKey,
+            "no published signing key has this kid",
+        )
+    };
+    let pem = keys.pem(&call.part("kid")?).ok_or_else(unknown)?;
+    Ok(published(&call, fresh, pem, PEM))
+}
+
+/// The response with the headers for caches. It has no body if the client already has this version.
+fn published(call: &Call, fresh: bool, body: &str, media_type: &str) -> HttpResponse {
+    let etag = format!(
+        "\"{}\"",
+        URL_SAFE_NO_PAD.encode(digest(&SHA256, body.as_bytes()))
+    );
+    let known = etag::is_known(call.headers(), &etag);
+    let lead_seconds = call.shared.cluster.view().read().policy().key_lead_ms / 1_000;
+    let max_age = if fresh {
+        CACHED_MAX_SECONDS.min(lead_seconds / 2)
+    } else {
+        0
+    };
+    let mut response = if known {
+        HttpResponse::NotModified()
+    } else {
+        HttpResponse::Ok()
+    };
+    response.insert_header((CACHE_CONTROL, format!("public, max-age={max_age}")));
+    response.insert_header((VARY, ACCEPT.as_str()));
+    // Scripts in web pages may verify JWTs too, and the keys are public.
+    response.insert_header((ACCESS_CONTROL_ALLOW_ORIGIN, "*"));
+    if !fresh {
+        response.insert_header(("Curfew-Stale", "true"));
+    }
+    response.insert_header((ETAG, etag));
+    if known {
+        response.finish()
+    } else {
+        response.content_type(media_type).body(body.to_owned())
+    }
+}
+
+/// Whether `Accept` names a content type. Weights are ignored.
+fn asks_for(headers: &HeaderMap, media_type: &str) -> bool {
+    let essence = |part: &str| {
+        part.split(';')
+            .next()
+            .is_some_and(|named| named.trim().eq_ignore_ascii_case(media_type))
+    };
+    headers.get_all(ACCEPT).any(|value| {
+        value
+            .to_str()
+            .is_ok_and(|value| value.split(',').any(essence))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use actix_web::http::header::HeaderValue;
+
+    #[test]
+    fn jwk_set_type_is_sent_on_request() {
+        let sent = |value: &'static str| {
+            let mut headers = HeaderMap::new();
+            headers.insert(ACCEPT, HeaderValue::from_static(value));
+            asks_for(&headers, JWK_SET)
+        };
+        assert!(
+            sent("application/jwk-set+json")
+                && sent("application/json;q=0.5, Application/JWK-Set+json; q=1")
+        );
+        assert!(!sent("*/*") && !sent("application/json") && !asks_for(&HeaderMap::new(), JWK_SET));
+    }
+}

@@ -1,0 +1,186 @@
+//! The parameters of a route: in the path, in the query, and as headers.
+
+use super::responses::DATA;
+use crate::request::call::Effect;
+use crate::request::route::{Route, RouteAccess};
+use curfew_service::error::Kind;
+use serde_json::{Value, json};
+
+/// The pattern of a position.
+const POSITION: &str = "^[0-9a-f]{8}\\.[0-9]{1,18}$";
+
+pub(super) fn parameters(route: &Route) -> Vec<Value> {
+    let text = json!({"type": "string"});
+    let names = route.pattern.split('/').filter_map(|part| {
+        part.strip_prefix('{')?
+            .split_once('}')
+            .map(|(name, _)| name)
+    });
+    let in_path = names.map(|name| json!({"name": name, "in": "path", "required": true, "schema": text, "description": name.replace('_', " ")}));
+    let in_query = route.parameters.iter().map(|name| {
+        let (schema, description) = in_query(route, name);
+        let mut parameter =
+            json!({"name": name, "in": "query", "schema": schema, "description": description});
+        if *name == "source" || (route.pattern, *name) == ("/v1/users/sessions", "user_id") {
+            parameter["required"] = true.into();
+        }
+        parameter
+    });
+    let header = |name: &str, pattern: &str, description: &str| json!({"name": name, "in": "header", "schema": {"type": "string", "pattern": pattern}, "description": description});
+    let key = route.may_write().then(|| {
+        header(
+            "Idempotency-Key",
+            "^([!#-~]{1,255}|\"[ !#-~]{1,255}\")$",
+            "1 to 255 visible characters, in quotes if it has spaces. The cluster does a write once for \
+             each key. A retry gets the response of the first request.",
+        )
+    });
+    let position = (route.effect == Effect::Read).then(|| {
+        header(
+            "Curfew-Position",
+            POSITION,
+            "The position of an earlier write. The response then includes that write.",
+        )
+    });
+    let of_proxy: &[(&str, &str, &str)] = match route.access {
+        RouteAccess::Proxy(_) => &[
+            (
+                "Curfew-Cookie",
+                "^[!#-+.-9A-Z^-z|~-]+$",
+                "The name of the cookie with the session token or a JWT. Without this header, only \
+                 `Authorization: Bearer` counts.",
+            ),
+            (
+                "Curfew-Key-Prefix",
+                "^[!-~]*$",
+                "What your web framework puts before the cookie's value to find the session, such \
+                 as `sess:`. The session token is then the prefix and that value.",
+            ),
+            (
+                "Curfew-Audience",
+                "^[!-~]+$",
+                "The audience that the session must have.",
+            ),
+            (
+                "Curfew-Unavailable-Status",
+                "^503$",
+                "`503`: the node responds with 503 instead of 403. nginx does not support that.",
+            ),
+        ],
+        _ if route.pattern == DATA && route.effect.changes() => &[(
+            "If-None-Match",
+            "^\\*$",
+            "`*`: store the data only if the session has no data.",
+        )],
+        _ if route.pattern == "/admin/v1/backup" => &[(
+            "Curfew-Backup-Counts",
+            "^when-stored$",
+            "`when-stored`: the backup counts only after `POST /admin/v1/backup/stored`.",
+        )],
+        _ => &[],
+    };
+    let has_versions = route.refuses.contains(&Kind::VersionMismatch);
+    let if_match = has_versions.then(|| {
+        let tags = "^(\\*|(W/)?\"[!#-~]*\"(, *(W/)?\"[!#-~]*\")*)$";
+        header(
+            "If-Match",
+            tags,
+            "The `ETag` that you have read. With any other version, the response is 412.",
+        )
+    });
+    let of_proxy = of_proxy
+        .iter()
+        .map(|(name, pattern, description)| header(name, pattern, description));
+    in_path
+        .chain(in_query)
+        .chain(key)
+        .chain(position)
+        .chain(if_match)
+        .chain(of_proxy)
+        .collect()
+}
+
+fn in_query(route: &Route, name: &str) -> (Value, &'static str) {
+    let one_of = |values: &[&str]| json!({"type": "string", "enum": values});
+    match name {
+        "limit" => (
+            json!({"type": "integer", "minimum": 1, "maximum": 1000, "default": 100}),
+            "The maximum number of entries on a page.",
+        ),
+        "cursor" => (
+            json!({"type": "string", "minLength": 1}),
+            "`next_cursor` of the previous page.",
+        ),
+        "consistency" => (
+            one_of(&["local", "strict"]),
+            "`local`: the node answers from memory. `strict`: it asks a majority first. Unless the \
+             route names a default, the node asks a majority, and uses `local` after 0.4 s.",
+        ),
+        "status" if route.pattern == "/admin/v1/sessions" => (
+            one_of(&["active", "ended"]),
+            "Which sessions to list. The default is `active`.",
+        ),
+        "user_id" => (
+            json!({"type": "string", "minLength": 1}),
+            "List the sessions of this user.",
+        ),
+        "ip_address" => (
+            json!({"type": "string", "minLength": 1}),
+            "List the sessions with this address.",
+        ),
+        "status" => (
+            one_of(&["active", "all"]),
+            "Which sessions to list. The default is `active`.",
+        ),
+        "confirm" => (
+            one_of(&["quorum", "everywhere"]),
+            "How far the revocation must have spread before the response. The default is `quorum`.",
+        ),
+        "alg" => (
+            one_of(&["ES256", "RS256", "EdDSA", "all"]),
+            "The algorithm whose keys to return. The default is that of the key that signs.",
+        ),
+        "ack" => (
+            one_of(&["0", "1"]),
+            "`1`: the subscriber is a verifier that acknowledges revocations.",
+        ),
+        "stale" => (
+            one_of(&["fail_closed", "ask", "accept"]),
+            "What the verifier does while it is stale.",
+        ),
+        "accept_seconds" => (
+            json!({"type": "integer", "minimum": 1}),
+            "How long the verifier accepts JWTs while it is stale, seconds.",
+        ),
+        "after" if route.pattern == "/admin/v1/audit" => (
+            json!({"type": "integer", "minimum": 0}),
+            "Send only entries with a higher index.",
+        ),
+        "key_name" => (
+            json!({"type": "string"}),
+            "Send only the calls with the API key of this name.",
+        ),
+        "after" => (
+            json!({"type": "string", "pattern": POSITION}),
+            "Send only revocations after this position.",
+        ),
+        "nonce" => (
+            json!({"type": "string", "pattern": "^[!-~]{1,128}$"}),
+            "The response repeats this value.",
+        ),
+        "until" => (
+            json!({"type": "string"}),
+            "The time of the position in `after`: `until` of the last response. Without it, the \
+             response is longer.",
+        ),
+        "source" => (
+            json!({"type": "string"}),
+            "The name of the other store, as in the import.",
+        ),
+        "verbose" => (
+            json!({"type": "string"}),
+            "Adds the conditions to `/readyz`.",
+        ),
+        _ => (json!({"type": "string"}), ""),
+    }
+}

@@ -1,0 +1,204 @@
+//! The statuses, errors and headers with which a route can respond.
+
+use crate::request::call::Effect;
+use crate::request::route::{Route, RouteAccess};
+use actix_web::http::Method;
+use curfew_service::error::Kind;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The routes whose response a client can keep: with the newest `ETag` in `If-None-Match`, it gets
+/// 304.
+const CACHED: [&str; 4] = [
+    "/.well-known/jwks.json",
+    "/keys/{kid}.pem",
+    "/console",
+    "/console/{file}",
+];
+/// The other routes whose response has an `ETag`, unless the method is `DELETE`.
+const VERSIONED: [&str; 4] = [
+    "/v1/sessions",
+    "/v1/sessions/{session_id}",
+    DATA,
+    "/admin/v1/policy",
+];
+
+/// The data beside a session: its body is not JSON.
+pub(super) const DATA: &str = "/v1/sessions/{session_id}/data";
+
+impl Route {
+    /// Whether a client that has the newest version gets 304.
+    pub(super) fn is_cached(&self) -> bool {
+        CACHED.contains(&self.pattern)
+    }
+
+    /// Whether a request may write. `authenticate` does if it extends a session.
+    pub(super) fn may_write(&self) -> bool {
+        self.effect.changes() || self.refuses.contains(&Kind::IdempotencyKeyReused)
+    }
+
+    /// The headers of the responses with this status: name and description.
+    #[must_use]
+    pub fn headers(&self, status: u16) -> Vec<(&'static str, &'static str)> {
+        let mut headers = vec![("X-Request-Id", "The id of the request in errors and logs.")];
+        if status == self.status && self.may_write() {
+            headers.push((
+                "Curfew-Position",
+                "The position of the write. Send it with a read that must include the write.",
+            ));
+            headers.push((
+                "Idempotency-Replayed",
+                "`true`: an earlier request with this `Idempotency-Key` made the write.",
+            ));
+        }
+        let is_good = status == self.status || status == 304;
+        if is_good
+            && (self.is_cached()
+                || VERSIONED.contains(&self.pattern) && self.method != Method::DELETE)
+        {
+            headers.push(("ETag", "The version of what the response shows."));
+        }
+        if is_good && self.is_cached() && !self.pattern.starts_with("/console") {
+            headers.push((
+                "Access-Control-Allow-Origin",
+                "`*`: any web page may read the public keys.",
+            ));
+            headers.push((
+                "Curfew-Stale",
+                "`true`: the node is not fresh, so its keys may be outdated.",
+            ));
+        }
+        if status == 201 && self.pattern != "/console/session" {
+            headers.push(("Location", "The path of what was created."));
+        }
+        match (self.access, status) {
+            (RouteAccess::Proxy(_), 200) => {
+                headers.push(("X-Session-User", "The user id, percent-encoded."));
+                headers.push(("X-Session-Id", "The id of the session."));
+            }
+            (RouteAccess::Proxy(_), _) => {
+                headers.push(("Curfew-Error", "The `code` of the error."))
+            }
+            _ => {}
+        }
+        match status {
+            401 | 403 => headers.push((
+                "WWW-Authenticate",
+                "Which credential or scope is missing or invalid.",
+            )),
+            429 | 503 => headers.push(("Retry-After", "How long to wait before a retry, seconds.")),
+            _ => {}
+        }
+        headers
+    }
+
+    /// The errors that the route can return, by status.
+    pub(super) fn refusals(&self) -> BTreeMap<u16, Vec<Kind>> {
+        if let RouteAccess::Proxy(_) = self.access {
+            let of_user = vec![
+                Kind::InvalidRequest,
+                Kind::TokenMissing,
+                Kind::TokenInvalid,
+                Kind::TokenExpired,
+                Kind::SessionNotFound,
+                Kind::SessionRevoked,
+                Kind::SessionExpired,
+            ];
+            let of_node = vec![
+                Kind::InvalidField,
+                Kind::ApiKeyMissing,
+                Kind::ApiKeyInvalid,
+                Kind::InsufficientScope,
+                Kind::NodeStale,
+            ];
+            return BTreeMap::from([(401, of_user), (403, of_node.clone()), (503, of_node)]);
+        }
+        let mut kinds = vec![
+            Kind::InvalidRequest,
+            Kind::CredentialInQuery,
+            Kind::UnknownField,
+            Kind::InvalidField,
+            Kind::Internal,
+            Kind::NodeStale,
+        ];
+        if self.access == RouteAccess::User {
+            kinds.extend([
+                Kind::TokenMissing,
+                Kind::TokenInvalid,
+                Kind::SessionNotFound,
+                Kind::SessionRevoked,
+                Kind::SessionExpired,
+                Kind::InsufficientScope,
+                Kind::NotFormed,
+                Kind::Overloaded,
+            ]);
+        } else if self.access == RouteAccess::Provider {
+            kinds.extend([
+                Kind::ProviderTokenInvalid,
+                Kind::UnknownProvider,
+                Kind::BodyTimeout,
+                Kind::BodyTooLarge,
+                Kind::ProviderKeysMissing,
+                Kind::LogoutUnconfirmed,
+                Kind::Overloaded,
+                Kind::Draining,
+            ]);
+        } else if self.access != RouteAccess::Open {
+            kinds.extend([
+                Kind::ApiKeyMissing,
+                Kind::ApiKeyInvalid,
+                Kind::InsufficientScope,
+                Kind::NotFormed,
+                Kind::Overloaded,
+            ]);
+        }
+        if self.effect == Effect::Read {
+            kinds.push(Kind::PositionAhead);
+        }
+        if self.takes.is_some() || matches!(self.access, RouteAccess::Client(_)) {
+            kinds.extend([
+                Kind::InvalidJson,
+                Kind::BodyTimeout,
+                Kind::BodyTooLarge,
+                Kind::UnsupportedMediaType,
+            ]);
+        }
+        if self.effect.changes() {
+            kinds.extend([
+                Kind::NoLeader,
+                Kind::DiskFull,
+                Kind::Draining,
+                Kind::OutcomeUnknown,
+                Kind::Conflict,
+                Kind::FirstAnswerGone,
+            ]);
+            // The `Idempotency-Key` is bound to the body, so the body is read even if the route
+            // takes none.
+            kinds.extend([
+                Kind::IdempotencyKeyReused,
+                Kind::TooManyIdempotentWrites,
+                Kind::BodyTimeout,
+                Kind::BodyTooLarge,
+            ]);
+        }
+        kinds.extend(self.refuses);
+        let mut by_status: BTreeMap<u16, Vec<Kind>> = BTreeMap::new();
+        for kind in kinds {
+            let known = by_status.entry(kind.status()).or_default();
+            if !known.contains(&kind) {
+                known.push(kind);
+            }
+        }
+        by_status
+    }
+
+    /// The statuses that the document declares for the route.
+    #[must_use]
+    pub fn statuses(&self) -> BTreeSet<u16> {
+        let not_modified = self.is_cached().then_some(304);
+        self.refusals()
+            .into_keys()
+            .chain([self.status])
+            .chain(not_modified)
+            .collect()
+    }
+}

@@ -1,0 +1,41 @@
+//! The routes to which a login provider pushes its tokens. The signature is the credential, so the
+//! content type does not matter.
+
+use crate::format::form::Form;
+use crate::request::call::{Call, HandlerResult};
+use actix_web::HttpResponse;
+use actix_web::http::StatusCode;
+use curfew_core::domain::AuditRecord;
+use curfew_service::error::Problem;
+use curfew_service::provider::receive::PushedToken;
+use curfew_service::provider_keys::TokenKind;
+
+/// `POST /v1/providers/{provider}/logout`
+pub(crate) async fn logout(mut call: Call) -> HandlerResult {
+    let form = Form::parse(&call.bytes().await?)?;
+    let token = form.get("logout_token").ok_or_else(|| {
+        Problem::provider_token("invalid_request", "send a form with the field logout_token")
+    })?;
+    receive(&call, TokenKind::Logout, token, StatusCode::OK).await
+}
+
+/// `POST /v1/providers/{provider}/events`
+pub(crate) async fn events(mut call: Call) -> HandlerResult {
+    let body = call.bytes().await?;
+    let token = String::from_utf8_lossy(&body);
+    receive(&call, TokenKind::Signal, &token, StatusCode::ACCEPTED).await
+}
+
+async fn receive(call: &Call, kind: TokenKind, text: &str, status: StatusCode) -> HandlerResult {
+    let token = PushedToken {
+        provider: call.part("provider")?,
+        kind,
+        text: text.to_owned(),
+        call: AuditRecord {
+            status: status.as_u16(),
+            ..call.audit_record()
+        },
+    };
+    call.shared.service.receive(token).await?;
+    Ok(HttpResponse::new(status))
+}

@@ -1,0 +1,445 @@
+//! The feed of revocations over HTTP: the list, the stream, and the acknowledgement.
+//!
+//! The hub decides what is sent, in which order, and how fresh it is. This module only transports
+//! it.
+
+mod fan_out;
+
+use crate::format::cursor::{self, List};
+use crate::format::header::one_header;
+use crate::format::page::page;
+use crate::format::query::Query;
+use crate::request::call::{Call, HandlerResult};
+use crate::request::freshness::strict_if_asked;
+use actix_web::HttpResponse;
+use actix_web::http::header::{CACHE_CONTROL, HeaderMap, HeaderName};
+use bytes::Bytes;
+use curfew_base::clock::wait;
+use curfew_base::dice;
+use curfew_consensus::feed::{ListedRevocation, Pulse, StaleMode, Stream, Subscription};
+use curfew_consensus::raft::{CatchUpError, Cluster};
+use curfew_core::command::{Command, NoteAccepting, Outcome, Refusal};
+use curfew_core::domain::{LogIndex, Position, StateLimit};
+use curfew_service::error::{Kind, Problem, problems};
+use curfew_service::json::JsonObject;
+use curfew_state::{ACCEPT_SECONDS_MAX, ACCEPTING_KEYS_MAX};
+use fan_out::StreamWaker;
+use futures::future::LocalBoxFuture;
+use futures::{FutureExt as _, StreamExt as _, stream};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::convert::Infallible;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+/// The header in which an SSE client sends the last position that it has read.
+static LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+/// The header in which a verifier names the scopes of revocations that it knows. Without it, the
+/// verifier does not know `change`.
+static SCOPES: HeaderName = HeaderName::from_static("curfew-scopes");
+/// The longest nonce, characters.
+const NONCE_MAX: usize = 128;
+/// How long to wait before a [`NoteAccepting`] that was not applied is proposed again.
+const NOTE_AGAIN: Duration = Duration::from_millis(500);
+/// How long to check whether the log of this cluster has reached a client's position. Without a
+/// result, the stream itself sends `resync` if the client stays ahead.
+const INVENTED_WAIT_MAX: Duration = Duration::from_secs(5);
+/// The longest accepted subscriber id, bytes.
+const SUBSCRIBER_MAX: usize = 128;
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Listed")]
+pub struct RevocationList<Revocation = ListedRevocation> {
+    pub revocations: Vec<Revocation>,
+    pub position: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub nonce: Option<String>,
+    #[serde(flatten)]
+    pub pulse: Pulse,
+    pub next_cursor: Option<String>,
+}
+
+/// `GET /v1/revocations`: a node that is not fresh answers too, and says that it is not.
+pub(crate) async fn list(call: Call) -> HandlerResult {
+    let (limit, cursor) = page(&call.query, List::Revocations)?;
+    let after = position(call.query.get("after"), "after")?;
+    let nonce = nonce(call.query.get("nonce"))?;
+    strict_if_asked(&call).await?;
+    let own = call.shared.cluster.cluster_id();
+    let after = cursor.or(after
+        .filter(|after| Some(after.cluster) == own)
+        .map(|after| after.index));
+    let page = call
+        .shared
+        .hub
+        .list(
+            after,
+            limit,
+            knows_changes(call.headers())?,
+            call.service().known_users()?,
+        )
+        .ok_or_else(problems::not_formed)?;
+    Ok(HttpResponse::Ok()
+        .insert_header((CACHE_CONTROL, "no-store"))
+        .json(RevocationList {
+            revocations: page.revocations,
+            position: page.position.to_string(),
+            nonce,
+            pulse: page.pulse,
+            next_cursor: page
+                .next_after
+                .map(|after| cursor::write(List::Revocations, after)),
+        }))
+}
+
+/// `GET /v1/revocations/stream`: Server-Sent Events, with or without a leader.
+pub(crate) async fn stream(call: Call) -> HandlerResult {
+    let resumed = call.header(&LAST_EVENT_ID)?;
+    let (after, name) = if resumed.is_some() {
+        (resumed, "Last-Event-ID")
+    } else {
+        (call.query.get("after"), "after")
+    };
+    let subscription = Subscription {
+        after: position(after, name)?,
+        key_name: call.caller.name().to_owned(),
+        key: call
+            .caller
+            .presented
+            .ok_or_else(|| Problem::new(Kind::ApiKeyMissing, "send an API key to open a stream"))?,
+        verifier: verifier(&call.query)?,
+        knows_changes: knows_changes(call.headers())?,
+        users: call.service().known_users()?,
+        nonce: nonce(call.query.get("nonce"))?,
+    };
+    let mut head = HttpResponse::Ok();
+    head.content_type("text/event-stream")
+        .insert_header((CACHE_CONTROL, "no-store"))
+        .insert_header(("X-Accel-Buffering", "no"));
+    if call.is_head() {
+        // Send the headers of a `GET`, without a length.
+        let mut response = head.streaming(stream::empty::<Result<Bytes, Infallible>>());
+        call.end_by_closing(&mut response);
+        return Ok(response);
+    }
+    if let Some(StaleMode::Accept { .. }) = subscription.verifier {
+        room_for_accepting(&call)?;
+    }
+    let ahead = subscription.after.filter(|after| {
+        Some(after.cluster) == call.shared.cluster.cluster_id()
+            && after.index > call.shared.hub.told()
+    });
+    let invented =
+        ahead.map(|after| invented(call.shared.cluster.clone(), after.index).boxed_local());
+    let noted = note_accepting(
+        call.shared.cluster.clone(),
+        subscription.key_name.clone(),
+        subscription.verifier,
+    );
+    let events = call
+        .shared
+        .hub
+        .subscribe(subscription)
+        .map_err(Problem::from)?;
+    let mut body = StreamBody {
+        events,
+        waker: StreamWaker::new(&call.shared.hub),
+        invented,
+    };
+    let body = stream::poll_fn(move |task| body.poll_next(task));
+    let mut response = head.streaming(body.map(Ok::<_, Infallible>).take_until(noted));
+    call.end_by_closing(&mut response);
+    Ok(response)
+}
+
+/// Returns when no log of this cluster has reached an index that is ahead of this node. Then the
+/// client invented the index, or got it before the nodes were restored from a copy. Otherwise this
+/// function never returns.
+async fn invented(cluster: Cluster, index: LogIndex) {
+    if cluster.caught_up(index, INVENTED_WAIT_MAX).await != Err(CatchUpError::Ahead) {
+        std::future::pending().await
+    }
+}
+
+/// Checks that the state can note one more API key whose verifiers accept while stale.
+fn room_for_accepting(call: &Call) -> Result<(), Problem> {
+    let state = call.shared.cluster.view().read();
+    if state.accepting_of(call.caller.name()).is_none()
+        && state.accepting().count() >= ACCEPTING_KEYS_MAX
+    {
+        return Err(problems::refused(Refusal::Overloaded(
+            StateLimit::AcceptingApiKeys,
+        )));
+    }
+    Ok(())
+}
+
+/// Notes in the replicated state that a verifier accepts while stale, and for how long, as soon as
+/// there is a leader. So every node can name the verifier's API key, even if this node fails. Until
+/// then the hub does not tell the verifier that the node is fresh. This function returns only if
+/// the note is refused. That ends the stream, and the next request to open it gets the reason.
+async fn note_accepting(cluster: Cluster, key_name: String, verifier: Option<StaleMode>) {
+    if let Some(StaleMode::Accept {
+        seconds: accept_seconds,
+    }) = verifier
+    {
+        while cluster
+            .view()
+            .read()
+            .accepting_of(&key_name)
+            .is_none_or(|noted| noted.accept_seconds < accept_seconds)
+        {
+            let command = Command::NoteAccepting(NoteAccepting {
+                key_name: key_name.clone(),
+                accept_seconds,
+            });
+            match cluster
+                .propose(dice::command_id(), command)
+                .await
+                .map(|done| done.outcome)
+            {
+                Ok(Outcome::Refused(_)) => return,
+                Ok(_) => {}
+                Err(_) => wait::sleep(NOTE_AGAIN).await,
+            }
+        }
+    }
+    std::future::pending().await
+}
+
+/// A response in progress: its events, and the check of the client's position while it runs.
+struct StreamBody {
+    events: Stream,
+    waker: StreamWaker,
+    invented: Option<LocalBoxFuture<'static, ()>>,
+}
+
+impl StreamBody {
+    /// The next part of the body. The body ends when the hub ends the stream. Dropping the body
+    /// unsubscribes.
+    fn poll_next(&mut self, task: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        let is_over = |check: &mut LocalBoxFuture<'_, ()>| check.poll_unpin(task).is_ready();
+        if self.invented.take_if(is_over).is_some() {
+            self.events.lead_back();
+        }
+        let next = self.events.try_next();
+        if next.is_pending() {
+            self.waker.register(task.waker());
+        }
+        next
+    }
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Acknowledged")]
+pub(crate) struct AckResponse {
+    #[serde(flatten)]
+    pulse: Pulse,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    nonce: Option<String>,
+}
+
+/// `POST /v1/revocations/ack`: a verifier reports what it has applied. The response can renew its
+/// lease.
+pub(crate) async fn ack(mut call: Call) -> HandlerResult {
+    let ack = AckRequest::read(call.body().await?)?;
+    let acked = call
+        .shared
+        .cluster
+        .ack(
+            ack.subscriber,
+            call.caller.name().to_owned(),
+            ack.index,
+            ack.held_ms.unwrap_or(0),
+        )
+        .await;
+    Ok(HttpResponse::Ok().json(AckResponse {
+        pulse: acked.map_err(Problem::from)?,
+        nonce: ack.nonce,
+    }))
+}
+
+/// How far a verifier has applied the feed.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct AckRequest {
+    /// The id from the event `hello` of the stream.
+    #[schemars(length(min = 1, max = SUBSCRIBER_MAX))]
+    subscriber: String,
+    /// The verifier has applied all revocations up to this index.
+    index: LogIndex,
+    /// The response repeats this value.
+    #[schemars(length(min = 1, max = NONCE_MAX))]
+    nonce: Option<String>,
+    /// How long the verifier has had the index.
+    held_ms: Option<u64>,
+}
+
+impl AckRequest {
+    fn read(body: JsonObject) -> Result<Self, Problem> {
+        let ack: Self = body.read()?;
+        if ack.subscriber.len() > SUBSCRIBER_MAX {
+            return Err(Problem::field(format!(
+                "subscriber may have at most {SUBSCRIBER_MAX} bytes"
+            )));
+        }
+        nonce(ack.nonce.as_deref())?;
+        Ok(ack)
+    }
+}
+
+/// Whether the caller knows revocations that end only the older JWTs of a session.
+fn knows_changes(headers: &HeaderMap) -> Result<bool, Problem> {
+    let scopes = one_header(headers, &SCOPES)?.unwrap_or_default();
+    Ok(scopes.split(',').any(|scope| scope.trim() == "change"))
+}
+
+pub(crate) fn position(text: Option<&str>, name: &str) -> Result<Option<Position>, Problem> {
+    text.map(str::parse)
+        .transpose()
+        .map_err(|error| Problem::field(format!("{name}: {error}")))
+}
+
+fn nonce(text: Option<&str>) -> Result<Option<String>, Problem> {
+    let Some(text) = text else { return Ok(None) };
+    let well_formed =
+        (1..=NONCE_MAX).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic());
+    if well_formed {
+        Ok(Some(text.to_owned()))
+    } else {
+        Err(Problem::field(format!(
+            "nonce must be 1 to {NONCE_MAX} visible ASCII characters"
+        )))
+    }
+}
+
+/// What a verifier does while it is stale; `None` for a subscriber that does not acknowledge.
+fn verifier(query: &Query) -> Result<Option<StaleMode>, Problem> {
+    let accept_seconds = query.number("accept_seconds", 1..=ACCEPT_SECONDS_MAX)?;
+    let mode = match (query.get("stale"), accept_seconds) {
+        (Some("accept"), Some(seconds)) => Some(StaleMode::Accept { seconds }),
+        (Some("accept"), None) => {
+            return Err(Problem::field(
+                "stale=accept needs accept_seconds: how long the verifier accepts while it is stale",
+            ));
+        }
+        (_, Some(_)) => {
+            return Err(Problem::field(
+                "accept_seconds is allowed only with stale=accept",
+            ));
+        }
+        (Some("fail_closed"), None) => Some(StaleMode::FailClosed),
+        (Some("ask"), None) => Some(StaleMode::Ask),
+        (Some(_), None) => return Err(Problem::field("stale must be fail_closed, ask or accept")),
+        (None, None) => None,
+    };
+    match (query.get("ack"), mode) {
+        (Some("1"), mode) => Ok(Some(mode.unwrap_or(StaleMode::FailClosed))),
+        (None | Some("0"), None) => Ok(None),
+        (None | Some("0"), Some(_)) => Err(Problem::field("stale is allowed only with ack=1")),
+        (Some(_), _) => Err(Problem::field("ack must be 0 or 1")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use curfew_service::json;
+
+    fn declared(text: &str) -> Result<Option<StaleMode>, Problem> {
+        verifier(&Query::parse(text, &["ack", "stale", "accept_seconds"])?)
+    }
+
+    #[test]
+    fn a_verifier_declares_what_it_does_when_stale() {
+        for (text, mode) in [
+            ("", None),
+            ("ack=0", None),
+            ("ack=1", Some(StaleMode::FailClosed)),
+            ("ack=1&stale=fail_closed", Some(StaleMode::FailClosed)),
+            ("ack=1&stale=ask", Some(StaleMode::Ask)),
+            (
+                "ack=1&stale=accept&accept_seconds=30",
+                Some(StaleMode::Accept { seconds: 30 }),
+            ),
+        ] {
+            assert_eq!(declared(text).expect("a declaration"), mode, "{text}");
+        }
+    }
+
+    #[test]
+    fn contradictory_parameters_are_refused_by_name() {
+        for (text, names) in [
+            ("ack=2", "ack"),
+            ("stale=ask", "stale"),
+            ("ack=0&stale=ask", "stale"),
+            ("ack=1&stale=open", "stale"),
+            ("ack=1&stale=accept", "accept_seconds"),
+            ("ack=1&stale=accept&accept_seconds=0", "accept_seconds"),
+            ("ack=1&stale=accept&accept_seconds=86401", "86400"),
+            ("ack=1&stale=ask&accept_seconds=30", "accept_seconds"),
+            ("ack=1&accept_seconds=30", "accept_seconds"),
+        ] {
+            assert!(
+                declared(text).expect_err(text).detail().contains(names),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn positions_and_nonces_are_read_strictly() {
+        assert_eq!(position(None, "after").expect("none"), None);
+        assert!(
+            position(Some("7f3ac210.4711"), "after")
+                .expect("a position")
+                .is_some()
+        );
+        assert!(
+            position(Some("4711"), "Last-Event-ID")
+                .expect_err("no position")
+                .detail()
+                .starts_with("Last-Event-ID")
+        );
+        assert_eq!(nonce(Some("abc")).expect("a nonce").as_deref(), Some("abc"));
+        for wrong in ["", "a b", "a\nb", "é", &"x".repeat(NONCE_MAX + 1)] {
+            assert!(nonce(Some(wrong)).is_err(), "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn acknowledgement_needs_subscriber_and_index() {
+        let read =
+            |body: &str| AckRequest::read(json::parse_object(body.as_bytes()).expect("an object"));
+        let ack =
+            read(r#"{"subscriber":"s","index":4711,"nonce":"n","held_ms":12}"#).expect("all of it");
+        assert_eq!(
+            (
+                ack.subscriber.as_str(),
+                ack.index,
+                ack.nonce.as_deref(),
+                ack.held_ms
+            ),
+            ("s", 4711, Some("n"), Some(12))
+        );
+        assert_eq!(
+            read(r#"{"subscriber":"s","index":1}"#)
+                .expect("without")
+                .held_ms,
+            None
+        );
+        for (body, names) in [
+            (r#"{"index":1}"#, "subscriber"),
+            (r#"{"subscriber":"s"}"#, "index"),
+            (r#"{"subscriber":"s","index":1,"x":1}"#, "x"),
+            (r#"{"subscriber":"s","index":1,"held_ms":-1}"#, "held_ms"),
+        ] {
+            assert!(
+                read(body)
+                    .err()
+                    .is_some_and(|problem| problem.detail().contains(names)),
+                "{body}"
+            );
+        }
+    }
+}

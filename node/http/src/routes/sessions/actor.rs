@@ -1,0 +1,79 @@
+//! `actor`: a staff member starts a session as a user, to see what the user sees.
+
+use curfew_core::domain::{Actor, check_reason};
+use curfew_service::error::Problem;
+use curfew_service::json::is_jwt;
+use curfew_service::sessions::acting::{ActorSession, NewActor};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+
+/// The staff member's own session, and why the staff member acts as the user.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ActorRequest {
+    /// Names the staff member's session. Send this, `session_jwt` or `session_id`. That session
+    /// must be active, and have another user.
+    pub session_token: Option<String>,
+    pub session_jwt: Option<String>,
+    pub session_id: Option<String>,
+    #[schemars(length(min = 1, max = 255))]
+    pub reason: String,
+}
+
+impl ActorRequest {
+    /// Checks what can be checked without the staff member's session.
+    ///
+    /// # Errors
+    /// Names the wrong member.
+    pub(super) fn check(&self, has_user: bool, has_factors: bool) -> Result<(), Problem> {
+        check_reason(&self.reason).map_err(|error| Problem::field(format!("actor.{error}")))?;
+        if !has_user {
+            return Err(Problem::field(
+                "actor: send the user_id of the user whom the staff member acts as",
+            ));
+        }
+        if has_factors {
+            return Err(Problem::field(
+                "factors are of the user, who does not log in here; leave them out, or send no actor",
+            ));
+        }
+        Ok(())
+    }
+
+    /// The staff member as the service takes one.
+    ///
+    /// # Errors
+    /// Unless the request names the session in exactly one way.
+    pub(super) fn read(&self) -> Result<NewActor, Problem> {
+        let session = match (&self.session_token, &self.session_jwt, &self.session_id) {
+            (Some(token), None, None) if !is_jwt(token) => ActorSession::Credential(token.clone()),
+            (None, Some(jwt), None) if is_jwt(jwt) => ActorSession::Credential(jwt.clone()),
+            (None, None, Some(id)) => ActorSession::Id(id.clone()),
+            _ => {
+                let detail = "actor: send exactly one of session_token, session_jwt and session_id";
+                return Err(Problem::field(detail));
+            }
+        };
+        let reason = self.reason.clone();
+        Ok(NewActor { session, reason })
+    }
+}
+
+/// The staff member who acts as the user.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ActorShape<'a> {
+    pub user_id: Cow<'a, str>,
+    pub session_id: String,
+    pub reason: Cow<'a, str>,
+}
+
+impl<'a> ActorShape<'a> {
+    pub(super) fn new(actor: &'a Actor) -> Self {
+        Self {
+            user_id: Cow::Borrowed(&actor.user_id),
+            session_id: actor.session_id.to_string(),
+            reason: Cow::Borrowed(&actor.reason),
+        }
+    }
+}

@@ -1,0 +1,252 @@
+//! Authenticates a credential: whether its session is active, and a JWT if so.
+
+use super::input::{self, AcrName};
+use super::shape::authenticated;
+use crate::request::call::{Call, HandlerResult, read_about};
+use crate::request::freshness::Consistency;
+use crate::request::kept_responses::{NewResponse, ResponseTerms};
+use crate::request::{idempotency, position};
+use actix_web::HttpResponse;
+use actix_web::http::header::ContentType;
+use bytes::Bytes;
+use curfew_core::domain::{Acr, SESSION_TOKEN_PREFIX};
+use curfew_service::caller::Access;
+use curfew_service::consistency::ReadConsistency;
+use curfew_service::credential::{SessionCredential, StepUp, TOKEN_AS_JWT};
+use curfew_service::error::{Kind, Problem};
+use curfew_service::scope::ApiScope;
+use curfew_service::sessions::authenticate::{Authenticated, CheckedAuthenticate};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// `POST /v1/sessions/authenticate`
+pub(crate) async fn authenticate(mut call: Call) -> HandlerResult {
+    let request = check_request(call.request().await?)?;
+    if request.extend_ms.is_some() {
+        call.caller.need(ApiScope::SessionsWrite)?;
+        call.take_key().await?;
+    }
+    let name = is_plain(&request).then(|| request.credential.name());
+    if let Some(response) = name.as_ref().and_then(|name| kept_response(&call, name)) {
+        return Ok(response);
+    }
+    let terms = ResponseTerms::current(&call.shared.cluster.view().read());
+    let Authenticated {
+        session,
+        minted,
+        data,
+        until,
+        extended,
+    } = call.service().authenticate(&request).await?;
+    let body = authenticated(&session, minted.as_ref(), data.as_ref())?;
+    if let Some(name) = &name {
+        let response = NewResponse {
+            credential: name,
+            until,
+            session: &session,
+            minted: minted.as_ref(),
+            body: &body,
+        };
+        let state = call.shared.cluster.view().read();
+        call.shared.kept_responses.keep(&state, terms, &response);
+    }
+    let mut response = ok(body);
+    if let Some(extended) = extended {
+        position::put(&mut response, position::at(&call.shared, extended.index)?);
+        if extended.is_repeated {
+            idempotency::mark(&mut response);
+        }
+    }
+    read_about(&mut response, &session.id.0);
+    Ok(response)
+}
+
+/// The last response to a credential, if it would be the same now. `name` is the credential's
+/// [name](SessionCredential::name).
+fn kept_response(call: &Call, name: &str) -> Option<HttpResponse> {
+    call.shared.must_be_fresh().ok()?;
+    let now = call.shared.cluster.now();
+    let sent = call
+        .shared
+        .kept_responses
+        .find(&call.shared.cluster.view().read(), name, now)?;
+    call.caller
+        .reaches(Access::Sessions, &sent.client_id, &[])
+        .then(|| {
+            let mut response = ok(sent.body.clone());
+            read_about(&mut response, &sent.session_id.0);
+            response
+        })
+}
+
+/// The response to a valid credential.
+fn ok(body: Bytes) -> HttpResponse {
+    HttpResponse::Ok()
+        .content_type(ContentType::json())
+        .body(body)
+}
+
+/// The credential to check, and further requirements. Send `session_token` or `session_jwt`.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AuthenticateRequest {
+    pub session_token: Option<String>,
+    /// You can exchange an expired JWT for as long as the policy's `refresh_by_expired_jwt` says.
+    pub session_jwt: Option<String>,
+    /// The default is `local`.
+    pub consistency: Option<Consistency>,
+    /// Also extends the session, so that it ends this many seconds from now. This shortens a
+    /// session only after `session_ttl_max_seconds` was lowered. The API key also needs the scope
+    /// `sessions:write`.
+    #[schemars(range(min = 1))]
+    pub extend_seconds: Option<u64>,
+    /// The highest age of the newest factor. If the user has no factor that is recent enough, the
+    /// response is 401 `reauthentication_required`.
+    pub max_factor_age_seconds: Option<u64>,
+    /// The level that the user must have reached. Otherwise the response is 401
+    /// `reauthentication_required`.
+    pub required_acr: Option<AcrName>,
+    /// `true`: the response also has `data` and `data_version`, if the session has data. The node
+    /// then asks a majority first, unless you send `consistency`.
+    pub with_data: Option<bool>,
+}
+
+/// Whether the request only asks if the credential is good.
+fn is_plain(request: &CheckedAuthenticate) -> bool {
+    request.level == ReadConsistency::Local
+        && request.extend_ms.is_none()
+        && request.step_up == StepUp::default()
+        && !request.with_data
+}
+
+fn check_request(body: AuthenticateRequest) -> Result<CheckedAuthenticate, Problem> {
+    let extend_ms = input::lifetime("extend_seconds", body.extend_seconds, None)?;
+    let step_up = StepUp {
+        max_factor_age_seconds: body.max_factor_age_seconds,
+        required_acr: body.required_acr.map(Acr::from),
+    };
+    let with_data = body.with_data.unwrap_or(false);
+    // Another node may have stored the data a moment ago.
+    let default = if with_data {
+        ReadConsistency::PreferStrict
+    } else {
+        ReadConsistency::Local
+    };
+    let level = body.consistency.map_or(default, ReadConsistency::from);
+    let credential = match (body.session_token, body.session_jwt) {
+        (Some(token), None) => SessionCredential::token(&token)?,
+        (None, Some(jwt)) if jwt.starts_with(SESSION_TOKEN_PREFIX) => {
+            return Err(Problem::new(Kind::TokenInvalid, TOKEN_AS_JWT));
+        }
+        (None, Some(jwt)) => SessionCredential::Jwt(jwt),
+        _ => {
+            return Err(Problem::field(
+                "send exactly one of session_token and session_jwt",
+            ));
+        }
+    };
+    Ok(CheckedAuthenticate {
+        credential,
+        level,
+        extend_ms,
+        step_up,
+        with_data,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use curfew_base::tokens::SessionToken;
+    use curfew_service::json;
+    use serde_json::{Value, json};
+
+    fn read(body: &Value) -> Result<CheckedAuthenticate, Problem> {
+        check_request(json::read(body.to_string().as_bytes())?)
+    }
+
+    #[test]
+    fn only_a_credential_is_required() {
+        let token = SessionToken::from_bytes([7; 32]).reveal();
+        let request = read(&json!({"session_token": token})).expect("enough");
+        assert_eq!(
+            (request.level, request.extend_ms, request.step_up),
+            (ReadConsistency::Local, None, StepUp::default())
+        );
+        let request = read(
+            &json!({"session_jwt": "x", "consistency": "strict", "extend_seconds": 60, "max_factor_age_seconds": 0, "required_acr": "aal2"}),
+        );
+        let request = request.expect("all of it");
+        assert_eq!(
+            (request.level, request.extend_ms),
+            (ReadConsistency::Strict, Some(60_000))
+        );
+        assert_eq!(
+            request.step_up,
+            StepUp {
+                max_factor_age_seconds: Some(0),
+                required_acr: Some(Acr::Aal2)
+            }
+        );
+    }
+
+    #[test]
+    fn malformed_requests_say_what_is_wrong() {
+        let token = SessionToken::from_bytes([7; 32]).reveal();
+        for (body, kind, says) in [
+            (json!({}), Kind::InvalidField, "exactly one"),
+            (
+                json!({"session_token": token, "session_jwt": "x"}),
+                Kind::InvalidField,
+                "exactly one",
+            ),
+            (
+                json!({"session_token": "cft_x"}),
+                Kind::TokenInvalid,
+                "cft_",
+            ),
+            (
+                json!({"session_jwt": token}),
+                Kind::TokenInvalid,
+                "send it as session_token",
+            ),
+            (
+                json!({"session_token": 7}),
+                Kind::InvalidField,
+                "session_token",
+            ),
+            (
+                json!({"session_jwt": "x", "consistency": "eventual"}),
+                Kind::InvalidField,
+                "consistency",
+            ),
+            (
+                json!({"session_jwt": "x", "extend_seconds": 0}),
+                Kind::InvalidField,
+                "extend_seconds",
+            ),
+            (
+                json!({"session_jwt": "x", "required_acr": "aal4"}),
+                Kind::InvalidField,
+                "required_acr",
+            ),
+            (
+                json!({"session_jwt": "x", "confirm": 1}),
+                Kind::UnknownField,
+                "confirm",
+            ),
+        ] {
+            let problem = read(&body)
+                .err()
+                .unwrap_or_else(|| panic!("{body} was accepted"));
+            assert!(
+                problem.kind() == kind && problem.detail().contains(says),
+                "{body}: {problem:?}"
+            );
+            assert!(
+                !problem.detail().contains(&token),
+                "a credential was repeated"
+            );
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! The data beside a session as a member of a JSON object: in Base64.
+
+use base64::Engine as _;
+use base64::alphabet::STANDARD;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use curfew_core::domain::{Blob, Policy};
+use curfew_service::error::Problem;
+
+/// Standard Base64. Not every client sends the padding.
+const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &STANDARD,
+    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
+
+/// The data as a member of a JSON object.
+pub(super) fn encoded(data: &Blob) -> String {
+    BASE64.encode(&data.0)
+}
+
+/// Reads the data from a member of a JSON object.
+///
+/// # Errors
+/// A field error when it is not Base64, or larger than the policy allows.
+pub(super) fn decoded(member: &str, text: &str, policy: &Policy) -> Result<Blob, Problem> {
+    let bytes = BASE64.decode(text).map_err(|_| {
+        Problem::field(format!(
+            "{member} must be Base64 (RFC 4648, section 4) of the bytes"
+        ))
+    })?;
+    let (length, max) = (bytes.len() as u64, policy.session_data_max_bytes);
+    if length > max {
+        return Err(Problem::field(format!(
+            "{member} has {length} bytes, and session_data_max_bytes allows {max}"
+        )));
+    }
+    Ok(Blob(bytes.into()))
+}

@@ -1,0 +1,170 @@
+//! What the attributes of a session say about its device, and how operators see a session.
+
+use super::device_name::{browser, device_name, model, system};
+use super::shape::{RevokedShape, ended_at, revoked, status_name};
+use crate::format::display::{display, display_if_there};
+use curfew_core::domain::{Moment, Position, Session, SessionId, SessionStatus};
+use curfew_state::State;
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::{Map, Value};
+use std::sync::Arc;
+
+/// The attributes of a session.
+pub(crate) struct Attributes(Map<String, Value>);
+
+impl Attributes {
+    pub(crate) fn parse(json: &str) -> Self {
+        Self(serde_json::from_str(json).unwrap_or_default())
+    }
+
+    /// An attribute, if it is a text that is not empty.
+    pub(super) fn text(&self, name: &str) -> Option<&str> {
+        self.0.get(name)?.as_str().filter(|text| !text.is_empty())
+    }
+
+    pub(crate) fn ip_address(&self) -> Option<&str> {
+        self.text("ip_address").or_else(|| self.text("ip"))
+    }
+}
+
+/// The device of a session.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct DeviceFacts {
+    /// The attribute `device_name`, else `device`, else the model that `user_agent` names.
+    pub(super) name: Option<String>,
+    /// From the attribute `user_agent`.
+    pub(super) browser: Option<String>,
+    /// From the attribute `user_agent`.
+    pub(super) system: Option<String>,
+    /// The attribute `place`.
+    pub(super) place: Option<String>,
+    /// The attribute `ip_address`, else `ip`.
+    pub(super) ip_address: Option<String>,
+    /// All attributes, as the application has sent them.
+    attributes: Map<String, Value>,
+}
+
+impl DeviceFacts {
+    pub(super) fn from_session(session: &Session) -> Self {
+        Self::from_attributes(Attributes::parse(&session.attributes))
+    }
+
+    fn from_attributes(attributes: Attributes) -> Self {
+        let user_agent = attributes.text("user_agent");
+        let name = attributes
+            .text("device_name")
+            .or_else(|| attributes.text("device"));
+        Self {
+            name: name.or_else(|| model(user_agent?)).map(str::to_owned),
+            browser: user_agent.and_then(browser),
+            system: user_agent.and_then(system).map(str::to_owned),
+            place: attributes.text("place").map(str::to_owned),
+            ip_address: attributes.ip_address().map(str::to_owned),
+            attributes: attributes.0,
+        }
+    }
+}
+
+/// What the JSON of a session's attributes says about its device, in one line: "Pixel 9, Chrome on
+/// Android, 203.0.113.69, Lisbon". `None` if it says nothing.
+#[must_use]
+pub fn describe_device(attributes: &str) -> Option<String> {
+    let attributes = Attributes::parse(attributes);
+    let program = attributes.text("user_agent").and_then(device_name);
+    let facts = DeviceFacts::from_attributes(attributes);
+    let parts = [facts.name, program, facts.ip_address, facts.place];
+    let parts: Vec<String> = parts.into_iter().flatten().collect();
+    (!parts.is_empty()).then(|| parts.join(", "))
+}
+
+/// Who acts as the user, and why.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct DeviceActor {
+    user_id: String,
+    reason: String,
+}
+
+impl DeviceActor {
+    pub(super) fn from_session(session: &Session) -> Option<Self> {
+        session.actor.as_ref().map(|actor| Self {
+            user_id: actor.user_id.clone(),
+            reason: actor.reason.clone(),
+        })
+    }
+}
+
+/// What [`SessionDevice`] needs from the state.
+pub(crate) struct FoundDevice {
+    pub(crate) session: Arc<Session>,
+    pub(crate) status: SessionStatus,
+    pub(crate) receipt: Option<Position>,
+}
+
+impl FoundDevice {
+    pub(crate) fn new(state: &State, session: Arc<Session>, now: Moment) -> Self {
+        let status = state.session_status(&session, now);
+        let receipt = match &status {
+            SessionStatus::Ended(ending) => state.receipt_of(&session, ending),
+            SessionStatus::Active | SessionStatus::Expired(_) => None,
+        };
+        let receipt = receipt.map(|receipt| receipt.position());
+        Self {
+            session,
+            status,
+            receipt,
+        }
+    }
+}
+
+/// A session with its device, as an operator sees it.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct SessionDevice<'a> {
+    #[serde(serialize_with = "display")]
+    #[schemars(with = "String")]
+    session_id: SessionId,
+    user_id: Option<&'a str>,
+    status: &'static str,
+    #[serde(flatten)]
+    device: DeviceFacts,
+    application: &'a str,
+    #[serde(serialize_with = "display")]
+    #[schemars(with = "String")]
+    started_at: Moment,
+    #[serde(serialize_with = "display")]
+    #[schemars(with = "String")]
+    last_seen_at: Moment,
+    #[serde(serialize_with = "display_if_there")]
+    #[schemars(with = "Option<String>")]
+    ended_at: Option<Moment>,
+    revoked: Option<RevokedShape<'a>>,
+    actor: Option<DeviceActor>,
+    /// The position of the receipt of the revocation that ended the session, if one is kept.
+    #[serde(serialize_with = "display_if_there")]
+    #[schemars(with = "Option<String>")]
+    receipt: Option<Position>,
+}
+
+impl<'a> SessionDevice<'a> {
+    pub(crate) fn new(
+        FoundDevice {
+            session,
+            status,
+            receipt,
+        }: &'a FoundDevice,
+    ) -> Self {
+        Self {
+            session_id: session.id,
+            user_id: session.user_id.as_deref(),
+            status: status_name(status),
+            device: DeviceFacts::from_session(session),
+            application: &session.client_id,
+            started_at: session.started_at,
+            last_seen_at: session.last_seen_at,
+            ended_at: ended_at(status),
+            revoked: revoked(status),
+            actor: DeviceActor::from_session(session),
+            receipt: *receipt,
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! The devices of a user: a session lists and ends the user's other sessions. The application sends
+//! the session token of the user, and needs no API key.
+//!
+//! A session sees only those that its own application has started. So an API key with
+//! `own_sessions` cannot reach more sessions through these routes.
+
+use super::device::{Attributes, DeviceActor};
+use super::device_name::device_name;
+use super::end::target_tag;
+use super::ended::{EndedSessions, ended};
+use crate::format::cursor::List;
+use crate::format::display::display;
+use crate::format::page::page;
+use crate::request::call::{Call, HandlerResult, about};
+use crate::request::confirm::ConfirmLevel;
+use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
+use actix_web::HttpResponse;
+use curfew_core::command::UserSelector;
+use curfew_core::domain::{Moment, Session, SessionId};
+use curfew_service::audit::open;
+use curfew_service::error::Problem;
+use curfew_service::find;
+use curfew_service::sessions::end::RevokeTarget;
+use curfew_service::sessions::search::UserFilter;
+use curfew_service::write::AppliedWrite;
+use curfew_state::State;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The reason that ended sessions and the revocation feed show.
+const REASON: &str = "ended by the user";
+
+/// `GET /v1/devices`
+pub(crate) struct ListDevices {
+    limit: usize,
+}
+
+/// The devices of a user: the one that asks, then the others, the last used one first.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct DeviceList {
+    devices: Vec<DeviceShape>,
+}
+
+/// An active session, as its user sees it. `device`, `place` and `ip_address` come from the
+/// attributes that your application stored with the session. Each is `null` if its attribute is no
+/// text. Escape all of them in a web page.
+#[derive(Serialize, JsonSchema)]
+struct DeviceShape {
+    #[serde(serialize_with = "display")]
+    #[schemars(with = "String")]
+    session_id: SessionId,
+    /// `true`: the session that has sent the request.
+    current: bool,
+    /// Browser and system, from the attribute `user_agent`.
+    device: Option<String>,
+    /// The attribute `place`.
+    place: Option<String>,
+    /// The attribute `ip_address`.
+    ip_address: Option<String>,
+    #[serde(serialize_with = "display")]
+    #[schemars(with = "String")]
+    started_at: Moment,
+    #[serde(serialize_with = "display")]
+    #[schemars(with = "String")]
+    last_seen_at: Moment,
+    /// A staff member who acts as the user in this session: it is no device of the user.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    actor: Option<DeviceActor>,
+}
+
+impl DeviceShape {
+    fn new(session: &Session, current: bool) -> Self {
+        let attributes = Attributes::parse(&session.attributes);
+        Self {
+            session_id: session.id,
+            current,
+            device: attributes.text("user_agent").and_then(device_name),
+            place: attributes.text("place").map(str::to_owned),
+            ip_address: attributes.text("ip_address").map(str::to_owned),
+            started_at: session.started_at,
+            last_seen_at: session.last_seen_at,
+            actor: DeviceActor::from_session(session),
+        }
+    }
+}
+
+impl ReadRequest for ListDevices {
+    type Found = Vec<Arc<Session>>;
+
+    async fn read(call: &mut Call) -> Result<Self, Problem> {
+        let (limit, _) = page(&call.query, List::Sessions)?;
+        Ok(Self { limit })
+    }
+
+    fn decide(&self, call: &Call, state: &State, now: Moment) -> Result<Self::Found, Problem> {
+        let mut found = call.service().devices(state, now)?;
+        found.truncate(self.limit);
+        Ok(found)
+    }
+
+    fn answer(&self, _: &Call, found: Self::Found) -> HandlerResult {
+        let devices = found
+            .iter()
+            .enumerate()
+            .map(|(at, session)| DeviceShape::new(session, at == 0))
+            .collect();
+        let mut response = HttpResponse::Ok().json(DeviceList { devices });
+        if let Some(own) = found.first() {
+            about(&mut response, own.user().as_bytes());
+        }
+        Ok(response)
+    }
+}
+
+/// `POST /v1/devices/end`
+pub(crate) struct EndDevices(RevokeTarget);
+
+/// The devices to log out: `session_id`, or all others with `others`.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct EndDevicesRequest {
+    session_id: Option<String>,
+    others: Option<bool>,
+}
+
+impl WriteRequest for EndDevices {
+    async fn read(call: &mut Call) -> Result<Self, Problem> {
+        let EndDevicesRequest { session_id, others } = call.body().await?.read()?;
+        let (target, shown) = match (session_id, others) {
+            (Some(id), None | Some(false)) if !id.is_empty() => {
+                let id = find::id_or_nobodys(&id);
+                (RevokeTarget::Id(id), format!("session_id {id}"))
+            }
+            (None, Some(true)) => {
+                let (service, now) = (call.service(), call.shared.cluster.now());
+                let own = service.calling_session(&service.state(), now)?;
+                let others = UserSelector {
+                    user_id: own.user().to_owned(),
+                    except_session_id: Some(own.id),
+                };
+                let shown = format!("the other sessions of user_id {}", open(own.user()));
+                (RevokeTarget::User(others, UserFilter::default()), shown)
+            }
+            _ => {
+                return Err(Problem::field(
+                    "send either session_id, or others with the value true",
+                ));
+            }
+        };
+        call.selects(Some(shown), None);
+        Ok(Self(target))
+    }
+
+    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+        Ok(call.service().end(&self.0, Some(REASON), false).await?)
+    }
+
+    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        let counted = EndedSessions {
+            revoked: written.count.unwrap_or(0),
+            ..EndedSessions::default()
+        };
+        ended(
+            call,
+            written,
+            counted,
+            ConfirmLevel::Quorum,
+            &target_tag(&self.0),
+            None,
+        )
+        .await
+    }
+}

@@ -1,0 +1,472 @@
+//! Explains why a session, or a credential of a session, is accepted or refused. The response names
+//! the rule that decides.
+//!
+//! This module decides nothing itself. It describes the status of the session in the state, and the
+//! result of verifying a JWT.
+
+use super::shape::{RevokedShape, revoked, status_name};
+use crate::request::call::{Call, HandlerResult, about};
+use crate::request::context::ApiContext;
+use crate::request::handler::ReadRequest;
+use actix_web::HttpResponse;
+use curfew_base::as_text::AsText;
+use curfew_base::tokens::{JwtError, VerifiedJwt, VerifyError, claimed_session};
+use curfew_core::domain::{
+    Cause, Moment, Policy, SESSION_TOKEN_PREFIX, Session, SessionDeadline, SessionId,
+    SessionStatus, TokenHash,
+};
+use curfew_service::credential::{
+    JWT_AS_TOKEN, MALFORMED_TOKEN, SessionCredential, TOKEN_AS_JWT, must_be_exchangeable,
+};
+use curfew_service::error::Problem;
+use curfew_service::find::FoundSession;
+use curfew_service::json::{JsonObject, is_jwt};
+use curfew_service::{find, jwt};
+use curfew_state::State;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+use std::sync::Arc;
+
+/// `GET /v1/sessions/{session_id}/explain` and `POST /v1/sessions/explain`
+pub(crate) struct Explain {
+    presented: ExplainSubject,
+    /// The audience that a JWT must have.
+    audience: Option<String>,
+}
+
+impl ReadRequest for Explain {
+    type Found = (FoundSession, Arc<Policy>, Moment);
+
+    async fn read(call: &mut Call) -> Result<Self, Problem> {
+        if call.has_part("session_id") {
+            return Ok(Self {
+                presented: ExplainSubject::Id(find::id_of(&call.part("session_id")?)?),
+                audience: None,
+            });
+        }
+        Self::from_body(call.body().await?)
+    }
+
+    fn decide(&self, call: &Call, state: &State, now: Moment) -> Result<Self::Found, Problem> {
+        let found = match &self.presented {
+            ExplainSubject::Token(token) => call.service().session_of_token(state, token, now)?,
+            ExplainSubject::Id(id) | ExplainSubject::Jwt(_, id) => {
+                call.service().session(state, *id, now)?
+            }
+        };
+        Ok((found, state.policy().clone(), now))
+    }
+
+    fn answer(&self, call: &Call, (found, policy, now): Self::Found) -> HandlerResult {
+        // Verify the JWT only now: this node has just caught up with the keys, the policy and the
+        // time that it depends on.
+        let verdict = match &self.presented {
+            ExplainSubject::Jwt(jwt, _) => {
+                Some(jwt::examine(&call.shared, jwt, self.audience.as_deref())?)
+            }
+            ExplainSubject::Id(_) | ExplainSubject::Token(_) => None,
+        };
+        let of_session = Rule::from_status(&found.session, &found.status);
+        let refused = verdict.and_then(|verdict| Rule::against(&verdict, &found, &policy, now));
+        let rule = refused.unwrap_or(of_session);
+        let mut response =
+            HttpResponse::Ok().json(Explained::new(&call.shared, &found, &rule, now));
+        about(&mut response, &found.session.id.0);
+        Ok(response)
+    }
+}
+
+/// What the caller asks about.
+#[derive(Debug)]
+enum ExplainSubject {
+    Id(SessionId),
+    Token(TokenHash),
+    /// The JWT, and the session that it names.
+    Jwt(String, SessionId),
+}
+
+/// The session or the credential to explain. Send one of `session_id`, `session_token` and
+/// `session_jwt`.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ExplainRequest {
+    pub session_id: Option<String>,
+    pub session_token: Option<String>,
+    pub session_jwt: Option<String>,
+    /// Only with `session_jwt`: the audience to check.
+    pub audience: Option<String>,
+}
+
+impl Explain {
+    fn from_body(body: JsonObject) -> Result<Self, Problem> {
+        let ExplainRequest {
+            session_id: id,
+            session_token: token,
+            session_jwt: jwt,
+            audience,
+        } = body.read()?;
+        if audience.is_some() && jwt.is_none() {
+            return Err(Problem::field("audience is allowed only with session_jwt"));
+        }
+        let presented = match (id, token, jwt) {
+            (Some(id), None, None) => ExplainSubject::Id(find::id_of(&id)?),
+            (None, Some(token), None) if is_jwt(&token) => {
+                return Err(Problem::field(JWT_AS_TOKEN));
+            }
+            (None, None, Some(jwt)) if jwt.starts_with(SESSION_TOKEN_PREFIX) => {
+                return Err(Problem::field(TOKEN_AS_JWT));
+            }
+            (None, Some(token), None) => match SessionCredential::token(&token) {
+                Ok(SessionCredential::Token(token)) => ExplainSubject::Token(token),
+                _ => return Err(Problem::field(MALFORMED_TOKEN)),
+            },
+            (None, None, Some(jwt)) => {
+                let id = claimed_session(&jwt)
+                    .ok_or_else(|| Problem::field("session_jwt is not a JWT of a session"))?;
+                ExplainSubject::Jwt(jwt, id)
+            }
+            _ => {
+                return Err(Problem::field(
+                    "send exactly one of session_id, session_token and session_jwt",
+                ));
+            }
+        };
+        Ok(Self {
+            presented,
+            audience,
+        })
+    }
+}
+
+/// The rule that decides.
+#[derive(PartialEq, Eq, Debug)]
+struct Rule {
+    name: &'static str,
+    /// When the rule ended the session or the JWT, or when it will.
+    at: Option<Moment>,
+    detail: String,
+}
+
+impl Rule {
+    /// The rule that ended the session, or that will end it if it is not used again.
+    fn from_status(session: &Session, status: &SessionStatus) -> Self {
+        match status {
+            SessionStatus::Active => Self::by_time(
+                session.deadline(),
+                "will end the session, if nothing changes, at",
+            ),
+            SessionStatus::Expired(deadline) => Self::by_time(*deadline, "ended the session at"),
+            SessionStatus::Ended(ending) => {
+                let at = Some(ending.at);
+                match &ending.cause {
+                    Cause::Expired(cause) => Self::by_time(
+                        SessionDeadline {
+                            at: ending.at,
+                            idle: cause.idle,
+                        },
+                        "ended the session at",
+                    ),
+                    Cause::Revoked(by) => {
+                        let reason = by
+                            .reason
+                            .as_ref()
+                            .map(|reason| format!(", reason: {reason}"))
+                            .unwrap_or_default();
+                        Self {
+                            name: "revoked",
+                            at,
+                            detail: format!(
+                                "the session was revoked by {} at {}, log entry {}{reason}",
+                                by.by, ending.at, ending.index
+                            ),
+                        }
+                    }
+                    Cause::Evicted(by) => {
+                        let detail = format!(
+                            "the session ended to make room for session {} at {}: the policy limits the active sessions of a user",
+                            by.by, ending.at
+                        );
+                        Self {
+                            name: "limit_eviction",
+                            at,
+                            detail,
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    fn by_time(deadline: SessionDeadline, what: &str) -> Self {
+        let (name, rule) = if deadline.idle {
+            ("idle", "the idle timeout")
+        } else {
+            ("absolute", "the absolute lifetime")
+        };
+        Self {
+            name,
+            at: Some(deadline.at),
+            detail: format!("{rule} {what} {}", deadline.at),
+        }
+    }
+
+    /// Why a JWT is refused although its session may be active.
+    fn against(
+        verdict: &Result<VerifiedJwt, VerifyError>,
+        found: &FoundSession,
+        policy: &Policy,
+        now: Moment,
+    ) -> Option<Self> {
+        let refused = |name, detail: String| {
+            Some(Self {
+                name,
+                at: None,
+                detail,
+            })
+        };
+        match verdict {
+            Err(error) => refused(name_of(error), format!("the JWT is refused: {error}. Its session may still be active")),
+            // If the session has ended, that is the reason to report, whatever else is wrong with
+            // the JWT.
+            Ok(_) if found.status != SessionStatus::Active => None,
+            Ok(jwt) if jwt.rev != found.session.rev || jwt.user_id != found.session.user() => refused(
+                "jwt_invalid",
+                "the JWT is of another session with this id, perhaps from before the cluster was restored from a copy".to_owned(),
+            ),
+            Ok(jwt) if jwt.expired => {
+                let too_old = must_be_exchangeable(jwt.expires_at, &found.session, policy, now).err()?;
+                Some(Self {
+                    name: "jwt_expired",
+                    at: Some(Moment(0).plus_ms(jwt.expires_at.saturating_mul(1000))),
+                    detail: too_old.detail().to_owned(),
+                })
+            }
+            Ok(_) => None,
+        }
+    }
+}
+
+fn name_of(error: &VerifyError) -> &'static str {
+    match error {
+        VerifyError::WithdrawnKey => "key_withdrawn",
+        VerifyError::RetiredKey => "key_retired",
+        VerifyError::Jwt(JwtError::Audience) => "wrong_audience",
+        VerifyError::Jwt(JwtError::IssuedInFuture | JwtError::NotYet) => "clock",
+        VerifyError::Jwt(JwtError::Expired) => "jwt_expired",
+        _ => "jwt_invalid",
+    }
+}
+
+/// Why a session, or a credential of it, is accepted or refused.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct Explained<'a> {
+    pub session_id: AsText<SessionId>,
+    pub user_id: Option<Cow<'a, str>>,
+    pub status: Cow<'static, str>,
+    /// The rule that decides. For a session: `absolute`, `idle`, `revoked` or `limit_eviction`. For
+    /// a JWT also: `jwt_expired`, `jwt_invalid`, `wrong_audience`, `clock`, `key_withdrawn` or
+    /// `key_retired`.
+    pub rule: Cow<'static, str>,
+    /// When the rule has ended the session or the JWT, or when it will.
+    pub at: Option<AsText<Moment>>,
+    pub detail: Cow<'a, str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revoked: Option<RevokedShape<'a>>,
+    /// How many late saves the cluster has dropped: they came after the end of the session.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dropped_writes: Option<u32>,
+    /// When the last of them came.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_dropped_at: Option<AsText<Moment>>,
+    pub clock: ClockShape,
+}
+
+/// The clock of the node that answered. Rules about time depend on it.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ClockShape {
+    pub now: AsText<Moment>,
+    pub wall_offset_ms: i64,
+    pub stepped: bool,
+}
+
+impl<'a> Explained<'a> {
+    fn new(shared: &ApiContext, found: &'a FoundSession, rule: &'a Rule, now: Moment) -> Self {
+        let clock = ClockShape {
+            now: AsText(now),
+            wall_offset_ms: shared.cluster.clock_offset_ms(),
+            stepped: shared.cluster.clock_disbelief().is_some(),
+        };
+        let key = found
+            .session
+            .own_key
+            .filter(|key| key.notes.dropped_writes > 0);
+        Self {
+            dropped_writes: key.map(|key| key.notes.dropped_writes),
+            last_dropped_at: key.and_then(|key| key.refused_at).map(AsText),
+            session_id: AsText(found.session.id),
+            user_id: found.session.user_id.as_deref().map(Cow::from),
+            status: status_name(&found.status).into(),
+            rule: rule.name.into(),
+            at: rule.at.map(AsText),
+            detail: Cow::Borrowed(&rule.detail),
+            revoked: revoked(&found.status),
+            clock,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sample::session;
+    use curfew_core::domain::{Ending, Evicted, Expired, Revoked};
+    use curfew_service::error::Kind;
+    use curfew_service::json;
+    use curfew_verifier::jwt::{AllClaims, Claims};
+    use serde_json::json;
+
+    fn named(status: &SessionStatus) -> (&'static str, String) {
+        let rule = Rule::from_status(&session(), status);
+        (rule.name, rule.detail)
+    }
+
+    #[test]
+    fn every_ending_is_explained_by_its_rule() {
+        let ended = |cause| {
+            SessionStatus::Ended(Ending {
+                at: Moment(9_000),
+                index: 42,
+                cause,
+            })
+        };
+        assert_eq!(
+            named(&SessionStatus::Active).0,
+            "idle",
+            "ten minutes of idling come before the hour"
+        );
+        let hour = Session {
+            idle_timeout_ms: None,
+            ..session()
+        };
+        assert_eq!(
+            Rule::from_status(&hour, &SessionStatus::Active).name,
+            "absolute"
+        );
+        let (rule, detail) = named(&ended(Cause::Revoked(Revoked {
+            by: "shop".to_owned(),
+            reason: Some("logout".to_owned()),
+        })));
+        assert!(
+            rule == "revoked"
+                && ["shop", "logout", "42", "1970-01-01T00:00:09.000Z"]
+                    .iter()
+                    .all(|part| detail.contains(part)),
+            "{detail}"
+        );
+        assert_eq!(
+            named(&ended(Cause::Evicted(Evicted {
+                by: SessionId([3; 16])
+            })))
+            .0,
+            "limit_eviction"
+        );
+        assert_eq!(
+            named(&ended(Cause::Expired(Expired { idle: false }))).0,
+            "absolute"
+        );
+        assert_eq!(
+            named(&SessionStatus::Expired(SessionDeadline {
+                at: Moment(9_000),
+                idle: true
+            }))
+            .0,
+            "idle"
+        );
+    }
+
+    #[test]
+    fn jwt_can_be_refused_while_session_is_active() {
+        let found = |status| FoundSession {
+            session: Arc::new(session()),
+            status,
+        };
+        let against = |verdict: Result<VerifiedJwt, VerifyError>, status, now| {
+            Rule::against(&verdict, &found(status), &Policy::default(), Moment(now))
+                .map(|rule| rule.name)
+        };
+        for (error, name) in [
+            (VerifyError::WithdrawnKey, "key_withdrawn"),
+            (JwtError::Audience.into(), "wrong_audience"),
+            (JwtError::IssuedInFuture.into(), "clock"),
+            (JwtError::Typ.into(), "jwt_invalid"),
+        ] {
+            assert_eq!(against(Err(error), SessionStatus::Active, 0), Some(name));
+        }
+        let claims = |rev| Claims {
+            session_id: curfew_verifier::SessionId(session().id.0),
+            rev,
+            user_id: "user-123".into(),
+            kid: "kid".into(),
+            issued_at: 2,
+            not_before: None,
+            expires_at: 302,
+            audience: std::iter::once("billing".into()).collect(),
+            jwt_id: "jti".into(),
+            all: AllClaims::default(),
+        };
+        let jwt = |expired| VerifiedJwt::new(claims(7), expired);
+        assert_eq!(against(Ok(jwt(false)), SessionStatus::Active, 0), None);
+        assert_eq!(
+            against(Ok(jwt(true)), SessionStatus::Active, 302_000 + 599_999),
+            None,
+            "it can still be exchanged"
+        );
+        assert_eq!(
+            against(Ok(jwt(true)), SessionStatus::Active, 302_000 + 600_000),
+            Some("jwt_expired")
+        );
+        assert_eq!(
+            against(
+                Ok(jwt(true)),
+                SessionStatus::Expired(session().deadline()),
+                u64::MAX
+            ),
+            None,
+            "the session's own end is the rule"
+        );
+        assert_eq!(
+            against(
+                Ok(VerifiedJwt::new(claims(8), false)),
+                SessionStatus::Active,
+                0
+            ),
+            Some("jwt_invalid")
+        );
+    }
+
+    #[test]
+    fn one_thing_is_explained_at_a_time() {
+        let read = |body: serde_json::Value| {
+            Explain::from_body(json::parse_object(body.to_string().as_bytes()).expect("an object"))
+        };
+        let id = SessionId([1; 16]).to_string();
+        assert!(
+            read(json!({"session_id": id})).is_ok()
+                && read(json!({"session_jwt": "x", "audience": "billing"}))
+                    .is_err_and(|problem| problem.detail().contains("not a JWT"))
+        );
+        for wrong in [
+            json!({}),
+            json!({"session_id": id, "session_jwt": "x"}),
+            json!({"session_id": id, "audience": "a"}),
+            json!({"session_token": "cft_x"}),
+        ] {
+            assert_eq!(
+                read(wrong.clone()).err().map(|problem| problem.kind()),
+                Some(Kind::InvalidField),
+                "{wrong}"
+            );
+        }
+    }
+}

@@ -1,0 +1,721 @@
+//! Checks what callers put into a session, and its size. An error names the field and the limit.
+
+use super::actor::ActorRequest;
+use super::data_text;
+use curfew_core::domain::{
+    Acr, Factor, METHOD_MAX_CHARS, Moment, Policy, TokenHash, check_user_id, is_method,
+};
+use curfew_service::credential::SessionCredential;
+use curfew_service::error::Problem;
+use curfew_service::json::{self, DateTime, JsonObject};
+use curfew_service::own_token::{OWN_TOKEN_CHARS_MAX, OWN_TOKEN_CHARS_MIN, hash_of_own};
+use curfew_service::sessions::fields::{above_cap, attributes, claims};
+use curfew_service::sessions::start::NewSession;
+use curfew_state::FACTORS_MAX;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+/// How far the time of a factor may be in the future, milliseconds: the clock of the application
+/// that verified it may be ahead.
+const FACTOR_AHEAD_MAX_MS: u64 = 60_000;
+/// The most audiences of a session.
+const AUDIENCE_MAX: usize = 16;
+/// The longest audience, bytes.
+const AUDIENCE_ENTRY_MAX_BYTES: usize = 255;
+
+/// Checks the values of a new session.
+///
+/// # Errors
+/// Names the first invalid field.
+pub(crate) fn check_start(
+    request: StartRequest,
+    policy: &Policy,
+    now: Moment,
+) -> Result<NewSession, Problem> {
+    let factors = request.factors.unwrap_or_default();
+    json::check_count("factors", factors.len(), FACTORS_MAX)?;
+    let factors = factors
+        .into_iter()
+        .enumerate()
+        .map(|(at, entry)| factor(&format!("factors[{at}]"), entry, now))
+        .collect::<Result<Vec<_>, _>>()?;
+    if let Some(actor) = &request.actor {
+        actor.check(request.user_id.is_some(), !factors.is_empty())?;
+    }
+    if request.user_id.is_none() {
+        must_suit_a_visitor(&factors, request.visitor_token.is_some())?;
+    }
+    let is_plain_login =
+        request.user_id.is_some() && request.visitor_token.is_none() && request.actor.is_none();
+    if request.replaces_token.is_some() && !is_plain_login {
+        return Err(Problem::field(
+            "replaces_token is for a login; send it with user_id, and without visitor_token and actor",
+        ));
+    }
+    if request.id_token.is_some() && request.user_id.is_none() {
+        return Err(Problem::field(
+            "id_token is for a login; send it with user_id",
+        ));
+    }
+    let new = NewSession {
+        id_token: request.id_token,
+        user_id: request.user_id.map(user_id).transpose()?,
+        own_token: request
+            .session_token
+            .map(|text| own_token(&text))
+            .transpose()?,
+        visitor: request
+            .visitor_token
+            .map(|text| token_of("visitor_token", "the visitor's session", &text))
+            .transpose()?,
+        earlier: request
+            .replaces_token
+            .map(|text| token_of("replaces_token", "the earlier session", &text))
+            .transpose()?,
+        data: request
+            .data
+            .map(|text| data_text::decoded("data", &text, policy))
+            .transpose()?,
+        ttl_ms: lifetime(
+            "ttl_seconds",
+            request.ttl_seconds,
+            Some(policy.session_ttl_max_ms),
+        )?,
+        idle_timeout_ms: lifetime(
+            "idle_timeout_seconds",
+            request.idle_timeout_seconds,
+            policy.idle_timeout_max_ms,
+        )?,
+        attributes: attributes(&request.attributes.unwrap_or_default())?,
+        claims: claims(&request.claims.unwrap_or_default())?,
+        factors,
+        audience: request.audience.map(audience).transpose()?,
+    };
+    request.rounded.map_or(Ok(new), Err)
+}
+
+/// The session to start.
+// A client can send `Object` as raw text, so that no long number is rounded before the node sees it.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct StartRequest<Object = Map<String, Value>> {
+    /// The user, up to 255 bytes. Without it, the session belongs to a visitor, for example to keep
+    /// a basket until the login.
+    ///
+    /// A visitor's session has no JWT. It lives for `visitor_ttl_seconds` of the policy at most,
+    /// even if you ask for more. `authenticate` accepts it; `forward-auth` and `introspect` do not.
+    #[schemars(length(min = 1, max = 255))]
+    pub user_id: Option<String>,
+    /// A token of your own, such as the session id of your web framework: 20 to 256 visible ASCII
+    /// characters, drawn at random. By default, Curfew makes one.
+    ///
+    /// Your token can stand wherever a session token can. It must not begin with `cft_`, `cfk_` or
+    /// `ses_`. If another active session has it, the response is 409 `session_token_taken`. After
+    /// the end of that session, you can use it again.
+    #[schemars(length(min = OWN_TOKEN_CHARS_MIN, max = OWN_TOKEN_CHARS_MAX))]
+    pub session_token: Option<String>,
+    /// The session token of the visitor who logs in. That session ends in the same write. Its data
+    /// goes on in the new session, unless you send `data`. If the visitor's session has ended
+    /// before, the new session starts without its data.
+    pub visitor_token: Option<String>,
+    /// The session token of the browser's earlier login. That session ends in the same write, and
+    /// does not count for the limit of sessions. If the node refuses the start, that session goes
+    /// on. An unknown or ended session is no error.
+    ///
+    /// The API key also needs the scope `sessions:revoke`, and the audit log records the call.
+    /// While a member runs an earlier release, the response is 400.
+    // A node of an earlier release refuses the member, even with `null`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaces_token: Option<String>,
+    /// The ID token of the login at your provider, which your application has checked. A logout at
+    /// the provider then ends the session. The node does not store the token.
+    ///
+    /// The response is 400 if `iss` and `aud` are those of no provider of your application, or the
+    /// token is older than an hour. It is 409 `logged_out_at_provider` if the logout came first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id_token: Option<String>,
+    /// The lifetime. The policy has the default and the cap.
+    #[schemars(range(min = 1))]
+    pub ttl_seconds: Option<u64>,
+    /// The idle time-out. The policy has the default and the cap.
+    #[schemars(range(min = 1))]
+    pub idle_timeout_seconds: Option<u64>,
+    /// Data that your application stores with the session, up to 4,096 bytes. JWTs do not have it.
+    pub attributes: Option<Object>,
+    /// Claims for each JWT, up to 4,096 bytes. The node refuses names that JWTs use themselves.
+    pub claims: Option<Object>,
+    /// The factors that your application has verified, at most 16.
+    pub factors: Option<Vec<FactorRequest>>,
+    /// The services that the JWTs are for. The default is the audience of the cluster. The sessions
+    /// of an added application always have its audience, and no other.
+    #[schemars(length(min = 1, max = AUDIENCE_MAX))]
+    pub audience: Option<Vec<String>>,
+    /// Bytes that your application stores beside the session, in Base64. The policy's
+    /// `session_data_max_bytes` limits them.
+    #[schemars(extend("contentEncoding" = "base64"))]
+    pub data: Option<String>,
+    /// A staff member who acts as the user, to see what the user sees. Your application decides
+    /// whether the staff member may do that. The session shows `actor` in each response. Its JWT
+    /// has the staff member's user id as `act.sub` (RFC 8693), so your services can refuse what
+    /// only the user may do.
+    ///
+    /// The session lives for an hour at most. It ends with the staff member's own session, whatever
+    /// ends that one: a revocation, a newer login, the expiry or the idle time-out.
+    ///
+    /// It does not count for the limit of sessions per user. It has no factors, so it does not
+    /// reach `aal2`. It cannot list or end the user's devices, but the user sees it among them. The
+    /// audit log records the start, with the reason. A cluster has at most 1,000 such sessions at a
+    /// time.
+    pub actor: Option<ActorRequest>,
+    /// The error for an integer that was rounded. It is reported after all other errors.
+    #[serde(skip)]
+    pub rounded: Option<Problem>,
+}
+
+impl StartRequest {
+    /// Reads the body.
+    ///
+    /// # Errors
+    /// Names the member that is unknown or has another type.
+    pub(crate) fn read(mut body: JsonObject) -> Result<Self, Problem> {
+        let rounded = body.take_rounded();
+        Ok(Self {
+            rounded,
+            ..body.read()?
+        })
+    }
+
+    /// The session token that the application has chosen.
+    pub(super) fn own_token(&self) -> Option<&str> {
+        self.session_token.as_deref()
+    }
+
+    /// The staff member who acts, and the user.
+    pub(super) fn actor(&self) -> Option<(&ActorRequest, &str)> {
+        self.actor.as_ref().zip(self.user_id.as_deref())
+    }
+}
+
+fn own_token(text: &str) -> Result<TokenHash, Problem> {
+    hash_of_own(text).map_err(|error| Problem::field(format!("session_token {error}")))
+}
+
+fn token_of(member: &str, session: &str, text: &str) -> Result<TokenHash, Problem> {
+    match SessionCredential::token(text) {
+        Ok(SessionCredential::Token(token)) => Ok(token),
+        _ => Err(Problem::field(format!(
+            "{member} must be the session token of {session}"
+        ))),
+    }
+}
+
+/// Checks the members that only a session with a user can have.
+fn must_suit_a_visitor(factors: &[Factor], names_visitor: bool) -> Result<(), Problem> {
+    if names_visitor {
+        Err(Problem::field(
+            "visitor_token is for a login; send user_id too, or leave it out",
+        ))
+    } else if factors.is_empty() {
+        Ok(())
+    } else {
+        Err(Problem::field(
+            "factors are of a user; send user_id too, or leave them out",
+        ))
+    }
+}
+
+/// A factor with which the user has authenticated.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FactorRequest {
+    /// The method, such as `pwd` or `otp`.
+    #[schemars(length(min = 1, max = METHOD_MAX_CHARS))]
+    pub method: String,
+    /// When your application verified the factor. The default is now.
+    pub at: Option<DateTime>,
+}
+
+/// An assurance level.
+#[derive(Clone, Copy, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum AcrName {
+    Aal1,
+    Aal2,
+    Aal3,
+}
+
+impl From<AcrName> for Acr {
+    fn from(name: AcrName) -> Self {
+        match name {
+            AcrName::Aal1 => Self::Aal1,
+            AcrName::Aal2 => Self::Aal2,
+            AcrName::Aal3 => Self::Aal3,
+        }
+    }
+}
+
+/// Checks a user id.
+///
+/// # Errors
+/// Says which rule is broken.
+pub(crate) fn user_id(text: String) -> Result<String, Problem> {
+    check_user_id(&text).map_err(|error| Problem::field(error.to_string()))?;
+    Ok(text)
+}
+
+/// Checks a lifetime and converts it from seconds to milliseconds.
+///
+/// # Errors
+/// [`curfew_service::error::Kind::AbovePolicyCap`] that says what the cap is; a field error for 0.
+pub(crate) fn lifetime(
+    member: &str,
+    seconds: Option<u64>,
+    cap_ms: Option<u64>,
+) -> Result<Option<u64>, Problem> {
+    let Some(seconds) = seconds else {
+        return Ok(None);
+    };
+    if seconds == 0 {
+        return Err(Problem::field(format!("{member} must be at least 1")));
+    }
+    let ms = seconds.saturating_mul(1000);
+    match cap_ms {
+        Some(cap) if ms > cap => Err(above_cap(member, cap)),
+        _ => Ok(Some(ms)),
+    }
+}
+
+/// Checks one factor. It counts as verified now if it has no time, or a time slightly in the
+/// future.
+///
+/// # Errors
+/// Names the invalid field.
+pub(crate) fn factor(name: &str, entry: FactorRequest, now: Moment) -> Result<Factor, Problem> {
+    let FactorRequest { method, at } = entry;
+    if !is_method(&method) {
+        return Err(Problem::field(format!(
+            "{name}.method must be 1 to {METHOD_MAX_CHARS} visible ASCII characters"
+        )));
+    }
+    let at = at.map_or(now, |DateTime(at)| at);
+    if at > now.plus_ms(FACTOR_AHEAD_MAX_MS) {
+        return Err(Problem::field(format!(
+            "{name}.at must not be in the future; cluster time is {now}"
+        )));
+    }
+    Ok(Factor {
+        method,
+        at: at.min(now),
+    })
+}
+
+fn audience(entries: Vec<String>) -> Result<Vec<String>, Problem> {
+    json::check_count("audience", entries.len(), AUDIENCE_MAX)?;
+    if entries.is_empty() {
+        return Err(Problem::field(
+            "audience must have at least one entry; leave it out to use the default",
+        ));
+    }
+    for (at, entry) in entries.iter().enumerate() {
+        if !(1..=AUDIENCE_ENTRY_MAX_BYTES).contains(&entry.len())
+            || entry.chars().any(char::is_control)
+        {
+            return Err(Problem::field(format!(
+                "audience[{at}] must be 1 to {AUDIENCE_ENTRY_MAX_BYTES} bytes without control characters"
+            )));
+        }
+    }
+    Ok(entries)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use curfew_base::tokens;
+    use curfew_core::domain::Blob;
+    use curfew_core::domain::Preset;
+    use curfew_service::error::Kind;
+    use curfew_service::sessions::fields::*;
+    use proptest::prelude::*;
+    use serde_json::json;
+
+    const NOW: Moment = Moment(1_767_261_600_000);
+
+    fn read_under(policy: &Policy, body: &Value) -> Result<NewSession, Problem> {
+        check_start(
+            StartRequest::read(json::parse_object(body.to_string().as_bytes())?)?,
+            policy,
+            NOW,
+        )
+    }
+
+    fn read(body: &Value) -> Result<NewSession, Problem> {
+        read_under(&Policy::default(), body)
+    }
+
+    fn refused(body: &Value) -> (Kind, String) {
+        let problem = read(body)
+            .map(drop)
+            .expect_err(&format!("{body} was accepted"));
+        (problem.kind(), problem.detail().to_owned())
+    }
+
+    #[test]
+    fn every_member_may_be_absent() {
+        let policy = Policy::preset(Preset::Aal2);
+        let new = read_under(&policy, &json!({"user_id": "user-123"})).expect("enough");
+        assert_eq!((new.ttl_ms, new.idle_timeout_ms), (None, None));
+        assert_eq!(
+            (new.attributes.as_str(), new.claims.as_str(), new.audience),
+            ("{}", "{}", None)
+        );
+        let visitor = read(&json!({})).expect("a visitor");
+        assert_eq!((visitor.user_id, visitor.own_token), (None, None));
+    }
+
+    #[test]
+    fn visitor_has_no_factors_and_no_other_visitor() {
+        let token = "k7Qm2xZp9LwR4tYv8BnC";
+        for (body, names) in [
+            (json!({"factors": [{"method": "pwd"}]}), "factors"),
+            (json!({"visitor_token": token}), "user_id"),
+            (json!({"replaces_token": token}), "user_id"),
+            (
+                json!({"user_id": "u", "replaces_token": "short"}),
+                "replaces_token",
+            ),
+            (
+                json!({"user_id": "u", "visitor_token": "short"}),
+                "visitor_token",
+            ),
+            (json!({"session_token": "short"}), "20 to 256"),
+            (json!({"data": "?"}), "Base64"),
+        ] {
+            let (kind, detail) = refused(&body);
+            assert!(
+                kind == Kind::InvalidField && detail.contains(names),
+                "{body}: {detail}"
+            );
+        }
+    }
+
+    #[test]
+    fn data_is_bounded_by_the_policy() {
+        let policy = Policy {
+            session_data_max_bytes: 4,
+            ..Policy::default()
+        };
+        let data = |text: &str| read_under(&policy, &json!({ "data": text })).map(|new| new.data);
+        assert_eq!(data("AAECAw").unwrap(), data("AAECAw==").unwrap());
+        assert_eq!(data("").unwrap(), Some(Blob::default()));
+        let refused = data("AAECAwQ=").unwrap_err();
+        assert!(refused.detail().contains("session_data_max_bytes"));
+    }
+
+    #[test]
+    fn every_member_is_accepted() {
+        let new = read(
+            &json!({"user_id": "u", "ttl_seconds": 60, "idle_timeout_seconds": 30, "attributes": {"b": 1, "a": "x"},
+            "factors": [{"method": "pwd", "at": "2026-01-01T10:00:05.000Z"}], "claims": {"role": "admin"}, "audience": ["billing"]}),
+        );
+        let new = new.expect("the example of the contract");
+        assert_eq!(
+            (new.ttl_ms, new.idle_timeout_ms, new.attributes.as_str()),
+            (Some(60_000), Some(30_000), r#"{"a":"x","b":1}"#)
+        );
+        assert_eq!(
+            new.factors,
+            [Factor {
+                method: "pwd".to_owned(),
+                at: NOW
+            }],
+            "by a clock that is ahead"
+        );
+        assert_eq!(
+            (new.claims.as_str(), new.audience),
+            (r#"{"role":"admin"}"#, Some(vec!["billing".to_owned()]))
+        );
+        let new = read(&json!({"user_id": "u", "factors": [{"method": "otp"}]}))
+            .expect("verified just now");
+        assert_eq!(
+            new.factors,
+            [Factor {
+                method: "otp".to_owned(),
+                at: NOW
+            }]
+        );
+    }
+
+    #[test]
+    fn every_bound_is_kept_to_the_last_byte() {
+        // (the largest value that is allowed, one that is too large, what the error contains)
+        let of = |member: &str, value: Value| json!({"user_id": "u", member: value});
+        let factor = |method: &str, at: &str| json!([{"method": method, "at": at}]);
+        let past = "2026-01-01T00:00:00.000Z";
+        let many = |count: usize| Value::from(vec![json!({"method": "pwd", "at": past}); count]);
+        let nested = |depth: usize| (1..depth).fold(json!({}), |inner, _| json!({"a": inner}));
+        let bounds = [
+            (
+                json!({"user_id": "u".repeat(255)}),
+                json!({"user_id": "u".repeat(256)}),
+                "255",
+            ),
+            (
+                of("attributes", json!({"a": "x".repeat(4088)})),
+                of("attributes", json!({"a": "x".repeat(4089)})),
+                "4096",
+            ),
+            (
+                of("claims", json!({"a": "x".repeat(4088)})),
+                of("claims", json!({"a": "x".repeat(4089)})),
+                "4096",
+            ),
+            (
+                of("attributes", nested(16)),
+                of("attributes", nested(17)),
+                "16",
+            ),
+            (of("claims", nested(16)), of("claims", nested(17)), "16"),
+            (of("factors", many(16)), of("factors", many(17)), "16"),
+            (
+                of("factors", factor(&"m".repeat(64), past)),
+                of("factors", factor(&"m".repeat(65), past)),
+                "64",
+            ),
+            (
+                of("factors", factor("pwd", "2026-01-01T10:01:00.000Z")),
+                of("factors", factor("pwd", "2026-01-01T10:01:00.001Z")),
+                "future",
+            ),
+            (
+                of("audience", json!(vec!["a"; 16])),
+                of("audience", json!(vec!["a"; 17])),
+                "16",
+            ),
+            (
+                of("audience", json!(["a".repeat(255)])),
+                of("audience", json!(["a".repeat(256)])),
+                "255",
+            ),
+            (
+                of("ttl_seconds", json!(2_592_000)),
+                of("ttl_seconds", json!(2_592_001)),
+                "2592000",
+            ),
+        ];
+        for (allowed, beyond, says) in bounds {
+            assert!(read(&allowed).is_ok(), "{allowed} was refused");
+            let (_, detail) = refused(&beyond);
+            assert!(detail.contains(says), "{detail:?} does not say {says}");
+        }
+    }
+
+    #[test]
+    fn value_above_policy_cap_has_own_error() {
+        let policy = Policy::preset(Preset::Aal3);
+        let kind = |member: &str, value: u64| {
+            read_under(&policy, &json!({"user_id": "u", member: value}))
+                .map_err(|p| (p.kind(), p.detail().to_owned()))
+        };
+        let (code, detail) = kind("ttl_seconds", 43_201).map(drop).expect_err("above");
+        assert!(
+            code == Kind::AbovePolicyCap
+                && detail.contains("ttl_seconds")
+                && detail.contains("43200")
+        );
+        assert_eq!(
+            kind("idle_timeout_seconds", 901)
+                .map(drop)
+                .expect_err("above")
+                .0,
+            Kind::AbovePolicyCap
+        );
+        assert!(kind("idle_timeout_seconds", 900).is_ok());
+        assert_eq!(
+            kind("ttl_seconds", u64::MAX)
+                .map(drop)
+                .expect_err("above")
+                .0,
+            Kind::AbovePolicyCap
+        );
+        assert_eq!(
+            kind("ttl_seconds", 0).map(drop).expect_err("nothing").0,
+            Kind::InvalidField
+        );
+    }
+
+    #[test]
+    fn error_names_the_field() {
+        let past = "2026-01-01T00:00:00.000Z";
+        for (body, names) in [
+            (json!({"user_id": 7}), "user_id"),
+            (json!({"user_id": ""}), "user_id"),
+            (json!({"user_id": "a\u{7}b"}), "user_id"),
+            (json!({"user_id": "u", "ttl_seconds": "1"}), "ttl_seconds"),
+            (json!({"user_id": "u", "ttl_seconds": -1}), "ttl_seconds"),
+            (json!({"user_id": "u", "ttl_seconds": 1.5}), "ttl_seconds"),
+            (json!({"user_id": "u", "attributes": []}), "attributes"),
+            (
+                json!({"user_id": "u", "factors": [{"method": "pwd", "at": past}, {"at": past}]}),
+                "factors[1].method",
+            ),
+            (
+                json!({"user_id": "u", "factors": [{"method": "p w", "at": past}]}),
+                "factors[0].method",
+            ),
+            (
+                json!({"user_id": "u", "factors": [{"method": "pwd", "at": 7}]}),
+                "factors[0].at",
+            ),
+            (json!({"user_id": "u", "factors": [7]}), "factors[0]"),
+            (
+                json!({"user_id": "u", "claims": {"iss": "me"}}),
+                "claims.iss",
+            ),
+            (json!({"user_id": "u", "audience": []}), "audience"),
+            (
+                json!({"user_id": "u", "audience": ["a", ""]}),
+                "audience[1]",
+            ),
+        ] {
+            let (kind, detail) = refused(&body);
+            assert!(
+                kind == Kind::InvalidField && detail.contains(names),
+                "{body}: {detail:?} does not name {names}"
+            );
+        }
+        let unknown = refused(&json!({"user_id": "u", "ttl": 1}));
+        assert_eq!(
+            (unknown.0, unknown.1.as_str()),
+            (Kind::UnknownField, "the member ttl is not known")
+        );
+        let unknown =
+            refused(&json!({"user_id": "u", "factors": [{"method": "pwd", "at": past, "id": 1}]}));
+        assert_eq!(unknown.1, "the member factors[0].id is not known");
+    }
+
+    #[test]
+    fn no_registered_claim_can_be_shadowed() {
+        for reserved in tokens::RESERVED_CLAIMS {
+            assert!(
+                refused(&json!({"user_id": "u", "claims": {*reserved: 1}}))
+                    .1
+                    .contains(reserved),
+                "{reserved}"
+            );
+        }
+    }
+
+    /// The examples of RFC 7396, appendix A, that patch an object with an object.
+    #[test]
+    fn patches_merge_as_the_rfc_says() {
+        for (target, patch, result) in [
+            (json!({"a": "b"}), json!({"a": "c"}), json!({"a": "c"})),
+            (
+                json!({"a": "b"}),
+                json!({"b": "c"}),
+                json!({"a": "b", "b": "c"}),
+            ),
+            (json!({"a": "b"}), json!({"a": null}), json!({})),
+            (
+                json!({"a": "b", "b": "c"}),
+                json!({"a": null}),
+                json!({"b": "c"}),
+            ),
+            (json!({"a": ["b"]}), json!({"a": "c"}), json!({"a": "c"})),
+            (json!({"a": "c"}), json!({"a": ["b"]}), json!({"a": ["b"]})),
+            (
+                json!({"a": {"b": "c"}}),
+                json!({"a": {"b": "d", "c": null}}),
+                json!({"a": {"b": "d"}}),
+            ),
+            (
+                json!({"a": [{"b": "c"}]}),
+                json!({"a": [1]}),
+                json!({"a": [1]}),
+            ),
+            (
+                json!({"e": null}),
+                json!({"a": 1}),
+                json!({"e": null, "a": 1}),
+            ),
+            (
+                json!({}),
+                json!({"a": {"bb": {"ccc": null}}}),
+                json!({"a": {"bb": {}}}),
+            ),
+        ] {
+            let (Value::Object(mut target), Value::Object(patch)) = (target, patch) else {
+                panic!("objects")
+            };
+            merge(&mut target, patch);
+            assert_eq!(Value::Object(target), result);
+        }
+    }
+
+    /// The stored claims of a session that is started with `number` deep inside its claims.
+    fn claims_with(number: &str) -> Result<String, Problem> {
+        let body = format!(r#"{{"user_id":"u","claims":{{"a":[{{"n":{number}}}]}}}}"#);
+        check_start(
+            StartRequest::read(json::parse_object(body.as_bytes())?)?,
+            &Policy::default(),
+            NOW,
+        )
+        .map(|new| new.claims)
+    }
+
+    #[test]
+    fn large_integer_is_reported_last() {
+        let kind = |body: &str| {
+            json::parse_object(body.as_bytes())
+                .and_then(StartRequest::read)
+                .and_then(|body| check_start(body, &Policy::default(), NOW))
+                .map(drop)
+                .unwrap_err()
+                .kind()
+        };
+        assert_eq!(
+            kind(r#"{"user_id":"u","claims":{"n":12345678901234567890123}}"#),
+            Kind::InvalidField
+        );
+        assert_eq!(
+            kind(r#"{"user_id":"u","claims":{"n":12345678901234567890123},"ttl":1}"#),
+            Kind::UnknownField
+        );
+        assert_eq!(
+            kind(
+                r#"{"user_id":"u","claims":{"n":12345678901234567890123},"ttl_seconds":99999999}"#
+            ),
+            Kind::AbovePolicyCap
+        );
+    }
+
+    proptest! {
+        #[test]
+        fn no_start_makes_reading_panic(user in ".*", ttl: u64, method in ".*", at in ".*", audience in proptest::collection::vec(".*", 0..3)) {
+            let _ = read(&json!({"user_id": user, "ttl_seconds": ttl, "factors": [{"method": method, "at": at}], "audience": audience}));
+        }
+
+        /// The integer goes through the start, a patch of another claim, and the payload of a JWT.
+        #[test]
+        fn integer_stays_the_same_or_is_refused(number in "0|-?[1-9][0-9]{0,24}") {
+            let claims = match claims_with(&number) {
+                Ok(claims) => claims,
+                Err(problem) => {
+                    let message = format!("claims.a[0].n must not be {number}: an integer has at most 64 bits; send it as a string");
+                    prop_assert_eq!(problem.detail(), message);
+                    prop_assert!(number.parse::<i64>().is_err() && number.parse::<u64>().is_err());
+                    return Ok(());
+                }
+            };
+            prop_assert_eq!(&claims, &format!(r#"{{"a":[{{"n":{number}}}]}}"#));
+            let mut patched: Map<String, Value> = serde_json::from_str(&claims).unwrap();
+            merge(&mut patched, Map::from_iter([("b".to_owned(), json!(1))]));
+            patched.remove("b");
+            prop_assert_eq!(super::claims(&patched).unwrap(), claims.clone());
+            let signed = curfew_verifier::jwt::object(claims.as_bytes(), OBJECT_DEPTH_MAX).unwrap();
+            prop_assert_eq!(Value::Object(signed).to_string(), claims);
+        }
+    }
+}

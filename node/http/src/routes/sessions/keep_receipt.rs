@@ -1,0 +1,185 @@
+//! Writes the receipt of a confirmed revocation into the replicated state. The response does not
+//! wait for that write, and never fails because of it.
+
+use super::device::DeviceFacts;
+use crate::request::call::Call;
+use crate::request::confirm::ConfirmResult;
+use crate::request::context::ApiContext;
+use curfew_base::clock::{BootTime, wait};
+use curfew_base::dice;
+use curfew_consensus::raft::Cluster;
+use curfew_core::codec::{self, RECEIPTS_LEVEL};
+use curfew_core::command::Command;
+use curfew_core::domain::{
+    LogIndex, Position, Receipt, ReceiptDevice, ReceiptScope, Revoked, Session, SessionId,
+    TokenHash,
+};
+use curfew_service::write::AppliedWrite;
+use curfew_state::{RECEIPT_MAX_BYTES, State};
+use std::sync::Arc;
+use std::time::Duration;
+
+const LOG_TARGET: &str = "curfew_api::sessions::keep_receipt";
+
+/// The most characters of each text about the device.
+const TEXT_CHARS_MAX: usize = 128;
+/// The lengths to which the lists of a receipt are cut, one after the other, until it fits.
+const LIST_LENGTHS: [usize; 4] = [usize::MAX, 16, 4, 0];
+/// How often the write is tried. The tries outlast an election.
+const TRIES_MAX: usize = 5;
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// What the caller of a revocation has selected, and why.
+pub(super) struct Subject {
+    pub(super) target: Target,
+    pub(super) reason: Option<String>,
+}
+
+/// The sessions that a revocation selects.
+pub(super) enum Target {
+    Id(SessionId),
+    Token(TokenHash),
+    User(String),
+    Application(String),
+    All,
+}
+
+/// What is known of a receipt before the confirmation.
+pub(super) struct ReceiptDraft {
+    shared: Arc<ApiContext>,
+    started: BootTime,
+    is_on_admin: bool,
+    by: String,
+    /// The application to whose sessions the caller is restricted.
+    own_application: Option<String>,
+    subject: Subject,
+    index: LogIndex,
+    first_index: LogIndex,
+    sessions: u64,
+}
+
+impl ReceiptDraft {
+    /// `None` if the revocation has ended no session.
+    pub(super) fn new(call: &Call, written: &AppliedWrite, subject: Subject) -> Option<Self> {
+        Some(Self {
+            sessions: written.count.filter(|count| *count > 0)?,
+            shared: call.shared.clone(),
+            started: call.started,
+            is_on_admin: call.is_on_admin,
+            by: call.caller.name().to_owned(),
+            own_application: call.caller.own_sessions_only().map(str::to_owned),
+            subject,
+            index: written.index,
+            first_index: written.first_index.unwrap_or(written.index),
+        })
+    }
+
+    /// Begins to write the receipt. Returns its position; `None` if the cluster will keep none.
+    pub(super) fn keep(self, result: &ConfirmResult) -> Option<Position> {
+        let shared = self.shared.clone();
+        let receipt = {
+            let state = shared.cluster.view().read();
+            let facts = state
+                .cluster()
+                .filter(|facts| facts.format_level >= RECEIPTS_LEVEL)?;
+            let position = Position {
+                cluster: facts.cluster_id,
+                index: self.index,
+            };
+            // This request is a retry.
+            if state.receipt(position).is_some() {
+                return Some(position);
+            }
+            if !shared
+                .receipt_quota
+                .take(self.is_on_admin, shared.clock.boot())
+            {
+                return None;
+            }
+            self.receipt(&state, position)
+        };
+        let receipt = with_result(receipt, result.clone())?;
+        let position = receipt.position();
+        actix_web::rt::spawn(write(shared.cluster.clone(), receipt));
+        Some(position)
+    }
+
+    /// The receipt without the result of the confirmation.
+    fn receipt(self, state: &State, Position { cluster, index }: Position) -> Receipt {
+        let Subject { target, reason } = self.subject;
+        let (scope, session, user_id, application) = match target {
+            Target::Id(id) => (ReceiptScope::Session(()), state.session(&id), None, None),
+            Target::Token(token) => {
+                // Another session may have started under the same token since.
+                let session = state.sessions_by_token(&token).find(|it| it.rev < index);
+                (ReceiptScope::Session(()), session, None, None)
+            }
+            Target::User(id) => (ReceiptScope::User(()), None, Some(id), self.own_application),
+            Target::Application(name) => (ReceiptScope::Application(()), None, None, Some(name)),
+            Target::All => (ReceiptScope::All(()), None, None, None),
+        };
+        let entry = state
+            .last_revocation_upto(index)
+            .filter(|entry| entry.index == index);
+        Receipt {
+            cluster,
+            index,
+            first_index: self.first_index,
+            at: entry.map_or_else(|| state.last_at(), |entry| entry.at),
+            node_id: self.shared.cluster.node_id(),
+            is_of_admin: self.is_on_admin,
+            revoked: Revoked {
+                by: self.by,
+                reason,
+            },
+            sessions: self.sessions,
+            scope,
+            user_id: user_id.or_else(|| session.as_ref()?.user_id.clone()),
+            application: application.or_else(|| Some(session.as_ref()?.client_id.clone())),
+            device: session.as_deref().map(device),
+            elapsed_ms: self.shared.clock.boot().ms_since(self.started),
+            confirmed: String::new(),
+            nodes: String::new(),
+        }
+    }
+}
+
+fn device(session: &Session) -> ReceiptDevice {
+    let facts = DeviceFacts::from_session(session);
+    let cut = |text: Option<String>| text.map(|text| text.chars().take(TEXT_CHARS_MAX).collect());
+    ReceiptDevice {
+        session_id: session.id,
+        name: cut(facts.name),
+        browser: cut(facts.browser),
+        system: cut(facts.system),
+        ip_address: cut(facts.ip_address),
+        place: cut(facts.place),
+    }
+}
+
+/// Adds the result of the confirmation; `None` if even its shortest form is too large.
+fn with_result(mut receipt: Receipt, mut result: ConfirmResult) -> Option<Receipt> {
+    for most in LIST_LENGTHS {
+        result.shorten(most);
+        receipt.confirmed = serde_json::to_string(&result.confirmed).ok()?;
+        receipt.nodes = serde_json::to_string(&result.nodes).ok()?;
+        if codec::encode(&receipt).len() <= RECEIPT_MAX_BYTES {
+            return Some(receipt);
+        }
+    }
+    None
+}
+
+async fn write(cluster: Cluster, receipt: Receipt) {
+    let index = receipt.index;
+    let command = Command::KeepReceipt(Box::new(receipt));
+    for tries in 1..=TRIES_MAX {
+        match cluster.propose(dice::command_id(), command.clone()).await {
+            Ok(_) => return,
+            Err(error) if tries == TRIES_MAX => {
+                tracing::warn!(target: LOG_TARGET, %error, index, "the receipt of a revocation was not stored");
+            }
+            Err(_) => wait::sleep(PAUSE).await,
+        }
+    }
+}

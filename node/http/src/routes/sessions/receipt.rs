@@ -1,0 +1,49 @@
+//! Who has heard of a change that applies at once.
+
+use crate::request::call::Call;
+use crate::request::confirm::{ConfirmLevel, Confirmation};
+use crate::request::position;
+use curfew_core::domain::LogIndex;
+use curfew_service::error::Problem;
+use curfew_service::write::AppliedWrite;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Who has heard of a change that applies at once.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ChangeReceipt {
+    pub index: LogIndex,
+    pub position: String,
+    /// Which nodes and verifiers have acknowledged the change; only with `confirm`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub confirmed: Option<Confirmation>,
+    /// The number of verifiers of earlier releases. They accept the JWTs from before the change
+    /// until these expire. `null` if a node did not answer.
+    pub older_verifiers: Option<u64>,
+    pub elapsed_ms: u64,
+}
+
+impl ChangeReceipt {
+    /// Waits as long as the caller wants, and counts the verifiers of earlier releases.
+    ///
+    /// # Errors
+    /// As [`ConfirmLevel::wait`].
+    pub(super) async fn wait(
+        call: &Call,
+        written: &mut AppliedWrite,
+        confirm: ConfirmLevel,
+    ) -> Result<Self, Problem> {
+        let index = written.index;
+        let (confirmed, older_verifiers) = tokio::join!(
+            confirm.wait(call, written),
+            call.shared.cluster.older_verifiers()
+        );
+        Ok(Self {
+            index,
+            position: position::at(&call.shared, index)?.to_string(),
+            confirmed: confirmed?.map(|confirmed| confirmed.without(older_verifiers.unwrap_or(0))),
+            older_verifiers,
+            elapsed_ms: call.shared.clock.boot().ms_since(call.started),
+        })
+    }
+}

@@ -1,0 +1,421 @@
+//! Sessions as the API shows them.
+
+use super::actor::ActorShape;
+use super::data_text;
+use super::receipt::ChangeReceipt;
+use actix_web::http::header::ContentType;
+use actix_web::{HttpResponse, HttpResponseBuilder};
+use bytes::Bytes;
+use curfew_base::as_text::AsText;
+use curfew_base::tokens::Minted;
+use curfew_core::domain::{
+    Cause, Ending, Factor, LogIndex, Moment, Session, SessionId, SessionStatus,
+};
+use curfew_service::error::{Kind, Problem};
+use curfew_state::SessionData;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use serde_json::{Map, Value};
+use std::borrow::Cow;
+use std::io::Write as _;
+
+/// The reason in a session that ended to make room for a newer one.
+const EVICTED: &str = "session limit";
+
+/// The capacity that a response without its JWT needs for most sessions, bytes.
+const BODY_BYTES: usize = 640;
+
+/// A session, and its new credentials if there are any.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct SessionAnswer<'a> {
+    pub session: SessionShape<'a>,
+    /// Only after a start, and after a new factor has replaced the token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub session_token: Option<String>,
+    /// Absent for the session of a visitor.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub session_jwt: Option<Cow<'a, str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub jwt_expires_at: Option<AsText<Moment>>,
+    /// The data beside the session, in Base64. Only if the request asks for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data: Option<String>,
+    /// The version of `data`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data_version: Option<u64>,
+    /// Only for a change that applies at once.
+    #[serde(flatten, skip_serializing_if = "Option::is_none")]
+    pub receipt: Option<ChangeReceipt>,
+}
+
+impl<'a> SessionAnswer<'a> {
+    /// A response without credentials.
+    pub(crate) fn new(session: &'a Session, status: &'a SessionStatus) -> Result<Self, Problem> {
+        Ok(Self {
+            session: SessionShape::new(session, status)?,
+            session_token: None,
+            session_jwt: None,
+            jwt_expires_at: None,
+            data: None,
+            data_version: None,
+            receipt: None,
+        })
+    }
+
+    /// Adds a new session token. Only a retry of the same request shows it again.
+    pub(crate) fn with_token(self, token: String) -> Self {
+        Self {
+            session_token: Some(token),
+            ..self
+        }
+    }
+
+    /// Adds the data beside the session.
+    pub(super) fn with_data(self, data: &SessionData) -> Self {
+        Self {
+            data: Some(data_text::encoded(&data.data)),
+            data_version: Some(data.version),
+            ..self
+        }
+    }
+
+    /// Adds who has heard of a change that applies at once.
+    pub(super) fn with_receipt(self, receipt: ChangeReceipt) -> Self {
+        Self {
+            receipt: Some(receipt),
+            ..self
+        }
+    }
+
+    /// Adds a JWT.
+    pub(crate) fn with_jwt(self, minted: &'a Minted) -> Self {
+        Self {
+            session_jwt: Some(Cow::Borrowed(&minted.jwt)),
+            jwt_expires_at: Some(AsText(minted.expires_at)),
+            ..self
+        }
+    }
+
+    /// The HTTP response.
+    ///
+    /// # Errors
+    /// As [`Self::body`].
+    pub(crate) fn respond(self, head: &mut HttpResponseBuilder) -> Result<HttpResponse, Problem> {
+        Ok(head.content_type(ContentType::json()).body(self.body()?))
+    }
+
+    /// The JSON text.
+    ///
+    /// # Errors
+    /// [`Kind::Internal`] if the session cannot be written as JSON.
+    pub(super) fn body(mut self) -> Result<Vec<u8>, Problem> {
+        // The JWT is by far the longest member, and JSON need not escape any of its characters. So
+        // it is copied behind the others.
+        let jwt = self.session_jwt.take().zip(self.jwt_expires_at.take());
+        let mut body =
+            Vec::with_capacity(BODY_BYTES + jwt.as_ref().map_or(0, |(jwt, _)| jwt.len()));
+        serde_json::to_writer(&mut body, &self).map_err(|_| unreadable())?;
+        if let Some((jwt, AsText(expires_at))) = jwt {
+            body.pop();
+            body.extend_from_slice(b",\"session_jwt\":\"");
+            body.extend_from_slice(jwt.as_bytes());
+            write!(body, "\",\"jwt_expires_at\":\"{expires_at}\"}}").map_err(|_| unreadable())?;
+        }
+        Ok(body)
+    }
+}
+
+/// A copy of the body of a [`SessionAnswer`], with the member `session_token`.
+pub(super) fn with_session_token(body: &[u8], token: &str) -> Vec<u8> {
+    const NAME: &[u8] = b",\"session_token\":";
+    let mut whole = Vec::with_capacity(body.len() + NAME.len() + token.len() + 2);
+    whole.extend_from_slice(body.strip_suffix(b"}").expect("the body is a JSON object"));
+    whole.extend_from_slice(NAME);
+    serde_json::to_writer(&mut whole, token).expect("a text can be written to memory");
+    whole.push(b'}');
+    whole
+}
+
+/// The body of the response to a valid credential. A visitor who has not logged in has no JWT.
+///
+/// # Errors
+/// [`Kind::Internal`] if the session cannot be written as JSON.
+pub(super) fn authenticated(
+    session: &Session,
+    minted: Option<&Minted>,
+    data: Option<&SessionData>,
+) -> Result<Bytes, Problem> {
+    let mut answer = SessionAnswer::new(session, &SessionStatus::Active)?;
+    if let Some(minted) = minted {
+        answer = answer.with_jwt(minted);
+    }
+    if let Some(data) = data {
+        answer = answer.with_data(data);
+    }
+    answer.body().map(Bytes::from)
+}
+
+fn unreadable() -> Problem {
+    Problem::new(
+        Kind::Internal,
+        "the record of the session cannot be written as JSON",
+    )
+}
+
+/// A session.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct SessionShape<'a> {
+    pub session_id: AsText<SessionId>,
+    /// `null`: the visitor has not logged in.
+    pub user_id: Option<Cow<'a, str>>,
+    /// `active`, `expired` or `revoked`.
+    pub status: Cow<'static, str>,
+    pub started_at: AsText<Moment>,
+    pub last_seen_at: AsText<Moment>,
+    pub expires_at: AsText<Moment>,
+    pub idle_expires_at: Option<AsText<Moment>>,
+    #[schemars(with = "Map<String, Value>")]
+    pub attributes: Cow<'a, RawValue>,
+    pub factors: Vec<FactorShape<'a>>,
+    #[schemars(with = "Map<String, Value>")]
+    pub claims: Cow<'a, RawValue>,
+    pub audience: Cow<'a, [String]>,
+    /// A staff member who acts as the user in this session.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub actor: Option<ActorShape<'a>>,
+    /// The version that `ETag` shows, for `If-Match`.
+    pub version: u64,
+    /// Only after the end of the session.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ended_at: Option<AsText<Moment>>,
+    /// Only if the session was revoked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revoked: Option<RevokedShape<'a>>,
+}
+
+impl<'a> SessionShape<'a> {
+    /// The session with the status `status`.
+    ///
+    /// # Errors
+    /// [`Kind::Internal`] if the record contains invalid JSON.
+    pub(crate) fn new(session: &'a Session, status: &'a SessionStatus) -> Result<Self, Problem> {
+        Ok(Self {
+            session_id: AsText(session.id),
+            user_id: session.user_id.as_deref().map(Cow::from),
+            status: status_name(status).into(),
+            started_at: AsText(session.started_at),
+            last_seen_at: AsText(session.last_seen_at),
+            expires_at: AsText(session.expires_at),
+            idle_expires_at: session.idle_expires_at().map(AsText),
+            attributes: Cow::Borrowed(raw(&session.attributes)?),
+            factors: session.factors.iter().map(FactorShape::new).collect(),
+            claims: Cow::Borrowed(raw(&session.claims)?),
+            audience: Cow::Borrowed(&session.audience),
+            actor: session.actor.as_ref().map(ActorShape::new),
+            version: session.version,
+            ended_at: ended_at(status).map(AsText),
+            revoked: revoked(status),
+        })
+    }
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct FactorShape<'a> {
+    pub method: Cow<'a, str>,
+    pub at: AsText<Moment>,
+}
+
+impl<'a> FactorShape<'a> {
+    fn new(factor: &'a Factor) -> Self {
+        Self {
+            method: Cow::Borrowed(&factor.method),
+            at: AsText(factor.at),
+        }
+    }
+}
+
+/// Who has revoked a session, and why.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct RevokedShape<'a> {
+    pub reason: Option<Cow<'a, str>>,
+    /// The name of the API key, or the id of a session. That is the newer session that took the
+    /// place of this one, the session with which the user ended it, or the staff member's session
+    /// with which it ended.
+    pub by: String,
+    pub at: AsText<Moment>,
+    /// The index of the log entry.
+    pub index: LogIndex,
+}
+
+/// The name of a session's status in the API.
+pub(crate) fn status_name(status: &SessionStatus) -> &'static str {
+    match status {
+        SessionStatus::Active => "active",
+        SessionStatus::Expired(_) => "expired",
+        SessionStatus::Ended(ending) => match ending.cause {
+            Cause::Expired(_) => "expired",
+            Cause::Revoked(_) | Cause::Evicted(_) => "revoked",
+        },
+    }
+}
+
+pub(super) fn ended_at(status: &SessionStatus) -> Option<Moment> {
+    match status {
+        SessionStatus::Active => None,
+        SessionStatus::Expired(deadline) => Some(deadline.at),
+        SessionStatus::Ended(ending) => Some(ending.at),
+    }
+}
+
+/// Who revoked the session, and why; `None` if it was not revoked.
+pub(crate) fn revoked(status: &SessionStatus) -> Option<RevokedShape<'_>> {
+    match status {
+        SessionStatus::Ended(ending) => revoked_by(ending),
+        SessionStatus::Active | SessionStatus::Expired(_) => None,
+    }
+}
+
+/// The same for an ending.
+pub(crate) fn revoked_by(Ending { at, index, cause }: &Ending) -> Option<RevokedShape<'_>> {
+    let (reason, by) = match cause {
+        Cause::Expired(_) => return None,
+        Cause::Revoked(revoked) => (revoked.reason.as_deref(), revoked.by.clone()),
+        Cause::Evicted(evicted) => (Some(EVICTED), evicted.by.to_string()),
+    };
+    Some(RevokedShape {
+        reason: reason.map(Cow::from),
+        by,
+        at: AsText(*at),
+        index: *index,
+    })
+}
+
+fn raw(text: &str) -> Result<&RawValue, Problem> {
+    serde_json::from_str(text)
+        .map_err(|_| Problem::new(Kind::Internal, "the record of the session cannot be read"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sample::session;
+    use curfew_base::tokens::SessionToken;
+    use curfew_core::domain::{Evicted, Expired, Revoked, SessionDeadline};
+    use serde_json::{Value, json};
+
+    fn shown(session: &Session, status: &SessionStatus) -> Value {
+        serde_json::to_value(SessionAnswer::new(session, status).expect("a readable record"))
+            .expect("a shape is JSON")
+    }
+
+    #[test]
+    fn active_session_has_the_documented_shape() {
+        let expected = json!({"session": {"session_id": "ses_AQEBAQEBAQEBAQEBAQEBAQ", "user_id": "user-123", "status": "active",
+            "started_at": "1970-01-01T00:00:01.000Z", "last_seen_at": "1970-01-01T00:00:02.000Z", "expires_at": "1970-01-01T01:00:01.000Z",
+            "idle_expires_at": "1970-01-01T00:10:02.000Z", "attributes": {"ip_address": "203.0.113.9"},
+            "factors": [{"method": "pwd", "at": "1970-01-01T00:00:00.500Z"}], "claims": {"role": "admin"}, "audience": ["billing"], "version": 1}});
+        assert_eq!(shown(&session(), &SessionStatus::Active), expected);
+        let without_idle = Session {
+            idle_timeout_ms: None,
+            ..session()
+        };
+        assert_eq!(
+            shown(&without_idle, &SessionStatus::Active)["session"]["idle_expires_at"],
+            Value::Null
+        );
+    }
+
+    #[test]
+    fn response_has_the_session_and_its_credentials() {
+        let (session, token) = (session(), SessionToken::from_bytes([7; 32]));
+        let minted = Minted {
+            jwt: "e30.e30.AA".into(),
+            issued_at: Moment(0),
+            expires_at: Moment(300_000),
+            kid: "k".into(),
+            version: 1,
+        };
+        let said = |answer: SessionAnswer<'_>| {
+            let response = answer
+                .respond(&mut HttpResponse::Created())
+                .expect("it can be said");
+            assert_eq!(
+                (
+                    response.status().as_u16(),
+                    response
+                        .headers()
+                        .get("content-type")
+                        .map(|it| it.as_bytes())
+                ),
+                (201, Some(&b"application/json"[..]))
+            );
+            let body = actix_web::body::MessageBody::try_into_bytes(response.into_body())
+                .expect("it is whole");
+            serde_json::from_slice::<Value>(&body).expect("JSON")
+        };
+        let answer =
+            || SessionAnswer::new(&session, &SessionStatus::Active).expect("a readable record");
+        let mut expected = shown(&session, &SessionStatus::Active);
+        assert_eq!(said(answer()), expected);
+        expected["session_jwt"] = json!("e30.e30.AA");
+        expected["jwt_expires_at"] = json!("1970-01-01T00:05:00.000Z");
+        assert_eq!(said(answer().with_jwt(&minted)), expected);
+        expected = serde_json::to_value(answer().with_jwt(&minted)).expect("JSON");
+        expected["session_token"] = json!(token.reveal());
+        assert_eq!(
+            said(answer().with_token(token.reveal()).with_jwt(&minted)),
+            expected
+        );
+    }
+
+    #[test]
+    fn an_ended_session_says_when_and_why() {
+        let ended = |cause| {
+            SessionStatus::Ended(Ending {
+                at: Moment(9_000),
+                index: 42,
+                cause,
+            })
+        };
+        let at = json!("1970-01-01T00:00:09.000Z");
+        let said = |status: &SessionStatus| {
+            let session = shown(&session(), status)["session"].take();
+            (
+                session["status"].clone(),
+                session["ended_at"].clone(),
+                session.get("revoked").cloned(),
+            )
+        };
+        let revoked = ended(Cause::Revoked(Revoked {
+            by: "root".to_owned(),
+            reason: Some("logout".to_owned()),
+        }));
+        assert_eq!(
+            said(&revoked),
+            (
+                json!("revoked"),
+                at.clone(),
+                Some(json!({"reason": "logout", "by": "root", "at": at, "index": 42}))
+            )
+        );
+        let (status, _, why) = said(&ended(Cause::Evicted(Evicted {
+            by: SessionId([3; 16]),
+        })));
+        assert_eq!(
+            (status, why.map(|why| why["reason"].clone())),
+            (json!("revoked"), Some(json!("session limit")))
+        );
+        assert_eq!(
+            said(&ended(Cause::Expired(Expired { idle: true }))),
+            (json!("expired"), at.clone(), None)
+        );
+        assert_eq!(
+            said(&SessionStatus::Expired(SessionDeadline {
+                at: Moment(9_000),
+                idle: false
+            })),
+            (json!("expired"), at, None)
+        );
+    }
+}

@@ -1,0 +1,73 @@
+//! Starts a session.
+
+use super::input::{StartRequest, check_start};
+use super::shape::{SessionAnswer, with_session_token};
+use crate::format::etag;
+use crate::request::call::{Call, HandlerResult, about};
+use crate::request::handler::{Unwritten, WriteRequest};
+use crate::request::kept_responses::{NewResponse, ResponseTerms};
+use actix_web::HttpResponse;
+use actix_web::http::header::{ContentType, ETAG, LOCATION};
+use bytes::Bytes;
+use curfew_base::tokens::SessionToken;
+use curfew_core::domain::{Moment, SessionStatus};
+use curfew_service::credential::SessionCredential;
+use curfew_service::error::Problem;
+use curfew_service::find::FoundSession;
+use curfew_service::sessions::start::StartRules;
+use curfew_service::write::AppliedWrite;
+
+/// `POST /v1/sessions`
+pub(crate) struct StartSession(StartRequest);
+
+impl WriteRequest for StartSession {
+    async fn read(call: &mut Call) -> Result<Self, Problem> {
+        let request = StartRequest::read(call.body_with_data("data").await?)?;
+        if let Some((actor, user_id)) = request.actor() {
+            call.service().audit_acting(user_id, &actor.reason, None);
+        }
+        Ok(Self(request))
+    }
+
+    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+        let rules = StartRules::current(&call.shared)?;
+        let new = check_start(self.0.clone(), &rules.policy, rules.now)?;
+        let actor = self.0.actor().map(|(actor, _)| actor.read()).transpose()?;
+        Ok(call.service().start(new, actor, &rules).await?)
+    }
+
+    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        let token = match self.0.own_token() {
+            Some(own) => own.to_owned(),
+            None => SessionToken::from_bytes(written.must_have_shown()?).reveal(),
+        };
+        let FoundSession { session, status } = written.session()?;
+        let terms = ResponseTerms::current(&call.shared.cluster.view().read());
+        let minted = call.service().first_jwt(&written)?;
+        let mut answer = SessionAnswer::new(session, status)?;
+        if let Some(minted) = &minted {
+            answer = answer.with_jwt(minted);
+        }
+        let without_token = Bytes::from(answer.body()?);
+        let body = with_session_token(&without_token, &token);
+        if minted.is_some() && matches!(status, SessionStatus::Active) {
+            // If the session token is presented soon, the response has the same JWT.
+            let credential = SessionCredential::token(&token)?;
+            let said = NewResponse {
+                credential: &credential.name(),
+                until: Moment(u64::MAX),
+                session,
+                minted: minted.as_ref(),
+                body: &without_token,
+            };
+            let state = call.shared.cluster.view().read();
+            call.shared.kept_responses.keep_new(&state, terms, &said);
+        }
+        let mut head = HttpResponse::Created();
+        head.insert_header((LOCATION, format!("/v1/sessions/{}", session.id)))
+            .insert_header((ETAG, etag::of_version(session.version)));
+        let mut response = head.content_type(ContentType::json()).body(body);
+        about(&mut response, &session.id.0);
+        Ok(response)
+    }
+}

@@ -1,0 +1,104 @@
+//! What a node answers while it starts: that it is alive, how far the start is, and that the client
+//! should ask another node.
+
+use crate::error_response::response_for;
+use crate::format::query::Query;
+use crate::request::call::HandlerResult;
+use crate::request::enter::{self, RequestIds, seal};
+use crate::request::idempotency::IDEMPOTENCY_KEY;
+use crate::request::route::PathRoutes;
+use crate::routes::health::{self, Condition};
+use actix_web::{HttpRequest, HttpResponse};
+use curfew_base::clock::Clock;
+use curfew_base::telemetry::Telemetry;
+use curfew_service::error::{Kind, Problem};
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// The progress of a node's start. All clones share it.
+#[derive(Clone)]
+pub struct StartProgress(Arc<Mutex<Box<dyn fmt::Display + Send>>>);
+
+impl StartProgress {
+    pub(crate) fn new() -> Self {
+        Self(Arc::new(Mutex::new(Box::new("starting"))))
+    }
+
+    /// Sets the current step. The text is made again for each response, so that a value may change.
+    pub fn set(&self, step: impl fmt::Display + Send + 'static) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Box::new(step);
+    }
+}
+
+impl fmt::Display for StartProgress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).fmt(f)
+    }
+}
+
+/// The facts from which the node answers requests before it is complete.
+pub(crate) struct Starting {
+    pub(crate) progress: StartProgress,
+    pub(crate) clock: Clock,
+    pub(crate) telemetry: Telemetry,
+    pub(crate) metrics_public: bool,
+}
+
+impl Starting {
+    /// Answers a request.
+    pub(crate) fn answer(&self, path: &PathRoutes, request: &HttpRequest) -> HttpResponse {
+        let started = self.clock.boot();
+        let trace = RequestIds::read(request.headers());
+        let mut response = self.route(path, request).unwrap_or_else(|problem| {
+            response_for(
+                &problem,
+                path.reader(request.method(), request.headers()),
+                &trace.request_id,
+            )
+        });
+        seal(&mut response, &trace.request_id);
+        enter::count(
+            path,
+            request.method(),
+            response.status().as_u16(),
+            self.clock.boot().us_since(started),
+        );
+        response
+    }
+
+    fn route(&self, path: &PathRoutes, request: &HttpRequest) -> HandlerResult {
+        let route = path.find(request.method())?;
+        let query = Query::parse(request.uri().query().unwrap_or_default(), route.parameters);
+        match route.pattern {
+            "/livez" => Ok(health::alive()),
+            "/readyz" => {
+                let started = Condition::needed(
+                    "started",
+                    Err(format!("this node is starting: {}", self.progress)),
+                );
+                Ok(health::readiness(
+                    &[started],
+                    query?.get("verbose").is_some(),
+                ))
+            }
+            // The API keys are in the state, which is not loaded yet.
+            "/metrics" if self.metrics_public => Ok(health::scraped(&self.telemetry)),
+            _ => {
+                let problem = Problem::new(
+                    Kind::NodeStale,
+                    format!(
+                        "this node is starting ({}); ask another node, or retry",
+                        self.progress
+                    ),
+                );
+                let is_keyed =
+                    route.effect.changes() && request.headers().contains_key(&IDEMPOTENCY_KEY);
+                Err(if is_keyed {
+                    problem.of_one_attempt()
+                } else {
+                    problem
+                })
+            }
+        }
+    }
+}

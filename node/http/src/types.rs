@@ -1,0 +1,59 @@
+//! The bodies of requests and responses that the node and the command line share. Each is defined
+//! beside its route, and its doc comments describe the members in the OpenAPI document.
+//!
+//! The command line also reads the responses of earlier releases. So a new member of a response is
+//! an `Option`, or has `#[serde(default)]`, with `#[schemars(!default)]` if the node always sends
+//! it. These releases refuse unknown members in a request, so a new one there is an `Option` too.
+
+pub use crate::findings::check::{Check, Finding, Level};
+pub use crate::request::confirm::{ConfirmLevel, Confirmation, Unbounded, WaitedFor};
+pub use crate::request::freshness::Consistency;
+pub use crate::request::position::WritePosition;
+pub use crate::routes::admin::api_keys::{
+    ApiKeyShape, ApiKeyShown, KeyPage, NewKeyRequest, RotateKeyRequest,
+};
+pub use crate::routes::admin::applications::{
+    ApplicationList, ApplicationRequest, ApplicationShape, ApplicationShown,
+};
+pub use crate::routes::admin::attempts::AttemptsShape;
+pub use crate::routes::admin::audit::{AuditLink, AuditPage, AuditShape, ChainEnd};
+pub use crate::routes::admin::backup::{BackupRequest, StoredRequest};
+pub use crate::routes::admin::cluster::{
+    ClusterShape, MemberShape, MembershipChanged, NewMemberRequest, ReplaceRequest, TransferRequest,
+};
+pub use crate::routes::admin::connection::{
+    CA_FILE, ConnectionShape, KEY_PLACEHOLDER, VariableShape,
+};
+pub use crate::routes::admin::fields::{FieldsRequest, FieldsShape};
+pub use crate::routes::admin::import::{
+    ImportAnswer, ImportRequest, ImportResult, ImportedPage, SessionToImport,
+};
+pub use crate::routes::admin::invitations::{InvitationCreated, InvitationList, InviteRequest};
+pub use crate::routes::admin::keys::ca::CaList;
+pub use crate::routes::admin::keys::keyring::{
+    KeyringChanged, KeyringShape, RotateRequest, WithdrawRequest,
+};
+pub use crate::routes::admin::keys::secrets::{Rewrapped, SecretHolder};
+pub use crate::routes::admin::keys::stolen::{ReplaceSecretRequest, SecretReplaced};
+pub use crate::routes::admin::policy::{PolicyAnswer, SettingList, SettingShape};
+pub use crate::routes::admin::providers::{
+    ProviderAdded, ProviderList, ProviderRequest, ProviderShape,
+};
+pub use crate::routes::admin::webhooks::{
+    WebhookList, WebhookRequest, WebhookShape, WebhookShown, WebhookTested,
+};
+pub use crate::routes::checkup::{Checkup, KeyFacts, NodeListeners};
+pub use crate::routes::health::Readiness;
+pub use crate::routes::revocations::RevocationList;
+pub use crate::routes::sessions::authenticate::AuthenticateRequest;
+pub use crate::routes::sessions::device::describe_device;
+pub use crate::routes::sessions::end::RevokeRequest;
+pub use crate::routes::sessions::ended::SessionsEnded;
+pub use crate::routes::sessions::explain::{ExplainRequest, Explained};
+pub use crate::routes::sessions::input::StartRequest;
+pub use crate::routes::sessions::read::SessionPage;
+pub use crate::routes::sessions::shape::{RevokedShape, SessionAnswer};
+pub use crate::routes::sessions::store_report::StoreReport;
+pub use curfew_connection::refusal::ProblemDocument;
+pub use curfew_consensus::feed::{Pulse, RevocationData, RevocationShape};
+pub use curfew_service::json::{DateTime, Nothing};

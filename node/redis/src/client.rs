@@ -1,0 +1,362 @@
+//! The state of one connection: its API key, its version of the protocol, and its transaction.
+
+use super::availability::Availability;
+use super::commands::call::{CommandCall, CommandReply, ConnectionFacts, TOGETHER_MAX};
+use super::commands::table::{Command, is_for_others};
+use super::error::{CommandError, CommandResult};
+use super::limits::RequestLimits;
+use super::login::Login;
+use super::reply::{ProtocolVersion, Reply};
+use super::request::{TooLarge, Words};
+use super::socket::Accepted;
+use super::together::WaitingCommand;
+use super::transaction::Transaction;
+use bytes::Bytes;
+use curfew_base::clock::Clock;
+use curfew_service::arrival::Arrival;
+use curfew_service::audit::AuditNote;
+use curfew_service::call::ServiceCall;
+use curfew_service::caller::Caller;
+use curfew_service::node::Service;
+use curfew_service::stored::{KeysRead, StoredSessions, WatchedKeys};
+use futures::future::join_all;
+use std::cell::{Cell, RefCell};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// The longest name of a command, bytes.
+const NAME_MAX_BYTES: usize = 24;
+/// One connection.
+pub(crate) struct Client {
+    pub(crate) accepted: Accepted,
+    pub(crate) facts: ConnectionFacts,
+    pub(crate) name: Bytes,
+    pub(crate) version: ProtocolVersion,
+    pub(crate) login: Option<Login>,
+    read: RefCell<KeysRead>,
+    pub(crate) arrival: Arrival,
+    transaction: Option<Transaction>,
+    watched: WatchedKeys,
+    /// Whether the client has sent `QUIT`.
+    pub(crate) has_quit: bool,
+}
+
+/// A command that was answered.
+pub(crate) struct Answered {
+    /// The name in capital letters, or `other`.
+    pub(crate) command: &'static str,
+    pub(crate) reply: CommandReply,
+    pub(crate) elapsed_us: u64,
+    pub(crate) audit: AuditNote,
+}
+
+impl Answered {
+    /// Whether the command may or may not have been done.
+    pub(crate) fn is_unknown(&self) -> bool {
+        self.reply.as_ref().is_err_and(CommandError::is_unknown)
+    }
+}
+
+impl Client {
+    pub(crate) fn new(accepted: Accepted, availability: Arc<Availability>) -> Self {
+        Self {
+            accepted,
+            facts: ConnectionFacts {
+                database: Cell::new(0),
+                availability,
+            },
+            name: Bytes::new(),
+            version: ProtocolVersion::default(),
+            login: None,
+            read: RefCell::default(),
+            arrival: Arrival::new(accepted.since),
+            transaction: None,
+            watched: WatchedKeys::default(),
+            has_quit: false,
+        }
+    }
+
+    /// The IP address of the client.
+    pub(crate) fn address(&self) -> Option<IpAddr> {
+        self.accepted.address.map(|it| it.ip().to_canonical())
+    }
+
+    /// Whether the client has sent a valid API key.
+    pub(crate) fn is_known(&self) -> bool {
+        self.login.is_some()
+    }
+
+    /// The holder of that API key.
+    pub(crate) fn caller(&self) -> Option<&Caller> {
+        self.login.as_ref().map(|login| &login.caller)
+    }
+
+    /// How large the next request may be.
+    pub(crate) fn limits(&self) -> RequestLimits {
+        self.login
+            .as_ref()
+            .map_or(RequestLimits::WITHOUT_KEY, Login::limits)
+    }
+
+    /// Finds the caller again, so that a revoked or expired API key ends at once. To be called for
+    /// each packet.
+    pub(crate) fn check_key(&mut self, node: &Service) {
+        self.login = self.login.take().and_then(|login| login.again(node));
+    }
+
+    /// The command of a request, if it can run at the same time as commands for other sessions.
+    pub(crate) fn independent(&self, words: Words<'_>) -> Option<&'static Command> {
+        let is_ready = self.is_known() && self.transaction.is_none() && words.refused().is_none();
+        let mut capitals = [0; NAME_MAX_BYTES];
+        Command::find(in_capitals(words.name(), &mut capitals))
+            .filter(|command| is_ready && command.is_for_one_session(words.len()))
+    }
+
+    /// Runs commands whose order does not matter at the same time.
+    pub(crate) async fn answer_together(
+        &self,
+        node: &Arc<Service>,
+        waiting: &[WaitingCommand],
+    ) -> Vec<Answered> {
+        let started = node.clock.boot();
+        let running = waiting.iter().map(async |one| {
+            let audit = AuditNote::default();
+            let run = async {
+                let mut store = self.store(node, &audit)?;
+                // The order of reads and writes says nothing about a connection that many users share.
+                store.read.take_if(|_| waiting.len() > 1);
+                let words = one.words.words();
+                one.command
+                    .run(CommandCall::new(store, &self.facts, words))
+                    .await
+            };
+            Answered {
+                command: one.command.name,
+                reply: run.await,
+                elapsed_us: node.clock.boot().us_since(started),
+                audit,
+            }
+        });
+        let answered = join_all(running).await;
+        self.arrival.note_progress(started, node.clock.boot());
+        answered
+    }
+
+    /// Runs a command.
+    pub(crate) async fn answer(
+        &mut self,
+        node: Option<&Arc<Service>>,
+        clock: &Clock,
+        words: Words<'_>,
+    ) -> Answered {
+        let (started, audit) = (clock.boot(), AuditNote::default());
+        let mut capitals = [0; NAME_MAX_BYTES];
+        let name = in_capitals(words.name(), &mut capitals);
+        let (command, reply) = match name {
+            _ if let Some(exceeded) = words.refused() => {
+                let command = Command::find(name).map_or("other", |command| command.name);
+                (command, Err(self.too_large(node.is_some(), name, exceeded)))
+            }
+            "EXEC" if words.len() > 1 => {
+                (self.transaction, self.watched) = (None, WatchedKeys::default());
+                let error = "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command";
+                ("EXEC", Err(CommandError::new(error)))
+            }
+            "RESET" | "MULTI" | "DISCARD" if words.len() > 1 => {
+                ("other", Err(self.refuse(CommandError::wrong_number(name))))
+            }
+            "QUIT" => ("QUIT", self.quit()),
+            "AUTH" => ("AUTH", self.auth(node.map(Arc::as_ref), words).await),
+            "HELLO" => ("HELLO", self.hello(node.map(Arc::as_ref), words).await),
+            "RESET" => ("RESET", self.reset()),
+            "MULTI" => ("MULTI", self.begin()),
+            "DISCARD" => ("DISCARD", self.discard()),
+            // Without the box, each command would copy the large future of a transaction.
+            "EXEC" => ("EXEC", Box::pin(self.exec(node, &audit)).await),
+            "WATCH" => ("WATCH", self.watch(node, &audit, words).await),
+            "UNWATCH" if self.transaction.is_none() => ("UNWATCH", self.unwatch()),
+            "CLIENT" => ("CLIENT", self.client(clock, words)),
+            _ => {
+                let command = Command::find(name);
+                let reply = self.run(node, &audit, command, name, words).await;
+                (command.map_or("other", |command| command.name), reply)
+            }
+        };
+        let now = clock.boot();
+        self.arrival.note_progress(started, now);
+        Answered {
+            command,
+            reply,
+            elapsed_us: now.us_since(started),
+            audit,
+        }
+    }
+
+    async fn run(
+        &mut self,
+        node: Option<&Arc<Service>>,
+        audit: &AuditNote,
+        command: Option<&'static Command>,
+        name: &str,
+        words: Words<'_>,
+    ) -> CommandReply {
+        let node = node.ok_or(CommandError::STARTING)?;
+        let login = self.login.as_ref().ok_or(CommandError::NO_AUTH)?;
+        let value_max_bytes = login.value_max_bytes;
+        let checked = match command {
+            None => Err(unknown(name, words.name())),
+            Some(command) if !command.takes(words.len()) => Err(CommandError::wrong_number(name)),
+            Some(command) => Ok(command),
+        };
+        let Some(transaction) = &mut self.transaction else {
+            let store = self.store(node, audit)?;
+            return checked?
+                .run(CommandCall::new(store, &self.facts, words))
+                .await;
+        };
+        let queued = checked.and_then(|command| transaction.add(command, words, value_max_bytes));
+        transaction.is_broken |= queued.is_err();
+        queued.map(|()| Reply::Status("QUEUED"))
+    }
+
+    /// The error for a request that exceeds a limit.
+    fn too_large(&mut self, has_started: bool, name: &str, exceeded: TooLarge) -> CommandError {
+        match &self.login {
+            Some(login) => self.refuse(CommandError::too_large(exceeded, login.value_max_bytes)),
+            None if matches!(name, "" | "AUTH" | "HELLO") => CommandError::new(
+                "ERR the command is too large for a client that has not sent its API key",
+            ),
+            None if has_started => CommandError::NO_AUTH,
+            None => CommandError::STARTING,
+        }
+    }
+
+    /// A command that is refused also fails its transaction.
+    fn refuse(&mut self, error: CommandError) -> CommandError {
+        if let Some(transaction) = &mut self.transaction {
+            transaction.is_broken = true;
+        }
+        error
+    }
+
+    /// The sessions, as this connection sees them.
+    fn store<'a>(
+        &'a self,
+        node: &'a Arc<Service>,
+        audit: &'a AuditNote,
+    ) -> CommandResult<StoredSessions<'a>> {
+        let call = ServiceCall {
+            service: node,
+            caller: self.caller().ok_or(CommandError::NO_AUTH)?,
+            arrival: &self.arrival,
+            idempotency: None,
+            audit,
+        };
+        Ok(call.stored(Some(&self.read)))
+    }
+
+    fn quit(&mut self) -> CommandReply {
+        self.has_quit = true;
+        Ok(Reply::OK)
+    }
+
+    /// `RESET`: the connection is as if it were new.
+    fn reset(&mut self) -> CommandReply {
+        let since = self.arrival.since();
+        *self = Self::new(self.accepted, self.facts.availability.clone());
+        self.arrival.not_before(since);
+        Ok(Reply::Status("RESET"))
+    }
+
+    fn begin(&mut self) -> CommandReply {
+        if !self.is_known() {
+            return Err(CommandError::NO_AUTH);
+        }
+        if self.transaction.is_some() {
+            return Err(CommandError::new("ERR MULTI calls can not be nested"));
+        }
+        self.transaction = Some(Transaction::default());
+        Ok(Reply::OK)
+    }
+
+    fn discard(&mut self) -> CommandReply {
+        self.transaction
+            .take()
+            .ok_or(CommandError::new("ERR DISCARD without MULTI"))?;
+        self.watched = WatchedKeys::default();
+        Ok(Reply::OK)
+    }
+
+    async fn exec(&mut self, node: Option<&Arc<Service>>, audit: &AuditNote) -> CommandReply {
+        let node = node.ok_or(CommandError::STARTING)?;
+        let transaction = self
+            .transaction
+            .take()
+            .ok_or(CommandError::new("ERR EXEC without MULTI"))?;
+        let watched = std::mem::take(&mut self.watched);
+        if transaction.is_broken {
+            return Err(CommandError::new(
+                "EXECABORT Transaction discarded because of previous errors.",
+            ));
+        }
+        transaction
+            .run(self.store(node, audit)?, &self.facts, &watched)
+            .await
+    }
+
+    /// `WATCH key ..`: the next transaction runs only if these sessions have not changed.
+    async fn watch(
+        &mut self,
+        node: Option<&Arc<Service>>,
+        audit: &AuditNote,
+        words: Words<'_>,
+    ) -> CommandReply {
+        let store = self.store(node.ok_or(CommandError::STARTING)?, audit)?;
+        if self.transaction.is_some() {
+            return Err(CommandError::new("ERR WATCH inside MULTI is not allowed"));
+        }
+        if words.len() < 2 {
+            return Err(CommandError::wrong_number("watch"));
+        }
+        if self.watched.len() + words.len() > TOGETHER_MAX {
+            return Err(CommandError::new(format!(
+                "ERR WATCH takes fewer than {TOGETHER_MAX} keys of sessions"
+            )));
+        }
+        let keys: Vec<_> = words.from(1).collect();
+        self.watched = store.watch(&keys, self.watched.clone()).await?;
+        Ok(Reply::OK)
+    }
+
+    fn unwatch(&mut self) -> CommandReply {
+        self.caller().ok_or(CommandError::NO_AUTH)?;
+        self.watched = WatchedKeys::default();
+        Ok(Reply::OK)
+    }
+}
+
+/// The name in capital letters; empty if no command has such a name.
+fn in_capitals<'a>(name: &[u8], buffer: &'a mut [u8; NAME_MAX_BYTES]) -> &'a str {
+    let Some(capitals) = buffer.get_mut(..name.len()) else {
+        return "";
+    };
+    capitals.copy_from_slice(name);
+    capitals.make_ascii_uppercase();
+    std::str::from_utf8(capitals).unwrap_or_default()
+}
+
+fn unknown(name: &str, sent: &[u8]) -> CommandError {
+    CommandError::new(if is_for_others(name) {
+        format!(
+            "ERR {name} is not for sessions. Curfew stores sessions only: give counters, lists and caches a Redis connection of their own"
+        )
+    } else {
+        format!("ERR unknown command '{}'", shown(sent))
+    })
+}
+
+/// The beginning of a name that the client sent.
+pub(crate) fn shown(name: &[u8]) -> String {
+    let visible = name.iter().take(64).filter(|byte| byte.is_ascii_graphic());
+    visible.map(|byte| char::from(*byte)).collect()
+}

@@ -1,0 +1,137 @@
+//! Times in commands: seconds or milliseconds, from now or since the epoch.
+
+use super::call::{integer, is_option};
+use crate::error::{CommandError, CommandResult};
+use curfew_core::domain::Moment;
+use curfew_service::stored::Lifetime;
+
+/// How a command gives a time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum TimeUnit {
+    Seconds,
+    Milliseconds,
+    /// Seconds since the epoch.
+    UnixSeconds,
+    /// Milliseconds since the epoch.
+    UnixMilliseconds,
+}
+
+/// When a key is to expire.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ExpiryTime {
+    /// The time has passed, so the session ends at once.
+    Past,
+    /// Milliseconds from now.
+    After(u64),
+    /// Milliseconds since the epoch.
+    At(u64),
+}
+
+impl TimeUnit {
+    /// The unit that an option of `SET` or `GETEX` stands for.
+    pub(crate) fn of_option(word: &[u8]) -> Option<Self> {
+        [
+            ("EX", Self::Seconds),
+            ("PX", Self::Milliseconds),
+            ("EXAT", Self::UnixSeconds),
+            ("PXAT", Self::UnixMilliseconds),
+        ]
+        .into_iter()
+        .find_map(|(option, unit)| is_option(word, option).then_some(unit))
+    }
+
+    /// The unit of a command such as `EXPIRE`.
+    pub(crate) fn of_command(name: &str) -> Option<Self> {
+        match name {
+            "EXPIRE" => Some(Self::Seconds),
+            "PEXPIRE" => Some(Self::Milliseconds),
+            "EXPIREAT" => Some(Self::UnixSeconds),
+            "PEXPIREAT" => Some(Self::UnixMilliseconds),
+            _ => None,
+        }
+    }
+
+    /// Reads a time in this unit.
+    ///
+    /// # Errors
+    /// When the word is no number, or has too many milliseconds.
+    pub(crate) fn read(self, word: &[u8], now: Moment, command: &str) -> CommandResult<ExpiryTime> {
+        let number = integer(word)?;
+        let factor = match self {
+            Self::Seconds | Self::UnixSeconds => 1000,
+            Self::Milliseconds | Self::UnixMilliseconds => 1,
+        };
+        let base = match self {
+            Self::Seconds | Self::Milliseconds => now.0,
+            Self::UnixSeconds | Self::UnixMilliseconds => 0,
+        };
+        let ms = number
+            .checked_mul(factor)
+            .filter(|ms| ms.checked_add_unsigned(base).is_some());
+        let ms = ms.ok_or_else(|| invalid_time(command))?;
+        let Some(ms) = u64::try_from(ms).ok().filter(|ms| *ms > 0) else {
+            return Ok(ExpiryTime::Past);
+        };
+        Ok(match self {
+            Self::Seconds | Self::Milliseconds => ExpiryTime::After(ms),
+            Self::UnixSeconds | Self::UnixMilliseconds if ms <= now.0 => ExpiryTime::Past,
+            Self::UnixSeconds | Self::UnixMilliseconds => ExpiryTime::At(ms),
+        })
+    }
+}
+
+impl ExpiryTime {
+    /// The lifetime for the store; `None` if the time has passed.
+    pub(crate) fn lifetime(self) -> Option<Lifetime> {
+        match self {
+            Self::Past => None,
+            Self::After(ms) => Some(Lifetime::Ms(ms)),
+            Self::At(ms) => Some(Lifetime::Until(ms)),
+        }
+    }
+
+    /// Milliseconds from `now`.
+    pub(crate) fn ms_from(self, now: Moment) -> u64 {
+        match self {
+            Self::Past => 0,
+            Self::After(ms) => ms,
+            Self::At(ms) => Moment(ms).ms_since(now),
+        }
+    }
+}
+
+pub(crate) fn invalid_time(command: &str) -> CommandError {
+    let command = command.to_ascii_lowercase();
+    CommandError::new(format!("ERR invalid expire time in '{command}' command"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_read_in_their_unit() {
+        let now = Moment(10_000);
+        for (unit, word, expected) in [
+            (TimeUnit::Seconds, "7", Ok(ExpiryTime::After(7_000))),
+            (TimeUnit::Milliseconds, "7", Ok(ExpiryTime::After(7))),
+            (TimeUnit::UnixSeconds, "11", Ok(ExpiryTime::At(11_000))),
+            (TimeUnit::UnixSeconds, "10", Ok(ExpiryTime::Past)),
+            (TimeUnit::UnixMilliseconds, "9999", Ok(ExpiryTime::Past)),
+            (TimeUnit::Seconds, "0", Ok(ExpiryTime::Past)),
+            (TimeUnit::Seconds, "-1", Ok(ExpiryTime::Past)),
+            (
+                TimeUnit::Seconds,
+                "9223372036854775807",
+                Err(invalid_time("expire")),
+            ),
+            (TimeUnit::Seconds, "1.5", Err(CommandError::NO_INTEGER)),
+        ] {
+            assert_eq!(
+                unit.read(word.as_bytes(), now, "EXPIRE"),
+                expected,
+                "{unit:?} {word}"
+            );
+        }
+    }
+}

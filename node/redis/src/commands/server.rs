@@ -1,0 +1,172 @@
+//! Commands about the server, which clients send when they connect or look around.
+
+use super::call::{CommandCall, CommandReply, integer, is_option};
+use super::pattern::matches;
+use crate::availability::{host_and_port, run_id};
+use crate::error::CommandError;
+use crate::reply::Reply;
+use bytes::Bytes;
+use curfew_service::scope::ApiScope;
+
+/// The release of Redis whose commands and answers this listener follows. Clients choose commands by
+/// it.
+pub(crate) const REDIS_VERSION: &str = "7.2.0";
+
+/// The highest slot of a Redis Cluster.
+const LAST_SLOT: i64 = 16_383;
+
+/// What `CONFIG GET` knows. Clients and tools ask for these before they start.
+const PARAMETERS: [(&str, &str); 7] = [
+    ("appendfsync", "always"),
+    ("appendonly", "yes"),
+    ("databases", "16"),
+    ("maxmemory", "0"),
+    ("maxmemory-policy", "noeviction"),
+    ("save", ""),
+    ("timeout", "0"),
+];
+
+/// `PING [text]`. Balancers and pools ask with it whether to use this node.
+pub(crate) async fn ping(call: CommandCall<'_>) -> CommandReply {
+    call.check_availability()?;
+    match call.words.get(1) {
+        None => Ok(Reply::Status("PONG")),
+        Some(text) if call.words.len() == 2 => Ok(Reply::Bytes(Bytes::copy_from_slice(text))),
+        Some(_) => Err(CommandError::wrong_number("ping")),
+    }
+}
+
+/// `ECHO text`
+pub(crate) async fn echo(call: CommandCall<'_>) -> CommandReply {
+    Ok(Reply::Bytes(Bytes::copy_from_slice(call.key())))
+}
+
+/// `SELECT n`: all numbers show the same sessions. The number is the label of later writes.
+pub(crate) async fn select(call: CommandCall<'_>) -> CommandReply {
+    let number = u16::try_from(integer(call.key())?);
+    let number = number.map_err(|_| CommandError::new("ERR DB index is out of range"))?;
+    call.connection.database.set(number);
+    Ok(Reply::OK)
+}
+
+/// `ROLE`. A client checks with it what a Sentinel has said.
+pub(crate) async fn role(call: CommandCall<'_>) -> CommandReply {
+    // A node that stops was named a moment ago, and still serves.
+    if !call
+        .connection
+        .availability
+        .has_leader(call.store.call.service)
+    {
+        call.check_availability()?;
+    }
+    Ok(Reply::Array(vec![
+        Reply::text("master"),
+        Reply::Integer(0),
+        Reply::Array(Vec::new()),
+    ]))
+}
+
+/// `CLUSTER SLOTS`: this node has all slots. So a client that knows no Sentinel can have several seeds.
+pub(crate) async fn cluster(call: CommandCall<'_>) -> CommandReply {
+    if !is_option(call.key(), "SLOTS") {
+        return Err(CommandError::new(
+            "ERR This instance has cluster support disabled. It answers only CLUSTER SLOTS",
+        ));
+    }
+    call.check_availability()?;
+    let address = &call.connection.availability.address;
+    let (host, port) = host_and_port(address);
+    let node = vec![
+        Reply::text(host),
+        Reply::Integer(integer(port.as_bytes())?),
+        Reply::text(run_id(address)),
+    ];
+    let range = vec![
+        Reply::Integer(0),
+        Reply::Integer(LAST_SLOT),
+        Reply::Array(node),
+    ];
+    Ok(Reply::Array(vec![Reply::Array(range)]))
+}
+
+/// `READONLY` and `READWRITE`, which clients send to replicas.
+pub(crate) async fn accept(_: CommandCall<'_>) -> CommandReply {
+    Ok(Reply::OK)
+}
+
+/// `TIME`: seconds and microseconds of cluster time.
+pub(crate) async fn time(call: CommandCall<'_>) -> CommandReply {
+    let ms = call.now().0;
+    Ok(Reply::Array(vec![
+        Reply::text((ms / 1000).to_string()),
+        Reply::text((ms % 1000 * 1000).to_string()),
+    ]))
+}
+
+/// `INFO [section ..]`. The number of sessions needs the section `keyspace` or `all`, so that clients
+/// get an answer while the cluster has no leader.
+pub(crate) async fn info(call: CommandCall<'_>) -> CommandReply {
+    let names = |section: &str| call.words.from(1).any(|word| is_option(word, section));
+    let loading = match call
+        .connection
+        .availability
+        .has_leader(call.store.call.service)
+    {
+        true => "0",
+        false => "1\r\nloading_eta_seconds:1",
+    };
+    // Clients and balancers that look for the master then choose another node.
+    let role = match call.check_availability() {
+        Ok(()) => "master",
+        Err(_) => "slave\r\nmaster_link_status:down",
+    };
+    let mut text = format!(
+        "# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\narch_bits:{}\r\n\
+         curfew_version:{}\r\n\
+         \r\n# Persistence\r\nloading:{loading}\r\n\r\n# Replication\r\nrole:{role}\r\n\
+         connected_slaves:0\r\n\r\n# Cluster\r\ncluster_enabled:0\r\n",
+        usize::BITS,
+        env!("CARGO_PKG_VERSION")
+    );
+    let may_count = call.store.call.caller.scopes.has(ApiScope::SessionsRead);
+    if names("keyspace") || may_count && (names("all") || names("everything")) {
+        let keys = call.store.count().await?;
+        text.push_str("\r\n# Keyspace\r\n");
+        if keys > 0 {
+            text.push_str(&format!("db0:keys={keys},expires={keys},avg_ttl=0\r\n"));
+        }
+    }
+    Ok(Reply::text(text))
+}
+
+/// `CONFIG GET pattern ..`
+pub(crate) async fn config(call: CommandCall<'_>) -> CommandReply {
+    if !is_option(call.key(), "GET") {
+        return Err(CommandError::new(
+            "ERR settings cannot be changed here; use `curfew policy set` or the configuration file of the node",
+        ));
+    }
+    let is_asked = |name: &str| {
+        let mut patterns = call.words.from(2);
+        patterns.any(|pattern| matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
+    };
+    let found = PARAMETERS.iter().filter(|(name, _)| is_asked(name));
+    let members = found.map(|(name, value)| (*name, Reply::text(*value)));
+    Ok(Reply::Map(members.collect()))
+}
+
+/// `MODULE LIST` and `SLOWLOG GET`, which tools send: there are none.
+pub(crate) async fn none(_: CommandCall<'_>) -> CommandReply {
+    Ok(Reply::Array(Vec::new()))
+}
+
+/// `ACL WHOAMI`
+pub(crate) async fn acl(call: CommandCall<'_>) -> CommandReply {
+    if is_option(call.key(), "WHOAMI") {
+        Ok(Reply::text(call.store.call.caller.name()))
+    } else {
+        Err(CommandError::new(
+            "ERR users are API keys; manage them with `curfew api-keys`",
+        ))
+    }
+}

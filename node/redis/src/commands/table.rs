@@ -1,0 +1,305 @@
+//! The commands of this listener.
+
+use super::call::{CommandCall, CommandReply};
+use super::{expiry, keys, script, server, values};
+use crate::reply::Reply;
+use futures::future::LocalBoxFuture;
+
+/// A command.
+pub(crate) struct Command {
+    /// In capital letters.
+    pub(crate) name: &'static str,
+    /// The number of words, with the name.
+    words: (usize, usize),
+    /// Whether it reads or changes sessions.
+    is_for_sessions: bool,
+    answer: for<'a> fn(CommandCall<'a>) -> LocalBoxFuture<'a, CommandReply>,
+}
+
+const ANY: usize = usize::MAX;
+
+macro_rules! commands {
+    ($( $name:literal $words:expr, $is_for_sessions:expr => $run:path; )+) => {
+        /// All commands, by name.
+        pub(crate) static COMMANDS: &[Command] = &[
+            $( Command {
+                name: $name,
+                words: $words,
+                is_for_sessions: $is_for_sessions,
+                answer: |call| Box::pin($run(call)),
+            } ),+
+        ];
+    };
+}
+
+commands! {
+    "ACL" (2, ANY), false => server::acl;
+    "CLUSTER" (2, ANY), false => server::cluster;
+    "COMMAND" (1, ANY), false => list;
+    "CONFIG" (2, ANY), false => server::config;
+    "DBSIZE" (1, 1), true => keys::count;
+    "DEL" (2, ANY), true => keys::delete;
+    "ECHO" (2, 2), false => server::echo;
+    "EVAL" (3, ANY), true => script::eval;
+    "EVALSHA" (3, ANY), true => script::eval_by_hash;
+    "EXISTS" (2, ANY), true => keys::exists;
+    "EXPIRE" (3, ANY), true => expiry::expire;
+    "EXPIREAT" (3, ANY), true => expiry::expire_at;
+    "EXPIRETIME" (2, 2), true => expiry::end_in_seconds;
+    "FLUSHALL" (1, 2), true => keys::clear;
+    "FLUSHDB" (1, 2), true => keys::clear;
+    "GET" (2, 2), true => values::get;
+    "GETDEL" (2, 2), true => values::get_and_delete;
+    "GETEX" (2, ANY), true => values::get_and_expire;
+    "INFO" (1, ANY), false => server::info;
+    "KEYS" (2, 2), true => keys::keys;
+    "MEMORY" (2, ANY), true => keys::memory;
+    "MGET" (2, ANY), true => values::get_many;
+    "MODULE" (2, ANY), false => server::none;
+    "PERSIST" (2, 2), true => expiry::persist;
+    "PEXPIRE" (3, ANY), true => expiry::expire_ms;
+    "PEXPIREAT" (3, ANY), true => expiry::expire_at_ms;
+    "PEXPIRETIME" (2, 2), true => expiry::end_in_ms;
+    "PING" (1, 2), false => server::ping;
+    "PSETEX" (4, 4), true => values::set_for_milliseconds;
+    "PTTL" (2, 2), true => expiry::ms_left;
+    "READONLY" (1, 1), false => server::accept;
+    "READWRITE" (1, 1), false => server::accept;
+    "RENAME" (3, 3), true => keys::rename;
+    "RENAMENX" (3, 3), true => keys::rename;
+    "ROLE" (1, 1), false => server::role;
+    "SCAN" (2, ANY), true => keys::scan;
+    "SELECT" (2, 2), false => server::select;
+    "SET" (3, ANY), true => values::set;
+    "SETEX" (4, 4), true => values::set_for_seconds;
+    "SETNX" (3, 3), true => values::set_if_absent;
+    "SLOWLOG" (2, ANY), false => server::none;
+    "STRLEN" (2, 2), true => values::length;
+    "TIME" (1, 1), false => server::time;
+    "TOUCH" (2, ANY), true => keys::exists;
+    "TTL" (2, 2), true => expiry::seconds_left;
+    "TYPE" (2, 2), true => keys::kind;
+    "UNLINK" (2, ANY), true => keys::delete;
+    // Only in a transaction, where it does nothing: `EXEC` has compared the keys before.
+    "UNWATCH" (1, 1), false => server::accept;
+}
+
+/// Commands of Redis for other things than sessions.
+const OTHERS: &[&str] = &[
+    "APPEND",
+    "BITCOUNT",
+    "BITFIELD",
+    "BITOP",
+    "BITPOS",
+    "BLMOVE",
+    "BLMPOP",
+    "BLPOP",
+    "BRPOP",
+    "BRPOPLPUSH",
+    "BZMPOP",
+    "BZPOPMAX",
+    "BZPOPMIN",
+    "COPY",
+    "DECR",
+    "DECRBY",
+    "DUMP",
+    "EVALSHA_RO",
+    "EVAL_RO",
+    "FCALL",
+    "FCALL_RO",
+    "FUNCTION",
+    "GEOADD",
+    "GEODIST",
+    "GEOHASH",
+    "GEOPOS",
+    "GEORADIUS",
+    "GEOSEARCH",
+    "GETBIT",
+    "GETRANGE",
+    "GETSET",
+    "HDEL",
+    "HEXISTS",
+    "HGET",
+    "HGETALL",
+    "HINCRBY",
+    "HINCRBYFLOAT",
+    "HKEYS",
+    "HLEN",
+    "HMGET",
+    "HMSET",
+    "HSCAN",
+    "HSET",
+    "HSETNX",
+    "HSTRLEN",
+    "HVALS",
+    "INCR",
+    "INCRBY",
+    "INCRBYFLOAT",
+    "LINDEX",
+    "LINSERT",
+    "LLEN",
+    "LMOVE",
+    "LMPOP",
+    "LPOP",
+    "LPOS",
+    "LPUSH",
+    "LPUSHX",
+    "LRANGE",
+    "LREM",
+    "LSET",
+    "LTRIM",
+    "MIGRATE",
+    "MONITOR",
+    "MSET",
+    "MSETNX",
+    "OBJECT",
+    "PFADD",
+    "PFCOUNT",
+    "PFMERGE",
+    "PSUBSCRIBE",
+    "PUBLISH",
+    "PUBSUB",
+    "PUNSUBSCRIBE",
+    "RANDOMKEY",
+    "RESTORE",
+    "RPOP",
+    "RPOPLPUSH",
+    "RPUSH",
+    "RPUSHX",
+    "SADD",
+    "SCARD",
+    "SCRIPT",
+    "SDIFF",
+    "SDIFFSTORE",
+    "SETBIT",
+    "SETRANGE",
+    "SINTER",
+    "SINTERSTORE",
+    "SISMEMBER",
+    "SMEMBERS",
+    "SMISMEMBER",
+    "SMOVE",
+    "SORT",
+    "SPOP",
+    "SPUBLISH",
+    "SRANDMEMBER",
+    "SREM",
+    "SSCAN",
+    "SSUBSCRIBE",
+    "SUBSCRIBE",
+    "SUBSTR",
+    "SUNION",
+    "SUNIONSTORE",
+    "SUNSUBSCRIBE",
+    "UNSUBSCRIBE",
+    "WAIT",
+    "XACK",
+    "XADD",
+    "XCLAIM",
+    "XDEL",
+    "XGROUP",
+    "XINFO",
+    "XLEN",
+    "XPENDING",
+    "XRANGE",
+    "XREAD",
+    "XREADGROUP",
+    "XREVRANGE",
+    "XTRIM",
+    "ZADD",
+    "ZCARD",
+    "ZCOUNT",
+    "ZINCRBY",
+    "ZINTERSTORE",
+    "ZLEXCOUNT",
+    "ZPOPMAX",
+    "ZPOPMIN",
+    "ZRANGE",
+    "ZRANGEBYLEX",
+    "ZRANGEBYSCORE",
+    "ZRANGESTORE",
+    "ZRANK",
+    "ZREM",
+    "ZREMRANGEBYLEX",
+    "ZREMRANGEBYRANK",
+    "ZREMRANGEBYSCORE",
+    "ZREVRANGE",
+    "ZREVRANGEBYSCORE",
+    "ZREVRANK",
+    "ZSCAN",
+    "ZSCORE",
+    "ZUNIONSTORE",
+];
+
+impl Command {
+    /// Whether it reads a session, and does nothing else.
+    pub(crate) fn only_reads(&self) -> bool {
+        matches!(self.name, "GET" | "EXISTS" | "TTL" | "PTTL")
+    }
+
+    /// The command with this name, which must be in capital letters.
+    pub(crate) fn find(name: &str) -> Option<&'static Self> {
+        let at = COMMANDS.binary_search_by(|command| command.name.cmp(name));
+        at.ok().map(|at| &COMMANDS[at])
+    }
+
+    /// Runs the command.
+    pub(crate) async fn run(&self, call: CommandCall<'_>) -> CommandReply {
+        (self.answer)(call).await
+    }
+
+    /// Whether the command with so many words reads or changes only the session of its second word.
+    pub(crate) fn is_for_one_session(&self, words: usize) -> bool {
+        let is_for_others = [
+            "DBSIZE", "EVAL", "EVALSHA", "FLUSHALL", "FLUSHDB", "KEYS", "MEMORY", "RENAME",
+            "RENAMENX", "SCAN",
+        ]
+        .contains(&self.name);
+        let takes_keys = self.words == (2, ANY) && self.name != "GETEX";
+        self.is_for_sessions && !is_for_others && self.takes(words) && (!takes_keys || words == 2)
+    }
+
+    /// Whether the command takes so many words.
+    pub(crate) fn takes(&self, words: usize) -> bool {
+        (self.words.0..=self.words.1).contains(&words)
+    }
+}
+
+/// Whether Redis has this command for other things than sessions.
+pub(crate) fn is_for_others(name: &str) -> bool {
+    OTHERS.binary_search(&name).is_ok()
+}
+
+/// `COMMAND` and its subcommands. `COMMAND COUNT` and `COMMAND LIST` answer; the documentation that
+/// `redis-cli` asks for is empty.
+async fn list(call: CommandCall<'_>) -> CommandReply {
+    let asks_for = |what: &str| call.key().eq_ignore_ascii_case(what.as_bytes());
+    Ok(if asks_for("COUNT") {
+        Reply::count(COMMANDS.len())
+    } else if asks_for("LIST") {
+        let names = COMMANDS
+            .iter()
+            .map(|command| Reply::text(command.name.to_ascii_lowercase()));
+        Reply::Array(names.collect())
+    } else if asks_for("DOCS") {
+        Reply::Map(Vec::new())
+    } else {
+        Reply::Array(Vec::new())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_command_is_found_by_name() {
+        for command in COMMANDS {
+            let found = Command::find(command.name).map(|found| found.name);
+            assert_eq!(found, Some(command.name));
+            assert!(!is_for_others(command.name), "{}", command.name);
+        }
+        assert!(OTHERS.iter().all(|name| is_for_others(name)));
+        assert!(OTHERS.is_sorted());
+    }
+}

@@ -1,0 +1,272 @@
+//! Serves one connection: reads its commands, runs them in order, and writes the answers.
+
+use super::availability::Availability;
+use super::client::{Answered, Client};
+use super::error::CommandError;
+use super::metrics;
+use super::reply::Reply;
+use super::request::{ProtocolError, RequestReader};
+use super::socket::{Accepted, RespService};
+use super::together::Together;
+use bytes::BytesMut;
+use curfew_base::clock::{BootTime, Clock};
+use curfew_base::telemetry::WRITES;
+use curfew_connection::awake::earliest_arrival;
+use curfew_connection::connections::InRequest;
+use curfew_connection::refusal::refuse;
+use curfew_service::audit::EndedCall;
+use curfew_service::node::Service;
+use futures::FutureExt as _;
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::task::coop::{consume_budget, unconstrained};
+use tracing::Instrument as _;
+use tracing::field::display;
+
+const LOG_TARGET: &str = "curfew_api::redis::connection";
+
+/// How much memory an idle connection keeps for its answers, bytes.
+const KEPT_BYTES: usize = 16 * 1024;
+/// Answers are sent when they have this many bytes, even if more commands have arrived.
+const SENT_TOGETHER_BYTES: usize = 64 * 1024;
+/// The same after this many milliseconds. A client that hears nothing would send all commands again.
+const SENT_TOGETHER_MS: u64 = 20;
+
+/// How much is read at once to get to the end of what has waited, bytes.
+const DRAINED_MAX_BYTES: usize = 1024 * 1024;
+
+/// Why a connection cannot go on.
+enum ConnectionEnd {
+    Protocol(ProtocolError),
+    /// A write may or may not have been done. Every error would tell the client that it was not.
+    OutcomeUnknown,
+}
+
+/// What all connections of the listener share.
+pub(crate) struct RedisService {
+    /// Empty until the node is complete.
+    pub(crate) node: OnceLock<Arc<Service>>,
+    pub(crate) clock: Clock,
+    pub(crate) availability: Arc<Availability>,
+}
+
+impl RespService for RedisService {
+    const NAME: &'static str = "redis";
+
+    /// Commands that have arrived are answered before the connection ends.
+    async fn serve(
+        &self,
+        mut stream: impl AsyncRead + AsyncWrite + Unpin,
+        accepted: Accepted,
+        stopped: impl Future<Output = ()>,
+    ) -> io::Result<()> {
+        let mut client = Client::new(accepted, self.availability.clone());
+        let mut dismissal = self.availability.connect();
+        let stopped = async {
+            tokio::select! {
+                () = stopped => {}
+                _ = dismissal.changed() => {}
+            }
+        };
+        let mut stopped = pin!(stopped.fuse());
+        let mut requests = RequestReader::default();
+        let mut answers = BytesMut::new();
+        let (connection, address) = (accepted.id, client.address().map(display));
+        let span = tracing::debug_span!(target: WRITES, "redis", connection, client = address);
+        loop {
+            let mut has_waited = false;
+            let read = {
+                let mut reading = pin!(stream.read_buf(requests.space()));
+                let reading = poll_fn(|task| {
+                    let read = reading.as_mut().poll(task);
+                    has_waited |= read.is_pending();
+                    read
+                });
+                tokio::select! {
+                    biased;
+                    // Tokio would also report a wait when the task has used up its turn.
+                    read = unconstrained(reading) => read?,
+                    () = &mut stopped => 0,
+                }
+            };
+            if read == 0 {
+                break;
+            }
+            requests.note_read(read);
+            if has_waited {
+                client.arrival.not_before(earliest_arrival(&self.clock));
+            }
+            let drained = match client.arrival.is_late(self.clock.boot()) {
+                true => self.drain(&mut stream, &mut requests)?,
+                false => None,
+            };
+            if let Some(node) = self.node.get() {
+                client.check_key(node);
+            }
+            let answered = self
+                .answer(&mut stream, &mut client, &mut requests, &mut answers)
+                .instrument(span.clone())
+                .await?;
+            match answered {
+                Ok(()) => {}
+                Err(ConnectionEnd::Protocol(error)) => {
+                    return refuse(stream, &answers, &error.last_answer()).await;
+                }
+                Err(ConnectionEnd::OutcomeUnknown) => return refuse(stream, &answers, "").await,
+            }
+            if let Some(time) = drained {
+                client.arrival.not_before(time);
+            }
+            stream.write_all(&answers).await?;
+            stream.flush().await?;
+            if client.has_quit || (&mut stopped).now_or_never().is_some() {
+                break;
+            }
+            answers.clear();
+            if answers.capacity() > KEPT_BYTES {
+                answers = BytesMut::new();
+            }
+            consume_budget().await;
+        }
+        stream.shutdown().await
+    }
+}
+
+impl RedisService {
+    /// Reads all that has waited during a delay. Returns the time from which on later bytes are new;
+    /// `None` if more waits. Without this, a connection that is always busy would stay late.
+    fn drain<IO: AsyncRead + Unpin>(
+        &self,
+        stream: &mut IO,
+        requests: &mut RequestReader,
+    ) -> io::Result<Option<BootTime>> {
+        let mut bytes = 0;
+        while bytes < DRAINED_MAX_BYTES {
+            match unconstrained(stream.read_buf(requests.space()))
+                .now_or_never()
+                .transpose()?
+            {
+                None | Some(0) => return Ok(Some(earliest_arrival(&self.clock))),
+                Some(read) => bytes += read,
+            }
+        }
+        Ok(None)
+    }
+
+    /// Answers all complete requests, in order. The inner error ends the connection.
+    async fn answer<IO: AsyncWrite + Unpin>(
+        &self,
+        stream: &mut IO,
+        client: &mut Client,
+        requests: &mut RequestReader,
+        answers: &mut BytesMut,
+    ) -> io::Result<Result<(), ConnectionEnd>> {
+        // While this exists, the connection is not idle. One without a valid API key always is.
+        let (mut in_request, mut together) = (None, Together::default());
+        let mut sent = self.clock.boot();
+        loop {
+            if client.is_known() && in_request.is_none() {
+                in_request = InRequest::begin();
+            }
+            // A command waits in `together` if more have arrived, until one comes that cannot run beside
+            // it.
+            let node = self.node.get();
+            let next = requests.next(&client.limits());
+            let words = next.as_ref().ok().copied().flatten();
+            let command = words.and_then(|words| client.independent(words));
+            let must_run = (command.zip(words))
+                .is_none_or(|(command, words)| together.must_run_before(command, words));
+            if !together.is_empty()
+                && must_run
+                && let Some(node) = node
+            {
+                let waiting = together.take();
+                let answered = client.answer_together(node, &waiting).await;
+                let known = answered.iter().take_while(|one| !one.is_unknown()).count();
+                for one in &answered {
+                    report(one, Some(node), client);
+                }
+                let all = answered.len();
+                for one in answered.into_iter().take(known) {
+                    write(one, client, answers);
+                }
+                if known < all {
+                    return Ok(Err(ConnectionEnd::OutcomeUnknown));
+                }
+            }
+            let is_due = answers.len() > SENT_TOGETHER_BYTES
+                || !answers.is_empty() && self.clock.boot().ms_since(sent) >= SENT_TOGETHER_MS;
+            if is_due && words.is_some() {
+                stream.write_all(answers).await?;
+                stream.flush().await?;
+                answers.clear();
+                sent = self.clock.boot();
+            }
+            match (next, command) {
+                (Ok(None), _) => return Ok(Ok(())),
+                (Err(error), _) => return Ok(Err(ConnectionEnd::Protocol(error))),
+                (Ok(Some(words)), Some(command)) if !together.is_empty() || !words.is_last() => {
+                    together.add(command, words);
+                }
+                (Ok(Some(words)), _) => {
+                    let answered = client.answer(node, &self.clock, words).await;
+                    report(&answered, node, client);
+                    if answered.is_unknown() {
+                        return Ok(Err(ConnectionEnd::OutcomeUnknown));
+                    }
+                    write(answered, client, answers);
+                }
+            }
+            if client.has_quit {
+                return Ok(Ok(()));
+            }
+        }
+    }
+}
+
+/// Counts a command, and hands it to the logs.
+fn report(answered: &Answered, node: Option<&Arc<Service>>, client: &Client) {
+    let Answered {
+        command,
+        reply,
+        elapsed_us,
+        audit,
+    } = answered;
+    let error = reply.as_ref().err();
+    if let Some(node) = node {
+        let problem = error.map(CommandError::problem);
+        let call = EndedCall {
+            method: "REDIS",
+            path: command,
+            full_path: None,
+            client: client.address(),
+            request_id: "-",
+            caller: client.caller(),
+            status: problem
+                .as_ref()
+                .map_or(200, |problem| problem.kind().status()),
+            problem: problem.as_ref(),
+        };
+        node.audit(audit, &call);
+    }
+    metrics::count(command, reply, *elapsed_us);
+    if answered.is_unknown() {
+        tracing::info!(
+            target: LOG_TARGET,
+            command,
+            elapsed_us,
+            "the outcome of a Redis command is unknown; its connection is closed"
+        );
+    } else {
+        let error = error.map(CommandError::code);
+        tracing::debug!(target: LOG_TARGET, command, error, elapsed_us, "Redis command");
+    }
+}
+
+fn write(answered: Answered, client: &Client, answers: &mut BytesMut) {
+    let reply = answered.reply.unwrap_or_else(Reply::Error);
+    reply.write(client.version, answers);
+}

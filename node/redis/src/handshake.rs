@@ -1,0 +1,126 @@
+//! The commands about a connection itself: who the client is, and which version of the protocol it
+//! speaks.
+
+use super::client::{Client, shown};
+use super::commands::call::{CommandReply, is_option};
+use super::commands::server::REDIS_VERSION;
+use super::error::{CommandError, CommandResult};
+use super::login::{DEFAULT_USER, Login};
+use super::reply::Reply;
+use super::request::Words;
+use bytes::Bytes;
+use curfew_base::clock::Clock;
+use curfew_service::node::Service;
+
+/// The longest name of a connection, bytes.
+const CLIENT_NAME_MAX_BYTES: usize = 256;
+
+impl Client {
+    /// `AUTH password` or `AUTH user password`
+    pub(crate) async fn auth(&mut self, node: Option<&Service>, words: Words<'_>) -> CommandReply {
+        let (user, password) = match (words.get(1), words.get(2), words.len()) {
+            (Some(password), None, 2) => (DEFAULT_USER, password),
+            (Some(user), Some(password), 3) => (user, password),
+            _ => return Err(CommandError::wrong_number("auth")),
+        };
+        self.log_in(node, user, password).await?;
+        Ok(Reply::OK)
+    }
+
+    /// `HELLO [version [AUTH user password] [SETNAME name]]`
+    pub(crate) async fn hello(&mut self, node: Option<&Service>, words: Words<'_>) -> CommandReply {
+        let version = self.version.asked(words.get(1))?;
+        let (mut rest, mut name) = (words.from(2), None);
+        while let Some(option) = rest.next() {
+            if is_option(option, "AUTH") {
+                let (user, password) = rest.next().zip(rest.next()).ok_or(CommandError::SYNTAX)?;
+                self.log_in(node, user, password).await?;
+            } else if is_option(option, "SETNAME") {
+                name = Some(rest.next().ok_or(CommandError::SYNTAX)?);
+            } else {
+                return Err(CommandError::SYNTAX);
+            }
+        }
+        if !self.is_known() {
+            return Err(CommandError::without_key(
+                "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time",
+            ));
+        }
+        if let Some(name) = name {
+            self.set_name(name)?;
+        }
+        self.version = version;
+        Ok(Reply::Map(vec![
+            ("server", Reply::text("redis")),
+            ("version", Reply::text(REDIS_VERSION)),
+            ("proto", Reply::Integer(self.version.number())),
+            ("id", Reply::Integer(self.accepted.id)),
+            ("mode", Reply::text("standalone")),
+            ("role", Reply::text("master")),
+            ("modules", Reply::Array(Vec::new())),
+        ]))
+    }
+
+    async fn log_in(
+        &mut self,
+        node: Option<&Service>,
+        user: &[u8],
+        password: &[u8],
+    ) -> CommandResult<()> {
+        let node = node.ok_or(CommandError::STARTING)?;
+        self.login = Some(Login::find(node, user, password).await?);
+        Ok(())
+    }
+
+    /// `CLIENT subcommand`. An unknown one must give an error: some clients would expect messages
+    /// that they did not ask for after `OK`.
+    pub(crate) fn client(&mut self, clock: &Clock, words: Words<'_>) -> CommandReply {
+        if !self.is_known() {
+            return Err(CommandError::NO_AUTH);
+        }
+        let subcommand = words.get(1).unwrap_or_default();
+        let is = |name| is_option(subcommand, name);
+        match words.get(2) {
+            Some(name) if is("SETNAME") => self.set_name(name).map(|()| Reply::OK),
+            Some(_) if is("SETINFO") || is("NO-EVICT") || is("NO-TOUCH") => Ok(Reply::OK),
+            None if is("GETNAME") => {
+                let name = Some(self.name.clone());
+                Ok(Reply::value(name.filter(|name| !name.is_empty())))
+            }
+            None if is("INFO") => Ok(Reply::text(self.info(clock))),
+            None if is("ID") => Ok(Reply::Integer(self.accepted.id)),
+            _ => Err(CommandError::new(format!(
+                "ERR unknown subcommand '{}'. This listener knows CLIENT SETNAME, GETNAME, SETINFO, INFO and ID",
+                shown(subcommand)
+            ))),
+        }
+    }
+
+    /// The line of `CLIENT INFO`. Clients expect the counters of Redis too.
+    fn info(&self, clock: &Clock) -> String {
+        format!(
+            "id={} addr={} name={} age={} idle=0 flags=N db={} sub=0 psub=0 ssub=0 multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 \
+             multi-mem=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd=client|info user={} redir=-1 resp={}\n",
+            self.accepted.id,
+            self.accepted
+                .address
+                .map(|it| it.to_string())
+                .unwrap_or_default(),
+            String::from_utf8_lossy(&self.name),
+            clock.boot().ms_since(self.accepted.since) / 1000,
+            self.facts.database.get(),
+            shown(self.caller().map_or("", |it| it.name()).as_bytes()),
+            self.version.number(),
+        )
+    }
+
+    fn set_name(&mut self, name: &[u8]) -> CommandResult<()> {
+        if name.len() > CLIENT_NAME_MAX_BYTES || !name.iter().all(u8::is_ascii_graphic) {
+            return Err(CommandError::new(format!(
+                "ERR Client names cannot contain spaces, newlines or special characters, or more than {CLIENT_NAME_MAX_BYTES} bytes"
+            )));
+        }
+        self.name = Bytes::copy_from_slice(name);
+        Ok(())
+    }
+}

@@ -1,0 +1,63 @@
+//! The API key of a connection, which is its password.
+
+use super::error::{CommandError, CommandResult};
+use super::limits::{RequestLimits, value_max_bytes};
+use curfew_base::tokens;
+use curfew_core::domain::SecretHash;
+use curfew_service::caller::Caller;
+use curfew_service::identify::is_api_key;
+use curfew_service::node::Service;
+
+/// The user of a client that has only a password.
+pub(crate) const DEFAULT_USER: &[u8] = b"default";
+
+/// A client whose API key was valid when this was made.
+pub(crate) struct Login {
+    key: SecretHash,
+    pub(crate) caller: Caller,
+    /// The longest value that the policy allows.
+    pub(crate) value_max_bytes: usize,
+}
+
+impl Login {
+    /// Finds the API key that a client sent as its password.
+    pub(crate) async fn find(node: &Service, user: &[u8], password: &[u8]) -> CommandResult<Self> {
+        let password = std::str::from_utf8(password)
+            .ok()
+            .filter(|password| is_api_key(password))
+            .ok_or(CommandError::wrong_password(
+                "the password is no API key; create one with `curfew applications add`",
+            ))?;
+        let key = tokens::hash_key(password);
+        let caller = node
+            .identify(&key)
+            .await
+            .map_err(|problem| CommandError::at_login(&problem))?;
+        let is_called = |user| std::str::from_utf8(user).is_ok_and(|user| caller.is_called(user));
+        if !user.is_empty() && user != DEFAULT_USER && !is_called(user) {
+            return Err(CommandError::wrong_password(
+                "the user name must be `default`, or the name or the id of the API key",
+            ));
+        }
+        Ok(Self::new(node, key, caller))
+    }
+
+    /// Looks the API key up again; `None` if it is not valid any more.
+    pub(crate) fn again(self, node: &Service) -> Option<Self> {
+        let caller = node.current_caller(&self.key).ok()?;
+        Some(Self::new(node, self.key, caller))
+    }
+
+    /// How large the requests of this client may be.
+    pub(crate) fn limits(&self) -> RequestLimits {
+        RequestLimits::for_values(self.value_max_bytes)
+    }
+
+    fn new(node: &Service, key: SecretHash, caller: Caller) -> Self {
+        Self {
+            key,
+            caller,
+            value_max_bytes: value_max_bytes(node),
+        }
+    }
+}

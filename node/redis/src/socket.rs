@@ -1,0 +1,143 @@
+//! Accepts connections that speak the Redis protocol, with or without TLS.
+
+use actix_service::{fn_factory, fn_service};
+use curfew_base::clock::{BootTime, Clock};
+use curfew_connection::awake::earliest_arrival;
+use curfew_connection::connections::IdleRule;
+use curfew_connection::server::{RunningServer, ServerSocket, StopSignal};
+use curfew_connection::tls::TlsServer;
+use std::future::ready;
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tracing::field::display;
+
+const LOG_TARGET: &str = "curfew_api::redis::socket";
+
+/// After how long the kernel asks the machine of an idle client whether it still runs, and how long
+/// it waits for each answer. Pools keep idle connections for hours.
+const KEEPALIVE: Duration = Duration::from_secs(60);
+
+/// Answers the commands of connections.
+pub(crate) trait RespService: Send + Sync + 'static {
+    /// The name of the listener.
+    const NAME: &'static str;
+
+    /// Serves a connection until the client leaves or the node stops.
+    async fn serve(
+        &self,
+        stream: impl AsyncRead + AsyncWrite + Unpin,
+        accepted: Accepted,
+        stopped: impl Future<Output = ()>,
+    ) -> io::Result<()>;
+}
+
+/// A new connection.
+#[derive(Clone, Copy)]
+pub(crate) struct Accepted {
+    pub(crate) id: i64,
+    pub(crate) address: Option<SocketAddr>,
+    /// The earliest time at which the client may have connected.
+    pub(crate) since: BootTime,
+}
+
+/// What the connections of one socket share.
+pub(crate) struct RespServer<S> {
+    service: Arc<S>,
+    tls: Option<Arc<TlsServer>>,
+    clock: Clock,
+    last_id: AtomicI64,
+}
+
+impl<S: RespService> RespServer<S> {
+    pub(crate) fn new(service: Arc<S>, tls: Option<Arc<TlsServer>>, clock: Clock) -> Self {
+        Self {
+            service,
+            tls,
+            clock,
+            last_id: AtomicI64::new(0),
+        }
+    }
+
+    /// Starts the threads. Must be called on an actix system.
+    pub(crate) fn start(
+        self,
+        socket: TcpListener,
+        workers: usize,
+        connections_max: usize,
+    ) -> io::Result<RunningServer> {
+        keep_alive(&socket)?;
+        let server = Arc::new(self);
+        let socket = ServerSocket {
+            name: S::NAME,
+            socket,
+            workers,
+            connections_max,
+            idle_rule: IdleRule::CloseSilent,
+        };
+        socket.serve(|connections, stopping| {
+            let serve = move |stream: TcpStream| {
+                let (server, connections, stopping) =
+                    (server.clone(), connections.clone(), stopping.clone());
+                async move {
+                    connections.serve(server.serve(stream, &stopping)).await;
+                    Ok::<_, ()>(())
+                }
+            };
+            move || {
+                let serve = serve.clone();
+                fn_factory(move || ready(Ok::<_, ()>(fn_service(serve.clone()))))
+            }
+        })
+    }
+
+    async fn serve(&self, stream: TcpStream, stopping: &StopSignal) {
+        // Nagle's algorithm would hold back an answer until the client's kernel has acknowledged the
+        // previous one.
+        let _ = stream.set_nodelay(true);
+        let accepted = Accepted {
+            id: self.last_id.fetch_add(1, Ordering::Relaxed) + 1,
+            address: stream.peer_addr().ok(),
+            since: earliest_arrival(&self.clock),
+        };
+        let (listener, id) = (S::NAME, accepted.id);
+        let client = accepted.address.map(|address| display(address.ip()));
+        tracing::debug!(target: LOG_TARGET, listener, id, client, "a Redis client has connected");
+        let served = match self.tls.clone() {
+            None => {
+                self.service
+                    .serve(stream, accepted, stopping.stopped())
+                    .await
+            }
+            Some(tls) => match tls.accept_until(stream, stopping.stopped()).await {
+                Some(stream) => {
+                    self.service
+                        .serve(stream, accepted, stopping.stopped())
+                        .await
+                }
+                None => return,
+            },
+        };
+        let error = served.err().map(display);
+        tracing::debug!(
+            target: LOG_TARGET,
+            listener,
+            id,
+            error,
+            "the connection of a Redis client has ended"
+        );
+    }
+}
+
+/// Has the kernel close connections to machines that have lost power. Accepted connections inherit
+/// the settings.
+fn keep_alive(socket: &TcpListener) -> io::Result<()> {
+    rustix::net::sockopt::set_socket_keepalive(socket, true)?;
+    rustix::net::sockopt::set_tcp_keepidle(socket, KEEPALIVE)?;
+    rustix::net::sockopt::set_tcp_keepintvl(socket, KEEPALIVE)?;
+    Ok(())
+}

@@ -1,0 +1,225 @@
+//! What an operator needs to know after the start of a node, printed to standard output. With JSON
+//! logs, two log events contain this instead.
+
+use super::ListenAddresses;
+use super::issuing::is_published;
+use super::secrets::OwnRootKey;
+use crate::config::{CA_FILE, Config};
+use curfew_base::clock::wait;
+use curfew_base::telemetry::{self, LogFormat};
+use curfew_consensus::raft::Cluster;
+use std::fmt::Write as _;
+use std::io::IsTerminal as _;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+const LOG_TARGET: &str = "curfew_node::boot::banner";
+
+/// Milliseconds between two checks whether the node is ready.
+const CHECK_INTERVAL_MS: u64 = 20;
+
+/// The URL schemes of the HTTP listeners.
+#[derive(Clone, Copy)]
+pub(super) struct Schemes {
+    api: &'static str,
+    admin: &'static str,
+    redis: &'static str,
+    uses_ca: bool,
+}
+
+impl Schemes {
+    pub(super) fn from_config(config: &Config) -> Self {
+        let scheme = |has_certificate| if has_certificate { "https" } else { "http" };
+        Self {
+            api: scheme(config.api_certificate().is_some()),
+            admin: scheme(config.admin_certificate().is_some()),
+            redis: match config.redis_certificate() {
+                Some(_) => "rediss",
+                None => "redis",
+            },
+            uses_ca: config.uses_ca(),
+        }
+    }
+}
+
+pub(super) async fn when_ready(
+    cluster: Cluster,
+    addresses: ListenAddresses,
+    schemes: Schemes,
+    data_dir: PathBuf,
+    resumed: bool,
+    root_key: Arc<OwnRootKey>,
+) {
+    let json = telemetry::log_format() == LogFormat::Json;
+    if json {
+        let ListenAddresses {
+            api,
+            admin,
+            peer,
+            redis,
+            sentinel,
+        } = addresses;
+        let [redis, sentinel] = [redis, sentinel].map(|it| it.map(tracing::field::display));
+        let (version, node, data_dir) = (
+            env!("CARGO_PKG_VERSION"),
+            cluster.node_id(),
+            data_dir.display(),
+        );
+        tracing::info!(target: LOG_TARGET, version, node, %data_dir, resumed, %api, %admin, %peer, redis, sentinel, "the node has started");
+    } else {
+        telemetry::print(&started(&cluster, addresses, schemes, &data_dir, resumed));
+    }
+    while cluster.view().read().cluster().is_none() || !cluster.freshness().fresh {
+        wait::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
+    }
+    while schemes.uses_ca && !is_published(&cluster, &data_dir) {
+        wait::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
+    }
+    if json {
+        let id = cluster.cluster_id().map(|id| id.to_string());
+        let root_key = holds_root_key(&cluster, &root_key).then(|| root_key.place());
+        tracing::info!(target: LOG_TARGET, cluster = id, root_key, "the node is ready");
+    } else {
+        telemetry::print(&ready(&cluster, addresses, schemes, &root_key, resumed));
+    }
+}
+
+fn started(
+    cluster: &Cluster,
+    addresses: ListenAddresses,
+    schemes: Schemes,
+    data_dir: &Path,
+    resumed: bool,
+) -> String {
+    let state = if resumed { "resumed" } else { "new" };
+    let mut text = String::new();
+    let _ = writeln!(
+        text,
+        "curfew {} node {}",
+        env!("CARGO_PKG_VERSION"),
+        cluster.node_id()
+    );
+    let _ = writeln!(text, "  data   {} ({state})", data_dir.display());
+    let ListenAddresses {
+        api,
+        admin,
+        peer,
+        redis,
+        sentinel,
+    } = addresses;
+    // An operator who has opened the peer port to other machines expects to reach the API from
+    // there too.
+    let why = |listener: SocketAddr| {
+        if !peer.ip().is_loopback() && listener.ip().is_loopback() {
+            "  (this machine only: it has no TLS; --tls opens it)"
+        } else {
+            ""
+        }
+    };
+    let _ = writeln!(
+        text,
+        "  api    {}://{api}{}\n  admin  {}://{admin}\n  peer   {peer}",
+        schemes.api,
+        why(api),
+        schemes.admin
+    );
+    if let Some(redis) = redis {
+        let _ = writeln!(text, "  redis  {}://{redis}{}", schemes.redis, why(redis));
+    }
+    if let Some(sentinel) = sentinel {
+        let _ = writeln!(text, "  sentinel {sentinel}");
+    }
+    if schemes.uses_ca {
+        let file = data_dir.join(CA_FILE);
+        let _ = writeln!(
+            text,
+            "  ca     {} (issues the certificate of this node; clients need this file)",
+            file.display()
+        );
+    }
+    text
+}
+
+fn holds_root_key(cluster: &Cluster, root_key: &OwnRootKey) -> bool {
+    cluster.view().read().root_key().copied() == root_key.hash_if_known()
+}
+
+fn ready(
+    cluster: &Cluster,
+    addresses: ListenAddresses,
+    schemes: Schemes,
+    root_key: &OwnRootKey,
+    resumed: bool,
+) -> String {
+    let mut text = String::new();
+    if let Some(id) = cluster.cluster_id() {
+        let _ = writeln!(text, "  cluster {id} is ready");
+    }
+    if !resumed && let Some(issuer) = cluster.view().read().issuer() {
+        let _ = writeln!(
+            text,
+            "  issuer of its JWTs: {issuer} (`curfew policy set issuer=URL` changes it)"
+        );
+    }
+    if !holds_root_key(cluster, root_key) {
+        let _ = writeln!(
+            text,
+            "  this node does not have the root API key: it is on the node that formed the cluster or last reset the key"
+        );
+        return text + next_step(cluster, addresses);
+    }
+    match root_key.take_made() {
+        Some(key) if std::io::stdout().is_terminal() => {
+            let _ = writeln!(
+                text,
+                "  root API key, shown once: {}\n  kept in {}",
+                key.reveal(),
+                root_key.place()
+            );
+        }
+        _ => {
+            let _ = writeln!(text, "  root API key in {}", root_key.place());
+        }
+    }
+    text += next_step(cluster, addresses);
+    // With a certificate, only the operator knows the host name and the CA with which the examples
+    // would work.
+    if schemes.api == "http" {
+        text + &examples(addresses, &root_key.shell_source())
+    } else {
+        text
+    }
+}
+
+/// The next command on the way to the first application.
+fn next_step(cluster: &Cluster, addresses: ListenAddresses) -> &'static str {
+    if cluster.view().read().applications().next().is_some() {
+        return "";
+    }
+    match cluster.member_addresses().len() {
+        1 if !addresses.peer.ip().is_loopback() => {
+            "  next: `curfew cluster invite --uses 2` here, then `curfew join` on two more machines\n"
+        }
+        2 => "  next: `curfew join` on a third machine\n",
+        _ => {
+            "  next: `curfew applications add shop > shop.env`, with the root API key, connects an application\n"
+        }
+    }
+}
+
+/// Three examples that work as pasted. The shell reads the stored key and sends it through a pipe,
+/// so that no list of processes shows the key. `--noproxy` keeps it away from proxies.
+fn examples(addresses: ListenAddresses, key: &str) -> String {
+    let api = addresses.api;
+    let curl =
+        format!("printf 'Authorization: Bearer %s' \"{key}\" | curl -sS --noproxy '*' -H @-");
+    let json = "-H 'Content-Type: application/json'";
+    format!(
+        "\nStart a session, list the user's sessions, end them all:\n\
+         \x20 {curl} {json} -d '{{\"user_id\":\"user-123\"}}' http://{api}/v1/sessions\n\
+         \x20 {curl} http://{api}/v1/users/user-123/sessions\n\
+         \x20 {curl} {json} -d '{{\"user_id\":\"user-123\",\"reason\":\"logout\"}}' http://{api}/v1/sessions/revoke\n"
+    )
+}

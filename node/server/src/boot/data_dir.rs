@@ -1,0 +1,61 @@
+//! Opens the data directory: the store, the secrets and the key of this node. Then loads the
+//! sessions.
+
+use super::BootError;
+use super::runtimes::aside;
+use super::secrets::{self, OwnRootKey};
+use super::settings::store_settings;
+use crate::config::{Config, NodeSecrets};
+use curfew_base::dice;
+use curfew_base::secret::SecretRing;
+use curfew_consensus::raft::{self, NodeKey, Recovered};
+use curfew_store::{Opened, Store};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// The data directory and what it holds besides the store.
+pub(super) struct DataDir {
+    pub(super) path: PathBuf,
+    pub(super) ring: Arc<SecretRing>,
+    pub(super) root_key: Arc<OwnRootKey>,
+    pub(super) node_key: NodeKey,
+}
+
+impl DataDir {
+    pub(super) async fn open(config: &Config) -> Result<(Self, Opened), BootError> {
+        let (found, opened) = open_store(config.clone()).await?;
+        let path = std::path::absolute(&config.node.data_dir)
+            .unwrap_or_else(|_| config.node.data_dir.clone());
+        let (ring, root_key) =
+            secrets::open(config, found, &path, opened.identity.cluster_id().is_some())?;
+        let node_key = secrets::open_node_key(&path)?;
+        Ok((
+            Self {
+                path,
+                ring: Arc::new(ring),
+                root_key: Arc::new(root_key),
+                node_key,
+            },
+            opened,
+        ))
+    }
+}
+
+/// Reads the secrets before anything is written, then opens the store.
+async fn open_store(config: Config) -> Result<(NodeSecrets, Opened), BootError> {
+    aside(move || {
+        let found = config.secrets()?;
+        let opened = Store::open(&store_settings(&config), dice::store_uuid())?;
+        Ok((found, opened))
+    })
+    .await
+}
+
+/// Reads the sessions into memory.
+pub(super) async fn recover(opened: Opened) -> Result<(Opened, Recovered), BootError> {
+    aside(move || {
+        let recovered = raft::recover(&opened).map_err(BootError::Store)?;
+        Ok((opened, recovered))
+    })
+    .await
+}

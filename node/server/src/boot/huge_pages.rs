@@ -1,0 +1,51 @@
+//! Lets only a node with a large state use the huge pages of Linux.
+//!
+//! The allocator asks for them. They make lookups among many sessions faster, but leave about 65 MB
+//! unused, which is a third of a small node. The kernel also joins pages of which only a small part is in
+//! use, so it would take back the memory that ended sessions have freed.
+
+use curfew_base::clock::wait;
+use curfew_store::{Health, Stats};
+use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+const LOG_TARGET: &str = "curfew_node::boot::huge_pages";
+
+const LARGE_ROWS_BYTES: u64 = 32 << 20;
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+static ARE_POSTPONED: AtomicBool = AtomicBool::new(false);
+
+/// Turns huge pages off, unless the operator has done that for good. If the kernel refuses, the node only
+/// needs more memory.
+pub(super) fn postpone() {
+    let are_postponed = transparent_huge_pages_are_disabled() == Ok(false)
+        && disable_transparent_huge_pages(true).is_ok();
+    ARE_POSTPONED.store(are_postponed, Ordering::Relaxed);
+}
+
+/// Undoes [`postpone`] for as long as the state is large.
+pub(super) async fn allow_while_large(disk: Health) {
+    if !ARE_POSTPONED.load(Ordering::Relaxed) {
+        return;
+    }
+    let (mut are_allowed, mut peak_bytes) = (false, 0);
+    loop {
+        let rows_bytes = Stats::get(&disk.stats().rows_bytes);
+        peak_bytes = peak_bytes.max(rows_bytes);
+        let are_useful = match rows_bytes {
+            // Until the rows are loaded, only their file says how large they are.
+            0 => Stats::get(&disk.stats().tables_bytes) / 3 >= LARGE_ROWS_BYTES,
+            _ => rows_bytes >= LARGE_ROWS_BYTES.max(peak_bytes / 4 * 3),
+        };
+        if are_useful != are_allowed
+            && let Err(error) = disable_transparent_huge_pages(!are_useful)
+        {
+            tracing::warn!(target: LOG_TARGET, %error, "the node cannot switch huge pages on or off");
+            return;
+        }
+        are_allowed = are_useful;
+        wait::sleep(LOOK_EVERY).await;
+    }
+}

@@ -1,0 +1,230 @@
+//! Gives the listeners a certificate of the cluster's CA, and replaces it when it is old or the CAs
+//! change. Asks the leader for a CA if the cluster has none.
+//!
+//! Each start issues a new certificate, so it always has the names of the present settings. Until
+//! the state is loaded, the listeners show the last one, from the data directory.
+
+use crate::config::{CA_FILE, Config, Secret, keep_secret_again};
+use curfew_base::ca::{self, NodeCertificate};
+use curfew_base::clock::wait;
+use curfew_base::dice;
+use curfew_base::secret::SecretRing;
+use curfew_connection::certificate::Certificate;
+use curfew_connection::tls::IssuedCertificate;
+use curfew_consensus::raft::Cluster;
+use curfew_core::command::{Command, Outcome};
+use curfew_core::domain::{CaChange, CaRing, Moment, NodeId};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+const LOG_TARGET: &str = "curfew_node::boot::issuing";
+
+/// The file in the data directory with the last certificate, its chain and its private key.
+const CERTIFICATE_FILE: &str = "tls.key";
+/// How often the node compares its certificate with the CAs and the clock.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// The pause after a failure.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Shows the certificate from before the restart, if there is one. Blocking.
+pub(super) fn show_kept(data_dir: &Path, listeners: &IssuedCertificate) {
+    let path = data_dir.join(CERTIFICATE_FILE);
+    let kept = match std::fs::read_to_string(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return,
+        read => read.map_err(|error| error.to_string()),
+    };
+    match kept.and_then(|pem| parse(&pem)) {
+        Ok(certificate) => listeners.show(&certificate),
+        Err(error) => {
+            tracing::warn!(target: LOG_TARGET, error, path = %path.display(), "the last certificate cannot be used; the node issues a new one when it has loaded its state");
+        }
+    }
+}
+
+fn parse(pem: &str) -> Result<Certificate, String> {
+    Certificate::from_pem(pem, pem).map_err(|error| format!("the certificate {error}"))
+}
+
+/// Keeps the certificate of this node current.
+pub(super) struct Issuer {
+    secrets: Arc<SecretRing>,
+    node_id: NodeId,
+    hosts: Vec<String>,
+    data_dir: PathBuf,
+    listeners: IssuedCertificate,
+    /// The certificate in use, and the CAs from which it was made.
+    current: Option<(NodeCertificate, CaRing)>,
+    /// Whether the data directory has them.
+    is_kept: bool,
+}
+
+impl Issuer {
+    pub(super) fn new(
+        config: &Config,
+        secrets: Arc<SecretRing>,
+        listeners: IssuedCertificate,
+    ) -> Self {
+        Self {
+            secrets,
+            node_id: config.node.id,
+            hosts: config.certified_hosts(),
+            data_dir: config.node.data_dir.clone(),
+            listeners,
+            current: None,
+            is_kept: false,
+        }
+    }
+
+    /// Runs until the node stops.
+    pub(super) async fn run(mut self, cluster: Cluster) {
+        let mut reported = None;
+        loop {
+            let cas = cluster.view().read().cas().cloned();
+            // Clients compare a certificate with their wall clocks, not with cluster time.
+            let now = Moment(cluster.clock().wall_ms());
+            let failure = match cas {
+                // A node that catches up passes through older CAs than that of its last certificate.
+                Some(_) if !cluster.freshness().fresh && self.can_wait(now) => None,
+                Some(cas) => self.renew(cas, now).await.err(),
+                None => self.ask_for_ca(&cluster).await.err(),
+            };
+            if let Some(error) = failure.as_ref().filter(|_| failure != reported) {
+                tracing::error!(
+                    target: LOG_TARGET,
+                    error,
+                    "the node cannot bring its certificate up to date; it tries again"
+                );
+            }
+            let pause = failure.as_ref().map_or(CHECK_INTERVAL, |_| RETRY_INTERVAL);
+            reported = failure;
+            wait::sleep(pause).await;
+        }
+    }
+
+    /// Whether the listeners have a certificate that lasts for some weeks.
+    fn can_wait(&self, now: Moment) -> bool {
+        let current = self.listeners.current();
+        current.is_some_and(|certificate| certificate.doubt(now).is_none())
+    }
+
+    async fn ask_for_ca(&self, cluster: &Cluster) -> Result<(), String> {
+        let secret_id = cluster.view().read().common_secret_id();
+        let Some(secret_id) = secret_id.filter(|_| cluster.freshness().fresh) else {
+            return Ok(());
+        };
+        let ca = ca::create(&self.secrets, secret_id, cluster.now())
+            .map_err(|error| error.to_string())?;
+        let (name, command) = (ca.name.clone(), Command::ChangeCa(CaChange::Create(ca)));
+        let done = cluster.propose(dice::command_id(), command).await;
+        let done = done.map_err(|error| format!("the cluster cannot make its CA: {error}"))?;
+        // After a refusal, another node was faster.
+        if !matches!(done.outcome, Outcome::Refused(_)) {
+            tracing::info!(target: LOG_TARGET, ca = name, "the cluster has a new CA");
+        }
+        Ok(())
+    }
+
+    async fn renew(&mut self, cas: CaRing, now: Moment) -> Result<(), String> {
+        let current = self.current.as_ref();
+        if current.is_none_or(|(certificate, from)| certificate.is_due(now) || *from != cas) {
+            let issued = ca::issue(&self.secrets, &cas, self.node_id, &self.hosts, now)
+                .map_err(|error| error.to_string())?;
+            // The listeners come first: the new chain fits the old `ca.pem` too, and a full disk
+            // must not stop a renewal.
+            self.listeners.show(&parse(&issued.pem)?);
+            tracing::info!(
+                target: LOG_TARGET,
+                ca = cas.signing.name,
+                hosts = self.hosts.join(" "),
+                "the node has issued its certificate"
+            );
+            (self.current, self.is_kept) = (Some((issued, cas)), false);
+        }
+        self.keep().await
+    }
+
+    async fn keep(&mut self) -> Result<(), String> {
+        let Some((certificate, cas)) = self.current.as_ref().filter(|_| !self.is_kept) else {
+            return Ok(());
+        };
+        let files = [
+            (CERTIFICATE_FILE, &certificate.pem),
+            (CA_FILE, &cas.trusted().pem),
+        ];
+        for (name, pem) in files {
+            let (path, text) = (self.data_dir.join(name), pem.trim_end().to_owned());
+            let write = move || {
+                keep_secret_again(&path, &Secret::new(text))
+                    .map_err(|error| format!("{} cannot be written: {error}", path.display()))
+            };
+            let written = tokio::task::spawn_blocking(write).await;
+            written.map_err(|error| error.to_string())??;
+        }
+        self.is_kept = true;
+        Ok(())
+    }
+}
+
+/// Whether the data directory has the CA that clients should trust. Then the listeners have a
+/// certificate that fits it.
+pub(super) fn is_published(cluster: &Cluster, data_dir: &Path) -> bool {
+    let cas = cluster.view().read().cas().cloned();
+    let kept = std::fs::read_to_string(data_dir.join(CA_FILE));
+    cas.is_some_and(|cas| kept.is_ok_and(|kept| kept == cas.trusted().pem))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use curfew_base::secret::ClusterSecret;
+
+    const DAY_MS: u64 = 86_400_000;
+    /// 2030-01-01.
+    const START_MS: u64 = 1_893_456_000_000;
+
+    /// Runs one round on each of these days. Returns the day on which the certificate then expires.
+    async fn expiries<const N: usize>(days: [u64; N], data_dir: &Path) -> [u64; N] {
+        let secret = ClusterSecret::from_bytes(&[7; 32]).unwrap();
+        let secrets = Arc::new(SecretRing::new(vec![secret]).unwrap());
+        let cas = CaRing::new(ca::create(&secrets, secrets.first_id(), Moment(START_MS)).unwrap());
+        let mut config = Config::default();
+        config.node.data_dir = data_dir.to_owned();
+        let listeners = IssuedCertificate::default();
+        let mut issuer = Issuer::new(&config, secrets, listeners.clone());
+        let mut found = [0; N];
+        for (day, found) in days.into_iter().zip(&mut found) {
+            let now = Moment(START_MS + day * DAY_MS);
+            let renewed = issuer.renew(cas.clone(), now).await;
+            assert_eq!(renewed.is_ok(), data_dir.exists(), "{renewed:?}");
+            *found = (listeners.current().unwrap().expires_at().unwrap().0 - START_MS) / DAY_MS;
+        }
+        found
+    }
+
+    #[tokio::test]
+    async fn certificate_is_renewed_after_thirty_days() {
+        let dir = tempfile::tempdir().unwrap();
+        let found = expiries([0, 29, 30, 59, 60], dir.path()).await;
+        assert_eq!(found, [90, 90, 120, 120, 150]);
+        let restarted = IssuedCertificate::default();
+        show_kept(dir.path(), &restarted);
+        let kept = restarted.current().unwrap().expires_at();
+        assert_eq!(kept, Some(Moment(START_MS + 150 * DAY_MS)));
+    }
+
+    #[tokio::test]
+    async fn certificate_follows_the_clock_and_the_ca() {
+        let dir = tempfile::tempdir().unwrap();
+        let found = expiries([500, 10, 3_600, 4_000], dir.path()).await;
+        assert_eq!(found, [590, 100, 3_650, 3_650]);
+    }
+
+    #[tokio::test]
+    async fn unwritable_directory_does_not_stop_a_renewal() {
+        let dir = tempfile::tempdir().unwrap();
+        let found = expiries([0, 1, 30], &dir.path().join("missing")).await;
+        assert_eq!(found, [90, 90, 120]);
+    }
+}

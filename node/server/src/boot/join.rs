@@ -1,0 +1,239 @@
+//! `curfew join`: a new node asks the cluster to admit it, and stores what it receives. Afterwards
+//! it starts like any other node.
+
+use super::ports::bind;
+use super::runtimes::aside;
+use super::settings::{note_member, store_settings};
+use super::{BootError, secrets};
+use crate::config::{
+    CLUSTER_SECRET_FILE, Config, Flags, Joined, KeptFlags, MEMBERS_MAX, NodeAddress, Secret,
+    keep_secret_again,
+};
+use curfew_base::dice;
+use curfew_consensus::raft::{self, Admitted, InvitationCode, NewNode};
+use curfew_store::{Identity, Store};
+use nix::ifaddrs::getifaddrs;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+const LOG_TARGET: &str = "curfew_node::boot::join";
+
+/// Joins the cluster of an invitation. `config` was loaded with `flags`. Returns the settings of the
+/// new member.
+pub(super) async fn join(
+    config: Config,
+    flags: &Flags,
+    code: InvitationCode,
+) -> Result<Config, BootError> {
+    let listener = bind("peer.listen", "CURFEW__PEER__LISTEN", &config.peer_listen())?;
+    let data_dir =
+        std::path::absolute(&config.node.data_dir).unwrap_or_else(|_| config.node.data_dir.clone());
+    let settings = store_settings(&config);
+    let identity = aside(move || Ok(Store::identify(&settings, dice::store_uuid())?)).await?;
+    if let Some(own) = identity.cluster_id().filter(|own| *own != code.cluster) {
+        return Err(BootError::Join(format!(
+            "the data directory {} belongs to cluster {own}, but the invitation is from cluster {}: choose an empty directory with --data-dir",
+            data_dir.display(),
+            code.cluster
+        )));
+    }
+    let (peer, api) = (config.peer_address(), config.api_address());
+    let node = NewNode {
+        key: secrets::open_node_key(&data_dir)?,
+        store_uuid: identity.store_uuid(),
+        peer: peer.to_string(),
+        api: api.to_string(),
+    };
+    tracing::info!(target: LOG_TARGET, members = code.addresses.join(", "), peer = %peer, "asking the cluster to admit this node");
+    let admitted = raft::join(&code, &node, listener)
+        .await
+        .map_err(|error| BootError::Join(error.to_string()))?;
+    let node_id = admitted.node_id;
+    let own = flags.kept();
+    aside(move || keep(&data_dir, &identity, peer, &own, &code, admitted)).await?;
+    tracing::info!(target: LOG_TARGET, node = node_id, "the cluster has admitted this node");
+    let config = Config::load(flags)?;
+    check_secrets(&config)?;
+    Ok(config)
+}
+
+/// Writes the file of [`Joined`] last: it shows that everything else is stored. A node that stops
+/// before that asks again, and gets the same answer.
+fn keep(
+    data_dir: &Path,
+    identity: &Identity,
+    advertise: NodeAddress,
+    own: &KeptFlags,
+    code: &InvitationCode,
+    admitted: Admitted,
+) -> Result<(), BootError> {
+    let failed = |path: PathBuf, error: std::io::Error| {
+        BootError::Join(format!(
+            "{} cannot be written: {error}; remove the cause, and run `curfew join` again with the same data directory",
+            path.display()
+        ))
+    };
+    let Admitted {
+        node_id,
+        secrets,
+        members,
+        inherited,
+    } = admitted;
+    let secrets: Vec<_> = secrets
+        .iter()
+        .map(|secret| String::from_utf8_lossy(secret).into_owned())
+        .collect();
+    let path = data_dir.join(CLUSTER_SECRET_FILE);
+    keep_secret_again(&path, &Secret::new(secrets.join("\n")))
+        .map_err(|error| failed(path, error))?;
+    identity
+        .set_cluster_id(code.cluster)
+        .map_err(|error| failed(data_dir.join("cluster"), error))?;
+    let kept = KeptFlags {
+        tls: own.tls.or(Some(inherited.tls)),
+        redis: own.redis.or(Some(inherited.redis)),
+        advertise: None,
+    };
+    kept.keep(data_dir)
+        .map_err(|error| failed(data_dir.to_owned(), error))?;
+    // A former member may have had the address of this machine.
+    let others = members
+        .iter()
+        .filter_map(|member| member.parse().ok())
+        .filter(|member| *member != advertise);
+    let joined = Joined {
+        node_id,
+        members: others.take(MEMBERS_MAX).collect(),
+        advertise: Some(advertise),
+    };
+    joined
+        .keep(data_dir)
+        .map_err(|error| failed(data_dir.to_owned(), error))?;
+    note_member(data_dir, Some((node_id, code.cluster)));
+    Ok(())
+}
+
+/// Checks the cluster secret in the settings. It has priority over the one that the cluster has
+/// given to this node, so both must match.
+fn check_secrets(config: &Config) -> Result<(), BootError> {
+    let given =
+        std::fs::read_to_string(config.node.data_dir.join(CLUSTER_SECRET_FILE)).unwrap_or_default();
+    let found = config.secrets()?.cluster;
+    if found
+        .iter()
+        .any(|secret| given.lines().any(|line| line == secret.reveal()))
+    {
+        return Ok(());
+    }
+    Err(BootError::Join(
+        "the cluster secret in the settings is not that of this cluster: remove it there; the data directory has the right one".to_owned(),
+    ))
+}
+
+/// Finds the address at which the members can reach this node. `None` when the settings name it, or
+/// when the whole cluster is on this machine.
+///
+/// # Errors
+/// When other machines can reach this one at no address, or at several.
+pub fn address_for_members(
+    config: &Config,
+    code: &InvitationCode,
+) -> Result<Option<NodeAddress>, BootError> {
+    let is_here = code.addresses.iter().all(|address| {
+        address
+            .parse::<NodeAddress>()
+            .is_ok_and(|address| address.is_loopback())
+    });
+    if config.tells_peer_address() || is_here {
+        return Ok(None);
+    }
+    let addresses = machine_addresses().map_err(|error| {
+        BootError::Join(format!("the addresses of this machine cannot be read: {error}; set the address of this node with --advertise"))
+    })?;
+    let route = code
+        .addresses
+        .iter()
+        .find_map(|member| raft::address_towards(member));
+    choose(&addresses, route).map(Some)
+}
+
+fn choose(addresses: &[IpAddr], route: Option<IpAddr>) -> Result<NodeAddress, BootError> {
+    let refuse = |why: String| Err(BootError::Join(why));
+    match addresses {
+        [] => {
+            refuse("this machine has only loopback addresses: connect it to a network, or set the address of this node with --advertise".to_owned())
+        }
+        [one] => Ok(NodeAddress::of_peer(*one)),
+        several => {
+            let example = route.filter(|route| several.contains(route)).unwrap_or(several[0]);
+            let list: Vec<_> = several.iter().map(ToString::to_string).collect();
+            refuse(format!(
+                "this machine has several addresses ({}): choose one that the other nodes can reach, for example with --advertise {example}",
+                list.join(", ")
+            ))
+        }
+    }
+}
+
+/// The addresses at which other machines may reach this one: the IPv4 addresses or, without any,
+/// the IPv6 addresses.
+fn machine_addresses() -> std::io::Result<Vec<IpAddr>> {
+    let mut found: Vec<IpAddr> = (getifaddrs().map_err(std::io::Error::from)?)
+        .filter_map(|interface| {
+            let address = interface.address?;
+            let v4 = address
+                .as_sockaddr_in()
+                .map(|address| IpAddr::V4(address.ip()));
+            v4.or_else(|| {
+                address
+                    .as_sockaddr_in6()
+                    .map(|address| IpAddr::V6(address.ip()))
+            })
+        })
+        .filter(|ip| !ip.is_loopback() && !is_link_local(*ip))
+        .collect();
+    found.sort_unstable();
+    found.dedup();
+    if found.iter().any(IpAddr::is_ipv4) {
+        found.retain(IpAddr::is_ipv4);
+    }
+    Ok(found)
+}
+
+fn is_link_local(ip: IpAddr) -> bool {
+    match ip {
+        IpAddr::V4(ip) => ip.is_link_local(),
+        IpAddr::V6(ip) => ip.is_unicast_link_local(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn join_needs_exactly_one_machine_address() {
+        let ip = |text: &str| text.parse::<IpAddr>().unwrap();
+        assert_eq!(
+            choose(&[ip("10.0.0.2")], None).unwrap().as_str(),
+            "10.0.0.2:7402"
+        );
+        assert_eq!(
+            choose(&[ip("fd00::2")], None).unwrap().as_str(),
+            "[fd00::2]:7402"
+        );
+        let several = choose(&[ip("10.0.0.2"), ip("172.17.0.1")], Some(ip("172.17.0.1")))
+            .unwrap_err()
+            .to_string();
+        assert!(
+            several.contains("10.0.0.2, 172.17.0.1") && several.contains("--advertise 172.17.0.1"),
+            "{several}"
+        );
+        assert!(
+            choose(&[], None)
+                .unwrap_err()
+                .to_string()
+                .contains("--advertise")
+        );
+    }
+}

@@ -1,0 +1,134 @@
+//! Tells the other parts of the node what happens in the cluster: the events of applied entries,
+//! and how fresh this node is.
+//!
+//! The events go in a fixed order: first to the signing keys, then to the subscribers, then to the
+//! actors. A subscriber that receives the event `keys` fetches the keys at once, and must get the
+//! new ones. Opening a keyring takes less than a millisecond, and is rare.
+
+use curfew_base::clock::wait;
+use curfew_base::secret::SecretRing;
+use curfew_base::tokens::SigningKeys;
+use curfew_consensus::feed::{HeartbeatFacts, Hub};
+use curfew_consensus::raft::{Cluster, Listener};
+use curfew_core::command::Event;
+use curfew_core::domain::LogIndex;
+use curfew_service::actors::Actors;
+use curfew_service::node::SigningKeySource;
+use curfew_state::View;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+const LOG_TARGET: &str = "curfew_node::boot::listener";
+
+pub(super) struct EventListener {
+    hub: Hub,
+    keys: SigningKeyWatch,
+    actors: OnceLock<Actors>,
+}
+
+impl EventListener {
+    pub(super) fn new(hub: Hub, keys: SigningKeyWatch) -> Self {
+        Self {
+            hub,
+            keys,
+            actors: OnceLock::new(),
+        }
+    }
+
+    pub(super) fn set_actors(&self, actors: Actors) {
+        let _ = self.actors.set(actors);
+    }
+}
+
+impl Listener for EventListener {
+    fn applied(&self, applied: LogIndex, events: &[Event]) {
+        if events
+            .iter()
+            .any(|event| matches!(event, Event::SigningKeys | Event::SigningKeysRewrapped))
+        {
+            self.keys.reload();
+        }
+        self.hub.publish(applied, events);
+        if let Some(actors) = self.actors.get()
+            && !events.is_empty()
+        {
+            actors.told(events);
+        }
+    }
+
+    fn installed(&self, applied: LogIndex) {
+        self.keys.reload();
+        self.hub.installed(applied);
+        if let Some(actors) = self.actors.get() {
+            actors.installed();
+        }
+    }
+}
+
+/// The opened signing keys. They are replaced whenever the replicated keyring changes.
+pub(super) struct SigningKeyWatch {
+    view: View,
+    ring: Arc<SecretRing>,
+    keys: SigningKeySource,
+}
+
+impl SigningKeyWatch {
+    pub(super) fn new(view: View, ring: Arc<SecretRing>, keys: SigningKeySource) -> Self {
+        Self { view, ring, keys }
+    }
+
+    /// Opens the current keyring. If that fails, the node has no keys: it still responds, but signs
+    /// and verifies nothing.
+    pub(super) fn reload(&self) {
+        let (keyring, typ) = {
+            let state = self.view.read();
+            (state.keyring().clone(), state.jwt_typ())
+        };
+        if keyring.keys.is_empty() {
+            return;
+        }
+        match SigningKeys::open_for(&keyring, &self.ring, typ) {
+            Ok(keys) => self.keys.store(Some(Arc::new(keys))),
+            Err(error) => {
+                tracing::error!(target: LOG_TARGET, %error, "the node cannot open the signing keys with its cluster secrets");
+                self.keys.store(None);
+            }
+        }
+    }
+}
+
+/// Milliseconds between two checks whether the node has become fresh.
+const FRESH_CHECK_INTERVAL_MS: u64 = 20;
+
+/// Reports the freshness of this node to the feed: with every heartbeat, and at once when the node
+/// becomes fresh.
+pub(super) async fn beat(cluster: Cluster, hub: Hub, heartbeat_ms: u64) {
+    let mut tick = wait::ticks(Duration::from_millis(heartbeat_ms));
+    let mut facts = heartbeat(&cluster);
+    loop {
+        let became_fresh = async {
+            while !cluster.freshness().fresh {
+                wait::sleep(Duration::from_millis(FRESH_CHECK_INTERVAL_MS)).await;
+            }
+        };
+        tokio::select! {
+            () = tick.next() => {}
+            () = became_fresh, if !facts.fresh => {}
+        }
+        facts = heartbeat(&cluster);
+        hub.beat(facts);
+    }
+}
+
+/// Reads the clock before the freshness, because the feed relies on this order.
+fn heartbeat(cluster: &Cluster) -> HeartbeatFacts {
+    let reading = cluster.clock().reading();
+    let freshness = cluster.freshness_at(reading);
+    HeartbeatFacts {
+        reading,
+        fresh: freshness.fresh,
+        staleness_ms: freshness.staleness_ms,
+        max_staleness_ms: freshness.max_staleness_ms,
+        now: cluster.now(),
+    }
+}

@@ -1,0 +1,239 @@
+//! Metrics that are read from the parts of the node at each scrape.
+
+use curfew_base::telemetry::{Telemetry, names};
+use curfew_consensus::feed::Hub;
+use curfew_consensus::raft::{Cluster, Role};
+use curfew_core::domain::{Alg, Keyring, Moment, NodeId};
+use curfew_service::actors::Actors;
+use curfew_store::{Health, Stats};
+use metrics::{counter, gauge, histogram};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, PoisonError};
+
+#[allow(
+    clippy::cast_precision_loss,
+    reason = "a gauge is a float; indexes and counts stay exact far beyond what a node reaches"
+)]
+fn float(n: u64) -> f64 {
+    n as f64
+}
+
+fn flag(yes: bool) -> f64 {
+    if yes { 1.0 } else { 0.0 }
+}
+
+pub(super) fn register(
+    telemetry: &Telemetry,
+    cluster: &Cluster,
+    hub: &Hub,
+    actors: &Actors,
+    disk: Health,
+) {
+    let (raft, feed, seen) = (cluster.clone(), hub.clone(), actors.clone());
+    // Create the counters now: a counter that does not exist yet looks like one that is gone.
+    for name in [
+        names::SESSIONS_STARTED_TOTAL,
+        names::SESSIONS_REVOKED_TOTAL,
+        names::SESSIONS_EXPIRED_TOTAL,
+        names::KEYED_WRITES_REPLAYED_TOTAL,
+        names::KEYS_ROTATED_TOTAL,
+        names::KEYS_WITHDRAWN_TOTAL,
+        names::RAFT_LATE_ATTEMPTS_TOTAL,
+    ] {
+        counter!(name).increment(0);
+    }
+    gauge!(names::BACKUP_LAST_SUCCESS_TIMESTAMP_SECONDS).set(0.0);
+    for path in ["early", "timer"] {
+        counter!(names::REVOCATION_CONFIRMS_TOTAL, "path" => path).increment(0);
+    }
+    for name in [
+        names::REVOCATION_APPLIED_SECONDS,
+        names::REVOCATION_ACKNOWLEDGED_SECONDS,
+    ] {
+        let _ = histogram!(name);
+    }
+    for alg in Alg::ALL {
+        counter!(names::JWT_ISSUED_TOTAL, "alg" => alg.name()).increment(0);
+    }
+    let (lags_told, stores_told) = (Mutex::default(), Mutex::default());
+    let logouts_told = Mutex::default();
+    telemetry.on_scrape(move || {
+        raft_and_state(&raft);
+        tell_lags(&raft, &lags_told);
+        tell_stores(&raft, &stores_told);
+        tell_logouts(&raft, &logouts_told);
+        store(&disk);
+        gauge!(names::REVOCATION_CONFIRMS_UNDER_WAY).set(float(raft.confirms_under_way()));
+        let hub = feed.stats();
+        gauge!(names::FEED_SUBSCRIBERS).set(float(hub.subscribers));
+        gauge!(names::FEED_LAG_ENTRIES).set(float(hub.lag_max));
+        counter!(names::FEED_EVENTS_TOTAL).absolute(hub.events_total);
+        counter!(names::FEED_RESYNCS_TOTAL).absolute(hub.resyncs_total);
+        counter!(names::FEED_DROPPED_TOTAL).absolute(hub.dropped_total);
+        let actors = seen.observe();
+        gauge!(names::ACTORS_LIVE).set(float(actors.live));
+        counter!(names::ACTORS_WOKEN_TOTAL).absolute(actors.woken);
+        counter!(names::ACTORS_SLEPT_TOTAL).absolute(actors.slept);
+        gauge!(names::ACTORS_MAILBOX_DEPTH).set(float(actors.mailbox_depth));
+        gauge!(names::ACTORS_MAILBOX_DEPTH_MAX).set(float(actors.mailbox_depth_max));
+        counter!(names::ACTORS_TOUCHES_SENT_TOTAL).absolute(actors.touches_sent);
+    });
+}
+
+/// Reports the replication lag of each peer. A peer to which this node does not replicate any more
+/// gets a lag of 0: a gauge keeps its last value, so an alert on it would never end.
+fn tell_lags(cluster: &Cluster, told: &Mutex<BTreeSet<NodeId>>) {
+    let lags: BTreeMap<_, _> = cluster.replication_lags().into_iter().collect();
+    let mut told = told.lock().unwrap_or_else(PoisonError::into_inner);
+    told.extend(lags.keys());
+    for peer in &*told {
+        gauge!(names::RAFT_REPLICATION_LAG_ENTRIES, "peer" => peer.to_string())
+            .set(float(lags.get(peer).copied().unwrap_or(0)));
+    }
+}
+
+/// Reports the stored sessions of each application that has had some since the start.
+fn tell_stores(cluster: &Cluster, told: &Mutex<BTreeSet<String>>) {
+    let (mut told, state) = (
+        told.lock().unwrap_or_else(PoisonError::into_inner),
+        cluster.view().read(),
+    );
+    told.extend(state.stored_counts().keys().cloned());
+    for application in &*told {
+        let counts = state.stored_in(application);
+        for (name, count) in [
+            (names::STORED_SESSIONS, counts.sessions),
+            (names::STORED_SESSIONS_WITH_USER, counts.with_user),
+            (names::STORED_SESSIONS_UNREADABLE, counts.unreadable),
+        ] {
+            gauge!(name, "application" => application.clone()).set(float(count));
+        }
+        counter!(names::LATE_WRITES_DROPPED_TOTAL, "application" => application.clone())
+            .increment(0);
+    }
+}
+
+/// A gauge with one label: its name, and the name and the value of the label.
+type Series = (&'static str, &'static str, String);
+
+/// Reports the providers and the webhooks. The gauges of removed ones go to 0, so that alerts end.
+fn tell_logouts(cluster: &Cluster, told: &Mutex<BTreeMap<Series, u64>>) {
+    let mut told = told.lock().unwrap_or_else(PoisonError::into_inner);
+    told.values_mut().for_each(|value| *value = 0);
+    let (now, state) = (cluster.now(), cluster.view().read());
+    for added in state.providers() {
+        let series = (
+            names::PROVIDER_FAILING,
+            "provider",
+            added.provider.name.clone(),
+        );
+        told.insert(series, added.attempts.is_failing.into());
+        counter!(names::PROVIDER_TOKENS_TOTAL, "provider" => added.provider.name.clone(), "result" => "failed").increment(0);
+    }
+    for webhook in state.webhooks() {
+        let (backlog, attempts) = (state.backlog(webhook), &webhook.attempts);
+        for (name, value) in [
+            (names::WEBHOOK_BACKLOG, backlog.messages),
+            (
+                names::WEBHOOK_BACKLOG_AGE_SECONDS,
+                backlog.since.map_or(0, |at| now.ms_since(at) / 1000),
+            ),
+            (names::WEBHOOK_PAUSED, webhook.pause.is_some().into()),
+            (
+                names::WEBHOOK_LAST_SUCCESS_TIMESTAMP_SECONDS,
+                attempts.succeeded_at.map_or(0, Moment::unix_seconds),
+            ),
+            (
+                names::WEBHOOK_LAST_ERROR_TIMESTAMP_SECONDS,
+                attempts
+                    .failed
+                    .as_ref()
+                    .map_or(0, |(at, _)| at.unix_seconds()),
+            ),
+        ] {
+            told.insert((name, "webhook", webhook.name.clone()), value);
+        }
+    }
+    for ((name, label, of), value) in &*told {
+        gauge!(*name, *label => of.clone()).set(float(*value));
+    }
+}
+
+fn raft_and_state(cluster: &Cluster) {
+    let node = cluster.node_status();
+    for (role, name) in [
+        (Role::Leader, "leader"),
+        (Role::Follower, "follower"),
+        (Role::Candidate, "candidate"),
+        (Role::Learner, "learner"),
+    ] {
+        gauge!(names::RAFT_ROLE, "role" => name).set(flag(node.role == role));
+    }
+    gauge!(names::RAFT_TERM).set(float(cluster.term()));
+    gauge!(names::RAFT_LAST_LOG_INDEX).set(float(node.last_log_index.unwrap_or(0)));
+    gauge!(names::RAFT_COMMITTED_INDEX).set(float(node.committed_index.unwrap_or(0)));
+    gauge!(names::RAFT_APPLIED_INDEX).set(float(node.applied_index.unwrap_or(0)));
+    gauge!(names::RAFT_SNAPSHOT_INDEX).set(float(node.snapshot_index.unwrap_or(0)));
+    gauge!(names::RAFT_PURGED_INDEX).set(float(node.purged_index.unwrap_or(0)));
+    let (voters, tolerance) = cluster.voters();
+    gauge!(names::RAFT_VOTERS).set(float(voters as u64));
+    gauge!(names::RAFT_FAILURE_TOLERANCE)
+        .set(tolerance.map_or(f64::NAN, |voters| float(voters as u64)));
+    gauge!(names::RAFT_FRESH).set(flag(node.freshness.fresh));
+    let staleness_ms = node.freshness.staleness_ms;
+    gauge!(names::RAFT_STALENESS_SECONDS).set(if staleness_ms == u64::MAX {
+        f64::INFINITY
+    } else {
+        float(staleness_ms) / 1000.0
+    });
+    #[allow(
+        clippy::cast_precision_loss,
+        reason = "an offset of clocks stays exact far beyond what is possible"
+    )]
+    let offset = cluster.clock_offset_ms() as f64 / 1000.0;
+    gauge!(names::RAFT_CLOCK_OFFSET_SECONDS).set(offset);
+    gauge!(names::RAFT_CLOCK_STEPPED).set(flag(cluster.clock_disbelief().is_some()));
+    counter!(names::RAFT_LEADER_CHANGES_TOTAL).absolute(cluster.leader_changes());
+    let state = cluster.view().read();
+    gauge!(names::SESSIONS_ACTIVE).set(float(state.active_sessions()));
+    gauge!(names::SESSIONS_VISITORS).set(float(state.visitors()));
+    gauge!(names::SESSION_DATA_BYTES).set(float(state.data_bytes()));
+    gauge!(names::KEYED_WRITES).set(float(state.keyed_writes()));
+    gauge!(names::SESSIONS_TOMBSTONES).set(float(state.tombstones()));
+    let ca_expiry = state.cas().map(|cas| cas.signing.expires_at.unix_seconds());
+    gauge!(names::CA_EXPIRATION_TIMESTAMP_SECONDS).set(ca_expiry.map_or(f64::INFINITY, float));
+    keys(state.keyring(), cluster.now());
+}
+
+fn keys(keyring: &Keyring, now: Moment) {
+    let states = ["next", "signing", "verifying", "retired", "withdrawn"];
+    for name in states {
+        gauge!(names::KEYS, "state" => name).set(float(
+            keyring
+                .keys
+                .iter()
+                .filter(|key| key.state.name() == name)
+                .count() as u64,
+        ));
+    }
+    if let Some(from) = keyring.signing().and_then(|signer| signer.signs_from) {
+        #[allow(
+            clippy::cast_precision_loss,
+            reason = "an age in milliseconds stays exact far beyond what is possible"
+        )]
+        gauge!(names::KEYS_SIGNER_AGE_SECONDS).set(now.ms_since(from) as f64 / 1000.0);
+    }
+}
+
+fn store(disk: &Health) {
+    let stats = disk.stats();
+    gauge!(names::STORE_FREE_BYTES).set(float(disk.free_space()));
+    gauge!(names::STORE_FULL_IN_SECONDS).set(float(Stats::get(&stats.full_in_seconds)));
+    gauge!(names::STORE_ROWS_BYTES).set(float(Stats::get(&stats.rows_bytes)));
+    gauge!(names::STORE_TABLES_BYTES).set(float(Stats::get(&stats.tables_bytes)));
+    counter!(names::STORE_SYNCS_TOTAL).absolute(Stats::get(&stats.syncs));
+    counter!(names::STORE_SYNCED_ENTRIES_TOTAL).absolute(Stats::get(&stats.synced_entries));
+    counter!(names::STORE_SYNCED_BYTES_TOTAL).absolute(Stats::get(&stats.synced_bytes));
+    counter!(names::STORE_TABLE_BATCHES_TOTAL).absolute(Stats::get(&stats.table_batches));
+    counter!(names::STORE_TABLE_ROWS_TOTAL).absolute(Stats::get(&stats.table_rows));
+}

@@ -1,0 +1,392 @@
+//! Starts a node from checked settings, and stops it after a signal. Only this module connects the
+//! parts of a node.
+//!
+//! A node has three runtimes, so that none starves another. HTTP and the actors use that of actix.
+//! Raft and the store have a runtime with one thread, and the handshakes of peers have another.
+//!
+//! Raft has only one thread because its tasks wait for each other all the time. On two threads,
+//! each such step would wake a thread, and the batches would be smaller. Long work must run
+//! elsewhere, or heartbeats stop.
+
+mod backup_files;
+mod backups;
+mod banner;
+mod data_dir;
+mod error;
+#[cfg(target_os = "linux")]
+mod huge_pages;
+mod issuing;
+mod join;
+mod listener;
+mod metrics;
+mod ports;
+pub(crate) mod recovery;
+mod rejoin;
+mod runtimes;
+mod secrets;
+pub mod serve;
+mod settings;
+
+pub use backup_files::{BackupFiles, NewBackup};
+pub use backups::check_backup_directory;
+pub use error::BootError;
+pub use join::address_for_members;
+pub use ports::ListenAddresses;
+pub use recovery::recover_clock::{ClockRequest, RECOVER_CLOCK_FILE, RecoverClockRequest};
+pub use recovery::recover_quorum::{Remains, examine, recover_quorum};
+pub use recovery::reset_root::ResetRootRequest;
+pub use recovery::restore::{
+    Exported, KeptState, Restored, RestoredCa, can_restore, count_encrypted, end_exported,
+    read_backup, restore,
+};
+
+use crate::config::Config;
+use arc_swap::ArcSwapOption;
+use curfew_base::clock::{Clock, ClusterClock, wait};
+use curfew_base::open_files::Shares;
+use curfew_base::secret::SecretRing;
+use curfew_base::telemetry::{Telemetry, silence_raft};
+use curfew_base::{dice, tokens};
+use curfew_connection::tls::IssuedCertificate;
+use curfew_consensus::feed::Hub;
+use curfew_consensus::raft::{Cluster, MakeInit, Parts};
+use curfew_core::command::Init;
+use curfew_core::domain::{ClusterId, Moment};
+use curfew_http::{ApiDeps, ListenerDeps, Listeners, TlsOfListeners};
+use curfew_service::actors::Actors;
+use curfew_service::node::SigningKeySource;
+use curfew_state::View;
+use curfew_store::Health;
+use data_dir::{DataDir, recover};
+use listener::{EventListener, SigningKeyWatch, beat};
+use ports::Ports;
+use runtimes::{OwnRuntime, aside};
+use settings::{
+    actors_settings, api_settings, check_cluster_settings, feed_settings, note_formed,
+    raft_settings, redis_listener, watch_identity, workers,
+};
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+const LOG_TARGET: &str = "curfew_node::boot";
+
+/// How long `/readyz` fails before the listeners stop accepting connections, milliseconds.
+const DRAIN_NOTICE_MS: u64 = 300;
+/// How long the last entries of the audit log may take before the node stops without them, seconds.
+const AUDIT_SECONDS: u64 = 2;
+/// How long Raft and the store may take to stop, seconds.
+const STOP_SECONDS: u64 = 3;
+
+/// A running node.
+pub struct Node {
+    cluster: Cluster,
+    actors: Actors,
+    listeners: Listeners,
+    _runtimes: [OwnRuntime; 2],
+    addresses: ListenAddresses,
+    data_dir: DataDir,
+    resumed: bool,
+    shutdown_delay: Duration,
+    died: oneshot::Receiver<String>,
+}
+
+impl Node {
+    /// Starts a node. Must be called on an actix system. The ports are bound before anything is
+    /// written, and respond from then on.
+    ///
+    /// # Errors
+    /// See [`BootError`]. After an error, no part of the node is left running.
+    pub async fn start(config: Config, telemetry: Telemetry) -> Result<Self, BootError> {
+        let issued = IssuedCertificate::default();
+        let mut tls = read_certificates(config.clone(), issued.clone()).await?;
+        let ports = Ports::bind(&config)?;
+        let addresses = ports.addresses()?;
+        let shares = Shares::now(workers(&config));
+        let redis = redis_listener(&config, (ports.redis, ports.sentinel), tls.redis.take());
+        for warning in config.field_warnings() {
+            tracing::warn!(target: LOG_TARGET, "{warning}");
+        }
+        let (settings, clock, metrics) =
+            (api_settings(&config), Clock::system(), telemetry.clone());
+        let listeners = Listeners::start(ListenerDeps {
+            api: ports.api,
+            admin: ports.admin,
+            redis,
+            tls,
+            shares,
+            settings,
+            clock,
+            telemetry: metrics,
+        })
+        .map_err(|error| BootError::Runtime(error.to_string()))?;
+        // Boxed, because the compiler limits how deep futures may nest.
+        let started = Box::pin(Self::start_behind(
+            listeners.clone(),
+            ports.peer,
+            addresses,
+            shares,
+            config,
+            issued,
+            telemetry,
+        ))
+        .await;
+        if started.is_err() {
+            listeners.abort().await;
+        }
+        started
+    }
+
+    /// Starts everything behind the listeners, and has the listeners serve it.
+    async fn start_behind(
+        listeners: Listeners,
+        peer_listener: TcpListener,
+        addresses: ListenAddresses,
+        shares: Shares,
+        config: Config,
+        issued: IssuedCertificate,
+        telemetry: Telemetry,
+    ) -> Result<Self, BootError> {
+        let progress = listeners.progress();
+        let outbound = curfew_service::outbound::OutboundRules {
+            allow_networks: config.outbound.allow_networks.clone(),
+            ca_pem: config.outbound_cas()?,
+        };
+        progress.set("opening the store");
+        config.keeps_its_cluster()?;
+        let (data_dir, opened) = DataDir::open(&config).await?;
+        let (resumed, disk) = (opened.resumed, opened.health.clone());
+        #[cfg(target_os = "linux")]
+        tokio::spawn(huge_pages::allow_while_large(disk.clone()));
+        progress.set(disk.load_progress());
+        let (opened, recovered) = recover(opened).await?;
+        check_cluster_settings(&config, &recovered.view.read())?;
+        config.fits_data_dir()?;
+        let clock = Clock::system();
+        let hub = Hub::new(
+            recovered.view.clone(),
+            clock.clone(),
+            feed_settings(&config, shares),
+        );
+        let (keys, facts) = open_signing_keys(&recovered.view, &data_dir.ring, &hub);
+        progress.set("starting Raft");
+        let (raft, handshakes) = (OwnRuntime::new("raft")?, OwnRuntime::new("handshakes")?);
+        let parts = Parts {
+            settings: raft_settings(&config, addresses)?,
+            opened,
+            recovered,
+            secret: data_dir.ring.clone(),
+            node_key: data_dir.node_key.clone(),
+            clock: clock.clone(),
+            time: ClusterClock::new(clock.clone()),
+            listener: facts.clone(),
+            hub: hub.clone(),
+            init: make_init(&config, &data_dir),
+            peer_listener,
+            handshakes: handshakes.runtime().handle().clone(),
+        };
+        let cluster = start_cluster(&raft, parts).await?;
+        // Write the audit line of a restore only now. If the start fails before, the next start
+        // writes it.
+        recovery::restore::audit(&data_dir.path, cluster.cluster_id());
+        let actors = Actors::start_up(
+            cluster.clone(),
+            keys.clone(),
+            data_dir.ring.clone(),
+            actors_settings(&config),
+        );
+        facts.set_actors(actors.clone());
+        metrics::register(&telemetry, &cluster, &hub, &actors, disk.clone());
+        if config.uses_ca() {
+            let issuer = issuing::Issuer::new(&config, data_dir.ring.clone(), issued);
+            raft.spawn(issuer.run(cluster.clone()));
+        }
+        start_tasks(&raft, &cluster, &hub, &config, &data_dir).await;
+        let shutdown_delay = Duration::from_secs(config.node.shutdown_delay_seconds);
+        let died = watch_failures(&raft, &cluster, disk);
+        listeners.open(ApiDeps {
+            cluster: cluster.clone(),
+            actors: actors.clone(),
+            hub,
+            keys,
+            clock,
+            log_key: data_dir.ring.log_key(),
+            secrets: data_dir.ring.clone(),
+            own_root: data_dir.root_key.hash_if_known(),
+            outbound,
+            telemetry,
+            settings: api_settings(&config),
+        });
+        Ok(Self {
+            cluster,
+            actors,
+            listeners,
+            _runtimes: [raft, handshakes],
+            addresses,
+            data_dir,
+            resumed,
+            shutdown_delay,
+            died,
+        })
+    }
+
+    /// The addresses on which this node listens.
+    #[must_use]
+    pub fn addresses(&self) -> ListenAddresses {
+        self.addresses
+    }
+
+    /// The handle of this node to its cluster.
+    #[must_use]
+    pub fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
+    /// Continues to answer requests for the configured time, while `/readyz` fails. So load
+    /// balancers choose another node before this one refuses connections.
+    async fn serve_on(&self) {
+        if !self.shutdown_delay.is_zero() {
+            self.listeners.drain();
+            wait::sleep(self.shutdown_delay).await;
+        }
+    }
+
+    /// Stops cleanly: `/readyz` fails first, the leadership is transferred, running requests
+    /// finish, and the store is synced.
+    ///
+    /// # Errors
+    /// When the store could not be synced.
+    pub async fn stop(self) -> Result<(), String> {
+        self.listeners.drain();
+        // Send the last-seen updates of the last second while the cluster still accepts them from
+        // this node.
+        self.actors.hurry();
+        tokio::join!(
+            self.cluster.drain(),
+            wait::sleep(Duration::from_millis(DRAIN_NOTICE_MS))
+        );
+        self.listeners.hand_over().await;
+        self.listeners.stop().await;
+        if wait::timeout(
+            Duration::from_secs(AUDIT_SECONDS),
+            self.actors.finish_audit(),
+        )
+        .await
+            != Ok(true)
+        {
+            tracing::warn!(
+                target: LOG_TARGET,
+                "the last calls are missing in the audit log, because the cluster did not accept them in time"
+            );
+        }
+        silence_raft();
+        let stopped =
+            wait::timeout(Duration::from_secs(STOP_SECONDS), self.cluster.shutdown()).await;
+        stopped.unwrap_or_else(|_| {
+            Err(format!(
+                "Raft and the store did not stop within {STOP_SECONDS} s"
+            ))
+        })
+    }
+}
+
+/// Reads the certificates with which the listeners begin.
+async fn read_certificates(
+    config: Config,
+    issued: IssuedCertificate,
+) -> Result<TlsOfListeners, BootError> {
+    aside(move || {
+        if config.uses_ca() {
+            issuing::show_kept(&config.node.data_dir, &issued);
+        }
+        Ok(config.certificates(&issued)?)
+    })
+    .await
+}
+
+/// Opens the signing keys. Also returns the listener that replaces them when the keyring changes.
+fn open_signing_keys(
+    view: &View,
+    ring: &Arc<SecretRing>,
+    hub: &Hub,
+) -> (SigningKeySource, Arc<EventListener>) {
+    let keys: SigningKeySource = Arc::new(ArcSwapOption::empty());
+    let watch = SigningKeyWatch::new(view.clone(), ring.clone(), keys.clone());
+    watch.reload();
+    (keys, Arc::new(EventListener::new(hub.clone(), watch)))
+}
+
+async fn start_cluster(runtime: &OwnRuntime, parts: Parts) -> Result<Cluster, BootError> {
+    let started = runtime.spawn(Cluster::start(parts)).await;
+    started
+        .map_err(|error| BootError::Runtime(error.to_string()))?
+        .map_err(BootError::Raft)
+}
+
+/// Starts the tasks that connect the cluster with the feed, the data directory and the settings. If
+/// an operator has left a clock request, first waits a few seconds until it is handled.
+async fn start_tasks(
+    runtime: &OwnRuntime,
+    cluster: &Cluster,
+    hub: &Hub,
+    config: &Config,
+    data_dir: &DataDir,
+) {
+    runtime.spawn(beat(cluster.clone(), hub.clone(), config.feed.heartbeat_ms));
+    let (ring, path) = (data_dir.ring.clone(), data_dir.path.clone());
+    recovery::recover_clock::start(runtime, cluster.clone(), ring, path.clone()).await;
+    runtime.spawn(recovery::reset_root::watch(cluster.clone(), path.clone()));
+    runtime.spawn(backups::run(
+        cluster.clone(),
+        data_dir.ring.clone(),
+        config.backup.clone(),
+    ));
+    runtime.spawn(note_formed(cluster.clone(), path));
+    runtime.spawn(watch_identity(
+        cluster.clone(),
+        config.clone(),
+        data_dir.root_key.clone(),
+    ));
+}
+
+/// Returns a channel that receives the reason when openraft or the store has failed.
+fn watch_failures(
+    runtime: &OwnRuntime,
+    cluster: &Cluster,
+    disk: Health,
+) -> oneshot::Receiver<String> {
+    let (tell, died) = oneshot::channel();
+    let cluster = cluster.clone();
+    runtime.spawn(async move {
+        let why = tokio::select! {
+            why = cluster.died() => why,
+            error = disk.fatal() => error.to_string(),
+        };
+        let _ = tell.send(why);
+    });
+    died
+}
+
+/// Makes the function that creates the first command of a cluster.
+fn make_init(config: &Config, data_dir: &DataDir) -> MakeInit {
+    let (ring, root_key) = (data_dir.ring.clone(), data_dir.root_key.clone());
+    let issuer = config.issuer_at_init();
+    let default_audience = config.cluster.default_audience_at_init().to_owned();
+    let policy = config.policy.policy();
+    Arc::new(move |cluster_id: ClusterId, now: Moment| {
+        let root = root_key.for_init()?;
+        let keyring = tokens::first_keyring(&ring, now, &policy, [dice::bytes(), dice::bytes()]);
+        let (issuer, default_audience, policy) =
+            (issuer.clone(), default_audience.clone(), policy.clone());
+        Ok(Init {
+            cluster_id,
+            issuer,
+            default_audience,
+            format_level: 1,
+            policy,
+            keyring,
+            root_key: root,
+        })
+    })
+}

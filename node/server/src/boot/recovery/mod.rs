@@ -1,0 +1,6 @@
+//! What an operator does at the data directory when the cluster cannot help itself.
+
+pub(crate) mod recover_clock;
+pub(crate) mod recover_quorum;
+pub(crate) mod reset_root;
+pub(crate) mod restore;

@@ -1,0 +1,425 @@
+//! Sets cluster time back, or accepts a wall clock, when an operator asks for it (G5).
+//!
+//! `curfew recover clock` writes a request to the data directory. The node that runs there
+//! processes it and writes an answer. Only a user who can write to the data directory can do this.
+//! The two files contain no secret, but have the same permissions as one: a file that other users
+//! could have written is refused.
+
+use crate::boot::runtimes::OwnRuntime;
+use crate::config::{Secret, keep_secret_again, read_request};
+use curfew_base::clock::wait::{self, Deadline};
+use curfew_base::clock::{STEP_MS, WALL_FLOOR_MS};
+use curfew_base::secret::SecretRing;
+use curfew_base::{dice, tokens};
+use curfew_consensus::raft::{Cluster, RecoveryBlocked};
+use curfew_core::command::{Command, Outcome, RecoverClock, Refusal};
+use curfew_core::domain::{CommandId, Moment};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+const LOG_TARGET: &str = "curfew_node::boot::recover_clock";
+
+/// The name of the request file in the data directory.
+pub const RECOVER_CLOCK_FILE: &str = "recover-clock";
+/// The name of the answer file in the data directory.
+const ANSWER_FILE: &str = "recover-clock.answer";
+/// Milliseconds between two checks for a request.
+const CHECK_INTERVAL_MS: u64 = 250;
+/// How long a starting node delays serving while a request waits, and how long it pauses between
+/// two attempts to handle it, milliseconds.
+const PUT_OFF_MS: u64 = 3_000;
+const PUT_OFF_CHECK_INTERVAL_MS: u64 = 20;
+/// How long a request stays valid, milliseconds. A request from long ago must not be fulfilled
+/// because a node happens to start.
+const REQUEST_LIFE_MS: u64 = 3_600_000;
+
+/// What the operator requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClockRequest {
+    /// Follow the wall clock of this machine, because it is right.
+    Accept,
+    /// Set cluster time, which has run ahead, back to the wall clock of this machine.
+    SetBack,
+}
+
+/// A request about the clock, in a data directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecoverClockRequest {
+    data_dir: PathBuf,
+    id: String,
+    /// What the operator requests.
+    pub wanted: ClockRequest,
+    /// The wall clock of the machine when the request was written, milliseconds since the Unix
+    /// epoch.
+    pub wall_ms: u64,
+}
+
+impl RecoverClockRequest {
+    /// Writes a request and replaces an earlier one; the request is durable when this returns.
+    ///
+    /// # Errors
+    /// The data directory cannot be written.
+    pub fn leave(data_dir: &Path, wanted: ClockRequest, wall_ms: u64) -> io::Result<Self> {
+        let request = Self {
+            data_dir: data_dir.to_owned(),
+            id: dice::nonce(),
+            wanted,
+            wall_ms,
+        };
+        let word = match wanted {
+            ClockRequest::Accept => "accept",
+            ClockRequest::SetBack => "set-back",
+        };
+        let text = Secret::new(format!("{} {word} {wall_ms}", request.id));
+        keep_secret_again(&data_dir.join(RECOVER_CLOCK_FILE), &text)?;
+        Ok(request)
+    }
+
+    /// Reads the request, if there is one.
+    ///
+    /// # Errors
+    /// The file does not have the format of [`Self::leave`], or other users could have written it.
+    pub fn find(data_dir: &Path) -> io::Result<Option<Self>> {
+        let Some(text) = read_request(&data_dir.join(RECOVER_CLOCK_FILE))? else {
+            return Ok(None);
+        };
+        parse(data_dir, &text)
+            .map(Some)
+            .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "its format is wrong"))
+    }
+
+    /// Answers the request and removes it. `Ok` says what was done, `Err` why the node refused.
+    ///
+    /// # Errors
+    /// The files cannot be written or removed. It is not an error if the request is already gone.
+    pub fn answer(self, answer: &Result<String, String>) -> io::Result<()> {
+        let (word, sentence) = match answer {
+            Ok(done) => ("done", done),
+            Err(why) => ("refused", why),
+        };
+        keep_secret_again(
+            &self.data_dir.join(ANSWER_FILE),
+            &Secret::new(format!("{} {word} {sentence}", self.id)),
+        )?;
+        remove(&self.data_dir.join(RECOVER_CLOCK_FILE))
+    }
+
+    /// Returns the answer to this request and removes it; `None` while there is no answer.
+    ///
+    /// # Errors
+    /// The file cannot be read or removed.
+    pub fn take_answer(&self) -> io::Result<Option<Result<String, String>>> {
+        let path = self.data_dir.join(ANSWER_FILE);
+        let Some(text) = read_request(&path)? else {
+            return Ok(None);
+        };
+        let mut words = text.splitn(3, ' ');
+        // The file may still contain the answer to an earlier request.
+        let (Some(id), Some(word), Some(sentence)) = (words.next(), words.next(), words.next())
+        else {
+            return Ok(None);
+        };
+        if id != self.id {
+            return Ok(None);
+        }
+        remove(&path)?;
+        Ok(Some(if word == "done" {
+            Ok(sentence.to_owned())
+        } else {
+            Err(sentence.to_owned())
+        }))
+    }
+}
+
+fn parse(data_dir: &Path, text: &str) -> Option<RecoverClockRequest> {
+    let mut words = text.split(' ');
+    let (id, word, wall_ms) = (words.next()?, words.next()?, words.next()?.parse().ok()?);
+    let wanted = match word {
+        "accept" => ClockRequest::Accept,
+        "set-back" => ClockRequest::SetBack,
+        _ => return None,
+    };
+    let well_formed = !id.is_empty() && words.next().is_none();
+    well_formed.then(|| RecoverClockRequest {
+        data_dir: data_dir.to_owned(),
+        id: id.to_owned(),
+        wanted,
+        wall_ms,
+    })
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Handles the requests on this node from now on. Returns when an earlier request is handled, but
+/// after a few seconds at the latest: in a larger cluster the request needs a majority, and that
+/// may take long.
+///
+/// Call this before any client is served: otherwise, a session that starts now would end together
+/// with all others.
+pub(crate) async fn start(
+    runtime: &OwnRuntime,
+    cluster: Cluster,
+    ring: Arc<SecretRing>,
+    data_dir: PathBuf,
+) {
+    let mut requests = ClockRequests {
+        cluster,
+        ring,
+        data_dir,
+        tried: None,
+    };
+    requests.handle_earlier().await;
+    runtime.spawn(requests.watch());
+}
+
+/// The clock requests on one node.
+struct ClockRequests {
+    cluster: Cluster,
+    ring: Arc<SecretRing>,
+    data_dir: PathBuf,
+    /// The last request that may have been done already, and the id of its command.
+    tried: Option<(RecoverClockRequest, CommandId)>,
+}
+
+impl ClockRequests {
+    async fn handle_earlier(&mut self) {
+        let deadline = Deadline::after(Duration::from_millis(PUT_OFF_MS));
+        while matches!(RecoverClockRequest::find(&self.data_dir), Ok(Some(_)))
+            && !deadline.has_passed()
+        {
+            wait::sleep(Duration::from_millis(PUT_OFF_CHECK_INTERVAL_MS)).await;
+            // If the obstacle remains, `watch` logs it.
+            let _ = self.take_up().await;
+        }
+    }
+
+    async fn watch(mut self) {
+        let mut said = String::new();
+        loop {
+            wait::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
+            if let Err(why) = self.take_up().await
+                && why != said
+            {
+                tracing::warn!(target: LOG_TARGET, reason = %why, "the request of `curfew recover clock` is not done yet; the node tries again");
+                said = why;
+            }
+        }
+    }
+
+    async fn take_up(&mut self) -> Result<(), String> {
+        let found = RecoverClockRequest::find(&self.data_dir)
+            .map_err(|error| format!("the request cannot be read: {error}"))?;
+        let Some(request) = found else { return Ok(()) };
+        if self.cluster.view().read().cluster().is_none() {
+            return Ok(());
+        }
+        let ended = match self.check(&request) {
+            Err(why) => Err(RecoveryBlocked::Lasting(why)),
+            Ok(()) => match request.wanted {
+                ClockRequest::Accept => self.accept(&request).await,
+                ClockRequest::SetBack => self.set_back(&request).await,
+            },
+        };
+        let answer = match ended {
+            Err(RecoveryBlocked::Passing(why)) => return Err(why),
+            Ok(done) => Ok(done),
+            Err(RecoveryBlocked::Lasting(why)) => {
+                tracing::warn!(target: LOG_TARGET, reason = %why, "the node refused the request of `curfew recover clock`");
+                Err(why)
+            }
+        };
+        request
+            .answer(&answer)
+            .map_err(|error| format!("the answer cannot be written: {error}"))
+    }
+
+    /// Checks that the request is recent by the wall clock of this node, and that this clock is not
+    /// obviously wrong.
+    fn check(&self, request: &RecoverClockRequest) -> Result<(), String> {
+        let wall_ms = self.cluster.clock().wall_ms();
+        let (left, wall) = (Moment(request.wall_ms), Moment(wall_ms));
+        if wall_ms.saturating_add(STEP_MS) < request.wall_ms
+            || wall_ms.saturating_sub(request.wall_ms) > REQUEST_LIFE_MS
+        {
+            return Err(format!(
+                "the request was made when the clock showed {left}, but now it shows {wall}: run the command again"
+            ));
+        }
+        if wall_ms < WALL_FLOOR_MS {
+            return Err(format!(
+                "the clock of this machine shows {wall}, before this release was built: set it right first"
+            ));
+        }
+        Ok(())
+    }
+
+    async fn accept(&mut self, request: &RecoverClockRequest) -> Result<String, RecoveryBlocked> {
+        let again = self
+            .tried
+            .as_ref()
+            .is_some_and(|(wanted, _)| wanted == request);
+        let away_ms = match self.cluster.accept_clock().await {
+            Ok(None) if !again => {
+                return Err(RecoveryBlocked::Lasting(
+                    "there is nothing to accept: this node already follows its wall clock"
+                        .to_owned(),
+                ));
+            }
+            Ok(away_ms) => away_ms,
+            Err(hindrance) => {
+                self.tried = Some((request.clone(), dice::command_id()));
+                return Err(hindrance);
+            }
+        };
+        let wall = Moment(self.cluster.clock().wall_ms());
+        tracing::warn!(target: LOG_TARGET, by = "operator", away_ms, %wall, "audit: the wall clock of this node was accepted");
+        Ok(format!(
+            "this node follows its wall clock, which shows {wall}, and cluster time has reached it"
+        ))
+    }
+
+    async fn set_back(&mut self, request: &RecoverClockRequest) -> Result<String, RecoveryBlocked> {
+        let id = self
+            .tried
+            .as_ref()
+            .filter(|(wanted, _)| wanted == request)
+            .map(|(_, id)| *id);
+        let to = Moment(self.cluster.clock().wall_ms());
+        let (last_at, policy) = {
+            let state = self.cluster.view().read();
+            (state.last_at(), state.policy().clone())
+        };
+        if last_at.ms_since(to) <= STEP_MS {
+            return match id {
+                Some(_) => Ok(done_at(to)),
+                None => Err(nothing_to_repair(last_at, to)),
+            };
+        }
+        self.cluster.members_agree_with_this_wall()?;
+        let id = id.unwrap_or_else(dice::command_id);
+        self.tried = Some((request.clone(), id));
+        let keyring = {
+            let ring = self.ring.clone();
+            let nonces = [dice::bytes(), dice::bytes()];
+            match tokio::task::spawn_blocking(move || {
+                tokens::first_keyring(&ring, to, &policy, nonces)
+            })
+            .await
+            {
+                Ok(keyring) => keyring,
+                Err(error) => {
+                    return Err(RecoveryBlocked::Passing(format!(
+                        "new signing keys could not be generated: {error}"
+                    )));
+                }
+            }
+        };
+        // Read the clock again: generating the keys took a while.
+        let to = Moment(self.cluster.clock().wall_ms());
+        match self
+            .cluster
+            .propose(id, Command::RecoverClock(RecoverClock { to, keyring }))
+            .await
+        {
+            Ok(done) => match done.outcome {
+                Outcome::Refused(Refusal::ClockIsSound(at)) => Err(nothing_to_repair(at, to)),
+                Outcome::Refused(refusal) => Err(RecoveryBlocked::Lasting(format!(
+                    "the cluster refused the command: {refusal:?}"
+                ))),
+                _ => {
+                    tracing::warn!(target: LOG_TARGET, by = "operator", from = %last_at, %to, index = done.index, "audit: cluster time was set back");
+                    Ok(done_at(to))
+                }
+            },
+            Err(error) => Err(RecoveryBlocked::Passing(error.to_string())),
+        }
+    }
+}
+
+fn nothing_to_repair(cluster: Moment, wall: Moment) -> RecoveryBlocked {
+    let ahead = format!(
+        "cluster time ({cluster}) is not more than {} s ahead of this clock ({wall})",
+        STEP_MS / 1000
+    );
+    RecoveryBlocked::Lasting(format!("there is nothing to repair: {ahead}"))
+}
+
+fn done_at(to: Moment) -> String {
+    format!(
+        "cluster time was set back to {to}; every session has ended, and every earlier signing key is withdrawn"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn answer_reaches_the_request_that_it_belongs_to() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(RecoverClockRequest::find(dir.path()).unwrap(), None);
+        let earlier = RecoverClockRequest::leave(dir.path(), ClockRequest::SetBack, 7).unwrap();
+        let left = RecoverClockRequest::leave(dir.path(), ClockRequest::Accept, 1_767_261_600_000)
+            .unwrap();
+        let found = RecoverClockRequest::find(dir.path()).unwrap().unwrap();
+        assert_eq!(found, left);
+        assert_eq!(left.take_answer().unwrap(), None);
+        found.answer(&Ok("it is followed".to_owned())).unwrap();
+        assert_eq!(RecoverClockRequest::find(dir.path()).unwrap(), None);
+        assert_eq!(
+            earlier.take_answer().unwrap(),
+            None,
+            "the answer is to another request"
+        );
+        assert_eq!(
+            left.take_answer().unwrap(),
+            Some(Ok("it is followed".to_owned()))
+        );
+        assert_eq!(left.take_answer().unwrap(), None);
+        earlier
+            .clone()
+            .answer(&Err("it is right".to_owned()))
+            .unwrap();
+        assert_eq!(
+            earlier.take_answer().unwrap(),
+            Some(Err("it is right".to_owned()))
+        );
+    }
+
+    #[test]
+    fn malformed_or_writable_request_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join(RECOVER_CLOCK_FILE);
+        for wrong in [
+            "",
+            "accept",
+            "x accept",
+            "x accept soon",
+            "x forget 7",
+            "x accept 7 8",
+            " accept 7",
+        ] {
+            keep_secret_again(&file, &Secret::new(wrong.to_owned())).unwrap();
+            assert_eq!(
+                RecoverClockRequest::find(dir.path()).unwrap_err().kind(),
+                io::ErrorKind::InvalidData,
+                "{wrong:?}"
+            );
+        }
+        std::fs::remove_file(&file).unwrap();
+        std::fs::write(&file, "x accept 7").unwrap();
+        std::fs::set_permissions(&file, std::os::unix::fs::PermissionsExt::from_mode(0o666))
+            .unwrap();
+        assert_eq!(
+            RecoverClockRequest::find(dir.path()).unwrap_err().kind(),
+            io::ErrorKind::InvalidData
+        );
+    }
+}

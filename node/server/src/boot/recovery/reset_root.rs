@@ -1,0 +1,166 @@
+//! Replaces the root API key when a user who can write to the data directory asks for it.
+//!
+//! `curfew api-keys reset-root` writes a request there, and the node that runs there processes it.
+//! The file contains only the hash of the key, but has the permissions of a secret.
+
+use crate::config::{Secret, keep_secret_again, read_request};
+use curfew_base::clock::wait;
+use curfew_base::dice;
+use curfew_consensus::raft::Cluster;
+use curfew_core::command::{Command, ResetRoot};
+use curfew_core::domain::SecretHash;
+use std::fmt::Write as _;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+const LOG_TARGET: &str = "curfew_node::boot::reset_root";
+
+/// The name of the request file in the data directory.
+const RESET_ROOT_FILE: &str = "reset-root";
+/// Milliseconds between two checks for a request.
+const CHECK_INTERVAL_MS: u64 = 500;
+
+/// A request for a new root API key, in a data directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ResetRootRequest {
+    path: PathBuf,
+    /// The hash of the new key.
+    pub key: SecretHash,
+}
+
+impl ResetRootRequest {
+    /// Writes a request and replaces an earlier one; the request is durable when this returns.
+    ///
+    /// # Errors
+    /// The data directory cannot be written.
+    pub fn leave(data_dir: &Path, key: SecretHash) -> io::Result<Self> {
+        let path = data_dir.join(RESET_ROOT_FILE);
+        let hex = key
+            .0
+            .iter()
+            .fold(String::with_capacity(64), |mut hex, byte| {
+                let _ = write!(hex, "{byte:02x}");
+                hex
+            });
+        keep_secret_again(&path, &Secret::new(hex))?;
+        Ok(Self { path, key })
+    }
+
+    /// Reads the request, if there is one.
+    ///
+    /// # Errors
+    /// The file does not have the format of [`Self::leave`], or other users could have written it.
+    pub fn find(data_dir: &Path) -> io::Result<Option<Self>> {
+        let path = data_dir.join(RESET_ROOT_FILE);
+        let Some(text) = read_request(&path)? else {
+            return Ok(None);
+        };
+        let key = parse(text.trim())
+            .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "its format is wrong"))?;
+        Ok(Some(Self { path, key }))
+    }
+
+    /// Whether the request is still there. The node removes it when the new key is in force.
+    #[must_use]
+    pub fn is_pending(&self) -> bool {
+        self.path.exists()
+    }
+
+    /// Removes the request. Call this when the cluster has acknowledged the new key.
+    ///
+    /// # Errors
+    /// The file cannot be removed. It is not an error if it is already gone.
+    pub fn fulfilled(self) -> io::Result<()> {
+        match std::fs::remove_file(&self.path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn parse(hex: &str) -> Option<SecretHash> {
+    if hex.len() != 64 || !hex.bytes().all(|b| b.is_ascii_hexdigit()) {
+        return None;
+    }
+    let mut hash = [0; 32];
+    for (byte, pair) in hash.iter_mut().zip(hex.as_bytes().chunks_exact(2)) {
+        *byte = u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()?;
+    }
+    Some(SecretHash(hash))
+}
+
+/// Handles the requests on this node, until it stops.
+pub(crate) async fn watch(cluster: Cluster, data_dir: PathBuf) {
+    let mut said = String::new();
+    loop {
+        wait::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
+        if let Err(why) = take_up(&cluster, &data_dir).await
+            && why != said
+        {
+            tracing::warn!(target: LOG_TARGET, reason = %why, "the request of `curfew api-keys reset-root` is not done yet; the node tries again");
+            said = why;
+        }
+    }
+}
+
+async fn take_up(cluster: &Cluster, data_dir: &Path) -> Result<(), String> {
+    let Some(request) = ResetRootRequest::find(data_dir)
+        .map_err(|error| format!("the request cannot be read: {error}"))?
+    else {
+        return Ok(());
+    };
+    if cluster.view().read().cluster().is_none() {
+        return Ok(());
+    }
+    let reset = Command::ResetRoot(ResetRoot {
+        root_key: request.key,
+    });
+    cluster
+        .propose(dice::command_id(), reset)
+        .await
+        .map_err(|error| error.to_string())?;
+    request.fulfilled().map_err(|error| {
+        format!("the root API key was reset, but the request cannot be removed: {error}")
+    })?;
+    tracing::info!(target: LOG_TARGET, "the root API key was reset");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn request_is_found_until_it_is_fulfilled() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(ResetRootRequest::find(dir.path()).unwrap(), None);
+        ResetRootRequest::leave(dir.path(), SecretHash([1; 32])).unwrap();
+        let left =
+            ResetRootRequest::leave(dir.path(), SecretHash(std::array::from_fn(|n| n as u8 * 8)))
+                .unwrap();
+        let found = ResetRootRequest::find(dir.path()).unwrap().unwrap();
+        assert_eq!(found, left);
+        assert!(left.is_pending());
+        found.fulfilled().unwrap();
+        assert!(!left.is_pending());
+        left.fulfilled().unwrap();
+    }
+
+    #[test]
+    fn malformed_hash_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        for wrong in ["", "00", &"g".repeat(64), &"+1".repeat(32)] {
+            keep_secret_again(
+                &dir.path().join(RESET_ROOT_FILE),
+                &Secret::new(wrong.to_owned()),
+            )
+            .unwrap();
+            assert_eq!(
+                ResetRootRequest::find(dir.path()).unwrap_err().kind(),
+                io::ErrorKind::InvalidData,
+                "{wrong:?}"
+            );
+        }
+    }
+}

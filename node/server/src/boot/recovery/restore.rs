@@ -1,0 +1,624 @@
+//! `curfew restore`: creates the data directory of a new cluster from a backup. The directory is
+//! written only when the whole backup has been decrypted and checked.
+
+use crate::boot::settings::{check_cluster_settings, store_settings};
+use crate::boot::{BootError, secrets};
+use crate::config::{Config, NodeSecrets, Secret, keep_secret_again};
+use curfew_base::backup::{
+    Backup, BackupHeader, BackupKey, ExportError, ExportLines, ExportPart, ExportedPolicy,
+};
+use curfew_base::clock::{Clock, WALL_FLOOR_MS};
+use curfew_base::dice;
+use curfew_base::rewrap::{self, EncryptedCount};
+use curfew_base::secret::SecretRing;
+use curfew_base::tokens::{SigningKeys, first_keyring};
+use curfew_consensus::raft::{self, Advertised};
+use curfew_core::domain::{
+    AllScope, ApiKeyId, AuditRecord, Ca, ClusterId, Fingerprint, Moment, Owner, RevocationScope,
+};
+use curfew_state::{Census, LoadError, Loader, NewCluster, OldSessions, State};
+use curfew_store::{
+    LogPos, NewStore, SnapshotMeta, StoreError, check_owner, check_vacant, read_snapshot,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::HashMap;
+use std::fs::File;
+use std::io::{self, BufReader};
+use std::path::{Path, PathBuf};
+
+const LOG_TARGET: &str = "curfew_node::boot::restore";
+
+/// The file in a restored data directory that tells the first start what to write to the log about
+/// the restore.
+const RESTORED_FILE: &str = "restored.json";
+
+/// A new cluster, as `curfew restore` reports it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Restored {
+    /// Its id.
+    pub cluster: ClusterId,
+    /// How many sessions of the backup were active. They have ended, unless they were to be kept.
+    pub sessions: Census,
+    /// Where the root API key is, if the settings have the right one.
+    pub root_key: Option<String>,
+    /// The encrypted values. The first cluster secret encrypts all that could be decrypted.
+    pub encrypted: Vec<EncryptedCount>,
+    /// What has become of the CA.
+    pub ca: RestoredCa,
+    /// The names of the webhooks. They are paused.
+    pub webhooks: Vec<String>,
+}
+
+/// What has become of the CA of the old cluster. It stays if possible, because clients trust it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum RestoredCa {
+    /// The old cluster had none.
+    Absent,
+    /// The CA with this name stays.
+    Kept(String),
+    /// Its key cannot be decrypted, so it is deleted.
+    Lost,
+}
+
+/// What stays of the old cluster, besides its policy and its API keys.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum KeptState {
+    /// Nothing: every session ends.
+    Nothing,
+    /// The sessions that an export of the revocations has not ended. The export reaches until this
+    /// time.
+    Sessions(Moment),
+    /// All sessions and the signing keys, also those that were revoked or withdrawn since.
+    Everything,
+}
+
+/// Checks that a store can be created in the data directory of these settings. Changes nothing.
+///
+/// # Errors
+/// The directory has a store, or other files.
+pub fn can_restore(config: &Config) -> Result<(), BootError> {
+    check_owner(&config.node.data_dir)?;
+    Ok(check_vacant(&config.node.data_dir)?)
+}
+
+/// Creates the data directory of a new cluster with this node as its only member. `state` is the
+/// content of the backup.
+///
+/// The backup does not say which sessions were revoked after it was made. So only the caller can
+/// know what may be kept.
+///
+/// # Errors
+/// The data directory cannot be written. Then there is no store.
+pub fn restore(
+    config: &Config,
+    found: NodeSecrets,
+    header: &BackupHeader,
+    state: State,
+    kept: KeptState,
+) -> Result<Restored, BootError> {
+    let origin = Origin {
+        command: "curfew restore",
+        from: format!("the backup {}", header.position()),
+        made_at: header.at.to_string(),
+    };
+    begin_cluster(config, found, state, origin, kept)
+}
+
+/// Creates the data directory of a new cluster that begins with an earlier state, with this node as
+/// its only member.
+pub(crate) fn begin_cluster(
+    config: &Config,
+    found: NodeSecrets,
+    mut state: State,
+    origin: Origin,
+    kept: KeptState,
+) -> Result<Restored, BootError> {
+    let now = Moment(Clock::system().wall_ms());
+    if now < Moment(WALL_FLOOR_MS) {
+        return Err(BootError::Restore(format!(
+            "the clock of this machine shows {now}, before this release was built: set it right first"
+        )));
+    }
+    let sessions = state.active_census();
+    check_cluster_settings(config, &state)?;
+    if kept == KeptState::Everything {
+        can_sign(&found, &state)?;
+    }
+
+    let (cluster, store_uuid) = (dice::cluster_id(), dice::store_uuid());
+    let new = NewStore::begin(&store_settings(config), store_uuid)?;
+    let (ring, root_key) = secrets::open(config, found, new.path(), false)?;
+    let keyring = || first_keyring(&ring, now, state.policy(), [dice::bytes(), dice::bytes()]);
+    let (now, old_sessions) = match kept {
+        KeptState::Nothing => (now, OldSessions::End(keyring())),
+        // If this clock is slow, sessions that have expired must not become active again.
+        KeptState::Sessions(until) => (
+            now.max(until),
+            OldSessions::Keep(keyring(), root_key.for_init().map_err(BootError::Secret)?),
+        ),
+        KeptState::Everything => (now, OldSessions::Resurrect),
+    };
+    let unusable =
+        |error: LoadError| BootError::Restore(format!("{} cannot be used: {error}", origin.from));
+    let record = record(&origin, kept, now);
+    let index = state
+        .restore(NewCluster {
+            id: cluster,
+            now,
+            sessions: old_sessions,
+            record,
+        })
+        .map_err(unusable)?;
+    let ca = keep_ca(&ring, &mut state);
+    let encrypted = rewrap::rewrap_restored(&ring, &mut state);
+    let exported_until = if let KeptState::Sessions(until) = kept {
+        Some(until.to_string())
+    } else {
+        None
+    };
+    let note = RestoreNote {
+        cluster: cluster.to_string(),
+        origin,
+        keeps_sessions: kept == KeptState::Everything,
+        exported_until,
+    };
+    note.keep(new.path()).map_err(|error| {
+        BootError::Restore(format!(
+            "{} cannot be written: {error}",
+            new.path().display()
+        ))
+    })?;
+
+    let advertised = Advertised {
+        peer: config.peer_address().to_string(),
+        api: config.api_address().to_string(),
+    };
+    // The log of every cluster begins in term 0. The node then elects itself in term 1.
+    let last = Some(LogPos { term: 0, index });
+    let membership = raft::only_member(config.node.id, advertised, store_uuid);
+    new.finish(
+        cluster,
+        SnapshotMeta {
+            last,
+            membership,
+            membership_at: last,
+            rows: 0,
+        },
+        state.rows(),
+    )?;
+    let has_root_key = state.root_key().copied() == root_key.hash_if_known();
+    Ok(Restored {
+        cluster,
+        sessions,
+        root_key: has_root_key.then(|| root_key.place()),
+        encrypted,
+        ca,
+        webhooks: state.webhooks().map(|it| it.name.clone()).collect(),
+    })
+}
+
+fn keep_ca(secrets: &SecretRing, state: &mut State) -> RestoredCa {
+    let Some(cas) = state.cas() else {
+        return RestoredCa::Absent;
+    };
+    let opens = |ca: &Ca| {
+        secrets
+            .decrypt(&Owner::CaKey(ca.fingerprint), &ca.key)
+            .is_ok()
+    };
+    if cas.all().all(opens) {
+        return RestoredCa::Kept(cas.trusted().name.clone());
+    }
+    state.drop_restored_cas();
+    RestoredCa::Lost
+}
+
+/// The entry in the audit log of the new cluster.
+fn record(origin: &Origin, kept: KeptState, now: Moment) -> AuditRecord {
+    let sessions = match kept {
+        KeptState::Nothing => "every session has ended".to_owned(),
+        KeptState::Sessions(until) => {
+            format!("sessions stay, except those that ended until {until}")
+        }
+        KeptState::Everything => {
+            "every session stays, also those that were revoked since".to_owned()
+        }
+    };
+    AuditRecord {
+        at: now,
+        key_name: "operator".to_owned(),
+        key_id: None,
+        client: "-".to_owned(),
+        method: "-".to_owned(),
+        path: origin.command.to_owned(),
+        target: Some(format!("{} of {}: {sessions}", origin.from, origin.made_at)),
+        reason: None,
+        request_id: "-".to_owned(),
+        status: 200,
+        code: None,
+        count: 1,
+    }
+}
+
+/// Checks that the cluster secrets open the signing keys of the state.
+fn can_sign(found: &NodeSecrets, state: &State) -> Result<(), BootError> {
+    if secrets::given(found)?
+        .is_some_and(|ring| SigningKeys::open_for(state.keyring(), &ring, state.jwt_typ()).is_ok())
+    {
+        return Ok(());
+    }
+    let why = "--accept-resurrection keeps the signing keys, but the settings do not have the cluster secret that opens them: set \
+               CURFEW_CLUSTER_SECRET or cluster.secret_file to the secret of the old cluster, or leave out --accept-resurrection";
+    Err(BootError::Restore(why.to_owned()))
+}
+
+/// Decrypts a backup with these secrets or the passphrase, and reads all of it. `path` is its file.
+///
+/// # Errors
+/// The backup cannot be decrypted, or this release cannot read its rows.
+pub fn read_backup(
+    found: &NodeSecrets,
+    path: &Path,
+    backup: Backup,
+    passphrase: Option<&str>,
+) -> Result<State, BootError> {
+    let refuse =
+        |error: &dyn std::fmt::Display| BootError::Restore(format!("{} {error}", path.display()));
+    let key = BackupKey::derive(backup.header(), secrets::given(found)?.as_ref(), passphrase)
+        .map_err(|error| refuse(&error))?;
+    let content = backup.content(key).map_err(|error| refuse(&error))?;
+    // Errors of the snapshot name the file themselves.
+    let damaged = |error: StoreError| BootError::Restore(error.to_string());
+    let unusable = |error: LoadError| refuse(&format!("cannot be used: {error}"));
+    let (meta, rows) = read_snapshot(content, path).map_err(damaged)?;
+    let mut loader = Loader::new();
+    for row in rows {
+        let (key, value) = row.map_err(damaged)?;
+        loader.row(&key, &value).map_err(unusable)?;
+    }
+    loader
+        .finish(meta.last.map_or(0, |last| last.index))
+        .map_err(unusable)
+}
+
+/// Counts the encrypted values of a backup, and those that these secrets do not open.
+///
+/// # Errors
+/// The secrets cannot be used.
+pub fn count_encrypted(
+    found: &NodeSecrets,
+    state: &State,
+) -> Result<Vec<EncryptedCount>, BootError> {
+    let read = |kind, from| state.encrypted(kind, from, state.last_at());
+    Ok(rewrap::count(secrets::given(found)?.as_ref(), read))
+}
+
+/// Where the first state of a new cluster comes from.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Origin {
+    /// The command that begins the new cluster.
+    #[serde(skip)]
+    pub(crate) command: &'static str,
+    /// The backup or the node, in words.
+    pub(crate) from: String,
+    /// The cluster time of that state.
+    pub(crate) made_at: String,
+}
+
+/// What the first start of a restored node says in its log.
+#[derive(Serialize, Deserialize)]
+struct RestoreNote {
+    /// The id of the new cluster. A restore that failed may leave a note of a cluster that does not
+    /// exist.
+    cluster: String,
+    origin: Origin,
+    keeps_sessions: bool,
+    /// The time until which an export lists the ended sessions.
+    exported_until: Option<String>,
+}
+
+impl RestoreNote {
+    fn keep(&self, data_dir: &Path) -> io::Result<()> {
+        keep_secret_again(
+            &data_dir.join(RESTORED_FILE),
+            &Secret::new(serde_json::to_string(self)?),
+        )
+    }
+}
+
+/// Writes the audit line of a restore to the log, once. `cluster` is the cluster of the store.
+pub(crate) fn audit(data_dir: &Path, cluster: Option<ClusterId>) {
+    let path: PathBuf = data_dir.join(RESTORED_FILE);
+    let Ok(text) = std::fs::read(&path) else {
+        return;
+    };
+    let note = serde_json::from_slice(&text)
+        .ok()
+        .filter(|note: &RestoreNote| cluster.is_some_and(|id| id.to_string() == note.cluster));
+    if let Some(RestoreNote {
+        origin: Origin { from, made_at, .. },
+        keeps_sessions,
+        exported_until,
+        ..
+    }) = note
+    {
+        let what = if keeps_sessions {
+            "audit: the cluster was restored with its sessions; those that were revoked since that state are active again"
+        } else if exported_until.is_some() {
+            "audit: the cluster was restored with its sessions, except those that an export of the revocations has ended"
+        } else {
+            "audit: the cluster was restored; every session from before has ended"
+        };
+        tracing::warn!(target: LOG_TARGET, by = "operator", from, made_at, exported_until, "{what}");
+    }
+    if let Err(error) = std::fs::remove_file(&path) {
+        tracing::warn!(target: LOG_TARGET, %error, path = %path.display(), "cannot remove the note of the restore");
+    }
+}
+
+/// The changes since a backup, according to an export.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Exported {
+    /// Whether the limits of all policies since the backup are known. If not, every session ends.
+    pub has_all_policies: bool,
+    /// The export contains what was acknowledged before this time.
+    pub until: Moment,
+    /// How many sessions of the backup stay active.
+    pub kept: u64,
+    /// How many sessions of the backup have ended since.
+    pub ended: u64,
+    /// How many API keys of the backup were revoked or replaced since.
+    pub api_keys_revoked: u64,
+}
+
+/// Ends what has ended since the backup. `now` is the time of this machine.
+///
+/// # Errors
+/// The export is of another cluster, begins after the backup or ends before it, or a line is
+/// missing or damaged.
+pub fn end_exported(
+    state: &mut State,
+    backup: &BackupHeader,
+    path: &Path,
+    now: Moment,
+) -> Result<Exported, BootError> {
+    let refuse = |why: String| BootError::Restore(format!("{} {why}", path.display()));
+    let unusable = |error: ExportError| refuse(error.to_string());
+    let file = File::open(path).map_err(|error| unusable(error.into()))?;
+    let mut lines = ExportLines::begin(BufReader::new(file)).map_err(unusable)?;
+    let (start, taken) = (lines.start, backup.position());
+    if start.cluster != taken.cluster {
+        return Err(refuse(format!(
+            "is an export of the cluster {}, but the backup is of the cluster {}",
+            start.cluster, taken.cluster
+        )));
+    }
+    if start.index > taken.index {
+        return Err(refuse(format!(
+            "begins at {start}, after the backup, which was made at {taken}: name an export that began before the backup"
+        )));
+    }
+    let before = state.count_active_at(now);
+    let (mut limits, mut api_keys) = (Limits::from_state(state), HashMap::new());
+    while let Some(part) = lines.next_part().map_err(unusable)? {
+        if let Some(existing) = &part.api_keys {
+            api_keys = existing
+                .iter()
+                .map(|key| (key.key_id.0, key.fingerprint.0))
+                .collect();
+        }
+        if part.position.0.index > taken.index {
+            limits.take(part.policy);
+            end(state, part);
+        }
+    }
+    let Some(until) = lines.until else {
+        return Err(refuse(
+            "has only its beginning, from before the backup: continue it with `curfew revocations export`, or name another export".to_owned(),
+        ));
+    };
+    if lines.position.index < taken.index {
+        return Err(refuse(format!(
+            "ends at {}, before the backup, which was made at {taken}: name an export that reaches further",
+            lines.position
+        )));
+    }
+    limits.apply(state, until);
+    state.end_linked_without_user(until);
+    let is_same = |id: ApiKeyId, fingerprint: Fingerprint| api_keys.get(&id) == Some(&fingerprint);
+    let api_keys_revoked =
+        state.retain_api_keys(|key| is_same(key.id, Fingerprint::of_api_key(key)));
+    let kept = state.count_active_at(now.max(until));
+    Ok(Exported {
+        has_all_policies: !limits.is_incomplete,
+        until,
+        kept,
+        ended: before.saturating_sub(kept),
+        api_keys_revoked,
+    })
+}
+
+fn end(state: &mut State, part: ExportPart) {
+    for revocation in part.revocations {
+        state.end_revoked(&revocation.into(), part.until.0);
+    }
+    if let Some(rev_below) = part.stored_sessions_below {
+        state.end_stored(rev_below, part.until.0);
+    }
+    for session in part.sessions {
+        state.end_changed(&session.session_id.0, session.fingerprint.0, part.until.0);
+    }
+}
+
+/// The lowest limits of all policies since the backup. An extension since then may have shortened a
+/// session to these limits.
+struct Limits {
+    version: u64,
+    session_ttl_max_ms: u64,
+    idle_timeout_max_ms: Option<u64>,
+    /// The export may lack a policy that was replaced soon after it took effect. Then every session
+    /// ends.
+    is_incomplete: bool,
+}
+
+impl Limits {
+    fn from_state(state: &State) -> Self {
+        let policy = state.policy();
+        let session_ttl_max_ms = policy
+            .session_ttl_max_ms
+            .max(state.longest_jwt_ttl_seconds().saturating_mul(1_000));
+        let version = state.policy_in_force().version;
+        Self {
+            version,
+            session_ttl_max_ms,
+            idle_timeout_max_ms: policy.idle_timeout_max_ms,
+            is_incomplete: false,
+        }
+    }
+
+    fn take(&mut self, policy: ExportedPolicy) {
+        self.is_incomplete |= policy.version > self.version + 1 && !policy.of_all;
+        self.version = policy.version;
+        self.session_ttl_max_ms = self.session_ttl_max_ms.min(policy.session_ttl_max_ms);
+        self.idle_timeout_max_ms = self
+            .idle_timeout_max_ms
+            .into_iter()
+            .chain(policy.idle_timeout_max_ms)
+            .min();
+    }
+
+    fn apply(&self, state: &mut State, until: Moment) {
+        if self.is_incomplete {
+            state.end_revoked(
+                &RevocationScope::All(AllScope {
+                    rev_below: u64::MAX,
+                }),
+                until,
+            );
+        }
+        state.limit_lifetimes(self.session_ttl_max_ms, self.idle_timeout_max_ms);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use curfew_base::as_text::AsText;
+    use curfew_base::backup::{ExportFile, Protection};
+    use curfew_core::domain::Position;
+
+    const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);
+
+    fn backup(index: u64) -> BackupHeader {
+        let (at, release) = (Moment(1_767_261_600_000), "0.1.0".to_owned());
+        BackupHeader {
+            cluster: CLUSTER,
+            index,
+            at,
+            release,
+            content_bytes: 0,
+            protection: Protection::ClusterSecret([0; 8]),
+            salt: [0; 32],
+        }
+    }
+
+    /// Uses an export from index 10 to 20 with a backup of an empty state.
+    fn outcome(cluster: ClusterId, backup_index: u64) -> Result<Exported, String> {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("export");
+        let at = |index| Position { cluster, index };
+        let part = ExportPart {
+            after: AsText(at(10)),
+            position: AsText(at(20)),
+            until: AsText(Moment(1_767_261_700_000)),
+            revocations: Vec::new(),
+            sessions: Vec::new(),
+            stored_sessions_below: None,
+            api_keys: Some(Vec::new()),
+            policy: ExportedPolicy {
+                version: 1,
+                session_ttl_max_ms: 1,
+                idle_timeout_max_ms: None,
+                of_all: true,
+            },
+        };
+        ExportFile::create(&path, at(10))
+            .unwrap()
+            .append(part)
+            .unwrap();
+        end_exported(
+            &mut State::default(),
+            &backup(backup_index),
+            &path,
+            Moment(0),
+        )
+        .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn export_must_contain_the_backup() {
+        for index in [10, 15, 20] {
+            assert_eq!(
+                outcome(CLUSTER, index).unwrap().until,
+                Moment(1_767_261_700_000)
+            );
+        }
+        assert!(
+            outcome(CLUSTER, 9)
+                .unwrap_err()
+                .contains("begins at 7f3ac210.10, after the backup")
+        );
+        assert!(
+            outcome(CLUSTER, 21)
+                .unwrap_err()
+                .contains("ends at 7f3ac210.20, before the backup")
+        );
+        assert!(
+            outcome(ClusterId(1), 15)
+                .unwrap_err()
+                .contains("is an export of the cluster 00000001")
+        );
+    }
+
+    #[test]
+    fn lowest_limits_count() {
+        let policy = |version, session_ttl_max_ms, idle_timeout_max_ms| ExportedPolicy {
+            version,
+            session_ttl_max_ms,
+            idle_timeout_max_ms,
+            of_all: false,
+        };
+        let mut limits = Limits {
+            version: 3,
+            session_ttl_max_ms: 50,
+            idle_timeout_max_ms: None,
+            is_incomplete: false,
+        };
+        for later in [
+            policy(3, 50, None),
+            policy(4, 20, Some(9)),
+            policy(5, 70, None),
+        ] {
+            limits.take(later);
+        }
+        assert_eq!(
+            (
+                limits.session_ttl_max_ms,
+                limits.idle_timeout_max_ms,
+                limits.is_incomplete
+            ),
+            (20, Some(9), false)
+        );
+        limits.take(ExportedPolicy {
+            of_all: true,
+            ..policy(7, 15, None)
+        });
+        assert_eq!(
+            (limits.session_ttl_max_ms, limits.is_incomplete),
+            (15, false),
+            "the part knows policy 6 too"
+        );
+        limits.take(policy(9, 70, None));
+        assert!(limits.is_incomplete, "no part shows policy 8");
+    }
+}

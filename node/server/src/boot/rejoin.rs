@@ -1,0 +1,60 @@
+//! An empty node that the cluster has admitted under a new id starts again as that member: openraft
+//! cannot change the id of a running node.
+
+use super::Node;
+use super::error::fail;
+use crate::config::{Joined, MEMBERS_MAX};
+use curfew_base::telemetry::{FlushOnDrop, log_format};
+use curfew_consensus::raft::Admitted;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+
+const LOG_TARGET: &str = "curfew_node::boot::rejoin";
+
+/// Stores the new id, stops the node, and runs the same command again in this process. Returns only
+/// if that fails.
+pub(super) async fn start_again(node: Node, admitted: Admitted) -> u8 {
+    let Admitted {
+        node_id, members, ..
+    } = admitted;
+    tracing::info!(
+        target: LOG_TARGET,
+        node = node_id,
+        "the cluster has admitted this node under a new id, and the node starts again"
+    );
+    let members = members
+        .iter()
+        .filter_map(|member| member.parse().ok())
+        .take(MEMBERS_MAX)
+        .collect();
+    let path = node.data_dir.path.clone();
+    if let Err(error) = (Joined {
+        node_id,
+        members,
+        advertise: None,
+    })
+    .keep(&path)
+    {
+        return fail(
+            1,
+            &format!(
+                "the new id of this node cannot be written to {}: {error}",
+                path.display()
+            ),
+        );
+    }
+    if let Err(why) = node.stop().await {
+        return fail(1, &why);
+    }
+    drop(FlushOnDrop::new(log_format()));
+    let error = match std::env::current_exe() {
+        Ok(program) => Command::new(program)
+            .args(std::env::args_os().skip(1))
+            .exec(),
+        Err(error) => error,
+    };
+    fail(
+        1,
+        &format!("the node could not start again ({error}): start it"),
+    )
+}

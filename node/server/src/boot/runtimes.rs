@@ -1,0 +1,64 @@
+//! The threads of a node besides those of actix.
+
+use super::BootError;
+use tokio::runtime::Runtime;
+use tokio::sync::oneshot;
+
+/// A runtime with one thread, for work that must not wait for other work. Dropping it does not wait
+/// for the tasks that still run.
+pub(crate) struct OwnRuntime(Option<Runtime>);
+
+impl OwnRuntime {
+    pub(super) fn new(name: &str) -> Result<Self, BootError> {
+        let mut builder = tokio::runtime::Builder::new_multi_thread();
+        let built = builder
+            .worker_threads(1)
+            .thread_name(name)
+            .enable_all()
+            .build();
+        built
+            .map(|runtime| Self(Some(runtime)))
+            .map_err(|error| BootError::Runtime(error.to_string()))
+    }
+
+    pub(super) fn spawn<F>(&self, work: F) -> tokio::task::JoinHandle<F::Output>
+    where
+        F: Future<Output: Send + 'static> + Send + 'static,
+    {
+        self.runtime().spawn(work)
+    }
+
+    pub(super) fn runtime(&self) -> &Runtime {
+        self.0
+            .as_ref()
+            .expect("the runtime is taken only when it is dropped")
+    }
+}
+
+impl Drop for OwnRuntime {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+/// Runs blocking work on its own thread, so that the node responds to signals and requests
+/// meanwhile. The process may end before the work does; a blocking task of a runtime would delay
+/// that end.
+pub(super) async fn aside<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, BootError> + Send + 'static,
+) -> Result<T, BootError> {
+    let (tell, told) = oneshot::channel();
+    let started = std::thread::Builder::new()
+        .name("start".to_owned())
+        .spawn(move || {
+            let _ = tell.send(work());
+        });
+    started.map_err(|error| BootError::Runtime(error.to_string()))?;
+    told.await.unwrap_or_else(|_| {
+        Err(BootError::Runtime(
+            "a thread panicked during the start".to_owned(),
+        ))
+    })
+}

@@ -1,0 +1,200 @@
+//! Runs a node or a sidecar, from its settings to the signal that stops it.
+
+use super::error::fail;
+use super::rejoin::start_again;
+use super::runtimes::aside;
+use super::{BootError, DRAIN_NOTICE_MS, Node, banner, join};
+use crate::config::{Config, Flags};
+use crate::sidecar::{Sidecar, SidecarSettings};
+use curfew_base::clock::wait;
+use curfew_base::open_files;
+use curfew_base::telemetry::{self, LogFormat, LogSettings, Telemetry};
+use curfew_consensus::raft::InvitationCode;
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+const LOG_TARGET: &str = "curfew_node::boot::serve";
+
+/// What the command has given besides the settings.
+pub struct Launch {
+    /// The flags with which the settings were loaded.
+    pub flags: Flags,
+    /// The invitation, if the node must first join a cluster.
+    pub invitation: Option<InvitationCode>,
+}
+
+/// Runs a node until a signal stops it, for `curfew serve`, and for `curfew join` with an
+/// invitation. Returns the exit code: 0 stopped; 1 failed, and another start may help; 2 the
+/// settings or the data directory keep it from starting.
+#[must_use]
+pub fn serve(config: Config, launch: Launch) -> u8 {
+    #[cfg(target_os = "linux")]
+    super::huge_pages::postpone();
+    actix_rt::System::new().block_on(async move {
+        let mut signals = StopSignals::listen();
+        let telemetry = match Telemetry::install(&config.log) {
+            Ok(telemetry) => telemetry,
+            Err(error) => return fail(2, &error),
+        };
+        open_files::raise_limit();
+        let started = tokio::select! {
+            started = start(config, launch, telemetry) => started,
+            signal = signals.next() => {
+                // Nothing has been promised to a client yet, and the store survives a process that
+                // ends at any moment.
+                tracing::info!(target: LOG_TARGET, signal, "stopped before the start was complete");
+                return 0;
+            }
+        };
+        match started {
+            Ok((node, schemes)) => run(node, signals, schemes).await,
+            Err(error) => fail(error.exit_code(), &error),
+        }
+    })
+}
+
+async fn start(
+    config: Config,
+    Launch { flags, invitation }: Launch,
+    telemetry: Telemetry,
+) -> Result<(Node, banner::Schemes), BootError> {
+    let config = match invitation {
+        Some(code) => join::join(config, &flags, code).await?,
+        None => config,
+    };
+    let schemes = banner::Schemes::from_config(&config);
+    let node = Node::start(config, telemetry).await?;
+    let (kept, data_dir) = (flags.kept(), node.data_dir.path.clone());
+    // A node with a full disk must still start.
+    if let Err(error) = aside(move || Ok(kept.keep(&data_dir))).await? {
+        tracing::warn!(target: LOG_TARGET, %error, "the node cannot keep its flags in the data directory; repeat them at the next start");
+    }
+    Ok((node, schemes))
+}
+
+/// Runs a started node until a signal or a failure stops it. Returns the exit code.
+async fn run(mut node: Node, mut signals: StopSignals, schemes: banner::Schemes) -> u8 {
+    let banner = tokio::spawn(banner::when_ready(
+        node.cluster.clone(),
+        node.addresses,
+        schemes,
+        node.data_dir.path.clone(),
+        node.resumed,
+        node.data_dir.root_key.clone(),
+    ));
+    let cluster = node.cluster.clone();
+    let ended = tokio::select! {
+        signal = signals.next() => Ok(signal),
+        admitted = cluster.admitted() => {
+            banner.abort();
+            return start_again(node, admitted).await;
+        }
+        why = &mut node.died => Err(why.unwrap_or_else(|_| "the runtime of Raft ended".to_owned())),
+    };
+    banner.abort();
+    match ended {
+        // The store cannot be trusted any more, so nothing is flushed and the leadership is not
+        // transferred.
+        Err(why) => fail(1, &why),
+        Ok(signal) => {
+            tracing::info!(target: LOG_TARGET, signal, "stopping");
+            // A second signal ends the delay.
+            tokio::select! {
+                () = node.serve_on() => {}
+                _ = signals.next() => {}
+            }
+            match node.stop().await {
+                Ok(()) => {
+                    tracing::info!(target: LOG_TARGET, "stopped");
+                    0
+                }
+                Err(why) => fail(1, &why),
+            }
+        }
+    }
+}
+
+/// The signals that ask this process to stop. Register the handlers first: the kernel drops a
+/// signal to process 1 of a container that has no handler yet.
+pub struct StopSignals {
+    term: Option<Signal>,
+    int: Option<Signal>,
+}
+
+impl StopSignals {
+    /// Must be called on a runtime.
+    pub fn listen() -> Self {
+        Self {
+            term: signal(SignalKind::terminate()).ok(),
+            int: signal(SignalKind::interrupt()).ok(),
+        }
+    }
+
+    /// Waits for the next signal. A signal that came since [`Self::listen`] counts too.
+    pub async fn next(&mut self) -> &'static str {
+        tokio::select! {
+            () = received(&mut self.term) => "SIGTERM",
+            () = received(&mut self.int) => "SIGINT",
+        }
+    }
+}
+
+async fn received(signal: &mut Option<Signal>) {
+    match signal {
+        Some(signal) => {
+            signal.recv().await;
+        }
+        // Without a handler, the signal itself ends the process.
+        None => std::future::pending().await,
+    }
+}
+
+/// Runs a sidecar until a signal stops it, for `curfew verifier`. Returns the exit code: 0 stopped,
+/// 2 could not start.
+#[must_use]
+pub fn serve_verifier(settings: SidecarSettings, log: &LogSettings) -> u8 {
+    actix_rt::System::new().block_on(async move {
+        let mut signals = StopSignals::listen();
+        let telemetry = match Telemetry::install(log) {
+            Ok(telemetry) => telemetry,
+            Err(error) => return fail(2, &error),
+        };
+        open_files::raise_limit();
+        let nodes = settings.nodes.join(" ");
+        let sidecar = match Sidecar::start(settings, telemetry) {
+            Ok(sidecar) => sidecar,
+            Err(error) => return fail(2, &error),
+        };
+        let address = sidecar.address();
+        if !address.ip().is_loopback() {
+            tracing::warn!(
+                target: LOG_TARGET,
+                %address,
+                "the verifier does not listen on loopback: every machine that reaches this port can use it, and JWTs are sent unencrypted"
+            );
+        }
+        announce(address, &nodes);
+        let signal = signals.next().await;
+        tracing::info!(target: LOG_TARGET, signal, "stopping");
+        sidecar.drain();
+        wait::sleep(Duration::from_millis(DRAIN_NOTICE_MS)).await;
+        sidecar.stop().await;
+        tracing::info!(target: LOG_TARGET, "stopped");
+        0
+    })
+}
+
+/// Reports where the sidecar listens: as text on standard output or, if logs are JSON, as a log
+/// event.
+fn announce(address: SocketAddr, nodes: &str) {
+    let version = env!("CARGO_PKG_VERSION");
+    match telemetry::log_format() {
+        LogFormat::Json => {
+            tracing::info!(target: LOG_TARGET, version, %address, nodes, "the verifier has started")
+        }
+        LogFormat::Human => telemetry::print(&format!(
+            "curfew {version} verifier\n  listen http://{address}\n  nodes  {nodes}\n"
+        )),
+    }
+}

@@ -1,0 +1,469 @@
+//! Reads the certificates of the listeners, and reads them again when their files change.
+
+use super::error::{ConfigError, SettingProblem};
+use super::limits::CERTIFICATE_FILE_MAX_BYTES;
+use super::secrets::secret_file::{SecretLocation, read_secret_file};
+use super::text_file::decode;
+use super::{CertificateSource, Config};
+use aws_lc_rs::digest::{Context, SHA256};
+use curfew_connection::certificate::{Certificate, CertificateError};
+use curfew_connection::tls::{IssuedCertificate, ListenerTls};
+use curfew_http::TlsOfListeners;
+use std::fs::File;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+impl Config {
+    /// Reads the certificate of each listener that has files. The other listeners with TLS get
+    /// `issued`.
+    ///
+    /// # Errors
+    /// A file is missing or has other content, other users can read the private key, or the key
+    /// does not belong to the certificate.
+    pub fn certificates(&self, issued: &IssuedCertificate) -> Result<TlsOfListeners, ConfigError> {
+        let api = of_listener(
+            "api",
+            self.api.certificate_file.as_ref(),
+            self.api.private_key_file.as_ref(),
+        );
+        let admin = of_listener(
+            "admin",
+            self.admin.certificate_file.as_ref(),
+            self.admin.private_key_file.as_ref(),
+        );
+        let redis = of_listener(
+            "redis",
+            self.redis.certificate_file.as_ref(),
+            self.redis.private_key_file.as_ref(),
+        );
+        let of_ca = |source| {
+            (source == Some(CertificateSource::Ca)).then(|| ListenerTls::Issued(issued.clone()))
+        };
+        match (api, admin, redis) {
+            (Ok(api), Ok(admin), Ok(redis)) => Ok(TlsOfListeners {
+                api: api.or_else(|| of_ca(self.api_certificate())),
+                admin: admin.or_else(|| of_ca(self.admin_certificate())),
+                redis: redis.or_else(|| of_ca(self.redis_certificate())),
+            }),
+            (api, admin, redis) => Err(ConfigError {
+                problems: [api.err(), admin.err(), redis.err()]
+                    .into_iter()
+                    .flatten()
+                    .collect(),
+            }),
+        }
+    }
+}
+
+impl Config {
+    /// Reads `outbound.ca_file`.
+    ///
+    /// # Errors
+    /// Why the file cannot be used.
+    pub fn outbound_cas(&self) -> Result<Option<String>, ConfigError> {
+        let read = |file: &PathBuf| {
+            let pem = read_public_file(file).and_then(|it| certificates_in(&it));
+            pem.map_err(|why| {
+                ConfigError::for_setting(
+                    "outbound.ca_file",
+                    format!("file {}", file.display()),
+                    why,
+                )
+            })
+        };
+        self.outbound.ca_file.as_ref().map(read).transpose()
+    }
+}
+
+/// `None` if neither file is set. [`Config::load`] refuses settings with only one of them.
+fn of_listener(
+    section: &'static str,
+    certificate: Option<&PathBuf>,
+    private_key: Option<&PathBuf>,
+) -> Result<Option<ListenerTls>, SettingProblem> {
+    let (Some(certificate), Some(private_key)) = (certificate, private_key) else {
+        return Ok(None);
+    };
+    let mut files = Files {
+        section,
+        certificate: certificate.clone(),
+        private_key: private_key.clone(),
+        seen: None,
+    };
+    let first = files.certificate()?;
+    Ok(Some(ListenerTls::Files {
+        certificate: first,
+        read_again: Box::new(move || files.certificate_if_changed()),
+    }))
+}
+
+/// The certificate and key files of a listener.
+struct Files {
+    section: &'static str,
+    certificate: PathBuf,
+    private_key: PathBuf,
+    /// The hash of the files when they were last read, or the error of that attempt.
+    seen: Option<Result<Vec<u8>, String>>,
+}
+
+impl Files {
+    fn certificate(&mut self) -> Result<Certificate, SettingProblem> {
+        let (certificates, private_key) = self.read()?;
+        self.seen = Some(Ok(hash(&certificates, &private_key)));
+        self.certificate_of(&certificates, &private_key)
+    }
+
+    fn certificate_if_changed(&mut self) -> Option<Result<Certificate, String>> {
+        let read = self.read().map_err(|problem| problem.to_string());
+        let seen = read
+            .as_ref()
+            .map(|(certificates, private_key)| hash(certificates, private_key))
+            .map_err(Clone::clone);
+        if self.seen.as_ref() == Some(&seen) {
+            return None;
+        }
+        self.seen = Some(seen);
+        Some(read.and_then(|(certificates, key)| {
+            self.certificate_of(&certificates, &key)
+                .map_err(|problem| problem.to_string())
+        }))
+    }
+
+    fn certificate_of(
+        &self,
+        certificates: &str,
+        private_key: &str,
+    ) -> Result<Certificate, SettingProblem> {
+        Certificate::from_pem(certificates, private_key).map_err(|error| match error {
+            CertificateError::Certificate(why) => self.wrong_certificate(why),
+            CertificateError::PrivateKey(why) => self.wrong_key(why),
+        })
+    }
+
+    fn read(&self) -> Result<(String, String), SettingProblem> {
+        let certificates = read_public_file(&self.certificate)
+            .and_then(|bytes| certificates_in(&bytes))
+            .map_err(|why| self.wrong_certificate(why))?;
+        let private_key = read_secret_file(&self.private_key, SecretLocation::Named)
+            .map_err(|error| error.to_string());
+        let private_key = private_key
+            .and_then(|bytes| private_key_in(&bytes))
+            .map_err(|why| self.wrong_key(why))?;
+        Ok((certificates, private_key))
+    }
+
+    fn wrong_certificate(&self, message: String) -> SettingProblem {
+        SettingProblem {
+            key: format!("{}.certificate_file", self.section),
+            source: format!("file {}", self.certificate.display()),
+            message,
+        }
+    }
+
+    fn wrong_key(&self, message: String) -> SettingProblem {
+        SettingProblem {
+            key: format!("{}.private_key_file", self.section),
+            source: format!("file {}", self.private_key.display()),
+            message,
+        }
+    }
+}
+
+/// Hashes both texts. The length separates them, so that two different pairs never hash the same
+/// bytes.
+fn hash(certificates: &str, private_key: &str) -> Vec<u8> {
+    let mut context = Context::new(&SHA256);
+    context.update(&certificates.len().to_be_bytes());
+    context.update(certificates.as_bytes());
+    context.update(private_key.as_bytes());
+    context.finish().as_ref().to_vec()
+}
+
+/// Reads a file of certificates, which other users may read too.
+pub fn read_public_file(path: &Path) -> Result<Vec<u8>, String> {
+    let unreadable = |error: std::io::Error| format!("cannot be read: {error}");
+    let file = File::open(path).map_err(unreadable)?;
+    if !file.metadata().map_err(unreadable)?.is_file() {
+        return Err("is not a file".to_owned());
+    }
+    let mut bytes = Vec::new();
+    file.take(CERTIFICATE_FILE_MAX_BYTES + 1)
+        .read_to_end(&mut bytes)
+        .map_err(unreadable)?;
+    if bytes.len() as u64 > CERTIFICATE_FILE_MAX_BYTES {
+        Err(format!("is larger than {CERTIFICATE_FILE_MAX_BYTES} bytes"))
+    } else {
+        Ok(bytes)
+    }
+}
+
+// Checks that a PEM file contains the expected certificate or private key. The errors name the
+// sections of the file but never quote it, because it may contain a private key.
+
+const CERTIFICATE: &str = "CERTIFICATE";
+const PRIVATE_KEYS: [&str; 3] = ["PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY"];
+const ENCRYPTED_KEY: &str = "ENCRYPTED PRIVATE KEY";
+/// This line marks an encrypted key in the older format (RFC 1421).
+const ENCRYPTED_HEADER: &str = "Proc-Type: 4,ENCRYPTED";
+/// The longest section name that an error repeats, bytes.
+const LABEL_MAX_BYTES: usize = 40;
+
+/// Returns the text of a file with at least one certificate.
+pub fn certificates_in(bytes: &[u8]) -> Result<String, String> {
+    let text = text(bytes, "openssl x509 -inform der -in FILE -out FILE.pem")?;
+    if labels(&text).any(|label| label == CERTIFICATE) {
+        Ok(text)
+    } else {
+        Err(lacks("certificate", CERTIFICATE, &text))
+    }
+}
+
+/// Returns the text of a file with an unencrypted private key.
+fn private_key_in(bytes: &[u8]) -> Result<String, String> {
+    let text = text(bytes, "openssl pkey -inform der -in FILE -out FILE.pem")?;
+    if text.contains(ENCRYPTED_HEADER) || labels(&text).any(|label| label == ENCRYPTED_KEY) {
+        let remedy =
+            "decrypt it with `openssl pkey -in FILE -out NEW` and run chmod 0600 on the new file";
+        return Err(format!(
+            "holds an encrypted private key, and a node cannot ask for its passphrase: {remedy}"
+        ));
+    }
+    if labels(&text).any(|label| PRIVATE_KEYS.contains(&label)) {
+        Ok(text)
+    } else {
+        Err(lacks("private key", PRIVATE_KEYS[0], &text))
+    }
+}
+
+fn text(bytes: &[u8], conversion: &str) -> Result<String, String> {
+    // These bytes start a long ASN.1 sequence; no text file starts with them.
+    if matches!(bytes, [0x30, 0x80..=0x84, ..]) {
+        return Err(format!(
+            "is binary (DER or PKCS #12), not PEM: convert it, for example with `{conversion}`"
+        ));
+    }
+    decode(bytes).map_err(|why| why.to_string())
+}
+
+fn lacks(what: &str, label: &str, text: &str) -> String {
+    match labels(text).next() {
+        Some(other) => format!(
+            "holds no {what}, but a section {other:?}: choose the file with the line -----BEGIN {label}-----"
+        ),
+        None => format!("holds no {what}: a PEM file has the line -----BEGIN {label}-----"),
+    }
+}
+
+/// The names of the sections.
+fn labels(text: &str) -> impl Iterator<Item = &str> {
+    let is_label = |label: &&str| {
+        label.len() <= LABEL_MAX_BYTES
+            && label
+                .bytes()
+                .all(|b| b.is_ascii_uppercase() || b.is_ascii_digit() || b == b' ')
+    };
+    text.lines()
+        .filter_map(|line| {
+            line.trim_end()
+                .strip_prefix("-----BEGIN ")?
+                .strip_suffix("-----")
+        })
+        .filter(is_label)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs::{self, Permissions};
+    use std::os::unix::fs::PermissionsExt as _;
+
+    struct CertificateDir {
+        dir: tempfile::TempDir,
+        config: Config,
+    }
+
+    impl CertificateDir {
+        fn new() -> Self {
+            let dir = tempfile::tempdir().unwrap();
+            let mut config = Config::default();
+            config.api.certificate_file = Some(dir.path().join("api.pem"));
+            config.api.private_key_file = Some(dir.path().join("api.key"));
+            let home = Self { dir, config };
+            let (certificate, key) = made();
+            home.write("api.pem", certificate.as_bytes());
+            home.write("api.key", key.as_bytes());
+            home
+        }
+
+        fn write(&self, name: &str, content: &[u8]) {
+            let path = self.dir.path().join(name);
+            fs::write(&path, content).unwrap();
+            fs::set_permissions(path, Permissions::from_mode(0o600)).unwrap();
+        }
+
+        fn certificates(&self) -> Result<TlsOfListeners, ConfigError> {
+            self.config.certificates(&IssuedCertificate::default())
+        }
+
+        fn refused(&self) -> String {
+            self.certificates()
+                .err()
+                .map(|error| error.to_string())
+                .unwrap_or_default()
+        }
+    }
+
+    fn made() -> (String, String) {
+        let key = rcgen::KeyPair::generate().unwrap();
+        (
+            rcgen::CertificateParams::new(["localhost".to_owned()])
+                .unwrap()
+                .self_signed(&key)
+                .unwrap()
+                .pem(),
+            key.serialize_pem(),
+        )
+    }
+
+    #[test]
+    fn certificates_are_read_as_editors_save_them() {
+        let home = CertificateDir::new();
+        let (certificate, key) = made();
+        home.write(
+            "api.pem",
+            format!("\u{feff}{certificate}")
+                .replace('\n', "\r\n")
+                .as_bytes(),
+        );
+        home.write(
+            "api.key",
+            format!("\u{feff}{key}").replace('\n', "\r\n").as_bytes(),
+        );
+        let found = home.certificates().unwrap();
+        assert!(found.api.is_some() && found.admin.is_none());
+    }
+
+    #[test]
+    fn wrong_files_are_named_with_setting_and_path() {
+        let home = CertificateDir::new();
+        let path = |name: &str| home.dir.path().join(name);
+        let (_, other_key) = made();
+        home.write("api.key", other_key.as_bytes());
+        let refused = home.refused();
+        assert!(
+            refused.starts_with("api.private_key_file (file /")
+                && refused.contains("does not belong to the certificate"),
+            "{refused}"
+        );
+        fs::set_permissions(path("api.key"), Permissions::from_mode(0o644)).unwrap();
+        assert!(
+            home.refused()
+                .contains("is accessible to other users (mode 0644)")
+        );
+        fs::remove_file(path("api.key")).unwrap();
+        assert!(
+            home.refused().contains("api.private_key_file")
+                && home.refused().contains("cannot be read")
+        );
+        home.write("api.pem", other_key.as_bytes());
+        let refused = home.refused();
+        assert!(
+            refused.starts_with("api.certificate_file (file /")
+                && refused.contains("holds no certificate"),
+            "{refused}"
+        );
+        assert!(!refused.contains(other_key.lines().nth(1).unwrap()));
+    }
+
+    #[test]
+    fn changed_files_are_read_again() {
+        let home = CertificateDir::new();
+        let Some(ListenerTls::Files { mut read_again, .. }) = home.certificates().unwrap().api
+        else {
+            panic!("the settings name files");
+        };
+        assert!(read_again().is_none());
+        let (certificate, key) = made();
+        home.write("api.pem", certificate.as_bytes());
+        assert!(
+            read_again()
+                .unwrap()
+                .unwrap_err()
+                .contains("does not belong")
+        );
+        assert!(read_again().is_none());
+        home.write("api.key", key.as_bytes());
+        assert!(read_again().unwrap().is_ok());
+        assert!(read_again().is_none());
+        fs::remove_file(home.dir.path().join("api.pem")).unwrap();
+        assert!(
+            read_again()
+                .unwrap()
+                .unwrap_err()
+                .contains("api.certificate_file")
+        );
+        assert!(read_again().is_none());
+    }
+
+    fn section(label: &str) -> String {
+        format!("-----BEGIN {label}-----\nAAAA\n-----END {label}-----\n")
+    }
+
+    #[test]
+    fn files_are_read_as_editors_save_them() {
+        let text = format!(
+            "subject=CN = x\n{}{}",
+            section("CERTIFICATE"),
+            section("CERTIFICATE")
+        );
+        let windows = text.replace('\n', "\r\n");
+        assert_eq!(certificates_in(text.as_bytes()), Ok(text.clone()));
+        assert_eq!(
+            certificates_in(format!("\u{feff}{windows}").as_bytes()),
+            Ok(windows)
+        );
+        for label in PRIVATE_KEYS {
+            let text = section("EC PARAMETERS") + &section(label);
+            assert_eq!(private_key_in(text.as_bytes()), Ok(text));
+        }
+    }
+
+    #[test]
+    fn other_content_is_named() {
+        let key = section("PRIVATE KEY");
+        let old = "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\nAAAA\n-----END RSA PRIVATE KEY-----\n";
+        for (refused, expected) in [
+            (
+                certificates_in(key.as_bytes()),
+                "holds no certificate, but a section \"PRIVATE KEY\"",
+            ),
+            (
+                certificates_in(b""),
+                "holds no certificate: a PEM file has the line -----BEGIN CERTIFICATE-----",
+            ),
+            (
+                certificates_in(&[0x30, 0x82, 1, 0]),
+                "openssl x509 -inform der",
+            ),
+            (
+                private_key_in(&[0x30, 0x82, 1, 0]),
+                "openssl pkey -inform der",
+            ),
+            (
+                private_key_in(section("CERTIFICATE").as_bytes()),
+                "holds no private key, but a section \"CERTIFICATE\"",
+            ),
+            (
+                private_key_in(section("ENCRYPTED PRIVATE KEY").as_bytes()),
+                "openssl pkey -in FILE",
+            ),
+            (
+                private_key_in(old.as_bytes()),
+                "holds an encrypted private key",
+            ),
+        ] {
+            let refused = refused.unwrap_err();
+            assert!(refused.contains(expected), "{refused}");
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! Checks the settings: the range of each value, and the rules between several settings.
+
+mod addresses;
+
+use super::Config;
+use super::error::SettingProblem;
+use super::limits::AUDIENCE_MAX_BYTES;
+use crate::bucket::{S3Address, is_s3};
+use curfew_base::open_files::WORKERS_MAX;
+use curfew_core::domain::check_issuer;
+use curfew_http::LimitName;
+use std::ops::RangeInclusive;
+
+/// Returns all problems of `config`. `source_of` returns the origin of a key's value.
+pub(super) fn problems(config: &Config, source_of: &dyn Fn(&str) -> String) -> Vec<SettingProblem> {
+    let mut check = Check {
+        source_of,
+        problems: Vec::new(),
+    };
+    check.node(config);
+    check.listeners(config);
+    check.peer_addresses(config);
+    check.members(config);
+    check.join(config);
+    check.names(config);
+    check.timing(config);
+    check.policy(config);
+    check.parts(config);
+    check.problems
+}
+
+struct Check<'a> {
+    source_of: &'a dyn Fn(&str) -> String,
+    problems: Vec<SettingProblem>,
+}
+
+const MIB: u64 = 1024 * 1024;
+const GIB: u64 = 1024 * MIB;
+
+impl Check<'_> {
+    fn refuse(&mut self, key: &str, message: impl Into<String>) {
+        self.problems.push(SettingProblem {
+            key: key.to_owned(),
+            source: (self.source_of)(key),
+            message: message.into(),
+        });
+    }
+
+    fn within(&mut self, key: &str, value: u64, allowed: RangeInclusive<u64>) {
+        if !allowed.contains(&value) {
+            self.refuse(
+                key,
+                format!(
+                    "must be {} to {}, not {value}",
+                    allowed.start(),
+                    allowed.end()
+                ),
+            );
+        }
+    }
+
+    fn node(&mut self, config: &Config) {
+        self.within("node.id", config.node.id, 1..=u64::from(u32::MAX));
+        self.within(
+            "node.shutdown_delay_seconds",
+            config.node.shutdown_delay_seconds,
+            0..=300,
+        );
+        if config.node.data_dir.as_os_str().is_empty() {
+            self.refuse("node.data_dir", "must name a directory");
+        }
+    }
+
+    fn names(&mut self, config: &Config) {
+        let is_visible = |text: &str| {
+            !text.is_empty()
+                && text.len() <= AUDIENCE_MAX_BYTES
+                && text.bytes().all(|b| b.is_ascii_graphic())
+        };
+        if let Err(error) = check_issuer(&config.issuer_at_init()) {
+            self.refuse("cluster.issuer", error.to_string());
+        }
+        let audience = config.cluster.default_audience_at_init();
+        if !is_visible(audience) {
+            self.refuse(
+                "cluster.default_audience",
+                format!(
+                    "must be 1 to {AUDIENCE_MAX_BYTES} visible ASCII characters, not {audience:?}"
+                ),
+            );
+        }
+    }
+
+    fn timing(&mut self, config: &Config) {
+        let raft = &config.raft;
+        self.within("raft.heartbeat_ms", raft.heartbeat_ms, 10..=5_000);
+        self.within(
+            "raft.refresh_interval_ms",
+            raft.refresh_interval_ms,
+            10..=10_000,
+        );
+        self.within(
+            "raft.election_min_ms",
+            raft.election_min_ms,
+            raft.heartbeat_ms.saturating_mul(2)..=60_000,
+        );
+        self.within(
+            "raft.election_max_ms",
+            raft.election_max_ms,
+            raft.election_min_ms.saturating_add(1)..=120_000,
+        );
+        self.within("raft.leader_priority", raft.leader_priority, 0..=100);
+        self.within("feed.heartbeat_ms", config.feed.heartbeat_ms, 50..=10_000);
+    }
+
+    /// `curfew-core` has these rules, because the admin API checks policies too.
+    fn policy(&mut self, config: &Config) {
+        for broken in config
+            .policy
+            .policy()
+            .broken_rules(Some(config.policy.preset()), &config.node_timing())
+        {
+            self.refuse(&format!("policy.{}", broken.setting), broken.message);
+        }
+        if config.policy.policy().sessions_per_user.is_none()
+            && config.policy.0.sessions_per_user_mode == Some(LimitName::Refuse)
+        {
+            self.refuse(
+                "policy.sessions_per_user_mode",
+                "has no effect without policy.sessions_per_user_max: set both, or remove this one",
+            );
+        }
+    }
+
+    fn parts(&mut self, config: &Config) {
+        let Config {
+            raft,
+            feed,
+            actors,
+            store,
+            backup,
+            log,
+            ..
+        } = config;
+        self.within(
+            "raft.snapshot_min_entries",
+            raft.snapshot_min_entries,
+            100..=10_000_000,
+        );
+        self.within(
+            "raft.snapshot_state_share_percent",
+            raft.snapshot_state_share_percent,
+            0..=1_000,
+        );
+        self.within(
+            "raft.purge_keep_entries",
+            raft.purge_keep_entries,
+            0..=10_000_000,
+        );
+        self.within(
+            "feed.subscriber_queue_max",
+            feed.subscriber_queue_max,
+            16..=65_536,
+        );
+        self.within("feed.subscribers_max", feed.subscribers_max, 1..=1_000_000);
+        self.within(
+            "feed.streams_per_key_max",
+            feed.streams_per_key_max,
+            1..=1_000_000,
+        );
+        self.within("actors.workers", actors.workers, 1..=WORKERS_MAX);
+        self.within("actors.live_max", actors.live_max, 1..=10_000_000);
+        self.within(
+            "actors.dormant_after_seconds",
+            actors.dormant_after_seconds,
+            1..=86_400,
+        );
+        self.within("actors.mailbox_max", actors.mailbox_max, 16..=65_536);
+        self.within(
+            "store.log_cache_bytes",
+            store.log_cache_bytes,
+            MIB..=64 * GIB,
+        );
+        self.within(
+            "store.tables_cache_bytes",
+            store.tables_cache_bytes,
+            MIB..=64 * GIB,
+        );
+        self.within("store.ballast_bytes", store.ballast_bytes, 0..=GIB);
+        self.within(
+            "store.free_space_floor_bytes",
+            store.free_space_floor_bytes,
+            MIB..=64 * GIB,
+        );
+        self.within(
+            "store.log_tail_entries",
+            store.log_tail_entries,
+            1_000..=10_000_000,
+        );
+        self.within("store.snapshots_kept", store.snapshots_kept, 1..=16);
+        self.within("backup.keep", backup.keep, 1..=10_000);
+        if let Some(directory) = backup
+            .directory
+            .as_deref()
+            .filter(|directory| is_s3(directory))
+            && let Err(error) = directory.to_str().unwrap_or_default().parse::<S3Address>()
+        {
+            self.refuse("backup.directory", error.to_string());
+        }
+        if !(60..=366 * 86_400).contains(&backup.every.seconds()) {
+            self.refuse(
+                "backup.every",
+                format!("must be 1m to 366d, not {}", backup.every),
+            );
+        }
+        if let Err(message) = curfew_base::telemetry::check_level(&log.level) {
+            self.refuse("log.level", message);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,678 @@
+//! Loads the settings in four layers: defaults, file, environment, flags.
+
+use super::error::{ConfigError, SettingProblem};
+use super::settings_file::{refuse_file, text_of};
+use super::{Config, KeptFlags, MemberAddresses, NodeSettings, check, formed, unknown};
+use figment::error::Kind;
+use figment::providers::Format as _;
+use figment::providers::{Serialized, Toml};
+use figment::value::{Dict, Map, Value};
+use figment::{Figment, Metadata, Profile, Provider};
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+/// The prefix of the environment variables for settings; other `CURFEW_*` variables are not
+/// settings.
+const ENV_PREFIX: &str = "CURFEW__";
+const SEPARATOR: &str = "__";
+/// The environment variable that replaces `--config`.
+pub(super) const CONFIG_VARIABLE: &str = "CURFEW_CONFIG";
+
+const ENV_SOURCE: &str = "environment variable";
+const FLAG_SOURCE: &str = "flag --";
+const DEFAULT: &str = "default";
+
+/// The settings from command-line flags.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Flags {
+    /// `--config`: the configuration file. Without it, `CURFEW_CONFIG` can name one.
+    pub config: Option<PathBuf>,
+    /// `--data-dir`: overrides `node.data_dir`.
+    pub data_dir: Option<PathBuf>,
+    /// `--advertise`: overrides `node.advertise`.
+    pub advertise: Option<String>,
+    /// `--members`: overrides `cluster.join`.
+    pub members: Vec<String>,
+    /// `--tls`: overrides `node.tls`.
+    pub tls: Option<bool>,
+    /// `--redis`: overrides `node.redis`.
+    pub redis: Option<bool>,
+}
+
+impl Flags {
+    /// The flags that a node keeps for its next start.
+    #[must_use]
+    pub fn kept(&self) -> KeptFlags {
+        KeptFlags {
+            tls: self.tls,
+            redis: self.redis,
+            advertise: self.advertise.clone(),
+        }
+    }
+}
+
+impl Config {
+    /// Reads flags, environment and files, and checks the result. Writes nothing.
+    ///
+    /// # Errors
+    /// All problems, each with its key, its source and the allowed values.
+    pub fn load(flags: &Flags) -> Result<Self, ConfigError> {
+        Self::load_with(flags, std::env::vars_os())
+    }
+
+    /// Like [`Config::load`], with the given environment.
+    pub(super) fn load_with(
+        flags: &Flags,
+        environment: impl Iterator<Item = (OsString, OsString)>,
+    ) -> Result<Self, ConfigError> {
+        let layers = layers_of(flags, &environment.collect::<Vec<_>>())?;
+        let mut problems = unknown::problems(&layers, &|key| source_of(layers.find_metadata(key)));
+        let mut config: Self = match layers.extract() {
+            Ok(config) if problems.is_empty() => config,
+            Ok(_) => return Err(ConfigError { problems }),
+            Err(error) => {
+                let told = problems.len();
+                // Extraction stops at the first unknown setting, which `problems` already contains.
+                let others = error
+                    .into_iter()
+                    .filter(|error| told == 0 || !matches!(error.kind, Kind::UnknownField(..)));
+                problems.extend(others.map(problem));
+                return Err(ConfigError { problems });
+            }
+        };
+        config.open_listeners_of(&layers);
+        config.switch_on_redis();
+        let problems = check::problems(&config, &|key| source_of(layers.find_metadata(key)));
+        if problems.is_empty() {
+            Ok(config)
+        } else {
+            Err(ConfigError { problems })
+        }
+    }
+
+    /// Applies [`Self::open_listeners`] to settings from these layers.
+    pub(super) fn open_listeners_of(&mut self, layers: &Figment) {
+        self.open_listeners(|key| source_of(layers.find_metadata(key)) == DEFAULT);
+    }
+}
+
+/// The configuration file that a flag or the environment names.
+pub(super) fn config_file(flags: &Flags, environment: &[(OsString, OsString)]) -> Option<PathBuf> {
+    let named = || {
+        environment
+            .iter()
+            .find(|(name, _)| name == CONFIG_VARIABLE)
+            .map(|(_, path)| PathBuf::from(path))
+    };
+    flags.config.clone().or_else(named)
+}
+
+/// All sources of settings, each over the next: flags, environment, file, data directory, defaults.
+pub(super) fn layers_of(
+    flags: &Flags,
+    environment: &[(OsString, OsString)],
+) -> Result<Figment, ConfigError> {
+    let mut layers = Figment::new();
+    if let Some(path) = config_file(flags, environment) {
+        if path.as_os_str().is_empty() {
+            return Err(ConfigError::for_setting(
+                "",
+                "the configuration file",
+                format!("has no name: set --config or {CONFIG_VARIABLE} to its path, or remove it"),
+            ));
+        }
+        layers = layers.merge(file(&path)?);
+    }
+    for variable in variables(environment.iter().cloned())? {
+        layers = layers.merge(variable);
+    }
+    if let Some(path) = &flags.data_dir {
+        layers = layers.merge(GivenSetting::data_dir(path)?);
+    }
+    if let Some(address) = &flags.advertise {
+        layers = layers.merge(GivenSetting::flag(
+            "advertise",
+            "node.advertise",
+            address.as_str(),
+        ));
+    }
+    if !flags.members.is_empty() {
+        layers = layers.merge(GivenSetting::flag(
+            "members",
+            "cluster.join",
+            flags.members.clone(),
+        ));
+    }
+    for (name, value) in [("tls", flags.tls), ("redis", flags.redis)] {
+        if let Some(is_on) = value {
+            layers = layers.merge(GivenSetting::flag(name, &format!("node.{name}"), is_on));
+        }
+    }
+    let data_dir = layers
+        .extract_inner("node.data_dir")
+        .unwrap_or_else(|_| NodeSettings::default().data_dir);
+    layers = with_joined(layers, &data_dir)?;
+    if let Some(path) = KeptFlags::file_in(&data_dir) {
+        let toml = Toml::string(&text_of(&path)?);
+        layers = layers.join(FileLayer { path, toml });
+    }
+    Ok(layers.join(Serialized::defaults(Config::default())))
+}
+
+/// The errors of values that have the wrong type.
+pub(super) fn refuse_values(error: figment::Error) -> ConfigError {
+    ConfigError {
+        problems: error.into_iter().map(problem).collect(),
+    }
+}
+
+/// Adds the settings that the node wrote to the data directory when it joined a cluster.
+fn with_joined(layers: Figment, data_dir: &Path) -> Result<Figment, ConfigError> {
+    let Some((path, toml)) = formed::layer(data_dir)? else {
+        return Ok(layers);
+    };
+    let source = path.display().to_string();
+    let joined = Figment::from(FileLayer { path, toml });
+    let id = joined.find_value("node.id").map_err(|error| {
+        ConfigError::for_setting("node.id", format!("file {source}"), error.to_string())
+    })?;
+    let given = |key: &str, value| GivenSetting {
+        source: format!("file {source}"),
+        key: key.to_owned(),
+        value,
+    };
+    Ok(with_own_addresses(layers, &given)
+        .merge(given("node.id", id))
+        .join(joined))
+}
+
+/// Replaces `cluster.peers` for a node that has joined. Its own entry becomes `peer.advertise` and
+/// `api.advertise`, and the others become `cluster.join`. The list itself cannot stay: it has the
+/// id from the settings, and the cluster may have given the node another id.
+fn with_own_addresses(
+    mut layers: Figment,
+    given: &impl Fn(&str, Value) -> GivenSetting,
+) -> Figment {
+    let Ok(peers) = layers.extract_inner::<Vec<MemberAddresses>>("cluster.peers") else {
+        return layers;
+    };
+    let id = layers
+        .extract_inner("node.id")
+        .unwrap_or_else(|_| NodeSettings::default().id);
+    let (own, others): (Vec<_>, Vec<_>) = peers.into_iter().partition(|member| member.id == id);
+    if !others.is_empty() {
+        let others: Vec<_> = others
+            .into_iter()
+            .map(|member| member.peer.to_string())
+            .collect();
+        layers = layers.join(given("cluster.join", others.into()));
+    }
+    if let Some(MemberAddresses { peer, api, .. }) = own.into_iter().next() {
+        for (key, address) in [("peer.advertise", peer), ("api.advertise", api)] {
+            layers = layers.join(given(key, address.to_string().into()));
+        }
+    }
+    layers.merge(given("cluster.peers", Vec::<String>::new().into()))
+}
+
+fn file(path: &Path) -> Result<FileLayer, ConfigError> {
+    let text = text_of(path)?;
+    if text.trim().is_empty() {
+        let remedy = "check the mount or the template that should fill it. To start with the defaults, leave --config out, or write a comment into the file";
+        return Err(refuse_file(
+            path,
+            format!("is empty, and a node would form a new cluster: {remedy}"),
+        ));
+    }
+    Ok(FileLayer {
+        path: path.to_owned(),
+        toml: Toml::string(&text),
+    })
+}
+
+/// The settings from a file.
+struct FileLayer {
+    path: PathBuf,
+    toml: figment::providers::Data<Toml>,
+}
+
+impl Provider for FileLayer {
+    fn metadata(&self) -> Metadata {
+        Metadata::from("configuration file", self.path.as_path())
+    }
+
+    fn data(&self) -> figment::Result<Map<Profile, Dict>> {
+        self.toml.data()
+    }
+}
+
+/// Returns the settings among the environment variables.
+pub(super) fn variables(
+    environment: impl Iterator<Item = (OsString, OsString)>,
+) -> Result<Vec<GivenSetting>, ConfigError> {
+    let mut found = Vec::new();
+    for (name, value) in environment {
+        let Some(key) = name.to_str().and_then(|name| name.strip_prefix(ENV_PREFIX)) else {
+            continue;
+        };
+        let source = format!("{ENV_SOURCE} {ENV_PREFIX}{key}");
+        let key = key.to_ascii_lowercase().replace(SEPARATOR, ".");
+        if key.split('.').any(str::is_empty) {
+            return Err(ConfigError::for_setting(
+                "",
+                source,
+                "is not a setting: the name must have the form CURFEW__SECTION__KEY",
+            ));
+        }
+        let value = value
+            .into_string()
+            .map_err(|_| ConfigError::for_setting(&key, source.clone(), "is not UTF-8"))?;
+        let value = value
+            .parse::<Value>()
+            .unwrap_or_else(|impossible| match impossible {});
+        found.push(GivenSetting { source, key, value });
+    }
+    Ok(found)
+}
+
+/// A single setting and its source.
+pub(super) struct GivenSetting {
+    source: String,
+    key: String,
+    value: Value,
+}
+
+impl GivenSetting {
+    fn data_dir(path: &Path) -> Result<Self, ConfigError> {
+        let text = path.to_str().ok_or_else(|| {
+            ConfigError::for_setting(
+                "node.data_dir",
+                format!("{FLAG_SOURCE}data-dir"),
+                "is not UTF-8",
+            )
+        })?;
+        Ok(Self::flag("data-dir", "node.data_dir", text))
+    }
+
+    fn flag(name: &str, key: &str, value: impl Into<Value>) -> Self {
+        Self {
+            source: format!("{FLAG_SOURCE}{name}"),
+            key: key.to_owned(),
+            value: value.into(),
+        }
+    }
+}
+
+impl Provider for GivenSetting {
+    fn metadata(&self) -> Metadata {
+        Metadata::named(self.source.clone())
+    }
+
+    fn data(&self) -> figment::Result<Map<Profile, Dict>> {
+        let nested = figment::util::nest(&self.key, self.value.clone())
+            .into_dict()
+            .unwrap_or_default();
+        Ok(Profile::Default.collect(nested))
+    }
+}
+
+/// The origin of a value. Every layer except the defaults has a name of its own.
+fn source_of(metadata: Option<&Metadata>) -> String {
+    let Some(metadata) = metadata else {
+        return DEFAULT.to_owned();
+    };
+    match metadata
+        .source
+        .as_ref()
+        .and_then(figment::Source::file_path)
+    {
+        Some(path) => format!("file {}", path.display()),
+        None if metadata.name.starts_with(ENV_SOURCE)
+            || metadata.name.starts_with(FLAG_SOURCE)
+            || metadata.name.starts_with("file ") =>
+        {
+            metadata.name.to_string()
+        }
+        None => DEFAULT.to_owned(),
+    }
+}
+
+fn problem(error: figment::Error) -> SettingProblem {
+    let message = match &error.kind {
+        Kind::UnknownField(name, allowed) => unknown::describe(name, allowed),
+        Kind::UnknownVariant(name, allowed) => {
+            format!("{name:?} is not one of {}", allowed.join(", "))
+        }
+        Kind::InvalidType(found, expected) => format!("{found} is not {}", in_words(expected)),
+        kind => kind.to_string().trim_end().to_owned(),
+    };
+    SettingProblem {
+        key: error.path.join("."),
+        source: error
+            .metadata
+            .as_ref()
+            .map(|metadata| source_of(Some(metadata)))
+            .unwrap_or_default(),
+        message,
+    }
+}
+
+/// Translates the name of a Rust type for the operator.
+fn in_words(expected: &str) -> &str {
+    match expected {
+        "u64" => "a whole number",
+        "bool" | "a boolean" => "true or false",
+        "a sequence" => "a list",
+        name if name.starts_with("struct ") => "a section",
+        other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Listen, LogFormat, NodeAddress};
+    use curfew_http::{Exchange, LimitName};
+    use proptest::prelude::*;
+
+    fn load(
+        file: &str,
+        environment: &[(&str, &str)],
+        data_dir: Option<&str>,
+    ) -> Result<Config, String> {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("curfew.toml");
+        std::fs::write(&path, format!("# a configuration\n{file}")).unwrap();
+        let flags = Flags {
+            config: Some(path),
+            data_dir: data_dir.map(PathBuf::from),
+            ..Flags::default()
+        };
+        let environment = environment
+            .iter()
+            .map(|(name, value)| (OsString::from(name), OsString::from(value)));
+        Config::load_with(&flags, environment)
+            .map_err(|error| error.to_string().replace(dir.path().to_str().unwrap(), ""))
+    }
+
+    #[test]
+    fn every_setting_has_a_default() {
+        let config = Config::load_with(&Flags::default(), std::iter::empty()).unwrap();
+        assert_eq!(config, Config::default());
+        assert!(config.cluster.alone());
+        assert_eq!(
+            (
+                config.api_address().as_str(),
+                config.peer_address().as_str()
+            ),
+            ("127.0.0.1:7400", "127.0.0.1:7402")
+        );
+        assert_eq!(
+            config.policy.policy(),
+            curfew_core::domain::Policy::default()
+        );
+    }
+
+    #[test]
+    fn flags_win_over_environment_over_file_over_defaults() {
+        let file = "[node]\ndata_dir = 'from-file'\nid = 2\n[api]\nlisten = '127.0.0.1:9000'";
+        let environment = [
+            ("CURFEW__NODE__DATA_DIR", "from-env"),
+            ("CURFEW__API__LISTEN", "[::1]:9001"),
+            ("CURFEW_ROOT_KEY", "not a setting"),
+        ];
+        let config = load(file, &environment, Some("from-flag")).unwrap();
+        assert_eq!(config.node.data_dir, PathBuf::from("from-flag"));
+        assert_eq!(config.api.listen, Listen("[::1]:9001".parse().unwrap()));
+        assert_eq!(config.node.id, 2);
+        assert_eq!(
+            load(file, &environment, None).unwrap().node.data_dir,
+            PathBuf::from("from-env")
+        );
+        assert_eq!(
+            load(file, &[], None).unwrap().node.data_dir,
+            PathBuf::from("from-file")
+        );
+    }
+
+    #[test]
+    fn every_kind_of_value_comes_through_the_environment() {
+        let config = load(
+            "",
+            &[
+                (
+                    "CURFEW__CLUSTER__PEERS",
+                    r#"[{id=1,peer="127.0.0.1:7412",api="127.0.0.1:7410"},{id=2,peer="127.0.0.1:7422",api="127.0.0.1:7420"}]"#,
+                ),
+                ("CURFEW__CLUSTER__ISSUER", "https://id.example.org/curfew"),
+                ("CURFEW__POLICY__REFRESH_BY_EXPIRED_JWT", "{within_seconds=60}"),
+                ("CURFEW__POLICY__PRESET", "aal3"),
+                ("CURFEW__POLICY__SESSIONS_PER_USER_MAX", "5"),
+                ("CURFEW__POLICY__SESSIONS_PER_USER_MODE", "refuse"),
+                ("CURFEW__ADMIN__METRICS_PUBLIC", "true"),
+                ("CURFEW__LOG__FORMAT", "json"),
+                ("CURFEW__LOG__LEVEL", "info,curfew_consensus::raft=debug"),
+            ],
+            None,
+        )
+        .unwrap();
+        assert_eq!(
+            config.peer_address(),
+            "127.0.0.1:7412".parse::<NodeAddress>().unwrap()
+        );
+        assert_eq!(config.issuer_at_init(), "https://id.example.org/curfew");
+        assert_eq!(
+            config.policy.0.refresh_by_expired_jwt,
+            Some(Exchange::Within { within_seconds: 60 })
+        );
+        assert_eq!(
+            config.policy.0.sessions_per_user_mode,
+            Some(LimitName::Refuse)
+        );
+        assert!(config.admin.metrics_public);
+        assert_eq!(config.log.format, LogFormat::Json);
+        let policy = config.policy.policy();
+        assert_eq!(
+            (policy.session_ttl_ms, policy.idle_timeout_ms),
+            (12 * 3_600_000, Some(900_000))
+        );
+    }
+
+    #[test]
+    fn error_names_key_source_and_allowed_values() {
+        for (file, environment, needles) in [
+            (
+                "[api]\nlistn = 'x'",
+                &[][..],
+                &[
+                    "api",
+                    "/curfew.toml",
+                    "unknown setting `listn`. Did you mean listen",
+                    "advertise, behind_tls_proxy",
+                ][..],
+            ),
+            (
+                "[nod]\nid = 1",
+                &[],
+                &[
+                    "unknown setting `nod`",
+                    "Did you mean node",
+                    "actors, admin, api",
+                ],
+            ),
+            (
+                "[node]\nid = 'one'",
+                &[],
+                &["node.id (file /curfew.toml)", "\"one\"", "a whole number"],
+            ),
+            (
+                "[api]\nlisten = 'localhost'",
+                &[],
+                &["api.listen (file /curfew.toml)", "127.0.0.1:7400"],
+            ),
+            (
+                "[admin]\nmetrics_public = 'yes'",
+                &[],
+                &["admin.metrics_public (file /curfew.toml)", "true or false"],
+            ),
+            (
+                "[cluster]\npeers = 1",
+                &[],
+                &["cluster.peers (file /curfew.toml)", "is not a list"],
+            ),
+            (
+                "[log]\nformat = 'xml'",
+                &[],
+                &["log.format", "xml", "human", "json"],
+            ),
+            ("not toml", &[], &["/curfew.toml"]),
+            (
+                "",
+                &[("CURFEW__API__PORT", "1")],
+                &[
+                    "environment variable CURFEW__API__PORT",
+                    "unknown setting `port`",
+                ],
+            ),
+            (
+                "",
+                &[("CURFEW__API", "1")],
+                &["api (environment variable CURFEW__API)", "is not a section"],
+            ),
+            (
+                "",
+                &[("CURFEW__API__", "1")],
+                &["environment variable CURFEW__API__", "CURFEW__SECTION__KEY"],
+            ),
+            (
+                "",
+                &[("CURFEW__POLICY__JWT_TTL_SECONDS", "5")],
+                &[
+                    "policy.jwt_ttl_seconds (environment variable CURFEW__POLICY__JWT_TTL_SECONDS)",
+                    "10 to 3600",
+                ],
+            ),
+            (
+                "[policy]\nrefresh_by_expired_jwt = 'maybe'",
+                &[],
+                &["policy.refresh_by_expired_jwt", "maybe", "within"],
+            ),
+            (
+                "[policy]\nrefresh_by_expired_jwt = { hours = 1 }",
+                &[],
+                &["policy.refresh_by_expired_jwt", "hours", "within_seconds"],
+            ),
+            (
+                "[[cluster.peers]]\nid = 1\npeer = '127.0.0.1:7412'",
+                &[],
+                &["cluster.peers", "api"],
+            ),
+        ] {
+            let refusal = load(file, environment, None).unwrap_err();
+            for needle in needles {
+                assert!(
+                    refusal.contains(needle),
+                    "{file:?} {environment:?}: {refusal:?} lacks {needle:?}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn missing_file_is_refused() {
+        let flags = Flags {
+            config: Some(PathBuf::from("/nowhere/curfew.toml")),
+            ..Flags::default()
+        };
+        let refusal = Config::load_with(&flags, std::iter::empty())
+            .unwrap_err()
+            .to_string();
+        assert!(
+            refusal.contains("/nowhere/curfew.toml") && refusal.contains("cannot be read"),
+            "{refusal}"
+        );
+    }
+    fn load_bytes(bytes: &[u8]) -> Result<Config, String> {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("curfew.toml");
+        std::fs::write(&path, bytes).unwrap();
+        Config::load_with(
+            &Flags {
+                config: Some(path),
+                ..Flags::default()
+            },
+            std::iter::empty(),
+        )
+        .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn empty_file_starts_no_cluster() {
+        for empty in [&b""[..], b"\n \r\n", b"\xef\xbb\xbf", b"\xff\xfe"] {
+            let refusal = load_bytes(empty).unwrap_err();
+            assert!(
+                refusal.contains("/curfew.toml")
+                    && refusal.contains("is empty")
+                    && refusal.contains("--config"),
+                "{refusal}"
+            );
+        }
+        assert_eq!(load_bytes(b"# all defaults\n"), Ok(Config::default()));
+    }
+
+    #[test]
+    fn file_is_read_in_every_unicode_encoding() {
+        let text = "# Gr\u{fc}\u{df}e\r\n[node]\r\nid = 7\r\n";
+        let utf16: Vec<u8> = format!("\u{feff}{text}")
+            .encode_utf16()
+            .flat_map(u16::to_le_bytes)
+            .collect();
+        for bytes in [
+            text.as_bytes(),
+            format!("\u{feff}{text}").as_bytes(),
+            &utf16,
+        ] {
+            assert_eq!(load_bytes(bytes).unwrap().node.id, 7);
+        }
+        let refusal = load_bytes(b"[node]\nid = 7 # f\xfcr\n").unwrap_err();
+        assert!(
+            refusal.contains("line 2") && refusal.contains("Windows-1252"),
+            "{refusal}"
+        );
+    }
+
+    #[test]
+    fn all_unknown_settings_are_told_at_once() {
+        let refusal = load(
+            "listen = '127.0.0.1:1'\n[node]\ndata-dir = 'x'\nid = 'one'\n[api]\nlistn = 'x'\ndata_dir = 'x'\n[polcy]\npreset = 'aal2'",
+            &[("CURFEW__LOG__LEVLE", "info")],
+            None,
+        )
+        .unwrap_err();
+        for needle in [
+            "unknown setting `listen`. Did you mean admin.listen or api.listen or peer.listen",
+            "unknown setting `data-dir`. Did you mean data_dir",
+            "unknown setting `listn`. Did you mean listen",
+            "unknown setting `data_dir`. Did you mean node.data_dir",
+            "unknown setting `polcy`. Did you mean policy",
+            "(environment variable CURFEW__LOG__LEVLE): unknown setting `levle`. Did you mean level",
+        ] {
+            assert!(refusal.contains(needle), "{refusal} lacks {needle:?}");
+        }
+        assert!(
+            refusal.contains("/curfew.toml") && refusal.lines().count() >= 7,
+            "{refusal}"
+        );
+    }
+    proptest! {
+        #[test]
+        fn no_file_panics(bytes: Vec<u8>, text in "[\\[\\]a-z_.='\"{}0-9#\\n -]{0,60}") {
+            let _ = (load_bytes(&bytes), load_bytes(text.as_bytes()));
+        }
+
+        #[test]
+        fn clean_text_is_read_unchanged(name in "[A-Za-z0-9/_. \u{e4}\u{1f600}-]{1,40}") {
+            prop_assert_eq!(load_bytes(format!("[node]\ndata_dir = \"{name}\"").as_bytes()).unwrap().node.data_dir, PathBuf::from(name));
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! A file beside the data directory of a node that has joined others. It says that the data
+//! directory must not be empty: then its volume is not mounted, or the data is lost. Without this
+//! file, a node with an empty directory would form a new cluster and report that it is ready. Then
+//! it would get requests for sessions that it does not know.
+
+use super::error::ConfigError;
+use super::{Config, text_file};
+use curfew_core::domain::{ClusterId, NodeId};
+use curfew_store::belongs_to_cluster;
+use std::fs::{File, remove_file};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+/// The file of one data directory.
+#[derive(Clone, Debug)]
+pub struct MemberFile(PathBuf);
+
+impl MemberFile {
+    /// `None` if the data directory is the root of a file system.
+    #[must_use]
+    pub fn in_data_dir(data_dir: &Path) -> Option<Self> {
+        let data_dir = std::path::absolute(data_dir).ok()?;
+        let mut name = data_dir.file_name()?.to_owned();
+        name.push(".member");
+        Some(Self(data_dir.with_file_name(name)))
+    }
+
+    /// Notes the cluster of this machine. `None`: it belongs to no cluster with other nodes.
+    /// Changes only what differs.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn note(&self, member: Option<(NodeId, ClusterId)>) -> io::Result<()> {
+        let text = member.map(|(node_id, cluster)| {
+            format!("this machine runs node {node_id} of cluster {cluster}\n\nWhile this file exists, the node forms no new cluster if its data is missing.\n")
+        });
+        match text {
+            Some(text) if self.text().as_ref() != Some(&text) => {
+                let mut file = File::create(&self.0)?;
+                file.write_all(text.as_bytes())?;
+                file.sync_all()
+            }
+            // The service of the Debian package cannot delete the file, and an empty one says the
+            // same.
+            None if self.text().is_some_and(|text| !text.is_empty()) => {
+                remove_file(&self.0).or_else(|_| File::create(&self.0).map(|_| ()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn text(&self) -> Option<String> {
+        text_file::decode(&std::fs::read(&self.0).ok()?).ok()
+    }
+}
+
+impl Config {
+    /// Checks that this node does not lose its place in a cluster by forming a new one.
+    ///
+    /// # Errors
+    /// The node would form a cluster of its own, but this machine belongs to another one.
+    pub fn keeps_its_cluster(&self) -> Result<(), ConfigError> {
+        let data_dir = &self.node.data_dir;
+        if !self.cluster.alone() || belongs_to_cluster(data_dir) {
+            return Ok(());
+        }
+        let Some(file) = MemberFile::in_data_dir(data_dir) else {
+            return Ok(());
+        };
+        let text = file.text().unwrap_or_default();
+        let Some(member) = text.lines().next() else {
+            return Ok(());
+        };
+        let (source, file) = (
+            format!("data directory {}", data_dir.display()),
+            file.0.display(),
+        );
+        let remedy = format!(
+            "if its volume is not mounted, mount it. If the data is lost, run `curfew join` with a new invitation. To form a new cluster, delete {file}"
+        );
+        Err(ConfigError::for_setting(
+            "node.data_dir",
+            source,
+            format!("has no data, but {member}: {remedy}"),
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn emptied_directory_of_a_member_is_refused() {
+        let home = tempfile::tempdir().unwrap();
+        let mut config = Config::default();
+        config.node.data_dir = home.path().join("data");
+        let file = MemberFile::in_data_dir(&config.node.data_dir).unwrap();
+        config.keeps_its_cluster().unwrap();
+        file.note(Some((3, ClusterId(7)))).unwrap();
+        let refused = config.keeps_its_cluster().unwrap_err().to_string();
+        assert!(
+            refused.contains("runs node 3 of cluster 00000007")
+                && refused.contains("delete ")
+                && refused.ends_with("data.member"),
+            "{refused}"
+        );
+        std::fs::create_dir(&config.node.data_dir).unwrap();
+        assert!(
+            config.keeps_its_cluster().is_err(),
+            "the mount point of a missing volume is an empty directory"
+        );
+        config.cluster.join = vec!["10.0.0.1:7402".parse().unwrap()];
+        config.keeps_its_cluster().unwrap();
+        config.cluster.join.clear();
+        file.note(None).unwrap();
+        config.keeps_its_cluster().unwrap();
+        assert_eq!(
+            std::fs::read_dir(home.path()).unwrap().count(),
+            1,
+            "the file is gone"
+        );
+        std::fs::write(&file.0, "").unwrap();
+        config.keeps_its_cluster().unwrap();
+    }
+}

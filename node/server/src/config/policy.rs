@@ -1,0 +1,108 @@
+//! `[policy]`: the first policy of a new cluster. After the cluster has formed, only the replicated
+//! policy counts.
+
+use curfew_core::domain::{Policy, Preset, SETTINGS, setting};
+use curfew_http::{AlgName, Exchange, LimitName, NamedSettings};
+use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
+use serde::ser::{Serialize, SerializeMap, Serializer};
+use std::fmt;
+
+/// `[policy]`: a preset, and settings that differ from it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct PolicySettings(pub NamedSettings);
+
+impl Default for PolicySettings {
+    /// Names every setting, except those that are absent or come from the preset.
+    fn default() -> Self {
+        let (policy, other) = (Policy::preset(Preset::Aal1), Policy::preset(Preset::Aal2));
+        let mut settings = NamedSettings::default();
+        settings.preset = Some(Preset::Aal1);
+        settings.refresh_by_expired_jwt = Some(Exchange::from(policy.refresh_by_expired_jwt));
+        settings.rotate_on_reauthentication = Some(policy.rotate_on_reauthentication);
+        settings.sessions_per_user_mode = Some(LimitName::EvictOldest);
+        settings.jwt_alg = Some(AlgName::from(policy.jwt_alg));
+        settings.acr = Some(policy.acr.clone());
+        for setting in SETTINGS {
+            let Some(number) = &setting.number else {
+                continue;
+            };
+            let value = (number.of)(&policy);
+            if value.is_some() && value == (number.of)(&other) {
+                settings.set_number(setting.name, value);
+            }
+        }
+        Self(settings)
+    }
+}
+
+fn is_number(name: &str) -> bool {
+    setting(name).is_some_and(|setting| setting.number.is_some())
+}
+
+impl PolicySettings {
+    /// The preset that the settings begin with.
+    #[must_use]
+    pub fn preset(&self) -> Preset {
+        self.0.preset.unwrap_or_default()
+    }
+
+    /// Converts the settings to a policy.
+    #[must_use]
+    pub fn policy(&self) -> Policy {
+        self.0.applied_to(&Policy::default())
+    }
+}
+
+impl<'de> Deserialize<'de> for PolicySettings {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct PolicyVisitor;
+        impl<'de> Visitor<'de> for PolicyVisitor {
+            type Value = PolicySettings;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a table of settings")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<PolicySettings, A::Error> {
+                let mut settings = PolicySettings::default();
+                while let Some(name) = map.next_key::<String>()? {
+                    if is_number(&name) {
+                        // The layer of the defaults has `None` for what comes from the preset.
+                        if let Some(value) = map.next_value()? {
+                            settings.0.set_number(&name, Some(value));
+                        }
+                    } else {
+                        settings.0.read(&name, &mut map)?;
+                    }
+                }
+                Ok(settings)
+            }
+        }
+        deserializer.deserialize_map(PolicyVisitor)
+    }
+}
+
+impl Serialize for PolicySettings {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut members = serializer.serialize_map(None)?;
+        members.serialize_entry("preset", &self.preset())?;
+        for setting in SETTINGS {
+            let name = setting.name;
+            match name {
+                "refresh_by_expired_jwt" => {
+                    members.serialize_entry(name, &self.0.refresh_by_expired_jwt)
+                }
+                "rotate_on_reauthentication" => {
+                    members.serialize_entry(name, &self.0.rotate_on_reauthentication)
+                }
+                "sessions_per_user_mode" => {
+                    members.serialize_entry(name, &self.0.sessions_per_user_mode)
+                }
+                "jwt_alg" => members.serialize_entry(name, &self.0.jwt_alg),
+                "acr" => members.serialize_entry(name, &self.0.acr),
+                number => members.serialize_entry(name, &self.0.number(number).flatten()),
+            }?;
+        }
+        members.end()
+    }
+}

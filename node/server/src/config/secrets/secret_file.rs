@@ -1,0 +1,206 @@
+//! Reads files with a secret, and checks who can access them.
+
+use super::secret_value::Secret;
+use crate::config::SECRET_FILE_MAX_BYTES;
+use rustix::process::{getegid, geteuid, getgroups};
+use std::fs::{File, Permissions};
+use std::io::{self, Read as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::path::Path;
+
+/// Why a secret file is refused.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SecretFileError {
+    #[error("cannot be read: {0}")]
+    Io(#[from] io::Error),
+    #[error(
+        "is accessible to other users (mode {0:04o}): run chmod 0600 on it. A secret that Kubernetes mounts needs defaultMode: 0400 on its \
+         volume and fsGroup in the securityContext of the pod; a secret that Docker mounts needs uid and mode: 0400"
+    )]
+    Open(u32),
+    #[error("is not a file")]
+    NotAFile,
+    #[error("is larger than {SECRET_FILE_MAX_BYTES} bytes")]
+    TooLarge,
+}
+
+/// The location of a secret file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SecretLocation {
+    /// The path is from the settings.
+    Named,
+    /// The file is in the data directory. At its start, the node removes other users' access to its
+    /// files there.
+    DataDir,
+}
+
+pub(crate) fn read_secret_file(
+    path: &Path,
+    place: SecretLocation,
+) -> Result<Vec<u8>, SecretFileError> {
+    let file = File::open(path)?;
+    let found = file.metadata()?;
+    if !found.is_file() {
+        return Err(SecretFileError::NotAFile);
+    }
+    let access = FileAccess {
+        mode: found.mode() & 0o7777,
+        user: found.uid(),
+        group: found.gid(),
+    };
+    if !access.is_private(place, &Process::this()?) {
+        return Err(SecretFileError::Open(access.mode));
+    }
+    let mut bytes = Vec::new();
+    file.take(SECRET_FILE_MAX_BYTES + 1)
+        .read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > SECRET_FILE_MAX_BYTES {
+        Err(SecretFileError::TooLarge)
+    } else {
+        Ok(bytes)
+    }
+}
+
+/// Reads an operator's request from the data directory. `None` if there is no such file.
+pub(crate) fn read_request(path: &Path) -> io::Result<Option<String>> {
+    read_if_there(path, SecretLocation::Named)
+}
+
+/// Reads a secret from a file in the data directory. `None` if there is no such file.
+///
+/// # Errors
+/// The file cannot be read, or other users can read it.
+pub fn read_kept_secret(path: &Path) -> io::Result<Option<Secret>> {
+    Ok(read_if_there(path, SecretLocation::DataDir)?.map(Secret::new))
+}
+
+fn read_if_there(path: &Path, place: SecretLocation) -> io::Result<Option<String>> {
+    match read_secret_file(path, place) {
+        Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).trim_end().to_owned())),
+        Err(SecretFileError::Io(error)) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(SecretFileError::Io(error)) => Err(error),
+        Err(error) => Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            error.to_string(),
+        )),
+    }
+}
+
+/// The permissions and the owner of a file.
+struct FileAccess {
+    mode: u32,
+    user: u32,
+    group: u32,
+}
+
+/// The user and the groups of this process.
+struct Process {
+    user: u32,
+    groups: Vec<u32>,
+}
+
+impl Process {
+    fn this() -> io::Result<Self> {
+        let groups = getgroups()?
+            .into_iter()
+            .chain([getegid()])
+            .map(rustix::process::Gid::as_raw)
+            .collect();
+        Ok(Self {
+            user: geteuid().as_raw(),
+            groups,
+        })
+    }
+}
+
+impl FileAccess {
+    /// Whether only its owner can access the file, or a group of this process that got access on
+    /// purpose.
+    fn is_private(&self, place: SecretLocation, process: &Process) -> bool {
+        let is_for_our_group = self.mode & 0o007 == 0 && process.groups.contains(&self.group);
+        // An administrator, or Kubernetes with fsGroup, can give the process read access to a file
+        // of root through a group.
+        let from_root = is_for_our_group && self.user == 0 && self.mode & 0o020 == 0;
+        // Kubernetes gives fsGroup access to all files of a volume at every start of the pod.
+        let own = is_for_our_group && self.user == process.user && place == SecretLocation::DataDir;
+        self.mode & 0o077 == 0 || from_root || own
+    }
+}
+
+/// Removes other users' access to a file that belongs to the user of this process. Ignores a
+/// missing file and a link.
+///
+/// # Errors
+/// The permissions cannot be changed.
+pub fn close_to_others(path: &Path) -> io::Result<()> {
+    let found = match std::fs::symlink_metadata(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        found => found?,
+    };
+    let is_open = found.is_file() && found.uid() == geteuid().as_raw() && found.mode() & 0o077 != 0;
+    if is_open {
+        std::fs::set_permissions(path, Permissions::from_mode(found.mode() & 0o700))
+    } else {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OURS: u32 = 1000;
+    const OUR_GROUP: u32 = 2000;
+    const ROOT: u32 = 0;
+
+    fn is_private(mode: u32, user: u32, group: u32, place: SecretLocation) -> bool {
+        FileAccess { mode, user, group }.is_private(
+            place,
+            &Process {
+                user: OURS,
+                groups: vec![OURS, OUR_GROUP],
+            },
+        )
+    }
+
+    #[test]
+    fn group_access_must_come_from_root() {
+        for (mode, user, group, expected) in [
+            (0o600, OURS, 9, true),
+            (0o400, ROOT, 9, true),
+            (0o440, ROOT, OUR_GROUP, true),
+            (0o640, ROOT, OUR_GROUP, true),
+            (0o440, ROOT, 9, false),
+            (0o660, ROOT, OUR_GROUP, false),
+            (0o444, ROOT, OUR_GROUP, false),
+            (0o644, ROOT, OUR_GROUP, false),
+            (0o440, OURS, OUR_GROUP, false),
+            (0o604, OURS, OUR_GROUP, false),
+        ] {
+            assert_eq!(
+                is_private(mode, user, group, SecretLocation::Named),
+                expected,
+                "{mode:o} {user} {group}"
+            );
+        }
+        assert!(
+            is_private(0o660, OURS, OUR_GROUP, SecretLocation::DataDir),
+            "after a restart of a pod with fsGroup"
+        );
+        assert!(
+            !is_private(0o660, OURS, 9, SecretLocation::DataDir)
+                && !is_private(0o664, OURS, OUR_GROUP, SecretLocation::DataDir)
+        );
+    }
+
+    #[test]
+    fn own_file_is_closed_to_others() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("secret");
+        close_to_others(&path).unwrap();
+        std::fs::write(&path, "secret").unwrap();
+        std::fs::set_permissions(&path, Permissions::from_mode(0o660)).unwrap();
+        close_to_others(&path).unwrap();
+        assert_eq!(std::fs::metadata(&path).unwrap().mode() & 0o777, 0o600);
+    }
+}

@@ -1,0 +1,251 @@
+//! Reads small text files as people save them: with a byte-order mark, in UTF-16, or with quotes or
+//! a variable name around the value.
+//!
+//! This code is pure. The text of a clean file is returned unchanged.
+
+/// Why the bytes cannot be decoded. The errors name lines but never quote the file, because it may
+/// contain a secret.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NotText {
+    /// UTF-32, which is not supported.
+    #[error("is saved as UTF-32: save it as UTF-8")]
+    Utf32,
+    /// The file starts as UTF-16, but is not valid UTF-16.
+    #[error("is saved as UTF-16, and line {0} is damaged: save it as UTF-8")]
+    BrokenUtf16(usize),
+    /// A legacy encoding, or not a text file.
+    #[error("is not UTF-8 from line {0} on, perhaps Windows-1252 or Latin-1: save it as UTF-8")]
+    NotUtf8(usize),
+    /// NUL bytes, which a crash or a full disk can leave behind.
+    #[error("has NUL bytes in line {0}: it is damaged or not a text file")]
+    Nul(usize),
+}
+
+/// Decodes a file in UTF-8 or UTF-16, without its byte-order mark.
+pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
+    let text = match bytes {
+        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(NotText::Utf32),
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
+        [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest)?,
+        _ if is_ascii_as_utf16(bytes, 1) => utf16(bytes, u16::from_le_bytes)?,
+        _ if is_ascii_as_utf16(bytes, 0) => utf16(bytes, u16::from_be_bytes)?,
+        _ => utf8(bytes)?,
+    };
+    match text.find('\0') {
+        Some(at) => Err(NotText::Nul(line_at(&text, at))),
+        None => Ok(text),
+    }
+}
+
+fn utf8(bytes: &[u8]) -> Result<String, NotText> {
+    let text = std::str::from_utf8(bytes).map_err(|error| {
+        let before = bytes.get(..error.valid_up_to()).unwrap_or_default();
+        NotText::NotUtf8(1 + before.iter().filter(|byte| **byte == b'\n').count())
+    })?;
+    Ok(text.to_owned())
+}
+
+fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
+    let (pairs, rest) = bytes.as_chunks::<2>();
+    let mut text = String::with_capacity(pairs.len());
+    for decoded in char::decode_utf16(pairs.iter().copied().map(unit)) {
+        let Ok(character) = decoded else {
+            return Err(NotText::BrokenUtf16(line_at(&text, text.len())));
+        };
+        text.push(character);
+    }
+    if rest.is_empty() {
+        Ok(text)
+    } else {
+        Err(NotText::BrokenUtf16(line_at(&text, text.len())))
+    }
+}
+
+/// Whether every pair of bytes is an ASCII character and a NUL at offset `nul_at`. This is UTF-16
+/// without a byte-order mark.
+fn is_ascii_as_utf16(bytes: &[u8], nul_at: usize) -> bool {
+    let (pairs, rest) = bytes.as_chunks::<2>();
+    let is_ascii =
+        |pair: &[u8; 2]| pair[nul_at] == 0 && pair[1 - nul_at] != 0 && pair[1 - nul_at].is_ascii();
+    !pairs.is_empty() && rest.is_empty() && pairs.iter().all(is_ascii)
+}
+
+/// The line number of byte `at` in `text`, counted from 1.
+pub(crate) fn line_at(text: &str, at: usize) -> usize {
+    1 + text.bytes().take(at).filter(|byte| *byte == b'\n').count()
+}
+
+/// A value, and descriptions of what was removed around it.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct CleanedValue {
+    pub value: String,
+    pub(crate) removed: Vec<&'static str>,
+}
+
+/// Removes what editors, shells and chat programs add to a value: spaces, `export NAME=`, a pair of
+/// quotes, invisible characters.
+pub fn bare(text: &str) -> CleanedValue {
+    let visible: String = text.chars().filter(|c| !is_invisible(*c)).collect();
+    let mut removed = Vec::new();
+    if visible.len() < text.len() {
+        removed.push("invisible characters");
+    }
+    let mut value = visible.trim();
+    loop {
+        if let Some(rest) = without_name(value) {
+            (value, _) = (rest, removed.push("the name of a variable"));
+        } else if let Some(rest) = without_quotes(value) {
+            (value, _) = (rest, removed.push("quotes"));
+        } else {
+            return CleanedValue {
+                value: value.to_owned(),
+                removed,
+            };
+        }
+    }
+}
+
+/// The longest variable name, bytes. It is shorter than a cluster secret, so that the first of two
+/// base32 secrets is never mistaken for a name.
+const NAME_MAX_BYTES: usize = 30;
+
+/// Returns the text after `NAME=` or `export NAME=`; the name must be in capitals.
+fn without_name(text: &str) -> Option<&str> {
+    let (name, value) = text
+        .strip_prefix("export ")
+        .unwrap_or(text)
+        .split_once('=')?;
+    let name = name.trim();
+    let is_name = (3..=NAME_MAX_BYTES).contains(&name.len())
+        && name
+            .bytes()
+            .all(|b| b.is_ascii_uppercase() || b.is_ascii_digit() || b == b'_');
+    let value = value.trim();
+    (is_name && !value.is_empty() && !value.starts_with('=')).then_some(value)
+}
+
+/// Returns the text between two quotes, plain or typographic, unless it contains another quote.
+fn without_quotes(text: &str) -> Option<&str> {
+    let inner = text.strip_prefix(is_quote)?.strip_suffix(is_quote)?;
+    let is_pair =
+        !text.starts_with(['"', '\'', '`']) || text.chars().next() == text.chars().next_back();
+    (is_pair && !inner.contains(is_quote)).then(|| inner.trim())
+}
+
+fn is_quote(c: char) -> bool {
+    matches!(
+        c,
+        '"' | '\'' | '`' | '\u{2018}'..='\u{201f}' | '\u{ab}' | '\u{bb}' | '\u{2039}' | '\u{203a}'
+    )
+}
+
+/// Characters that editors do not show: byte-order marks, zero-width spaces and joiners, direction
+/// marks, soft hyphens.
+fn is_invisible(c: char) -> bool {
+    matches!(c, '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn utf16_bytes(text: &str, bytes_of: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(bytes_of).collect()
+    }
+
+    #[test]
+    fn every_usual_encoding_gives_the_same_text() {
+        let text = "[node]\r\nid = 2 # Gr\u{fc}\u{df}e \u{1f600}\r\n";
+        let with_mark = |mark: &[u8], bytes: Vec<u8>| [mark, &bytes].concat();
+        for bytes in [
+            text.as_bytes().to_vec(),
+            with_mark(b"\xef\xbb\xbf", text.as_bytes().to_vec()),
+            with_mark(b"\xff\xfe", utf16_bytes(text, u16::to_le_bytes)),
+            with_mark(b"\xfe\xff", utf16_bytes(text, u16::to_be_bytes)),
+        ] {
+            assert_eq!(decode(&bytes).as_deref(), Ok(text), "{bytes:?}");
+        }
+        assert_eq!(
+            decode(&utf16_bytes("id = 2\n", u16::to_le_bytes)).as_deref(),
+            Ok("id = 2\n"),
+            "without a mark"
+        );
+        assert_eq!(
+            decode(&utf16_bytes("id = 2\n", u16::to_be_bytes)).as_deref(),
+            Ok("id = 2\n"),
+            "without a mark"
+        );
+        assert_eq!(decode(b"").as_deref(), Ok(""));
+    }
+
+    #[test]
+    fn undecodable_text_is_refused_with_its_line() {
+        for (bytes, why) in [
+            (&b"a\nb\nGr\xfc\xdfe"[..], NotText::NotUtf8(3)),
+            (b"a\nb\0\0\0", NotText::Nul(2)),
+            (b"\xff\xfea\0\n\0b", NotText::BrokenUtf16(2)),
+            (b"\xff\xfea\0\x00\xd8a\0", NotText::BrokenUtf16(1)),
+            (b"\xff\xfe\0\0a\0\0\0", NotText::Utf32),
+        ] {
+            assert_eq!(decode(bytes), Err(why), "{bytes:?}");
+        }
+    }
+
+    #[test]
+    fn surrounding_characters_are_removed_from_a_value() {
+        for text in [
+            "value",
+            " value\r\n\n",
+            "\"value\"",
+            "'value'",
+            "\u{201c}value\u{201d}",
+            "\u{201e}value\u{201c}\n",
+            "\u{feff}value",
+            "val\u{200b}ue\u{a0}",
+            "CURFEW_API_KEY=value",
+            "CURFEW_API_KEY = 'value'",
+            "export CURFEW_API_KEY=\"value\"\n",
+            "\"CURFEW_API_KEY=value\"",
+        ] {
+            assert_eq!(bare(text).value, "value", "{text:?}");
+        }
+        assert_eq!(
+            bare("export A_KEY=\"value\"").removed,
+            ["the name of a variable", "quotes"]
+        );
+    }
+
+    #[test]
+    fn characters_of_the_value_stay() {
+        for text in [
+            "", "YWJj=", "YWJj==", "ABC=", "ABCD==", "a=b", "\"value", "value'", "\"value'",
+            "it's", "'a' 'b'", "\"", "AB=c", "a,b", "a b",
+        ] {
+            assert_eq!(
+                bare(text),
+                CleanedValue {
+                    value: text.to_owned(),
+                    removed: vec![]
+                },
+                "{text:?}"
+            );
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn no_bytes_panic(bytes: Vec<u8>) {
+            if let Ok(text) = decode(&bytes) {
+                bare(&text);
+            }
+        }
+
+        #[test]
+        fn clean_text_comes_back_unchanged(text in "[\\n -~\u{e4}\u{20ac}]{0,80}", value in "[A-Za-z0-9+/_-]{1,80}={0,2}") {
+            prop_assert_eq!(decode(text.as_bytes()), Ok(text));
+            prop_assert_eq!(bare(&value), CleanedValue { value, removed: vec![] });
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! What the sidecar answers to each request: whether a JWT is accepted, whether a proxy may let a
+//! request pass, and whether the verifier is ready.
+
+use super::measure;
+use actix_web::HttpResponse;
+use actix_web::dev::Payload;
+use actix_web::http::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderName, HeaderValue};
+use curfew_base::telemetry::Telemetry;
+use curfew_http::{CURFEW_ERROR, Condition, object_of, passed, readiness, status_unavailable};
+use curfew_service::error::Problem;
+use curfew_verifier::middleware::{Answer, Carrier, one_user};
+use curfew_verifier::{Verified, Verifier};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The largest request body, bytes.
+const BODY_MAX_BYTES: usize = 64 * 1024;
+
+/// The body of a request.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct VerifyRequest {
+    jwt: String,
+}
+
+/// The response for an accepted JWT. The claims are in an object of their own, because a session
+/// can have a claim named `active`.
+#[derive(Serialize)]
+struct Accepted<'a> {
+    active: bool,
+    session_id: String,
+    user_id: &'a str,
+    /// The `exp` claim, seconds since the Unix epoch.
+    exp: u64,
+    claims: &'a Map<String, Value>,
+}
+
+/// `POST /verify`: verifies a JWT and returns its claims. Responds with 200 and the claims, with
+/// 401 if the JWT is refused, or with 503 if the verifier is not fresh.
+///
+/// # Errors
+/// The body is not `{"jwt":"..."}`.
+pub(super) async fn verify(
+    shared: &SidecarState,
+    headers: &HeaderMap,
+    payload: Payload,
+    request_id: &str,
+) -> Result<HttpResponse, Problem> {
+    let VerifyRequest { jwt } = object_of(headers, payload, BODY_MAX_BYTES).await?.read()?;
+    let verdict = shared.verifier.verify_async(&jwt).await;
+    measure::verdict(&verdict);
+    Ok(match verdict {
+        Ok(verified) => accepted(&verified),
+        Err(refused) => HttpResponse::from(
+            &Answer::refused(&refused)
+                .to_token(&jwt)
+                .to_request(request_id),
+        ),
+    })
+}
+
+fn accepted(verified: &Verified) -> HttpResponse {
+    let claims = verified.claims();
+    let (session_id, user_id) = (claims.session_id.to_string(), claims.user_id.as_str());
+    HttpResponse::Ok().json(Accepted {
+        active: true,
+        session_id,
+        user_id,
+        exp: claims.expires_at,
+        claims: &claims.all,
+    })
+}
+
+/// `/forward-auth`: a proxy asks whether a request may pass, and which user and session it belongs
+/// to. The JWT is in the headers of the original request, which the proxy passes on. All other
+/// headers about a session are ignored, because any client can set them.
+///
+/// Responds with 200 and the session in headers, with 401, or with 403 if the verifier is not fresh
+/// (503 if the proxy requests that). No request causes another status.
+pub(super) async fn forward_auth(
+    shared: &SidecarState,
+    headers: &HeaderMap,
+    request_id: &str,
+) -> HttpResponse {
+    let refusal = match judge(shared, headers).await {
+        Ok(Some(verified)) => {
+            return passed(
+                &verified.claims().user_id,
+                &verified.claims().session_id.to_string(),
+            );
+        }
+        Ok(None) => Answer::missing(),
+        Err(refusal) => refusal,
+    };
+    let takes_503 = status_unavailable(headers) == 503 && refusal.status() == 503;
+    refused(
+        if takes_503 {
+            refusal
+        } else {
+            refusal.for_proxy()
+        }
+        .to_request(request_id),
+    )
+}
+
+/// Verifies the JWTs of a request. Returns `None` if it has none.
+async fn judge(shared: &SidecarState, headers: &HeaderMap) -> Result<Option<Verified>, Answer> {
+    let found = shared
+        .carrier
+        .find_all(values(headers, AUTHORIZATION), values(headers, COOKIE))
+        .map_err(Answer::malformed)?;
+    let mut verdicts = Vec::with_capacity(found.len());
+    for jwt in found {
+        let verdict = shared.verifier.verify_async(jwt).await;
+        measure::verdict(&verdict);
+        verdicts.push(verdict.map_err(|refused| Answer::refused(&refused).to_token(jwt)));
+    }
+    one_user(
+        verdicts,
+        |verified| verified.claims().user_id.as_str(),
+        |refusal| refusal.status() == 503,
+        Answer::two_users,
+    )
+}
+
+fn values(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
+    headers.get_all(name).map(HeaderValue::as_bytes)
+}
+
+fn refused(answer: Answer) -> HttpResponse {
+    let mut response = HttpResponse::from(&answer);
+    if let Ok(code) = HeaderValue::from_str(answer.code()) {
+        response
+            .headers_mut()
+            .insert(HeaderName::from_static(CURFEW_ERROR), code);
+    }
+    response
+}
+
+/// `GET /readyz`: 200 while the verifier is fresh, has keys and takes requests, else 503.
+pub(super) fn readyz(shared: &SidecarState, verbose: bool) -> HttpResponse {
+    readiness(&conditions(shared), verbose)
+}
+
+fn conditions(shared: &SidecarState) -> Vec<Condition> {
+    let status = shared.verifier.status();
+    let staleness = match (status.staleness_ms, status.max_staleness_ms) {
+        (Some(ms), Some(max)) => format!("staleness {ms} ms of at most {max} ms"),
+        _ => "the verifier has not been fresh since it started".to_owned(),
+    };
+    let node = status
+        .node
+        .as_deref()
+        .map(str::to_owned)
+        .ok_or_else(|| "the verifier is not connected to a node".to_owned());
+    let keys = if status.keys > 0 {
+        Ok(format!("{} keys", status.keys))
+    } else {
+        Err("the verifier has no public keys yet".to_owned())
+    };
+    let serving = if shared.draining() {
+        Err("this process is shutting down".to_owned())
+    } else {
+        Ok("this process takes requests".to_owned())
+    };
+    vec![
+        Condition::needed(
+            "fresh",
+            if status.fresh {
+                Ok(staleness)
+            } else {
+                Err(staleness)
+            },
+        ),
+        Condition::needed("keys", keys),
+        Condition::needed("serving", serving),
+        Condition::wanted("node", node),
+    ]
+}
+
+/// The state that all requests share.
+pub(super) struct SidecarState {
+    pub(super) verifier: Verifier,
+    pub(super) carrier: Carrier,
+    pub(super) telemetry: Telemetry,
+    pub(super) draining: AtomicBool,
+}
+
+impl SidecarState {
+    /// Whether the process is shutting down.
+    pub(super) fn draining(&self) -> bool {
+        self.draining.load(Ordering::Relaxed)
+    }
+}

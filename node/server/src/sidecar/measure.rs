@@ -1,0 +1,151 @@
+//! Metrics and log lines of the sidecar.
+
+use curfew_base::telemetry::{Telemetry, names};
+use curfew_verifier::{Fact, Refused, Status, Verified, Verifier};
+use metrics::{counter, gauge, histogram};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+const LOG_TARGET: &str = "curfew_node::sidecar::measure";
+
+#[allow(
+    clippy::cast_precision_loss,
+    reason = "a gauge is a float; counts and milliseconds stay exact far beyond what a verifier reaches"
+)]
+fn float(n: usize) -> f64 {
+    n as f64
+}
+
+/// Updates the metrics from the verifier's status at each scrape.
+pub(super) fn register(telemetry: &Telemetry, verifier: &Verifier) {
+    let verifier = verifier.clone();
+    // The node that the verifier followed at the last scrape.
+    let followed = Mutex::new(None);
+    telemetry.on_scrape(move || {
+        let status = verifier.status();
+        set(&status);
+        let mut followed = followed.lock().expect("nothing panics while it is held");
+        if *followed != status.node {
+            if let Some(former) = followed.take() {
+                follows(&former, 0.0);
+            }
+            followed.clone_from(&status.node);
+        }
+        if let Some(node) = followed.as_deref() {
+            follows(node, 1.0);
+        }
+    });
+}
+
+/// Sets the gauge of a node. The label stays small, because only nodes from the settings appear.
+fn follows(node: &str, yes: f64) {
+    gauge!(names::VERIFIER_FOLLOWS, "node" => node.to_owned()).set(yes);
+}
+
+fn set(status: &Status) {
+    gauge!(names::VERIFIER_FRESH).set(if status.fresh { 1.0 } else { 0.0 });
+    let staleness = status
+        .staleness_ms
+        .map_or(f64::INFINITY, |ms| Duration::from_millis(ms).as_secs_f64());
+    gauge!(names::VERIFIER_STALENESS_SECONDS).set(staleness);
+    gauge!(names::VERIFIER_REVOCATIONS).set(float(status.revocations));
+    gauge!(names::VERIFIER_KEYS).set(float(status.keys));
+    counter!(names::VERIFIER_STREAMS_TOTAL).absolute(status.streams_total);
+    counter!(names::VERIFIER_REVOKED_TOTAL).absolute(status.revoked_total);
+    counter!(names::VERIFIER_ACKS_TOTAL).absolute(status.acknowledged_total);
+    counter!(names::VERIFIER_RESYNCS_TOTAL).absolute(status.resyncs_total);
+}
+
+/// Counts a verdict. All codes from nodes share one label value, to keep the number of values
+/// small.
+pub(super) fn verdict(verdict: &Result<Verified, Refused>) {
+    let code = match verdict {
+        Ok(_) => "accepted",
+        Err(Refused::Stale { .. }) => "verifier_stale",
+        Err(Refused::Invalid(_)) => "token_invalid",
+        Err(Refused::UnknownKey) => "key_unknown",
+        Err(Refused::KeyWithdrawn) => "key_withdrawn",
+        Err(Refused::Expired) => "token_expired",
+        Err(Refused::Revoked) => "session_revoked",
+        Err(Refused::ByNode(code)) if code == Refused::SESSION_CHANGED => Refused::SESSION_CHANGED,
+        Err(Refused::ByNode(_)) => "refused_by_a_node",
+    };
+    counter!(names::VERIFIER_VERDICTS_TOTAL, "code" => code).increment(1);
+    if let Err(why) = verdict {
+        tracing::debug!(target: LOG_TARGET, %why, "refused a JWT");
+    }
+}
+
+/// Returns the observer for the verifier's facts. The thread that follows the feed calls it, so it
+/// must be fast.
+pub(super) fn listener() -> impl Fn(&Fact) + Send + Sync {
+    // Log a lost node once at `info`; further failed attempts are logged at `debug`.
+    let following = AtomicBool::new(true);
+    move |fact| match fact {
+        Fact::Connected { node } => {
+            following.store(true, Ordering::Relaxed);
+            tracing::info!(target: LOG_TARGET, %node, "following a node");
+        }
+        Fact::Lost { node, why } if following.swap(false, Ordering::Relaxed) => {
+            tracing::info!(target: LOG_TARGET, %node, %why, "lost the node; trying the next one")
+        }
+        Fact::Lost { node, why } => {
+            tracing::debug!(target: LOG_TARGET, %node, %why, "cannot follow a node")
+        }
+        fact => note(fact),
+    }
+}
+
+fn note(fact: &Fact) {
+    match fact {
+        Fact::Revoked {
+            count,
+            index,
+            lag_ms,
+        } => {
+            histogram!(names::VERIFIER_APPLY_LAG_SECONDS)
+                .record(Duration::from_millis(*lag_ms).as_secs_f64());
+            tracing::debug!(target: LOG_TARGET, count, index, lag_ms, "applied revocations");
+        }
+        Fact::Acknowledged { index } => {
+            tracing::debug!(target: LOG_TARGET, index, "a node accepted an acknowledgement")
+        }
+        Fact::KeysFetched { keys } => {
+            tracing::debug!(target: LOG_TARGET, keys, "fetched the public keys")
+        }
+        Fact::Listed { count } => {
+            tracing::debug!(target: LOG_TARGET, count, "fetched the list of revocations")
+        }
+        Fact::Resync => {
+            tracing::info!(target: LOG_TARGET, "the feed has a gap; fetching the list of revocations")
+        }
+        Fact::Fresh => tracing::info!(target: LOG_TARGET, "the verifier is fresh"),
+        Fact::Stale => {
+            tracing::warn!(target: LOG_TARGET, "the verifier is stale: it may lack recent revocations")
+        }
+        Fact::KeyRefused { node, status } => {
+            tracing::warn!(target: LOG_TARGET, %node, status, "a node refuses the API key")
+        }
+        Fact::KeysMissing => {
+            tracing::warn!(target: LOG_TARGET, "no node returned usable public keys")
+        }
+        Fact::KeysUnusable { node, why } => {
+            tracing::warn!(target: LOG_TARGET, %node, %why, "refused the public keys of a node")
+        }
+        Fact::JwtRefused { why } => {
+            tracing::warn!(target: LOG_TARGET, %why, "refused a JWT; if this repeats, check --issuer, --audience and --node")
+        }
+        Fact::AnotherCluster => tracing::warn!(
+            target: LOG_TARGET,
+            "the nodes belong to another cluster than before; forgot the revocations of the former one"
+        ),
+        Fact::Full => tracing::warn!(
+            target: LOG_TARGET,
+            "the memory for revocations is full; the verifier is stale until there is room"
+        ),
+        Fact::Stopped => tracing::info!(target: LOG_TARGET, "stopped following the feed"),
+        // The library may add facts that this release does not know.
+        _ => tracing::debug!(target: LOG_TARGET, ?fact, "verifier event"),
+    }
+}

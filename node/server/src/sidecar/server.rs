@@ -1,0 +1,234 @@
+//! The HTTP listener of the sidecar, with its five paths.
+
+use super::answers::SidecarState;
+use super::{SidecarSettings, answers, measure};
+use actix_web::dev::Payload;
+use actix_web::http::{ConnectionType, Method};
+use actix_web::{HttpRequest, HttpResponse};
+use curfew_base::open_files;
+use curfew_base::telemetry::Telemetry;
+use curfew_connection::server::RunningServer;
+use curfew_http::{Query, RequestIds, answering, asks_for_upgrade, seal};
+use curfew_service::error::{Kind, Problem};
+use curfew_verifier::Verifier;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+const LOG_TARGET: &str = "curfew_node::sidecar::server";
+
+/// A running sidecar.
+pub struct Sidecar {
+    shared: Arc<SidecarState>,
+    server: RunningServer,
+    address: SocketAddr,
+}
+
+impl Sidecar {
+    /// Starts the verifier and the HTTP listener. Call it on an actix system.
+    ///
+    /// # Errors
+    /// See [`SidecarError`]; nothing is left running.
+    pub fn start(settings: SidecarSettings, telemetry: Telemetry) -> Result<Self, SidecarError> {
+        let refuse = |error: std::io::Error| SidecarError::Port {
+            address: settings.listen,
+            why: error.to_string(),
+        };
+        let socket = TcpListener::bind(settings.listen).map_err(refuse)?;
+        let address = socket.local_addr().map_err(refuse)?;
+        let carrier = settings.carrier.clone();
+        let verifier = verifier(settings)?;
+        measure::register(&telemetry, &verifier);
+        let shared = Arc::new(SidecarState {
+            verifier,
+            carrier,
+            telemetry,
+            draining: AtomicBool::new(false),
+        });
+        let server =
+            listen(socket, &shared).map_err(|error| SidecarError::Runtime(error.to_string()))?;
+        Ok(Self {
+            shared,
+            server,
+            address,
+        })
+    }
+
+    /// The address of the listener.
+    #[must_use]
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Makes `/readyz` respond with 503, so that a load balancer uses other instances. The sidecar
+    /// still handles requests.
+    pub fn drain(&self) {
+        self.shared.draining.store(true, Ordering::Relaxed);
+    }
+
+    /// Stops the sidecar: accepts no new connections, and gives running requests a few seconds to
+    /// finish.
+    pub async fn stop(self) {
+        self.drain();
+        self.server.stop().await;
+    }
+}
+
+fn verifier(settings: SidecarSettings) -> Result<Verifier, SidecarError> {
+    let mut builder = Verifier::builder()
+        .nodes(settings.nodes)
+        .api_key(settings.api_key)
+        .audience(settings.audience)
+        .leeway(settings.leeway)
+        .stale(settings.stale)
+        .observer(measure::listener());
+    if let Some(pem) = settings.ca_pem {
+        builder = builder.ca_pem(pem);
+    }
+    for (at, issuer) in settings.issuers.into_iter().enumerate() {
+        builder = if at == 0 {
+            builder.issuer(issuer)
+        } else {
+            builder.also_issuer(issuer)
+        };
+    }
+    Ok(builder.start()?)
+}
+
+fn listen(socket: TcpListener, shared: &Arc<SidecarState>) -> std::io::Result<RunningServer> {
+    let shared = shared.clone();
+    let workers = usize::try_from(open_files::default_workers()).unwrap_or(1);
+    let connections_max = open_files::of_verifier(open_files::limit(), workers);
+    curfew_http::start_http(
+        "verifier",
+        socket,
+        workers,
+        connections_max,
+        None,
+        move |routes| {
+            let shared = shared.clone();
+            routes.default_service(answering(move |request, payload| {
+                enter(shared.clone(), request, payload)
+            }));
+        },
+    )
+}
+
+/// Handles a request and completes the response with the common headers.
+async fn enter(shared: Arc<SidecarState>, request: HttpRequest, payload: Payload) -> HttpResponse {
+    let trace = RequestIds::read(request.headers());
+    let answer = route(&shared, &request, payload, &trace.request_id).await;
+    let mut response =
+        answer.unwrap_or_else(|problem| curfew_http::problem_response(&problem, &trace.request_id));
+    seal(&mut response, &trace.request_id);
+    // Close the connection, so that the client opens a new one for its next request.
+    if shared.draining() || asks_for_upgrade(&request) {
+        response
+            .head_mut()
+            .set_connection_type(ConnectionType::Close);
+    }
+    // Log neither path nor query: they come from the original request and may contain a secret.
+    tracing::debug!(
+        target: LOG_TARGET,
+        request_id = trace.request_id,
+        status = response.status().as_u16(),
+        "request"
+    );
+    response
+}
+
+async fn route(
+    shared: &SidecarState,
+    request: &HttpRequest,
+    payload: Payload,
+    request_id: &str,
+) -> Result<HttpResponse, Problem> {
+    let path = request.path();
+    if is_forward_auth(path) {
+        return Ok(answers::forward_auth(shared, request.headers(), request_id).await);
+    }
+    let (takes, parameters): (&[Method], &[&str]) = match path {
+        "/verify" => (&[Method::POST], &[]),
+        "/metrics" | "/livez" => (&[Method::GET, Method::HEAD], &[]),
+        "/readyz" => (&[Method::GET, Method::HEAD], &["verbose"]),
+        _ => {
+            return Err(Problem::new(
+                Kind::NoRoute,
+                "a verifier has /verify, /forward-auth, /metrics, /livez and /readyz",
+            ));
+        }
+    };
+    if !takes.contains(request.method()) {
+        return Err(Problem::method(
+            takes
+                .iter()
+                .map(Method::as_str)
+                .collect::<Vec<_>>()
+                .join(", "),
+        ));
+    }
+    let query = Query::parse(request.uri().query().unwrap_or_default(), parameters)?;
+    match path {
+        "/verify" => answers::verify(shared, request.headers(), payload, request_id).await,
+        "/metrics" => Ok(curfew_http::scraped(&shared.telemetry)),
+        "/livez" => Ok(curfew_http::alive()),
+        _ => Ok(answers::readyz(shared, query.get("verbose").is_some())),
+    }
+}
+
+/// Whether this is a request for forward-auth. Envoy appends the path of the original request and
+/// keeps its method; a proxy must still get one of the three statuses. With the prefix `/v1`, the
+/// path is the same as on a node.
+fn is_forward_auth(path: &str) -> bool {
+    path.strip_prefix("/v1")
+        .unwrap_or(path)
+        .strip_prefix("/forward-auth")
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// Why a sidecar could not start. Each message is one sentence for the operator.
+#[derive(Debug, thiserror::Error)]
+pub enum SidecarError {
+    /// The address cannot be used.
+    #[error("cannot listen on {address}: {why}; choose another address with --listen")]
+    Port {
+        /// The address from the settings.
+        address: SocketAddr,
+        /// The error of the operating system.
+        why: String,
+    },
+    /// The settings of the verifier are invalid.
+    #[error("{0}")]
+    Verifier(#[from] curfew_verifier::BuildError),
+    /// A thread or the HTTP server could not start.
+    #[error("the HTTP server cannot start: {0}")]
+    Runtime(String),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn forward_auth_accepts_the_path_that_envoy_appends() {
+        for path in [
+            "/forward-auth",
+            "/forward-auth/",
+            "/forward-auth/app/x",
+            "/v1/forward-auth",
+            "/v1/forward-auth/app/x",
+        ] {
+            assert!(is_forward_auth(path), "{path}");
+        }
+        for path in [
+            "/forward-authority",
+            "/",
+            "/verify",
+            "/x/forward-auth",
+            "/v1",
+            "/v1/verify",
+        ] {
+            assert!(!is_forward_auth(path), "{path}");
+        }
+    }
+}

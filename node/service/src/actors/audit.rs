@@ -1,0 +1,361 @@
+//! The calls that this node has answered and not yet written to the audit log. The keeper writes
+//! them once a second.
+
+use super::proposer::Proposer;
+use curfew_base::dice;
+use curfew_base::telemetry::names;
+use curfew_core::command::{Command, Outcome};
+use curfew_core::domain::{AuditRecord, CommandId, Moment};
+use curfew_state::AUDIT_BATCH_MAX;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard};
+
+const LOG_TARGET: &str = "curfew_api::actors::audit";
+
+/// The most revocations that may wait. Further ones are dropped and counted. Changes by admins
+/// always find room.
+const WAITING_MAX: usize = 10_000;
+/// The most kinds of refusals that are counted separately, and the most kinds of reads. Further
+/// calls are counted together, whatever their client.
+const REPEATED_MAX: usize = 200;
+/// The client in a record of calls that are counted together.
+const SEVERAL: &str = "several";
+/// The shortest time between two entries about equal reads or refusals, milliseconds. In between,
+/// equal calls are only counted, so that neither a dashboard nor a flood of wrong keys can fill the
+/// audit log.
+const REPEATED_MS: u64 = 600_000;
+
+/// What kind of call a record is about.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Audited {
+    /// A change by an admin. It is written at once.
+    Change,
+    /// A revocation of sessions.
+    Revocation,
+    /// The start of a session in which one user acts as another. Other starts are not recorded.
+    Start,
+    /// A read by an admin. Equal ones are counted.
+    Read,
+    /// A call that was refused for its API key or scope. Equal ones are counted.
+    Refusal,
+}
+
+/// The calls that wait, and the batch that is being written.
+#[derive(Default)]
+pub(super) struct AuditQueue {
+    waiting: Mutex<WaitingCalls>,
+    /// The batch whose proposal is in progress or has failed. It keeps its command id, so that the
+    /// cluster recognizes a repetition.
+    batch: tokio::sync::Mutex<Option<(CommandId, Vec<AuditRecord>)>>,
+}
+
+#[derive(Default)]
+struct WaitingCalls {
+    records: Vec<AuditRecord>,
+    /// Reads and refusals. The key is the record without its time, its request id and its count.
+    repeated: BTreeMap<(Audited, AuditRecord), Repeated>,
+    /// Whether everything is to be written now.
+    is_urgent: bool,
+}
+
+/// Equal calls that were counted since the last entry about them.
+#[derive(Default)]
+struct Repeated {
+    count: u64,
+    last_at: Moment,
+    last_request_id: String,
+    written_at: Option<Moment>,
+}
+
+impl AuditQueue {
+    /// Adds a call. Returns whether it is to be written now.
+    pub(super) fn add(&self, kind: Audited, record: AuditRecord) -> bool {
+        let mut waiting = self.lock();
+        let has_room = match kind {
+            Audited::Change => {
+                waiting.is_urgent = true;
+                true
+            }
+            Audited::Revocation | Audited::Start => waiting.records.len() < WAITING_MAX,
+            Audited::Read | Audited::Refusal => return waiting.count(kind, record),
+        };
+        if has_room {
+            waiting.records.push(record);
+        } else {
+            dropped();
+        }
+        waiting.is_urgent
+    }
+
+    /// Makes the next [`Self::write`] write everything, even calls that would be counted for
+    /// longer.
+    pub(super) fn hurry(&self) {
+        self.lock().is_urgent = true;
+    }
+
+    /// Writes what waits, in one or more batches. Returns whether that succeeded; if not, the next
+    /// call continues. Only one call writes at a time.
+    pub(super) async fn write(&self, proposer: &dyn Proposer) -> bool {
+        let mut batch = self.batch.lock().await;
+        loop {
+            if batch.is_none() {
+                let keeps_entries = proposer.view().read().audit_chain().entries_max > 0;
+                let records = self.lock().batch(proposer.now(), keeps_entries);
+                *batch = (!records.is_empty()).then(|| (dice::command_id(), records));
+            }
+            let Some((id, records)) = &*batch else {
+                // If the cluster keeps no entries, a batch that has only revocations becomes empty.
+                // The next batch may still have changes by admins.
+                if self.lock().has_more() {
+                    continue;
+                } else {
+                    return true;
+                }
+            };
+            let reason = match proposer
+                .propose(*id, Command::Audit(records.clone()))
+                .await
+                .map(|done| done.outcome)
+            {
+                Ok(Outcome::Refused(refusal)) => format!("{refusal:?}"),
+                Err(error) => error.to_string(),
+                Ok(_) => {
+                    *batch = None;
+                    if self.lock().has_more() {
+                        continue;
+                    } else {
+                        return true;
+                    }
+                }
+            };
+            tracing::debug!(
+                target: LOG_TARGET,
+                reason,
+                calls = records.len(),
+                "calls were not written to the audit log; the node will try again"
+            );
+            return false;
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, WaitingCalls> {
+        self.waiting
+            .lock()
+            .expect("nothing panics while it holds the waiting calls")
+    }
+}
+
+impl WaitingCalls {
+    /// Counts a read or a refusal. Returns whether something is to be written now.
+    fn count(&mut self, kind: Audited, record: AuditRecord) -> bool {
+        let (last_at, last_request_id, count) = (record.at, record.request_id, record.count);
+        let mut key = (
+            kind,
+            AuditRecord {
+                at: Moment::default(),
+                request_id: String::new(),
+                count: 0,
+                ..record
+            },
+        );
+        let different = self
+            .repeated
+            .keys()
+            .filter(|(known, _)| *known == kind)
+            .count();
+        if different >= REPEATED_MAX && !self.repeated.contains_key(&key) {
+            key.1.client = SEVERAL.to_owned();
+            if kind == Audited::Refusal {
+                (key.1.key_name, key.1.key_id) = ("-".to_owned(), None);
+            }
+            if different >= 2 * REPEATED_MAX && !self.repeated.contains_key(&key) {
+                dropped();
+                return self.is_urgent;
+            }
+        }
+        let repeated = self.repeated.entry(key).or_default();
+        *repeated = Repeated {
+            count: repeated.count + count,
+            last_at,
+            last_request_id,
+            written_at: repeated.written_at,
+        };
+        self.is_urgent
+    }
+
+    /// Takes out the records of the next batch, the oldest first. A cluster that keeps no entries
+    /// gets only the calls of admins, so that the chain still shows how many there were.
+    fn batch(&mut self, now: Moment, keeps_entries: bool) -> Vec<AuditRecord> {
+        let is_past = |at: Moment| at <= now && now.ms_since(at) < REPEATED_MS;
+        let mut batch = Vec::new();
+        for ((_, record), repeated) in &mut self.repeated {
+            if repeated.count > 0 && (self.is_urgent || !repeated.written_at.is_some_and(is_past)) {
+                let (at, count) = (repeated.last_at, std::mem::take(&mut repeated.count));
+                batch.push(AuditRecord {
+                    at,
+                    request_id: std::mem::take(&mut repeated.last_request_id),
+                    count,
+                    ..record.clone()
+                });
+                repeated.written_at = Some(now);
+            }
+        }
+        self.repeated
+            .retain(|_, repeated| repeated.count > 0 || repeated.written_at.is_some_and(is_past));
+        let room = AUDIT_BATCH_MAX
+            .saturating_sub(batch.len())
+            .min(self.records.len());
+        batch.extend(self.records.drain(..room));
+        self.is_urgent &= !self.records.is_empty();
+        batch.retain(|record| keeps_entries || record.path.starts_with("/admin/"));
+        batch.sort_by_key(|record| record.at);
+        batch
+    }
+
+    /// Whether the next batch should follow at once.
+    fn has_more(&self) -> bool {
+        self.is_urgent || self.records.len() >= AUDIT_BATCH_MAX
+    }
+}
+
+fn dropped() {
+    metrics::counter!(names::AUDIT_DROPPED_TOTAL).increment(1);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Moment = Moment(1_767_261_600_000);
+
+    fn record(n: u64) -> AuditRecord {
+        AuditRecord {
+            at: NOW.plus_ms(n),
+            key_name: "-".to_owned(),
+            key_id: None,
+            client: "127.0.0.1".to_owned(),
+            method: "GET".to_owned(),
+            path: "/admin/v1/policy".to_owned(),
+            target: None,
+            reason: None,
+            request_id: format!("r-{n}"),
+            status: 401,
+            code: Some("api_key_invalid".to_owned()),
+            count: 1,
+        }
+    }
+
+    fn batch(queue: &AuditQueue, now: Moment) -> Vec<AuditRecord> {
+        queue.lock().batch(now, true)
+    }
+
+    #[test]
+    fn equal_refusals_are_one_record_with_a_count() {
+        let queue = AuditQueue::default();
+        for n in 0..50 {
+            assert!(!queue.add(Audited::Refusal, record(n)));
+        }
+        queue.add(
+            Audited::Refusal,
+            AuditRecord {
+                client: "::1".to_owned(),
+                ..record(7)
+            },
+        );
+        let first = batch(&queue, NOW);
+        assert_eq!(
+            first
+                .iter()
+                .map(|it| (it.client.as_str(), it.count, it.at))
+                .collect::<Vec<_>>(),
+            [
+                ("::1", 1, NOW.plus_ms(7)),
+                ("127.0.0.1", 50, NOW.plus_ms(49))
+            ]
+        );
+        assert_eq!(first[1].request_id, "r-49");
+
+        queue.add(Audited::Refusal, record(60));
+        queue.add(Audited::Refusal, record(61));
+        assert_eq!(
+            batch(&queue, NOW.plus_ms(REPEATED_MS - 1)),
+            [],
+            "they are still counted"
+        );
+        assert_eq!(
+            batch(&queue, NOW.plus_ms(REPEATED_MS)),
+            [AuditRecord {
+                count: 2,
+                ..record(61)
+            }]
+        );
+        assert_eq!(batch(&queue, NOW.plus_ms(2 * REPEATED_MS)), []);
+        assert!(queue.lock().repeated.is_empty());
+    }
+
+    #[test]
+    fn change_by_an_admin_takes_everything_along() {
+        let queue = AuditQueue::default();
+        queue.add(Audited::Read, record(1));
+        batch(&queue, NOW);
+        queue.add(Audited::Read, record(2));
+        assert!(!queue.add(Audited::Revocation, record(3)));
+        assert!(queue.add(Audited::Change, record(4)));
+        assert_eq!(batch(&queue, NOW), [record(2), record(3), record(4)]);
+        assert!(!queue.lock().has_more());
+    }
+
+    #[test]
+    fn full_queue_still_takes_changes_by_admins() {
+        let queue = AuditQueue::default();
+        for n in 0..WAITING_MAX as u64 + 5 {
+            queue.add(Audited::Revocation, record(n));
+            queue.add(
+                Audited::Refusal,
+                AuditRecord {
+                    client: n.to_string(),
+                    ..record(n)
+                },
+            );
+        }
+        assert_eq!(queue.lock().records.len(), WAITING_MAX);
+        assert_eq!(
+            queue.lock().repeated.len(),
+            REPEATED_MAX + 1,
+            "the others are one record"
+        );
+        queue.add(Audited::Read, record(1));
+        assert_eq!(
+            queue.lock().repeated.len(),
+            REPEATED_MAX + 2,
+            "refusals leave room for reads"
+        );
+        assert!(queue.add(Audited::Change, record(0)));
+        let mut written = Vec::new();
+        while queue.lock().has_more() {
+            let batch = batch(&queue, NOW);
+            assert!(batch.len() <= AUDIT_BATCH_MAX);
+            written.extend(batch);
+        }
+        let others = written
+            .iter()
+            .find(|record| record.client == SEVERAL)
+            .expect("the others are recorded");
+        assert_eq!(others.count, (WAITING_MAX + 5 - REPEATED_MAX) as u64);
+        assert_eq!(written.len(), WAITING_MAX + REPEATED_MAX + 3);
+    }
+
+    #[test]
+    fn empty_audit_log_takes_only_admin_calls() {
+        let queue = AuditQueue::default();
+        queue.add(
+            Audited::Revocation,
+            AuditRecord {
+                path: "/v1/sessions/revoke".to_owned(),
+                ..record(1)
+            },
+        );
+        queue.add(Audited::Change, record(2));
+        assert_eq!(queue.lock().batch(NOW, false), [record(2)]);
+    }
+}

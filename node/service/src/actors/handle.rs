@@ -1,0 +1,458 @@
+//! What the session service asks of the actors: JWTs, changes in turn, and last-seen times.
+
+use super::audit::{AuditQueue, Audited};
+use super::error::ActError;
+use super::job::{PostedJob, SessionJob};
+use super::keeper::{self, Maintenance, NoteSeen};
+use super::keys::{self, Successor};
+use super::mint;
+use super::proposer::Proposer;
+use super::registry::{Registry, Wake};
+use super::seen::{ActorsSeen, Counters, Posted, count};
+use super::shared::{ActorContext, ActorSettings};
+use super::signed::SignedJwts;
+use super::slots::{Live, Slots};
+use super::turn::{self, PatchError};
+use super::uses::{self, Uses};
+use actix::dev::channel;
+use actix::{Actor, Addr, Arbiter, Context};
+use arc_swap::ArcSwapOption;
+use curfew_base::secret::SecretRing;
+use curfew_base::tokens::{HeldJwt, Minted, SigningKeys};
+use curfew_consensus::propose::{Done, NotDone, ProposeError};
+use curfew_core::command::{Event, Patch};
+use curfew_core::domain::{
+    Alg, ApiKey, AuditRecord, Idempotency, LogIndex, Moment, RevocationScope, Session,
+    SessionStatus,
+};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::oneshot;
+
+/// A noted last-seen time is normally committed within this time, milliseconds: one round of the
+/// keeper, and as long again for the proposal. If the session would expire sooner, the request
+/// waits until the last-seen time is committed.
+const NOTED_WITHIN_MS: u64 = 2_000;
+
+/// The actors of this node. Clones share them.
+#[derive(Clone)]
+pub struct Actors {
+    pub(super) shared: Arc<ActorContext>,
+    /// One for each thread of session actors.
+    registries: Arc<[Addr<Registry>]>,
+    keeper: Arc<Addr<Maintenance>>,
+}
+
+impl Actors {
+    /// Starts the actors: an arbiter with a registry for each of `settings.workers`, and one for the
+    /// keeper. The caller replaces `keys` when the keyring changes. `ring` encrypts the private
+    /// keys that this node makes.
+    ///
+    /// # Panics
+    /// When it is called outside an actix system, or the threads cannot be started.
+    #[must_use]
+    pub fn start_up(
+        proposer: impl Proposer,
+        keys: Arc<ArcSwapOption<SigningKeys>>,
+        ring: Arc<SecretRing>,
+        settings: ActorSettings,
+    ) -> Self {
+        Self::with_rounds(Arc::new(proposer), keys, ring, settings, true)
+    }
+
+    pub(super) fn with_rounds(
+        proposer: Arc<dyn Proposer>,
+        keys: Arc<ArcSwapOption<SigningKeys>>,
+        ring: Arc<SecretRing>,
+        settings: ActorSettings,
+        rounds: bool,
+    ) -> Self {
+        let counters = Arc::new(Counters::default());
+        let slots = Slots::new(counters.clone());
+        let shared = Arc::new(ActorContext {
+            proposer,
+            keys,
+            ring,
+            settings,
+            rounds,
+            slots,
+            counters,
+            signed: SignedJwts::new(),
+            uses: Uses::default(),
+            audit: AuditQueue::default(),
+            sweeps: AtomicU64::new(0),
+            revoked: tokio::sync::Notify::new(),
+        });
+        let registries = (0..settings.workers.max(1))
+            .map(|_| shared.clone())
+            .map(|shared| started(settings.mailbox_max, move || Registry::new(shared)))
+            .collect();
+        let of_keeper = shared.clone();
+        let keeper = started(settings.mailbox_max, move || Maintenance::new(of_keeper));
+        Self {
+            shared,
+            registries,
+            keeper: Arc::new(keeper),
+        }
+    }
+
+    /// Changes a session. On this node, changes of one session run one after the other. `wish`
+    /// computes the change from the current record. If another node's change came first, `wish`
+    /// runs again, at most 64 times and for 10 s. After that the outcome is the refusal.
+    ///
+    /// # Errors
+    /// The error of `wish`, or see [`ProposeError`].
+    pub(crate) async fn patch<E: Send + 'static>(
+        &self,
+        session: &Arc<Session>,
+        idempotency: Option<Idempotency>,
+        wish: impl FnMut(&Session) -> Result<Patch, E> + Send + 'static,
+    ) -> Result<Done, PatchError<E>> {
+        let (turn, waiting) = turn::turn(turn::change(
+            self.shared.proposer.clone(),
+            session.clone(),
+            idempotency,
+            wish,
+        ));
+        self.post(session, self.shared.proposer.now(), SessionJob::Turn(turn))
+            .map_err(ProposeError::from)?;
+        match waiting.ending().await {
+            Ok(ending) => ending,
+            Err(true) => Err(ProposeError::Unknown.into()),
+            Err(false) => Err(ProposeError::from(NotDone::Overloaded("turns_max")).into()),
+        }
+    }
+
+    /// Makes a next key for the keyring that this node sees.
+    ///
+    /// # Errors
+    /// When the node is shutting down.
+    pub async fn successor(&self) -> Result<Successor, NotDone> {
+        keys::successor(&*self.shared.proposer, self.shared.ring.clone()).await
+    }
+
+    /// Makes a next key for an algorithm that the policy is about to use.
+    ///
+    /// # Errors
+    /// As [`Actors::successor`].
+    pub async fn successor_for(&self, alg: Alg) -> Result<Successor, NotDone> {
+        let keyring = self.shared.proposer.view().read().keyring().clone();
+        keys::successor_for(
+            self.shared.proposer.now(),
+            keyring,
+            alg,
+            self.shared.ring.clone(),
+        )
+        .await
+    }
+
+    /// Returns a JWT of a session that the caller found active at `now`. This is the JWT that the
+    /// caller holds (`held`), or else the current JWT of this node, if more than half of its
+    /// lifetime is left. Otherwise the node makes a new JWT, once for all callers that wait.
+    ///
+    /// The lifetime of a new JWT counts from `now`, even if this call runs much later. The node may
+    /// have been paused in between, and the session revoked in that time. If the lifetime counted
+    /// from the end of the pause, the JWT could outlive the record of that revocation.
+    ///
+    /// # Errors
+    /// See [`ActError`].
+    pub(crate) async fn jwt(
+        &self,
+        session: &Arc<Session>,
+        held: Option<HeldJwt<'_>>,
+        now: Moment,
+    ) -> Result<Minted, ActError> {
+        let present = self.shared.slots.get(session.rev).and_then(|live| {
+            live.slot.used(now);
+            mint::serving(&live.slot, &self.shared, session, now)
+        });
+        let kept = || mint::kept(&self.shared, session, held?, now);
+        if let Some(minted) = present {
+            let is_held = held.is_none_or(|held| *held.jwt == *minted.jwt);
+            return Ok(if is_held {
+                minted
+            } else {
+                kept().unwrap_or(minted)
+            });
+        }
+        if let Some(minted) = kept() {
+            // The JWT is valid whether or not the actor learns about it.
+            let _ = self.post(
+                session,
+                now,
+                SessionJob::Keep {
+                    session: session.clone(),
+                    now,
+                    minted: minted.clone(),
+                },
+            );
+            return Ok(minted);
+        }
+        let (reply, minted) = oneshot::channel();
+        self.post(
+            session,
+            now,
+            SessionJob::Mint {
+                session: session.clone(),
+                now,
+                reply,
+            },
+        )?;
+        minted.await.map_err(|_| NotDone::Overloaded("mailbox"))?
+    }
+
+    /// Returns a JWT for `session` as the caller passes it. It may differ from the stored record,
+    /// for example in its factors. This is the JWT that the caller holds (`held`) if it still fits,
+    /// or else a new JWT for this caller only.
+    ///
+    /// # Errors
+    /// See [`ActError`].
+    pub(crate) fn jwt_apart(
+        &self,
+        session: &Session,
+        held: Option<HeldJwt<'_>>,
+        now: Moment,
+    ) -> Result<Minted, ActError> {
+        let kept = held.and_then(|held| mint::kept(&self.shared, session, held, now));
+        kept.map_or_else(|| mint::mint(&self.shared, session, now), Ok)
+    }
+
+    /// The JWT that this node last made for the session that started at `rev`, even if it has
+    /// expired. `None` if the session has no actor. Callers use it to recognise that JWT by its
+    /// bytes.
+    #[must_use]
+    pub(crate) fn minted(&self, rev: LogIndex) -> Option<Minted> {
+        self.shared.slots.get(rev)?.slot.minted()
+    }
+
+    /// Notes that a session was seen at `now`. Returns at once, except near the session's idle
+    /// expiry: then it waits until the last-seen time is committed. Returns the session with its
+    /// new last-seen time, also if that is not committed yet.
+    ///
+    /// # Errors
+    /// When the last-seen time had to be committed and was not, or the session ended in the
+    /// meantime.
+    pub async fn seen(
+        &self,
+        session: &Arc<Session>,
+        now: Moment,
+    ) -> Result<Arc<Session>, ActError> {
+        let interval_ms = session.touch_interval_ms();
+        if now.ms_since(session.last_seen_at) < interval_ms {
+            return Ok(session.clone());
+        }
+        let near_ms = interval_ms.saturating_mul(2).max(NOTED_WITHIN_MS);
+        let near_expiry = session
+            .idle_expires_at()
+            .is_some_and(|at| at.ms_since(now) <= near_ms);
+        if near_expiry {
+            return self.commit_seen(session.rev, now).await;
+        }
+        let noted = self
+            .note_seen(session.rev, now, interval_ms)
+            .filter(|at| *at > session.last_seen_at);
+        Ok(noted.map_or_else(
+            || session.clone(),
+            |at| {
+                Arc::new(Session {
+                    last_seen_at: at,
+                    ..(**session).clone()
+                })
+            },
+        ))
+    }
+
+    /// Notes that an API key was used at `now`, unless its record has a recent time already. Never
+    /// waits.
+    pub(crate) fn key_used(&self, key: &ApiKey, now: Moment) {
+        if uses::is_news(key.last_used_at, now) {
+            self.shared.uses.note(key.id, now);
+        }
+    }
+
+    /// Notes a call for the audit log. Never waits.
+    pub fn audit(&self, kind: Audited, record: AuditRecord) {
+        if self.shared.audit.add(kind, record) {
+            let _ = self.keeper.try_send(keeper::WriteAudit);
+        }
+    }
+
+    /// Writes all noted calls to the audit log, before the node stops. Returns whether that
+    /// succeeded.
+    pub async fn finish_audit(&self) -> bool {
+        self.shared.audit.hurry();
+        self.shared.audit.write(&*self.shared.proposer).await
+    }
+
+    /// Completes with the first revocation after this call.
+    pub(crate) fn revoked(&self) -> impl Future<Output = ()> {
+        self.shared.revoked.notified()
+    }
+
+    /// Updates the actors after entries were applied. Never waits. The caller notifies the feed
+    /// first.
+    pub fn told(&self, events: &[Event]) {
+        let slots = &self.shared.slots;
+        for event in events {
+            match event {
+                Event::Changed(rev) => slots.empty(*rev),
+                Event::Ended(rev) => slots.end(*rev),
+                Event::SigningKeys | Event::Policy { .. } => slots.empty_all(),
+                Event::SigningKeysRewrapped | Event::ApiKeyRevoked(_) => {}
+                Event::ClockRecovered(_) => {
+                    // Setting the clock back ends every session, and the times that the actors hold
+                    // are wrong. The sweep finds an actor that starts at this moment.
+                    slots.end_all();
+                    self.shared.sweeps.fetch_add(1, Ordering::SeqCst);
+                }
+                Event::Revoked(entry) => {
+                    self.shared.revoked.notify_waiters();
+                    if entry.revocations.iter().any(|revocation| {
+                        !matches!(
+                            revocation.scope,
+                            RevocationScope::Session(_) | RevocationScope::Change(_)
+                        )
+                    }) {
+                        self.shared.sweeps.fetch_add(1, Ordering::SeqCst);
+                    }
+                }
+            }
+        }
+    }
+
+    /// A snapshot has replaced the state. All actors stop; they start again from the new state when
+    /// they are needed.
+    pub fn installed(&self) {
+        self.shared.slots.end_all();
+    }
+
+    /// Statistics about the actors.
+    #[must_use]
+    pub fn observe(&self) -> ActorsSeen {
+        self.shared.counters.seen(self.shared.settings.live_max)
+    }
+
+    /// How many JWTs this node has signed in the step of the activity that contains this moment.
+    pub fn signed_in_step(&self, at: Moment) -> u64 {
+        self.shared.signed.in_step(at)
+    }
+
+    /// Starts a round of the keeper now, so that last-seen times are proposed before the node
+    /// stops.
+    pub fn hurry(&self) {
+        let _ = self.keeper.try_send(keeper::KeeperRound);
+    }
+
+    /// Runs a round of each registry, with `now` as the time.
+    #[cfg(test)]
+    pub(super) fn registry_round(&self, now: Moment) -> impl Future<Output = ()> + use<> {
+        let round = |registry: &Addr<Registry>| registry.send(super::registry::RegistryRound(now));
+        let asked = futures::future::try_join_all(self.registries.iter().map(round));
+        async move { drop(asked.await.expect("the registries live")) }
+    }
+
+    /// Runs a round of the keeper.
+    #[cfg(test)]
+    pub(super) fn keeper_round(&self) -> impl Future<Output = ()> + use<> {
+        let asked = self.keeper.send(keeper::KeeperRound);
+        async move { asked.await.expect("the keeper lives") }
+    }
+
+    /// Sends a job to the session's actor. If the actor does not run, the registry of its thread
+    /// starts it.
+    fn post(&self, session: &Session, now: Moment, job: SessionJob) -> Result<(), NotDone> {
+        let (rev, posted) = (session.rev, Posted::new(&self.shared.counters));
+        let (job, posted) = match self.shared.slots.get(rev) {
+            None => (job, posted),
+            Some(live) => match post_to(&live, now, PostedJob { job, posted })? {
+                None => return Ok(()),
+                Some(PostedJob { job, posted }) => (job, posted),
+            },
+        };
+        // Session ids are random, so each thread gets the same share.
+        let thread = u128::from_be_bytes(session.id.0) % self.registries.len() as u128;
+        self.registries[thread as usize]
+            .try_send(Wake {
+                rev,
+                now,
+                job,
+                posted,
+            })
+            .map_err(|error| match error {
+                actix::dev::SendError::Full(_) => NotDone::Overloaded("mailbox"),
+                actix::dev::SendError::Closed(_) => NotDone::Draining,
+            })
+    }
+
+    /// Notes a last-seen time. Returns the time that the keeper knows now; `None` if the keeper's
+    /// mailbox is full.
+    fn note_seen(&self, rev: LogIndex, at: Moment, interval_ms: u64) -> Option<Moment> {
+        let live = self.shared.slots.get(rev);
+        if let Some(live) = live
+            .as_ref()
+            .filter(|live| !live.slot.to_note(at, interval_ms))
+        {
+            return Some(live.slot.noted());
+        }
+        let posted = Posted::new(&self.shared.counters);
+        if self
+            .keeper
+            .try_send(NoteSeen {
+                rev,
+                at,
+                reply: None,
+                posted,
+            })
+            .is_ok()
+        {
+            return Some(at);
+        }
+        count(&self.shared.counters.touches_dropped);
+        if let Some(live) = live {
+            live.slot.not_noted();
+        }
+        None
+    }
+
+    async fn commit_seen(&self, rev: LogIndex, at: Moment) -> Result<Arc<Session>, ActError> {
+        let (reply, committed) = oneshot::channel();
+        let posted = Posted::new(&self.shared.counters);
+        self.keeper
+            .try_send(NoteSeen {
+                rev,
+                at,
+                reply: Some(reply),
+                posted,
+            })
+            .map_err(|_| NotDone::Overloaded("mailbox"))?;
+        committed.await.map_err(|_| NotDone::Draining)??;
+        let now = self.shared.proposer.now();
+        let state = self.shared.proposer.view().read();
+        let active = state
+            .session_by_rev(rev)
+            .filter(|session| state.session_status(session, now) == SessionStatus::Active);
+        active.ok_or(ActError::Ended)
+    }
+}
+
+/// Sends a job to an actor. Returns the job if the actor has just stopped.
+fn post_to(live: &Live, now: Moment, act: PostedJob) -> Result<Option<PostedJob>, NotDone> {
+    live.slot.used(now);
+    match live.actor.try_send(act) {
+        Ok(()) => Ok(None),
+        Err(actix::dev::SendError::Full(_)) => Err(NotDone::Overloaded("mailbox")),
+        Err(actix::dev::SendError::Closed(act)) => Ok(Some(act)),
+    }
+}
+
+/// Starts an actor on its own arbiter. The mailbox is bounded from the first message on.
+fn started<A: Actor<Context = Context<A>>>(
+    mailbox_max: usize,
+    make: impl FnOnce() -> A + Send + 'static,
+) -> Addr<A> {
+    let (sender, receiver) = channel::channel(mailbox_max);
+    Arbiter::new().spawn_fn(move || {
+        Context::with_receiver(receiver).run(make());
+    });
+    Addr::new(sender)
+}

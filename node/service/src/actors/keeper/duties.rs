@@ -1,0 +1,208 @@
+//! The leader's periodic work: it ends sessions that have expired, writes pending endings of
+//! revoked sessions, deletes old records, rotates and retires the signing keys, and deletes private
+//! keys that no longer sign.
+
+use crate::actors::keys::successor;
+use crate::actors::proposer::Proposer;
+use curfew_base::clock::wait::Deadline;
+use curfew_base::dice;
+use curfew_base::secret::SecretRing;
+use curfew_base::telemetry::names;
+use curfew_consensus::propose::ProposeError;
+use curfew_core::command::{
+    Command, DeleteExpired, Expire, FinalizeEndings, Outcome, Refusal, RetireSigningKeys,
+    RewrapSigningKeys, RotateSigningKey, SWEEP_ENTRY_MAX,
+};
+use std::sync::Arc;
+use std::time::Duration;
+
+const LOG_TARGET: &str = "curfew_api::actors::duties";
+
+/// The most commands of one kind in one round. The next round does the rest; see [`Backlog`].
+const PER_ROUND_MAX: usize = 20;
+
+/// Returns the next command of one kind, or `None` if there is nothing to do. The number limits how
+/// many sessions the command may handle.
+type Next = fn(&dyn Proposer, u64) -> Option<Command>;
+
+/// The kinds of work, in the order in which they are done, and what it means if a round leaves some.
+const KINDS: [(Next, Backlog); 6] = [
+    (continue_logout, Backlog::CanWait),
+    (expire, Backlog::Grows),
+    (reap, Backlog::CanWait),
+    (trim, Backlog::Grows),
+    (retire, Backlog::CanWait),
+    (delete_private, Backlog::CanWait),
+];
+
+/// The work that a round has left.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Backlog {
+    /// The next round may come after the usual pause: no work is left, or load does not add to it.
+    CanWait,
+    /// Sessions expire as fast as they start. With one round a second, their records would pile up
+    /// until no session can start.
+    Grows,
+}
+
+/// The smallest limit of sessions per command, and the limit of the first command in a round. On a
+/// slow disk even smaller commands would not be faster.
+const LEAST_MAX: u64 = 250;
+/// Other writes wait while a command of the leader is applied. If a command takes longer than this,
+/// the next one is smaller.
+const SLOW: Duration = Duration::from_millis(50);
+
+/// Why a round ended early. The texts are for the operator.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DutyError {
+    /// The command was not done, or its outcome is unknown.
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+    /// `apply` refused the command.
+    #[error("the cluster refused a periodic command: {0:?}")]
+    Refused(Refusal),
+}
+
+/// Runs one round: one command after the other. `before` is what the round before has left.
+///
+/// # Errors
+/// The first command that fails ends the round.
+pub(crate) async fn round(
+    proposer: &dyn Proposer,
+    ring: &Arc<SecretRing>,
+    before: Backlog,
+) -> Result<Backlog, DutyError> {
+    let mut backlog = Backlog::CanWait;
+    for (next, rest) in KINDS {
+        // Under load every command is slow, because it waits behind the starts. Small commands would
+        // then end fewer sessions than start meanwhile.
+        let least = match before.min(rest) {
+            Backlog::CanWait => LEAST_MAX,
+            Backlog::Grows => SWEEP_ENTRY_MAX,
+        };
+        let mut max = least;
+        for number in 1..=PER_ROUND_MAX {
+            if !proposer.is_leader() {
+                return Ok(Backlog::CanWait);
+            }
+            let Some(command) = next(proposer, max) else {
+                break;
+            };
+            let expires = matches!(command, Command::Expire(_));
+            let slow = Deadline::after(SLOW);
+            let done = proposer.propose(dice::command_id(), command).await?;
+            max = next_max(max, slow.has_passed()).max(least);
+            match done.outcome {
+                Outcome::Count(0) => break,
+                Outcome::Count(ended) if expires => {
+                    metrics::counter!(names::SESSIONS_EXPIRED_TOTAL).increment(ended)
+                }
+                Outcome::Refused(refusal) => return Err(DutyError::Refused(refusal)),
+                Outcome::Done(())
+                | Outcome::Session(_)
+                | Outcome::Count(_)
+                | Outcome::Replayed(_) => {}
+            }
+            if number == PER_ROUND_MAX {
+                backlog = backlog.max(rest);
+            }
+        }
+    }
+    if proposer.is_leader() && proposer.view().read().rotation_due(proposer.now()) {
+        rotate(proposer, ring).await?;
+    }
+    Ok(backlog)
+}
+
+fn next_max(max: u64, was_slow: bool) -> u64 {
+    if was_slow {
+        (max / 2).max(LEAST_MAX)
+    } else {
+        (max * 2).min(SWEEP_ENTRY_MAX)
+    }
+}
+
+/// Rotates the signing key. If another leader or an operator was faster, that is no error.
+async fn rotate(proposer: &dyn Proposer, ring: &Arc<SecretRing>) -> Result<(), DutyError> {
+    let made = successor(proposer, ring.clone())
+        .await
+        .map_err(ProposeError::from)?;
+    let signs = made.keyring.next().map(|next| next.kid.clone());
+    let command = Command::RotateSigningKey(RotateSigningKey {
+        generation: made.keyring.generation,
+        force: false,
+        next: made.next,
+    });
+    match proposer.propose(dice::command_id(), command).await?.outcome {
+        Outcome::Done(()) => {
+            metrics::counter!(names::KEYS_ROTATED_TOTAL).increment(1);
+            tracing::info!(target: LOG_TARGET, signs, "the signing key was rotated");
+            Ok(())
+        }
+        Outcome::Refused(Refusal::KeyringChanged(_) | Refusal::NextKeyTooYoung(_)) => Ok(()),
+        Outcome::Refused(refusal) => Err(DutyError::Refused(refusal)),
+        Outcome::Session(_) | Outcome::Count(_) | Outcome::Replayed(_) => Ok(()),
+    }
+}
+
+/// The node that has received a logout from a provider may have failed before it had ended all sessions.
+fn continue_logout(proposer: &dyn Proposer, _max: u64) -> Option<Command> {
+    let is_unfinished = proposer.view().read().has_unfinished_logouts();
+    is_unfinished.then_some(Command::ContinueLogout(()))
+}
+
+fn expire(proposer: &dyn Proposer, max: u64) -> Option<Command> {
+    let now = proposer.now();
+    let max = usize::try_from(max).unwrap_or(usize::MAX);
+    let due = proposer.view().read().due(now, max);
+    (!due.is_empty()).then_some(Command::Expire(Expire { due }))
+}
+
+fn reap(proposer: &dyn Proposer, max: u64) -> Option<Command> {
+    (proposer.view().read().endings_to_finalize() > 0)
+        .then_some(Command::FinalizeEndings(FinalizeEndings { max }))
+}
+
+fn trim(proposer: &dyn Proposer, max: u64) -> Option<Command> {
+    let now = proposer.now();
+    proposer
+        .view()
+        .read()
+        .has_expired_records(now)
+        .then_some(Command::DeleteExpired(DeleteExpired { max }))
+}
+
+fn retire(proposer: &dyn Proposer, _max: u64) -> Option<Command> {
+    let now = proposer.now();
+    let state = proposer.view().read();
+    state.retirement_due(now).then(|| {
+        Command::RetireSigningKeys(RetireSigningKeys {
+            generation: state.keyring().generation,
+        })
+    })
+}
+
+fn delete_private(proposer: &dyn Proposer, _max: u64) -> Option<Command> {
+    let now = proposer.now();
+    let state = proposer.view().read();
+    let wrapped = state.unused_private_keys(now);
+    (!wrapped.is_empty()).then(|| {
+        Command::RewrapSigningKeys(RewrapSigningKeys {
+            generation: state.keyring().generation,
+            wrapped,
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_commands_get_smaller() {
+        assert_eq!(next_max(SWEEP_ENTRY_MAX, true), SWEEP_ENTRY_MAX / 2);
+        assert_eq!(next_max(LEAST_MAX, true), LEAST_MAX);
+        assert_eq!(next_max(LEAST_MAX, false), 2 * LEAST_MAX);
+        assert_eq!(next_max(SWEEP_ENTRY_MAX, false), SWEEP_ENTRY_MAX);
+    }
+}

@@ -1,0 +1,280 @@
+//! The keeper runs periodic tasks. Once a second it reports which sessions were seen and which API
+//! keys were used on this node, and writes this node's calls to the audit log. On the leader it
+//! also runs the [`duties`].
+
+pub(crate) mod duties;
+mod touches;
+
+use super::rounds::every;
+use super::seen::{Posted, count};
+use super::shared::ActorContext;
+use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, WrapFuture};
+use curfew_base::dice;
+use curfew_consensus::propose::{Done, NotDone, ProposeError};
+use curfew_core::command::Command;
+use curfew_core::domain::{LogIndex, Moment};
+use duties::{Backlog, DutyError};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use touches::{TouchBatch, TouchReply, Touches, TouchesFull};
+
+const LOG_TARGET: &str = "curfew_api::actors::keeper";
+
+/// The time between two rounds.
+const ROUND: Duration = Duration::from_secs(1);
+/// After a failed round, the keeper skips some rounds: first one, then twice as many each time, at
+/// most this many.
+const PAUSE_ROUNDS_MAX: u32 = 16;
+
+/// A session was seen.
+pub(super) struct NoteSeen {
+    pub(super) rev: LogIndex,
+    pub(super) at: Moment,
+    /// Receives the result when the last-seen time is committed or has failed.
+    pub(super) reply: Option<TouchReply>,
+    pub(super) posted: Posted,
+}
+
+impl Message for NoteSeen {
+    type Result = ();
+}
+
+/// Starts a round now.
+pub(super) struct KeeperRound;
+
+impl Message for KeeperRound {
+    type Result = ();
+}
+
+/// Writes the noted calls to the audit log now.
+pub(super) struct WriteAudit;
+
+impl Message for WriteAudit {
+    type Result = ();
+}
+
+/// The keeper of this node.
+pub(super) struct Maintenance {
+    shared: Arc<ActorContext>,
+    touches: Touches,
+    /// Whether a proposal of last-seen times is in progress.
+    touching: bool,
+    /// Whether a proposal of used API keys is in progress.
+    noting: bool,
+    /// Whether the audit log is being written.
+    auditing: bool,
+    on_duty: bool,
+    pause: Pause,
+}
+
+/// How many rounds the leader's duties pause after a failure.
+#[derive(Default)]
+struct Pause {
+    left: u32,
+    next: u32,
+}
+
+impl Pause {
+    /// Whether the duties are skipped in this round.
+    fn holds(&mut self) -> bool {
+        let holds = self.left > 0;
+        self.left = self.left.saturating_sub(1);
+        holds
+    }
+
+    fn failed(&mut self) {
+        self.next = (self.next * 2).clamp(1, PAUSE_ROUNDS_MAX);
+        self.left = self.next;
+    }
+}
+
+impl Maintenance {
+    pub(super) fn new(shared: Arc<ActorContext>) -> Self {
+        Self {
+            shared,
+            touches: Touches::default(),
+            touching: false,
+            noting: false,
+            auditing: false,
+            on_duty: false,
+            pause: Pause::default(),
+        }
+    }
+
+    fn round(&mut self, ctx: &mut Context<Self>) {
+        self.touch(ctx);
+        self.note_keys(ctx);
+        self.write_audit(ctx);
+        if self.shared.proposer.is_leader() && !self.on_duty && !self.pause.holds() {
+            self.go_on_duty(Backlog::CanWait, ctx);
+        }
+    }
+
+    /// Proposes the next batch of last-seen times, unless a proposal is in progress.
+    fn touch(&mut self, ctx: &mut Context<Self>) {
+        if self.touching {
+            return;
+        }
+        let Some(batch) = self.touches.batch() else {
+            return;
+        };
+        self.touching = true;
+        let sent = self
+            .shared
+            .proposer
+            .propose(dice::command_id(), Command::Touch(batch.command()));
+        let then =
+            |ending, keeper: &mut Self, ctx: &mut Context<Self>| keeper.touched(batch, ending, ctx);
+        ctx.spawn(sent.into_actor(self).map(then));
+    }
+
+    fn touched(
+        &mut self,
+        batch: TouchBatch,
+        ending: Result<Done, ProposeError>,
+        ctx: &mut Context<Self>,
+    ) {
+        self.touching = false;
+        match &ending {
+            Ok(_) => {
+                self.shared
+                    .counters
+                    .touches_sent
+                    .fetch_add(batch.len() as u64, Ordering::Relaxed);
+            }
+            Err(error) => {
+                tracing::debug!(target: LOG_TARGET, %error, sessions = batch.len(), "last-seen times were not written; the node will try again")
+            }
+        }
+        batch.ended(ending.map(|_| ()), &mut self.touches);
+        self.tell_pending();
+        if self.touches.urgent() {
+            self.touch(ctx);
+        }
+    }
+
+    /// Proposes the API keys that were used, unless a proposal is in progress.
+    fn note_keys(&mut self, ctx: &mut Context<Self>) {
+        if self.noting {
+            return;
+        }
+        let Some(batch) = self.shared.uses.batch(&self.shared.proposer.view().read()) else {
+            return;
+        };
+        self.noting = true;
+        let sent = self
+            .shared
+            .proposer
+            .propose(dice::command_id(), Command::NoteApiKeys(batch.clone()));
+        let then = |ending: Result<Done, ProposeError>,
+                    keeper: &mut Self,
+                    _: &mut Context<Self>| {
+            keeper.noting = false;
+            if let Err(error) = ending {
+                tracing::debug!(target: LOG_TARGET, %error, api_keys = batch.used.len(), "last-used times of API keys were not written; the node will try again");
+                keeper.shared.uses.put_back(batch);
+            }
+        };
+        ctx.spawn(sent.into_actor(self).map(then));
+    }
+
+    /// Writes the noted calls to the audit log, unless that is in progress.
+    fn write_audit(&mut self, ctx: &mut Context<Self>) {
+        if self.auditing {
+            return;
+        }
+        self.auditing = true;
+        let shared = self.shared.clone();
+        let written = async move { shared.audit.write(&*shared.proposer).await };
+        ctx.spawn(
+            written
+                .into_actor(self)
+                .map(|_, keeper, _| keeper.auditing = false),
+        );
+    }
+
+    fn go_on_duty(&mut self, before: Backlog, ctx: &mut Context<Self>) {
+        self.on_duty = true;
+        let shared = self.shared.clone();
+        let duty = async move { duties::round(&*shared.proposer, &shared.ring, before).await };
+        let then = |ending: Result<Backlog, DutyError>,
+                    keeper: &mut Self,
+                    ctx: &mut Context<Self>| {
+            keeper.on_duty = false;
+            match ending {
+                Ok(backlog) => {
+                    keeper.pause = Pause::default();
+                    if backlog == Backlog::Grows {
+                        keeper.go_on_duty(backlog, ctx);
+                    }
+                }
+                Err(error) => {
+                    keeper.pause.failed();
+                    tracing::debug!(target: LOG_TARGET, %error, rounds = keeper.pause.left, "the periodic work of the leader failed and pauses");
+                }
+            }
+        };
+        ctx.spawn(duty.into_actor(self).map(then));
+    }
+
+    fn tell_pending(&self) {
+        self.shared
+            .counters
+            .touches_pending
+            .store(self.touches.len() as u64, Ordering::Relaxed);
+    }
+}
+
+impl Actor for Maintenance {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        if self.shared.rounds {
+            every(ctx, ROUND, Self::round);
+        }
+    }
+}
+
+impl Handler<NoteSeen> for Maintenance {
+    type Result = ();
+
+    fn handle(
+        &mut self,
+        NoteSeen {
+            rev,
+            at,
+            reply,
+            posted,
+        }: NoteSeen,
+        ctx: &mut Self::Context,
+    ) {
+        drop(posted);
+        if let Err(TouchesFull(reply)) = self.touches.note(rev, at, reply) {
+            count(&self.shared.counters.touches_dropped);
+            if let Some(reply) = reply {
+                let _ = reply.send(Err(NotDone::Overloaded("touches_pending_max").into()));
+            }
+        }
+        self.tell_pending();
+        if self.touches.urgent() {
+            self.touch(ctx);
+        }
+    }
+}
+
+impl Handler<KeeperRound> for Maintenance {
+    type Result = ();
+
+    fn handle(&mut self, KeeperRound: KeeperRound, ctx: &mut Self::Context) {
+        self.round(ctx);
+    }
+}
+
+impl Handler<WriteAudit> for Maintenance {
+    type Result = ();
+
+    fn handle(&mut self, WriteAudit: WriteAudit, ctx: &mut Self::Context) {
+        self.write_audit(ctx);
+    }
+}

@@ -1,0 +1,116 @@
+//! Makes the new key that a change of the keyring needs. `apply` decides what the change does.
+
+use super::proposer::Proposer;
+use curfew_base::dice;
+use curfew_base::secret::SecretRing;
+use curfew_base::tokens::make_key;
+use curfew_consensus::propose::NotDone;
+use curfew_core::domain::{Alg, Keyring, Moment, SigningKeyRecord, SigningKeyState};
+use std::sync::Arc;
+
+/// A new next key, and the keyring that it was made for.
+#[derive(Clone, Debug)]
+pub struct Successor {
+    /// The keyring as this node saw it. The command that adds the key must name the generation of
+    /// this keyring.
+    pub keyring: Arc<Keyring>,
+    /// The new key.
+    pub next: SigningKeyRecord,
+}
+
+/// Makes a next key for this node's current keyring. An RSA key is slow to make, so a blocking
+/// thread makes it.
+pub(super) async fn successor(
+    proposer: &dyn Proposer,
+    ring: Arc<SecretRing>,
+) -> Result<Successor, NotDone> {
+    let now = proposer.now();
+    let (keyring, alg) = {
+        let state = proposer.view().read();
+        (state.keyring().clone(), state.policy().jwt_alg)
+    };
+    successor_for(now, keyring, alg, ring).await
+}
+
+/// Makes a next key with this algorithm for a keyring.
+pub(super) async fn successor_for(
+    now: Moment,
+    keyring: Arc<Keyring>,
+    alg: Alg,
+    ring: Arc<SecretRing>,
+) -> Result<Successor, NotDone> {
+    let theirs = keyring.clone();
+    let made = tokio::task::spawn_blocking(move || make(&ring, &theirs, alg, now)).await;
+    made.map(|next| Successor { keyring, next })
+        .map_err(|_| NotDone::Draining)
+}
+
+/// Makes a key, and encrypts its private part under the same cluster secret as the signing key's,
+/// if this node has that secret. Other nodes may not have this node's first secret yet, and must be
+/// able to decrypt the key.
+fn make(ring: &SecretRing, keyring: &Keyring, alg: Alg, now: Moment) -> SigningKeyRecord {
+    let made = make_key(ring, now, SigningKeyState::Next(()), dice::bytes(), alg);
+    let rewrapped = keyring
+        .signing()
+        .filter(|signer| signer.wrapped.secret_id != made.wrapped.secret_id)
+        .and_then(|signer| {
+            let private = ring.unwrap(&made.kid, &made.wrapped).ok()?;
+            ring.wrap_under(
+                &signer.wrapped.secret_id,
+                &made.kid,
+                &private,
+                dice::bytes(),
+            )
+        });
+    match rewrapped {
+        Some(wrapped) => SigningKeyRecord { wrapped, ..made },
+        None => made,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use curfew_base::secret::ClusterSecret;
+    use curfew_base::tokens::first_keyring;
+    use curfew_core::domain::Policy;
+
+    fn ring(bytes: &[u8]) -> SecretRing {
+        SecretRing::new(
+            bytes
+                .iter()
+                .map(|byte| ClusterSecret::from_bytes(&[*byte; 32]).expect("long enough"))
+                .collect(),
+        )
+        .expect("a ring")
+    }
+
+    #[test]
+    fn a_next_key_opens_wherever_the_signer_does() {
+        let keyring = first_keyring(
+            &ring(&[7]),
+            Moment(0),
+            &Policy::default(),
+            [[1; 12], [2; 12]],
+        );
+        let signer = keyring.signing().expect("a signer").wrapped.secret_id;
+        let wrapped_by = |secrets: &[u8]| {
+            make(&ring(secrets), &keyring, Alg::Es256(()), Moment(1))
+                .wrapped
+                .secret_id
+        };
+        assert_eq!(wrapped_by(&[7]), signer);
+        assert_eq!(
+            wrapped_by(&[8, 7]),
+            signer,
+            "the first secret may not be everywhere yet"
+        );
+        assert_ne!(
+            wrapped_by(&[8]),
+            signer,
+            "a secret that is not here cannot wrap"
+        );
+        let next = make(&ring(&[8, 7]), &keyring, Alg::Es256(()), Moment(1));
+        assert!(ring(&[7]).unwrap(&next.kid, &next.wrapped).is_ok());
+    }
+}

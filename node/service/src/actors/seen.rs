@@ -1,0 +1,100 @@
+//! Statistics about the actors.
+
+use schemars::JsonSchema;
+use serde::Serialize;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Statistics about the actors of this node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, JsonSchema)]
+pub struct ActorsSeen {
+    /// Session actors that exist now.
+    pub live: u64,
+    /// The most session actors that may exist at once.
+    pub(crate) live_max: u64,
+    /// Session actors that were started.
+    pub woken: u64,
+    /// Session actors that stopped because their session was not in use, or to make room for
+    /// another one.
+    pub slept: u64,
+    /// Session actors that ended with their session.
+    pub ended: u64,
+    /// Operations that ran without an actor because there was no room for one.
+    pub(crate) alone: u64,
+    /// Messages that are waiting in mailboxes now.
+    pub mailbox_depth: u64,
+    /// The most messages that were waiting at the same time.
+    pub mailbox_depth_max: u64,
+    /// JWTs that were made.
+    pub minted: u64,
+    /// Requests that waited for a new JWT and got one that was made for another request.
+    pub shared: u64,
+    /// Last-seen times that were committed.
+    pub touches_sent: u64,
+    /// Last-seen times that are not committed yet.
+    pub(crate) touches_pending: u64,
+    /// Last-seen times that were dropped because there was no room. The next time that the session
+    /// is seen replaces them.
+    pub(crate) touches_dropped: u64,
+}
+
+/// The counters for [`ActorsSeen`].
+#[derive(Debug, Default)]
+pub(super) struct Counters {
+    pub(super) live: AtomicU64,
+    pub(super) woken: AtomicU64,
+    pub(super) slept: AtomicU64,
+    pub(super) ended: AtomicU64,
+    pub(super) alone: AtomicU64,
+    depth: AtomicU64,
+    depth_max: AtomicU64,
+    pub(super) minted: AtomicU64,
+    pub(super) shared: AtomicU64,
+    pub(super) touches_sent: AtomicU64,
+    pub(super) touches_pending: AtomicU64,
+    pub(super) touches_dropped: AtomicU64,
+}
+
+impl Counters {
+    pub(super) fn seen(&self, live_max: usize) -> ActorsSeen {
+        let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        ActorsSeen {
+            live: of(&self.live),
+            live_max: live_max as u64,
+            woken: of(&self.woken),
+            slept: of(&self.slept),
+            ended: of(&self.ended),
+            alone: of(&self.alone),
+            mailbox_depth: of(&self.depth),
+            mailbox_depth_max: of(&self.depth_max),
+            minted: of(&self.minted),
+            shared: of(&self.shared),
+            touches_sent: of(&self.touches_sent),
+            touches_pending: of(&self.touches_pending),
+            touches_dropped: of(&self.touches_dropped),
+        }
+    }
+}
+
+/// Adds one to a counter.
+pub(super) fn count(counter: &AtomicU64) {
+    counter.fetch_add(1, Ordering::Relaxed);
+}
+
+/// Counts a message as waiting until it is taken out of the mailbox, or dropped with it.
+#[derive(Debug)]
+pub(super) struct Posted(Arc<Counters>);
+
+impl Posted {
+    pub(super) fn new(counters: &Arc<Counters>) -> Self {
+        let depth = counters.depth.fetch_add(1, Ordering::Relaxed) + 1;
+        counters.depth_max.fetch_max(depth, Ordering::Relaxed);
+        Self(counters.clone())
+    }
+}
+
+impl Drop for Posted {
+    fn drop(&mut self) {
+        self.0.depth.fetch_sub(1, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,55 @@
+//! How many JWTs this node has signed in each step of the last hour.
+
+use curfew_core::domain::Moment;
+use curfew_state::{ACTIVITY_STEP_MS, ACTIVITY_STEPS};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// A ring with the number of a step and its count. A step replaces the one of an hour before.
+pub(super) struct SignedJwts(Mutex<Vec<(u64, u64)>>);
+
+impl SignedJwts {
+    pub(super) fn new() -> Self {
+        Self(Mutex::new(vec![(0, 0); ACTIVITY_STEPS]))
+    }
+
+    pub(super) fn add(&self, now: Moment) {
+        let (step, place) = step_of(now);
+        let mut ring = self.lock();
+        let (counted, count) = ring[place];
+        ring[place] = (step, if counted == step { count + 1 } else { 1 });
+    }
+
+    /// The count of the step that contains this moment.
+    pub(super) fn in_step(&self, at: Moment) -> u64 {
+        let (step, place) = step_of(at);
+        let (counted, count) = self.lock()[place];
+        if counted == step { count } else { 0 }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<(u64, u64)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The number of a moment's step, and its place in the ring.
+fn step_of(at: Moment) -> (u64, usize) {
+    let step = at.0 / ACTIVITY_STEP_MS;
+    (step, (step % ACTIVITY_STEPS as u64) as usize)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn step_replaces_the_one_an_hour_before() {
+        let (signed, at) = (SignedJwts::new(), Moment(7_200_000));
+        let hour_later = at.plus_ms(3_600_000);
+        signed.add(at);
+        signed.add(at.plus_ms(9_999));
+        signed.add(at.plus_ms(10_000));
+        assert_eq!((signed.in_step(at), signed.in_step(hour_later)), (2, 0));
+        signed.add(hour_later);
+        assert_eq!((signed.in_step(at), signed.in_step(hour_later)), (0, 1));
+    }
+}

@@ -1,0 +1,63 @@
+//! From when on the age of a write counts.
+//!
+//! A client that gets no answer gives up, and sends a newer write to another node. So a node that was
+//! stalled must not run what has waited in its sockets.
+
+use curfew_base::clock::BootTime;
+use curfew_state::PUT_AGE_MAX_MS;
+use std::cell::Cell;
+
+/// The earliest time at which a client may have begun to wait for its next answer.
+pub struct Arrival(Cell<BootTime>);
+
+impl Arrival {
+    pub fn new(since: BootTime) -> Self {
+        Self(Cell::new(since))
+    }
+
+    pub fn since(&self) -> BootTime {
+        self.0.get()
+    }
+
+    /// Notes that what is read from now on was not there before this time.
+    pub fn not_before(&self, time: BootTime) {
+        self.0.set(self.since().max(time));
+    }
+
+    /// Whether a save that waits since this arrival is too old at `now`.
+    pub fn is_late(&self, now: BootTime) -> bool {
+        now.ms_since(self.since()) > PUT_AGE_MAX_MS
+    }
+
+    /// Notes that one of many commands that came together has ended. A client expects a long
+    /// pipeline to take long, so the next command counts from the start of this one. After a delay it
+    /// does not: all commands that were waiting then stay old.
+    pub fn note_progress(&self, started: BootTime, now: BootTime) {
+        if !self.is_late(now) {
+            self.not_before(started);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pipeline_ages_only_after_a_delay() {
+        let at = |ms| BootTime(0).plus_ms(ms);
+        let arrival = Arrival::new(at(0));
+        for step in 0..100 {
+            arrival.note_progress(at(step * 100), at(step * 100 + 100));
+        }
+        assert!(!arrival.is_late(at(10_000)));
+        arrival.note_progress(at(10_000), at(12_000));
+        arrival.note_progress(at(12_000), at(12_001));
+        assert!(
+            arrival.is_late(at(12_001)),
+            "a quick refusal is no progress"
+        );
+        arrival.not_before(at(12_000));
+        assert!(!arrival.is_late(at(12_001)));
+    }
+}

@@ -1,0 +1,140 @@
+//! How recent the state of this node must be before a call is answered from it. A `local` read needs a
+//! valid lease (G3), a `strict` one a barrier (G2).
+
+use super::call::ServiceCall;
+use crate::error::Problem;
+use curfew_base::clock::wait;
+use curfew_consensus::propose::NotDone;
+use curfew_consensus::raft::BarrierError;
+use curfew_core::domain::Moment;
+use curfew_state::State;
+use std::time::Duration;
+
+/// How long [`ReadConsistency::PreferStrict`] waits for a majority. This is well below
+/// `max_staleness`, so that the node is still fresh afterwards.
+const MAJORITY_WAIT_MAX: Duration = Duration::from_millis(400);
+
+/// How recent the state must be for a read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ReadConsistency {
+    /// Answered from memory, while the node is fresh (G3).
+    Local,
+    /// Linearizable: includes every revocation that was acknowledged before the request (G2).
+    Strict,
+    /// Strict if a majority answers soon, else local. For requests of people and their tools, which
+    /// are rare and often follow a write through another node.
+    PreferStrict,
+}
+
+impl ReadConsistency {
+    /// Reads the name of a level.
+    ///
+    /// # Errors
+    /// A field error that lists the levels.
+    pub fn parse(text: Option<&str>, default: Self) -> Result<Self, Problem> {
+        match text {
+            None => Ok(default),
+            Some("local") => Ok(Self::Local),
+            Some("strict") => Ok(Self::Strict),
+            Some(_) => Err(Problem::field("consistency must be local or strict")),
+        }
+    }
+
+    /// Like [`Self::ready`]. Also returns whether the state includes every write that was
+    /// acknowledged before the call.
+    ///
+    /// # Errors
+    /// As [`Self::ready`].
+    async fn known(self, call: ServiceCall<'_>) -> Result<(Moment, bool), Problem> {
+        let all = match self {
+            Self::Local => false,
+            Self::Strict => call
+                .service
+                .cluster
+                .barrier()
+                .await
+                .map(|_| true)
+                .map_err(Problem::from)?,
+            Self::PreferStrict => {
+                call.service.must_be_fresh()?;
+                matches!(
+                    wait::timeout(MAJORITY_WAIT_MAX, call.service.cluster.barrier()).await,
+                    Ok(Ok(_))
+                )
+            }
+        };
+        if all {
+            call.check_caller()?;
+        } else {
+            call.service.must_be_fresh()?;
+        }
+        Ok((call.service.cluster.now(), all))
+    }
+
+    /// Waits until the state may be read at this level, and returns the current time. The state
+    /// must be loaded after this call, never before it: freshness gained between the two would
+    /// prove nothing about the state that was loaded.
+    ///
+    /// # Errors
+    /// [`NodeStale`](crate::error::Kind::NodeStale) when the level cannot be guaranteed;
+    /// [`ApiKeyInvalid`](crate::error::Kind::ApiKeyInvalid) when the caller's key was revoked
+    /// in the meantime.
+    pub async fn ready(self, call: ServiceCall<'_>) -> Result<Moment, Problem> {
+        self.known(call).await.map(|(now, _)| now)
+    }
+
+    /// Decides from the state at this level. A refusal that may be outdated is decided again after
+    /// a barrier: another node may have acknowledged a write that removes the cause (G10).
+    ///
+    /// # Errors
+    /// The errors of `decide` and of [`Self::ready`].
+    pub async fn decide<T>(
+        self,
+        call: ServiceCall<'_>,
+        decide: impl Fn(&State, Moment) -> Result<T, Problem>,
+    ) -> Result<T, Problem> {
+        let (now, all) = self.known(call).await?;
+        let decided = decide(&call.service.cluster.view().read(), now);
+        match decided {
+            Err(problem) if !all && problem.may_be_outdated() => {
+                let now = Self::Strict.ready(call).await?;
+                decide(&call.service.cluster.view().read(), now)
+            }
+            decided => decided,
+        }
+    }
+}
+
+impl ServiceCall<'_> {
+    /// Waits until this node has applied every write that was acknowledged before this call, then
+    /// checks the caller's API key again. Does nothing on a node without a cluster.
+    ///
+    /// # Errors
+    /// When the key is not valid any more, or no majority answers.
+    pub async fn catch_up(self) -> Result<(), Problem> {
+        if self.service.cluster.cluster_id().is_none() {
+            return Ok(());
+        }
+        self.service
+            .cluster
+            .barrier()
+            .await
+            .map_err(|error| match error {
+                BarrierError::Stale => Problem::from(NotDone::NoLeader),
+                BarrierError::Overloaded | BarrierError::ClockUnconfirmed => error.into(),
+            })?;
+        self.check_caller()
+    }
+
+    /// The same if this node is not fresh. It would not know that the caller's API key was revoked, so
+    /// it must not propose a write.
+    ///
+    /// # Errors
+    /// As [`Self::catch_up`].
+    pub(crate) async fn catch_up_if_stale(self) -> Result<(), Problem> {
+        if self.service.cluster.freshness().fresh {
+            return self.check_caller();
+        }
+        self.catch_up().await
+    }
+}

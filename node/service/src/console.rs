@@ -1,0 +1,124 @@
+//! The sessions of the console. Each stands for the API key with which an operator has signed in.
+
+use super::call::ServiceCall;
+use super::caller::Caller;
+use super::identify::signed_out;
+use super::node::Service;
+use super::scope::ApiScope;
+use super::write::AppliedWrite;
+use crate::error::{Kind, Problem};
+use curfew_base::dice;
+use curfew_base::tokens::SessionToken;
+use curfew_core::command::{Command, Selector, Start};
+use curfew_core::domain::{CONSOLE_CLIENT_ID, ROOT_KEY_NAME};
+
+/// The user id of a console's session is this and the id of the API key, or `root`.
+const USER_PREFIX: &str = "console:";
+/// `aud` of such a session.
+pub const AUDIENCE: &str = "curfew-console";
+/// How long it lives, milliseconds.
+const TTL_MS: u64 = 8 * 60 * 60 * 1_000;
+/// After how long without a request it ends, milliseconds.
+const IDLE_TIMEOUT_MS: u64 = 30 * 60 * 1_000;
+
+impl Service {
+    /// Finds the caller that a token of the console stands for, and notes that the session was seen.
+    /// Another node may have opened the console a moment ago, so an unknown one is refused only after
+    /// a barrier (G10).
+    ///
+    /// # Errors
+    /// As [`Self::console_caller`].
+    pub async fn identify_console(&self, token: &SessionToken) -> Result<Caller, Problem> {
+        let hash = token.hash();
+        if self.cluster.view().read().session_by_token(&hash).is_none() {
+            self.catch_up_for_unknown().await?;
+        }
+        let caller = self.console_caller(token)?;
+        let session = self.console_session(&hash)?;
+        // If this cannot be noted, the console ends earlier.
+        let _ = self.actors.seen(&session, self.cluster.now()).await;
+        Ok(caller)
+    }
+
+    /// The same by this node's state.
+    ///
+    /// # Errors
+    /// When the session is unknown or has ended, its API key was replaced or revoked, or this node is
+    /// not fresh.
+    pub fn console_caller(&self, token: &SessionToken) -> Result<Caller, Problem> {
+        let session = self.console_session(&token.hash())?;
+        let signed_in = session.user().strip_prefix(USER_PREFIX).unwrap_or_default();
+        let hashes = {
+            let state = self.cluster.view().read();
+            match signed_in.parse().ok().and_then(|id| state.api_key(id)) {
+                Some(key) => [Some(key.hash), key.previous.as_ref().map(|it| it.hash)],
+                None if signed_in == ROOT_KEY_NAME => [state.root_key().copied(), None],
+                None => [None, None],
+            }
+        };
+        let key = hashes
+            .into_iter()
+            .flatten()
+            .find(|hash| token.stands_for(hash));
+        Ok(Caller {
+            token: Some(token.hash()),
+            ..self.current_caller(&key.ok_or_else(signed_out)?)?
+        })
+    }
+}
+
+impl ServiceCall<'_> {
+    /// Starts a session that stands for the caller's API key. The result shows its token.
+    ///
+    /// # Errors
+    /// When the write was not done, or its outcome is unknown.
+    pub async fn open_console(self) -> Result<AppliedWrite, Problem> {
+        self.caller.need(ApiScope::AdminRead)?;
+        let key = self.caller.presented.ok_or_else(signed_out)?;
+        let token = SessionToken::standing_for(dice::bytes(), &key);
+        let policy = self.state().policy().clone();
+        let signed_in = self.caller.api_key().map(|key| key.id.to_string());
+        let start = Start {
+            session_id: dice::session_id(),
+            token: token.hash(),
+            user_id: Some(format!(
+                "{USER_PREFIX}{}",
+                signed_in.as_deref().unwrap_or(ROOT_KEY_NAME)
+            )),
+            client_id: CONSOLE_CLIENT_ID.to_owned(),
+            ttl_ms: Some(TTL_MS.min(policy.session_ttl_max_ms)),
+            idle_timeout_ms: Some(
+                IDLE_TIMEOUT_MS.min(policy.idle_timeout_max_ms.unwrap_or(u64::MAX)),
+            ),
+            attributes: "{}".to_owned(),
+            claims: "{}".to_owned(),
+            factors: Vec::new(),
+            audience: vec![AUDIENCE.to_owned()],
+            own_token: false,
+            visitor: None,
+            earlier: None,
+            link: None,
+            data: None,
+            actor: None,
+        };
+        self.audit
+            .selects(Some(format!("session_id {}", start.session_id)), None);
+        self.write(Command::Start(start), Some(token.into_bytes()))
+            .await
+    }
+
+    /// Ends the session of the console that calls.
+    ///
+    /// # Errors
+    /// When the caller is no console, or as [`Self::open_console`].
+    pub async fn close_console(self) -> Result<AppliedWrite, Problem> {
+        self.caller.need(ApiScope::AdminRead)?;
+        let detail = "this request has no cookie of a console, so there is nothing to end";
+        let token = self
+            .caller
+            .token
+            .ok_or_else(|| Problem::new(Kind::InvalidRequest, detail))?;
+        self.revoke(Selector::Token(token), Some("signed out"))
+            .await
+    }
+}

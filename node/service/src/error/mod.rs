@@ -1,0 +1,376 @@
+//! Why a call failed, for all protocols. Only this module knows which status and code each cause has.
+//!
+//! [`Kind::OutcomeUnknown`] means that a write may have been done; every other kind, that it was not.
+//! Only the logout of a provider is tried again after an error: it is idempotent, and must not be lost.
+
+pub mod problems;
+
+use curfew_core::domain::SecretHash;
+
+macro_rules! kinds {
+    ($( $(#[$meta:meta])* $kind:ident = $status:literal $code:literal $title:literal; )+) => {
+        /// Every cause that a caller can branch on; the codes are stable.
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+        pub enum Kind { $( $(#[$meta])* $kind ),+ }
+
+        impl Kind {
+            /// All kinds, for tests.
+            pub const ALL: &'static [Self] = &[$( Self::$kind ),+];
+
+            fn facts(self) -> (u16, &'static str, &'static str) {
+                match self { $( Self::$kind => ($status, $code, $title) ),+ }
+            }
+        }
+    };
+}
+
+kinds! {
+    /// A header or parameter is malformed, or two of them contradict each other.
+    InvalidRequest = 400 "invalid_request" "The request is malformed";
+    /// The body is not a valid JSON object.
+    InvalidJson = 400 "invalid_json" "The body is not a well-formed JSON object";
+    /// A member of the body, a parameter or a part of the path has an invalid value.
+    InvalidField = 400 "invalid_field" "A value is not allowed";
+    /// A member or parameter that this release does not know.
+    UnknownField = 400 "unknown_field" "A member or parameter is not known";
+    /// The query string contains a credential. Logs and proxies store query strings.
+    CredentialInQuery = 400 "credential_in_query" "The query string contains a credential";
+    /// A value is above a cap of the policy.
+    AbovePolicyCap = 400 "above_policy_cap" "The value is above a cap of the policy";
+    /// The position is ahead of the cluster's log.
+    PositionAhead = 400 "position_ahead" "The position is ahead of the cluster";
+    /// A logout token or a signal is malformed, forged, or meant for another client.
+    ProviderTokenInvalid = 400 "provider_token_invalid" "The token of the provider is refused";
+    /// No API key was sent.
+    ApiKeyMissing = 401 "api_key_missing" "An API key is required";
+    /// The API key is unknown, has expired or was replaced.
+    ApiKeyInvalid = 401 "api_key_invalid" "The API key is not valid";
+    /// The request that a proxy wants checked has no credential.
+    TokenMissing = 401 "token_missing" "A token is required";
+    /// The JWT has expired, and this route does not exchange it.
+    TokenExpired = 401 "token_expired" "The token has expired";
+    /// The credential is malformed, forged or from another cluster.
+    TokenInvalid = 401 "token_invalid" "The credential is not valid";
+    /// No stored session has this credential.
+    SessionNotFound = 401 "session_not_found" "No such session";
+    /// The session was revoked, or ended to make room for a newer one.
+    SessionRevoked = 401 "session_revoked" "The session was revoked";
+    /// The session has reached its idle timeout or its absolute lifetime.
+    SessionExpired = 401 "session_expired" "The session has expired";
+    /// The session continues, but this JWT is from before a change that applies at once.
+    SessionChanged = 401 "session_changed" "The session has changed";
+    /// The JWT expired too long ago to be exchanged.
+    JwtTooOld = 401 "jwt_too_old_to_refresh" "The JWT expired too long ago to be exchanged";
+    /// The user must authenticate again, or with another factor.
+    Reauthenticate = 401 "reauthentication_required" "The user must authenticate again";
+    /// The session belongs to another application.
+    ForeignToken = 400 "unauthorized_client" "The token belongs to another client";
+    /// The API key lacks a scope.
+    InsufficientScope = 403 "insufficient_scope" "The API key lacks a scope";
+    /// No such route on this listener.
+    NoRoute = 404 "not_found" "There is no such resource";
+    /// No stored session has the id in the path.
+    UnknownSession = 404 "session_not_found" "No such session";
+    /// No data is stored beside the session, or the session has ended.
+    NoData = 404 "data_not_found" "The session has no data";
+    /// The subscriber is not connected to this node.
+    UnknownSubscriber = 404 "subscriber_not_found" "No such subscriber on this node";
+    /// The request names a node that is not a member.
+    UnknownMember = 404 "member_not_found" "No such member of the cluster";
+    /// No signing key on the keyring has the key id in the path.
+    UnknownSigningKey = 404 "key_not_found" "No such signing key";
+    /// The cluster has no CA.
+    NoCa = 404 "ca_not_found" "The cluster has no CA";
+    /// No API key has the id in the path.
+    UnknownApiKey = 404 "api_key_not_found" "No such API key";
+    /// No application has the name.
+    UnknownApplication = 404 "application_not_found" "No such application";
+    /// No provider has the name in the path.
+    UnknownProvider = 404 "provider_not_found" "No such provider";
+    /// No webhook has the name in the path.
+    UnknownWebhook = 404 "webhook_not_found" "No such webhook";
+    /// No invitation has the id in the path.
+    UnknownInvitation = 404 "invitation_not_found" "No such invitation";
+    /// No receipt is kept for the position in the path.
+    UnknownReceipt = 404 "receipt_not_found" "No such receipt";
+    /// The path exists, but does not take this method.
+    MethodNotAllowed = 405 "method_not_allowed" "The method is not allowed here";
+    /// The body did not arrive in time.
+    BodyTimeout = 408 "request_timeout" "The body did not arrive in time";
+    /// The user has as many sessions as the policy allows.
+    SessionLimit = 409 "session_limit_reached" "The user has as many active sessions as the policy allows";
+    /// The application has chosen a token that another active session has.
+    TokenTaken = 409 "session_token_taken" "Another session has this token";
+    /// The session has ended and can no longer be changed.
+    SessionEnded = 409 "session_ended" "The session has ended";
+    /// The provider has reported the logout of this login before the session could start.
+    LoggedOut = 409 "logged_out_at_provider" "The user has logged out at the provider";
+    /// The current state does not allow the request.
+    Conflict = 409 "conflict" "The current state does not allow the request";
+    /// The next signing key has not been published for its lead time.
+    NextKeyTooYoung = 409 "next_key_too_young" "The next signing key is too young to sign";
+    /// A member lacks the cluster secret that is to encrypt the signing keys.
+    SecretLacking = 409 "cluster_secret_lacking" "A node lacks the cluster secret";
+    /// The request was already done under this `Idempotency-Key`, but its response cannot be built
+    /// again.
+    FirstAnswerGone = 410 "first_answer_gone" "The request was already applied, and its response is no longer available";
+    /// `If-Match` names another version.
+    VersionMismatch = 412 "version_mismatch" "The version does not match";
+    /// The body is too large.
+    BodyTooLarge = 413 "body_too_large" "The body is too large";
+    /// The route does not take bodies of this content type.
+    UnsupportedMediaType = 415 "unsupported_media_type" "The content type of the body is not supported";
+    /// The `Idempotency-Key` was used with another body.
+    IdempotencyKeyReused = 422 "idempotency_key_reused" "The Idempotency-Key was used for another request";
+    /// The cluster cannot remember one more write with an `Idempotency-Key`.
+    TooManyIdempotentWrites = 429 "too_many_keyed_writes" "The cluster cannot record more writes with an Idempotency-Key";
+    /// The API key has as many streams on this node as it may have.
+    TooManyStreams = 429 "too_many_streams" "The API key has too many streams on this node";
+    /// A bug of this node.
+    Internal = 500 "internal" "The node has an internal error";
+    /// Certainly not done: no leader could be reached.
+    NoLeader = 503 "no_leader" "The cluster has no leader";
+    /// The node belongs to no cluster yet.
+    NotFormed = 503 "not_formed" "The node belongs to no cluster yet";
+    /// The node's cluster secrets cannot decrypt the signing keys.
+    SigningKeysClosed = 503 "signing_keys_closed" "The node cannot decrypt the signing keys";
+    /// The node cannot fetch the public keys of a provider.
+    ProviderKeysMissing = 503 "provider_keys_missing" "The node cannot fetch the keys of the provider";
+    /// A logout of a provider was not committed in time. Providers repeat a 503, if anything.
+    LogoutUnconfirmed = 503 "logout_unconfirmed" "The logout may not be stored";
+    /// The node cannot prove that its state is recent enough.
+    NodeStale = 503 "node_stale" "The node cannot prove that it is up to date";
+    /// Certainly not done: a limit of the node or the cluster is reached.
+    Overloaded = 503 "overloaded" "A limit of the node or the cluster is reached";
+    /// Certainly not done: the disk is full.
+    DiskFull = 503 "disk_full" "The disk is full";
+    /// Certainly not done: the node is shutting down.
+    Draining = 503 "draining" "The node is shutting down";
+    /// The request may or may not have been done.
+    OutcomeUnknown = 504 "outcome_unknown" "The outcome is unknown";
+}
+
+impl Kind {
+    /// The HTTP status.
+    #[must_use]
+    pub fn status(self) -> u16 {
+        self.facts().0
+    }
+
+    /// The stable name that callers branch on.
+    #[must_use]
+    pub fn code(self) -> &'static str {
+        self.facts().1
+    }
+
+    pub fn title(self) -> &'static str {
+        self.facts().2
+    }
+}
+
+/// An error: its cause, and a sentence for the caller. It contains no secret.
+#[derive(Clone, Debug)]
+pub struct Problem {
+    kind: Kind,
+    detail: String,
+    /// Whether the error is final: no newer write can remove its cause.
+    is_final: bool,
+    /// What has refused the call, if the kind does not tell.
+    refused: Option<RefusedBy>,
+    /// The hash of the API key that was refused, for the audit log.
+    key: Option<Box<SecretHash>>,
+}
+
+/// What the [`Kind`] of a refusal does not tell.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum RefusedBy {
+    /// A limit of the replicated state. It lasts until sessions end or the policy changes.
+    Capacity,
+    /// Another session with the same token.
+    Token,
+    /// A scope that the API key lacks.
+    Scope(&'static str),
+    /// A check of a provider's token, with its error code of RFC 8935.
+    ProviderToken(&'static str),
+    /// Factors that are too few or too old, with the required ones as parameters of RFC 9470.
+    Factors(String),
+    /// The method of a request, with the allowed ones.
+    Method(String),
+}
+
+impl Problem {
+    /// Whether the replicated state has no room. Other overloads pass within moments.
+    pub fn is_full(&self) -> bool {
+        self.refused == Some(RefusedBy::Capacity) || self.kind == Kind::DiskFull
+    }
+
+    /// The scope that the API key lacks.
+    pub fn lacking_scope(&self) -> Option<&'static str> {
+        match self.refused {
+            Some(RefusedBy::Scope(scope)) => Some(scope),
+            _ => None,
+        }
+    }
+
+    /// Whether `apply` has found another session under the token.
+    pub(crate) fn is_taken(&self) -> bool {
+        self.refused == Some(RefusedBy::Token)
+    }
+
+    /// A problem of this kind; `detail` is a sentence for the caller.
+    pub fn new(kind: Kind, detail: impl Into<String>) -> Self {
+        Self {
+            kind,
+            detail: detail.into(),
+            is_final: false,
+            refused: None,
+            key: None,
+        }
+    }
+
+    /// The token of a provider is refused. `err` is the error code of RFC 8935.
+    pub fn provider_token(err: &'static str, detail: impl Into<String>) -> Self {
+        Self {
+            refused: Some(RefusedBy::ProviderToken(err)),
+            ..Self::new(Kind::ProviderTokenInvalid, detail)
+        }
+    }
+
+    /// An invalid value in the body, the query string or the path. `detail` names it.
+    pub fn field(detail: impl Into<String>) -> Self {
+        Self::new(Kind::InvalidField, detail)
+    }
+
+    /// The session's factors are too few or too old (RFC 9470); `wanted` are the parameters of the
+    /// challenge.
+    pub(crate) fn reauthenticate(detail: impl Into<String>, wanted: &str) -> Self {
+        Self {
+            refused: Some(RefusedBy::Factors(wanted.to_owned())),
+            ..Self::new(Kind::Reauthenticate, detail)
+        }
+    }
+
+    /// The API key lacks this scope.
+    pub fn scope(scope: &'static str) -> Self {
+        Self {
+            refused: Some(RefusedBy::Scope(scope)),
+            ..Self::new(
+                Kind::InsufficientScope,
+                format!("the API key lacks the scope {scope}"),
+            )
+        }
+    }
+
+    /// Adds a sentence for a write with an `Idempotency-Key`: only this attempt was certainly not
+    /// done, and an earlier one may have succeeded.
+    #[must_use]
+    pub fn of_one_attempt(mut self) -> Self {
+        if self.kind.status() == 503 {
+            self.detail
+                .push_str(". This is only about this attempt: an earlier one with the same Idempotency-Key may have been applied, or may still be");
+        }
+        self
+    }
+
+    /// Marks the error as final: no newer write can remove its cause.
+    #[must_use]
+    pub fn for_good(self) -> Self {
+        Self {
+            is_final: true,
+            ..self
+        }
+    }
+
+    /// Whether a write that this node has not applied yet may remove the cause. Such an error is
+    /// sent only after the node has caught up.
+    pub fn may_be_outdated(&self) -> bool {
+        let lifted = [
+            Kind::AbovePolicyCap,
+            Kind::SessionNotFound,
+            Kind::SessionExpired,
+            Kind::JwtTooOld,
+            Kind::Reauthenticate,
+            Kind::UnknownSession,
+            Kind::NoData,
+            Kind::SessionEnded,
+            Kind::VersionMismatch,
+            Kind::UnknownApiKey,
+            Kind::UnknownApplication,
+            Kind::UnknownReceipt,
+        ];
+        !self.is_final && lifted.contains(&self.kind)
+    }
+
+    /// The path does not take this method. `allow` lists those that it takes.
+    pub fn method(allow: String) -> Self {
+        let detail = format!("this path accepts only {allow}");
+        Self {
+            refused: Some(RefusedBy::Method(allow)),
+            ..Self::new(Kind::MethodNotAllowed, detail)
+        }
+    }
+
+    /// Names the API key that the error is about. The response does not show it.
+    pub fn of_key(self, hash: Option<SecretHash>) -> Self {
+        Self {
+            key: hash.map(Box::new).or(self.key),
+            ..self
+        }
+    }
+
+    /// The hash of the API key that was refused, if one was.
+    pub fn key(&self) -> Option<SecretHash> {
+        self.key.as_deref().copied()
+    }
+
+    /// What has refused the call, if the kind does not tell.
+    pub fn refused(&self) -> Option<&RefusedBy> {
+        self.refused.as_ref()
+    }
+
+    /// The cause.
+    #[must_use]
+    pub fn kind(&self) -> Kind {
+        self.kind
+    }
+
+    /// The sentence for the caller.
+    #[must_use]
+    pub fn detail(&self) -> &str {
+        &self.detail
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keyed_refusal_covers_only_this_attempt() {
+        let keyed = |kind| Problem::new(kind, "nothing was done").of_one_attempt();
+        assert!(
+            keyed(Kind::NoLeader)
+                .detail()
+                .starts_with("nothing was done. This is only about this attempt: an earlier one")
+        );
+        assert_eq!(keyed(Kind::Conflict).detail(), "nothing was done");
+    }
+
+    #[test]
+    fn a_code_has_one_meaning() {
+        for (at, kind) in Kind::ALL.iter().enumerate() {
+            for other in &Kind::ALL[at + 1..] {
+                // `session_not_found` has two meanings: 401 for an unknown credential, 404 for an
+                // unknown session in the path.
+                let told_apart = kind.code() != other.code() || kind.code() == "session_not_found";
+                assert!(told_apart, "{kind:?} and {other:?} share a code");
+            }
+            assert!(
+                kind.code()
+                    .bytes()
+                    .all(|b| b.is_ascii_lowercase() || b == b'_'),
+                "{kind:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,264 @@
+//! Finds the caller by an API key or a session token, and checks later that these still hold.
+//!
+//! API keys are stored and compared by their hash. Another node may have created a key or a session a
+//! moment ago, so an unknown one is refused only after a barrier (G10).
+
+use super::call::ServiceCall;
+use super::caller::{Caller, Who};
+use super::node::Service;
+use crate::error::{Kind, Problem, problems};
+use curfew_base::tokens;
+use curfew_consensus::raft::BarrierError;
+use curfew_core::domain::{
+    ApiKey, ApiKeyStatus, Moment, SecretHash, Session, SessionStatus, TokenHash,
+};
+use curfew_state::State;
+use std::sync::Arc;
+
+/// The longest accepted API key, bytes.
+pub const API_KEY_MAX_BYTES: usize = 512;
+
+/// Whether a text can be an API key.
+pub fn is_api_key(text: &str) -> bool {
+    !text.is_empty()
+        && text.len() <= API_KEY_MAX_BYTES
+        && text.bytes().all(|b| b.is_ascii_graphic() && b != b',')
+}
+
+impl Service {
+    /// Finds the holder of an API key.
+    ///
+    /// # Errors
+    /// When the key is not valid, or the barrier failed.
+    pub async fn identify(&self, hash: &SecretHash) -> Result<Caller, Problem> {
+        let known = ApiKeyLookup::find(self, hash);
+        if known.has(hash) || self.cluster.cluster_id().is_none() {
+            return known.caller(self, hash);
+        }
+        self.catch_up_for_unknown().await?;
+        self.current_caller(hash)
+    }
+
+    /// The same by this node's current state.
+    ///
+    /// # Errors
+    /// When the key is not valid.
+    pub fn current_caller(&self, hash: &SecretHash) -> Result<Caller, Problem> {
+        ApiKeyLookup::find(self, hash).caller(self, hash)
+    }
+
+    /// Whether this node knows an API key, which may have expired or been replaced.
+    pub fn knows_api_key(&self, hash: &SecretHash) -> bool {
+        ApiKeyLookup::find(self, hash).has(hash)
+    }
+
+    /// Finds the user whose session token was sent.
+    ///
+    /// # Errors
+    /// Why the token is refused.
+    pub async fn identify_user(&self, token: TokenHash) -> Result<Caller, Problem> {
+        if self.cluster.cluster_id().is_none() {
+            return Err(problems::not_formed());
+        }
+        let find = || {
+            let now = self.cluster.now();
+            user_session(&self.cluster.view().read(), &token, now)
+        };
+        let session = match find() {
+            Err(problem) if problem.may_be_outdated() => {
+                self.catch_up_for_unknown().await?;
+                find()?
+            }
+            found => found?,
+        };
+        let id = session.id.to_string();
+        Ok(Caller {
+            who: Who::User(session, id),
+            token: Some(token),
+            ..Caller::NOBODY
+        })
+    }
+
+    /// The active session of a console. A node that is not fresh would not know that it was revoked.
+    pub(crate) fn console_session(&self, token: &TokenHash) -> Result<Arc<Session>, Problem> {
+        self.must_be_fresh()?;
+        let (now, state) = (self.cluster.now(), self.cluster.view().read());
+        state
+            .session_by_token(token)
+            .filter(|it| {
+                it.is_of_console() && state.session_status(it, now) == SessionStatus::Active
+            })
+            .ok_or_else(signed_out)
+    }
+
+    /// Waits for a barrier. A separate limit applies to unknown callers, so that a flood of wrong keys
+    /// does not block those with known keys.
+    pub(crate) async fn catch_up_for_unknown(&self) -> Result<(), Problem> {
+        let place = self.unknown_keys.try_acquire();
+        let _place = place.map_err(|_| Problem::from(BarrierError::Overloaded))?;
+        self.cluster.barrier().await?;
+        Ok(())
+    }
+}
+
+impl ServiceCall<'_> {
+    /// Checks the caller's API key or session again. To be called after a wait for other nodes: it may
+    /// have been revoked in the meantime.
+    ///
+    /// # Errors
+    /// When it is not valid any more.
+    pub fn check_caller(self) -> Result<(), Problem> {
+        match (&self.caller.who, &self.caller.token) {
+            (Who::User(..), Some(token)) => {
+                let now = self.now();
+                user_session(&self.state(), token, now)?;
+            }
+            (_, Some(token)) => drop(self.service.console_session(token)?),
+            (_, None) => {}
+        }
+        let key = self.caller.presented.as_ref();
+        key.map_or(Ok(()), |hash| self.service.current_caller(hash).map(drop))
+    }
+}
+
+/// The error when a console has no valid session.
+pub(crate) fn signed_out() -> Problem {
+    Problem::new(
+        Kind::ApiKeyInvalid,
+        "the session of the console has ended, or its API key was replaced or revoked; sign in again",
+    )
+}
+
+/// The active session of a user that has this token.
+pub(crate) fn user_session(
+    state: &State,
+    token: &TokenHash,
+    now: Moment,
+) -> Result<Arc<Session>, Problem> {
+    let session = state
+        .session_by_token(token)
+        .filter(|session| !session.is_of_console())
+        .ok_or_else(problems::unknown_credential)?;
+    problems::must_be_active(&state.session_status(&session, now))?;
+    if session.user_id.is_none() {
+        return Err(Problem::new(
+            Kind::TokenInvalid,
+            "this is the session of a visitor, who has no devices; the user must log in",
+        ));
+    }
+    if session.actor.is_some() {
+        return Err(Problem::new(
+            Kind::InsufficientScope,
+            "in this session, a staff member acts as the user; only the user may see and end devices",
+        ));
+    }
+    Ok(session)
+}
+
+/// What this node knows about an API key that was sent.
+struct ApiKeyLookup {
+    /// The hash of the cluster's root key; `None` until the cluster has formed.
+    cluster_root: Option<SecretHash>,
+    /// The hash of the root key in this node's settings. It is valid until the cluster has formed.
+    /// Afterwards it only selects a better error text.
+    own_root: Option<SecretHash>,
+    /// The API key whose current or previous secret has the hash that was sent.
+    api_key: Option<Arc<ApiKey>>,
+}
+
+impl ApiKeyLookup {
+    /// Looks up a hash in the replicated state and in this node's settings.
+    fn find(service: &Service, hash: &SecretHash) -> Self {
+        let state = service.cluster.view().read();
+        Self {
+            cluster_root: state.root_key().copied(),
+            own_root: service.own_root,
+            api_key: state.api_key_by_hash(hash).cloned(),
+        }
+    }
+
+    /// Whether the hash belongs to a known key, which may have expired or been replaced.
+    fn has(&self, hash: &SecretHash) -> bool {
+        self.api_key.is_some() || self.is_root(hash)
+    }
+
+    fn is_root(&self, hash: &SecretHash) -> bool {
+        self.cluster_root
+            .or(self.own_root)
+            .is_some_and(|root| tokens::keys_equal(&root, hash))
+    }
+
+    /// Finds the caller that has this key, and notes that the key was used.
+    fn caller(self, service: &Service, hash: &SecretHash) -> Result<Caller, Problem> {
+        let now = if self.is_timed() {
+            service.cluster.now()
+        } else {
+            Moment::default()
+        };
+        let caller = self
+            .identify(hash, now)
+            .map_err(|problem| problem.of_key(Some(*hash)))?;
+        if let Some(key) = caller.api_key() {
+            service.actors.key_used(key, now);
+        }
+        Ok(caller)
+    }
+
+    /// Whether the key can expire or be replaced.
+    fn is_timed(&self) -> bool {
+        self.api_key.is_some()
+    }
+
+    /// Finds the caller that has this key at `now`. The time matters only if [`Self::is_timed`].
+    ///
+    /// # Errors
+    /// [`Kind::ApiKeyInvalid`], or [`Kind::NotFormed`] on a node without a cluster, which knows
+    /// only the root key of its settings.
+    fn identify(self, hash: &SecretHash, now: Moment) -> Result<Caller, Problem> {
+        let invalid = |detail: &str| Err(Problem::new(Kind::ApiKeyInvalid, detail));
+        if self.is_root(hash) {
+            return Ok(Caller {
+                presented: Some(*hash),
+                ..Caller::ROOT
+            });
+        }
+        match self.api_key {
+            Some(key) => good(key, hash, now),
+            None if self.cluster_root.is_none() => Err(Problem::new(
+                Kind::NotFormed,
+                "this node belongs to no cluster yet; until then it accepts only the root API key of its settings",
+            )),
+            None if self
+                .own_root
+                .is_some_and(|root| tokens::keys_equal(&root, hash)) =>
+            {
+                invalid(
+                    "this is the root API key of this node's settings, but the cluster has another one; \
+                 use that one, or set a new one with `curfew api-keys reset-root`",
+                )
+            }
+            None => invalid(
+                "this cluster does not know the API key; if the root API key is lost, replace it with `curfew api-keys reset-root`",
+            ),
+        }
+    }
+}
+
+fn good(key: Arc<ApiKey>, hash: &SecretHash, now: Moment) -> Result<Caller, Problem> {
+    let detail = match key.status(hash, now) {
+        ApiKeyStatus::Good => {
+            return Ok(Caller {
+                presented: Some(*hash),
+                ..Caller::with_api_key(key)
+            });
+        }
+        ApiKeyStatus::Expired(at) => format!("the API key expired at {at}"),
+        ApiKeyStatus::Replaced(until) => {
+            format!("the API key was replaced, and was valid until {until}; use the new one")
+        }
+    };
+    Err(Problem::new(Kind::ApiKeyInvalid, detail))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,421 @@
+//! Reads JSON bodies strictly: a member that is unknown, repeated or of the wrong type is refused
+//! by name.
+//!
+//! This module limits the nesting depth; `request/body.rs` limits the size and the time. An integer
+//! is kept exactly, or refused. This module does not know what the members mean.
+
+mod numbers;
+mod text;
+mod typed;
+
+pub use text::{holds_credential, is_jwt, printable};
+
+use crate::error::{Kind, Problem};
+use curfew_core::domain::Moment;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde::de::{
+    DeserializeOwned, DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Unexpected,
+    Visitor,
+};
+use serde::{Serialize, Serializer};
+use serde_json::{Map, Number, Value};
+use std::fmt;
+
+/// The deepest nesting of arrays and objects in a body.
+const BODY_DEPTH_MAX: usize = 32;
+
+/// The byte-order mark. Some clients send it before the JSON text, which RFC 8259, section 8.1,
+/// forbids.
+const BYTE_ORDER_MARK: &[u8] = b"\xEF\xBB\xBF";
+
+/// Reads any JSON value strictly: without repeated members, and nested at most `BODY_DEPTH_MAX`
+/// deep.
+///
+/// # Errors
+/// The error of the parser, which names the line and the column.
+pub fn read_value(bytes: &[u8]) -> serde_json::Result<Value> {
+    let mut reader = serde_json::Deserializer::from_slice(bytes);
+    let value = StrictValue { depth: 0 }.deserialize(&mut reader)?;
+    reader.end().map(|()| value)
+}
+
+/// Reads a body into an object.
+///
+/// # Errors
+/// [`Kind::InvalidJson`] for anything but one JSON object without repeated members.
+pub fn parse_object(bytes: &[u8]) -> Result<JsonObject, Problem> {
+    if bytes.starts_with(BYTE_ORDER_MARK) {
+        return Err(Problem::new(
+            Kind::InvalidJson,
+            "the body begins with a byte-order mark; send UTF-8 without one",
+        ));
+    }
+    if bytes.is_empty() {
+        return Err(Problem::new(
+            Kind::InvalidJson,
+            "the body is empty; this request needs a JSON object",
+        ));
+    }
+    let value = read_value(bytes).map_err(|error| {
+        Problem::new(
+            Kind::InvalidJson,
+            format!("the body cannot be read: {error}"),
+        )
+    })?;
+    let rounded = numbers::rounded(&value, bytes);
+    match value {
+        Value::Object(members) => Ok(JsonObject { members, rounded }),
+        other => Err(Problem::new(
+            Kind::InvalidJson,
+            format!(
+                "the body must be a JSON object, not {}",
+                typed::kind_of(&other)
+            ),
+        )),
+    }
+}
+
+/// Reads a body into a request. Nearly all bodies are valid and contain no nested object or array:
+/// these are read in one pass. Every other body is read strictly, which also finds the error to
+/// report.
+///
+/// # Errors
+/// As [`parse_object`] and [`JsonObject::read`].
+pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
+    // Without an early exit, the compiler makes this compare many bytes at once.
+    let has_nested = |rest: &[u8]| {
+        rest.iter()
+            .fold(false, |found, byte| found | matches!(byte, b'{' | b'['))
+    };
+    let is_flat = bytes
+        .split_first()
+        .is_some_and(|(first, rest)| *first == b'{' && !has_nested(rest));
+    match is_flat.then(|| serde_json::from_slice(bytes)) {
+        Some(Ok(request)) => Ok(request),
+        _ => parse_object(bytes)?.read(),
+    }
+}
+
+/// One JSON object as it was sent.
+#[derive(Debug)]
+pub struct JsonObject {
+    members: Map<String, Value>,
+    /// The error for an integer that was rounded. It is reported only if the body has no other
+    /// error.
+    rounded: Option<Problem>,
+}
+
+impl JsonObject {
+    /// An object without members, for a request without a body.
+    pub fn none() -> Self {
+        Self {
+            members: Map::new(),
+            rounded: None,
+        }
+    }
+
+    /// Whether it has a member of this name.
+    pub fn has(&self, member: &str) -> bool {
+        self.members.contains_key(member)
+    }
+
+    /// The length of the text in this member, bytes. 0 if the member is absent or no text.
+    pub fn text_bytes(&self, member: &str) -> usize {
+        let text = self.members.get(member).and_then(Value::as_str);
+        text.map_or(0, str::len)
+    }
+
+    /// Takes out the error for a rounded integer, so that the caller can report the errors of its
+    /// own checks first.
+    pub fn take_rounded(&mut self) -> Option<Problem> {
+        self.rounded.take()
+    }
+
+    /// Reads the members into the fields of a request.
+    ///
+    /// # Errors
+    /// [`Kind::UnknownField`] for a member that the request does not have; [`Kind::InvalidField`]
+    /// for one that is missing or of another type, and for an integer of more than 64 bits. The
+    /// text names the member.
+    pub fn read<T: DeserializeOwned>(self) -> Result<T, Problem> {
+        let request = typed::read(self.members)?;
+        self.rounded.map_or(Ok(request), Err)
+    }
+}
+
+/// A request without members.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Nothing {}
+
+/// A date and time in RFC 3339, such as `2026-01-01T10:00:00.000Z`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, JsonSchema)]
+#[schemars(transparent, rename = "At")]
+pub struct DateTime(#[schemars(with = "String", extend("format" = "date-time"))] pub Moment);
+
+impl Serialize for DateTime {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(&self.0)
+    }
+}
+
+impl<'de> Deserialize<'de> for DateTime {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let expected = &"an RFC 3339 time such as 2026-01-01T10:00:00.000Z";
+        let text = String::deserialize(deserializer)?;
+        Moment::from_rfc3339(&text)
+            .map(Self)
+            .ok_or_else(|| D::Error::invalid_value(Unexpected::Str(&text), expected))
+    }
+}
+
+/// Checks that a list has at most `max` entries.
+///
+/// # Errors
+/// [`Kind::InvalidField`] that names the list.
+pub fn check_count(name: &str, count: usize, max: usize) -> Result<(), Problem> {
+    if count > max {
+        Err(Problem::field(format!(
+            "{name} may have at most {max} entries"
+        )))
+    } else {
+        Ok(())
+    }
+}
+
+/// The canonical JSON text of an object: members in byte order, no spaces.
+pub fn canonical(members: &Map<String, Value>) -> String {
+    let mut text = String::new();
+    write_object(members, &mut text);
+    text
+}
+
+/// The nesting depth of an object; 1 if it contains no object and no array.
+pub(crate) fn depth_of(members: &Map<String, Value>) -> usize {
+    1 + members.values().map(depth).max().unwrap_or(0)
+}
+
+fn depth(value: &Value) -> usize {
+    match value {
+        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
+        Value::Object(members) => depth_of(members),
+        _ => 0,
+    }
+}
+
+/// Sorts the members itself: any dependency may enable the feature of `serde_json` that keeps them
+/// in their original order.
+fn write_object(members: &Map<String, Value>, text: &mut String) {
+    let mut sorted: Vec<_> = members.iter().collect();
+    sorted.sort_by_key(|(name, _)| *name);
+    text.push('{');
+    for (at, (name, value)) in sorted.into_iter().enumerate() {
+        if at > 0 {
+            text.push(',');
+        }
+        text.push_str(&Value::from(name.as_str()).to_string());
+        text.push(':');
+        write_value(value, text);
+    }
+    text.push('}');
+}
+
+fn write_value(value: &Value, text: &mut String) {
+    match value {
+        Value::Object(members) => write_object(members, text),
+        Value::Array(items) => {
+            text.push('[');
+            for (at, item) in items.iter().enumerate() {
+                if at > 0 {
+                    text.push(',');
+                }
+                write_value(item, text);
+            }
+            text.push(']');
+        }
+        plain => text.push_str(&plain.to_string()),
+    }
+}
+
+/// Reads a JSON value. Refuses repeated members and nesting that is too deep.
+struct StrictValue {
+    depth: usize,
+}
+
+impl StrictValue {
+    fn deeper<E: serde::de::Error>(&self) -> Result<usize, E> {
+        if self.depth >= BODY_DEPTH_MAX {
+            Err(E::custom(format_args!(
+                "more than {BODY_DEPTH_MAX} nested levels"
+            )))
+        } else {
+            Ok(self.depth + 1)
+        }
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for StrictValue {
+    type Value = Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for StrictValue {
+    type Value = Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("JSON")
+    }
+
+    fn visit_unit<E>(self) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<Value, E> {
+        Ok(Value::Bool(value))
+    }
+
+    fn visit_i64<E>(self, value: i64) -> Result<Value, E> {
+        Ok(Value::from(value))
+    }
+
+    fn visit_u64<E>(self, value: u64) -> Result<Value, E> {
+        Ok(Value::from(value))
+    }
+
+    fn visit_f64<E: serde::de::Error>(self, value: f64) -> Result<Value, E> {
+        Number::from_f64(value)
+            .map(Value::Number)
+            .ok_or_else(|| E::custom("a number is out of range"))
+    }
+
+    fn visit_str<E>(self, value: &str) -> Result<Value, E> {
+        Ok(Value::from(value))
+    }
+
+    fn visit_string<E>(self, value: String) -> Result<Value, E> {
+        Ok(Value::String(value))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Value, A::Error> {
+        let depth = self.deeper()?;
+        let mut items = Vec::new();
+        while let Some(item) = seq.next_element_seed(StrictValue { depth })? {
+            items.push(item);
+        }
+        Ok(Value::Array(items))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
+        let depth = self.deeper()?;
+        let mut members = Map::new();
+        while let Some(name) = map.next_key::<String>()? {
+            if members.contains_key(&name) {
+                return Err(A::Error::custom(format_args!(
+                    "the member {} occurs more than once",
+                    printable(&name)
+                )));
+            }
+            let value = map.next_value_seed(StrictValue { depth })?;
+            members.insert(name, value);
+        }
+        Ok(Value::Object(members))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn object(text: &str) -> JsonObject {
+        parse_object(text.as_bytes()).expect("a well-formed object")
+    }
+
+    fn refused(text: &str) -> String {
+        let problem = parse_object(text.as_bytes()).expect_err("a malformed object");
+        assert_eq!(problem.kind(), Kind::InvalidJson);
+        problem.detail().to_owned()
+    }
+
+    #[test]
+    fn what_is_not_one_object_is_refused() {
+        for wrong in [
+            "",
+            " ",
+            "[]",
+            "7",
+            "null",
+            "{",
+            "{}x",
+            "{\"a\":1}{}",
+            "{\"a\":}",
+            "{\"a\":1e400}",
+            "{\"a\":\"\\ud800\"}",
+            "\u{feff}{}",
+        ] {
+            refused(wrong);
+        }
+        assert!(parse_object(b"{\"a\":\"\xff\"}").is_err());
+    }
+
+    #[test]
+    fn repeated_member_is_refused() {
+        assert!(refused(r#"{"user_id":"a","user_id":"b"}"#).contains("user_id"));
+        assert!(refused(r#"{"user_id":"a","\u0075ser_id":"b"}"#).contains("user_id"));
+        assert!(refused(r#"{"claims":{"a":[{"b":1,"b":2}]}}"#).contains('b'));
+    }
+
+    #[test]
+    fn nesting_is_bounded() {
+        let nested = |depth: usize| format!("{{\"a\":{}{}}}", "[".repeat(depth), "]".repeat(depth));
+        assert!(parse_object(nested(BODY_DEPTH_MAX - 1).as_bytes()).is_ok());
+        refused(&nested(BODY_DEPTH_MAX));
+        refused(&nested(100_000));
+    }
+
+    #[test]
+    fn credential_as_member_name_is_not_repeated() {
+        for secret in [
+            "cft_secret",
+            "x cfk_secret",
+            "eyJsecret.x.y",
+            "Bearer secret",
+        ] {
+            let unknown = object(&format!("{{\"{secret}\":1}}"))
+                .read::<Nothing>()
+                .err()
+                .expect("not known");
+            assert_eq!(unknown.detail(), "the member (a credential) is not known");
+            assert!(!refused(&format!("{{\"{secret}\":1,\"{secret}\":1}}")).contains("secret"));
+        }
+    }
+
+    #[test]
+    fn canonical_text_ignores_member_order() {
+        let object = object(r#"{"b":1,"a":{"z":[{"y":1,"x":"\u00e9"}],"k":null}}"#).members;
+        assert_eq!(
+            canonical(&object),
+            r#"{"a":{"k":null,"z":[{"x":"é","y":1}]},"b":1}"#
+        );
+        assert_eq!(depth_of(&object), 4);
+    }
+
+    proptest! {
+        #[test]
+        fn no_body_makes_reading_panic(bytes: Vec<u8>, text in "[\\[\\]{}\",:0-9a-z\\\\ ]{0,64}") {
+            let _ = parse_object(&bytes);
+            let _ = parse_object(text.as_bytes());
+        }
+
+        #[test]
+        fn canonical_text_reads_back_as_itself(names in proptest::collection::btree_map(".{0,6}", ".{0,6}", 0..6)) {
+            let object: Map<String, Value> = names.into_iter().map(|(name, value)| (name, Value::from(value))).collect();
+            let text = canonical(&object);
+            prop_assert_eq!(canonical(&super::tests::object(&text).members), text);
+        }
+    }
+}

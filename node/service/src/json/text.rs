@@ -1,0 +1,31 @@
+//! Texts from a caller, as errors and logs may repeat them.
+
+use curfew_base::tokens::API_KEY_PREFIX;
+use curfew_consensus::raft::INVITATION_PREFIX;
+use curfew_core::domain::SESSION_TOKEN_PREFIX;
+
+/// Whether a text looks like a JWT.
+pub fn is_jwt(text: &str) -> bool {
+    text.starts_with("eyJ") && text.matches('.').count() == 2
+}
+
+/// Whether a text from a caller looks like a credential, or contains one.
+pub fn holds_credential(text: &str) -> bool {
+    let ours = [SESSION_TOKEN_PREFIX, API_KEY_PREFIX, INVITATION_PREFIX]
+        .iter()
+        .any(|prefix| text.contains(prefix));
+    is_jwt(text) || ours || text.to_ascii_lowercase().starts_with("bearer ")
+}
+
+/// A name from a caller, shortened and without control characters, for use in an error text. A
+/// credential is never repeated.
+pub fn printable(name: &str) -> String {
+    const NAME_MAX_CHARS: usize = 64;
+    if holds_credential(name) {
+        return "(a credential)".to_owned();
+    }
+    name.chars()
+        .take(NAME_MAX_CHARS)
+        .map(|c| if c.is_control() { '?' } else { c })
+        .collect()
+}

@@ -1,0 +1,159 @@
+//! Verifies the JWTs that callers present.
+
+use super::node::Service;
+use crate::error::{Kind, Problem, problems};
+use curfew_base::telemetry::names;
+use curfew_base::tokens::{Expect, JwtError, SigningKeys, VerifiedJwt, VerifyError};
+use curfew_state::State;
+use std::sync::Arc;
+
+const LOG_TARGET: &str = "curfew_api::service::jwt";
+
+/// The keys that this node signs and verifies with.
+///
+/// # Errors
+/// [`Kind::NotFormed`] until the cluster has formed; [`Kind::SigningKeysClosed`] when this node cannot
+/// decrypt the keys.
+pub fn keys(service: &Service) -> Result<Arc<SigningKeys>, Problem> {
+    service.keys.load_full().ok_or_else(|| {
+        let kind = if service.cluster.view().read().cluster().is_some() {
+            Kind::SigningKeysClosed
+        } else {
+            Kind::NotFormed
+        };
+        Problem::new(kind, why_without_keys(service))
+    })
+}
+
+/// Why this node has no signing keys, as a text for the operator.
+pub fn why_without_keys(service: &Service) -> &'static str {
+    if service.cluster.view().read().cluster().is_some() {
+        "this node lacks the cluster secret that encrypts the signing keys: give it that secret, and restart it"
+    } else {
+        "this node has no signing keys yet, because its cluster has not formed"
+    }
+}
+
+/// Verifies the JWT of a session. An expired JWT is accepted. This node may have an old keyring,
+/// policy or clock. So it decides some refusals again after a barrier (G10).
+///
+/// # Errors
+/// [`Kind::TokenInvalid`], with the same text for every cause: only the log and the metrics name
+/// the cause. [`Kind::NodeStale`] when the barrier fails.
+pub(crate) async fn verify(service: &Service, jwt: &str) -> Result<VerifiedJwt, Problem> {
+    let mut proven = examine(service, jwt, None)?;
+    if proven.as_ref().is_err_and(may_be_lifted) {
+        service.cluster.barrier().await.map_err(Problem::from)?;
+        proven = examine(service, jwt, None)?;
+    }
+    proven.map_err(|cause| {
+        metrics::counter!(names::JWT_REJECTED_TOTAL, "reason" => reason(&cause)).increment(1);
+        tracing::debug!(target: LOG_TARGET, %cause, "a JWT was rejected");
+        invalid()
+    })
+}
+
+fn may_be_lifted(refused: &VerifyError) -> bool {
+    matches!(
+        refused,
+        VerifyError::UnknownKey
+            | VerifyError::Jwt(JwtError::Life | JwtError::IssuedInFuture | JwtError::NotYet)
+    )
+}
+
+/// Verifies a JWT and returns the detailed result. An expired JWT is not an error. `audience` is
+/// the audience that the JWT must have; `None` accepts any.
+///
+/// # Errors
+/// As [`keys`].
+pub fn examine(
+    service: &Service,
+    jwt: &str,
+    audience: Option<&str>,
+) -> Result<Result<VerifiedJwt, VerifyError>, Problem> {
+    let (keys, now_ms) = (keys(service)?, service.cluster.now().0);
+    let issuers: Vec<String> = {
+        let state = service.cluster.view().read();
+        let is_issuer = |name: &str| issuers(&state).any(|issuer| issuer == name);
+        if let Some(verdict) =
+            keys.verify_again(jwt, expect(&state, "", audience, now_ms), is_issuer)
+        {
+            return Ok(verdict);
+        }
+        issuers(&state).map(str::to_owned).collect()
+    };
+    let first = issuers.first().ok_or_else(problems::not_formed)?;
+    let expect = expect(&service.cluster.view().read(), first, audience, now_ms);
+    let mut examined = Err(VerifyError::Jwt(JwtError::Issuer));
+    for issuer in &issuers {
+        // If this node minted the JWT itself, it recognizes the bytes. This replaces only the check
+        // of the signature.
+        examined = keys
+            .inspect(jwt, Expect { issuer, ..expect })
+            .and_then(|unproven| {
+                let minted = service.actors.minted(unproven.rev());
+                let verified = unproven.prove(minted.as_ref())?;
+                let text = minted
+                    .filter(|minted| *minted.jwt == *jwt)
+                    .map_or_else(|| jwt.into(), |minted| minted.jwt);
+                keys.remember(text, issuer, &verified);
+                Ok(verified)
+            });
+        if !matches!(examined, Err(VerifyError::Jwt(JwtError::Issuer))) {
+            break;
+        }
+    }
+    Ok(examined)
+}
+
+/// The error for every JWT that cannot be verified.
+pub(crate) fn invalid() -> Problem {
+    Problem::new(
+        Kind::TokenInvalid,
+        "the JWT is malformed, forged, from another cluster, or signed with a key that is no longer valid",
+    )
+}
+
+/// The issuers whose JWTs are accepted, the current one first.
+fn issuers(state: &State) -> impl Iterator<Item = &str> {
+    state.issuer().into_iter().chain(state.earlier_issuers())
+}
+
+fn expect<'a>(
+    state: &State,
+    issuer: &'a str,
+    audience: Option<&'a str>,
+    now_ms: u64,
+) -> Expect<'a> {
+    let policy = state.policy();
+    let max_ttl_seconds = policy
+        .jwt_ttl_seconds
+        .max(state.keyring().longest_verified_life_seconds());
+    Expect {
+        issuer,
+        audience,
+        leeway_seconds: policy.leeway_seconds,
+        now_ms,
+        max_ttl_seconds,
+        allow_expired: true,
+    }
+}
+
+/// The cause as the label of a metric.
+fn reason(cause: &VerifyError) -> &'static str {
+    let jwt = match cause {
+        VerifyError::UnknownKey | VerifyError::RetiredKey => return "unknown_key",
+        VerifyError::WithdrawnKey => return "withdrawn_key",
+        VerifyError::Jwt(jwt) => jwt,
+    };
+    match jwt {
+        JwtError::Jws(_) => "malformed_or_forged",
+        JwtError::Typ => "type",
+        JwtError::Kid => "unknown_key",
+        JwtError::Claims(_) | JwtError::Claim(_) | JwtError::Bound => "claims",
+        JwtError::Issuer => "issuer",
+        JwtError::Audience => "audience",
+        JwtError::Life | JwtError::IssuedInFuture | JwtError::NotYet => "times",
+        JwtError::Expired => "expired",
+    }
+}

@@ -1,0 +1,94 @@
+//! The parts of a node that the service uses.
+
+use super::provider_keys::ProviderKeys;
+use crate::actors::Actors;
+use crate::error::{Kind, Problem, problems};
+use crate::outbound::Outbound;
+use arc_swap::ArcSwapOption;
+use curfew_base::clock::{BootTime, Clock};
+use curfew_base::secret::SecretRing;
+use curfew_base::tokens::SigningKeys;
+use curfew_consensus::raft::Cluster;
+use curfew_core::domain::{LogIndex, SecretHash};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use tokio::sync::{RwLock, Semaphore};
+
+/// The keys that this node signs and verifies with. Empty until the cluster has formed; replaced
+/// whenever the keyring changes.
+pub type SigningKeySource = Arc<ArcSwapOption<SigningKeys>>;
+
+/// The session service of a node.
+pub struct Service {
+    pub cluster: Cluster,
+    pub actors: Actors,
+    pub keys: SigningKeySource,
+    pub clock: Clock,
+    pub secrets: Arc<SecretRing>,
+    /// The hash of the root key in this node's settings. It is valid until the cluster has formed.
+    pub own_root: Option<SecretHash>,
+    /// Where the values of an application without fields of its own have the user.
+    pub user_fields: Arc<[String]>,
+    /// Limits the calls with an unknown API key that wait for a barrier.
+    pub unknown_keys: Semaphore,
+    /// The applications whose lifetimes the log has reported as cut, with the setting that cuts them.
+    pub reported_cuts: Mutex<BTreeSet<(String, &'static str)>>,
+    pub outbound: Outbound,
+    pub provider_keys: ProviderKeys,
+    pub provider_limits: ProviderLimits,
+    pub draining: AtomicBool,
+}
+
+impl Service {
+    /// Whether the node is shutting down.
+    pub fn draining(&self) -> bool {
+        self.draining.load(Ordering::Acquire)
+    }
+
+    pub fn drain(&self) {
+        self.draining.store(true, Ordering::Release);
+    }
+
+    /// Refuses while this node may be further behind than `max_staleness` (G3).
+    ///
+    /// # Errors
+    /// [`Kind::NodeStale`].
+    pub fn must_be_fresh(&self) -> Result<(), Problem> {
+        let freshness = self.cluster.freshness();
+        if freshness.fresh {
+            return Ok(());
+        }
+        if self.cluster.long_outage().is_some() {
+            return Err(problems::clock_unconfirmed());
+        }
+        let detail = format!(
+            "this node cannot prove that its state is at most {} ms old; ask another node",
+            freshness.max_staleness_ms
+        );
+        Err(Problem::new(Kind::NodeStale, detail))
+    }
+}
+
+/// Bounds what the tokens of providers cost this node.
+pub struct ProviderLimits {
+    /// Logouts that wait for their commit.
+    pub(crate) proven: Semaphore,
+    /// When the node last wrote a note (`true`) or a log line (`false`) about a provider.
+    pub(crate) told: Mutex<BTreeMap<(LogIndex, bool), BootTime>>,
+    /// A minute since the boot, and how many unverified logouts of each provider the node gave up in it.
+    pub(crate) given_up: Mutex<(u64, BTreeMap<String, u32>)>,
+    /// Each logout that is not done holds a read lock.
+    pub(crate) unfinished: RwLock<()>,
+}
+
+impl Default for ProviderLimits {
+    fn default() -> Self {
+        Self {
+            proven: Semaphore::new(10_000),
+            told: Mutex::default(),
+            given_up: Mutex::default(),
+            unfinished: RwLock::default(),
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Which addresses a node may call. The client connects to exactly those that the resolver here
+//! returns, so a name cannot change its address between the check and the call.
+
+use super::error::CallError;
+use super::network::IpNetwork;
+use curfew_base::clock::wait;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+const LOOK_UP_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// What the IANA registries of special addresses list as not global, multicast, the tunnels that embed
+/// an IPv4 address, and the host agent of Azure. Of IPv6, only 2000::/3 is global.
+static INTERNAL: LazyLock<Vec<IpNetwork>> = LazyLock::new(|| {
+    let networks = "0.0.0.0/8 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 168.63.129.16 169.254.0.0/16 \
+        172.16.0.0/12 192.0.0.0/24 192.0.2.0/24 192.88.99.0/24 192.168.0.0/16 198.18.0.0/15 \
+        198.51.100.0/24 203.0.113.0/24 224.0.0.0/3 \
+        ::/3 4000::/2 8000::/1 2001::/23 2001:db8::/32 2002::/16 3fff::/20";
+    let networks = networks.split(' ').map(str::parse);
+    networks.map(|it| it.expect("a network")).collect()
+});
+
+/// Finds the addresses of a name.
+pub(super) type LookUp =
+    Arc<dyn Fn(String) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> + Send + Sync>;
+
+/// Asks the operating system.
+pub(super) fn look_up(name: String) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> {
+    let found = tokio::net::lookup_host((name, 0));
+    async { Ok(found.await?.map(|it| it.ip()).collect()) }.boxed()
+}
+
+/// The rule for the URLs of one scheme.
+#[derive(Clone)]
+pub(super) struct AllowedAddresses {
+    pub(super) listed: Arc<[IpNetwork]>,
+    pub(super) is_encrypted: bool,
+    pub(super) look_up: LookUp,
+}
+
+impl AllowedAddresses {
+    pub(super) fn judge(&self, address: IpAddr) -> Result<(), CallError> {
+        let address = match address {
+            // NAT64 leads to the IPv4 address in the last bits.
+            IpAddr::V6(it) if it.segments()[..6] == [0x64, 0xff9b, 0, 0, 0, 0] => {
+                let [.., a, b, c, d] = it.octets();
+                Ipv4Addr::new(a, b, c, d).into()
+            }
+            other => other,
+        };
+        let is_in = |networks: &[IpNetwork]| networks.iter().any(|it| it.contains(address));
+        match () {
+            () if is_in(&self.listed) => Ok(()),
+            () if is_in(&INTERNAL) => Err(CallError::Internal),
+            () if self.is_encrypted => Ok(()),
+            () => Err(CallError::NotEncrypted),
+        }
+    }
+
+    /// The addresses of a name that are allowed; at least one.
+    pub(super) async fn find(&self, name: &str) -> Result<Vec<IpAddr>, CallError> {
+        let unknown = || CallError::Connection("the name of the host has no address".to_owned());
+        let found = wait::timeout(LOOK_UP_WAIT_MAX, (self.look_up)(name.to_owned())).await;
+        let mut found = found.ok().and_then(Result::ok).ok_or_else(unknown)?;
+        let first = *found.first().ok_or_else(unknown)?;
+        found.retain(|address| self.judge(*address).is_ok());
+        if found.is_empty() {
+            self.judge(first)?;
+        }
+        Ok(found)
+    }
+}
+
+impl Resolve for AllowedAddresses {
+    fn resolve(&self, name: Name) -> Resolving {
+        let allowed = self.clone();
+        Box::pin(async move {
+            let found = allowed.find(name.as_str()).await?.into_iter();
+            Ok(Box::new(found.map(|it| SocketAddr::new(it, 0))) as Addrs)
+        })
+    }
+}

@@ -1,0 +1,184 @@
+//! The one HTTP client with which a node calls providers and the receivers of webhooks.
+//!
+//! An API key chooses these URLs, and must not reach internal services through them. So the client
+//! connects only to addresses that `addresses.rs` allows, uses no proxy, and follows no redirect. Its
+//! errors have no part of a response but the status.
+
+mod addresses;
+mod error;
+pub mod network;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use error::CallError;
+
+use addresses::{AllowedAddresses, LookUp};
+use error::{DOCUMENT_MAX_BYTES, URL_MAX_BYTES};
+use network::IpNetwork;
+use reqwest::header::{ACCEPT, CONTENT_TYPE, RETRY_AFTER};
+use reqwest::{Client, RequestBuilder, Response, Url, redirect};
+use serde_json::Value;
+use std::error::Error;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+const DOCUMENT_WAIT_MAX: Duration = Duration::from_secs(5);
+const POST_WAIT_MAX: Duration = Duration::from_secs(15);
+
+/// Where a node may call.
+#[derive(Clone, Debug, Default)]
+pub struct OutboundRules {
+    /// The networks that it may reach although they are internal, also without HTTPS.
+    pub allow_networks: Vec<IpNetwork>,
+    /// CAs that it trusts besides those of the operating system, as PEM.
+    pub ca_pem: Option<String>,
+}
+
+/// The client. It is built at its first use, so a node that calls nobody reads no CAs.
+pub struct Outbound {
+    rules: OutboundRules,
+    look_up: LookUp,
+    /// For `http` and for `https`. A resolver does not learn the scheme, so each has its own.
+    clients: [OnceLock<Result<Client, CallError>>; 2],
+}
+
+impl Outbound {
+    pub fn new(rules: OutboundRules) -> Self {
+        Self {
+            rules,
+            look_up: Arc::new(addresses::look_up),
+            clients: Default::default(),
+        }
+    }
+
+    /// Reads a URL, and refuses it if this node may not call it. A name without an address may get one
+    /// later, so it passes.
+    pub async fn check(&self, url: &str) -> Result<Url, CallError> {
+        let url = self.parse(url)?;
+        let allowed = self.allowed(&url);
+        match url.domain() {
+            Some(name) => match allowed.find(name).await {
+                Err(refused @ (CallError::Internal | CallError::NotEncrypted)) => Err(refused),
+                _ => Ok(url),
+            },
+            None => Ok(url),
+        }
+    }
+
+    /// Fetches a JSON document.
+    pub async fn get(&self, url: &str) -> Result<Value, CallError> {
+        let url = self.parse(url)?;
+        let request = self
+            .client(&url)?
+            .get(url)
+            .header(ACCEPT, "application/json, */*;q=0.5");
+        let mut response = send(request, DOCUMENT_WAIT_MAX).await?;
+        let mut body = Vec::new();
+        let failed = |error| failure(&error, DOCUMENT_WAIT_MAX);
+        while let Some(chunk) = response.chunk().await.map_err(failed)? {
+            if body.len() + chunk.len() > DOCUMENT_MAX_BYTES {
+                return Err(CallError::TooLarge);
+            }
+            body.extend_from_slice(&chunk);
+        }
+        let text = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body);
+        serde_json::from_slice(text).map_err(|_| CallError::NotJson)
+    }
+
+    /// Posts JSON. Only the status of the response counts.
+    pub(crate) async fn post(
+        &self,
+        url: &str,
+        headers: &[(&str, String)],
+        json: String,
+    ) -> Result<(), CallError> {
+        let url = self.parse(url)?;
+        let request = self
+            .client(&url)?
+            .post(url)
+            .header(CONTENT_TYPE, "application/json");
+        let request = headers
+            .iter()
+            .fold(request, |it, (name, value)| it.header(*name, value));
+        send(request.body(json), POST_WAIT_MAX).await.map(drop)
+    }
+
+    /// The HTTP library asks no resolver about an IP address in a URL, so this judges that address.
+    fn parse(&self, text: &str) -> Result<Url, CallError> {
+        let url = Url::parse(text).ok().filter(|url| {
+            text.len() <= URL_MAX_BYTES
+                && matches!(url.scheme(), "http" | "https")
+                && url.username().is_empty()
+                && url.password().or(url.fragment()).is_none()
+        });
+        let url = url.ok_or(CallError::Url)?;
+        let host = url.host_str().ok_or(CallError::Url)?;
+        if let Ok(address) = host.trim_matches(['[', ']']).parse() {
+            self.allowed(&url).judge(address)?;
+        }
+        Ok(url)
+    }
+
+    fn allowed(&self, url: &Url) -> AllowedAddresses {
+        AllowedAddresses {
+            listed: self.rules.allow_networks.as_slice().into(),
+            is_encrypted: url.scheme() == "https",
+            look_up: self.look_up.clone(),
+        }
+    }
+
+    fn client(&self, url: &Url) -> Result<&Client, CallError> {
+        let is_encrypted = url.scheme() == "https";
+        let client = self.clients[usize::from(is_encrypted)].get_or_init(|| {
+            let client = Client::builder()
+                .no_proxy()
+                .redirect(redirect::Policy::none())
+                .http1_only()
+                // Shorter than the usual servers keep an idle connection.
+                .pool_idle_timeout(Duration::from_secs(1))
+                .dns_resolver(self.allowed(url))
+                .user_agent(concat!("curfew/", env!("CARGO_PKG_VERSION")));
+            let own = self.rules.ca_pem.as_ref();
+            let own = own.and_then(|pem| curfew_verifier::ca_certificates(pem.as_bytes()));
+            let client = match is_encrypted {
+                true => client.tls_certs_merge(own.unwrap_or_default()),
+                false => client.tls_certs_only([]),
+            };
+            client
+                .build()
+                .map_err(|error| failure(&error, Duration::ZERO))
+        });
+        client.as_ref().map_err(CallError::clone)
+    }
+}
+
+async fn send(request: RequestBuilder, wait: Duration) -> Result<Response, CallError> {
+    let response = request.timeout(wait).send().await;
+    let response = response.map_err(|error| failure(&error, wait))?;
+    let asked = response.headers().get(RETRY_AFTER);
+    let seconds = asked.and_then(|it| it.to_str().ok()?.parse().ok());
+    match (response.status().as_u16(), seconds) {
+        (200..300, _) => Ok(response),
+        (status @ 300..400, _) => Err(CallError::Redirect(status)),
+        (status @ (429 | 503), Some(seconds)) => Err(CallError::RetryAfter { status, seconds }),
+        (status, _) => Err(CallError::Status(status)),
+    }
+}
+
+/// The innermost cause. The outer ones have the URL, which may have a secret of the receiver.
+fn failure(error: &reqwest::Error, wait: Duration) -> CallError {
+    if error.is_timeout() {
+        return CallError::TimedOut(wait.as_secs());
+    }
+    let causes = std::iter::successors(error.source(), |&it| it.source());
+    let Some(cause) = causes.last() else {
+        return CallError::Connection("the request cannot be sent".to_owned());
+    };
+    cause.downcast_ref().cloned().unwrap_or_else(|| {
+        let mut text: String = cause.to_string().chars().take(200).collect();
+        if text.contains("UnknownIssuer") || text.contains("No CA certificates") {
+            text += "; put the CA of that server into outbound.ca_file";
+        }
+        CallError::Connection(text)
+    })
+}

@@ -1,0 +1,79 @@
+//! Session tokens that an application has chosen, such as the session ids of a web framework.
+
+use crate::json::is_jwt;
+use curfew_base::tokens::{API_KEY_PREFIX, hash_of_presented};
+use curfew_core::domain::{SESSION_ID_PREFIX, SESSION_TOKEN_PREFIX, TokenHash};
+
+/// The fewest characters. An id of 20 random characters cannot be guessed.
+pub const OWN_TOKEN_CHARS_MIN: usize = 20;
+/// The most characters.
+pub const OWN_TOKEN_CHARS_MAX: usize = 256;
+
+/// Other credentials and ids begin like this. An application that sends one has mistaken a value.
+const RESERVED: [&str; 3] = [SESSION_TOKEN_PREFIX, API_KEY_PREFIX, SESSION_ID_PREFIX];
+
+/// The error for a text that is no session token at all.
+pub const MALFORMED_TOKEN: &str = "the session token is malformed; it must be cft_ and 43 characters of base64url, or the 20 to 256 visible characters that your application has chosen";
+
+/// Why a text cannot be the token of an application. Contains nothing of the text.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum InvalidOwnToken {
+    #[error(
+        "must have {OWN_TOKEN_CHARS_MIN} to {OWN_TOKEN_CHARS_MAX} visible ASCII characters; draw them at random"
+    )]
+    Characters,
+    #[error("must not begin with {0}, because Curfew makes such values itself; choose another one")]
+    Reserved(&'static str),
+    #[error("must not be a JWT; choose random characters")]
+    Jwt,
+}
+
+/// The hash of a session token that an application has chosen.
+///
+/// # Errors
+/// Which rule the text breaks.
+pub fn hash_of_own(text: &str) -> Result<TokenHash, InvalidOwnToken> {
+    if !(OWN_TOKEN_CHARS_MIN..=OWN_TOKEN_CHARS_MAX).contains(&text.len())
+        || !text.bytes().all(|byte| byte.is_ascii_graphic())
+    {
+        return Err(InvalidOwnToken::Characters);
+    }
+    if let Some(prefix) = RESERVED.into_iter().find(|prefix| text.starts_with(prefix)) {
+        return Err(InvalidOwnToken::Reserved(prefix));
+    }
+    if is_jwt(text) {
+        return Err(InvalidOwnToken::Jwt);
+    }
+    Ok(hash_of_presented(text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_rule_has_its_error() {
+        let of = |text: &str| hash_of_own(text).map(|_| ());
+        let random = "k7Qm2xZp9LwR4tYv8BnC";
+        assert_eq!(of(random), Ok(()));
+        assert_eq!(of(&"x".repeat(256)), Ok(()));
+        assert_eq!(of(&random[1..]), Err(InvalidOwnToken::Characters));
+        assert_eq!(of(&"x".repeat(257)), Err(InvalidOwnToken::Characters));
+        assert_eq!(
+            of("k7Qm2xZp9Lw R4tYv8BnC"),
+            Err(InvalidOwnToken::Characters)
+        );
+        assert_eq!(of("k7Qm2xZp9LwR4tYv8Bnü"), Err(InvalidOwnToken::Characters));
+        for prefix in RESERVED {
+            assert_eq!(
+                of(&format!("{prefix}{random}")),
+                Err(InvalidOwnToken::Reserved(prefix))
+            );
+        }
+        assert_eq!(
+            of("eyJhbGciOiJFUzI1NiJ9.e30.c2ln"),
+            Err(InvalidOwnToken::Jwt)
+        );
+        assert_eq!(of("sess:eyJhbGciOiJFUzI1.x.y"), Ok(()));
+    }
+}

@@ -1,0 +1,159 @@
+//! Judges the claims of a provider's tokens. Pure functions. An error has no text of the token.
+
+use crate::audit::open;
+use crate::error::Problem;
+use curfew_base::tokens::ForeignJwt;
+use curfew_core::domain::{Moment, PROVIDER_LEEWAY_MS, Provider};
+use serde_json::{Map, Value};
+
+const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
+/// How long a logout token without `exp` is valid, milliseconds.
+const LOGOUT_LIFE_MS: u64 = 600_000;
+/// In seconds, this is the year 5138. Okta writes some times in milliseconds.
+const MILLISECONDS_FROM: f64 = 1e11;
+
+pub(super) type Claims = Map<String, Value>;
+
+/// A logout, in the provider's terms. It has a `sub` or a `sid`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct ReportedLogout {
+    pub(super) sub: Option<String>,
+    pub(super) sid: Option<String>,
+    pub(super) at: Moment,
+    /// What has happened, as in "logout at the provider".
+    pub(super) cause: &'static str,
+}
+
+impl ReportedLogout {
+    /// `sub` and `sid` for a log. OpenID Connect allows a `sub` 255 characters; longer ids are cut.
+    pub(super) fn ids(&self) -> String {
+        let ids = [("sub", &self.sub), ("sid", &self.sid)].into_iter();
+        let ids = ids.filter_map(|(name, id)| {
+            let id = open(id.as_ref()?);
+            let mark = if id.chars().count() > 255 { "..." } else { "" };
+            Some(format!("{name} {id:.255}{mark}"))
+        });
+        ids.collect::<Vec<_>>().join(" ")
+    }
+}
+
+/// Reads a token of OpenID Connect Back-Channel Logout.
+pub(super) fn logout(
+    provider: &Provider,
+    jwt: &ForeignJwt,
+    now: Moment,
+) -> Result<ReportedLogout, Problem> {
+    let claims = jwt.claims();
+    if jwt
+        .typ()
+        .is_some_and(|it| it != "logout+jwt" && it != "jwt")
+    {
+        return Err(invalid("typ must be logout+jwt or JWT"));
+    }
+    let at = issued(claims, (&provider.issuer, &provider.client_id), now)?;
+    if claims
+        .get("events")
+        .and_then(|it| it.get(LOGOUT_EVENT))
+        .is_none()
+    {
+        return Err(invalid(&format!("events must have {LOGOUT_EVENT}")));
+    }
+    if claims.get("nonce").is_some_and(|it| !it.is_null()) {
+        return Err(invalid("a logout token must have no nonce"));
+    }
+    if time(claims, "exp")?.is_none() && now.ms_since(at) > LOGOUT_LIFE_MS {
+        return Err(invalid("it has no exp, and is older than 10 minutes"));
+    }
+    let (sub, sid) = (id(claims.get("sub")), id(claims.get("sid")));
+    if sub.is_none() && sid.is_none() {
+        return Err(invalid("it must have sub or sid"));
+    }
+    let cause = "logout";
+    Ok(ReportedLogout {
+        sub,
+        sid,
+        at,
+        cause,
+    })
+}
+
+/// Checks `iss`, `aud` and the times. Returns `iat`.
+pub(super) fn issued(
+    claims: &Claims,
+    (issuer, audience): (&str, &str),
+    now: Moment,
+) -> Result<Moment, Problem> {
+    if claims.get("iss").is_none_or(|it| it != issuer) {
+        return Err(refused(
+            "invalid_issuer",
+            "iss is not the issuer that `curfew providers list` shows",
+        ));
+    }
+    if !is_for(claims, audience) {
+        return Err(refused(
+            "invalid_audience",
+            "aud is not the client id or audience that `curfew providers list` shows",
+        ));
+    }
+    if time(claims, "exp")?.is_some_and(|exp| now.ms_since(exp) > PROVIDER_LEEWAY_MS) {
+        return Err(invalid(
+            "it has expired; compare the clocks of the provider and the cluster",
+        ));
+    }
+    past(claims, "nbf", now)?;
+    past(claims, "iat", now)?.ok_or_else(|| invalid("it must have iat"))
+}
+
+pub(super) fn is_for(claims: &Claims, audience: &str) -> bool {
+    match claims.get("aud") {
+        Some(Value::Array(all)) => all.iter().any(|it| it == audience),
+        one => one.is_some_and(|it| it == audience),
+    }
+}
+
+/// A time that is not ahead. A logout from the future would refuse the user's logins until then.
+pub(super) fn past(claims: &Claims, name: &str, now: Moment) -> Result<Option<Moment>, Problem> {
+    match time(claims, name)? {
+        Some(at) if at.ms_since(now) > PROVIDER_LEEWAY_MS => Err(invalid(&format!(
+            "{name} is more than 60 s ahead; compare the clocks of the provider and the cluster"
+        ))),
+        at => Ok(at),
+    }
+}
+
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "the cast saturates"
+)]
+pub(super) fn time(claims: &Claims, name: &str) -> Result<Option<Moment>, Problem> {
+    let Some(value) = claims.get(name).filter(|it| !it.is_null()) else {
+        return Ok(None);
+    };
+    let number = value.as_f64().filter(|it| *it >= 0.0);
+    let number = number.ok_or_else(|| invalid(&format!("{name} must be a number of seconds")))?;
+    let ms = if number < MILLISECONDS_FROM {
+        number * 1000.0
+    } else {
+        number
+    };
+    Ok(Some(Moment(0).plus_ms(ms as u64)))
+}
+
+/// An id. Some providers write that of a user as a number.
+pub(super) fn id(value: Option<&Value>) -> Option<String> {
+    match value? {
+        Value::String(text) if !text.is_empty() => Some(text.clone()),
+        Value::Number(number) if !number.is_f64() => Some(number.to_string()),
+        _ => None,
+    }
+}
+
+pub(super) fn invalid(why: &str) -> Problem {
+    refused("invalid_request", why)
+}
+
+/// `err` is the error code of RFC 8935.
+pub(super) fn refused(err: &'static str, why: &str) -> Problem {
+    Problem::provider_token(err, format!("the token is refused: {why}"))
+}

@@ -1,0 +1,121 @@
+//! Makes the link for an ID token. The application has checked the signature, so a login does not wait
+//! for the provider's keys. The link has only hashes, never the token.
+
+use super::claims::{id, is_for, time};
+use crate::call::ServiceCall;
+use crate::error::Problem;
+use curfew_base::telemetry::names;
+use curfew_base::tokens::ForeignJwt;
+use curfew_core::domain::{
+    ID_TOKEN_AGE_MAX_MS, Link, Moment, PROVIDER_LEEWAY_MS, Provider, check_user_id,
+};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Where express-openid-connect, mozilla-django-oidc and the guides of Authlib and openid-client keep the ID token.
+const USUAL_FIELDS: [&str; 5] = [
+    "id_token",
+    "oidc_id_token",
+    "token.id_token",
+    "user.id_token",
+    "tokenSet.id_token",
+];
+
+/// A login at a provider.
+pub(crate) struct ProviderLogin {
+    pub(crate) link: Link,
+    /// `sub`, if that is the user id in the application.
+    pub(crate) user_id: Option<String>,
+}
+
+impl ServiceCall<'_> {
+    /// The link for the ID token of a login over HTTP.
+    ///
+    /// # Errors
+    /// When no provider of the caller's application has issued it in the last hour.
+    pub(crate) async fn link_for(self, id_token: &str) -> Result<Link, Problem> {
+        let refuse = |why: &str| Problem::field(format!("id_token {why}"));
+        let jwt = ForeignJwt::decode(id_token).map_err(|error| refuse(&error.to_string()))?;
+        let find = || {
+            let state = self.state();
+            issuer_of(state.providers_of(self.caller.application())?, &jwt).cloned()
+        };
+        if find().is_none() {
+            self.catch_up().await?;
+        }
+        let provider = find().ok_or_else(|| {
+            refuse(&format!(
+                "has the iss and aud of no provider of the application {:?}; compare them with `curfew providers list`, or run `curfew providers add`",
+                self.caller.application()
+            ))
+        })?;
+        let link = login(&provider, &jwt)
+            .ok_or_else(|| refuse("must have sub and iat"))?
+            .link;
+        let now = self.now();
+        if link.issued_at.ms_since(now) > PROVIDER_LEEWAY_MS {
+            return Err(refuse(
+                "has an iat more than 60 s ahead; compare the clocks of the provider and the cluster",
+            ));
+        }
+        if now.ms_since(link.issued_at) > ID_TOKEN_AGE_MAX_MS {
+            return Err(refuse(
+                "is older than an hour, so Curfew may have forgotten its logout; the user must log in again",
+            ));
+        }
+        Ok(link)
+    }
+}
+
+/// The login whose ID token a stored value has.
+pub(crate) fn stored_login(
+    providers: &[Arc<Provider>],
+    (key, value): (&[u8], &[u8]),
+    now: Moment,
+) -> Option<ProviderLogin> {
+    let own: BTreeSet<_> = providers
+        .iter()
+        .flat_map(|it| &it.id_token_fields)
+        .collect();
+    let paths = own
+        .into_iter()
+        .cloned()
+        .chain(USUAL_FIELDS.map(str::to_owned));
+    let text = curfew_values::whole_text_at(key, value, &paths.collect::<Vec<_>>())?;
+    let jwt = ForeignJwt::decode(&text).ok();
+    let Some(mut login) = jwt.and_then(|jwt| login(issuer_of(providers, &jwt)?, &jwt)) else {
+        let application = providers.first()?.application.clone();
+        metrics::counter!(names::ID_TOKENS_UNLINKED_TOTAL, "application" => application)
+            .increment(1);
+        return None;
+    };
+    // A token from the future must not hide its session from a logout.
+    if login.link.issued_at.ms_since(now) > PROVIDER_LEEWAY_MS {
+        login.link.issued_at = Moment(now.unix_seconds() * 1000);
+    }
+    Some(login)
+}
+
+/// Of several audiences, `azp` names the client that has logged in.
+fn issuer_of<'a>(providers: &'a [Arc<Provider>], jwt: &ForeignJwt) -> Option<&'a Arc<Provider>> {
+    let claims = jwt.claims();
+    let has = |name: &str, value: &str| claims.get(name).is_some_and(|it| it == value);
+    let fitting = providers
+        .iter()
+        .filter(|it| has("iss", &it.issuer) && is_for(claims, &it.client_id));
+    fitting.min_by_key(|it| !has("azp", &it.client_id))
+}
+
+fn login(provider: &Provider, jwt: &ForeignJwt) -> Option<ProviderLogin> {
+    let claims = jwt.claims();
+    let (sub, sid) = (id(claims.get("sub"))?, id(claims.get("sid")));
+    Some(ProviderLogin {
+        link: provider.link(&sub, sid.as_deref(), time(claims, "iat").ok()??),
+        user_id: user_id(provider, Some(sub)),
+    })
+}
+
+/// The user id in the application that a `sub` stands for.
+pub(super) fn user_id(provider: &Provider, sub: Option<String>) -> Option<String> {
+    sub.filter(|sub| provider.sub_is_user && check_user_id(sub).is_ok())
+}

@@ -1,0 +1,10 @@
+//! Login providers: links a session to its ID token, and ends it when the provider reports a logout.
+
+mod claims;
+pub mod keys;
+pub(crate) mod link;
+pub mod receive;
+mod signals;
+#[cfg(test)]
+mod tests;
+mod unfinished;

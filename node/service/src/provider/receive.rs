@@ -1,0 +1,325 @@
+//! Receives the tokens that a provider pushes, and ends the sessions.
+//!
+//! Most providers send a logout once, and wait for seconds. So the work runs in a task that outlasts
+//! the request and an election. Anybody can send a token: one without the provider's signature causes
+//! no log entry, unless it is the very first. Nor does a replay.
+
+use super::claims::{self, ReportedLogout, invalid, refused};
+use super::unfinished::UnfinishedLogouts;
+use super::{link, signals};
+use crate::actors::Audited;
+use crate::error::{Kind, Problem, problems};
+use crate::node::Service;
+use crate::provider_keys::{KeySource, Signature, SignatureCheck, TokenKind};
+use crate::write::AppliedWrite;
+use curfew_base::clock::wait::{self, Deadline};
+use curfew_base::dice;
+use curfew_base::telemetry::names;
+use curfew_base::tokens::ForeignJwt;
+use curfew_consensus::propose::NotDone;
+use curfew_core::command::{Command, NoteProvider, Refusal};
+use curfew_core::domain::{
+    Attempts, AuditRecord, ID_TOKEN_AGE_MAX_MS, Moment, PROVIDER_LEEWAY_MS, ProviderLogout,
+    UnlinkedSessions,
+};
+use curfew_state::AddedProvider;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+const LOG_TARGET: &str = "curfew_api::service::provider::receive";
+
+const TOKEN_MAX_BYTES: usize = 16 * 1024;
+/// For how long a node keeps a token while it cannot fetch the keys.
+const KEYS_WAIT_MAX: Duration = Duration::from_secs(600);
+/// For how long a node tries to commit a logout.
+const TRY_FOR: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The least time between two notes of a node about one provider, and between two log lines.
+const NOTE_INTERVAL_MS: u64 = 10_000;
+/// A note that says the same as the last one is written this often.
+const SAME_NOTE_INTERVAL_MS: u64 = 600_000;
+
+/// A token as it has arrived.
+pub struct PushedToken {
+    pub provider: String,
+    pub kind: TokenKind,
+    pub text: String,
+    /// The call, for the audit log.
+    pub call: AuditRecord,
+}
+
+/// Sends the response, once.
+struct Reply(Option<oneshot::Sender<Result<(), Problem>>>);
+
+impl Reply {
+    fn send(&mut self, result: Result<(), Problem>) {
+        if let Some(sender) = self.0.take() {
+            // The provider may have gone.
+            let _ = sender.send(result);
+        }
+    }
+}
+
+impl Service {
+    /// Ends the sessions that a token names. Returns after the commit.
+    ///
+    /// # Errors
+    /// When the token is refused, or the logout is not committed in time.
+    pub async fn receive(self: &Arc<Self>, token: PushedToken) -> Result<(), Problem> {
+        let (service, (sender, receiver)) = (self.clone(), oneshot::channel());
+        tokio::task::spawn_local(async move {
+            let mut reply = Reply(Some(sender));
+            match service.find_provider(&token.provider).await {
+                Ok(added) => {
+                    let result = service.act_on(&added, token, &mut reply).await;
+                    service.report(&added, &result);
+                    let error = result.as_ref().err().map(|it| it.detail().to_owned());
+                    reply.send(result.map(drop));
+                    // An operator who sets a provider up sees why its first token has failed, signed or not.
+                    if error.is_some() && added.attempts == Attempts::default() {
+                        service.note_provider(&added, error).await;
+                    }
+                }
+                Err(problem) => reply.send(Err(problem)),
+            }
+        });
+        receiver.await.map_err(|_| NotDone::Draining)?
+    }
+
+    async fn find_provider(&self, name: &str) -> Result<Arc<AddedProvider>, Problem> {
+        let find = || self.cluster.view().read().provider(name).cloned();
+        if find().is_none() {
+            self.catch_up_for_unknown().await?;
+        }
+        find().ok_or_else(|| problems::refused(Refusal::UnknownProvider(())))
+    }
+
+    /// Returns the label `result` of the metric.
+    async fn act_on(
+        &self,
+        added: &AddedProvider,
+        token: PushedToken,
+        reply: &mut Reply,
+    ) -> Result<&'static str, Problem> {
+        let (provider, now) = (&*added.provider, self.cluster.now());
+        let source = KeySource::new(provider, token.kind).ok_or_else(|| {
+            invalid("this provider has no stream of signals; add it with --signals-audience")
+        })?;
+        if token.text.len() > TOKEN_MAX_BYTES {
+            return Err(invalid(&format!(
+                "it has more than {TOKEN_MAX_BYTES} bytes"
+            )));
+        }
+        let jwt = ForeignJwt::decode(&token.text).map_err(|it| invalid(&format!("it {it}")))?;
+        (jwt.must_be_verifiable()).map_err(|it| refused("invalid_key", &format!("it {it}")))?;
+        let read = match provider
+            .signals
+            .as_ref()
+            .filter(|_| token.kind == TokenKind::Signal)
+        {
+            Some(stream) => signals::logouts(provider, stream, &jwt, now),
+            None => claims::logout(provider, &jwt, now).map(|it| vec![it]),
+        };
+        // Each user has a signed ID token. It must not make the provider look broken.
+        let (has_events, jwt) = (jwt.claims().contains_key("events"), jwt.without_claims());
+        let mut check = SignatureCheck::new(&jwt, self.clock.boot());
+        let waiting_place = || self.provider_keys.waiting_place(&source, token.text.len());
+        let logouts = match read {
+            Ok(logouts) => logouts,
+            Err(problem) => {
+                reply.send(Err(problem.clone()));
+                if has_events
+                    && let Some(_place) = waiting_place()
+                    && self.check_signature(&source, &mut check).await == Signature::Valid
+                {
+                    self.note_provider(added, Some(problem.detail().to_owned()))
+                        .await;
+                }
+                return Err(problem);
+            }
+        };
+        let mut unfinished = UnfinishedLogouts::new(self, &provider.name, &logouts);
+        if check.judge(&self.provider_keys.key_set(&source)) != Signature::Valid {
+            let _place = waiting_place().ok_or(NotDone::Overloaded("provider_tokens_max"))?;
+            if let Err(problem) = self.must_be_signed(added, &source, check, reply).await {
+                if problem.kind() != Kind::ProviderKeysMissing {
+                    unfinished.forget();
+                }
+                return Err(problem);
+            }
+        }
+        unfinished.is_verified = true;
+        if logouts.is_empty() {
+            reply.send(Ok(()));
+            self.note_provider(added, None).await;
+            return Ok("ignored");
+        }
+        let place = self.provider_limits.proven.try_acquire();
+        let _place = place.map_err(|_| NotDone::Overloaded("provider_tokens_max"))?;
+        let mut result = "repeated";
+        for reported in &logouts {
+            let logout = logout(added, reported, now);
+            let is_new = !self.cluster.view().read().has_logout(&logout);
+            if is_new {
+                self.commit(Command::LogOut(logout.clone())).await?;
+                self.audit_logout(added, reported, logout.reason, &token.call);
+                result = "accepted";
+            }
+        }
+        unfinished.forget();
+        while self.cluster.view().read().has_unfinished_logouts() {
+            self.commit(Command::ContinueLogout(())).await?;
+        }
+        Ok(result)
+    }
+
+    /// Responds at once if the keys cannot be fetched now, but goes on: the provider may have a new key.
+    async fn must_be_signed(
+        &self,
+        added: &AddedProvider,
+        source: &KeySource,
+        mut check: SignatureCheck<'_>,
+        reply: &mut Reply,
+    ) -> Result<(), Problem> {
+        let deadline = Deadline::after(KEYS_WAIT_MAX);
+        loop {
+            let signature = self.check_signature(source, &mut check).await;
+            let problem = match signature {
+                Signature::Valid => return Ok(()),
+                Signature::Invalid => {
+                    refused("invalid_key", "no key of the provider has signed it")
+                }
+                Signature::Doubtful => refused(
+                    "invalid_key",
+                    "no known key has signed it. The node fetches the keys within 10 s; if one fits then, it ends the sessions",
+                ),
+                Signature::Unknown => Problem::new(
+                    Kind::ProviderKeysMissing,
+                    "this node cannot fetch the keys of the provider, and keeps a token for 10 minutes; `curfew providers list` has the cause",
+                ),
+            };
+            reply.send(Err(problem.clone()));
+            self.note_failed_fetch(source, added).await;
+            if signature == Signature::Invalid || deadline.has_passed() {
+                return Err(problem);
+            }
+            wait::sleep(self.next_fetch_in(source) + RETRY_PAUSE).await;
+        }
+    }
+
+    /// The commands are idempotent, so each try has its own id.
+    async fn commit(&self, command: Command) -> Result<(), Problem> {
+        let deadline = Deadline::after(TRY_FOR);
+        loop {
+            match self
+                .cluster
+                .propose(dice::command_id(), command.clone())
+                .await
+            {
+                Ok(done) => {
+                    let ended = AppliedWrite::from_done(done)?.count.unwrap_or(0);
+                    metrics::counter!(names::SESSIONS_REVOKED_TOTAL).increment(ended);
+                    return Ok(());
+                }
+                // An earlier try may still reach the log.
+                Err(error) if deadline.has_passed() => {
+                    let detail = format!("the logout may not be stored: {error}. Send it again");
+                    return Err(Problem::new(Kind::LogoutUnconfirmed, detail));
+                }
+                Err(_) => wait::sleep(RETRY_PAUSE).await,
+            }
+        }
+    }
+
+    fn audit_logout(
+        &self,
+        added: &AddedProvider,
+        reported: &ReportedLogout,
+        reason: String,
+        call: &AuditRecord,
+    ) {
+        let record = AuditRecord {
+            at: self.cluster.now(),
+            key_name: format!("provider {}", added.provider.name),
+            target: Some(reported.ids()),
+            reason: Some(reason),
+            ..call.clone()
+        };
+        self.actors.audit(Audited::Revocation, record);
+    }
+
+    fn report(&self, added: &AddedProvider, result: &Result<&'static str, Problem>) {
+        let provider = &added.provider.name;
+        let label = match result {
+            Ok(label) => label,
+            Err(problem) if problem.kind().status() < 500 => "refused",
+            Err(_) => "failed",
+        };
+        metrics::counter!(names::PROVIDER_TOKENS_TOTAL, "provider" => provider.clone(), "result" => label).increment(1);
+        if let Err(problem) = result
+            && self.may_tell(added, false)
+        {
+            tracing::warn!(
+                target: LOG_TARGET,
+                provider,
+                error = problem.detail(),
+                "a token for a provider has ended no session"
+            );
+        }
+    }
+
+    /// What the list shows of a provider now; `None` if it was removed.
+    fn present_attempts(&self, added: &AddedProvider) -> Option<Attempts> {
+        let state = self.cluster.view().read();
+        Some(state.provider(&added.provider.name)?.attempts.clone())
+    }
+
+    /// Shows a success or a failure in the list of providers, on all nodes.
+    pub(super) async fn note_provider(&self, added: &AddedProvider, error: Option<String>) {
+        let Some(attempts) = self.present_attempts(added) else {
+            return;
+        };
+        let same_at = match (&error, &attempts.failed) {
+            (None, _) if !attempts.is_failing => attempts.succeeded_at,
+            (Some(new), Some((at, old))) if attempts.is_failing && new == old => Some(*at),
+            _ => None,
+        };
+        let is_known =
+            same_at.is_some_and(|at| self.cluster.now().ms_since(at) < SAME_NOTE_INTERVAL_MS);
+        if !is_known && self.may_tell(added, true) {
+            let provider = added.index;
+            let note = Command::NoteProvider(NoteProvider { provider, error });
+            if let Err(error) = self.cluster.propose(dice::command_id(), note).await {
+                tracing::debug!(target: LOG_TARGET, %error, "the status of a provider was not recorded");
+            }
+        }
+    }
+
+    fn may_tell(&self, added: &AddedProvider, is_note: bool) -> bool {
+        let (now, told) = (self.clock.boot(), self.provider_limits.told.lock());
+        let mut told = told.unwrap_or_else(PoisonError::into_inner);
+        told.retain(|_, at| now.ms_since(*at) < NOTE_INTERVAL_MS);
+        let is_first = !told.contains_key(&(added.index, is_note));
+        told.entry((added.index, is_note)).or_insert(now);
+        is_first
+    }
+}
+
+fn logout(added: &AddedProvider, reported: &ReportedLogout, now: Moment) -> ProviderLogout {
+    let provider = &added.provider;
+    // The cluster may have forgotten a token of this age, so a replay must reach no later session.
+    let is_old = now.ms_since(reported.at) > ID_TOKEN_AGE_MAX_MS;
+    let leeway_ms = if is_old { 0 } else { PROVIDER_LEEWAY_MS };
+    ProviderLogout {
+        provider: added.index,
+        subjects: provider.logged_out(reported.sub.as_deref(), reported.sid.as_deref()),
+        issued_at: reported.at,
+        unlinked: link::user_id(provider, reported.sub.clone()).map(|user_id| UnlinkedSessions {
+            application: provider.application.clone(),
+            user_id,
+            started_by: reported.at.plus_ms(leeway_ms),
+        }),
+        reason: format!("{} at the provider {}", reported.cause, provider.name),
+    }
+}

@@ -1,0 +1,97 @@
+//! Logs the logouts that a node gives up, so that an operator can end their sessions.
+
+use super::claims::ReportedLogout;
+use crate::node::Service;
+use crate::provider_keys::lock;
+use curfew_base::clock::wait;
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::sync::RwLockReadGuard;
+
+const LOG_TARGET: &str = "curfew_api::service::provider::unfinished";
+
+/// Anybody can send a token whose signature the node cannot check, so the log names only this many
+/// of one provider in a minute.
+const UNVERIFIED_MAX: u32 = 100;
+const STOP_WAIT_MAX: Duration = Duration::from_secs(5);
+
+impl Service {
+    /// Waits until the stopped workers have dropped their tasks, and so have logged the logouts.
+    /// actix-server reports the stop of a worker before that.
+    pub async fn wait_for_unfinished_logouts(&self) {
+        let dropped = wait::timeout(STOP_WAIT_MAX, self.provider_limits.unfinished.write());
+        if dropped.await.is_err() {
+            tracing::warn!(target: LOG_TARGET, "this node may give up logouts that it does not name");
+        }
+    }
+}
+
+/// Logouts that the log names if their task ends before they are done, also when the node stops.
+pub(super) struct UnfinishedLogouts<'a> {
+    service: &'a Service,
+    provider: &'a str,
+    logouts: &'a [ReportedLogout],
+    /// Whether a key of the provider has signed them.
+    pub(super) is_verified: bool,
+    _delays_stop: Option<RwLockReadGuard<'a, ()>>,
+}
+
+impl<'a> UnfinishedLogouts<'a> {
+    pub(super) fn new(
+        service: &'a Service,
+        provider: &'a str,
+        logouts: &'a [ReportedLogout],
+    ) -> Self {
+        Self {
+            service,
+            provider,
+            logouts,
+            is_verified: false,
+            _delays_stop: service.provider_limits.unfinished.try_read().ok(),
+        }
+    }
+
+    pub(super) fn forget(&mut self) {
+        self.logouts = &[];
+    }
+
+    /// Counts an unverified logout, and returns how many came before it in this minute.
+    fn count_unverified(&self) -> u32 {
+        let minute = self.service.clock.boot().0 / 60_000_000;
+        let mut counted = lock(&self.service.provider_limits.given_up);
+        if counted.0 < minute {
+            *counted = (minute, BTreeMap::new());
+        }
+        let count = counted.1.entry(self.provider.to_owned()).or_default();
+        std::mem::replace(count, count.saturating_add(1))
+    }
+}
+
+impl Drop for UnfinishedLogouts<'_> {
+    fn drop(&mut self) {
+        let (provider, is_verified) = (self.provider, self.is_verified);
+        for logout in self.logouts {
+            let before = if is_verified {
+                0
+            } else {
+                self.count_unverified()
+            };
+            match before.cmp(&UNVERIFIED_MAX) {
+                Ordering::Less => tracing::warn!(
+                    target: LOG_TARGET,
+                    provider,
+                    login = logout.ids(),
+                    is_verified,
+                    "this node gives up a logout, so its sessions may be active"
+                ),
+                Ordering::Equal => tracing::warn!(
+                    target: LOG_TARGET,
+                    provider,
+                    "this node gives up more unverified logouts, and names no others in this minute"
+                ),
+                Ordering::Greater => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! The public keys of providers: where they are published, and what a node knows of them.
+
+use crate::outbound::{CallError, Outbound};
+use curfew_base::clock::BootTime;
+use curfew_base::tokens::{ForeignJwt, ForeignKeys};
+use curfew_core::domain::Provider;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The bytes of all tokens that wait for keys. Each key set has an equal share, so forged tokens for
+/// one provider take no place from another.
+const WAITING_MAX_BYTES: usize = 32 << 20;
+/// The share of a key set among very many.
+const SHARE_MIN_BYTES: usize = 128 << 10;
+/// What a token that waits for keys costs at least.
+const TOKEN_MIN_BYTES: usize = 2 << 10;
+
+/// The two kinds of tokens that a provider pushes.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum TokenKind {
+    Logout,
+    Signal,
+}
+
+/// Whose keys they are.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct KeySource {
+    pub kind: TokenKind,
+    pub issuer: String,
+}
+
+/// What an issuer publishes.
+pub struct Published {
+    /// The issuer as its tokens have it. It may differ from the one asked for by a last slash.
+    pub issuer: String,
+    pub announces_logout: bool,
+    pub keys: ForeignKeys,
+}
+
+impl KeySource {
+    pub fn new(provider: &Provider, kind: TokenKind) -> Option<Self> {
+        let issuer = match kind {
+            TokenKind::Logout => provider.issuer.clone(),
+            TokenKind::Signal => provider.signals.as_ref()?.issuer.clone(),
+        };
+        Some(Self { kind, issuer })
+    }
+
+    /// Fetches the metadata, then the keys.
+    ///
+    /// # Errors
+    /// A sentence for the operator.
+    pub async fn fetch(&self, outbound: &Outbound) -> Result<Published, String> {
+        let base = self.issuer.trim_end_matches('/');
+        let (url, metadata) = self.metadata(outbound, base).await;
+        let metadata = metadata.map_err(|error| format!("{url} cannot be read: {error}"))?;
+        let issuer = metadata["issuer"]
+            .as_str()
+            .filter(|it| it.trim_end_matches('/') == base);
+        let issuer = issuer
+            .ok_or_else(|| format!("{url} names another issuer; use the one that it names"))?;
+        let keys_url = metadata["jwks_uri"].as_str();
+        let keys_url = keys_url.ok_or_else(|| format!("{url} has no jwks_uri"))?;
+        let set = outbound.get(keys_url).await;
+        let set = set.map_err(|error| format!("the jwks_uri in {url} cannot be read: {error}"))?;
+        Ok(Published {
+            issuer: issuer.to_owned(),
+            announces_logout: metadata["backchannel_logout_supported"] == true,
+            keys: ForeignKeys::read(&set)
+                .map_err(|error| format!("the key set of {base} {error}"))?,
+        })
+    }
+
+    /// Shared Signals put the well-known name before the path of the issuer. Some transmitters append it.
+    async fn metadata(
+        &self,
+        outbound: &Outbound,
+        base: &str,
+    ) -> (String, Result<Value, CallError>) {
+        let name = match self.kind {
+            TokenKind::Logout => "/.well-known/openid-configuration",
+            TokenKind::Signal => "/.well-known/ssf-configuration",
+        };
+        if self.kind == TokenKind::Signal
+            && let Some((at, _)) = base.match_indices('/').nth(2)
+        {
+            let url = format!("{}{name}{}", &base[..at], &base[at..]);
+            if let Ok(metadata) = outbound.get(&url).await {
+                return (url, Ok(metadata));
+            }
+        }
+        let url = format!("{base}{name}");
+        let metadata = outbound.get(&url).await;
+        (url, metadata)
+    }
+}
+
+/// The keys of all issuers.
+#[derive(Default)]
+pub struct ProviderKeys(pub(crate) Mutex<BTreeMap<KeySource, Arc<KeySet>>>);
+
+impl ProviderKeys {
+    pub(crate) fn key_set(&self, source: &KeySource) -> Arc<KeySet> {
+        lock(&self.0).entry(source.clone()).or_default().clone()
+    }
+
+    /// Lets a token of this size wait for keys; `None` if too many wait for these keys.
+    pub(crate) fn waiting_place(&self, source: &KeySource, bytes: usize) -> Option<WaitingPlace> {
+        let (set, bytes) = (self.key_set(source), bytes.max(TOKEN_MIN_BYTES));
+        let share = (WAITING_MAX_BYTES / lock(&self.0).len().max(1)).max(SHARE_MIN_BYTES);
+        let before = set.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
+        Some(WaitingPlace { set, bytes }).filter(|_| before + bytes <= share)
+    }
+}
+
+/// Counts a token as waiting until it is dropped.
+pub(crate) struct WaitingPlace {
+    set: Arc<KeySet>,
+    bytes: usize,
+}
+
+impl Drop for WaitingPlace {
+    fn drop(&mut self) {
+        (self.set.waiting_bytes).fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct KeySet {
+    pub(crate) known: Mutex<KnownKeys>,
+    /// One fetch runs at a time.
+    pub(crate) turn: tokio::sync::Mutex<()>,
+    waiting_bytes: AtomicUsize,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct KnownKeys {
+    /// The keys, and when their fetch began.
+    pub(crate) keys: Option<(Arc<ForeignKeys>, BootTime)>,
+    pub(crate) tried_at: Option<BootTime>,
+    /// When a token last caused a fetch.
+    pub(crate) asked_at: Option<BootTime>,
+    /// Why the last fetch failed.
+    pub(crate) error: Option<String>,
+}
+
+/// Whether a provider has signed a token.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Signature {
+    Valid,
+    /// Not by keys that were fetched after the token came.
+    Invalid,
+    /// Not by the keys of this node, which may be outdated.
+    Doubtful,
+    /// This node cannot fetch the keys.
+    Unknown,
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A token that may wait for keys. Its signature is checked once for each successful fetch.
+pub(crate) struct SignatureCheck<'a> {
+    jwt: &'a ForeignJwt,
+    arrived: BootTime,
+    /// When the last keys that did not fit were fetched.
+    refused_by: Option<BootTime>,
+}
+
+impl<'a> SignatureCheck<'a> {
+    pub(crate) fn new(jwt: &'a ForeignJwt, arrived: BootTime) -> Self {
+        Self {
+            jwt,
+            arrived,
+            refused_by: None,
+        }
+    }
+
+    pub(crate) fn judge(&mut self, set: &KeySet) -> Signature {
+        let known = lock(&set.known).clone();
+        let Some((keys, fetched)) = known.keys else {
+            return Signature::Unknown;
+        };
+        if self.refused_by != Some(fetched) && keys.have_signed(self.jwt) {
+            return Signature::Valid;
+        }
+        self.refused_by = Some(fetched);
+        match known.error {
+            _ if fetched > self.arrived => Signature::Invalid,
+            None => Signature::Doubtful,
+            Some(_) => Signature::Unknown,
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! A session for the tests of this crate and of `curfew-http`.
+
+use curfew_core::domain::{Factor, Moment, Session, SessionId, TokenHash};
+
+/// Started at 1 s, with a lifetime of one hour and an idle timeout of ten
+/// minutes.
+pub(crate) fn session() -> Session {
+    Session {
+        id: SessionId([1; 16]),
+        rev: 7,
+        user_id: Some("user-123".to_owned()),
+        token: TokenHash([2; 32]),
+        client_id: "root".to_owned(),
+        started_at: Moment(1_000),
+        last_seen_at: Moment(2_000),
+        expires_at: Moment(3_601_000),
+        idle_timeout_ms: Some(600_000),
+        attributes: r#"{"ip_address":"203.0.113.9"}"#.to_owned(),
+        claims: r#"{"role":"admin"}"#.to_owned(),
+        factors: vec![Factor {
+            method: "pwd".to_owned(),
+            at: Moment(500),
+        }],
+        audience: vec!["billing".to_owned()],
+        version: 1,
+        ended: None,
+        own_key: None,
+        changed_at: 0,
+        actor: None,
+    }
+}

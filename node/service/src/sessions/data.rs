@@ -1,0 +1,78 @@
+//! The data beside a session, by the id of the session.
+
+use super::change::must_be_changeable;
+use super::versions::Expected;
+use crate::call::ServiceCall;
+use crate::error::{Kind, Problem};
+use crate::scope::ApiScope;
+use crate::write::AppliedWrite;
+use curfew_core::command::{Command, Outcome, PutData, Refusal};
+use curfew_core::domain::{Blob, Moment, SessionId, SessionStatus};
+use curfew_state::{SessionData, State};
+
+impl ServiceCall<'_> {
+    /// The data beside an active session.
+    ///
+    /// # Errors
+    /// [`Kind::UnknownSession`] or [`Kind::NoData`].
+    pub fn data(self, state: &State, id: SessionId, now: Moment) -> Result<SessionData, Problem> {
+        let found = self.session(state, id, now)?;
+        if found.status != SessionStatus::Active {
+            let detail = "the session has ended, and its data was deleted";
+            return Err(Problem::new(Kind::NoData, detail));
+        }
+        state
+            .data(found.session.rev)
+            .ok_or_else(|| Problem::new(Kind::NoData, "no data is stored beside the session"))
+    }
+
+    /// Replaces the data. The count of the result is its new version.
+    ///
+    /// # Errors
+    /// When the session has ended, or its data has another version than the caller expects.
+    pub async fn store_data(
+        self,
+        id: SessionId,
+        expected: &Expected,
+        data: &[u8],
+    ) -> Result<AppliedWrite, Problem> {
+        self.caller.need(ApiScope::SessionsWrite)?;
+        let now = self.now();
+        let found = self.own_by_id(&self.state(), id, now)?;
+        must_be_changeable(&found.status, id)?;
+        // A revocation of the user in the value would miss this session.
+        if found.session.own_key.is_some() && self.service.has_other_user(&found.session, data)? {
+            let detail = "the data names another user than the session has; nothing was done. \
+                          Store a new login under its key, through the redis listener";
+            return Err(Problem::new(Kind::Conflict, detail));
+        }
+        let version = expected.is_given().then(|| {
+            let data = self.state().data(found.session.rev);
+            data.map_or(0, |data| data.version)
+        });
+        if let Some(version) = version.filter(|version| !expected.allows(*version)) {
+            return Err(mismatch(expected, version));
+        }
+        let put = PutData {
+            session_id: id,
+            expected_version: version,
+            data: Blob(data.into()),
+        };
+        let done = self.propose(Command::PutData(put), None).await?;
+        if let Outcome::Refused(Refusal::VersionConflict(version)) = done.outcome {
+            return Err(mismatch(expected, version).for_good());
+        }
+        AppliedWrite::from_done(done)
+    }
+}
+
+/// The error when the data has another version than the caller expects. Without data, that is 0.
+fn mismatch(expected: &Expected, version: u64) -> Problem {
+    if version == 0 {
+        let detail =
+            "no data is stored beside the session; send If-None-Match: * to store the first";
+        Problem::new(Kind::VersionMismatch, detail)
+    } else {
+        expected.mismatch("data", version)
+    }
+}

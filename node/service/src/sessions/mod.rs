@@ -1,0 +1,11 @@
+//! Starts, authenticates, changes and ends sessions.
+
+pub mod acting;
+pub mod authenticate;
+pub mod change;
+mod data;
+pub mod end;
+pub mod fields;
+pub mod search;
+pub mod start;
+pub mod versions;

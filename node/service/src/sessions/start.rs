@@ -1,0 +1,292 @@
+//! Starts a session.
+
+use super::acting::NewActor;
+use super::end::RevokeTarget;
+use super::fields::above_cap;
+use crate::actors::Audited;
+use crate::call::ServiceCall;
+use crate::caller::Caller;
+use crate::error::{Kind, Problem, problems};
+use crate::find::FoundSession;
+use crate::jwt;
+use crate::node::Service;
+use crate::scope::ApiScope;
+use crate::write::AppliedWrite;
+use curfew_base::dice;
+use curfew_base::tokens::{Mint, Minted, SessionToken};
+use curfew_core::codec::APPLICATIONS_LEVEL;
+use curfew_core::command::{Command, EarlierLogin, Outcome, Refusal, Start, StartActor};
+use curfew_core::domain::{Blob, Factor, Moment, Policy, Session, SessionStatus, TokenHash};
+use std::borrow::Cow;
+use std::sync::Arc;
+
+/// The largest start index that a JWT can carry exactly; no log reaches it. Used to check whether
+/// the JWTs of a session fit, before the session has an index.
+pub(crate) const REV_MAX: u64 = (1 << 53) - 1;
+
+/// A session to start. Each member is within its bounds.
+pub struct NewSession {
+    /// `None`: the visitor has not logged in.
+    pub user_id: Option<String>,
+    /// The token that the application has chosen; `None`: Curfew makes one.
+    pub own_token: Option<TokenHash>,
+    /// The token of the visitor who logs in.
+    pub visitor: Option<TokenHash>,
+    /// The token of the session that this login replaces.
+    pub earlier: Option<TokenHash>,
+    /// The ID token of the login at a provider.
+    pub id_token: Option<String>,
+    /// The data beside the session.
+    pub data: Option<Blob>,
+    /// `None`: the policy's default when the session starts.
+    pub ttl_ms: Option<u64>,
+    /// `None`: the policy's default when the session starts.
+    pub idle_timeout_ms: Option<u64>,
+    pub attributes: String,
+    pub claims: String,
+    pub factors: Vec<Factor>,
+    /// `None`: that of the caller's application, or else the cluster's default.
+    pub audience: Option<Vec<String>>,
+}
+
+impl ServiceCall<'_> {
+    /// Starts a session. The result shows its token, unless the application has chosen one.
+    ///
+    /// # Errors
+    /// When the session is not allowed, the write was not done, or its outcome is unknown.
+    pub async fn start(
+        self,
+        mut new: NewSession,
+        actor: Option<NewActor>,
+        rules: &StartRules,
+    ) -> Result<AppliedWrite, Problem> {
+        self.caller.need(ApiScope::SessionsWrite)?;
+        if let Some(earlier) = &new.earlier {
+            self.may_replace()?;
+            let target = RevokeTarget::Token(*earlier).shown(&self.state());
+            self.audit.begin(Audited::Revocation, self.caller);
+            self.audit
+                .selects(Some(target), Some("replaced by a login"));
+        }
+        new.audience = self.audience(new.audience)?;
+        let actor = match actor.zip(new.user_id.as_deref()) {
+            Some((actor, user_id)) => Some(self.find_actor(actor, user_id).await?),
+            None => None,
+        };
+        let link = match &new.id_token {
+            Some(id_token) => Some(self.link_for(id_token).await?),
+            None => None,
+        };
+        let made = new.own_token.is_none().then(dice::token_bytes);
+        let start = Start {
+            actor: actor.as_ref().map(|actor| StartActor {
+                session_id: actor.session_id,
+                reason: actor.reason.clone(),
+            }),
+            link,
+            ..start(new, made, rules, self.caller)
+        };
+        let draft = Session {
+            actor,
+            ..draft(&start, rules)
+        };
+        must_hold_data(&draft, &rules.policy)?;
+        must_fit(self.service, &draft, rules)?;
+        let done = self.propose(Command::Start(start), made.as_ref()).await?;
+        match done.outcome {
+            Outcome::Refused(Refusal::AboveCap(cap_ms)) => {
+                return Err(above_cap("a lifetime in seconds", cap_ms).for_good());
+            }
+            Outcome::Refused(Refusal::Taken(())) if made.is_none() => return Err(token_taken()),
+            _ => {}
+        }
+        let written = AppliedWrite::from_done(done)?.showing(made);
+        let session = written.session()?.session.clone();
+        let (status, now) = (at_present(self.service, &session), session.started_at);
+        Ok(written.with_session(FoundSession { session, status }, now))
+    }
+
+    /// During an upgrade, all nodes refuse `replaces_token` with 400, as those of an earlier release do.
+    fn may_replace(self) -> Result<(), Problem> {
+        self.caller.need(ApiScope::SessionsRevoke)?;
+        if self.state().has_level(APPLICATIONS_LEVEL) {
+            return Ok(());
+        }
+        Err(Problem::field(
+            "replaces_token: a member runs an earlier release; leave the member out, and revoke that session afterwards",
+        ))
+    }
+
+    /// The audience of a new session. With that of another application, the caller could log in there
+    /// as any user.
+    fn audience(self, asked: Option<Vec<String>>) -> Result<Option<Vec<String>>, Problem> {
+        let Some(name) = self.caller.added_application() else {
+            return Ok(asked);
+        };
+        let own = self.state().application(name).map(|it| it.audience.clone());
+        let own = own.ok_or_else(|| problems::refused(Refusal::UnknownApplication(())))?;
+        if asked.iter().flatten().any(|audience| *audience != own) {
+            return Err(Problem::field(format!(
+                "audience: the sessions of this application have the audience {own:?}, and no other; leave the member out"
+            )));
+        }
+        Ok(Some(vec![own]))
+    }
+
+    /// Issues the JWT of a new session. A session without a user gets no JWT.
+    ///
+    /// Every user gets one, even if the session has ended in the meantime, perhaps because its user
+    /// started another one. That JWT is already revoked. Its lifetime counts from the start of the
+    /// session, so it cannot outlive the record of the revocation, whether this node has seen the
+    /// revocation or not.
+    pub fn first_jwt(self, written: &AppliedWrite) -> Result<Option<Minted>, Problem> {
+        let FoundSession { session, status } = written.session()?;
+        let is_active = matches!(status, SessionStatus::Active);
+        if session.user_id.is_none() || (written.is_repeated && !is_active) {
+            return Ok(None);
+        }
+        // The session gets an actor when it is used, not before: most sessions are not used again for
+        // minutes.
+        let minted = self.service.actors.jwt_apart(session, None, written.now);
+        minted
+            .map(Some)
+            .map_err(|cause| problems::after_done("the session was started", cause))
+    }
+}
+
+/// The error when the application has chosen the token of another active session.
+fn token_taken() -> Problem {
+    Problem::new(
+        Kind::TokenTaken,
+        "another active session has this session_token; nothing was done. Choose another one, or end that session first",
+    )
+}
+
+/// The current status of the session. If the start had to be proposed again, the session may have
+/// ended since the first try.
+fn at_present(service: &Service, session: &Session) -> SessionStatus {
+    let now = service.cluster.now();
+    let state = service.cluster.view().read();
+    if state.has_record(session) {
+        return state.session_status(session, now);
+    }
+    let present = state.session_by_rev(session.rev);
+    state.session_status(present.as_deref().unwrap_or(session), now)
+}
+
+/// What a new session takes from the cluster.
+pub struct StartRules {
+    pub policy: Arc<Policy>,
+    issuer: String,
+    default_audience: String,
+    pub now: Moment,
+}
+
+impl StartRules {
+    pub fn current(service: &Service) -> Result<Self, Problem> {
+        let now = service.cluster.now();
+        let state = service.cluster.view().read();
+        let cluster = state.cluster().ok_or_else(problems::not_formed)?;
+        Ok(Self {
+            policy: state.policy().clone(),
+            issuer: state.issuer().unwrap_or_default().to_owned(),
+            default_audience: cluster.default_audience.clone(),
+            now,
+        })
+    }
+}
+
+/// `made` are the bytes of the session token, unless the application has chosen one.
+fn start(new: NewSession, made: Option<[u8; 32]>, rules: &StartRules, caller: &Caller) -> Start {
+    let made = made.map(|bytes| SessionToken::from_bytes(bytes).hash());
+    let own_token = made.is_none();
+    Start {
+        session_id: dice::session_id(),
+        token: made
+            .or(new.own_token)
+            .expect("Curfew makes a token, or the application has chosen one"),
+        user_id: new.user_id,
+        client_id: caller.application().to_owned(),
+        ttl_ms: new.ttl_ms,
+        idle_timeout_ms: new.idle_timeout_ms,
+        attributes: new.attributes,
+        claims: new.claims,
+        factors: new.factors,
+        audience: new
+            .audience
+            .unwrap_or_else(|| vec![rules.default_audience.clone()]),
+        own_token,
+        visitor: new.visitor,
+        earlier: new.earlier.map(|token| EarlierLogin {
+            token,
+            is_of_any_application: caller.reaches_all_sessions(),
+        }),
+        data: new.data,
+        link: None,
+        actor: None,
+    }
+}
+
+/// Checks the data that an application stores with a session, before the session starts or its data
+/// changes.
+pub(crate) fn must_hold_data(session: &Session, policy: &Policy) -> Result<(), Problem> {
+    let (bytes, max) = (session.data_bytes(), policy.session_data_max_bytes);
+    if bytes <= max {
+        return Ok(());
+    }
+    Err(Problem::field(format!(
+        "attributes and claims have {bytes} bytes together, and session_data_max_bytes allows {max}"
+    )))
+}
+
+/// Checks that the JWTs of a session can be made, before it starts or changes. Claims, audience and
+/// user id each have a limit, but the whole JWT has one too.
+pub(crate) fn must_fit(
+    service: &Service,
+    draft: &Session,
+    rules: &StartRules,
+) -> Result<(), Problem> {
+    if draft.user_id.is_none() {
+        // A visitor's session has no JWT.
+        return Ok(());
+    }
+    let changed_at = if draft.changed_at > 0 { REV_MAX } else { 0 };
+    let mut session = Cow::Borrowed(draft);
+    if (draft.rev, draft.changed_at) != (REV_MAX, changed_at) {
+        let longest = session.to_mut();
+        (longest.rev, longest.changed_at) = (REV_MAX, changed_at);
+    }
+    let mint = Mint {
+        issuer: &rules.issuer,
+        session: &session,
+        policy: &rules.policy,
+        now: rules.now,
+        jti: [0; 16],
+    };
+    jwt::keys(service)?.fits(mint).map_err(problems::not_minted)
+}
+
+/// The session as it would start, for [`must_fit`].
+fn draft(start: &Start, rules: &StartRules) -> Session {
+    let now = rules.now;
+    Session {
+        id: start.session_id,
+        rev: REV_MAX,
+        user_id: start.user_id.clone(),
+        token: start.token,
+        client_id: start.client_id.clone(),
+        started_at: now,
+        last_seen_at: now,
+        expires_at: now.plus_ms(start.ttl_ms.unwrap_or(rules.policy.session_ttl_ms)),
+        idle_timeout_ms: start.idle_timeout_ms,
+        attributes: start.attributes.clone(),
+        claims: start.claims.clone(),
+        factors: start.factors.clone(),
+        audience: start.audience.clone(),
+        version: 1,
+        ended: None,
+        own_key: None,
+        changed_at: 0,
+        actor: None,
+    }
+}

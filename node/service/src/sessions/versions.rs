@@ -1,0 +1,43 @@
+//! The versions of a record that a caller allows a write to replace.
+
+use crate::error::{Kind, Problem};
+
+/// The versions that `If-Match` allows; `None` allows every version.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Expected(pub Option<Vec<u64>>);
+
+impl Expected {
+    /// Only this version.
+    pub fn only(version: u64) -> Self {
+        Self(Some(vec![version]))
+    }
+
+    /// Whether the caller named versions.
+    pub fn is_given(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Whether this version may be changed.
+    pub fn allows(&self, version: u64) -> bool {
+        self.0
+            .as_ref()
+            .is_none_or(|versions| versions.contains(&version))
+    }
+
+    /// The refusal when `what`, such as a session, has another version than the caller allows.
+    pub(crate) fn mismatch(&self, what: &str, version: u64) -> Problem {
+        let detail = if self.0.as_ref().is_some_and(Vec::is_empty) {
+            format!(
+                "If-Match has no tag that can match, because weak tags never do; send the version of the {what} in quotes, such as \"{version}\""
+            )
+        } else {
+            format!("the {what} has version {version}; read it again, then retry")
+        };
+        Problem::new(Kind::VersionMismatch, detail)
+    }
+
+    /// Whether the caller has seen a later version.
+    pub(crate) fn is_ahead_of(&self, version: u64) -> bool {
+        self.0.iter().flatten().any(|seen| *seen > version)
+    }
+}

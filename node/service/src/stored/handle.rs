@@ -1,0 +1,188 @@
+//! What all operations on stored sessions share.
+
+use super::draft::{Draft, DraftKey, Present};
+use super::keys_read::KeysRead;
+use crate::arrival::Arrival;
+use crate::call::ServiceCall;
+use crate::caller::Access;
+use crate::consistency::ReadConsistency;
+use crate::error::{Kind, Problem, problems};
+use crate::node::Service;
+use curfew_base::tokens::hash_of_key;
+use curfew_core::codec::APPLICATIONS_LEVEL;
+use curfew_core::command::{AskedLifetime, Command};
+use curfew_core::domain::{Moment, SESSION_KEY_MAX_BYTES, Session, StoredLifetime, TokenHash};
+use curfew_state::SessionData;
+use std::cell::RefCell;
+
+/// The stored sessions, as one call sees them.
+#[derive(Clone, Copy)]
+pub struct StoredSessions<'a> {
+    pub call: ServiceCall<'a>,
+    /// What the connection has read, if the order of its reads and writes means something.
+    pub read: Option<&'a RefCell<KeysRead>>,
+    /// The number of the Redis database. Writes set it as a label, and reads ignore it.
+    pub database: u16,
+    /// The application for which an operator imports; `None`: that of the caller.
+    pub(super) imported_for: Option<&'a str>,
+    /// Inside a transaction, writes go here, and reads see them.
+    pub(super) draft: Option<&'a RefCell<Draft>>,
+}
+
+/// How long a session is to live.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Lifetime {
+    /// As long as the policy allows.
+    Policy,
+    /// This many milliseconds.
+    Ms(u64),
+    /// Until this moment, milliseconds since the epoch.
+    Until(u64),
+    /// As long as before.
+    Keep,
+}
+
+impl<'a> ServiceCall<'a> {
+    /// The stored sessions of the caller's application.
+    pub fn stored(self, read: Option<&'a RefCell<KeysRead>>) -> StoredSessions<'a> {
+        StoredSessions {
+            call: self.without_idempotency(),
+            read,
+            database: 0,
+            imported_for: None,
+            draft: None,
+        }
+    }
+}
+
+impl<'a> StoredSessions<'a> {
+    /// The application of new sessions.
+    pub(super) fn application(self) -> &'a str {
+        self.imported_for.unwrap_or(self.call.caller.application())
+    }
+
+    /// Waits until this node has applied every write that was acknowledged before. A transaction has
+    /// done that at its start.
+    pub(super) async fn catch_up(self) -> Result<(), Problem> {
+        if self.draft.is_none() {
+            ReadConsistency::Strict.ready(self.call).await?;
+        }
+        Ok(())
+    }
+
+    /// Proposes a command whose outcome is a number.
+    pub(super) async fn write(self, command: Command) -> Result<u64, Problem> {
+        self.call.catch_up_if_stale().await?;
+        let written = self.call.write(command, None).await?;
+        written.count.ok_or_else(|| problems::surprise("store"))
+    }
+
+    /// Proposes a command that prepares a read. The read takes place now, however long it has waited.
+    /// It may be repeated, whatever became of the command.
+    pub(super) async fn write_for_a_read(self, command: Command) -> Result<(), Problem> {
+        let arrival = &Arrival::new(self.call.service.clock.boot());
+        let call = ServiceCall {
+            arrival,
+            ..self.call
+        };
+        // This is rare. Without the box, each read would copy the large future of a write.
+        match Box::pin(call.write(command, None)).await {
+            Err(problem) if problem.kind() == Kind::OutcomeUnknown => Err(Problem::new(
+                Kind::NoLeader,
+                format!("{}; retry", problems::cause_in(&problem)),
+            )),
+            written => written.map(drop),
+        }
+    }
+
+    /// The active session under a key, as this node knows it.
+    pub(super) fn present(self, token: &TokenHash) -> Result<Option<Present>, Problem> {
+        let (now, state) = (self.call.now(), self.call.state());
+        let Some(session) = state.active_by_token(token, now) else {
+            return Ok(None);
+        };
+        let is_own = match self.imported_for {
+            Some(application) => session.client_id == application,
+            None => self.call.caller.may_act_on(Access::StoredKeys, &session),
+        };
+        if !is_own {
+            return Err(other_application());
+        }
+        let (data, has_user, expires_at) = (
+            state.data(session.rev),
+            session.user_id.is_some(),
+            session.expires_at,
+        );
+        let left_ms = |asked_ms| {
+            state
+                .stored_lifetime(Some(asked_ms), has_user)
+                .left_ms(expires_at, now)
+        };
+        Ok(Some(Present::new(session, data, now, left_ms)))
+    }
+
+    /// Runs `work` on a key of the transaction; `None` outside a transaction.
+    pub(super) fn drafted<T>(
+        self,
+        token: TokenHash,
+        work: impl FnOnce(&mut DraftKey) -> T,
+    ) -> Result<Option<T>, Problem> {
+        let Some(draft) = self.draft else {
+            return Ok(None);
+        };
+        Ok(Some(work(draft.borrow_mut().key(
+            token,
+            self.call.now(),
+            || self.present(&token),
+        )?)))
+    }
+
+    pub(super) fn lifetime(self, present: &Present, asked_ms: Option<u64>) -> StoredLifetime {
+        let has_user = present.session.user_id.is_some();
+        self.call.state().stored_lifetime(asked_ms, has_user)
+    }
+
+    /// The label that a write gets. Earlier releases cannot store one.
+    pub(super) fn label(self) -> u16 {
+        match self.call.state().has_level(APPLICATIONS_LEVEL) {
+            true => self.database,
+            false => 0,
+        }
+    }
+
+    pub(super) fn asked(self, lifetime: Lifetime) -> AskedLifetime {
+        match lifetime {
+            Lifetime::Keep => AskedLifetime::Keep(()),
+            Lifetime::Policy => AskedLifetime::Any(()),
+            Lifetime::Ms(ms) => AskedLifetime::Ms(ms),
+            Lifetime::Until(moment) => AskedLifetime::Ms(Moment(moment).ms_since(self.call.now())),
+        }
+    }
+}
+
+impl Service {
+    /// The key of a stored session; `None` if this node lacks the secret that encrypts it.
+    pub(super) fn key_of(&self, session: &Session, data: &SessionData) -> Option<Vec<u8>> {
+        self.secrets
+            .unseal_key(&session.token.0, data.name.as_ref()?)
+    }
+}
+
+/// The error for a key under which another application has a session.
+pub(super) fn other_application() -> Problem {
+    Problem::new(
+        Kind::InsufficientScope,
+        "the key belongs to another application; give each application its own prefix for keys",
+    )
+}
+
+/// The hash under which the state finds the session of a key.
+pub(super) fn token_of(key: &[u8]) -> Result<TokenHash, Problem> {
+    if key.is_empty() || key.len() > SESSION_KEY_MAX_BYTES {
+        return Err(Problem::field(format!(
+            "the key has {} bytes; a session's key has 1 to {SESSION_KEY_MAX_BYTES}",
+            key.len()
+        )));
+    }
+    Ok(hash_of_key(key))
+}

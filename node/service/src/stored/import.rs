@@ -1,0 +1,347 @@
+//! Takes over the sessions of another store. It is the old store that is in use meanwhile, so an
+//! import never replaces what an application has written here, and revives nothing that ended here.
+
+use super::draft::Present;
+use super::handle::{StoredSessions, token_of};
+use crate::arrival::Arrival;
+use crate::audit::open;
+use crate::call::ServiceCall;
+use crate::error::{Kind, Problem};
+use crate::scope::ApiScope;
+use curfew_base::tokens::hash_of_key;
+use curfew_core::codec::APPLICATIONS_LEVEL;
+use curfew_core::command::{AskedLifetime, Command, OpenImport, PutCondition, RemoveCondition};
+use curfew_core::domain::{ImportOrigin, LogIndex, Moment, RevocationScope, TokenHash};
+use curfew_values::Reading;
+use futures::{StreamExt as _, stream};
+use std::collections::HashSet;
+
+/// The most revocations that are compared with the users of a batch.
+const REVOCATIONS_MAX: usize = 100_000;
+/// How much earlier a session may end here than there, milliseconds: the value travels for a while.
+const TOLERANCE_MS: u64 = 1_000;
+/// How many sessions of a batch are written at once.
+const AT_ONCE: usize = 256;
+
+/// The most keys on a page of imported sessions.
+const PAGE_MAX: usize = 1_000;
+
+/// What the requests of one run have in common.
+pub struct ImportRun {
+    pub application: String,
+    /// The values were read after this log index.
+    pub read_after: Option<LogIndex>,
+    /// The name of the old store.
+    pub source: Option<String>,
+    /// The label of the sessions.
+    pub database: u16,
+    /// Whether the logouts since an earlier import do not count.
+    pub anew: bool,
+}
+
+/// Sessions that an import has brought.
+#[derive(Default)]
+pub struct ImportedKeys {
+    /// Those that their source must still have, unless they were logged out there.
+    pub tokens: Vec<TokenHash>,
+    /// How many come from another source.
+    pub of_other_sources: u64,
+    /// Where the next page begins.
+    pub next: Option<LogIndex>,
+}
+
+/// A session as the old store has it.
+pub struct ImportedValue {
+    pub key: Vec<u8>,
+    pub value: Vec<u8>,
+    /// How much longer it lives. `None`: the old store sets no limit.
+    pub ttl_ms: Option<u64>,
+}
+
+/// What became of an imported session.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Imported {
+    /// It is stored.
+    Stored,
+    /// It was stored already, with the same value.
+    Unchanged,
+    /// A session has ended here under this key.
+    Ended,
+    /// An application has written here under this key.
+    Changed,
+    /// The sessions of its user were revoked since the import began.
+    Revoked,
+}
+
+/// Whose sessions were revoked after a log index.
+#[derive(Default)]
+struct RevokedUsers {
+    everybody: bool,
+    users: HashSet<String>,
+}
+
+impl<'a> ServiceCall<'a> {
+    /// Takes over sessions for an application, and ends the imported ones under `removed`. Returns
+    /// what became of each, and how many were ended.
+    ///
+    /// # Errors
+    /// When no majority answers, or the cluster has forgotten logouts that would count.
+    pub async fn import(
+        self,
+        run: &'a ImportRun,
+        sessions: &[ImportedValue],
+        removed: &[TokenHash],
+    ) -> Result<(Vec<Result<Imported, Problem>>, u64), Problem> {
+        let (application, read_after) = (run.application.as_str(), run.read_after);
+        self.audit
+            .selects(Some(format!("application {}", open(application))), None);
+        self.caller.need(ApiScope::AdminWrite)?;
+        let store = StoredSessions {
+            imported_for: Some(application),
+            database: run.database,
+            ..self.stored(None)
+        };
+        store.open_import(run).await?;
+        let revoked = store.revoked_after(read_after).await?;
+        let imports = sessions.iter().map(|new| store.import(&revoked, run, new));
+        let mut imported: Vec<_> = stream::iter(imports).buffered(AT_ONCE).collect().await;
+        // A revocation may have come between the first look and the write.
+        let revoked = store.revoked_after(read_after).await?;
+        for (new, result) in sessions.iter().zip(&mut imported) {
+            if matches!(result, Ok(Imported::Stored)) && store.is_covered(&revoked, new) {
+                let ended = store.remove_imported(hash_of_key(&new.key)).await;
+                *result = ended.map(|_| Imported::Revoked);
+            }
+        }
+        if !removed.is_empty() {
+            // Another node may have imported one of these a moment ago (G10).
+            self.catch_up().await?;
+        }
+        let mut ended = 0;
+        for token in removed {
+            ended += store.remove_imported(*token).await?;
+        }
+        Ok((imported, ended))
+    }
+
+    /// A page of the imported sessions of an application. A later run looks for them in their source.
+    ///
+    /// # Errors
+    /// When the caller may not import, or no majority answers.
+    pub async fn imported_keys(
+        self,
+        application: &str,
+        source: &str,
+        from: LogIndex,
+    ) -> Result<ImportedKeys, Problem> {
+        self.caller.need(ApiScope::AdminWrite)?;
+        self.catch_up().await?;
+        let (source, now) = (source_hash(source), self.now());
+        let (page, next) =
+            self.state()
+                .stored_page(|it| it.client_id == application, now, from, PAGE_MAX);
+        let mut keys = ImportedKeys {
+            next,
+            ..ImportedKeys::default()
+        };
+        for (session, data) in page
+            .iter()
+            .filter(|(_, it)| it.is_imported || it.origin.is_some())
+        {
+            match data.origin.filter(|origin| origin.source == source) {
+                // The application has renewed it here, and the source has let it expire.
+                Some(origin) if origin.expires_at.is_some_and(|at| at <= now) => {}
+                Some(_) => keys.tokens.push(session.token),
+                None => keys.of_other_sources += 1,
+            }
+        }
+        Ok(keys)
+    }
+}
+
+fn source_hash(source: &str) -> u64 {
+    let TokenHash(hash) = hash_of_key(source.as_bytes());
+    u64::from_be_bytes(*hash.first_chunk().expect("a hash has 32 bytes"))
+}
+
+impl StoredSessions<'_> {
+    /// Has the cluster remember logouts from now on. A cluster with an earlier release cannot.
+    async fn open_import(self, run: &ImportRun) -> Result<(), Problem> {
+        let (anew, has_source) = (run.anew, run.source.is_some());
+        let (application, now) = (self.application().to_owned(), self.call.now());
+        let must_open = {
+            let state = self.call.state();
+            state.has_level(APPLICATIONS_LEVEL)
+                && (anew || state.must_open_import(&application, has_source, now))
+        };
+        if must_open {
+            self.call
+                .write(Command::OpenImport(OpenImport { application, anew }), None)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until this node knows every acknowledged revocation.
+    async fn revoked_after(self, after: Option<LogIndex>) -> Result<RevokedUsers, Problem> {
+        let mut revoked = RevokedUsers::default();
+        let Some(after) = after else {
+            return Ok(revoked);
+        };
+        self.call.catch_up().await?;
+        let state = self.call.state();
+        let entries = state.revocations_after(after, LogIndex::MAX, REVOCATIONS_MAX);
+        if after < state.revocations_floor() || entries.len() == REVOCATIONS_MAX {
+            let what = "the cluster has forgotten some revocations after read_after; read the sessions again, with a new position";
+            return Err(Problem::new(Kind::Conflict, what));
+        }
+        for revocation in entries.iter().flat_map(|entry| &entry.revocations) {
+            match &revocation.scope {
+                RevocationScope::User(it) => drop(revoked.users.insert(it.user_id.clone())),
+                RevocationScope::All(_) => revoked.everybody = true,
+                _ => {}
+            }
+        }
+        Ok(revoked)
+    }
+
+    /// Whether the sessions of the user in a value were revoked.
+    fn is_covered(self, revoked: &RevokedUsers, new: &ImportedValue) -> bool {
+        let user = || self.reader().inspect(&new.key, &new.value).ok()?.user;
+        revoked.everybody
+            || !revoked.users.is_empty() && user().is_some_and(|user| revoked.users.contains(&user))
+    }
+
+    /// Runs one write of an import. Its age counts from now: it replaces nothing that an application
+    /// has written, however late it comes.
+    async fn anew<T>(self, work: impl AsyncFnOnce(StoredSessions<'_>) -> T) -> T {
+        let arrival = &Arrival::new(self.call.service.clock.boot());
+        let call = ServiceCall {
+            arrival,
+            ..self.call
+        };
+        work(StoredSessions { call, ..self }).await
+    }
+
+    async fn import(
+        self,
+        revoked: &RevokedUsers,
+        run: &ImportRun,
+        new: &ImportedValue,
+    ) -> Result<Imported, Problem> {
+        let token = token_of(&new.key)?;
+        self.must_fit(&new.value)?;
+        if self.is_covered(revoked, new) {
+            return Ok(Imported::Revoked);
+        }
+        let mut lifetime = new.ttl_ms.map_or(AskedLifetime::Any(()), AskedLifetime::Ms);
+        let has_level = self.call.state().has_level(APPLICATIONS_LEVEL);
+        let origin = run
+            .source
+            .as_deref()
+            .filter(|_| has_level)
+            .map(|source| ImportOrigin {
+                source: source_hash(source),
+                expires_at: new.ttl_ms.map(|ms| self.call.now().plus_ms(ms)),
+            });
+        let mut result = Imported::Stored;
+        match self.present(&token)? {
+            Some(present) if !present.is_imported && self.was_logged_out(&present, new) => {
+                self.remove_imported(token).await?;
+                return Ok(Imported::Ended);
+            }
+            Some(present) if !present.is_imported => return Ok(Imported::Changed),
+            Some(present) if present.has_value(&new.value) => {
+                result = Imported::Unchanged;
+                if !new
+                    .ttl_ms
+                    .is_some_and(|ttl_ms| self.ends_early(&present, ttl_ms))
+                {
+                    if !is_outdated(present.origin, origin, self.call.now()) {
+                        return Ok(result);
+                    }
+                    lifetime = AskedLifetime::Keep(());
+                }
+            }
+            None if self.has_ended_here(token) => return Ok(Imported::Ended),
+            _ => {}
+        }
+        let command = async || {
+            let mut put = self
+                .store_command(
+                    token,
+                    &new.key,
+                    &new.value,
+                    lifetime,
+                    PutCondition::Import(()),
+                )
+                .await?;
+            put.facts.origin = origin;
+            // A caller without a source decides itself which revocations count.
+            if has_level && origin.is_none() {
+                put.facts.read_after = run.read_after.unwrap_or(LogIndex::MAX);
+            }
+            Ok(put)
+        };
+        Ok(
+            match self.anew(async |store| store.store(command).await).await? {
+                1.. => result,
+                0 => match self.present(&token)? {
+                    Some(present) if !present.is_imported => Imported::Changed,
+                    _ if self.has_ended_here(token) => Imported::Ended,
+                    _ => Imported::Revoked,
+                },
+            },
+        )
+    }
+
+    /// Whether the old store has lost the user with whom an import has started the session.
+    fn was_logged_out(self, present: &Present, new: &ImportedValue) -> bool {
+        let user = &present.session.user_id;
+        present.origin.is_some()
+            && user.is_some()
+            && (self.reader().inspect(&new.key, &new.value))
+                .is_ok_and(|it| it.reading == Reading::Read && it.user != *user)
+    }
+
+    fn has_ended_here(self, token: TokenHash) -> bool {
+        let (state, application) = (self.call.state(), self.application());
+        state.has_ended_for_import(&token, application) || state.is_key_excluded(application, token)
+    }
+
+    /// Ends an imported session again, and returns how many have ended. One without a known source
+    /// stays if an application has changed it here.
+    async fn remove_imported(self, token: TokenHash) -> Result<u64, Problem> {
+        let Some(present) = self
+            .present(&token)?
+            .filter(|it| it.is_imported || it.origin.is_some())
+        else {
+            return Ok(0);
+        };
+        let end = self.end_command(&present.session, RemoveCondition::Imported(()));
+        self.anew(async |store| store.write(Command::EndStoredSession(end)).await)
+            .await
+    }
+
+    /// Whether a session ends here earlier than there. It may have been renewed here, so an import
+    /// never shortens its life.
+    fn ends_early(self, present: &Present, ttl_ms: u64) -> bool {
+        let lifetime = self.lifetime(present, Some(ttl_ms));
+        let expires_at = present.session.expires_at.plus_ms(TOLERANCE_MS);
+        expires_at < self.call.now().plus_ms(lifetime.asked_ms)
+    }
+}
+
+/// Whether a session must learn its origin anew: it has another source, or the source has renewed it
+/// by more than a tenth.
+fn is_outdated(known: Option<ImportOrigin>, new: Option<ImportOrigin>, now: Moment) -> bool {
+    let (Some(known), Some(new)) = (known, new) else {
+        return new.is_some();
+    };
+    let is_renewed =
+        |old: Moment, new: Moment| new.ms_since(old) > TOLERANCE_MS.max(new.ms_since(now) / 10);
+    known.source != new.source
+        || known
+            .expires_at
+            .is_some_and(|old| new.expires_at.is_none_or(|new| is_renewed(old, new)))
+}

@@ -1,0 +1,52 @@
+//! What a connection has read. From that, the state tells a late write: one whose request read the
+//! session before it was revoked.
+
+use curfew_core::domain::{LogIndex, TokenHash};
+use std::collections::VecDeque;
+
+/// How many keys a connection remembers. A PHP process uses a few for each page, and has a
+/// connection of its own. For a pool of connections, the order of reads and writes says nothing.
+const KEYS_MAX: usize = 16;
+
+/// What a connection last read under its latest keys: the start index of the session, or the index
+/// after the last applied entry if there was none.
+#[derive(Default)]
+pub struct KeysRead(VecDeque<(TokenHash, LogIndex)>);
+
+impl KeysRead {
+    pub(super) fn note(&mut self, key: TokenHash, found: LogIndex) {
+        self.0.retain(|(known, _)| *known != key);
+        if self.0.len() == KEYS_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back((key, found));
+    }
+
+    pub(super) fn forget(&mut self, is_meant: impl Fn(&TokenHash) -> bool) {
+        self.0.retain(|(key, _)| !is_meant(key));
+    }
+
+    /// What was last read under a key; 0 if nothing.
+    pub(super) fn under(&self, key: &TokenHash) -> LogIndex {
+        let found = self.0.iter().find(|(known, _)| known == key);
+        found.map_or(0, |(_, found)| *found)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn latest_reads_are_remembered() {
+        let mut read = KeysRead::default();
+        let key = |n: u8| TokenHash([n; 32]);
+        for n in 0..20 {
+            read.note(key(n), u64::from(n) + 1);
+            read.note(key(0), 100 + u64::from(n));
+        }
+        assert_eq!(read.0.len(), KEYS_MAX);
+        assert_eq!((read.under(&key(0)), read.under(&key(19))), (119, 20));
+        assert_eq!(read.under(&key(1)), 0);
+    }
+}

@@ -1,0 +1,82 @@
+//! Reads the value under a key.
+
+use super::draft::StoredValue;
+use super::handle::{StoredSessions, token_of};
+use crate::error::Problem;
+use crate::scope::ApiScope;
+use curfew_core::command::{ApplicationRead, Command};
+use curfew_core::domain::TokenHash;
+
+impl StoredSessions<'_> {
+    /// The value under a key.
+    ///
+    /// # Errors
+    /// When no majority answers, or the key belongs to another application.
+    pub async fn get(self, key: &[u8]) -> Result<Option<StoredValue>, Problem> {
+        self.call.caller.need(ApiScope::SessionsRead)?;
+        self.find(key).await
+    }
+
+    /// How much longer the session under a key lives, for a caller that is about to change that.
+    /// `None` means that the key has no session. `Some(None)` means that the session lives as long
+    /// as the policy allows.
+    ///
+    /// # Errors
+    /// As [`Self::get`].
+    #[allow(clippy::option_option, reason = "the two have different meanings")]
+    pub async fn ttl_to_change(self, key: &[u8]) -> Result<Option<Option<u64>>, Problem> {
+        self.call.caller.need(ApiScope::SessionsWrite)?;
+        Ok(self.find(key).await?.map(|found| found.ttl_ms))
+    }
+
+    pub(super) async fn find(self, key: &[u8]) -> Result<Option<StoredValue>, Problem> {
+        let token = token_of(key)?;
+        self.catch_up().await?;
+        // A command with many keys must not keep the thread from other connections.
+        tokio::task::coop::consume_budget().await;
+        self.reread_if_due(key, &token).await?;
+        self.note_read(token).await?;
+        // Before the state is read: a login that starts in between has not been read.
+        let next_index = self.call.service.cluster.applied() + 1;
+        let (session, value) = match self.drafted(token, |key| {
+            (key.kept().map(|it| it.session.clone()), key.value())
+        })? {
+            Some(drafted) => drafted,
+            None => self
+                .present(&token)?
+                .map_or((None, None), |it| (Some(it.session), it.value)),
+        };
+        if let Some(read) = self.read {
+            let found = session.as_ref().map_or(next_index, |session| session.rev);
+            read.borrow_mut().note(token, found);
+        }
+        if let Some(session) = session {
+            // If this cannot be noted, the session ends earlier.
+            let _ = self
+                .call
+                .service
+                .actors
+                .seen(&session, self.call.now())
+                .await;
+        }
+        Ok(value)
+    }
+
+    /// Records the read if a login has ended under the key. That decides whether a later write is late.
+    async fn note_read(self, token: TokenHash) -> Result<(), Problem> {
+        let command = {
+            let (now, state) = (self.call.now(), self.call.state());
+            if !state.must_note_read(&token, self.application(), now) {
+                return Ok(());
+            }
+            match state.has_applications() {
+                true => Command::NoteApplicationRead(ApplicationRead {
+                    token,
+                    client_id: self.application().to_owned(),
+                }),
+                false => Command::NoteSessionRead(token),
+            }
+        };
+        self.write_for_a_read(command).await
+    }
+}

@@ -1,0 +1,140 @@
+//! Ends the sessions under keys.
+
+use super::handle::{StoredSessions, token_of};
+use crate::actors::Audited;
+use crate::error::{Kind, Problem};
+use crate::scope::ApiScope;
+use crate::write::in_part;
+use curfew_core::command::{Command, EndStoredSession, Exclude, Excluded, RemoveCondition};
+use curfew_core::domain::{Session, TokenHash};
+use futures::future::join_all;
+use std::sync::Arc;
+
+/// How many sessions of one call are ended at the same time. They share batches of the log.
+const TOGETHER_MAX: usize = 256;
+
+impl StoredSessions<'_> {
+    /// Ends the sessions under these keys. Returns how many there were.
+    ///
+    /// # Errors
+    /// As [`Self::put`].
+    pub async fn remove(self, keys: &[&[u8]]) -> Result<u64, Problem> {
+        self.call.caller.need(ApiScope::SessionsRevoke)?;
+        let tokens = keys
+            .iter()
+            .map(|key| token_of(key))
+            .collect::<Result<Vec<_>, _>>()?;
+        self.forget_reads_of_visitors(&tokens);
+        if self.draft.is_some() {
+            let ended = tokens
+                .iter()
+                .map(|token| self.drafted(*token, |draft| u64::from(draft.end())));
+            return ended.map(|ended| Ok(ended?.unwrap_or(0))).sum();
+        }
+        let mut sessions = self.sessions_under(&tokens).await?;
+        if sessions.len() < tokens.len() {
+            // Another node may have started one a moment ago.
+            self.catch_up().await?;
+            sessions = self.sessions_under(&tokens).await?;
+        }
+        if sessions.len() < tokens.len() && self.exclude_from_import(&tokens).await? {
+            // The import may have brought one in the meantime.
+            sessions = self.sessions_under(&tokens).await?;
+        }
+        self.audit_ends(sessions.iter());
+        let (clock, mut ended) = (&self.call.service.clock, 0);
+        for some in sessions.chunks(TOGETHER_MAX) {
+            let started = clock.boot();
+            let results = join_all(some.iter().map(|session| {
+                self.write(Command::EndStoredSession(
+                    self.end_command(session, RemoveCondition::Always(())),
+                ))
+            }))
+            .await;
+            ended += results.iter().flatten().sum::<u64>();
+            let problems = results.into_iter().filter_map(Result::err);
+            match problems.max_by_key(|problem| problem.kind() == Kind::OutcomeUnknown) {
+                Some(problem) if ended == 0 => return Err(problem),
+                Some(problem) => return Err(in_part("only some sessions have ended", &problem)),
+                None => self.call.arrival.note_progress(started, clock.boot()),
+            }
+        }
+        Ok(ended)
+    }
+
+    /// What a connection stores after its own `DEL` of a value without a user is not late.
+    fn forget_reads_of_visitors(self, tokens: &[TokenHash]) {
+        let (now, state) = (self.call.now(), self.call.state());
+        let is_visitor = |token: &TokenHash| {
+            state
+                .active_by_token(token, now)
+                .is_some_and(|it| it.user_id.is_none())
+        };
+        if let Some(read) = self.read {
+            read.borrow_mut()
+                .forget(|token| tokens.contains(token) && is_visitor(token));
+        }
+    }
+
+    /// Keeps an open import from bringing the sessions under these keys. Returns whether one is open.
+    async fn exclude_from_import(self, tokens: &[TokenHash]) -> Result<bool, Problem> {
+        if !self.call.state().has_open_import(self.application()) {
+            return Ok(false);
+        }
+        for some in tokens.chunks(TOGETHER_MAX) {
+            let started = self.call.service.clock.boot();
+            let exclude = Exclude {
+                applications: vec![self.application().to_owned()],
+                subjects: some.iter().copied().map(Excluded::Key).collect(),
+                before: None,
+            };
+            self.write_for_a_read(Command::Exclude(exclude)).await?;
+            self.call
+                .arrival
+                .note_progress(started, self.call.service.clock.boot());
+        }
+        Ok(true)
+    }
+
+    /// Refuses a key of another application before anything has ended.
+    async fn sessions_under(self, tokens: &[TokenHash]) -> Result<Vec<Arc<Session>>, Problem> {
+        let (clock, mut sessions) = (&self.call.service.clock, Vec::new());
+        for (at, some) in tokens.chunks(TOGETHER_MAX).enumerate() {
+            let started = clock.boot();
+            for token in some {
+                sessions.extend(self.present(token)?.map(|present| present.session));
+            }
+            if at > 0 {
+                // Other requests of this thread get their turn.
+                tokio::task::yield_now().await;
+                self.call.arrival.note_progress(started, clock.boot());
+            }
+        }
+        Ok(sessions)
+    }
+
+    pub(super) fn end_command(
+        self,
+        session: &Session,
+        condition: RemoveCondition,
+    ) -> EndStoredSession {
+        EndStoredSession {
+            token: session.token,
+            condition,
+            client_id: session.client_id.clone(),
+            by: self.call.caller.name().to_owned(),
+        }
+    }
+
+    /// Notes for the audit log that these sessions are to end. Those of visitors are no revocations.
+    pub(super) fn audit_ends<'s>(self, sessions: impl Iterator<Item = &'s Arc<Session>>) {
+        let mut logins = sessions.filter(|session| session.user_id.is_some());
+        let Some(first) = logins.next() else { return };
+        let target = match logins.count() {
+            0 => format!("session_id {}", first.id),
+            more => format!("session_id {} and {more} more", first.id),
+        };
+        self.call.audit.begin(Audited::Revocation, self.call.caller);
+        self.call.audit.selects(Some(target), Some("logout"));
+    }
+}

@@ -1,0 +1,121 @@
+//! Reads the stored sessions again after the fields of an application have changed.
+//!
+//! The leader walks through all of them. A session that is used before the walk reaches it is read at
+//! once, so a revocation counts from the next page on.
+
+use super::handle::StoredSessions;
+use super::value::ValueReader;
+use crate::error::Problem;
+use crate::node::Service;
+use curfew_base::clock::wait;
+use curfew_base::dice;
+use curfew_core::command::{Command, LISTED_MAX, Outcome, Reread};
+use curfew_core::domain::{LogIndex, Session, TokenHash};
+use curfew_state::{SessionData, Walk};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+const LOG_TARGET: &str = "curfew_api::service::stored::reread";
+
+/// How often a node looks whether it must walk.
+const PAUSE: Duration = Duration::from_millis(250);
+/// The most sessions that one log entry stands for.
+const STEP_MAX: usize = 1_000;
+
+/// Runs until the node has stopped. The state has the progress, so a new leader goes on.
+pub async fn walk_while_leading(service: Weak<Service>) {
+    while let Some(service) = service.upgrade() {
+        let walk = service.cluster.view().read().walk();
+        let has_advanced = match walk.filter(|_| service.cluster.is_leader()) {
+            Some(walk) => step(service, walk).await,
+            None => {
+                drop(service);
+                false
+            }
+        };
+        if !has_advanced {
+            wait::sleep(PAUSE).await;
+        }
+    }
+}
+
+/// Returns whether the log has taken the result.
+async fn step(service: Arc<Service>, walk: Walk) -> bool {
+    let cluster = service.cluster.clone();
+    let Ok(reread) = tokio::task::spawn_blocking(move || read_next(&service, walk)).await else {
+        return false;
+    };
+    let done = cluster
+        .propose(dice::command_id(), Command::Reread(reread))
+        .await;
+    let now = cluster.view().read().walk();
+    if now.is_none() {
+        tracing::info!(target: LOG_TARGET, "the stored sessions were read again");
+    }
+    done.is_ok_and(|done| now != Some(walk) || matches!(done.outcome, Outcome::Count(1..)))
+}
+
+fn read_next(service: &Service, walk: Walk) -> Reread {
+    let (now, state) = (service.cluster.now(), service.cluster.view().read());
+    let (page, mut next) = state.stored_page(|it| it.rev < walk.index, now, walk.next, STEP_MAX);
+    let reader = |(session, _): &(Arc<Session>, SessionData)| {
+        (
+            service.value_reader(&state, &session.client_id),
+            state.link(session.rev).is_some(),
+        )
+    };
+    let readers: Vec<(ValueReader, bool)> = page.iter().map(reader).collect();
+    drop(state);
+    let mut sessions = Vec::new();
+    for ((session, data), (reader, is_linked)) in page.iter().zip(readers) {
+        if sessions.len() == LISTED_MAX {
+            next = Some(session.rev);
+            break;
+        }
+        let key = service.key_of(session, data);
+        sessions.extend(reader.reread(key.as_deref(), session, data, is_linked));
+    }
+    Reread {
+        walk: walk.index,
+        sessions,
+        next: Some(next.unwrap_or(LogIndex::MAX)),
+    }
+}
+
+impl StoredSessions<'_> {
+    /// Reads the session under a key again, if the walk has yet to reach it.
+    pub(super) async fn reread_if_due(self, key: &[u8], token: &TokenHash) -> Result<(), Problem> {
+        while let Some(reread) = self.due_reread(key, token) {
+            self.write_for_a_read(Command::Reread(reread)).await?;
+            self.call.must_be_recent()?;
+        }
+        Ok(())
+    }
+
+    /// During a walk: the start index of the session under a key, if its record fits its value. Else 0.
+    pub(super) fn checked_rev(self, key: &[u8], token: &TokenHash) -> LogIndex {
+        let rev = {
+            let state = self.call.state();
+            state
+                .walk()
+                .and_then(|_| Some(state.session_by_token(token)?.rev))
+        };
+        rev.filter(|_| self.due_reread(key, token).is_none())
+            .unwrap_or(0)
+    }
+
+    fn due_reread(self, key: &[u8], token: &TokenHash) -> Option<Reread> {
+        let state = self.call.state();
+        state.walk()?;
+        let session = state.active_by_token(token, self.call.now())?;
+        let (walk, data) = (state.walk_before(session.rev)?, state.data(session.rev)?);
+        let reader = self.call.service.value_reader(&state, &session.client_id);
+        let is_linked = state.link(session.rev).is_some();
+        drop(state);
+        Some(Reread {
+            walk: walk.index,
+            sessions: vec![reader.reread(Some(key), &session, &data, is_linked)?],
+            next: None,
+        })
+    }
+}

@@ -1,0 +1,291 @@
+//! Writes that depend on what was read: `GETDEL`, `SET` with `GET`, or the commands after `WATCH`.
+//!
+//! The node runs the operations against a draft. One log entry then compares the versions of all keys
+//! that they have used, and makes the writes. If a key has changed, the node begins again.
+
+use super::draft::{Draft, DraftKey};
+use super::handle::{StoredSessions, token_of};
+use super::write::as_other_application;
+use crate::error::{Kind, Problem};
+use crate::scope::ApiScope;
+use crate::write::in_part;
+use curfew_base::telemetry::names;
+use curfew_consensus::propose::NotDone;
+use curfew_core::codec::APPLICATIONS_LEVEL;
+use curfew_core::command::{
+    Command, PutCondition, RemoveCondition, StoreSession, StoredVersion, StoredWrite, Transaction,
+};
+use curfew_core::domain::{Link, TokenHash};
+use std::cell::RefCell;
+
+/// The versions that keys had when a connection began to watch them. `None`: the key was empty.
+#[derive(Clone, Default)]
+pub struct WatchedKeys(Vec<(TokenHash, Option<StoredVersion>)>);
+
+impl WatchedKeys {
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl StoredSessions<'_> {
+    /// Adds keys to those that a connection watches.
+    ///
+    /// # Errors
+    /// When no majority answers, or a key belongs to another application.
+    pub async fn watch(
+        self,
+        keys: &[&[u8]],
+        mut watched: WatchedKeys,
+    ) -> Result<WatchedKeys, Problem> {
+        self.call.caller.need(ApiScope::SessionsRead)?;
+        self.catch_up().await?;
+        let versions = keys.iter().map(|key| {
+            let token = token_of(key)?;
+            Ok((token, self.present(&token)?.map(|present| present.version)))
+        });
+        for (token, version) in versions.collect::<Result<Vec<_>, Problem>>()? {
+            if watched.0.iter().all(|(known, _)| *known != token) {
+                watched.0.push((token, version));
+            }
+        }
+        Ok(watched)
+    }
+
+    /// Runs `work` so that no other write comes between its reads and its writes. It may run several
+    /// times.
+    ///
+    /// # Errors
+    /// Those of `work`; then nothing is written. Or those of the write.
+    pub async fn atomically<T, E: From<Problem>>(
+        self,
+        work: impl AsyncFn(StoredSessions<'_>) -> Result<T, E>,
+    ) -> Result<T, E> {
+        if self.draft.is_some() {
+            return work(self).await;
+        }
+        let done = self.if_unchanged(&WatchedKeys::default(), work).await?;
+        Ok(done.expect("no key is watched, so none has changed"))
+    }
+
+    /// The same, unless one of the watched keys has changed. Then nothing is written, and the result
+    /// is `None`.
+    ///
+    /// # Errors
+    /// As [`Self::atomically`].
+    pub async fn if_unchanged<T, E: From<Problem>>(
+        self,
+        watched: &WatchedKeys,
+        work: impl AsyncFn(StoredSessions<'_>) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
+        loop {
+            self.catch_up().await?;
+            if !self.has_versions(&watched.0) {
+                return Ok(None);
+            }
+            let draft = RefCell::default();
+            let result = work(StoredSessions {
+                draft: Some(&draft),
+                ..self
+            })
+            .await?;
+            if self.commit(watched, draft.into_inner()).await? {
+                return Ok(Some(result));
+            }
+            if self.call.arrival.is_late(self.call.service.clock.boot()) {
+                return Err(Problem::from(NotDone::TooOld).into());
+            }
+        }
+    }
+
+    /// Ends the session under a key if it has this value.
+    ///
+    /// # Errors
+    /// As [`Self::atomically`].
+    pub async fn remove_if_equal(self, key: &[u8], value: &[u8]) -> Result<bool, Problem> {
+        self.call.caller.need(ApiScope::SessionsRevoke)?;
+        let token = token_of(key)?;
+        self.atomically(async |store| {
+            let ended = store.drafted(token, |it| {
+                it.value().is_some_and(|it| it.value == value) && it.end()
+            });
+            Ok(ended? == Some(true))
+        })
+        .await
+    }
+
+    fn has_versions(self, read: &[(TokenHash, Option<StoredVersion>)]) -> bool {
+        let now = self.call.now();
+        self.call.state().has_versions(read, now)
+    }
+
+    /// Returns `false` if a key has changed, so that nothing was written.
+    async fn commit(self, watched: &WatchedKeys, mut draft: Draft) -> Result<bool, Problem> {
+        if let Some(problem) = draft.refused {
+            return Err(problem);
+        }
+        let used = draft
+            .keys
+            .iter()
+            .map(|key| (key.token, key.found.as_ref().map(|it| it.version)));
+        let read: Vec<_> = watched.0.iter().copied().chain(used).collect();
+        if !self.has_versions(&read) {
+            return Ok(false);
+        }
+        // An entry starts one session at most. A competing transaction must find a watched key taken.
+        draft
+            .keys
+            .sort_by_key(|key| watched.0.iter().all(|(token, _)| *token != key.token));
+        let (mut writes, mut starts) = (Vec::new(), Vec::new());
+        for key in &draft.keys {
+            self.add_writes(key, &mut writes, &mut starts).await?;
+        }
+        // A revocation could come between the end of the session and its start in a later entry.
+        if starts
+            .iter()
+            .skip(1)
+            .any(|put| put.condition == PutCondition::Moved(()))
+        {
+            return Err(Problem::field(
+                "a transaction after WATCH that renames a key can start no other session; nothing was done",
+            ));
+        }
+        let late = self.count_late(&writes, &starts);
+        let started = u64::from(!starts.is_empty());
+        let mut starts = starts.into_iter().map(StoredWrite::Store);
+        writes.extend(starts.next());
+        if writes.is_empty() {
+            return Ok(true);
+        }
+        let ended = draft
+            .keys
+            .iter()
+            .filter(|key| key.is_ended)
+            .filter_map(|key| key.found.as_ref());
+        self.audit_ends(ended.clone().map(|found| &found.session));
+        let is_done = if self.call.state().has_level(APPLICATIONS_LEVEL) {
+            let is_done = self.write_together(Transaction { read, writes }).await?;
+            if is_done {
+                metrics::counter!(names::SESSIONS_STARTED_TOTAL).increment(started);
+                metrics::counter!(names::SESSIONS_REVOKED_TOTAL).increment(ended.count() as u64);
+            }
+            is_done
+        } else {
+            // A member with an earlier release cannot read a transaction. Of two clients that end one
+            // session, still only one succeeds.
+            let first = writes.remove(0);
+            let ends = matches!(first, StoredWrite::End(_));
+            let is_done = self
+                .write(first.into())
+                .await
+                .map_err(as_other_application)?
+                > 0
+                || !ends;
+            if is_done {
+                self.write_rest(writes).await?;
+            }
+            is_done
+        };
+        if is_done {
+            self.write_rest(starts).await?;
+            (0..late).for_each(|_| self.count_late_write());
+        } else {
+            self.call.audit.forget();
+        }
+        Ok(is_done)
+    }
+
+    async fn add_writes(
+        self,
+        key: &DraftKey,
+        writes: &mut Vec<StoredWrite>,
+        starts: &mut Vec<StoreSession>,
+    ) -> Result<(), Problem> {
+        if let Some(found) = key.found.as_ref().filter(|_| key.is_ended) {
+            writes.push(StoredWrite::End(
+                self.end_command(&found.session, RemoveCondition::Always(())),
+            ));
+        }
+        let Some(new) = &key.new else {
+            let renew = key
+                .kept()
+                .and_then(|kept| self.renew_command(kept, key.lifetime));
+            writes.extend(renew.map(StoredWrite::Renew));
+            return Ok(());
+        };
+        let store = StoredSessions {
+            database: new.database,
+            ..self
+        };
+        let always = PutCondition::Always(());
+        let mut put = store
+            .store_command(key.token, &new.key, &new.value, key.lifetime, always)
+            .await?;
+        if let Some(moved) = &new.moved {
+            put.condition = PutCondition::Moved(());
+            if put.facts.is_unreadable {
+                put.user_id.clone_from(&moved.user_id);
+            }
+            let link = Link::after_write(moved.link, put.facts.link.as_deref().copied());
+            put.facts.link = link.map(Box::new);
+        }
+        if key
+            .kept()
+            .is_some_and(|kept| kept.session.user_id == put.user_id)
+        {
+            writes.push(StoredWrite::Store(put));
+        } else {
+            starts.push(put);
+        }
+        Ok(())
+    }
+
+    /// How many of the values `apply` is going to drop. Its outcome does not tell.
+    fn count_late(self, writes: &[StoredWrite], starts: &[StoreSession]) -> usize {
+        let (now, state) = (self.call.now(), self.call.state());
+        let updates = writes.iter().filter_map(|write| match write {
+            StoredWrite::Store(put) => Some(put),
+            StoredWrite::End(_) | StoredWrite::Renew(_) => None,
+        });
+        let is_late = |put: &&StoreSession| {
+            let present = state.active_by_token(&put.token, now);
+            state.ended_before(present.as_deref(), put).is_some()
+        };
+        updates.chain(starts).filter(is_late).count()
+    }
+
+    async fn write_together(self, transaction: Transaction) -> Result<bool, Problem> {
+        let all = transaction.writes.len() as u64;
+        match self.write(Command::Transaction(transaction)).await {
+            Ok(done) if done == all => Ok(true),
+            Ok(_) => Err(in_part(
+                IN_PART,
+                &Problem::field("a limit of the cluster is reached"),
+            )),
+            Err(problem) if problem.kind() == Kind::VersionMismatch => Ok(false),
+            Err(problem) => Err(as_other_application(problem)),
+        }
+    }
+
+    /// Makes the writes that did not fit into the first entry, one after the other.
+    async fn write_rest(
+        self,
+        writes: impl IntoIterator<Item = StoredWrite>,
+    ) -> Result<(), Problem> {
+        let clock = &self.call.service.clock;
+        for write in writes {
+            let started = clock.boot();
+            self.write(write.into())
+                .await
+                .map_err(|problem| in_part(IN_PART, &problem))?;
+            self.call.arrival.note_progress(started, clock.boot());
+        }
+        Ok(())
+    }
+}
+
+const IN_PART: &str = "only some writes of the transaction were done";

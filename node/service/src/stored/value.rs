@@ -1,0 +1,211 @@
+//! Reads the user and the device in the value of a stored session.
+
+use crate::error::Problem;
+use crate::node::Service;
+use crate::provider::link::stored_login;
+use curfew_consensus::propose::NotDone;
+use curfew_core::command::RereadSession;
+use curfew_core::domain::{
+    Link, LogIndex, Moment, Provider, Session, SessionFields, check_user_id,
+};
+use curfew_state::{ApplicationStore, SessionData, State};
+use curfew_values::{Inspected, Reading, inspect, inspect_quickly, text_at};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// The attributes that name the browser and the address of a device.
+const DEVICE_ATTRIBUTES: [&str; 2] = ["user_agent", "ip_address"];
+
+/// One large value is read at a time, which bounds the memory.
+static LARGE_READINGS: Semaphore = Semaphore::const_new(1);
+
+/// The fields of one application at one moment. Reading takes time, so it holds no lock.
+#[derive(Clone)]
+pub(super) struct ValueReader {
+    store: Option<Arc<ApplicationStore>>,
+    default_user: Arc<[String]>,
+    /// The providers of the application if it has some, and the time.
+    providers: Option<(Arc<[Arc<Provider>]>, Moment)>,
+}
+
+/// What a value shows.
+pub(super) struct ReadValue {
+    pub(super) found: Inspected,
+    /// The browser and the address as attributes.
+    pub(super) device: Option<String>,
+    pub(super) link: Option<Link>,
+}
+
+impl Service {
+    pub(super) fn value_reader(&self, state: &State, application: &str) -> ValueReader {
+        ValueReader {
+            store: state.store_of(application).cloned(),
+            default_user: self.user_fields.clone(),
+            providers: state
+                .providers_of(application)
+                .map(|it| (it.clone(), self.cluster.now())),
+        }
+    }
+
+    /// Whether a new value of a stored session names a user that the session does not have.
+    pub(crate) fn has_other_user(&self, session: &Session, value: &[u8]) -> Result<bool, Problem> {
+        let state = self.cluster.view().read();
+        let (reader, data) = (
+            self.value_reader(&state, &session.client_id),
+            state.data(session.rev),
+        );
+        drop(state);
+        let key = data
+            .and_then(|data| self.key_of(session, &data))
+            .unwrap_or_default();
+        Ok(reader
+            .inspect(&key, value)?
+            .user
+            .is_some_and(|user| user != session.user()))
+    }
+}
+
+impl ValueReader {
+    pub(super) fn version(&self) -> LogIndex {
+        self.store.as_ref().map_or(0, |store| store.fields_version)
+    }
+
+    fn fields(&self) -> Option<&SessionFields> {
+        self.store.as_ref().map(|store| &store.fields)
+    }
+
+    fn own_user_fields(&self) -> Option<&[String]> {
+        self.fields()
+            .map(|it| &*it.user)
+            .filter(|it| !it.is_empty())
+    }
+
+    fn user_paths(&self) -> &[String] {
+        self.own_user_fields().unwrap_or(&self.default_user)
+    }
+
+    /// Finds the user and the writer. Refuses a value that is too large for that.
+    pub(super) fn inspect(&self, key: &[u8], value: &[u8]) -> Result<Inspected, Problem> {
+        let found = inspect(key, value, self.user_paths());
+        Ok(self.complete(key, value, found)?.found)
+    }
+
+    /// Like [`Self::inspect`], with the device and the link. Another thread reads a large value, so that the other
+    /// clients of this thread do not wait.
+    pub(super) async fn read(&self, key: &[u8], value: &[u8]) -> Result<ReadValue, Problem> {
+        if let Some(found) = inspect_quickly(key, value, self.user_paths()) {
+            return self.complete(key, value, found);
+        }
+        let turn = LARGE_READINGS.acquire().await;
+        let (reader, key, value) = (self.clone(), key.to_vec(), value.to_vec());
+        let read = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            reader.complete(&key, &value, inspect(&key, &value, reader.user_paths()))
+        });
+        read.await.map_err(|_| NotDone::Draining)?
+    }
+
+    fn complete(&self, key: &[u8], value: &[u8], found: Inspected) -> Result<ReadValue, Problem> {
+        let mut found = checked(found)?;
+        let providers = self.providers.as_ref();
+        let login = providers.and_then(|(all, now)| stored_login(all, (key, value), *now));
+        let (link, sub) = login.map(|it| (it.link, it.user_id)).unzip();
+        if found.reading == Reading::Read {
+            found.user = found.user.or(sub.flatten());
+        }
+        let may_have_user = found.user.is_some() || found.reading == Reading::Unreadable;
+        let device = may_have_user.then(|| self.device(key, value)).flatten();
+        Ok(ReadValue {
+            found,
+            device,
+            link,
+        })
+    }
+
+    /// The browser and the address as attributes, in canonical JSON; `None` if the value has neither.
+    fn device(&self, key: &[u8], value: &[u8]) -> Option<String> {
+        let fields = self.fields()?;
+        let named = DEVICE_ATTRIBUTES
+            .into_iter()
+            .zip([&fields.browser, &fields.address]);
+        let found: BTreeMap<_, _> = named
+            .filter(|(_, paths)| !paths.is_empty())
+            .filter_map(|(name, paths)| Some((name, text_at(key, value, paths)?)))
+            .collect();
+        serde_json::to_string(&found)
+            .ok()
+            .filter(|_| !found.is_empty())
+    }
+
+    /// What a session should be by its value; `None` if it is that already. Without the key, paths for a
+    /// prefix of keys find nothing.
+    pub(super) fn reread(
+        &self,
+        key: Option<&[u8]>,
+        session: &Session,
+        data: &SessionData,
+        is_linked: bool,
+    ) -> Option<RereadSession> {
+        let (has_key, key) = (key.is_some(), key.unwrap_or_default());
+        let found = inspect(key, &data.data.0, self.user_paths());
+        let read = self.complete(key, &data.data.0, found).ok();
+        let (found, link) = read.map(|it| (it.found, it.link)).unzip();
+        let link = link.flatten().filter(|_| !is_linked);
+        let found = found.filter(|it| it.reading == Reading::Read);
+        let was_unreadable = session
+            .own_key
+            .filter(|_| session.actor.is_none())?
+            .notes
+            .is_unreadable;
+        let is_unreadable = found.is_none();
+        let known = || session.user_id.clone();
+        let user_id = match found.map(|it| it.user) {
+            None => known(),
+            Some(found) if has_key && self.own_user_fields().is_some() => found,
+            // The defaults of the nodes may differ, so they take no user away. They replace one only
+            // after an operator has removed the application's own fields.
+            Some(found) if has_key && self.version() > 0 => found.or_else(known),
+            Some(found) => known().or(found),
+        };
+        let has_device = user_id.is_some() && has_only_a_device(&session.attributes);
+        let device = has_device.then(|| self.device(key, &data.data.0)).flatten();
+        let attributes = device.unwrap_or_else(|| session.attributes.clone());
+        let is_same = (&user_id, is_unreadable, &attributes)
+            == (&session.user_id, was_unreadable, &session.attributes);
+        (!is_same || link.is_some()).then_some(RereadSession {
+            link,
+            rev: session.rev,
+            versions: (session.version, data.version),
+            user_id,
+            is_unreadable,
+            attributes,
+        })
+    }
+}
+
+/// Refuses a value that was too large to read. An id that Curfew does not allow makes it unreadable.
+fn checked(mut found: Inspected) -> Result<Inspected, Problem> {
+    if found.reading == Reading::TooLarge {
+        return Err(Problem::field(
+            "the content of the compressed value has more than 16 MiB or two million parts, so Curfew cannot find its user; store less in the session",
+        ));
+    }
+    if found
+        .user
+        .take_if(|user| check_user_id(user).is_err())
+        .is_some()
+    {
+        found.reading = Reading::Unreadable;
+    }
+    Ok(found)
+}
+
+/// Whether replacing these attributes loses nothing that an application has set.
+fn has_only_a_device(attributes: &str) -> bool {
+    let members = serde_json::from_str::<BTreeMap<String, String>>(attributes);
+    members.is_ok_and(|it| {
+        it.keys()
+            .all(|name| DEVICE_ATTRIBUTES.contains(&name.as_str()))
+    })
+}

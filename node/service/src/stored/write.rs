@@ -1,0 +1,259 @@
+//! Stores the value under a key.
+
+use super::draft::{NewValue, Present};
+use super::handle::{Lifetime, StoredSessions, other_application, token_of};
+use super::value::{ReadValue, ValueReader};
+use crate::error::{Kind, Problem};
+use crate::scope::ApiScope;
+use bytes::Bytes;
+use curfew_base::dice;
+use curfew_base::telemetry::names;
+use curfew_core::codec::APPLICATIONS_LEVEL;
+use curfew_core::command::{AskedLifetime, Command, PutCondition, StoreSession, WriteFacts};
+use curfew_core::domain::{Blob, SessionWriter, TokenHash};
+use curfew_values::{Reading, Writer};
+
+/// When a value is stored.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Condition {
+    /// Always.
+    Always,
+    /// Only if the key has no session.
+    IfAbsent,
+    /// Only if the key has a session.
+    IfPresent,
+}
+
+impl Condition {
+    /// Whether a key with or without a session meets the condition.
+    pub fn holds(self, has_session: bool) -> bool {
+        self == Self::Always || has_session == (self == Self::IfPresent)
+    }
+}
+
+impl StoredSessions<'_> {
+    /// Stores a value under a key. Returns whether the condition held. A late write is dropped, and
+    /// counts as stored: some stores would save the login under a new key instead.
+    ///
+    /// # Errors
+    /// When a limit is reached, no leader answers, or the key belongs to another application.
+    pub async fn put(
+        self,
+        key: &[u8],
+        value: &[u8],
+        lifetime: Lifetime,
+        condition: Condition,
+    ) -> Result<bool, Problem> {
+        self.call.caller.need(ApiScope::SessionsWrite)?;
+        let (token, lifetime) = (token_of(key)?, self.asked(lifetime));
+        self.must_fit(value)?;
+        self.reread_if_due(key, &token).await?;
+        let drafted = self.drafted(token, |draft| {
+            let holds = condition.holds(draft.has_session());
+            if holds {
+                draft.new = Some(NewValue {
+                    key: key.to_vec(),
+                    value: Bytes::copy_from_slice(value),
+                    database: self.database,
+                    moved: None,
+                });
+                draft.renew(lifetime);
+            }
+            holds
+        })?;
+        let without_value = match drafted {
+            Some(is_stored) => Some(is_stored),
+            None => {
+                self.put_without_value(token, value, lifetime, condition)
+                    .await?
+            }
+        };
+        let command = async || {
+            let condition = match condition {
+                Condition::Always => PutCondition::Always(()),
+                Condition::IfAbsent => PutCondition::IfAbsent(()),
+                Condition::IfPresent => PutCondition::IfPresent(()),
+            };
+            self.store_command(token, key, value, lifetime, condition)
+                .await
+        };
+        let is_stored = match without_value {
+            Some(is_stored) => is_stored,
+            None => self.store(command).await? > 0,
+        };
+        let is_late = !is_stored
+            && (condition == Condition::Always || self.login_has_ended(key, &token, value).await?);
+        if is_late {
+            self.count_late_write();
+        }
+        Ok(is_stored || is_late && condition != Condition::IfAbsent)
+    }
+
+    pub(super) fn count_late_write(self) {
+        let application = self.application().to_owned();
+        metrics::counter!(names::LATE_WRITES_DROPPED_TOTAL, "application" => application)
+            .increment(1);
+    }
+
+    /// Does a write that needs at most a renewal, and returns whether its condition held; `None` for
+    /// any other.
+    async fn put_without_value(
+        self,
+        token: TokenHash,
+        value: &[u8],
+        lifetime: AskedLifetime,
+        condition: Condition,
+    ) -> Result<Option<bool>, Problem> {
+        let is_same = |present: &Present| {
+            let label = present.session.own_key.map_or(0, |key| key.notes.database);
+            present.has_value(value) && label == self.label()
+        };
+        let is_needless = |present: Option<&Present>| {
+            !condition.holds(present.is_some()) || present.is_some_and(is_same)
+        };
+        if !is_needless(self.present(&token)?.as_ref()) {
+            return Ok(None);
+        }
+        // This node may be behind. What it answers without a log entry, it must know for certain.
+        self.catch_up().await?;
+        Ok(match self.present(&token)? {
+            present if !condition.holds(present.is_some()) => Some(false),
+            Some(present) if is_same(&present) => {
+                self.renew(&present, lifetime).await?.then_some(true)
+            }
+            _ => None,
+        })
+    }
+
+    async fn login_has_ended(
+        self,
+        key: &[u8],
+        token: &TokenHash,
+        value: &[u8],
+    ) -> Result<bool, Problem> {
+        let (application, now) = (self.application(), self.call.now());
+        if !self.call.state().has_had_session(token, application) {
+            return Ok(false);
+        }
+        let user = self.reader().read(key, value).await?.found.user;
+        Ok(self
+            .call
+            .state()
+            .login_has_ended(token, application, user.as_deref(), now))
+    }
+
+    /// The user that a value without one counts for. `apply` decides that again, by its own state.
+    fn last_user(self, token: &TokenHash, reading: Reading) -> Option<String> {
+        let is_unreadable = reading == Reading::Unreadable;
+        let login = is_unreadable.then(|| self.call.state().last_login(token, self.application()));
+        login.flatten()?.user_id.clone()
+    }
+
+    pub(super) fn reader(self) -> ValueReader {
+        self.call
+            .service
+            .value_reader(&self.call.state(), self.application())
+    }
+
+    /// Returns the version of the stored value; 0 if it was not stored. Makes the command again if the
+    /// fields of the application have changed meanwhile.
+    pub(super) async fn store(
+        self,
+        command: impl AsyncFn() -> Result<StoreSession, Problem>,
+    ) -> Result<u64, Problem> {
+        loop {
+            match self.write(Command::StoreSession(command().await?)).await {
+                Err(problem) if problem.kind() == Kind::VersionMismatch => self.catch_up().await?,
+                stored => return stored.map_err(as_other_application),
+            }
+        }
+    }
+
+    pub(super) async fn store_command(
+        self,
+        token: TokenHash,
+        key: &[u8],
+        value: &[u8],
+        lifetime: AskedLifetime,
+        condition: PutCondition,
+    ) -> Result<StoreSession, Problem> {
+        let reader = self.reader();
+        let ReadValue {
+            found,
+            device,
+            link,
+        } = reader.read(key, value).await?;
+        let user_id = found.user.or_else(|| self.last_user(&token, found.reading));
+        let has_new_key = self.call.caller.gets_new_key_at_login();
+        let facts = WriteFacts {
+            reread: self.checked_rev(key, &token),
+            has_new_key_at_login: has_new_key,
+            database: self.database,
+            is_unreadable: found.reading == Reading::Unreadable,
+            fields_version: reader.version(),
+            device: device.filter(|_| user_id.is_some()),
+            link: link.map(Box::new),
+            ..WriteFacts::default()
+        };
+        let has_facts = self.call.state().has_level(APPLICATIONS_LEVEL);
+        let given = self
+            .call
+            .state()
+            .stored_lifetime(lifetime.ms(), user_id.is_some());
+        self.report_cut(given, user_id.is_some());
+        Ok(StoreSession {
+            session_id: dice::session_id(),
+            token,
+            client_id: self.application().to_owned(),
+            lifetime,
+            data: Blob(value.into()),
+            // Also for a session that has it: that session may end before this write is applied.
+            name: Some(
+                self.call
+                    .service
+                    .secrets
+                    .seal_key(&token.0, key, dice::bytes()),
+            ),
+            condition,
+            writer: match found.writer {
+                // The framework of a visitor decides about late writes after a `DEL`.
+                _ if has_new_key && (user_id.is_some() || !has_facts) => {
+                    SessionWriter::NewKeyAtLogin(())
+                }
+                Writer::Unknown if has_new_key => SessionWriter::NewKeyAtLogin(()),
+                Writer::ReadsOnItsConnection => SessionWriter::ReadsOnItsConnection(()),
+                Writer::NewKeyIfEmpty => SessionWriter::NewKeyIfEmpty(()),
+                Writer::Unknown => SessionWriter::Unknown(()),
+            },
+            user_id,
+            read: self.read.map_or(0, |read| read.borrow().under(&token)),
+            facts: if has_facts {
+                facts
+            } else {
+                WriteFacts::default()
+            },
+        })
+    }
+
+    pub(super) fn must_fit(self, value: &[u8]) -> Result<(), Problem> {
+        let (bytes, max) = (
+            value.len(),
+            self.call.state().policy().session_data_max_bytes,
+        );
+        if bytes as u64 > max {
+            return Err(Problem::field(format!(
+                "the value has {bytes} bytes, and session_data_max_bytes allows {max}; store less in the session, or raise the setting"
+            )));
+        }
+        Ok(())
+    }
+}
+
+/// `apply` refuses a key that another application has taken in the meantime.
+pub(super) fn as_other_application(problem: Problem) -> Problem {
+    if problem.is_taken() {
+        other_application()
+    } else {
+        problem
+    }
+}

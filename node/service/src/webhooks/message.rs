@@ -1,0 +1,164 @@
+//! Writes, signs and posts one message.
+
+use crate::node::Service;
+use crate::outbound::CallError;
+use aws_lc_rs::hmac;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use curfew_base::dice;
+use curfew_base::secret::UnwrapError;
+use curfew_consensus::feed::{RevocationData, RevocationShape};
+use curfew_core::domain::{
+    ClusterId, LogIndex, Moment, Owner, Revocation, RevocationEntry, RevocationScope, Webhook,
+};
+use curfew_state::State;
+use serde::Serialize;
+use serde_json::json;
+
+/// The most revocations in a message. It then stays below 70 KB: Express refuses more than 100 KB.
+const REVOCATIONS_MAX: usize = 50;
+
+/// A secret as the libraries of receivers take it.
+pub fn secret_text(secret: &[u8]) -> String {
+    format!("whsec_{}", STANDARD.encode(secret))
+}
+
+/// Why a receiver does not have a message.
+#[derive(Debug, thiserror::Error)]
+pub enum SendError {
+    #[error("the call to the URL failed: {0}")]
+    Call(#[from] CallError),
+    #[error("the node cannot decrypt the secret: {0}")]
+    Secret(#[from] UnwrapError),
+    #[error("the webhook has had no secret since a theft; run `curfew webhooks rotate`")]
+    NoSecret,
+}
+
+/// A revocation as the feed has it, and whose user it names.
+#[derive(Serialize)]
+struct SentRevocation<'a> {
+    #[serde(flatten)]
+    shape: RevocationShape<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    application: Option<&'a str>,
+}
+
+/// The application in which the user id of a session holds. The other scopes reach all applications.
+fn application_of<'a>(revocation: &Revocation, state: &'a State) -> Option<&'a str> {
+    let is_session = matches!(revocation.scope, RevocationScope::Session(_));
+    let session = revocation.sessions.first().filter(|_| is_session)?;
+    Some(&state.first_application(session.users)?.name)
+}
+
+/// A message. Each attempt has the same id and body, and its own time and signature.
+pub struct Message {
+    pub(super) id: String,
+    body: String,
+}
+
+impl Message {
+    /// The messages of one entry.
+    pub(super) fn revoked(cluster: ClusterId, entry: &RevocationEntry, state: &State) -> Vec<Self> {
+        let index = entry.index;
+        let message = |(number, part): (usize, &[_])| {
+            let shapes = part.iter().map(|it| SentRevocation {
+                shape: RevocationShape::new(entry, it),
+                application: application_of(it, state),
+            });
+            let revocations: Vec<_> = shapes.collect();
+            let id = match number {
+                0 => format!("{cluster}_{index}"),
+                _ => format!("{cluster}_{index}_{number}"),
+            };
+            Self::new(
+                id,
+                "session.revoked",
+                entry.at,
+                RevocationData { index, revocations },
+            )
+        };
+        entry
+            .revocations
+            .chunks(REVOCATIONS_MAX)
+            .enumerate()
+            .map(message)
+            .collect()
+    }
+
+    pub(super) fn dropped(cluster: ClusterId, through: LogIndex, now: Moment) -> Self {
+        let id = format!("{cluster}_{through}_dropped");
+        Self::new(id, "events.dropped", now, json!({"through_index": through}))
+    }
+
+    pub fn test(webhook: &Webhook, now: Moment) -> Self {
+        let id = format!("test_{}", dice::request_id());
+        Self::new(id, "webhook.test", now, json!({"webhook": webhook.name}))
+    }
+
+    fn new(id: String, kind: &str, at: Moment, data: impl Serialize) -> Self {
+        let body = json!({"type": kind, "timestamp": at.to_string(), "data": data}).to_string();
+        Self { id, body }
+    }
+
+    /// Makes one attempt.
+    pub async fn send(self, service: &Service, webhook: &Webhook) -> Result<(), SendError> {
+        let (now, owner) = (
+            service.cluster.now(),
+            Owner::WebhookSecret(webhook.name.clone()),
+        );
+        let timestamp = now.unix_seconds().to_string();
+        let signed = format!("{}.{timestamp}.{}", self.id, self.body);
+        let mut signatures = Vec::new();
+        for sealed in webhook.secrets_at(now) {
+            let key = hmac::Key::new(hmac::HMAC_SHA256, &service.secrets.decrypt(&owner, sealed)?);
+            signatures.push(format!(
+                "v1,{}",
+                STANDARD.encode(hmac::sign(&key, signed.as_bytes()))
+            ));
+        }
+        if signatures.is_empty() {
+            return Err(SendError::NoSecret);
+        }
+        let headers = [
+            ("webhook-id", self.id),
+            ("webhook-timestamp", timestamp),
+            ("webhook-signature", signatures.join(" ")),
+        ];
+        Ok(service
+            .outbound
+            .post(&webhook.url, &headers, self.body)
+            .await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use curfew_core::domain::{SessionId, SessionScope};
+
+    #[test]
+    fn large_entry_becomes_small_messages() {
+        let longest = || "\"".repeat(255);
+        let scope = RevocationScope::Session(SessionScope {
+            session_id: SessionId([1; 16]),
+            user_id: longest(),
+        });
+        let entry = RevocationEntry {
+            index: 7,
+            at: Moment(0),
+            until: Moment(0),
+            revocations: vec![Revocation::new(scope, Some(longest())); 101],
+        };
+        let messages = Message::revoked(ClusterId(0x7f3a_c210), &entry, &State::default());
+        let shown = messages
+            .iter()
+            .map(|it| (&*it.id, it.body.matches("session_id").count()));
+        let wanted = [
+            ("7f3ac210_7", 50),
+            ("7f3ac210_7_1", 50),
+            ("7f3ac210_7_2", 1),
+        ];
+        assert_eq!(shown.collect::<Vec<_>>(), wanted);
+        assert!(messages.iter().all(|it| it.body.len() < 64 * 1024));
+    }
+}

@@ -1,0 +1,4 @@
+//! Sends the revocations to the receivers of webhooks, by Standard Webhooks.
+
+pub mod message;
+pub mod sender;

@@ -1,0 +1,198 @@
+//! The leader runs one task for each webhook, so a dead receiver delays no other.
+//!
+//! A task sends one message after the other, and commits its cursor later. A new leader begins at the
+//! committed cursor. So a receiver may get a message twice, but gets the first copies in order.
+
+use super::message::{Message, SendError};
+use crate::node::Service;
+use crate::outbound::CallError;
+use curfew_base::clock::wait::{self, Deadline};
+use curfew_base::dice;
+use curfew_core::command::{Command, NoteDelivery, SWEEP_ENTRY_MAX};
+use curfew_core::domain::{LogIndex, Webhook};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::task::JoinHandle;
+
+const LOG_TARGET: &str = "curfew_api::webhooks::sender";
+
+/// How often a node looks whether it must send.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How often a task commits its cursor, unless it has sent more than one entry can take.
+const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs until the node stops.
+pub async fn send_while_leading(node: Weak<Service>) {
+    // An operator's change ends the task of a webhook, and with it the wait after a failure.
+    let mut tasks = BTreeMap::<LogIndex, JoinHandle<Option<()>>>::new();
+    while let Some(node) = node.upgrade() {
+        let mut wanted: Vec<_> = node.cluster.view().read().webhooks().cloned().collect();
+        wanted.retain(|it| it.pause.is_none() && !node.draining() && may_send(&node));
+        tasks.retain(|changed_at, task| {
+            let goes_on =
+                !task.is_finished() && wanted.iter().any(|it| it.changed_at == *changed_at);
+            if !goes_on {
+                task.abort();
+            }
+            goes_on
+        });
+        for webhook in wanted {
+            tasks.entry(webhook.changed_at).or_insert_with(|| {
+                let sender = Sender::new(node.clone(), webhook);
+                tokio::task::spawn_local(sender.run())
+            });
+        }
+        drop(node);
+        wait::sleep(CHECK_INTERVAL).await;
+    }
+    tasks.values().for_each(JoinHandle::abort);
+}
+
+fn may_send(service: &Service) -> bool {
+    service.cluster.is_leader() && service.cluster.freshness().fresh
+}
+
+/// The wait after a failure: a quarter of the time that the receiver has failed, from 1 s to 5 minutes.
+/// So a short outage ends soon after the repair. The receiver may ask for more, within that limit.
+fn retry_pause(failing_ms: u64, error: &SendError) -> Duration {
+    let asked_ms = match error {
+        SendError::Call(CallError::RetryAfter { seconds, .. }) => seconds.saturating_mul(1_000),
+        _ => 0,
+    };
+    Duration::from_millis((failing_ms / 4).max(asked_ms).clamp(1_000, 300_000))
+}
+
+struct Sender {
+    service: Arc<Service>,
+    webhook: Arc<Webhook>,
+    /// What the receiver has accepted.
+    sent: NoteDelivery,
+    /// The ids of the messages that it has accepted of the next entry.
+    sent_parts: Vec<String>,
+    /// How many of these messages the log does not know of.
+    uncommitted: u64,
+    next_commit: Deadline,
+}
+
+impl Sender {
+    fn new(service: Arc<Service>, webhook: Arc<Webhook>) -> Self {
+        Self {
+            sent: NoteDelivery {
+                webhook: webhook.index,
+                cursor: webhook.cursor,
+                ..NoteDelivery::default()
+            },
+            service,
+            webhook,
+            sent_parts: Vec::new(),
+            uncommitted: 0,
+            next_commit: Deadline::after(Duration::ZERO),
+        }
+    }
+
+    /// Ends when this node must not send, or a commit fails.
+    async fn run(mut self) -> Option<()> {
+        let (service, mut failing_since) = (self.service.clone(), None);
+        loop {
+            // Listen first, so that no revocation comes between the look and the wait.
+            let revoked = service.actors.revoked();
+            match self.next()? {
+                None => drop(wait::timeout(CHECK_INTERVAL, revoked).await),
+                Some((messages, sent)) => match self.send(messages).await {
+                    Ok(()) => {
+                        (self.sent, failing_since) = (sent, None);
+                        self.uncommitted += 1;
+                    }
+                    Err(error) => {
+                        let now = service.clock.boot();
+                        if failing_since.is_none() {
+                            tracing::warn!(target: LOG_TARGET, webhook = self.webhook.name, %error, "a webhook fails");
+                        }
+                        let failing_ms = now.ms_since(*failing_since.get_or_insert(now));
+                        let pause = retry_pause(failing_ms, &error);
+                        self.commit(Some(error)).await?;
+                        wait::sleep(pause).await;
+                    }
+                },
+            }
+            let is_due = self.uncommitted > 0 && self.next_commit.has_passed();
+            if is_due || self.uncommitted == SWEEP_ENTRY_MAX {
+                self.commit(None).await?;
+            }
+        }
+    }
+
+    /// The next messages if there are some, and what the receiver then has. `None` ends the task.
+    #[expect(clippy::option_option, reason = "the outer one is that of `run`")]
+    fn next(&mut self) -> Option<Option<(Vec<Message>, NoteDelivery)>> {
+        let cluster = may_send(&self.service).then(|| self.service.cluster.cluster_id())??;
+        let (now, state) = (
+            self.service.cluster.now(),
+            self.service.cluster.view().read(),
+        );
+        let webhook = state.webhook(&self.webhook.name);
+        self.webhook = webhook
+            .filter(|it| it.index == self.sent.webhook && it.pause.is_none())?
+            .clone();
+        let mut sent = self.sent.clone();
+        if let Some(through) = self
+            .webhook
+            .dropped_through
+            .filter(|it| Some(*it) > sent.dropped_through)
+        {
+            sent.dropped_through = Some(through);
+            return Some(Some((vec![Message::dropped(cluster, through, now)], sent)));
+        }
+        Some(state.next_message(&self.webhook, sent.cursor).map(|entry| {
+            sent.cursor = entry.index;
+            (Message::revoked(cluster, &entry, &state), sent)
+        }))
+    }
+
+    /// Repeats no message that was accepted, or a receiver with a rate limit would never get the last one.
+    async fn send(&mut self, mut messages: Vec<Message>) -> Result<(), SendError> {
+        messages.retain(|it| !self.sent_parts.contains(&it.id));
+        for message in messages {
+            let id = message.id.clone();
+            message.send(&self.service, &self.webhook).await?;
+            self.sent_parts.push(id);
+        }
+        self.sent_parts.clear();
+        Ok(())
+    }
+
+    async fn commit(&mut self, error: Option<SendError>) -> Option<()> {
+        let cluster = &self.service.cluster;
+        let note = NoteDelivery {
+            is_gone: matches!(error, Some(SendError::Call(CallError::Status(410)))),
+            error: error.map(|error| format!("node {}: {error}", cluster.node_id())),
+            ..self.sent.clone()
+        };
+        let done = cluster
+            .propose(dice::command_id(), Command::NoteDelivery(note))
+            .await;
+        (self.uncommitted, self.next_commit) = (0, Deadline::after(COMMIT_INTERVAL));
+        done.inspect_err(|error| tracing::debug!(target: LOG_TARGET, %error, "the cursor of a webhook was not stored"))
+            .ok()
+            .map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn receiver_can_only_lengthen_the_pause() {
+        let pause = |failing_ms, seconds| {
+            let error = CallError::RetryAfter {
+                status: 429,
+                seconds,
+            };
+            retry_pause(failing_ms, &error.into()).as_secs()
+        };
+        assert_eq!((pause(0, 0), pause(0, 7), pause(80_000, 7)), (1, 7, 20));
+        assert_eq!(pause(0, u64::MAX), 300);
+    }
+}

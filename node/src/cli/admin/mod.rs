@@ -1,0 +1,14 @@
+//! The commands that manage a running cluster.
+
+pub(crate) mod api_keys;
+pub(crate) mod applications;
+pub(crate) mod audit;
+pub(crate) mod ca;
+pub(crate) mod cluster;
+pub(crate) mod fields;
+pub(crate) mod keys;
+pub(crate) mod policy;
+pub(crate) mod providers;
+mod replace_secret;
+pub(crate) mod secret;
+pub(crate) mod webhooks;

@@ -1,0 +1,104 @@
+//! `curfew providers add|list|remove`.
+
+use crate::cli::Console;
+use crate::cli::args::ProvidersArgs;
+use crate::cli::args::provider_args::{AddProviderArgs, ProvidersVerb};
+use crate::cli::client::http::{NodeClient, segment};
+use crate::cli::error::CliError;
+use crate::cli::terminal::show::{self, clean, word};
+use curfew_http::types::{
+    AttemptsShape, ProviderAdded, ProviderList, ProviderRequest, ProviderShape,
+};
+
+const PATH: &str = "/admin/v1/providers";
+
+pub(crate) fn run(console: &mut Console<'_>, args: ProvidersArgs) -> Result<(), CliError> {
+    let ProvidersArgs { target, verb } = args;
+    // The node waits for the provider.
+    let client = NodeClient::for_confirmed(target.admin()?, target.api_key()?);
+    let answer = match &verb {
+        ProvidersVerb::Add(args) => client.post(PATH, &request(args))?,
+        ProvidersVerb::List => client.get(PATH)?,
+        ProvidersVerb::Remove { name } => client.delete(&format!("{PATH}/{}", segment(name)))?,
+    };
+    match verb {
+        _ if target.json => console.print(&answer.text),
+        ProvidersVerb::Add(_) => {
+            let ProviderAdded { provider, warnings } = answer.read()?;
+            console.print(&show::present(urls(&provider)))?;
+            console.note("enter the logout URL at the provider, as the back-channel logout URL of the client. The provider must reach it, best through a load balancer in front of all nodes");
+            for warning in warnings {
+                console.note(&format!("warning: {}", clean(&warning)));
+            }
+            Ok(())
+        }
+        ProvidersVerb::List => {
+            let all = answer.read::<ProviderList>()?.providers;
+            console.print(&blocks(all.iter().map(facts), "no providers"))
+        }
+        ProvidersVerb::Remove { name } => console.print(&format!("{} is removed", clean(&name))),
+    }
+}
+
+fn request(args: &AddProviderArgs) -> ProviderRequest {
+    ProviderRequest {
+        name: args.name.clone(),
+        issuer: args.issuer.clone(),
+        client_id: args.client_id.clone(),
+        application: args.application.clone(),
+        sub_is_user: Some(args.sub_is_user),
+        id_token_fields: Some(args.id_token_field.clone()),
+        signals_audience: args.signals_audience.clone(),
+        signals_issuer: args.signals_issuer.clone(),
+    }
+}
+
+type Fact = (&'static str, Option<String>);
+
+fn urls(provider: &ProviderShape) -> [Fact; 2] {
+    [
+        ("logout URL", Some(word(&provider.logout_url))),
+        ("events URL", provider.events_url.as_ref().map(word)),
+    ]
+}
+
+fn facts(provider: &ProviderShape) -> String {
+    let fields = &provider.id_token_fields;
+    let own = [
+        ("provider", Some(word(&provider.name))),
+        ("issuer", Some(word(&provider.issuer))),
+        ("client id", Some(word(&provider.client_id))),
+        ("application", Some(word(&provider.application))),
+        ("sub is user", Some(word(&provider.sub_is_user))),
+        (
+            "ID token fields",
+            (!fields.is_empty()).then(|| word(fields)),
+        ),
+        ("signals issuer", provider.signals_issuer.as_ref().map(word)),
+        (
+            "signals audience",
+            provider.signals_audience.as_ref().map(word),
+        ),
+        ("linked sessions", Some(word(&provider.linked_sessions))),
+    ];
+    show::present(
+        own.into_iter()
+            .chain(urls(provider))
+            .chain(attempts(&provider.attempts)),
+    )
+}
+
+pub(crate) fn attempts(attempts: &AttemptsShape) -> [Fact; 2] {
+    let error = attempts.last_error.as_ref();
+    let error = error.map(|it| format!("{} {}", word(&attempts.last_error_at), clean(it)));
+    [
+        ("last success", Some(word(&attempts.last_success_at))),
+        ("last error", error.or(Some("-".to_owned()))),
+    ]
+}
+
+/// Paragraphs, or this text if there are none.
+pub(crate) fn blocks(all: impl Iterator<Item = String>, none: &str) -> String {
+    all.reduce(|all, next| format!("{}\n\n{next}", all.trim_end()))
+        .unwrap_or(none.to_owned())
+}

@@ -1,0 +1,6 @@
+//! How commands find a node and talk to it.
+
+pub(crate) mod http;
+mod own_certificate;
+pub(crate) mod target;
+pub(crate) mod trust;

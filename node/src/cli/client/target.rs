@@ -1,0 +1,578 @@
+//! The nodes that a command talks to: their addresses, and the credentials for them.
+
+use super::trust::ServerTrust;
+use crate::cli::Console;
+use crate::cli::args::TargetArgs;
+use crate::cli::error::CliError;
+use crate::cli::terminal::environment::value_in;
+use curfew_server::config::{Formed, LocalListener, LocalNode, api_key_in, bare, decode};
+use serde_json::Value;
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+
+/// The environment variable with the API key.
+const API_KEY_VARIABLE: &str = "CURFEW_API_KEY";
+/// The environment variable with the root API key of the node on this machine.
+const ROOT_KEY_VARIABLE: &str = "CURFEW_ROOT_KEY";
+/// The environment variables that replace `--url`, `--admin-url` and `--ca-file`.
+const URL_VARIABLE: &str = "CURFEW_URL";
+const ADMIN_URL_VARIABLE: &str = "CURFEW_ADMIN_URL";
+const CA_FILE_VARIABLE: &str = "CURFEW_CA_FILE";
+/// The file in which a node that runs in this directory keeps its root API key.
+const DEFAULT_KEY_FILE: &str = "./curfew-data/root.key";
+/// The file name for standard input.
+const STANDARD_INPUT: &str = "-";
+/// The largest file that is read, bytes: twice the largest output of `curfew session start`.
+const TEXT_MAX_BYTES: u64 = 64 * 1024;
+
+/// The address of a listener, and the flag that sets it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ListenerUrl {
+    /// The URL, without a trailing slash.
+    pub(crate) url: String,
+    pub(crate) flag: &'static str,
+    /// The certificates that it may show, for https.
+    pub(crate) trust: ServerTrust,
+}
+
+impl ListenerUrl {
+    /// `source` is the flag or the variable with the URL.
+    pub(crate) fn new(
+        url: &str,
+        source: &'static str,
+        trust: &ServerTrust,
+    ) -> Result<Self, CliError> {
+        let url = url.trim_end_matches('/');
+        let rest = url
+            .strip_prefix("http://")
+            .or_else(|| url.strip_prefix("https://"))
+            .unwrap_or_default();
+        if rest.is_empty() || rest.contains(['?', '#', '@']) {
+            return Err(CliError::Usage(format!(
+                "{source} {url:?} is not an address such as http://127.0.0.1:7400"
+            )));
+        }
+        Ok(Self {
+            url: url.to_owned(),
+            flag: source,
+            trust: trust.clone(),
+        })
+    }
+}
+
+/// The flags that lead to a node. What they leave out comes from the environment, else from the
+/// settings of the node on this machine.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Sources<'a> {
+    /// `--config`: the settings of the node on this machine.
+    pub(crate) config: Option<&'a Path>,
+    pub(crate) ca_file: Option<&'a Path>,
+}
+
+impl Sources<'_> {
+    /// The `api` listeners: those in `urls`, the values of `flag`, if there are any. At least one.
+    pub(crate) fn api(
+        self,
+        flag: &'static str,
+        urls: &[String],
+    ) -> Result<Vec<ListenerUrl>, CliError> {
+        if let Some(servers) = self.named(flag, urls, URL_VARIABLE)? {
+            return Ok(servers);
+        }
+        self.local(flag, "api", &self.node()?.api)
+            .map(|server| vec![server])
+    }
+
+    /// Like [`Self::api`], for a client that checks the host name in a certificate.
+    pub(crate) fn api_by_name(
+        self,
+        flag: &'static str,
+        urls: &[String],
+    ) -> Result<Vec<ListenerUrl>, CliError> {
+        if let Some(servers) = self.named(flag, urls, URL_VARIABLE)? {
+            return Ok(servers);
+        }
+        let node = self.node()?;
+        if node.api.certificate_file.is_none() {
+            return self
+                .local(flag, "api", &node.api)
+                .map(|server| vec![server]);
+        }
+        Ok(vec![ListenerUrl::new(
+            &format!("https://{}", node.api_address.as_str()),
+            flag,
+            &self.cas()?,
+        )?])
+    }
+
+    /// The issuer of the node on this machine, if that has a certificate of the cluster's CA: the
+    /// default issuer does not fit such a cluster. `None` if `urls` or the environment name other nodes.
+    pub(crate) fn local_issuer(self, urls: &[String]) -> Result<Option<String>, CliError> {
+        let is_local = urls.is_empty() && given(URL_VARIABLE).is_none();
+        let node = is_local.then(|| self.node()).transpose()?;
+        let Some(node) = node.filter(|node| node.api.ca_file.is_some()) else {
+            return Ok(None);
+        };
+        let issuer = Formed::read(&node.data_dir).and_then(|it| it.issuers.into_iter().next());
+        issuer.map(Some).ok_or_else(|| {
+            CliError::Usage(
+                "the node on this machine has not noted its issuer yet: try again, or set --issuer"
+                    .to_owned(),
+            )
+        })
+    }
+
+    /// The `admin` listener: the one at `url`, the value of `--admin-url`, if there is one.
+    pub(crate) fn admin(self, url: Option<&String>) -> Result<ListenerUrl, CliError> {
+        let flag = "--admin-url";
+        match self
+            .named(
+                flag,
+                url.map_or(&[], std::slice::from_ref),
+                ADMIN_URL_VARIABLE,
+            )?
+            .and_then(|servers| servers.into_iter().next())
+        {
+            Some(server) => Ok(server),
+            None => self.local(flag, "admin", &self.node()?.admin),
+        }
+    }
+
+    /// The servers that flags or the environment name.
+    fn named(
+        self,
+        flag: &'static str,
+        urls: &[String],
+        variable: &'static str,
+    ) -> Result<Option<Vec<ListenerUrl>>, CliError> {
+        if !urls.is_empty() {
+            let trust = self.cas()?;
+            return urls
+                .iter()
+                .map(|url| ListenerUrl::new(url, flag, &trust))
+                .collect::<Result<_, _>>()
+                .map(Some);
+        }
+        let Some(value) = given(variable) else {
+            return Ok(None);
+        };
+        let (text, trust) = (text_of(value.as_bytes(), variable)?, self.cas()?);
+        let urls = text.split([',', ' ']).filter(|url| !url.is_empty());
+        let servers: Vec<_> = urls
+            .map(|url| ListenerUrl::new(url, variable, &trust))
+            .collect::<Result<_, _>>()?;
+        Ok(Some(servers).filter(|servers| !servers.is_empty()))
+    }
+
+    fn node(self) -> Result<LocalNode, CliError> {
+        Ok(LocalNode::find(self.config)?)
+    }
+
+    /// The trusted CAs.
+    pub(crate) fn cas(self) -> Result<ServerTrust, CliError> {
+        match (self.ca_file, given(CA_FILE_VARIABLE)) {
+            (None, Some(file)) => ServerTrust::in_cas(CA_FILE_VARIABLE, Some(Path::new(&file))),
+            (file, _) => ServerTrust::in_cas("--ca-file", file),
+        }
+    }
+
+    /// A listener of the node on this machine.
+    fn local(
+        self,
+        flag: &'static str,
+        section: &str,
+        listener: &LocalListener,
+    ) -> Result<ListenerUrl, CliError> {
+        let address = listener.address;
+        if address.port() == 0 {
+            return Err(CliError::Usage(format!(
+                "the system has chosen the port, because {section}.listen has port 0: set {flag}"
+            )));
+        }
+        // A wrong file is an error, also where the certificate alone decides.
+        let cas = self.cas()?;
+        if let Some(file) = &listener.ca_file {
+            let trust = match cas {
+                ServerTrust::System => ServerTrust::in_own_ca(file)?,
+                given => given,
+            };
+            return ListenerUrl::new(&format!("https://{address}"), flag, &trust);
+        }
+        let Some(file) = &listener.certificate_file else {
+            return ListenerUrl::new(&format!("http://{address}"), flag, &cas);
+        };
+        let trust = match ServerTrust::in_certificate(file) {
+            Ok(trust) => trust,
+            Err(_) if cas != ServerTrust::System => cas,
+            Err(why) => {
+                return Err(CliError::Usage(format!(
+                    "{section}.certificate_file {why}; set {flag} and --ca-file"
+                )));
+            }
+        };
+        ListenerUrl::new(&format!("https://{address}"), flag, &trust)
+    }
+
+    /// Reads the API key: from `key_file`, else the environment, else the files of the node on this
+    /// machine.
+    pub(crate) fn api_key(self, key_file: Option<&Path>) -> Result<String, CliError> {
+        let variable = [API_KEY_VARIABLE, ROOT_KEY_VARIABLE]
+            .into_iter()
+            .find_map(|name| Some((name, given(name)?)));
+        api_key_with(key_file, variable, || {
+            Ok([self.node()?.root_key_file, PathBuf::from(DEFAULT_KEY_FILE)])
+        })
+    }
+}
+
+impl TargetArgs {
+    fn sources(&self) -> Sources<'_> {
+        Sources {
+            config: self.config.as_deref(),
+            ca_file: self.ca_file.as_deref(),
+        }
+    }
+
+    /// The `api` listeners in the order of the flags; at least one.
+    pub(crate) fn api(&self) -> Result<Vec<ListenerUrl>, CliError> {
+        self.sources().api("--url", &self.url)
+    }
+
+    /// The first `api` listener, for commands that need only one node.
+    pub(crate) fn first_api(&self) -> Result<ListenerUrl, CliError> {
+        let servers = self.api()?;
+        servers
+            .into_iter()
+            .next()
+            .ok_or_else(|| CliError::Usage("--url names no node".to_owned()))
+    }
+
+    /// The `admin` listener.
+    pub(crate) fn admin(&self) -> Result<ListenerUrl, CliError> {
+        self.sources().admin(self.admin_url.as_ref())
+    }
+
+    /// Reads the API key.
+    pub(crate) fn api_key(&self) -> Result<String, CliError> {
+        self.sources().api_key(self.key_file.as_deref())
+    }
+}
+
+/// The text of an environment variable that is not empty.
+pub(crate) fn given_text(variable: &str) -> Result<Option<String>, CliError> {
+    given(variable)
+        .map(|value| text_of(value.as_bytes(), variable))
+        .transpose()
+}
+
+/// The value of an environment variable that is not empty.
+fn given(variable: &str) -> Option<OsString> {
+    std::env::var_os(variable).filter(|value| !value.is_empty())
+}
+
+fn api_key_with(
+    key_file: Option<&Path>,
+    variable: Option<(&str, OsString)>,
+    default_files: impl FnOnce() -> Result<[PathBuf; 2], CliError>,
+) -> Result<String, CliError> {
+    let (text, source) = match (key_file, variable) {
+        (Some(path), _) => (read_file(path)?, path.display().to_string()),
+        (None, Some((name, value))) => (text_of(value.as_bytes(), name)?, name.to_owned()),
+        (None, None) => {
+            let path = first_readable(default_files()?)?;
+            (read_file(&path)?, path.display().to_string())
+        }
+    };
+    let key = API_KEY
+        .find_in(&text)
+        .unwrap_or_else(|| api_key_in(value_in(&text, API_KEY_VARIABLE).unwrap_or(&text)).key);
+    one_word(key)
+        .ok_or_else(|| CliError::Usage(format!("{source} must contain one API key, alone on a line or as `curfew api-keys create` printed it")))
+}
+
+/// The first of the files that exists.
+fn first_readable(files: [PathBuf; 2]) -> Result<PathBuf, CliError> {
+    let remedy = format!("set --key-file or {API_KEY_VARIABLE}");
+    if let Some(found) = files.iter().find(|file| File::open(file).is_ok()) {
+        return Ok(found.clone());
+    }
+    let [own, default] = files;
+    let message = match File::open(&own) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            format!(
+                "this user may not read {}: run the command as the user of the node, or {remedy}",
+                own.display()
+            )
+        }
+        _ if own.components().eq(default.components()) => {
+            format!(
+                "there is no API key: {remedy}, or run this in the directory with {DEFAULT_KEY_FILE}. Only the first node has that file; if it is lost, run `curfew api-keys reset-root` on a node"
+            )
+        }
+        _ => format!(
+            "there is no API key: {remedy}. This node has no {}; if the root API key is lost, run `curfew api-keys reset-root`",
+            own.display()
+        ),
+    };
+    Err(CliError::Usage(message))
+}
+
+/// Reads a session token or a JWT from a file, or from standard input for `-`. The file holds the
+/// credential alone or the output of a command. Quotes, line ends and the like that editors and
+/// shells add are removed.
+pub(crate) fn read_credential(
+    console: &mut Console<'_>,
+    path: Option<&Path>,
+    credential: CredentialField,
+) -> Result<Option<String>, CliError> {
+    let Some(path) = path else { return Ok(None) };
+    let text = read_text(console, path)?;
+    let found = one_word(
+        credential
+            .find_in(&text)
+            .unwrap_or_else(|| bare(&text).value),
+    );
+    // JSON without the credential can also be a single word.
+    found.filter(|word| !word.starts_with('{')).map(Some).ok_or_else(|| {
+        let (source, what) = (source_of(path), credential.row);
+        CliError::Usage(format!("{source} must contain one {what}, alone on a line or as `curfew session start` printed it"))
+    })
+}
+
+/// Reads a small text file, or standard input for `-`. Accepts UTF-8 and UTF-16, and removes a
+/// byte-order mark.
+pub(crate) fn read_text(console: &mut Console<'_>, path: &Path) -> Result<String, CliError> {
+    read_marked_text(console, path).map(|(text, _)| text)
+}
+
+/// Like [`read_text`]. Also says whether the bytes had a byte-order mark, or were UTF-16.
+pub(crate) fn read_marked_text(
+    console: &mut Console<'_>,
+    path: &Path,
+) -> Result<(String, bool), CliError> {
+    let source = source_of(path);
+    let bytes = if path == Path::new(STANDARD_INPUT) {
+        bounded_bytes(&mut *console.input, &source)?
+    } else {
+        bounded_bytes(open(path)?, &source)?
+    };
+    let text = text_of(&bytes, &source)?;
+    let is_marked = text.as_bytes() != bytes.as_slice();
+    Ok((text, is_marked))
+}
+
+fn source_of(path: &Path) -> String {
+    if path == Path::new(STANDARD_INPUT) {
+        "standard input".to_owned()
+    } else {
+        path.display().to_string()
+    }
+}
+
+pub(crate) fn read_file(path: &Path) -> Result<String, CliError> {
+    read_bounded(open(path)?, &path.display().to_string())
+}
+
+fn open(path: &Path) -> Result<File, CliError> {
+    File::open(path).map_err(|error| CliError::Usage(format!("{}: {error}", path.display())))
+}
+
+fn read_bounded(from: impl Read, source: &str) -> Result<String, CliError> {
+    text_of(&bounded_bytes(from, source)?, source)
+}
+
+fn bounded_bytes(from: impl Read, source: &str) -> Result<Vec<u8>, CliError> {
+    let mut bytes = Vec::new();
+    from.take(TEXT_MAX_BYTES + 1)
+        .read_to_end(&mut bytes)
+        .map_err(|error| CliError::Usage(format!("{source}: {error}")))?;
+    if bytes.len() as u64 > TEXT_MAX_BYTES {
+        return Err(CliError::Usage(format!(
+            "{source} is larger than {TEXT_MAX_BYTES} bytes"
+        )));
+    }
+    Ok(bytes)
+}
+
+pub(crate) fn text_of(bytes: &[u8], source: &str) -> Result<String, CliError> {
+    decode(bytes).map_err(|why| CliError::Usage(format!("{source} {why}")))
+}
+
+/// Accepts only visible ASCII characters without spaces, as an HTTP header needs them.
+fn one_word(word: String) -> Option<String> {
+    (!word.is_empty() && word.bytes().all(|b| b.is_ascii_graphic())).then_some(word)
+}
+
+/// The member in the JSON and the row in the table that hold a credential. The text is a file of the
+/// user, who may have left out the other members.
+#[derive(Clone, Copy)]
+pub(crate) struct CredentialField {
+    member: &'static str,
+    pub(crate) row: &'static str,
+}
+
+pub(crate) const SESSION_TOKEN: CredentialField = CredentialField {
+    member: "session_token",
+    row: "session token",
+};
+pub(crate) const SESSION_JWT: CredentialField = CredentialField {
+    member: "session_jwt",
+    row: "JWT",
+};
+pub(crate) const API_KEY: CredentialField = CredentialField {
+    member: "key",
+    row: "key",
+};
+/// Without `--json`, `curfew cluster invite` prints the invitation alone.
+pub(crate) const INVITATION: CredentialField = CredentialField {
+    member: "code",
+    row: "invitation",
+};
+
+impl CredentialField {
+    /// Returns the credential if `text` is such an output.
+    pub(crate) fn find_in(self, text: &str) -> Option<String> {
+        match serde_json::from_str::<Value>(text) {
+            Ok(answer) => answer[self.member].as_str().map(str::to_owned),
+            Err(_) => text
+                .lines()
+                .find_map(|line| self.in_row(line))
+                .map(str::to_owned),
+        }
+    }
+
+    /// At least two spaces separate the columns, so `JWT until` does not match the row `JWT`.
+    fn in_row(self, line: &str) -> Option<&str> {
+        line.strip_prefix(self.row)?
+            .strip_prefix("  ")
+            .map(str::trim)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn target() -> TargetArgs {
+        TargetArgs {
+            url: vec!["http://127.0.0.1:7410/".to_owned()],
+            admin_url: Some("http://[::1]:7401".to_owned()),
+            key_file: None,
+            ca_file: None,
+            config: None,
+            json: false,
+        }
+    }
+
+    #[test]
+    fn key_comes_from_flag_then_environment_then_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let (named, default) = (dir.path().join("named"), dir.path().join("root.key"));
+        std::fs::write(&named, "from-flag\n").unwrap();
+        let key = |key_file: Option<&Path>, variable: Option<&str>| {
+            let variable = variable.map(|value| (API_KEY_VARIABLE, OsString::from(value)));
+            api_key_with(key_file, variable, || {
+                Ok([dir.path().join("missing"), default.clone()])
+            })
+        };
+        assert!(
+            key(None, None)
+                .unwrap_err()
+                .to_string()
+                .contains("--key-file")
+        );
+        std::fs::write(&default, "from-default").unwrap();
+        assert_eq!(key(None, None).unwrap(), "from-default");
+        assert_eq!(
+            key(None, Some("from-environment")).unwrap(),
+            "from-environment"
+        );
+        assert_eq!(
+            key(Some(&named), Some("from-environment")).unwrap(),
+            "from-flag"
+        );
+        std::fs::write(
+            &named,
+            "CURFEW_URL=http://a\r\nexport CURFEW_API_KEY='cfk_1'\r\n",
+        )
+        .unwrap();
+        assert_eq!(key(Some(&named), None).unwrap(), "cfk_1");
+        std::fs::write(&named, "two words").unwrap();
+        assert!(key(Some(&named), None).is_err());
+    }
+
+    #[test]
+    fn credential_is_read_however_it_was_saved() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("file");
+        let read = |bytes: &[u8]| {
+            std::fs::write(&file, bytes).unwrap();
+            let (mut out, mut err) = (Vec::new(), Vec::new());
+            let mut console = Console {
+                out: &mut out,
+                err: &mut err,
+                input: &mut std::io::empty(),
+                is_terminal: false,
+            };
+            let credential = read_credential(&mut console, Some(&file), SESSION_TOKEN)
+                .map(Option::unwrap)
+                .map_err(|error| error.to_string());
+            (
+                credential,
+                Sources::default()
+                    .api_key(Some(&file))
+                    .map_err(|error| error.to_string()),
+            )
+        };
+        let key = "cfk_0123456789";
+        let utf16: Vec<u8> = format!("\u{feff}{key}\r\n")
+            .encode_utf16()
+            .flat_map(u16::to_le_bytes)
+            .collect();
+        for bytes in [
+            format!("{key}\r\n").as_bytes(),
+            format!("\u{feff}{key}").as_bytes(),
+            format!("export KEY=\"{key}\"").as_bytes(),
+            &utf16,
+        ] {
+            assert_eq!(
+                read(bytes),
+                (Ok(key.to_owned()), Ok(key.to_owned())),
+                "{bytes:?}"
+            );
+        }
+        let (credential, api_key) = read(b"caf\xe9");
+        assert!(
+            credential.unwrap_err().contains("Windows-1252")
+                && api_key.unwrap_err().contains("Windows-1252")
+        );
+    }
+
+    #[test]
+    fn only_plain_http_addresses_are_accepted() {
+        assert_eq!(target().first_api().unwrap().url, "http://127.0.0.1:7410");
+        assert_eq!(target().admin().unwrap().url, "http://[::1]:7401");
+        assert_eq!(
+            ListenerUrl::new("https://x/", "--url", &ServerTrust::default())
+                .unwrap()
+                .url,
+            "https://x"
+        );
+        for wrong in [
+            "https://",
+            "127.0.0.1:7400",
+            "http://",
+            "http://x?token=1",
+            "http://user@x",
+            "ftp://x",
+        ] {
+            assert!(
+                ListenerUrl::new(wrong, "--url", &ServerTrust::default()).is_err(),
+                "{wrong}"
+            );
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! Prints the result of `--confirm everywhere`: who acknowledged, whose lease had to expire, and
+//! which verifiers have no bound.
+
+use super::show::{clean, word};
+use crate::cli::Console;
+use crate::cli::error::CliError;
+use curfew_http::types::{Confirmation, Unbounded, WaitedFor};
+
+/// Prints the `confirmed` member of a response, if there is one.
+pub(crate) fn show(
+    console: &mut Console<'_>,
+    confirmed: Option<&Confirmation>,
+) -> Result<(), CliError> {
+    let Some(confirmed) = confirmed else {
+        return Ok(());
+    };
+    console.print(&headline(confirmed))?;
+    for one in &confirmed.waited_for {
+        console.print(&waited_for(one))?;
+    }
+    let mut unnamed = confirmed.verifiers.unbounded;
+    for one in &confirmed.unbounded {
+        console.print(&unbounded(one))?;
+        unnamed = unnamed.saturating_sub(one.verifiers.unwrap_or(0));
+    }
+    if unnamed > 0 {
+        console.print(&format!("MAY STILL ACCEPT: {unnamed} more verifiers of other API keys, which are not listed here"))?;
+    }
+    if let more @ 1.. = confirmed.unbounded_more {
+        console.print(&format!("MAY STILL ACCEPT: verifiers of {more} more pairs of an API key and a node, which are not listed here"))?;
+    }
+    Ok(())
+}
+
+fn headline(confirmed: &Confirmation) -> String {
+    let (nodes, verifiers) = (confirmed.nodes, confirmed.verifiers);
+    let waited = if confirmed.early {
+        ""
+    } else if nodes.acked == nodes.total && verifiers.acked == verifiers.total {
+        "; there may be others, so the node waited until the longest lease had expired"
+    } else {
+        "; for the others, the node waited until the longest lease had expired"
+    };
+    let nodes = format!("{}/{} nodes", nodes.acked, nodes.total);
+    let verifiers = format!("{}/{} verifiers", verifiers.acked, verifiers.total);
+    let tenths = confirmed.elapsed_us.div_ceil(100);
+    let took = format!("{}.{} ms", tenths / 10, tenths % 10);
+    format!("ended on {nodes} and {verifiers} in {took}{waited}")
+}
+
+fn waited_for(one: &WaitedFor) -> String {
+    let (node, followers) = (one.node_id, followers(one.verifiers));
+    let verifiers = verifiers(one.verifiers, one.api_key.as_deref());
+    let what = match &*one.why {
+        "no_answer" => format!("node {node} did not answer{followers}"),
+        "behind" => format!("node {node} had not applied the revocation{followers}"),
+        "removed" => format!("node {node} was removed from the cluster a moment ago{followers}"),
+        "restarted" => format!(
+            "node {node} has just started, and does not know which verifiers followed it before"
+        ),
+        "many_gone" => {
+            format!("more verifiers disconnected from node {node} at once than it remembers")
+        }
+        "members_unknown" => format!(
+            "node {node}, which handled this request, does not know yet which nodes have left the cluster"
+        ),
+        "not_acknowledged" => format!("{verifiers} at node {node} did not acknowledge"),
+        "gone" => format!("{verifiers} lost the stream from node {node}"),
+        other => format!("node {node}: {}", clean(other)),
+    };
+    format!("waited for leases to expire: {what}")
+}
+
+/// Describes the verifiers of a node that did not report them itself.
+fn followers(verifiers: Option<u64>) -> String {
+    match verifiers {
+        Some(0) => String::new(),
+        Some(1) => "; 1 verifier followed it".to_owned(),
+        Some(number) => format!("; {number} verifiers followed it"),
+        None => "; it is unknown how many verifiers followed it".to_owned(),
+    }
+}
+
+fn unbounded(one: &Unbounded) -> String {
+    let (node, seconds) = (one.node_id, word(&one.accept_seconds));
+    let who = match (one.verifiers, one.api_key.as_deref()) {
+        (count @ Some(_), key @ Some(_)) => format!(
+            "{} at node {node} did not acknowledge, and may accept JWTs for {seconds} s while stale",
+            verifiers(count, key)
+        ),
+        (Some(count), None) => format!(
+            "{count} of the verifiers that followed node {node} may accept JWTs while stale"
+        ),
+        (None, None) => format!(
+            "unknown verifiers, because node {node}, which handled this request, has not applied the revocation"
+        ),
+        (None, Some(key)) => {
+            let how = match &*one.why {
+                "no_answer" => format!("follow node {node}, which did not answer,"),
+                "behind" => format!("follow node {node}, which had not applied the revocation,"),
+                "removed" => format!("followed node {node} before it was removed"),
+                "restarted" => format!("followed node {node} before it restarted"),
+                "many_gone" => {
+                    format!("disconnected from node {node}, more at once than it remembers,")
+                }
+                other => format!("followed node {node} ({other})"),
+            };
+            format!(
+                "verifiers of API key {key} that {how} may accept JWTs for {seconds} s while stale"
+            )
+        }
+    };
+    format!("MAY STILL ACCEPT: {}", clean(&who))
+}
+
+fn verifiers(count: Option<u64>, api_key: Option<&str>) -> String {
+    let plural = if count == Some(1) { "" } else { "s" };
+    format!(
+        "{} verifier{plural} of API key {}",
+        word(&count),
+        word(&api_key)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde::Deserialize as _;
+    use serde_json::{Value, json};
+
+    fn headline(sent: &Value) -> String {
+        let mut sent = sent.clone();
+        (sent["waited_for"], sent["unbounded"]) = (json!([]), json!([]));
+        super::headline(&Confirmation::deserialize(sent).unwrap())
+    }
+
+    fn waited_for(sent: &Value) -> String {
+        super::waited_for(&WaitedFor::deserialize(sent).unwrap())
+    }
+
+    fn unbounded(sent: &Value) -> String {
+        super::unbounded(&Unbounded::deserialize(sent).unwrap())
+    }
+
+    #[test]
+    fn headline_counts_nodes_and_verifiers() {
+        let all = json!({"elapsed_us": 4_123, "nodes": {"acked": 3, "lease_expired": 0, "total": 3}, "early": true,
+            "verifiers": {"acked": 17, "lease_expired": 0, "unbounded": 0, "total": 17}});
+        assert_eq!(
+            headline(&all),
+            "ended on 3/3 nodes and 17/17 verifiers in 4.2 ms"
+        );
+        let some = json!({"elapsed_us": 2_004_000, "nodes": {"acked": 2, "lease_expired": 1, "total": 3}, "early": false,
+            "verifiers": {"acked": 0, "lease_expired": 0, "unbounded": 0, "total": 0}});
+        assert!(headline(&some).starts_with(
+            "ended on 2/3 nodes and 0/0 verifiers in 2004.0 ms; for the others, the node waited"
+        ));
+        let doubt = json!({"elapsed_us": 2_004_000, "nodes": {"acked": 3, "lease_expired": 0, "total": 3}, "early": false,
+            "verifiers": {"acked": 1, "lease_expired": 0, "unbounded": 0, "total": 1}});
+        assert!(headline(&doubt).ends_with(
+            "; there may be others, so the node waited until the longest lease had expired"
+        ));
+    }
+
+    #[test]
+    fn missing_acknowledgements_are_named() {
+        let no_answer = |verifiers: Value| {
+            waited_for(&json!({"node_id": 3, "why": "no_answer", "verifiers": verifiers}))
+        };
+        assert_eq!(
+            no_answer(json!(0)),
+            "waited for leases to expire: node 3 did not answer"
+        );
+        assert_eq!(
+            no_answer(json!(7)),
+            "waited for leases to expire: node 3 did not answer; 7 verifiers followed it"
+        );
+        assert_eq!(
+            no_answer(Value::Null),
+            "waited for leases to expire: node 3 did not answer; it is unknown how many verifiers followed it"
+        );
+        let silent =
+            json!({"node_id": 2, "why": "not_acknowledged", "api_key": "billing", "verifiers": 2});
+        assert_eq!(
+            waited_for(&silent),
+            "waited for leases to expire: 2 verifiers of API key billing at node 2 did not acknowledge"
+        );
+        let edge = json!({"node_id": 1, "why": "gone", "api_key": "edge", "verifiers": 1, "accept_seconds": 60});
+        assert!(
+            unbounded(&edge).starts_with("MAY STILL ACCEPT: 1 verifier of API key edge at node 1")
+        );
+        let silent = json!({"node_id": 2, "why": "no_answer", "verifiers": 1});
+        assert_eq!(
+            unbounded(&silent),
+            "MAY STILL ACCEPT: 1 of the verifiers that followed node 2 may accept JWTs while stale"
+        );
+        let before =
+            json!({"node_id": 2, "why": "restarted", "api_key": "edge", "accept_seconds": 60});
+        assert_eq!(
+            unbounded(&before),
+            "MAY STILL ACCEPT: verifiers of API key edge that followed node 2 before it restarted may accept JWTs for 60 s while stale"
+        );
+        assert!(
+            unbounded(&json!({"node_id": 1, "why": "keys_unknown"}))
+                .contains("node 1, which handled this request")
+        );
+        assert_eq!(
+            waited_for(&json!({"node_id": 2, "why": "new\u{1b}[2J"})),
+            "waited for leases to expire: node 2: new<U+001B>[2J",
+            "nothing of an answer moves the terminal"
+        );
+    }
+}

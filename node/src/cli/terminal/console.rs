@@ -1,0 +1,72 @@
+//! The standard streams of a command.
+
+use super::show;
+use crate::cli::error::{CliError, ErrorFormat};
+use std::io::{self, IsTerminal as _, Read, Write};
+
+/// The streams that a command reads and writes.
+pub(crate) struct Console<'a> {
+    pub(crate) out: &'a mut dyn Write,
+    pub(crate) err: &'a mut dyn Write,
+    pub(crate) input: &'a mut dyn Input,
+    /// Whether `out` is a terminal, where a secret is shown but not stored.
+    pub(crate) is_terminal: bool,
+}
+
+impl Console<'_> {
+    /// Prints the result of the command.
+    ///
+    /// # Errors
+    /// [`CliError::ReaderGone`] if the reader has closed the pipe; [`CliError::Failed`] if writing
+    /// fails. Neither undoes what the command has done.
+    pub(crate) fn print(&mut self, text: &str) -> Result<(), CliError> {
+        let written =
+            writeln!(self.out, "{}", text.trim_end_matches('\n')).and_then(|()| self.out.flush());
+        written.map_err(|error| match error.kind() {
+            io::ErrorKind::BrokenPipe => CliError::ReaderGone,
+            _ => CliError::Failed(format!("the output cannot be written: {error}")),
+        })
+    }
+
+    /// Prints a page of a list, and says how to get the next one.
+    pub(crate) fn print_page(
+        &mut self,
+        table: &str,
+        next_cursor: Option<&str>,
+    ) -> Result<(), CliError> {
+        self.print(table)?;
+        if let Some(cursor) = next_cursor.map(show::clean) {
+            self.note(&format!("there are more: continue with --cursor {cursor}"));
+        }
+        Ok(())
+    }
+
+    /// Prints an error to standard error.
+    pub(crate) fn report(&mut self, format: ErrorFormat, error: &CliError) {
+        self.note(format.text(error).trim_end());
+    }
+
+    /// Prints a message to standard error, besides the result.
+    pub(crate) fn note(&mut self, text: &str) {
+        // Ignore the failure: a closed standard error must not stop the command.
+        let _ = writeln!(self.err, "{text}");
+    }
+}
+
+/// The standard input of a command.
+pub(crate) trait Input: Read {
+    /// Whether a person can read questions and type replies.
+    fn is_interactive(&self) -> bool {
+        false
+    }
+}
+
+impl Input for io::Stdin {
+    fn is_interactive(&self) -> bool {
+        self.is_terminal() && io::stderr().is_terminal()
+    }
+}
+
+impl Input for io::Empty {}
+
+impl Input for &[u8] {}

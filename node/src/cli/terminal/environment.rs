@@ -1,0 +1,190 @@
+//! Shows the connection of an application as a file of environment variables, and saves its CA.
+//!
+//! Shells, Node.js, Docker, python-dotenv and systemd each have their own rules for such a file. A
+//! line `NAME=value` without quotes and without special characters is what they all read alike.
+
+use super::show;
+use curfew_base::secret::hex;
+use curfew_base::tokens::hash_key;
+use curfew_http::types::{CA_FILE, ConnectionShape, VariableShape};
+use std::fs::File;
+use std::io::{self, Read as _, Write as _};
+use std::path::Path;
+
+const CA_VARIABLE: &str = "CURFEW_CA_FILE";
+
+/// What a command prints about a connection.
+pub(crate) struct Environment {
+    /// For standard output.
+    pub(crate) lines: String,
+    /// For standard error.
+    pub(crate) notes: Vec<String>,
+}
+
+impl Environment {
+    /// Also saves the CA in `directory`. A failure is only a note: the lines may have an API key that
+    /// cannot be shown again.
+    pub(crate) fn prepare(connection: &ConnectionShape, directory: &Path) -> Self {
+        let mut notes = Vec::new();
+        let pem = connection.ca_pem.as_deref();
+        let ca_file = pem.map(|pem| save_ca(pem, directory, &mut notes));
+        let mut lines = Vec::new();
+        for VariableShape { name, value } in &connection.environment {
+            let own_value = ca_file.as_ref().filter(|_| name == CA_VARIABLE);
+            let (name, value) = (show::clean(name), show::clean(own_value.unwrap_or(value)));
+            if is_plain(&value) {
+                lines.push(format!("{name}={value}"));
+            } else {
+                lines.push(format!("{name}='{}'", value.replace('\'', r"'\''")));
+                notes.push(format!(
+                    "warning: {name} has special characters, and is quoted for a shell; check how your program reads it. Docker keeps the quotes"
+                ));
+            }
+        }
+        let warnings = connection.warnings.iter();
+        notes.extend(warnings.map(|it| format!("warning: {}", show::clean(it))));
+        Self {
+            lines: lines.join("\n"),
+            notes,
+        }
+    }
+}
+
+/// The value of a variable, if `text` has such lines. The last line with the name counts.
+pub(crate) fn value_in<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    text.lines().rev().find_map(|line| {
+        let (before, value) = line.split_once('=')?;
+        let words: Vec<_> = before.split_whitespace().collect();
+        (words == [name] || words == ["export", name]).then(|| unquoted(value))
+    })
+}
+
+/// The text between quotes, or else before a comment.
+fn unquoted(text: &str) -> &str {
+    let text = text.trim();
+    let quoted = ['"', '\'', '`'].into_iter().find_map(|quote| {
+        let (inside, _) = text.strip_prefix(quote)?.split_once(quote)?;
+        Some(inside)
+    });
+    let is_comment = |(at, _): &(usize, &str)| *at == 0 || text[..*at].ends_with([' ', '\t']);
+    let comment = text.match_indices('#').find(is_comment);
+    quoted
+        .unwrap_or(comment.map_or(text, |(at, _)| &text[..at]))
+        .trim()
+}
+
+fn is_plain(value: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-:[],@+=%".contains(&byte);
+    value.bytes().all(is_plain)
+}
+
+/// Returns the name of the file. A file with other content stays: an application may use it for
+/// another cluster.
+fn save_ca(pem: &str, directory: &Path, notes: &mut Vec<String>) -> String {
+    let mut name = CA_FILE.to_owned();
+    let mut saved = create(&directory.join(&name), pem);
+    if saved.as_ref().is_err_and(is_taken) {
+        notes.push(format!("{CA_FILE} has other content, and stays as it is"));
+        name = CA_FILE.replace('.', &format!("-{}.", hex(&hash_key(pem).0[..4])));
+        saved = create(&directory.join(&name), pem);
+    }
+    notes.push(match saved {
+        Ok(()) => format!(
+            "the CA of the cluster is in {name}: copy this file into the directory in which the application starts"
+        ),
+        Err(error) => {
+            let lines: Vec<_> = pem.lines().map(show::clean).collect();
+            format!(
+                "warning: {name} cannot be written: {error}. Save this text under that name, in the directory in which the application starts:\n{}",
+                lines.join("\n")
+            )
+        }
+    });
+    name
+}
+
+/// Creates the file, unless it has this text already.
+fn create(path: &Path, text: &str) -> io::Result<()> {
+    match File::create_new(path) {
+        Ok(mut file) => file.write_all(text.as_bytes()).inspect_err(|_| {
+            // The next command would take the rest for the file of another cluster.
+            let _ = std::fs::remove_file(path);
+        }),
+        Err(error) if is_taken(&error) && has_text(path, text) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+fn is_taken(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::AlreadyExists
+}
+
+fn has_text(path: &Path, text: &str) -> bool {
+    let (mut present, limit) = (String::new(), text.len() as u64 + 1);
+    path.is_file()
+        && File::open(path)
+            .and_then(|file| file.take(limit).read_to_string(&mut present))
+            .is_ok()
+        && present == text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn prepare(directory: &Path, pem: &str, audience: &str) -> Environment {
+        let variable = |(name, value): (&str, &str)| VariableShape {
+            name: name.to_owned(),
+            value: value.to_owned(),
+        };
+        let connection = ConnectionShape {
+            environment: [("CURFEW_AUDIENCE", audience), (CA_VARIABLE, CA_FILE)]
+                .map(variable)
+                .into(),
+            ca_pem: Some(pem.to_owned()),
+            warnings: Vec::new(),
+        };
+        Environment::prepare(&connection, directory)
+    }
+
+    #[test]
+    fn another_ca_gets_another_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let file_of = |pem| {
+            let lines = prepare(dir.path(), pem, "shop").lines;
+            value_in(&lines, CA_VARIABLE).unwrap().to_owned()
+        };
+        let files = ["one\n", "two\n", "one\n", "two\n"].map(file_of);
+        assert_eq!(files[0], CA_FILE);
+        assert_eq!(files[..2], files[2..]);
+        let read = |name: &String| std::fs::read_to_string(dir.path().join(name)).unwrap();
+        assert_eq!([read(&files[0]), read(&files[1])], ["one\n", "two\n"]);
+    }
+
+    #[test]
+    fn unwritable_directory_loses_neither_lines_nor_ca() {
+        let shown = prepare(Path::new("/nowhere"), "line 1\nline 2\n", "shop");
+        assert_eq!(
+            shown.lines,
+            "CURFEW_AUDIENCE=shop\nCURFEW_CA_FILE=curfew-ca.pem"
+        );
+        let note = &shown.notes[0];
+        assert!(
+            note.starts_with("warning: ") && note.ends_with("\nline 1\nline 2"),
+            "{note}"
+        );
+    }
+
+    #[test]
+    fn shell_reads_every_audience_unchanged() {
+        let dir = tempfile::tempdir().unwrap();
+        for audience in ["https://[::1]/a,b", "a$HOME", "it's;#`true`", "~"] {
+            let lines = prepare(dir.path(), "pem", audience).lines;
+            let script = format!("{lines}\nprintf %s \"$CURFEW_AUDIENCE\"");
+            let ran = std::process::Command::new("sh")
+                .args(["-c", &script])
+                .output();
+            assert_eq!(String::from_utf8(ran.unwrap().stdout).unwrap(), audience);
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! What commands print and ask.
+
+pub(crate) mod ask;
+pub(crate) mod confirmed;
+pub(crate) mod console;
+pub(crate) mod environment;
+pub(crate) mod findings;
+pub(crate) mod meter;
+pub(crate) mod show;
+mod visible;

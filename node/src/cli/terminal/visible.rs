@@ -1,0 +1,128 @@
+//! Replaces the characters that a reader cannot see by escapes such as `<U+202E>`. They could move
+//! the cursor of a terminal, turn the direction of a line, or make two user ids look the same.
+//!
+//! The console has the same rule in `visible.js`. `node/tests/visible.json` has the cases for both.
+
+use icu_properties::props::{
+    DefaultIgnorableCodePoint, EmojiModifier, ExtendedPictographic, GeneralCategory,
+    GeneralCategoryGroup, Ideographic,
+};
+use icu_properties::{CodePointMapData, CodePointSetData};
+
+/// The flags of England, Scotland and Wales. No other emoji has tag characters.
+const FLAGS: [&str; 3] = [
+    "\u{1f3f4}\u{e0067}\u{e0062}\u{e0065}\u{e006e}\u{e0067}\u{e007f}",
+    "\u{1f3f4}\u{e0067}\u{e0062}\u{e0073}\u{e0063}\u{e0074}\u{e007f}",
+    "\u{1f3f4}\u{e0067}\u{e0062}\u{e0077}\u{e006c}\u{e0073}\u{e007f}",
+];
+
+/// Escapes a text that may be a part of a line.
+pub(crate) fn text(text: &str) -> String {
+    escape(text, false)
+}
+
+/// Escapes a whole value, such as a user id: also a space at its beginning or its end.
+pub(crate) fn value(text: &str) -> String {
+    escape(text, true)
+}
+
+fn escape(text: &str, is_whole: bool) -> String {
+    let (mut shown, mut at) = (String::with_capacity(text.len()), 0);
+    while let Some(character) = text[at..].chars().next() {
+        if let Some(flag) = FLAGS.iter().find(|flag| text[at..].starts_with(**flag)) {
+            shown.push_str(flag);
+            at += flag.len();
+            continue;
+        }
+        let (before, after) = (&text[..at], &text[at + character.len_utf8()..]);
+        let is_hidden = match character {
+            ' ' => is_whole && (before.is_empty() || after.is_empty()),
+            _ => is_invisible(character) && !is_spelling(before, character, after),
+        };
+        if is_hidden {
+            shown.push_str(&format!("<U+{:04X}>", u32::from(character)));
+        } else {
+            shown.push(character);
+        }
+        at += character.len_utf8();
+    }
+    shown
+}
+
+fn is_invisible(character: char) -> bool {
+    is_in(GeneralCategoryGroup::Control, character)
+        || is_in(GeneralCategoryGroup::Format, character)
+        || is_in(GeneralCategoryGroup::Separator, character)
+        || CodePointSetData::new::<DefaultIgnorableCodePoint>().contains(character)
+        // The empty Braille pattern, and the object replacement character.
+        || matches!(character, '\u{2800}' | '\u{fffc}')
+}
+
+/// Whether an emoji or a word needs this invisible character at this place.
+fn is_spelling(before: &str, character: char, after: &str) -> bool {
+    let Some(previous) = before.chars().next_back() else {
+        return false;
+    };
+    let next = after.chars().next();
+    let is_letter = |it| is_in(GeneralCategoryGroup::Letter, it);
+    let joins_letters = || {
+        has_joiners(previous)
+            && (is_in(GeneralCategoryGroup::Mark, previous) || next.is_some_and(has_joiners))
+    };
+    match character {
+        '\u{200c}' => joins_letters(),
+        '\u{200d}' => joins_letters() || ends_with_emoji(before) && next.is_some_and(is_picture),
+        '\u{fe0e}' => is_picture(previous),
+        '\u{fe0f}' => {
+            let is_keycap = matches!(previous, '0'..='9' | '#' | '*') && next == Some('\u{20e3}');
+            is_picture(previous) || is_keycap
+        }
+        // Japanese names choose the form of an ideograph.
+        '\u{fe00}'..='\u{fe02}' | '\u{e0100}'..='\u{e01ef}' => {
+            CodePointSetData::new::<Ideographic>().contains(previous)
+        }
+        // The selectors and the vowel separator of Mongolian, after one of its letters.
+        '\u{180b}'..='\u{180f}' => matches!(previous, '\u{1820}'..='\u{18aa}'),
+        // The wide space between a family name and a given name.
+        '\u{3000}' => is_letter(previous) && next.is_some_and(is_letter),
+        _ => false,
+    }
+}
+
+/// Whether this is a letter or a mark of a script that is spelled with joiners: Arabic and its
+/// neighbours, and the scripts of South Asia.
+fn has_joiners(character: char) -> bool {
+    matches!(character, '\u{620}'..='\u{dff}')
+        && (is_in(GeneralCategoryGroup::Letter, character)
+            || is_in(GeneralCategoryGroup::Mark, character))
+}
+
+fn ends_with_emoji(text: &str) -> bool {
+    let is_style = |it| it == '\u{fe0f}' || CodePointSetData::new::<EmojiModifier>().contains(it);
+    let bare = text.strip_suffix(is_style).unwrap_or(text);
+    bare.ends_with(is_picture)
+}
+
+fn is_picture(character: char) -> bool {
+    CodePointSetData::new::<ExtendedPictographic>().contains(character)
+}
+
+fn is_in(group: GeneralCategoryGroup, character: char) -> bool {
+    group.contains(CodePointMapData::<GeneralCategory>::new().get(character))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invisible_characters_become_escapes() {
+        // What a case is about, the text, and how it is shown if that differs.
+        let cases: Vec<(String, String, Option<String>)> =
+            serde_json::from_str(include_str!("../../../tests/visible.json")).unwrap();
+        for (about, sent, shown) in &cases {
+            assert_eq!(&value(sent), shown.as_ref().unwrap_or(sent), "{about}");
+        }
+        assert_eq!(text(" a\u{202e} "), " a<U+202E> ");
+    }
+}

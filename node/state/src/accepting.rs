@@ -1,0 +1,93 @@
+//! API keys whose verifiers have declared that they accept while stale (G4).
+//!
+//! They are recorded before the first such stream of a key opens. So every node knows them, even if
+//! the node that serves the verifier fails.
+
+use super::apply::Entry;
+use super::table::Record;
+use super::{ACCEPT_SECONDS_MAX, ACCEPTING_KEYS_MAX, State};
+use curfew_core::command::{NoteAccepting, Outcome, Refusal};
+use curfew_core::domain::{LogIndex, StateLimit};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+// Key space 14. Key: the index of the entry that first recorded the name. Rewritten when a verifier
+// declares a longer time, never removed.
+
+/// An API key whose verifiers may accept while they are not fresh.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Accepting {
+    /// The index of the entry that first recorded the name.
+    pub index: LogIndex,
+    /// The name of the API key.
+    pub key_name: String,
+    /// The longest time that a verifier of this key has declared, seconds.
+    pub accept_seconds: u64,
+}
+
+impl Record for Accepting {
+    const TAG: u8 = 14;
+    type Key = LogIndex;
+
+    fn key(&self) -> LogIndex {
+        self.index
+    }
+}
+
+impl State {
+    /// The record about the stale-accepting verifiers of an API key; `None` if it never had any.
+    #[must_use]
+    pub fn accepting_of(&self, key_name: &str) -> Option<&Arc<Accepting>> {
+        self.tables
+            .accepting
+            .get(*self.indexes.accepting.get(key_name)?)
+    }
+
+    /// Every API key whose verifiers may accept while stale, oldest first.
+    pub fn accepting(&self) -> impl Iterator<Item = &Arc<Accepting>> + Clone {
+        self.tables.accepting.values()
+    }
+
+    /// Only ever raises the time, so a repetition changes nothing.
+    pub(crate) fn note_accepting(&mut self, entry: Entry, note: NoteAccepting) -> Outcome {
+        let NoteAccepting {
+            key_name,
+            accept_seconds,
+        } = note;
+        if accept_seconds > ACCEPT_SECONDS_MAX {
+            return Outcome::Refused(Refusal::AboveCap(ACCEPT_SECONDS_MAX));
+        }
+        let index = match self.accepting_of(&key_name) {
+            Some(known) if known.accept_seconds >= accept_seconds => return Outcome::Done(()),
+            Some(known) => known.index,
+            None if self.tables.accepting.len() >= ACCEPTING_KEYS_MAX => {
+                return Outcome::Refused(Refusal::Overloaded(StateLimit::AcceptingApiKeys));
+            }
+            None => entry.index,
+        };
+        self.indexes.accepting.insert(key_name.clone(), index);
+        self.tables.accepting.put(
+            Accepting {
+                index,
+                key_name,
+                accept_seconds,
+            },
+            &mut self.ledger,
+        );
+        Outcome::Done(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::table::assert_order;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn accepting_rows_sort_by_their_entry(one: u64, other: u64) {
+            assert_order::<Accepting>(one, other);
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! The logins and logouts of the last hour. They are counted while entries are applied, by the time
+//! of each entry. So all nodes have the same figures, and a replayed entry counts where it belongs.
+//!
+//! The figures are no rows: a state that is loaded from the disk or from a snapshot begins without
+//! them. Sessions of the console never count.
+
+use super::State;
+use super::rows::{Cutoff, Reach};
+use crate::index::census::Census;
+use crate::index::live::UserHash;
+use crate::queries::keys_read::was_deleted;
+use curfew_core::domain::{Cause, Ending, LogIndex, Moment, Session};
+use std::collections::VecDeque;
+
+/// The time that one point covers, milliseconds.
+pub const ACTIVITY_STEP_MS: u64 = 10_000;
+/// How many points make an hour.
+pub const ACTIVITY_STEPS: usize = 360;
+/// How many of the newest logins are remembered, and how many logouts.
+const NEWEST_MAX: usize = 8;
+
+/// What happened in one step of time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ActivityPoint {
+    /// When the step begins.
+    pub at: Moment,
+    /// The active sessions at its end.
+    pub active: Census,
+    /// The sessions of users that started in it.
+    pub logins: u64,
+    /// The sessions that revocations ended in it.
+    pub logouts: u64,
+}
+
+/// A revocation that has ended sessions.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Logout {
+    /// Which sessions.
+    pub scope: LogoutScope,
+    /// Their user, if they have the same.
+    pub user_id: Option<String>,
+    /// How many.
+    pub sessions: u64,
+    /// When, by whom and why.
+    pub ending: Ending,
+}
+
+/// Which sessions a [`Logout`] has ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LogoutScope {
+    /// The session with this start index.
+    Session(LogIndex),
+    /// The sessions of one user.
+    User,
+    /// The sessions of all users.
+    All,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Activity {
+    /// Every entry after this moment was counted. `None` before the first entry of the log.
+    since: Option<Moment>,
+    /// The steps in which an entry was applied, oldest first.
+    steps: VecDeque<Step>,
+    /// Start indexes, newest first.
+    logins: VecDeque<LogIndex>,
+    /// Newest first.
+    logouts: VecDeque<Logout>,
+}
+
+#[derive(Clone, Copy)]
+struct Step {
+    /// Cluster time divided by [`ACTIVITY_STEP_MS`].
+    number: u64,
+    /// The active sessions before the first entry of the step.
+    active_before: Census,
+    logins: u64,
+    logouts: u64,
+}
+
+impl Activity {
+    pub(crate) fn since(since: Option<Moment>) -> Self {
+        Self {
+            since,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn started(&mut self, session: &Session) {
+        if session.user_id.is_none() || session.is_of_console() {
+            return;
+        }
+        if let Some(step) = self.steps.back_mut() {
+            step.logins += 1;
+        }
+        self.logins.truncate(NEWEST_MAX - 1);
+        self.logins.push_front(session.rev);
+    }
+
+    pub(crate) fn ended(&mut self, session: &Session, ending: &Ending) {
+        let is_logout = !matches!(ending.cause, Cause::Expired(_)) && !was_deleted(session);
+        if is_logout && !session.is_of_console() {
+            self.add_logout(Logout {
+                scope: LogoutScope::Session(session.rev),
+                user_id: session.user_id.clone(),
+                sessions: 1,
+                ending: ending.clone(),
+            });
+        }
+    }
+
+    fn add_logout(&mut self, logout: Logout) {
+        if let Some(step) = self.steps.back_mut() {
+            step.logouts += logout.sessions;
+        }
+        self.logouts.truncate(NEWEST_MAX - 1);
+        self.logouts.push_front(logout);
+    }
+}
+
+impl State {
+    /// Begins a new step if the time of an entry is after the last step. Call it before the entry
+    /// changes any session.
+    pub(crate) fn step_activity(&mut self, at: Moment) {
+        let number = at.0 / ACTIVITY_STEP_MS;
+        if self
+            .activity
+            .steps
+            .back()
+            .is_some_and(|last| last.number >= number)
+        {
+            return;
+        }
+        let active_before = self.active_sessions_of_applications();
+        let Activity { since, steps, .. } = &mut self.activity;
+        since.get_or_insert(at);
+        if steps.len() == ACTIVITY_STEPS {
+            steps.pop_front();
+        }
+        steps.push_back(Step {
+            number,
+            active_before,
+            logins: 0,
+            logouts: 0,
+        });
+    }
+
+    /// Counts a wide revocation of `sessions` sessions. Call it before the indexes get the cutoff.
+    pub(crate) fn count_cutoff(&mut self, cutoff: &Cutoff, sessions: u64) {
+        let (scope, consoles) = match &cutoff.reach {
+            Reach::All(rev_below) => (
+                LogoutScope::All,
+                self.indexes.active_consoles(None, *rev_below),
+            ),
+            Reach::User(reach) => {
+                let user = Some(UserHash::for_user(Some(&reach.user_id)));
+                (
+                    LogoutScope::User,
+                    self.indexes.active_consoles(user, cutoff.index),
+                )
+            }
+        };
+        if sessions > consoles {
+            self.activity.add_logout(Logout {
+                scope,
+                user_id: cutoff.user().map(|reach| reach.user_id.clone()),
+                sessions: sessions - consoles,
+                ending: cutoff.ending(),
+            });
+        }
+    }
+
+    /// As [`State::active_census`], without the sessions of the console.
+    fn active_sessions_of_applications(&self) -> Census {
+        let consoles = self.indexes.active_consoles(None, LogIndex::MAX);
+        let mut census = self.active_census();
+        census.sessions = census.sessions.saturating_sub(consoles);
+        census
+    }
+
+    /// From when on this state has counted; `None` before the first entry of the log.
+    #[must_use]
+    pub fn activity_since(&self) -> Option<Moment> {
+        self.activity.since
+    }
+
+    /// The counted steps of the hour up to `now`, oldest first. The last one is still running.
+    #[must_use]
+    pub fn activity(&self, now: Moment) -> Vec<ActivityPoint> {
+        let last = now.max(self.last_at()).0 / ACTIVITY_STEP_MS;
+        let first = self
+            .activity
+            .since
+            .map_or(last, |since| since.0 / ACTIVITY_STEP_MS);
+        let mut steps = self.activity.steps.iter().rev().peekable();
+        let mut active = self.active_sessions_of_applications();
+        let point = |number: u64| {
+            let step = steps.next_if(|step| step.number == number);
+            let point = ActivityPoint {
+                at: Moment(number * ACTIVITY_STEP_MS),
+                active,
+                logins: step.map_or(0, |step| step.logins),
+                logouts: step.map_or(0, |step| step.logouts),
+            };
+            active = step.map_or(active, |step| step.active_before);
+            point
+        };
+        let mut points: Vec<_> = (first..=last)
+            .rev()
+            .take(ACTIVITY_STEPS)
+            .map(point)
+            .collect();
+        points.reverse();
+        points
+    }
+
+    /// The start indexes of the newest logins, newest first.
+    pub fn newest_logins(&self) -> impl Iterator<Item = LogIndex> {
+        self.activity.logins.iter().copied()
+    }
+
+    /// The newest logouts, newest first.
+    pub fn newest_logouts(&self) -> impl Iterator<Item = &Logout> {
+        self.activity.logouts.iter()
+    }
+}

@@ -1,0 +1,136 @@
+//! The audit log: appends calls to its chain, and deletes the oldest entries.
+
+use super::Entry;
+use super::remember::CommandResult;
+use crate::rows::{AuditChain, AuditShares, StoredOutcome};
+use crate::{AUDIT_BATCH_MAX, AUDIT_ENTRIES_MAX, State};
+use curfew_core::command::{Outcome, Refusal, SetAuditEntriesMax};
+use curfew_core::domain::{AuditEntry, AuditRecord, PolicyInForce};
+
+/// The two rows about the audit log, while a command changes the log.
+struct AuditLog {
+    chain: AuditChain,
+    shares: Option<AuditShares>,
+}
+
+impl State {
+    pub(super) fn append_audit(&mut self, records: Vec<AuditRecord>) -> CommandResult {
+        let mut log = self.audit_log();
+        let before = log.chain.last;
+        for record in records.into_iter().take(AUDIT_BATCH_MAX) {
+            self.append_entry(&mut log, record);
+        }
+        let appended = log.chain.last - before;
+        self.put_audit_log(log);
+        CommandResult::once(StoredOutcome::Count(appended))
+    }
+
+    fn audit_log(&self) -> AuditLog {
+        AuditLog {
+            chain: self.audit_chain(),
+            shares: self.tables.audit_shares.only().map(|shares| **shares),
+        }
+    }
+
+    fn put_audit_log(&mut self, AuditLog { chain, shares }: AuditLog) {
+        self.tables.audit_chain.put(chain, &mut self.ledger);
+        if let Some(shares) = shares {
+            self.tables.audit_shares.put(shares, &mut self.ledger);
+        }
+    }
+
+    fn append_entry(&mut self, log: &mut AuditLog, record: AuditRecord) {
+        let entry = AuditEntry::after(log.chain.last, log.chain.last_hash, record);
+        log.chain = AuditChain {
+            last: entry.index,
+            last_hash: entry.hash,
+            ..log.chain
+        };
+        if let Some(shares) = &mut log.shares {
+            *shares.entries_of(entry.record.kind()) += 1;
+        }
+        self.tables.audit.put(entry, &mut self.ledger);
+    }
+
+    pub(super) fn set_audit_entries_max(
+        &mut self,
+        entry: Entry,
+        set: SetAuditEntriesMax,
+    ) -> Result<CommandResult, Refusal> {
+        let policy = self.policy_in_force().clone();
+        if policy.version != set.expected_version {
+            return Err(Refusal::PolicyChanged(policy.version));
+        }
+        if set.max > AUDIT_ENTRIES_MAX {
+            return Err(Refusal::AboveCap(AUDIT_ENTRIES_MAX));
+        }
+        let chain = self.audit_chain();
+        if chain.entries_max != set.max {
+            self.tables.audit_chain.put(
+                AuditChain {
+                    entries_max: set.max,
+                    ..chain
+                },
+                &mut self.ledger,
+            );
+            self.tables.policy.put(
+                PolicyInForce {
+                    version: policy.version + 1,
+                    since: entry.at,
+                    ..PolicyInForce::clone(&policy)
+                },
+                &mut self.ledger,
+            );
+        }
+        Ok(CommandResult::once(StoredOutcome::Done(())))
+    }
+
+    /// From now on, [`Self::forget_audit`] takes the kinds of calls into account. Earlier releases
+    /// would delete other entries, so all members must know the command.
+    pub(super) fn share_audit_log(&mut self) -> Outcome {
+        if self.must_share_audit_log() {
+            let mut shares = AuditShares::default();
+            self.tables
+                .audit
+                .values()
+                .for_each(|entry| *shares.entries_of(entry.record.kind()) += 1);
+            self.tables.audit_shares.put(shares, &mut self.ledger);
+        }
+        Outcome::Done(())
+    }
+
+    /// Removes the oldest entries, if there are more than the policy keeps; at most `max`. The
+    /// chain keeps the hash of the last removed entry, so that the rest can still be checked.
+    ///
+    /// Only the kind of call with the most entries loses any. If the oldest entry has another kind,
+    /// it is appended to the chain again. So the chain has no gaps, and still proves every entry
+    /// that is kept.
+    pub(super) fn forget_audit(&mut self, max: usize) -> u64 {
+        if self.audit_surplus() == 0 || max == 0 {
+            return 0;
+        }
+        let (mut log, mut removed) = (self.audit_log(), 0);
+        while removed < max
+            && self.audit_surplus() > 0
+            && let Some(oldest) = self.tables.audit.first().cloned()
+        {
+            self.tables.audit.remove(oldest.index, &mut self.ledger);
+            log.chain = AuditChain {
+                deleted: oldest.index,
+                deleted_hash: oldest.hash,
+                ..log.chain
+            };
+            removed += 1;
+            let Some(shares) = &mut log.shares else {
+                continue;
+            };
+            let gives_way = log.chain.entries_max == 0 || shares.has_the_most(oldest.record.kind());
+            *shares.entries_of(oldest.record.kind()) -= 1;
+            if !gives_way {
+                self.append_entry(&mut log, oldest.record.clone());
+            }
+        }
+        self.put_audit_log(log);
+        removed as u64
+    }
+}

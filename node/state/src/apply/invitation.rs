@@ -1,0 +1,106 @@
+//! Invitations: creation, use by a new node, and revocation.
+
+use super::Entry;
+use super::remember::CommandResult;
+use crate::rows::StoredOutcome;
+use crate::{INVITATION_LIFE_MAX_MS, INVITATION_USES_MAX, INVITATIONS_MAX, State};
+use curfew_core::command::{CreateInvitation, Refusal, UseInvitation};
+use curfew_core::domain::{Invitation, InvitationId, Moment, StateLimit};
+use std::sync::Arc;
+
+impl State {
+    pub(super) fn create_invitation(
+        &mut self,
+        entry: Entry,
+        command: CreateInvitation,
+    ) -> Result<CommandResult, Refusal> {
+        let CreateInvitation {
+            id,
+            hash,
+            uses,
+            life_ms,
+            by,
+        } = command;
+        if self.invitation(id).is_some() {
+            return Err(Refusal::Taken(()));
+        }
+        if life_ms > INVITATION_LIFE_MAX_MS {
+            return Err(Refusal::AboveCap(INVITATION_LIFE_MAX_MS));
+        }
+        if uses > INVITATION_USES_MAX {
+            return Err(Refusal::AboveCap(INVITATION_USES_MAX));
+        }
+        if self.tables.invitations.len() >= INVITATIONS_MAX {
+            return Err(Refusal::Overloaded(StateLimit::Invitations));
+        }
+        let (index, created_at, expires_at) = (entry.index, entry.at, entry.at.plus_ms(life_ms));
+        self.tables.invitations.put(
+            Invitation {
+                index,
+                id,
+                hash,
+                uses,
+                used_by: Vec::new(),
+                created_at,
+                expires_at,
+                created_by: by,
+            },
+            &mut self.ledger,
+        );
+        Ok(CommandResult::once(StoredOutcome::Done(())))
+    }
+
+    pub(super) fn use_invitation(
+        &mut self,
+        entry: Entry,
+        command: UseInvitation,
+    ) -> Result<CommandResult, Refusal> {
+        let mut invitation = Invitation::clone(&*self.known_invitation(command.id)?);
+        if invitation.refusal(command.store_uuid, entry.at).is_some() {
+            return Err(Refusal::InvitationClosed(()));
+        }
+        if !invitation.used_by.contains(&command.store_uuid) {
+            invitation.used_by.push(command.store_uuid);
+            self.tables.invitations.put(invitation, &mut self.ledger);
+        }
+        Ok(CommandResult::once(StoredOutcome::Done(())))
+    }
+
+    pub(super) fn revoke_invitation(&mut self, id: InvitationId) -> Result<CommandResult, Refusal> {
+        let index = self.known_invitation(id)?.index;
+        self.tables.invitations.remove(index, &mut self.ledger);
+        Ok(CommandResult::once(StoredOutcome::Done(())))
+    }
+
+    /// Deletes at most `max` invitations that expired long enough ago. Returns how many.
+    pub(super) fn forget_invitations(&mut self, now: Moment, max: usize) -> u64 {
+        let mut forgotten = 0;
+        while forgotten < max as u64
+            && let Some(index) = self.old_invitation(now)
+        {
+            self.tables.invitations.remove(index, &mut self.ledger);
+            forgotten += 1;
+        }
+        forgotten
+    }
+
+    /// Called when cluster time is set back. An invitation from the wrong time would stay open for
+    /// years.
+    pub(super) fn revoke_every_invitation(&mut self) {
+        let every: Vec<_> = self
+            .tables
+            .invitations
+            .values()
+            .map(|invitation| invitation.index)
+            .collect();
+        for index in every {
+            self.tables.invitations.remove(index, &mut self.ledger);
+        }
+    }
+
+    fn known_invitation(&self, id: InvitationId) -> Result<Arc<Invitation>, Refusal> {
+        self.invitation(id)
+            .cloned()
+            .ok_or(Refusal::UnknownInvitation(()))
+    }
+}

@@ -1,0 +1,382 @@
+//! The keyring: which key signs, which keys verify, and which have ended. All times are those of
+//! the entry, whatever the proposer wrote.
+
+use super::Entry;
+use super::remember::CommandResult;
+use crate::rows::StoredOutcome;
+use crate::{KEYS_ENDED_MAX, KEYS_IN_USE_MAX, State};
+use curfew_core::command::{
+    Event, Refusal, RetireSigningKeys, RewrapSigningKeys, RotateSigningKey, WithdrawSigningKey,
+};
+use curfew_core::domain::{
+    Keyring, Moment, Policy, Revocation, RevocationScope, SigningKeyRecord, SigningKeyScope,
+    SigningKeyState, StateLimit, WrappedSigningKey,
+};
+
+impl State {
+    /// Makes the next key the signing key. The new key in the command becomes the next key.
+    pub(super) fn rotate_key(
+        &mut self,
+        entry: Entry,
+        command: RotateSigningKey,
+    ) -> Result<CommandResult, Refusal> {
+        let RotateSigningKey {
+            generation,
+            force,
+            next,
+        } = command;
+        let mut keyring = self.keyring_of(generation)?;
+        must_be_new(&keyring, &next)?;
+        let from = self
+            .next_key_signs_from()
+            .ok_or(Refusal::UnknownSigningKey(()))?;
+        if entry.at < from && !force {
+            return Err(Refusal::NextKeyTooYoung(from));
+        }
+        make_room_for_a_key(entry, &mut keyring)?;
+        if let Some(signer) = in_state(&mut keyring, SigningKeyState::Signing(())) {
+            self.cease_to_sign(entry, signer);
+        }
+        promote(entry, self.policy(), &mut keyring);
+        keyring.keys.push(made(entry, next));
+        self.put_keyring(keyring);
+        Ok(CommandResult::once(StoredOutcome::Done(())))
+    }
+
+    /// Withdraws a key, so that no JWT that it has signed is accepted, and reports this to the feed
+    /// in the same entry. A key that has already ended stays as it is.
+    pub(super) fn withdraw_key(
+        &mut self,
+        entry: Entry,
+        command: WithdrawSigningKey,
+    ) -> Result<CommandResult, Refusal> {
+        let WithdrawSigningKey {
+            generation,
+            kid,
+            next,
+            reason,
+        } = command;
+        let before = self
+            .keyring()
+            .get(&kid)
+            .ok_or(Refusal::UnknownSigningKey(()))?;
+        if has_ended(before) {
+            return Ok(CommandResult::once(StoredOutcome::Done(())));
+        }
+        let signed = matches!(before.state, SigningKeyState::Signing(()));
+        let replaced = signed || matches!(before.state, SigningKeyState::Next(()));
+        let mut keyring = self.keyring_of(generation)?;
+        if replaced {
+            must_be_new(&keyring, &next)?;
+        }
+        self.has_room_for_a_revocation()?;
+        // Report the keys before the revocation. The revocation moves the position of a feed
+        // client. If the client is disconnected between the two events, it must not miss the change
+        // of the keys.
+        self.ledger.tell_once(Event::SigningKeys);
+        // Report the revocation before the key ends. Its retention depends on the JWTs that the key
+        // has signed.
+        self.tell_revoked(
+            entry,
+            vec![Revocation::new(
+                RevocationScope::Key(SigningKeyScope { kid: kid.clone() }),
+                reason,
+            )],
+        );
+        for key in keyring.keys.iter_mut().filter(|key| key.kid == kid) {
+            *key = withdrawn(entry, key);
+        }
+        if signed {
+            promote(entry, self.policy(), &mut keyring);
+        }
+        if replaced {
+            keyring.keys.push(made(entry, next));
+        }
+        self.put_keyring(keyring);
+        Ok(CommandResult::once(StoredOutcome::Done(())))
+    }
+
+    /// Unpublishes and retires keys, each when its time has come.
+    pub(super) fn retire_keys(
+        &mut self,
+        entry: Entry,
+        command: RetireSigningKeys,
+    ) -> Result<CommandResult, Refusal> {
+        let mut keyring = self.keyring_of(command.generation)?;
+        if !self.retirement_due(entry.at) {
+            return Ok(CommandResult::nothing());
+        }
+        keyring
+            .keys
+            .iter_mut()
+            .for_each(|key| key.state = retired_by(key, entry.at));
+        self.put_keyring(keyring);
+        Ok(CommandResult::once(StoredOutcome::Done(())))
+    }
+
+    /// Replaces only the encryption of the private keys; every key keeps its state. This concerns
+    /// neither JWTs nor verifiers.
+    pub(super) fn rewrap_keys(
+        &mut self,
+        command: RewrapSigningKeys,
+    ) -> Result<CommandResult, Refusal> {
+        let RewrapSigningKeys {
+            generation,
+            wrapped,
+        } = command;
+        let mut keyring = self.keyring_of(generation)?;
+        for (kid, wrapped) in wrapped {
+            let key = keyring
+                .keys
+                .iter_mut()
+                .find(|key| key.kid == kid)
+                .ok_or(Refusal::UnknownSigningKey(()))?;
+            key.wrapped = wrapped;
+        }
+        self.write_keyring(keyring);
+        self.ledger.tell(Event::SigningKeysRewrapped);
+        Ok(CommandResult::once(StoredOutcome::Done(())))
+    }
+
+    /// A copy of the keyring to change. Refuses if the keyring is not the one that the proposer
+    /// saw.
+    fn keyring_of(&self, generation: u64) -> Result<Keyring, Refusal> {
+        let keyring = self.keyring();
+        if keyring.generation == generation {
+            Ok((**keyring).clone())
+        } else {
+            Err(Refusal::KeyringChanged(keyring.generation))
+        }
+    }
+
+    /// Writes a changed keyring, and reports the change to the parts of this node that use the
+    /// decrypted keys.
+    pub(super) fn put_keyring(&mut self, keyring: Keyring) {
+        self.write_keyring(keyring);
+        self.ledger.tell_once(Event::SigningKeys);
+    }
+
+    pub(super) fn write_keyring(&mut self, mut keyring: Keyring) {
+        keyring.generation = keyring.generation.saturating_add(1);
+        forget_ended(&mut keyring.keys);
+        self.tables.keyring.put(keyring, &mut self.ledger);
+    }
+
+    /// Changes a key that signs into a key that only verifies. The key stays published until the
+    /// last JWT that it may have signed has expired everywhere. It verifies for longer, until that
+    /// JWT can no longer be exchanged.
+    ///
+    /// A node that has not yet applied this entry goes on signing, for at most `max_staleness`. The
+    /// times assume that all nodes do so. A later policy with another exchange window does not
+    /// change them.
+    fn cease_to_sign(&self, entry: Entry, key: &mut SigningKeyRecord) {
+        let unpublished_at = entry.at.plus_ms(
+            self.policy_in_force()
+                .retention_ms(entry.at, key.max_jwt_ttl_seconds),
+        );
+        key.state = SigningKeyState::Verifying(());
+        key.signed_until = Some(entry.at);
+        key.unpublished_at = Some(unpublished_at);
+        key.retires_at = Some(unpublished_at.plus_ms(self.policy().exchange_window_max_ms()));
+    }
+}
+
+/// The keyring with which a cluster begins, or begins again after a clock recovery. Its times are
+/// those of the entry.
+pub(super) fn begun(entry: Entry, policy: &Policy, keyring: Keyring) -> Keyring {
+    let begin = |key: SigningKeyRecord| match key.state {
+        SigningKeyState::Signing(()) => signing(entry, policy, made(entry, key)),
+        SigningKeyState::Next(()) => made(entry, key),
+        _ => key,
+    };
+    Keyring {
+        keys: keyring.keys.into_iter().map(begin).collect(),
+        ..keyring
+    }
+}
+
+/// The withdrawn form of a key. A key that has already ended stays as it is.
+pub(super) fn withdrawn(entry: Entry, key: &SigningKeyRecord) -> SigningKeyRecord {
+    if has_ended(key) {
+        return key.clone();
+    }
+    let signed_until = if key.state == SigningKeyState::Signing(()) {
+        Some(entry.at)
+    } else {
+        key.signed_until
+    };
+    SigningKeyRecord {
+        state: SigningKeyState::Withdrawn(()),
+        signed_until,
+        ..key.clone()
+    }
+}
+
+/// A key that was created with this entry and does not sign yet.
+pub(super) fn made(entry: Entry, key: SigningKeyRecord) -> SigningKeyRecord {
+    let at: Moment = entry.at;
+    SigningKeyRecord {
+        state: SigningKeyState::Next(()),
+        created_at: at,
+        signs_from: None,
+        signed_until: None,
+        unpublished_at: None,
+        retires_at: None,
+        max_jwt_ttl_seconds: 0,
+        ..key
+    }
+}
+
+/// The key, changed so that it signs from this entry on.
+fn signing(entry: Entry, policy: &Policy, key: SigningKeyRecord) -> SigningKeyRecord {
+    SigningKeyRecord {
+        state: SigningKeyState::Signing(()),
+        signs_from: Some(entry.at),
+        max_jwt_ttl_seconds: policy.jwt_ttl_seconds,
+        ..key
+    }
+}
+
+/// If the keyring is full, retires the oldest key whose JWTs have all expired. This only shortens
+/// the time in which those old JWTs can be exchanged, and rotation can go on.
+fn make_room_for_a_key(entry: Entry, keyring: &mut Keyring) -> Result<(), Refusal> {
+    if keyring.keys.iter().filter(|key| !has_ended(key)).count() < KEYS_IN_USE_MAX {
+        return Ok(());
+    }
+    let has_expired = |key: &&mut SigningKeyRecord| match key.state {
+        SigningKeyState::Unpublished(()) => true,
+        SigningKeyState::Verifying(()) => key.unpublished_at.is_some_and(|at| entry.at >= at),
+        _ => false,
+    };
+    let oldest = keyring
+        .keys
+        .iter_mut()
+        .find(has_expired)
+        .ok_or(Refusal::Overloaded(StateLimit::SigningKeys))?;
+    oldest.state = SigningKeyState::Retired(());
+    Ok(())
+}
+
+fn promote(entry: Entry, policy: &Policy, keyring: &mut Keyring) {
+    if let Some(next) = in_state(keyring, SigningKeyState::Next(())) {
+        *next = signing(entry, policy, next.clone());
+    }
+}
+
+fn in_state(keyring: &mut Keyring, state: SigningKeyState) -> Option<&mut SigningKeyRecord> {
+    keyring.keys.iter_mut().find(|key| key.state == state)
+}
+
+/// A kid that occurs twice would leave every node without usable keys.
+fn must_be_new(keyring: &Keyring, next: &SigningKeyRecord) -> Result<(), Refusal> {
+    if keyring.get(&next.kid).is_some() {
+        Err(Refusal::Taken(()))
+    } else {
+        Ok(())
+    }
+}
+
+fn has_ended(key: &SigningKeyRecord) -> bool {
+    matches!(
+        key.state,
+        SigningKeyState::Retired(()) | SigningKeyState::Withdrawn(())
+    )
+}
+
+/// Deletes the oldest ended keys above the limit.
+fn forget_ended(keys: &mut Vec<SigningKeyRecord>) {
+    let mut excess = keys
+        .iter()
+        .filter(|key| has_ended(key))
+        .count()
+        .saturating_sub(KEYS_ENDED_MAX);
+    keys.retain(|key| {
+        let forgotten = excess > 0 && has_ended(key);
+        excess -= usize::from(forgotten);
+        !forgotten
+    });
+}
+
+/// How long the private part of a key is kept after the key has stopped signing, milliseconds. Even
+/// a node that is behind has applied the entry long before.
+const PRIVATE_KEPT_MS: u64 = 600_000;
+
+impl State {
+    /// The longest lifetime of any JWT that may still be valid, seconds. It may be longer than the
+    /// current policy allows, because of earlier policies.
+    #[must_use]
+    pub fn longest_jwt_ttl_seconds(&self) -> u64 {
+        self.policy()
+            .jwt_ttl_seconds
+            .max(self.keyring().longest_life_seconds())
+    }
+
+    /// The moment from which the next key may sign without force; `None` if there is no next key.
+    #[must_use]
+    pub fn next_key_signs_from(&self) -> Option<Moment> {
+        self.keyring()
+            .next()
+            .map(|next| next.created_at.plus_ms(self.policy().key_lead_ms))
+    }
+
+    /// When the next key should become the signing key: when the signing key has signed for its full
+    /// time, or at once if the two keys have different algorithms. In both cases the next key must
+    /// have been published for its lead time. `None` without keys.
+    #[must_use]
+    pub fn next_rotation_at(&self) -> Option<Moment> {
+        let (signer, next) = (self.keyring().signing()?, self.keyring().next()?);
+        let signs_from = signer.signs_from.filter(|_| signer.alg == next.alg);
+        let served_at = signs_from.map(|from| from.plus_ms(self.policy().key_rotation_ms));
+        self.next_key_signs_from().max(served_at)
+    }
+
+    /// Whether [`State::next_rotation_at`] has come.
+    #[must_use]
+    pub fn rotation_due(&self, now: Moment) -> bool {
+        self.next_rotation_at().is_some_and(|at| now >= at)
+    }
+
+    /// Whether any key should be unpublished or retired at `now`.
+    #[must_use]
+    pub fn retirement_due(&self, now: Moment) -> bool {
+        self.keyring()
+            .keys
+            .iter()
+            .any(|key| retired_by(key, now) != key.state)
+    }
+
+    /// The keys whose private part should be deleted at `now`, each with the empty value that
+    /// replaces it. An attacker who gets the state and the cluster secret after that cannot sign
+    /// with these keys.
+    #[must_use]
+    pub fn unused_private_keys(&self, now: Moment) -> Vec<(String, WrappedSigningKey)> {
+        let is_unused = |key: &&SigningKeyRecord| {
+            let ended = key.signed_until.unwrap_or(key.created_at);
+            !key.signs_or_will()
+                && !key.wrapped.ciphertext.is_empty()
+                && now >= ended.plus_ms(PRIVATE_KEPT_MS)
+        };
+        self.keyring()
+            .keys
+            .iter()
+            .filter(is_unused)
+            .map(|key| (key.kid.clone(), key.wrapped.deleted()))
+            .collect()
+    }
+}
+
+/// The state of a key at `now`, if nothing but time changes it.
+pub(super) fn retired_by(key: &SigningKeyRecord, now: Moment) -> SigningKeyState {
+    let passed = |moment: Option<Moment>| moment.is_some_and(|moment| now >= moment);
+    match key.state {
+        SigningKeyState::Verifying(()) | SigningKeyState::Unpublished(())
+            if passed(key.retires_at) =>
+        {
+            SigningKeyState::Retired(())
+        }
+        SigningKeyState::Verifying(()) if passed(key.unpublished_at) => {
+            SigningKeyState::Unpublished(())
+        }
+        state => state,
+    }
+}

@@ -1,0 +1,221 @@
+//! Adds and removes providers, links sessions to their logins, and ends them at a logout.
+
+use super::Entry;
+use super::remember::CommandResult;
+use super::sessions::session::of_session;
+use crate::State;
+use crate::bounds::{PROVIDER_LOGOUTS_MAX, PROVIDERS_MAX};
+use crate::index::live::UserHash;
+use crate::providers::{AddedProvider, KeptLogout, LinkedSession};
+use crate::rows::StoredOutcome;
+use curfew_core::command::{Excluded, LISTED_MAX, NoteProvider, Outcome, Refusal};
+use curfew_core::domain::{
+    Attempts, Cause, Ending, Link, LogIndex, Moment, Provider, ProviderLogout, Session, StateLimit,
+};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+impl State {
+    /// Replaces the settings of the same client under the same name, so that no logout is lost meanwhile.
+    pub(super) fn add_provider(
+        &mut self,
+        entry: Entry,
+        provider: Provider,
+    ) -> Result<CommandResult, Refusal> {
+        let is_twin = |other: &Provider| {
+            (&other.issuer, &other.client_id, &other.application)
+                == (&provider.issuer, &provider.client_id, &provider.application)
+        };
+        let has_name = |other: &Provider| other.name == provider.name;
+        let other = (self.providers()).find(|it| has_name(&it.provider) || is_twin(&it.provider));
+        let (index, created_at, attempts) = match other {
+            Some(old) if has_name(&old.provider) && is_twin(&old.provider) => {
+                (old.index, old.created_at, old.attempts.clone())
+            }
+            Some(other) => return Err(Refusal::ProviderExists(other.provider.name.clone())),
+            None if self.tables.providers.len() >= PROVIDERS_MAX => {
+                return Err(Refusal::Overloaded(StateLimit::Providers));
+            }
+            None => (entry.index, entry.at, Attempts::default()),
+        };
+        // The stored sessions may have ID tokens, and so may writes that are on their way.
+        self.change_store(entry, &provider.application, |store| {
+            store.fields_version = entry.index;
+        })?;
+        self.begin_walk();
+        let added = AddedProvider {
+            index,
+            created_at,
+            provider: Arc::new(provider),
+            attempts,
+        };
+        self.tables.providers.put(added, &mut self.ledger);
+        self.indexes.providers.set_providers(&self.tables);
+        Ok(CommandResult::once(StoredOutcome::Done(())))
+    }
+
+    pub(super) fn remove_provider(&mut self, name: &str) -> Result<CommandResult, Refusal> {
+        let added = self.provider(name).ok_or(Refusal::UnknownProvider(()))?;
+        self.tables.providers.remove(added.index, &mut self.ledger);
+        self.indexes.providers.set_providers(&self.tables);
+        Ok(CommandResult::once(StoredOutcome::Done(())))
+    }
+
+    pub(super) fn note_provider(&mut self, entry: Entry, note: NoteProvider) -> Outcome {
+        let Some(added) = self.tables.providers.get(note.provider) else {
+            return Outcome::Refused(Refusal::UnknownProvider(()));
+        };
+        let mut added = AddedProvider::clone(added);
+        added.attempts.note(entry.at, note.error);
+        self.tables.providers.put(added, &mut self.ledger);
+        Outcome::Done(())
+    }
+
+    /// Links the active session that started at `rev`. It ends if the provider has reported the logout
+    /// already. The caller has checked that there is room for a revocation.
+    pub(super) fn link_session(&mut self, entry: Entry, rev: LogIndex, new: Link) {
+        if !self.indexes.live.contains(rev) {
+            return;
+        }
+        let old = self.link(rev);
+        let link = old.map_or(new, |old| old.replaced_by(new));
+        if old != Some(link) {
+            self.remove_link(rev);
+            let row = LinkedSession { rev, link };
+            self.indexes.providers.add_link(&row);
+            self.tables.links.put(&row, &mut self.ledger);
+        }
+        if let Some(kept) = self.logout_of(&link).cloned() {
+            self.end_for_provider(entry, &kept, BTreeSet::from([rev]));
+        }
+    }
+
+    pub(super) fn remove_link(&mut self, rev: LogIndex) {
+        if let Some(row) = self.tables.links.remove(rev, &mut self.ledger) {
+            self.indexes.providers.remove_link(&row);
+        }
+    }
+
+    /// Counts the sessions that this entry has ended. A repetition changes nothing.
+    pub(super) fn log_out(&mut self, entry: Entry, logout: ProviderLogout) -> Result<u64, Refusal> {
+        let added = self.tables.providers.get(logout.provider);
+        let by = format!(
+            "provider {}",
+            added.ok_or(Refusal::UnknownProvider(()))?.provider.name
+        );
+        if self.has_logout(&logout) {
+            return Ok(0);
+        }
+        self.has_room_for_a_revocation()?;
+        if self.tables.logouts.len() >= PROVIDER_LOGOUTS_MAX {
+            let oldest = self.tables.logouts.first().filter(|it| it.next.is_none());
+            let oldest = oldest.ok_or(Refusal::Overloaded(StateLimit::ProviderLogouts))?;
+            self.forget_logout(oldest.index);
+        }
+        let (provider, error) = (logout.provider, None);
+        self.note_provider(entry, NoteProvider { provider, error });
+        if let Some(unlinked) = &logout.unlinked {
+            // An import may still bring sessions of that user.
+            let user = Excluded::User(unlinked.user_id.clone());
+            self.exclude(Some(&unlinked.application), &user, 0);
+        }
+        let kept = KeptLogout {
+            index: entry.index,
+            at: entry.at,
+            by,
+            logout,
+            next: Some(0),
+        };
+        Ok(self.end_next(entry, kept))
+    }
+
+    /// Goes on with the oldest logout that has sessions left to end.
+    pub(super) fn continue_logout(&mut self, entry: Entry) -> Result<u64, Refusal> {
+        let index = self.indexes.providers.unfinished.first();
+        let Some(kept) = index.and_then(|index| self.tables.logouts.get(*index)) else {
+            return Ok(0);
+        };
+        self.has_room_for_a_revocation()?;
+        Ok(self.end_next(entry, KeptLogout::clone(kept)))
+    }
+
+    /// Ends as many sessions as one event of the feed may list, and stores how far it came.
+    fn end_next(&mut self, entry: Entry, mut kept: KeptLogout) -> u64 {
+        let linked = self.indexes.providers.linked(&kept.logout);
+        let mut revs: BTreeSet<LogIndex> = linked.take(LISTED_MAX).collect();
+        if revs.len() < LISTED_MAX {
+            let (unlinked, next) = self.unlinked(&kept, LISTED_MAX - revs.len());
+            revs.extend(unlinked);
+            kept.next = next;
+        }
+        let ended = self.end_for_provider(entry, &kept, revs);
+        if self.indexes.providers.linked(&kept.logout).next().is_some() {
+            kept.next.get_or_insert(kept.index);
+        }
+        self.indexes.providers.put_logout(&kept);
+        self.tables.logouts.put(kept, &mut self.ledger);
+        ended
+    }
+
+    /// Visits at most `max` sessions of the user. Returns those to end, and where to go on.
+    fn unlinked(&self, kept: &KeptLogout, max: usize) -> (Vec<LogIndex>, Option<LogIndex>) {
+        let Some((unlinked, from)) = kept.logout.unlinked.as_ref().zip(kept.next) else {
+            return (Vec::new(), None);
+        };
+        let user = UserHash::for_user(Some(&unlinked.user_id));
+        let revs = self.indexes.active_revs(user, from);
+        let mut revs = revs.take_while(|rev| *rev < kept.index);
+        let is_meant = |session: Arc<Session>| {
+            session.client_id == unlinked.application
+                && session.started_at <= unlinked.started_by
+                && self.link(session.rev).is_none()
+        };
+        let visited = revs.by_ref().take(max);
+        let meant = visited.filter(|rev| self.session_by_rev(*rev).is_some_and(is_meant));
+        (meant.collect(), revs.next())
+    }
+
+    /// A session that has ended in another way gets that ending, so that its link goes too.
+    fn end_for_provider(
+        &mut self,
+        entry: Entry,
+        kept: &KeptLogout,
+        revs: BTreeSet<LogIndex>,
+    ) -> u64 {
+        let mut active = Vec::new();
+        for rev in revs {
+            if !self.finalize_one(entry, rev) {
+                active.extend(self.session_by_rev(rev));
+            }
+        }
+        let reason = || Some(kept.logout.reason.clone());
+        let told = active.iter().filter_map(|it| of_session(it, reason()));
+        self.tell_revoked(entry, told.collect());
+        for session in &active {
+            let ending = Ending {
+                at: entry.at,
+                index: entry.index,
+                cause: Cause::Revoked(kept.revoked()),
+            };
+            self.end(session, ending);
+        }
+        active.len() as u64
+    }
+
+    pub(super) fn forget_logouts(&mut self, now: Moment, max: usize) -> u64 {
+        let mut forgotten = 0;
+        while forgotten < max as u64
+            && let Some(index) = self.old_logout(now)
+        {
+            self.forget_logout(index);
+            forgotten += 1;
+        }
+        forgotten
+    }
+
+    fn forget_logout(&mut self, index: LogIndex) {
+        if let Some(kept) = self.tables.logouts.remove(index, &mut self.ledger) {
+            self.indexes.providers.remove_logout(&kept);
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Replaces encrypted values by the same under another cluster secret. Nothing else changes, so no
+//! version does.
+
+use crate::State;
+use crate::rows::{IdempotentWrite, SessionData};
+use curfew_core::command::{Event, Reseal, Resealed, SWEEP_ENTRY_MAX};
+use curfew_core::domain::{EncryptedKind, Keyring, SealedSecret};
+
+impl State {
+    /// Does a [`Reseal`] without a log entry, for a restore, which stores the whole state later.
+    pub fn reseal_restored(&mut self, command: Reseal) {
+        self.reseal(command);
+        self.ledger.take();
+    }
+
+    /// Returns how many values were still those that the proposer had read.
+    pub(super) fn reseal(&mut self, Reseal { kind, values }: Reseal) -> u64 {
+        let values = values.into_iter().take(SWEEP_ENTRY_MAX as usize);
+        let replaced = values.filter_map(|value| match kind {
+            EncryptedKind::SigningKey(()) => self.reseal_signing_key(value),
+            EncryptedKind::SessionKey(()) => self.reseal_session_key(value),
+            EncryptedKind::ShownSecret(()) => self.reseal_shown_secret(value),
+            EncryptedKind::CaKey(()) => self.reseal_ca_key(value),
+            EncryptedKind::WebhookSecret(()) => self.reseal_webhook_secret(value),
+        });
+        replaced.count() as u64
+    }
+
+    fn reseal_signing_key(&mut self, value: Resealed) -> Option<()> {
+        let mut keyring = Keyring::clone(self.keyring());
+        let mut keys = keyring.keys.iter_mut();
+        let key = keys.find(|key| key.signs_or_will() && key.wrapped.nonce == value.old_nonce)?;
+        key.wrapped = value.sealed.into();
+        self.write_keyring(keyring);
+        self.ledger.tell_once(Event::SigningKeysRewrapped);
+        Some(())
+    }
+
+    fn reseal_session_key(&mut self, value: Resealed) -> Option<()> {
+        let data = self.data(value.place)?;
+        was_read(data.name.as_ref(), &value).then(|| {
+            self.write_data(SessionData {
+                name: Some(value.sealed),
+                ..data
+            });
+        })
+    }
+
+    fn reseal_shown_secret(&mut self, value: Resealed) -> Option<()> {
+        let row = self.tables.keyed.get(value.place)?.clone();
+        was_read(row.sealed.as_ref(), &value).then_some(())?;
+        let row = IdempotentWrite {
+            sealed: Some(value.sealed),
+            ..IdempotentWrite::clone(&row)
+        };
+        self.tables.keyed.put(row, &mut self.ledger);
+        Some(())
+    }
+}
+
+fn was_read(present: Option<&SealedSecret>, value: &Resealed) -> bool {
+    present.is_some_and(|present| present.nonce == value.old_nonce)
+}

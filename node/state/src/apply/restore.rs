@@ -1,0 +1,262 @@
+//! Turns the state of a backup into the first state of a new cluster.
+//!
+//! The backup does not say what was revoked after it was made. So by default, every session and
+//! every signing key of the old cluster ends (G5). With an export of the revocations, the sessions
+//! that have not ended go on, and only the signing keys are replaced.
+
+use super::Entry;
+use super::sessions::ending::OPERATOR;
+use super::sessions::session::capped;
+use crate::index::live::UserHash;
+use crate::rows::{ClusterFacts, RootKey};
+use crate::{LoadError, State};
+use curfew_core::domain::{
+    ApiKey, AuditRecord, Cause, ClusterId, Ending, Fingerprint, Keyring, LogIndex, Moment,
+    RevocationScope, Revoked, SecretHash, Session, SessionId, SessionStatus,
+};
+use std::sync::Arc;
+
+/// The log of the new cluster begins this far after the backup. The old cluster continued after the
+/// backup. Its sessions must have lower start indexes than the sessions of the new cluster, so that
+/// a wide revocation in the new cluster covers them too. The gap is enough for a year with 30,000
+/// writes a second, and JSON numbers stay exact for thousands of restores.
+const INDEX_GAP: LogIndex = 1_000_000_000_000;
+/// The reason in the records of the sessions and in the feed.
+const REASON: &str = "the cluster was restored from a backup";
+
+/// The cluster that begins with the state of a backup.
+#[derive(Clone, Debug)]
+pub struct NewCluster {
+    /// Its id.
+    pub id: ClusterId,
+    /// The present time. Cluster time continues from here, unless the backup is from a later time.
+    pub now: Moment,
+    /// What happens to the sessions of the backup.
+    pub sessions: OldSessions,
+    /// The entry in the audit log.
+    pub record: AuditRecord,
+}
+
+/// What happens to the sessions and the signing keys of the old cluster.
+#[derive(Clone, Debug)]
+pub enum OldSessions {
+    /// Every session ends. These are the new signing keys.
+    End(Keyring),
+    /// Active sessions stay. [`State::end_revoked`] and similar functions have ended the others.
+    /// The signing keys and the root API key are replaced, because only the old cluster knows
+    /// whether the old ones are still good.
+    Keep(Keyring, SecretHash),
+    /// Active sessions and the signing keys stay.
+    Resurrect,
+}
+
+impl State {
+    /// Makes this the first state of a new cluster. The policy and the API keys stay. Retired node
+    /// ids and invitations are deleted, because they concern the nodes of the old cluster. Returns
+    /// the index of the last entry; the log of the new cluster begins after it.
+    ///
+    /// # Errors
+    /// When the state belongs to no cluster, or its indexes are used up.
+    pub fn restore(&mut self, new: NewCluster) -> Result<LogIndex, LoadError> {
+        let facts = self
+            .cluster()
+            .ok_or(LoadError::Contradiction("they name no cluster"))?;
+        let facts = ClusterFacts {
+            cluster_id: new.id,
+            ..ClusterFacts::clone(facts)
+        };
+        let index = self
+            .last_applied
+            .checked_add(INDEX_GAP)
+            .ok_or(LoadError::Contradiction("the log index is too high"))?;
+        self.advance(index);
+        let entry = Entry {
+            index,
+            at: self.pass(new.now),
+        };
+        self.tables.cluster.put(facts, &mut self.ledger);
+        let retired: Vec<_> = self
+            .tables
+            .retired
+            .values()
+            .map(|node| node.node_id)
+            .collect();
+        for id in retired {
+            self.tables.retired.remove(id, &mut self.ledger);
+        }
+        self.revoke_every_invitation();
+        self.close_imports();
+        self.pause_restored_webhooks(entry);
+        let until = entry.at.plus_ms(self.revocation_retention_ms(entry.at));
+        match new.sessions {
+            OldSessions::End(keyring) => {
+                self.end_everything(entry, REASON, until);
+                self.begin_keys_again(entry, keyring, |key| key);
+            }
+            OldSessions::Keep(keyring, root_key) => {
+                self.revoke_signed(entry, REASON, until, None);
+                self.begin_keys_again(entry, keyring, |key| key);
+                self.tables
+                    .root_key
+                    .put(RootKey { hash: root_key }, &mut self.ledger);
+            }
+            OldSessions::Resurrect => {}
+        }
+        self.append_audit(vec![new.record]);
+        // No subscriber may continue from a position of the old cluster.
+        self.put_revocations_floor(index);
+        // The caller stores the whole state, and no other part of the node uses the events.
+        self.ledger.take();
+        Ok(index)
+    }
+}
+
+/// The reason in the records of the sessions that an export ends.
+const REASON_OF_EXPORT: &str = "the session ended after the backup";
+const REASON_OF_LINK: &str =
+    "the cluster was restored, and the provider may have ended this login since the backup";
+
+/// Applies an export: ends what ended after the backup was made. Call these functions before
+/// [`State::restore`].
+impl State {
+    /// Ends the sessions that a later revocation covers.
+    pub fn end_revoked(&mut self, scope: &RevocationScope, at: Moment) {
+        let revs: Vec<LogIndex> = match scope {
+            RevocationScope::Session(it) => self
+                .session(&it.session_id)
+                .map(|session| session.rev)
+                .into_iter()
+                .collect(),
+            RevocationScope::User(it) => {
+                let sessions =
+                    self.active_sessions_of(UserHash::for_user(Some(&it.user_id)), 0, Moment(0));
+                sessions
+                    .filter(|session| {
+                        session.rev < it.rev_below && Some(session.id) != it.except_session_id
+                    })
+                    .map(|session| session.rev)
+                    .collect()
+            }
+            RevocationScope::All(it) => self.indexes.live.range(0, it.rev_below).collect(),
+            // The new cluster has new signing keys, so no older JWT is valid.
+            RevocationScope::Key(_) | RevocationScope::Change(_) => Vec::new(),
+        };
+        revs.into_iter().for_each(|rev| self.end_later(rev, at));
+    }
+
+    /// Ends the stored sessions below a start index, as the answer to a theft has done.
+    pub fn end_stored(&mut self, rev_below: LogIndex, at: Moment) {
+        let sessions = self.tables.sessions.range(..rev_below);
+        let stored = sessions.filter(|session| session.own_key.is_some());
+        let revs: Vec<LogIndex> = stored.map(|session| session.rev).collect();
+        revs.into_iter().for_each(|rev| self.end_later(rev, at));
+    }
+
+    /// Ends the logins at providers whose sessions have no user. No export shows their logouts.
+    pub fn end_linked_without_user(&mut self, at: Moment) {
+        let linked = self
+            .tables
+            .links
+            .range(..)
+            .filter_map(|it| self.session_by_rev(it.rev));
+        let revs: Vec<_> = linked
+            .filter(|it| it.user_id.is_none())
+            .map(|it| it.rev)
+            .collect();
+        revs.into_iter()
+            .for_each(|rev| self.end_because(rev, at, REASON_OF_LINK));
+    }
+
+    /// Ends a session if its token or its claims were replaced after the backup.
+    pub fn end_changed(&mut self, id: &SessionId, fingerprint: Fingerprint, at: Moment) {
+        if let Some(session) = self
+            .session(id)
+            .filter(|session| Fingerprint::of_session(session) != fingerprint)
+        {
+            self.end_later(session.rev, at);
+        }
+    }
+
+    /// Limits the lifetime and the idle time-out of every session, as an extension under these
+    /// limits would.
+    pub fn limit_lifetimes(&mut self, ttl_max_ms: u64, idle_timeout_max_ms: Option<u64>) {
+        let last = self.last_at().plus_ms(ttl_max_ms);
+        let revs: Vec<LogIndex> = self.indexes.live.range(0, LogIndex::MAX).collect();
+        for rev in revs {
+            let Some(old) = self.session_by_rev(rev) else {
+                continue;
+            };
+            let (expires_at, idle_timeout_ms) = (
+                old.expires_at.min(last),
+                capped(old.idle_timeout_ms, idle_timeout_max_ms),
+            );
+            if (expires_at, idle_timeout_ms) != (old.expires_at, old.idle_timeout_ms) {
+                self.put_session(
+                    &old,
+                    Session {
+                        expires_at,
+                        idle_timeout_ms,
+                        ..Session::clone(&old)
+                    },
+                );
+            }
+        }
+        self.ledger.take();
+    }
+
+    /// Revokes the API keys for which `exists` returns `false`. Returns how many.
+    pub fn retain_api_keys(&mut self, exists: impl Fn(&ApiKey) -> bool) -> u64 {
+        let gone: Vec<Arc<ApiKey>> = self
+            .tables
+            .api_keys
+            .values()
+            .filter(|key| !exists(key))
+            .cloned()
+            .collect();
+        gone.iter().for_each(|key| self.remove_api_key(key));
+        gone.len() as u64
+    }
+
+    /// How many sessions are active at this time. This visits every session.
+    #[must_use]
+    pub fn count_active_at(&self, now: Moment) -> u64 {
+        let revs = self
+            .indexes
+            .live
+            .range(0, LogIndex::MAX)
+            .filter_map(|rev| self.session_by_rev(rev));
+        revs.filter(|session| self.session_status(session, now) == SessionStatus::Active)
+            .count() as u64
+    }
+
+    /// `at` is the time that the export gives. If it is before the last entry, the time of the last
+    /// entry counts.
+    fn end_later(&mut self, rev: LogIndex, at: Moment) {
+        self.end_because(rev, at, REASON_OF_EXPORT);
+    }
+
+    fn end_because(&mut self, rev: LogIndex, at: Moment, reason: &str) {
+        let Some(session) = self
+            .session_by_rev(rev)
+            .filter(|session| session.ended.is_none())
+        else {
+            return;
+        };
+        let entry = Entry {
+            index: self.last_applied,
+            at: at.max(self.last_at()),
+        };
+        let revoked = Revoked {
+            by: OPERATOR.to_owned(),
+            reason: Some(reason.to_owned()),
+        };
+        let ending = self.ending_of(entry, &session).unwrap_or(Ending {
+            at: entry.at,
+            index: entry.index,
+            cause: Cause::Revoked(revoked),
+        });
+        self.end(&session, ending);
+        // The caller stores the whole state later.
+        self.ledger.take();
+    }
+}

@@ -1,0 +1,117 @@
+//! Sessions in which one user acts as another. Each ends with the actor's own session, and the same
+//! entry reports it to the feed. There are few of them, so a wide revocation can look at all.
+
+use super::session::{capped, of_session};
+use crate::State;
+use crate::apply::Entry;
+use crate::bounds::ACTING_SESSIONS_MAX;
+use curfew_core::command::{Refusal, Start};
+use curfew_core::domain::{
+    ACTING_MS_MAX, Actor, Cause, Ending, LogIndex, Moment, Revoked, Session, SessionStatus,
+    StateLimit,
+};
+use std::sync::Arc;
+
+/// The reason in the record of the session and in the feed.
+const REASON: &str = "the session of the actor has ended";
+
+impl State {
+    /// Who acts in a new session. Refuses if the actor's own session has ended, or cannot act.
+    pub(crate) fn actor(&self, entry: Entry, start: &Start) -> Result<Option<Actor>, Refusal> {
+        let Some(asked) = &start.actor else {
+            return Ok(None);
+        };
+        let own = self.active(entry, &asked.session_id)?;
+        let user_id = own
+            .user_id
+            .clone()
+            .filter(|_| own.actor.is_none() && start.user_id.is_some())
+            .ok_or(Refusal::SessionNotFound(()))?;
+        if self.indexes.acting.len() >= ACTING_SESSIONS_MAX {
+            return Err(Refusal::Overloaded(StateLimit::ActingSessions));
+        }
+        Ok(Some(Actor {
+            rev: own.rev,
+            session_id: own.id,
+            user_id,
+            reason: asked.reason.clone(),
+        }))
+    }
+
+    /// Adds the actor to a new session, and bounds its lifetime. Its idle time-out bounds the
+    /// lifetime of its JWTs, so it is not longer than that of the actor's own session either.
+    pub(crate) fn with_actor(&self, session: Session, actor: Option<Actor>) -> Session {
+        let own = actor
+            .as_ref()
+            .and_then(|actor| self.session_by_rev(actor.rev));
+        let session = Session {
+            idle_timeout_ms: capped(
+                session.idle_timeout_ms,
+                own.and_then(|own| own.idle_timeout_ms),
+            ),
+            actor,
+            ..session
+        };
+        Session {
+            expires_at: session.expires_at.min(self.latest_expiry(&session)),
+            ..session
+        }
+    }
+
+    /// When a session must expire at the latest, whatever extends it.
+    pub(crate) fn latest_expiry(&self, session: &Session) -> Moment {
+        let Some(actor) = &session.actor else {
+            return Moment(u64::MAX);
+        };
+        let own = self.session_by_rev(actor.rev);
+        let own = own.map_or(session.started_at, |own| own.expires_at);
+        own.min(session.started_at.plus_ms(ACTING_MS_MAX))
+    }
+
+    /// Ends the sessions in which a user acts whose own session has this start index.
+    pub(crate) fn end_acting(&mut self, entry: Entry, actor: LogIndex) {
+        let acting = self.indexes.acting.range((actor, 0)..=(actor, u64::MAX));
+        let revs = acting.map(|(_, rev)| *rev).collect();
+        self.end_all_acting(entry, revs);
+    }
+
+    /// The same for all own sessions that a cutoff covers. A wide revocation does not visit them.
+    pub(crate) fn end_acting_of_covered(&mut self, entry: Entry) {
+        let is_covered = |actor: LogIndex| {
+            self.session_by_rev(actor)
+                .is_some_and(|own| self.pending_ending(&own).is_some())
+        };
+        let acting = self.indexes.acting.iter();
+        let revs = acting
+            .filter(|(actor, _)| is_covered(*actor))
+            .map(|(_, rev)| *rev)
+            .collect();
+        self.end_all_acting(entry, revs);
+    }
+
+    fn end_all_acting(&mut self, entry: Entry, revs: Vec<LogIndex>) {
+        let active: Vec<Arc<Session>> = revs
+            .into_iter()
+            .filter_map(|rev| self.session_by_rev(rev))
+            .filter(|it| self.session_status(it, entry.at) == SessionStatus::Active)
+            .collect();
+        let reason = || Some(REASON.to_owned());
+        let told = active.iter().filter_map(|it| of_session(it, reason()));
+        self.tell_revoked(entry, told.collect());
+        for session in &active {
+            let by = session.actor.as_ref().map(|actor| actor.session_id);
+            let revoked = Revoked {
+                by: by.map(|id| id.to_string()).unwrap_or_default(),
+                reason: reason(),
+            };
+            self.end(
+                session,
+                Ending {
+                    at: entry.at,
+                    index: entry.index,
+                    cause: Cause::Revoked(revoked),
+                },
+            );
+        }
+    }
+}

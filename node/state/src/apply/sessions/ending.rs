@@ -1,0 +1,293 @@
+//! Writes the end of a session into its record, and reports a revocation to the feed. Also ends
+//! everything that was started or signed before an entry: after a clock recovery, a restore or a
+//! theft.
+
+use crate::apply::Entry;
+use crate::apply::keys::{begun, withdrawn};
+use crate::index::live::UserHash;
+use crate::rows::{Cutoff, Reach};
+use crate::{REVOCATIONS_MAX, State};
+use curfew_core::command::{Event, LISTED_MAX, Refusal};
+use curfew_core::domain::{
+    AllScope, Cause, Ending, Expired, Keyring, LogIndex, Moment, Revocation, RevocationEntry,
+    RevocationScope, RevokedSession, Session, SessionDeadline, SessionId, SessionStatus,
+    SigningKeyRecord, SigningKeyScope, StateLimit,
+};
+use std::sync::Arc;
+
+impl State {
+    /// The session, if it exists and is active at the entry's time; otherwise the reason why it
+    /// cannot be changed.
+    pub(crate) fn active(&self, entry: Entry, id: &SessionId) -> Result<Arc<Session>, Refusal> {
+        let session = self.session(id).ok_or(Refusal::SessionNotFound(()))?;
+        match self.ending_of(entry, &session) {
+            None => Ok(session),
+            Some(ending) => Err(Refusal::SessionEnded(Arc::new(Session {
+                ended: Some(ending),
+                ..Session::clone(&session)
+            }))),
+        }
+    }
+
+    /// How the session has ended by the entry's time, even if its record does not have the ending
+    /// yet.
+    pub(crate) fn ending_of(&self, entry: Entry, session: &Session) -> Option<Ending> {
+        match self.session_status(session, entry.at) {
+            SessionStatus::Active => None,
+            SessionStatus::Ended(ending) => Some(ending),
+            SessionStatus::Expired(deadline) => Some(expiry(entry, deadline)),
+        }
+    }
+
+    /// Replaces the record of a session by a later one.
+    pub(crate) fn put_session(&mut self, old: &Session, new: Session) {
+        let rev = old.rev;
+        // This one encodes the record once more, which is too slow for a release.
+        debug_assert!(
+            self.tables.sessions.has_record(old),
+            "session {rev} was read before a change"
+        );
+        assert!(
+            (new.rev, new.id, &new.user_id) == (rev, old.id, &old.user_id),
+            "session {rev} becomes another one"
+        );
+        assert!(
+            old.ended.is_none() || new.ended == old.ended,
+            "ended session {rev} loses its ending (G5)"
+        );
+        assert!(
+            new.version >= old.version && new.changed_at >= old.changed_at,
+            "session {rev} goes back to an earlier version"
+        );
+        let useless = self.indexes.changed(old, &new);
+        self.indexes
+            .bytes
+            .remove(old, self.tables.sessions.bytes_of(old.rev));
+        self.store_session(&new);
+        if new.ended.is_some() {
+            self.remove_data(new.rev);
+            self.remove_link(new.rev);
+        }
+        for cutoff in useless {
+            let removed = self.tables.cutoffs.remove(cutoff, &mut self.ledger);
+            assert!(removed.is_some(), "cutoff {cutoff} has no row");
+        }
+    }
+
+    /// Writes the record of a session that is new, or that [`State::put_session`] changes.
+    pub(crate) fn store_session(&mut self, session: &Session) {
+        assert!(
+            session.rev <= self.last_applied,
+            "session {} is newer than the log",
+            session.rev
+        );
+        let bytes = self.tables.sessions.put(session, &mut self.ledger);
+        self.indexes.bytes.add(session, bytes);
+    }
+
+    /// Writes an ending into the record of a session. If a visitor's session expires, its record is
+    /// deleted: nobody asks how it ended. Sessions in which its user acts as another end with it.
+    pub(crate) fn end(&mut self, session: &Session, ending: Ending) {
+        if !self.indexes.live.contains(session.rev) {
+            // This entry has ended it already: with the actor's own session, or to make room.
+            return;
+        }
+        assert!(
+            (session.rev..=self.last_applied).contains(&ending.index),
+            "entry {} cannot have ended session {}",
+            ending.index,
+            session.rev
+        );
+        let entry = Entry {
+            index: ending.index,
+            at: ending.at,
+        };
+        // An ending from an earlier entry was counted with its cutoff.
+        if ending.index == self.last_applied {
+            self.activity.ended(session, &ending);
+        }
+        let has_expired = matches!(ending.cause, Cause::Expired(_));
+        if !has_expired {
+            self.exclude_key(session);
+        }
+        let is_useless = session.user_id.is_none() && has_expired;
+        self.put_session(
+            session,
+            Session {
+                ended: Some(ending),
+                ..session.clone()
+            },
+        );
+        self.ledger.tell(Event::Ended(session.rev));
+        self.end_acting(entry, session.rev);
+        if is_useless {
+            self.forget_session(session.rev);
+        }
+    }
+
+    /// Refuses if no further revocation can be retained.
+    pub(crate) fn has_room_for_a_revocation(&self) -> Result<(), Refusal> {
+        if self.tables.revocations.len() < REVOCATIONS_MAX {
+            Ok(())
+        } else {
+            Err(Refusal::Overloaded(StateLimit::Revocations))
+        }
+    }
+
+    /// Retains the revocations, if there are any, and reports them to the feed, in the same entry. An
+    /// entry may do this several times.
+    pub(crate) fn tell_revoked(&mut self, entry: Entry, mut revocations: Vec<Revocation>) {
+        if revocations.is_empty() {
+            return;
+        }
+        assert_eq!(
+            entry.index, self.last_applied,
+            "the feed has passed this entry (G8)"
+        );
+        if self.has_applications() {
+            for revocation in &mut revocations {
+                revocation.sessions = self.covered_by(entry, &revocation.scope);
+            }
+        }
+        self.post(entry, &revocations);
+        let until = entry.at.plus_ms(self.revocation_retention_ms(entry.at));
+        let earlier = self.tables.revocations.get(entry.index);
+        let until = earlier.map_or(until, |told| told.until.max(until));
+        let earlier = earlier.map_or_else(Vec::new, |told| told.revocations.clone());
+        let told = Arc::new(RevocationEntry {
+            index: entry.index,
+            at: entry.at,
+            until,
+            revocations: [earlier, revocations].concat(),
+        });
+        self.tables.revocations.put(told.clone(), &mut self.ledger);
+        self.ledger.tell_revoked(told);
+    }
+
+    /// The sessions that a revocation is about to end or change; none if they are too many to list.
+    fn covered_by(&self, entry: Entry, scope: &RevocationScope) -> Vec<RevokedSession> {
+        let sessions: Vec<Arc<Session>> = match scope {
+            RevocationScope::Session(it) => self.session(&it.session_id).into_iter().collect(),
+            RevocationScope::Change(it) => self.session(&it.session_id).into_iter().collect(),
+            RevocationScope::User(it) => self
+                .active_sessions_of(UserHash::for_user(Some(&it.user_id)), 0, entry.at)
+                .filter(|session| Some(session.id) != it.except_session_id)
+                .take(LISTED_MAX + 1)
+                .collect(),
+            RevocationScope::All(_) | RevocationScope::Key(_) => Vec::new(),
+        };
+        if sessions.len() > LISTED_MAX {
+            return Vec::new();
+        }
+        let revoked = sessions.iter().map(|session| RevokedSession {
+            session_id: session.id,
+            users: self.user_group(&session.client_id),
+        });
+        revoked.collect()
+    }
+}
+
+/// The ending for a deadline that has passed. It has the entry's time, which may be much later than
+/// the deadline if the cluster was off. So the record, which explains the ending, is kept for its
+/// full time from then on.
+fn expiry(entry: Entry, deadline: SessionDeadline) -> Ending {
+    Ending {
+        at: entry.at,
+        index: entry.index,
+        cause: Cause::Expired(Expired {
+            idle: deadline.idle,
+        }),
+    }
+}
+
+/// The name in the records of sessions that an operator has ended.
+pub(crate) const OPERATOR: &str = "operator";
+
+impl State {
+    /// Ends every session, as [`Self::end_below`] does.
+    pub(crate) fn end_everything(&mut self, entry: Entry, reason: &str, until: Moment) {
+        self.end_below(entry, entry.index, reason, until);
+    }
+
+    /// Ends the sessions below a start index with one cutoff, and revokes everything that was signed.
+    /// Call this before the keys change, because the revocation names them. It is one row, retained
+    /// until `until`, and is written even if the table is full.
+    pub(crate) fn end_below(
+        &mut self,
+        entry: Entry,
+        rev_below: LogIndex,
+        reason: &str,
+        until: Moment,
+    ) {
+        self.revoke_signed(
+            entry,
+            reason,
+            until,
+            Some(RevocationScope::All(AllScope { rev_below })),
+        );
+        let count = self.indexes.active_below(rev_below);
+        if count > 0 {
+            let (by, reason) = (OPERATOR.to_owned(), Some(reason.to_owned()));
+            let cutoff = Arc::new(Cutoff {
+                index: entry.index,
+                at: entry.at,
+                reach: Reach::All(rev_below),
+                by,
+                reason,
+            });
+            self.count_cutoff(&cutoff, count);
+            self.indexes.wide.insert(rev_below, cutoff.clone());
+            self.tables.cutoffs.put(cutoff, &mut self.ledger);
+        }
+    }
+
+    /// Revokes everything that the published keys have signed, and what `besides` covers. Call this
+    /// before the keys change.
+    pub(crate) fn revoke_signed(
+        &mut self,
+        entry: Entry,
+        reason: &str,
+        until: Moment,
+        besides: Option<RevocationScope>,
+    ) {
+        let keys = self.keyring().published().map(|key| {
+            RevocationScope::Key(SigningKeyScope {
+                kid: key.kid.clone(),
+            })
+        });
+        let revocations: Vec<_> = besides
+            .into_iter()
+            .chain(keys)
+            .map(|scope| Revocation::new(scope, Some(reason.to_owned())))
+            .collect();
+        self.post(entry, &revocations);
+        let told = Arc::new(RevocationEntry {
+            index: entry.index,
+            at: entry.at,
+            until,
+            revocations,
+        });
+        self.tables.revocations.put(told.clone(), &mut self.ledger);
+        self.ledger.tell(Event::Revoked(told));
+    }
+
+    /// Withdraws every key, and continues with the keys of a new keyring. `corrected` may correct
+    /// the times of a withdrawn key.
+    pub(crate) fn begin_keys_again(
+        &mut self,
+        entry: Entry,
+        keyring: Keyring,
+        corrected: impl Fn(SigningKeyRecord) -> SigningKeyRecord,
+    ) {
+        let old = self.keyring();
+        let before = old.keys.iter().map(|key| corrected(withdrawn(entry, key)));
+        let keys = before
+            .chain(begun(entry, self.policy(), keyring).keys)
+            .collect();
+        let keyring = Keyring {
+            generation: old.generation,
+            keys,
+        };
+        self.put_keyring(keyring);
+    }
+}

@@ -1,0 +1,7 @@
+//! The commands that start, change and end sessions.
+
+pub(crate) mod acting;
+pub(crate) mod ending;
+mod revoke;
+pub(crate) mod session;
+mod sweep;

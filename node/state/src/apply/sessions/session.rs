@@ -1,0 +1,499 @@
+//! Starts sessions, and changes active ones: their texts, their factors, their expiry, and when
+//! they were last seen.
+
+use crate::apply::Entry;
+use crate::apply::remember::CommandResult;
+use crate::bounds::TOMBSTONES_DROPPED_PER_START;
+use crate::index::live::UserHash;
+use crate::rows::StoredOutcome;
+use crate::{EVICTIONS_MAX, FACTORS_MAX, State, TOMBSTONE_LIFE_MIN_MS, TOUCHES_MAX};
+use curfew_core::codec::APPLICATIONS_LEVEL;
+use curfew_core::command::{Event, Extend, Outcome, Patch, Refusal, Start, Touch};
+use curfew_core::domain::{
+    CONSOLE_CLIENT_ID, Cause, ChangeScope, Ending, Evicted, LimitMode, LogIndex, Moment,
+    OwnSessionKey, Revocation, RevocationScope, Revoked, Session, SessionScope, StateLimit,
+};
+use std::sync::Arc;
+
+impl State {
+    pub(crate) fn start(&mut self, entry: Entry, start: Start) -> Result<Arc<Session>, Refusal> {
+        if let Some(known) = self.session(&start.session_id) {
+            return repeated(known, &start);
+        }
+        let link = start.link;
+        if link.is_some_and(|link| self.logout_of(&link).is_some()) {
+            return Err(Refusal::LoggedOut(()));
+        }
+        let visitor = self.visitor_who_logs_in(entry, &start)?;
+        self.check_lifetimes(&start)?;
+        let data = start.data.clone().or_else(|| {
+            let carried = self.data(visitor.as_ref()?.rev)?;
+            Some(carried.data)
+        });
+        let added = data.as_ref().map_or(0, |data| data.0.len());
+        self.make_room_for_data(entry, added, visitor.as_ref().map(|visitor| visitor.rev))?;
+        // The log has the key of a stored visitor, encrypted. A theft must end the login too.
+        let own_key = visitor
+            .as_ref()
+            .filter(|visitor| visitor.token == start.token && self.has_level(APPLICATIONS_LEVEL))
+            .and_then(|visitor| visitor.own_key);
+        let replaced = visitor.or_else(|| self.earlier_login(entry, &start));
+        let session = self.begin(entry, start, replaced.as_ref(), own_key, true)?;
+        self.activity.started(&session);
+        if let Some(data) = data {
+            self.add_data(session.rev, data);
+        }
+        if let Some(link) = link {
+            self.link_session(entry, session.rev, link);
+        }
+        Ok(session)
+    }
+
+    /// Starts a session. Ends `replaced`, the session that it takes the place of. The limit per user
+    /// applies only to a new login.
+    pub(crate) fn begin(
+        &mut self,
+        entry: Entry,
+        start: Start,
+        replaced: Option<&Arc<Session>>,
+        own_key: Option<OwnSessionKey>,
+        is_new_login: bool,
+    ) -> Result<Arc<Session>, Refusal> {
+        let actor = self.actor(entry, &start)?;
+        let evicted = match is_new_login {
+            true => {
+                let earlier = replaced.filter(|it| is_earlier_login(it, &start));
+                self.over_the_limit(entry, &start, earlier.map(|it| it.rev))?
+            }
+            false => Vec::new(),
+        };
+        if replaced.is_some_and(|replaced| replaced.user_id.is_some()) {
+            self.has_room_for_a_revocation()?;
+        }
+        self.make_room(entry, &start)?;
+        self.make_way(entry, &evicted, replaced, &start);
+        let session = Arc::new(self.with_actor(self.record(entry, start, own_key), actor));
+        self.indexes.started(&session);
+        self.store_session(&session);
+        Ok(session)
+    }
+
+    /// The visitor's session that a login ends: the one that the request names, or the one that has
+    /// the chosen token now. Refuses a token that belongs to another active session.
+    fn visitor_who_logs_in(
+        &mut self,
+        entry: Entry,
+        start: &Start,
+    ) -> Result<Option<Arc<Session>>, Refusal> {
+        let has_logged_in = start.user_id.is_some();
+        let is_theirs = |session: &Arc<Session>| {
+            has_logged_in && session.user_id.is_none() && session.client_id == start.client_id
+        };
+        if !start.own_token {
+            if self.session_by_token(&start.token).is_some() {
+                return Err(Refusal::Taken(()));
+            }
+        } else if let Some(present) = self.active_under(entry, &start.token) {
+            return if is_theirs(&present) {
+                Ok(Some(present))
+            } else {
+                Err(Refusal::Taken(()))
+            };
+        }
+        let named = start.visitor.as_ref();
+        Ok(named
+            .and_then(|token| self.active_under(entry, token))
+            .filter(is_theirs))
+    }
+
+    /// The active session that a login replaces, if the caller may end it.
+    fn earlier_login(&mut self, entry: Entry, start: &Start) -> Option<Arc<Session>> {
+        let earlier = start.earlier.as_ref()?;
+        self.active_under(entry, &earlier.token).filter(|it| {
+            let may_end = earlier.is_of_any_application || it.client_id == start.client_id;
+            may_end && it.user_id.is_some() && !it.is_of_console()
+        })
+    }
+
+    fn check_lifetimes(&self, start: &Start) -> Result<(), Refusal> {
+        let policy = self.policy();
+        if start
+            .ttl_ms
+            .is_some_and(|asked| asked > policy.session_ttl_max_ms)
+        {
+            return Err(Refusal::AboveCap(policy.session_ttl_max_ms));
+        }
+        match (policy.idle_timeout_max_ms, start.idle_timeout_ms) {
+            (Some(cap), Some(asked)) if asked > cap => Err(Refusal::AboveCap(cap)),
+            _ => Ok(()),
+        }
+    }
+
+    fn record(&self, entry: Entry, start: Start, own_key: Option<OwnSessionKey>) -> Session {
+        let policy = self.policy();
+        let ttl_ms = if start.user_id.is_some() {
+            start.ttl_ms.unwrap_or(policy.session_ttl_ms)
+        } else {
+            let own = start.ttl_ms.unwrap_or(policy.visitor_ttl_ms);
+            own.min(policy.visitor_ttl_ms)
+        };
+        Session {
+            id: start.session_id,
+            rev: entry.index,
+            user_id: start.user_id,
+            token: start.token,
+            client_id: start.client_id,
+            started_at: entry.at,
+            last_seen_at: entry.at,
+            expires_at: entry.at.plus_ms(ttl_ms),
+            idle_timeout_ms: capped(
+                start.idle_timeout_ms.or(policy.idle_timeout_ms),
+                policy.idle_timeout_max_ms,
+            ),
+            attributes: start.attributes,
+            claims: start.claims,
+            factors: start.factors,
+            audience: start.audience,
+            version: 1,
+            ended: None,
+            own_key,
+            changed_at: 0,
+            actor: None,
+        }
+    }
+
+    /// Returns the user's oldest sessions that must end to make room for a new one, or refuses.
+    /// Sessions of the console, of visitors without a login, and of others who act as the user do not
+    /// count, nor do those of applications with other users, nor the `earlier` login that ends now.
+    fn over_the_limit(
+        &self,
+        entry: Entry,
+        start: &Start,
+        earlier: Option<LogIndex>,
+    ) -> Result<Vec<Arc<Session>>, Refusal> {
+        let Some(limit) = self
+            .policy()
+            .sessions_per_user
+            .filter(|_| start.user_id.is_some() && start.client_id != CONSOLE_CLIENT_ID)
+            .filter(|_| start.actor.is_none())
+        else {
+            return Ok(Vec::new());
+        };
+        let (user, max) = (
+            UserHash::for_user(start.user_id.as_deref()),
+            limit.max.max(1),
+        );
+        // This quick count is never too low.
+        if self.indexes.users.uncovered_of(user) < max {
+            return Ok(Vec::new());
+        }
+        let is_limited = |it: &Session| is_limited(it) && Some(it.rev) != earlier;
+        let counted = || {
+            self.active_sessions_of(user, 0, entry.at)
+                .filter(|it| is_limited(it) && self.share_users(&it.client_id, &start.client_id))
+        };
+        let active = if self.has_applications() {
+            // The quick count for very many sessions would include those of other applications.
+            let enough =
+                usize::try_from(max).map_or(usize::MAX, |it| it.saturating_add(EVICTIONS_MAX));
+            counted().take(enough).count() as u64
+        } else {
+            self.count_active_of(user, entry.at, is_limited)
+        };
+        let excess = (active + 1).saturating_sub(max);
+        match limit.mode {
+            _ if excess == 0 => Ok(Vec::new()),
+            LimitMode::Refuse(()) => Err(Refusal::SessionLimit(max)),
+            LimitMode::EvictOldest(()) => {
+                self.has_room_for_a_revocation()?;
+                let excess = usize::try_from(excess)
+                    .unwrap_or(EVICTIONS_MAX)
+                    .min(EVICTIONS_MAX);
+                Ok(counted().take(excess).collect())
+            }
+        }
+    }
+
+    /// If the state is full, deletes the oldest tombstones, or else sessions of visitors. Refuses if
+    /// it is still full, or if the application has too large a share of it.
+    fn make_room(&mut self, entry: Entry, start: &Start) -> Result<(), Refusal> {
+        if start.user_id.is_none() {
+            self.make_room_for_a_visitor(entry)?;
+        }
+        let has_too_many =
+            |state: &Self| state.tables.sessions.len() as u64 >= state.policy().sessions_max;
+        let is_full = |state: &Self| has_too_many(state) || state.sessions_fill_their_room();
+        for _ in 0..TOMBSTONES_DROPPED_PER_START {
+            if is_full(self) {
+                match self.tombstone_older_than(TOMBSTONE_LIFE_MIN_MS, entry.at) {
+                    Some(rev) => self.forget_session(rev),
+                    None => drop(self.drop_oldest_visitor(entry)),
+                }
+            }
+        }
+        if has_too_many(self) {
+            Err(Refusal::Overloaded(StateLimit::Sessions))
+        } else {
+            self.has_bytes_left(&start.client_id)
+        }
+    }
+
+    /// Refuses if the sessions must not take more bytes.
+    pub(crate) fn has_bytes_left(&self, application: &str) -> Result<(), Refusal> {
+        let bound = match () {
+            () if self.sessions_fill_their_room() => StateLimit::SessionBytes,
+            () if self.application_fills_its_room(application) => StateLimit::ApplicationBytes,
+            () => return Ok(()),
+        };
+        Err(Refusal::Overloaded(bound))
+    }
+
+    /// Ends the evicted sessions and the replaced one, and reports them to the feed, in the same entry
+    /// that starts the new session.
+    fn make_way(
+        &mut self,
+        entry: Entry,
+        evicted: &[Arc<Session>],
+        replaced: Option<&Arc<Session>>,
+        start: &Start,
+    ) {
+        let told = evicted
+            .iter()
+            .filter_map(|session| of_session(session, None));
+        let is_earlier = replaced.is_some_and(|it| is_earlier_login(it, start));
+        let replaced_reason = || Some(if is_earlier { NEW_LOGIN } else { REPLACED }.to_owned());
+        let told = told
+            .chain(replaced.and_then(|session| of_session(session, replaced_reason())))
+            .collect();
+        self.tell_revoked(entry, told);
+        for session in evicted {
+            let cause = Cause::Evicted(Evicted {
+                by: start.session_id,
+            });
+            self.end(
+                session,
+                Ending {
+                    at: entry.at,
+                    index: entry.index,
+                    cause,
+                },
+            );
+        }
+        match replaced {
+            Some(session) if session.user_id.is_none() => self.drop_visitor(entry, session),
+            Some(session) => self.end(
+                session,
+                Ending {
+                    at: entry.at,
+                    index: entry.index,
+                    cause: Cause::Revoked(Revoked {
+                        by: start.client_id.clone(),
+                        reason: replaced_reason(),
+                    }),
+                },
+            ),
+            None => {}
+        }
+    }
+}
+
+/// The reason in the record of a session whose application has put another user, or none, into its
+/// place.
+const REPLACED: &str = "the application has ended the login";
+
+/// The reason in the record of an earlier login. The packages know it: they keep such a cookie, because
+/// the browser may have the new one already.
+const NEW_LOGIN: &str = "new login in the same browser";
+
+fn is_earlier_login(session: &Session, start: &Start) -> bool {
+    start
+        .earlier
+        .as_ref()
+        .is_some_and(|earlier| earlier.token == session.token)
+}
+
+/// Whether `sessions_per_user_max` applies to a session.
+fn is_limited(session: &Session) -> bool {
+    !session.is_of_console() && session.actor.is_none()
+}
+
+/// The revocation of one session, as the feed reports it. `None` for a session without a user: it
+/// has no JWT, so no verifier needs to know.
+pub(crate) fn of_session(session: &Session, reason: Option<String>) -> Option<Revocation> {
+    let scope = RevocationScope::Session(SessionScope {
+        session_id: session.id,
+        user_id: session.user_id.clone()?,
+    });
+    Some(Revocation::new(scope, reason))
+}
+
+/// The revocation of a session's older JWTs, as the feed reports it.
+pub(crate) fn of_change(session: &Session) -> Revocation {
+    let scope = RevocationScope::Change(ChangeScope {
+        session_id: session.id,
+        user_id: session.user().to_owned(),
+    });
+    Revocation::new(scope, None)
+}
+
+/// A repeated start returns its session. A session that has changed since may have another token.
+fn repeated(known: Arc<Session>, start: &Start) -> Result<Arc<Session>, Refusal> {
+    let same_token = known.token == start.token || known.version > 1;
+    if same_token && known.user_id == start.user_id && known.client_id == start.client_id {
+        Ok(known)
+    } else {
+        Err(Refusal::Taken(()))
+    }
+}
+
+impl State {
+    pub(crate) fn patch(&mut self, entry: Entry, patch: Patch) -> Result<CommandResult, Refusal> {
+        let old = self.active(entry, &patch.session_id)?;
+        if old.version != patch.expected_version {
+            return Err(Refusal::VersionConflict(old.version));
+        }
+        let factors = match &patch.add_factor {
+            Some(factor) => old
+                .factors_with(factor.clone(), FACTORS_MAX)
+                .ok_or(Refusal::AboveCap(FACTORS_MAX as u64))?,
+            None => old.factors.clone(),
+        };
+        if patch
+            .token
+            .and_then(|token| self.session_by_token(&token))
+            .is_some_and(|other| other.rev != old.rev)
+        {
+            return Err(Refusal::Taken(()));
+        }
+        // A visitor has no JWT.
+        let at_once = patch.at_once && old.user_id.is_some();
+        if at_once {
+            self.has_room_for_a_revocation()?;
+        }
+        // A user who proves another factor has just been seen.
+        let last_seen_at = if patch.add_factor.is_some() {
+            entry.at
+        } else {
+            old.last_seen_at
+        };
+        let changed_at = if at_once { entry.index } else { old.changed_at };
+        let new = Session {
+            last_seen_at,
+            factors,
+            changed_at,
+            ..patched(&old, patch)
+        };
+        if text_bytes(&new) > text_bytes(&old) {
+            self.has_bytes_left(&old.client_id)?;
+        }
+        if at_once {
+            self.tell_revoked(entry, vec![of_change(&new)]);
+        }
+        self.put_changed(&old, new);
+        Ok(CommandResult::once(StoredOutcome::Session(old.rev)))
+    }
+
+    pub(crate) fn extend(
+        &mut self,
+        entry: Entry,
+        extend: &Extend,
+    ) -> Result<CommandResult, Refusal> {
+        let old = self.active(entry, &extend.session_id)?;
+        let cap = self.policy().session_ttl_max_ms;
+        if extend.ttl_ms > cap {
+            return Err(Refusal::AboveCap(cap));
+        }
+        let idle_timeout_ms = capped(old.idle_timeout_ms, self.policy().idle_timeout_max_ms);
+        // A session that is extended has just been seen.
+        self.put_changed(
+            &old,
+            Session {
+                expires_at: self.extended(entry, &old, extend),
+                idle_timeout_ms,
+                last_seen_at: entry.at,
+                ..Session::clone(&old)
+            },
+        );
+        Ok(CommandResult::once(StoredOutcome::Session(old.rev)))
+    }
+
+    /// An extension brings an old session under the current policy. The policy's cap can then make
+    /// it expire earlier, but not before its JWTs expire.
+    fn extended(&self, entry: Entry, old: &Session, extend: &Extend) -> Moment {
+        let longest_ms = self.longest_jwt_ttl_seconds().saturating_mul(1000);
+        let last = entry.at.plus_ms(if old.user_id.is_some() {
+            self.policy().session_ttl_max_ms.max(longest_ms)
+        } else {
+            self.policy().visitor_ttl_ms
+        });
+        old.expires_at
+            .max(entry.at.plus_ms(extend.ttl_ms))
+            .min(last)
+            .min(self.latest_expiry(old))
+    }
+
+    fn put_changed(&mut self, old: &Session, new: Session) {
+        self.put_session(old, new);
+        self.ledger.tell(Event::Changed(old.rev));
+    }
+
+    pub(crate) fn touch(&mut self, entry: Entry, touch: &Touch) -> Outcome {
+        let seen = touch.seen.iter().take(TOUCHES_MAX);
+        Outcome::Count(
+            seen.map(|(rev, at)| u64::from(self.touch_one(entry, *rev, *at)))
+                .sum(),
+        )
+    }
+
+    /// Takes every later time, even if it is later by only a millisecond. The proposing node has
+    /// already promised the idle time-out that follows from this time, perhaps without knowing that
+    /// another node also proposes one.
+    ///
+    /// An ended session stays ended, even if only its deadline has ended it, because other nodes
+    /// may have reported the end.
+    fn touch_one(&mut self, entry: Entry, rev: LogIndex, seen: Moment) -> bool {
+        let Some(old) = self.session_by_rev(rev) else {
+            return false;
+        };
+        let last_seen_at = seen.min(entry.at);
+        if last_seen_at <= old.last_seen_at || self.ending_of(entry, &old).is_some() {
+            return false;
+        }
+        self.put_session(
+            &old,
+            Session {
+                last_seen_at,
+                ..Session::clone(&old)
+            },
+        );
+        true
+    }
+}
+
+/// If the policy caps the idle time-out, a session without an idle time-out gets the cap.
+pub(crate) fn capped(idle_timeout_ms: Option<u64>, cap_ms: Option<u64>) -> Option<u64> {
+    match (idle_timeout_ms, cap_ms) {
+        (Some(own), Some(cap)) => Some(own.min(cap)),
+        (own, cap) => own.or(cap),
+    }
+}
+
+/// The length of the texts that a patch can make longer.
+fn text_bytes(session: &Session) -> usize {
+    session.attributes.len()
+        + session.claims.len()
+        + session
+            .factors
+            .iter()
+            .map(|factor| factor.method.len())
+            .sum::<usize>()
+}
+
+fn patched(old: &Session, patch: Patch) -> Session {
+    let mut new = old.clone();
+    new.version = old.version.saturating_add(1);
+    new.attributes = patch.attributes.unwrap_or(new.attributes);
+    new.claims = patch.claims.unwrap_or(new.claims);
+    new.token = patch.token.unwrap_or(new.token);
+    new
+}

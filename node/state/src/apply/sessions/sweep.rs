@@ -1,0 +1,134 @@
+//! Periodic work that is done in chunks. It writes the endings of expired sessions and of wide
+//! revocations into the records, and deletes rows that are no longer needed.
+
+use crate::State;
+use crate::apply::Entry;
+use crate::rows::Floor;
+use curfew_core::command::{DeleteExpired, Expire, FinalizeEndings, Outcome, SWEEP_ENTRY_MAX};
+use curfew_core::domain::{LogIndex, Moment};
+
+const SWEEP_MAX: usize = SWEEP_ENTRY_MAX as usize;
+
+impl State {
+    pub(crate) fn expire(&mut self, entry: Entry, expire: &Expire) -> Outcome {
+        let due = expire.due.iter().take(SWEEP_MAX);
+        Outcome::Count(
+            due.map(|(rev, deadline)| u64::from(self.expire_one(entry, *rev, *deadline)))
+                .sum(),
+        )
+    }
+
+    /// Leaves a session alone if its deadline has moved since the proposer saw it.
+    fn expire_one(&mut self, entry: Entry, rev: LogIndex, deadline: Moment) -> bool {
+        let unended = self
+            .session_by_rev(rev)
+            .filter(|it| it.ended.is_none() && it.deadline().at == deadline);
+        let Some(session) = unended else { return false };
+        let Some(ending) = self.ending_of(entry, &session) else {
+            return false;
+        };
+        self.end(&session, ending);
+        true
+    }
+
+    /// Starts with the oldest cutoff, and in each cutoff with the oldest session.
+    pub(crate) fn finalize_endings(&mut self, entry: Entry, reap: &FinalizeEndings) -> Outcome {
+        let mut left = bounded(reap.max);
+        let mut reaped = 0;
+        while left > 0
+            && let Some(cutoff) = self.tables.cutoffs.first().cloned()
+        {
+            let revs = self.indexes.waiting_under(&cutoff, left);
+            assert!(
+                !revs.is_empty(),
+                "cutoff {} covers no session",
+                cutoff.index
+            );
+            for rev in &revs {
+                reaped += u64::from(self.finalize_one(entry, *rev));
+            }
+            left -= revs.len();
+        }
+        Outcome::Count(reaped)
+    }
+
+    pub(crate) fn finalize_one(&mut self, entry: Entry, rev: LogIndex) -> bool {
+        let Some(session) = self.session_by_rev(rev) else {
+            return false;
+        };
+        let Some(ending) = self.ending_of(entry, &session) else {
+            return false;
+        };
+        self.end(&session, ending);
+        true
+    }
+
+    pub(crate) fn delete_expired(&mut self, entry: Entry, trim: &DeleteExpired) -> Outcome {
+        let max = bounded(trim.max);
+        let outcomes = self.forget_outcomes(entry.at, max);
+        let keyed = self.forget_keyed(entry.at, max);
+        let keys_and_invitations =
+            self.forget_api_keys(entry.at, max) + self.forget_invitations(entry.at, max);
+        let audit = self.forget_audit(max) + self.forget_stolen(entry, max);
+        Outcome::Count(
+            audit
+                + outcomes
+                + keyed
+                + keys_and_invitations
+                + self.forget_tombstones(entry.at, max)
+                + self.forget_exclusions(entry.at, max)
+                + self.forget_logouts(entry.at, max)
+                + self.forget_outbox(entry.at, max)
+                + self.forget_revocations(entry.at, max),
+        )
+    }
+
+    fn forget_tombstones(&mut self, now: Moment, max: usize) -> u64 {
+        let mut forgotten = 0;
+        while forgotten < max as u64
+            && let Some(rev) = self.old_tombstone(now)
+        {
+            self.forget_session(rev);
+            forgotten += 1;
+        }
+        forgotten
+    }
+
+    pub(crate) fn forget_session(&mut self, rev: LogIndex) {
+        let bytes = self.tables.sessions.bytes_of(rev);
+        if let Some(session) = self.tables.sessions.remove(rev, &mut self.ledger) {
+            self.indexes.forgotten(&session);
+            self.indexes.bytes.remove(&session, bytes);
+        }
+    }
+
+    /// Deletes the oldest revocations in order, without gaps. So one number is enough to say which
+    /// revocations are missing.
+    fn forget_revocations(&mut self, now: Moment, max: usize) -> u64 {
+        let mut forgotten = 0;
+        let mut floor = self.revocations_floor();
+        while forgotten < max as u64
+            && let Some(index) = self.old_revocation(now)
+        {
+            self.tables.revocations.remove(index, &mut self.ledger);
+            floor = floor.max(index);
+            forgotten += 1;
+        }
+        if forgotten > 0 {
+            self.put_revocations_floor(floor);
+        }
+        forgotten
+    }
+
+    pub(crate) fn put_revocations_floor(&mut self, revocations: LogIndex) {
+        let floor = Floor {
+            revocations,
+            ..self.floor()
+        };
+        self.tables.floor.put(floor, &mut self.ledger);
+    }
+}
+
+fn bounded(max: u64) -> usize {
+    usize::try_from(max).unwrap_or(SWEEP_MAX).min(SWEEP_MAX)
+}

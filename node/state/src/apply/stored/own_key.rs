@@ -1,0 +1,601 @@
+//! Stores, renews and ends sessions under keys of an application.
+//!
+//! A request may save what it read before its session was revoked. Such a late write must not bring
+//! the login back, and yet the same browser must be able to log in again under the same key.
+
+use crate::apply::Entry;
+use crate::apply::remember::{CommandResult, Drawn};
+use crate::bounds::DATA_WRITES_REMEMBERED;
+use crate::queries::keys_read::needs_note;
+use crate::rows::{SessionData, StoredOutcome};
+use crate::{PUT_AGE_MAX_MS, State};
+use curfew_core::codec::APPLICATIONS_LEVEL;
+use curfew_core::command::{
+    AskedLifetime, EndStoredSession, Outcome, PutCondition, PutData, REMEMBERED_OUTCOMES_MAX,
+    Refusal, RemoveCondition, RenewStoredSession, Start, StoreSession,
+};
+use curfew_core::domain::{
+    Cause, Ending, Expired, KeyNotes, Link, LogIndex, OwnSessionKey, Revoked, Session, SessionId,
+    SessionWriter, StateLimit, TokenHash,
+};
+use std::sync::Arc;
+
+/// How accurately [`OwnSessionKey::refused_at`] is kept, milliseconds.
+const REFUSED_ACCURACY_MS: u64 = 600_000;
+
+impl State {
+    /// The outcome counts the version of the data; 0 if nothing was stored.
+    ///
+    /// Without a ticket, a repetition is found by the last writes of the session. A deleted session has
+    /// none, so the outcome is remembered too, while half of that table stays free for revocations.
+    pub(crate) fn put_under_key(
+        &mut self,
+        entry: Entry,
+        drawn: Drawn,
+        put: StoreSession,
+    ) -> (LogIndex, Outcome) {
+        if !drawn.is_remembered {
+            let stored = self
+                .must_be_recent(entry, drawn)
+                .and_then(|()| self.store(entry, put, true));
+            return (
+                entry.index,
+                stored.map_or_else(Outcome::Refused, Outcome::Count),
+            );
+        }
+        let remembers = self.has_level(APPLICATIONS_LEVEL);
+        if let Some(first) = self.first_outcome(drawn).filter(|_| remembers) {
+            return first;
+        }
+        let is_old = entry.at.ms_since(drawn.at) > PUT_AGE_MAX_MS;
+        let stored = match self.done_already(&put) {
+            Some(version) if !is_old || remembers => Ok(version),
+            _ if is_old => Err(Refusal::CommandTooOld(())),
+            _ => self.store(entry, put, true),
+        };
+        if let Ok(version @ 1..) = stored
+            && remembers
+            && self.tables.outcomes.len() < REMEMBERED_OUTCOMES_MAX / 2
+        {
+            self.remember(entry, drawn, StoredOutcome::Count(version));
+        }
+        (
+            entry.index,
+            stored.map_or_else(Outcome::Refused, Outcome::Count),
+        )
+    }
+
+    /// Refuses a write under a key whose client may have given up. Below this level, releases apply
+    /// the rule only to values (G9).
+    pub(crate) fn must_be_recent(&self, entry: Entry, drawn: Drawn) -> Result<(), Refusal> {
+        if entry.at.ms_since(drawn.at) > PUT_AGE_MAX_MS && self.has_level(APPLICATIONS_LEVEL) {
+            return Err(Refusal::CommandTooOld(()));
+        }
+        Ok(())
+    }
+
+    /// Returns the version of the data; 0 if nothing was stored.
+    pub(crate) fn store(
+        &mut self,
+        entry: Entry,
+        mut put: StoreSession,
+        may_start: bool,
+    ) -> Result<u64, Refusal> {
+        self.must_have_current_fields(&put)?;
+        let present = self.active_under(entry, &put.token);
+        if present
+            .as_ref()
+            .is_some_and(|present| present.client_id != put.client_id)
+        {
+            return Err(Refusal::Taken(()));
+        }
+        if !self.is_allowed(present.as_deref(), &put) {
+            return Ok(0);
+        }
+        self.count_as_last_user(&mut put);
+        if let Some(present) = &present
+            && self.hides_revoked_login(present, &put)
+        {
+            self.has_room_for_a_revocation()?;
+            self.assign_user(entry, present, put.user_id);
+            return Ok(0);
+        }
+        if self.drops_as_late(entry, present.as_deref(), &put)? {
+            return Ok(0);
+        }
+        let old = present.as_ref().and_then(|it| self.lasting_link(it, &put));
+        let link = Link::after_write(old, put.facts.link.as_deref().copied());
+        // A login that its provider has ended starts and ends in this entry. So it leaves a tombstone
+        // with the reason, and `SET` with `NX` does not try one key after the other.
+        let is_logged_out = link.is_some_and(|link| self.logout_of(&link).is_some());
+        if is_logged_out {
+            let is_another =
+                |it: &Session| it.user_id != put.user_id || self.link(it.rev).is_some();
+            if present.as_deref().is_some_and(is_another) {
+                return Ok(0);
+            }
+            self.has_room_for_a_revocation()?;
+        }
+        let is_new_login = put.condition != PutCondition::Moved(()) && !is_logged_out;
+        let (rev, version) = match present {
+            Some(present) if present.user_id == put.user_id => {
+                (present.rev, self.change_under_key(entry, &present, put)?)
+            }
+            _ if !may_start => return Ok(0),
+            present => (
+                entry.index,
+                self.start_under_key(entry, present.as_ref(), put, is_new_login)?,
+            ),
+        };
+        if let Some(link) = link {
+            self.link_session(entry, rev, link);
+        }
+        Ok(version)
+    }
+
+    /// The login at the provider goes on while the user stays, and when the first one appears. If the
+    /// user is the `sub` of the ID token, a value without a user may only have lost that token, but no
+    /// other user inherits the link.
+    fn lasting_link(&self, present: &Session, put: &StoreSession) -> Option<Link> {
+        let link = self.link(present.rev)?;
+        let providers = self.providers_of(&put.client_id);
+        let naming = providers.and_then(|all| {
+            let mut all = all.iter();
+            all.find(|it| it.sub_is_user && it.client() == link.client)
+        });
+        let is_sub = |user| naming.map(|it| it.link(user, None, link.issued_at).user == link.user);
+        let goes_on = match (present.user_id.as_deref(), put.user_id.as_deref()) {
+            (None, Some(new)) => is_sub(new) != Some(false),
+            (Some(old), None) => is_sub(old) == Some(true),
+            (old, new) => old == new,
+        };
+        goes_on.then_some(link)
+    }
+
+    /// A node that reads values by other fields would hide a login behind the walk.
+    pub(crate) fn must_have_current_fields(&self, put: &StoreSession) -> Result<(), Refusal> {
+        match self.fields_version(&put.client_id) {
+            current if current == put.facts.fields_version => Ok(()),
+            current => Err(Refusal::VersionConflict(current)),
+        }
+    }
+
+    /// An unreadable value must neither hide a login, nor pass as the write of a visitor.
+    fn count_as_last_user(&self, put: &mut StoreSession) {
+        if put.facts.is_unreadable
+            && put.condition != PutCondition::Moved(())
+            && let Some(login) = self.last_login(&put.token, &put.client_id)
+        {
+            put.user_id.clone_from(&login.user_id);
+            if put.writer == SessionWriter::Unknown(()) {
+                put.writer = own_key(&login).writer;
+            }
+        }
+    }
+
+    /// Whether the walk has yet to read a session, and the write shows that its user was revoked.
+    fn hides_revoked_login(&self, present: &Session, put: &StoreSession) -> bool {
+        let as_written = || Session {
+            user_id: put.user_id.clone(),
+            ..present.clone()
+        };
+        self.walk_before(present.rev).is_some()
+            && put.facts.reread != present.rev
+            && present.user_id != put.user_id
+            && self.was_user_revoked(&as_written())
+    }
+
+    /// The version of the data after this write, if another entry has done it.
+    fn done_already(&self, put: &StoreSession) -> Option<u64> {
+        if let Some(started) = self.session(&put.session_id) {
+            return Some(self.data(started.rev).map_or(1, |data| data.version));
+        }
+        let data = self.data(self.session_by_token(&put.token)?.rev)?;
+        data.writes
+            .contains(&write_id(put.session_id))
+            .then_some(data.version)
+    }
+
+    fn is_allowed(&self, present: Option<&Session>, put: &StoreSession) -> bool {
+        match put.condition {
+            PutCondition::Always(()) | PutCondition::Moved(()) => true,
+            PutCondition::IfAbsent(()) => present.is_none(),
+            PutCondition::IfPresent(()) => present.is_some(),
+            PutCondition::Import(()) => present.is_none_or(|present| self.is_imported(present)),
+        }
+    }
+
+    fn is_imported(&self, session: &Session) -> bool {
+        self.data(session.rev).is_some_and(|data| data.is_imported)
+    }
+
+    /// Whether the write would bring back a session that has ended. Notes that in its tombstone.
+    fn drops_as_late(
+        &mut self,
+        entry: Entry,
+        present: Option<&Session>,
+        put: &StoreSession,
+    ) -> Result<bool, Refusal> {
+        if put.condition == PutCondition::Import(()) {
+            // A caller without a source decides itself which logouts count.
+            let closed = self.import_of(&put.client_id).filter(|it| !it.is_open);
+            if let Some(closed) = closed.filter(|_| put.facts.origin.is_some()) {
+                return Err(Refusal::ImportForgotten(closed.ran_at));
+            }
+            // Nothing that ended here comes back from the old store, whoever the user is.
+            let has_ended =
+                present.is_none() && self.has_ended_for_import(&put.token, &put.client_id);
+            if has_ended {
+                self.keep_newest_tombstone(entry, put);
+            }
+            let starts = present.is_none_or(|present| present.user_id != put.user_id);
+            return Ok(has_ended || starts && self.is_import_excluded(put));
+        }
+        let Some(ended) = self.ended_before(present, put) else {
+            return Ok(false);
+        };
+        if self.has_level(APPLICATIONS_LEVEL) {
+            let mut key = own_key(&ended);
+            key.refused_at = Some(entry.at);
+            key.notes.dropped_writes = key.notes.dropped_writes.saturating_add(1);
+            self.put_own_key(&ended, key);
+        } else {
+            self.keep_newest_tombstone(entry, put);
+        }
+        Ok(true)
+    }
+
+    /// Keeps the newest tombstone under a key for longer, because late writes still come.
+    fn keep_newest_tombstone(&mut self, entry: Entry, put: &StoreSession) {
+        let newest = self
+            .sessions_under(&put.token, &put.client_id)
+            .find(|session| session.ended.is_some());
+        let Some(session) = newest else { return };
+        let mut key = own_key(&session);
+        let noted = key
+            .refused_at
+            .or(session.ended.as_ref().map(|ending| ending.at));
+        if noted.is_none_or(|noted| entry.at.ms_since(noted) >= REFUSED_ACCURACY_MS) {
+            key.refused_at = Some(entry.at);
+            self.put_own_key(&session, key);
+        }
+    }
+
+    fn put_own_key(&mut self, session: &Session, key: OwnSessionKey) {
+        self.put_session(
+            session,
+            Session {
+                own_key: Some(key),
+                ..session.clone()
+            },
+        );
+    }
+
+    fn start_under_key(
+        &mut self,
+        entry: Entry,
+        replaced: Option<&Arc<Session>>,
+        put: StoreSession,
+        is_new_login: bool,
+    ) -> Result<u64, Refusal> {
+        let asked_ms = put.lifetime.ms();
+        let lifetime = self.stored_lifetime(asked_ms, put.user_id.is_some());
+        self.make_room_for_data(entry, put.data.0.len(), replaced.map(|session| session.rev))?;
+        let carried = replaced.and_then(|session| self.data(session.rev));
+        let audience = match self.application(&put.client_id) {
+            Some(application) => Some(application.audience.clone()),
+            None => self.cluster().map(|facts| facts.default_audience.clone()),
+        };
+        let start = Start {
+            session_id: put.session_id,
+            token: put.token,
+            user_id: put.user_id,
+            client_id: put.client_id,
+            ttl_ms: Some(lifetime.stored_ms),
+            idle_timeout_ms: None,
+            attributes: put.facts.device.unwrap_or_else(|| "{}".to_owned()),
+            claims: "{}".to_owned(),
+            factors: Vec::new(),
+            audience: audience.into_iter().collect(),
+            own_token: true,
+            visitor: None,
+            earlier: None,
+            link: None,
+            data: None,
+            actor: None,
+        };
+        let key = OwnSessionKey {
+            writer: put.writer,
+            was_read: false,
+            refused_at: None,
+            notes: KeyNotes {
+                database: put.facts.database,
+                is_unreadable: put.facts.is_unreadable,
+                is_cut: lifetime.is_cut,
+                was_imported: put.facts.origin.is_some(),
+                ..KeyNotes::default()
+            },
+        };
+        let session = self.begin(entry, start, replaced, Some(key), is_new_login)?;
+        if !matches!(put.condition, PutCondition::Import(())) {
+            self.activity.started(&session);
+        }
+        self.write_data(SessionData {
+            rev: session.rev,
+            version: 1,
+            ttl_ms: asked_ms.map(|_| lifetime.asked_ms),
+            name: put.name.or_else(|| carried.and_then(|data| data.name)),
+            is_imported: matches!(put.condition, PutCondition::Import(())),
+            writes: Vec::new(),
+            data: put.data,
+            origin: put.facts.origin,
+        });
+        self.forget_old_logins(&session);
+        Ok(1)
+    }
+
+    fn change_under_key(
+        &mut self,
+        entry: Entry,
+        present: &Session,
+        put: StoreSession,
+    ) -> Result<u64, Refusal> {
+        // The session would become a stored one, and so count as ended by the theft.
+        if self.pending_theft_for(present.rev).is_some() {
+            return Err(Refusal::Overloaded(StateLimit::PendingTheft));
+        }
+        let old = self.data(present.rev);
+        let old_bytes = old.as_ref().map_or(0, |old| old.data.0.len());
+        let added = put.data.0.len().saturating_sub(old_bytes);
+        self.make_room_for_data(entry, added, Some(present.rev))?;
+        // A logout at the old store counts also after a change here.
+        let origin = put.facts.origin.or(old.as_ref().and_then(|old| old.origin));
+        let (version, mut writes, name, old_ttl_ms) = old
+            .map_or((0, Vec::new(), None, None), |old| {
+                (old.version, old.writes, old.name, old.ttl_ms)
+            });
+        writes.push(write_id(put.session_id));
+        let too_many = writes.len().saturating_sub(DATA_WRITES_REMEMBERED);
+        writes.drain(..too_many);
+        let (mut new, ttl_ms) = match put.lifetime {
+            AskedLifetime::Keep(()) => (present.clone(), old_ttl_ms),
+            asked => self.renewed(entry, present, asked.ms()),
+        };
+        let mut key = own_key(&new);
+        key.writer = put.writer;
+        key.notes.database = put.facts.database;
+        key.notes.is_unreadable = put.facts.is_unreadable;
+        (new.own_key, new.version) = (Some(key), version_after_data(present));
+        if let Some(device) = put.facts.device.filter(|_| present.attributes == "{}") {
+            (new.attributes, new.version) = (device, new.version.saturating_add(1));
+        }
+        if new != *present {
+            self.put_session(present, new);
+        }
+        self.write_data(SessionData {
+            rev: present.rev,
+            version: version.saturating_add(1),
+            ttl_ms,
+            name: name.or(put.name),
+            is_imported: matches!(put.condition, PutCondition::Import(())),
+            writes,
+            data: put.data,
+            origin,
+        });
+        Ok(version.saturating_add(1))
+    }
+
+    /// The record of a session after a renewal, and the lifetime that the application asked for.
+    fn renewed(
+        &self,
+        entry: Entry,
+        session: &Session,
+        asked_ms: Option<u64>,
+    ) -> (Session, Option<u64>) {
+        let lifetime = self.stored_lifetime(asked_ms, session.user_id.is_some());
+        let mut new = session.clone();
+        if self.has_level(APPLICATIONS_LEVEL) || !lifetime.is_kept_by(new.expires_at, entry.at) {
+            new.expires_at = entry.at.plus_ms(lifetime.stored_ms);
+        }
+        new.expires_at = new.expires_at.min(self.latest_expiry(session));
+        if let Some(key) = &mut new.own_key {
+            key.notes.is_cut = lifetime.is_cut;
+        }
+        (new, asked_ms.map(|_| lifetime.asked_ms))
+    }
+
+    pub(crate) fn renew_key(&mut self, entry: Entry, renew: RenewStoredSession) -> Outcome {
+        let Some(session) = self
+            .session_by_rev(renew.rev)
+            .filter(|session| self.ending_of(entry, session).is_none())
+        else {
+            return Outcome::Count(0);
+        };
+        let (new, ttl_ms) = self.renewed(entry, &session, renew.ttl_ms);
+        if new != *session {
+            self.put_session(&session, new);
+        }
+        if let Some(data) = self.data(session.rev).filter(|data| data.ttl_ms != ttl_ms) {
+            self.write_data(SessionData { ttl_ms, ..data });
+        }
+        Outcome::Count(1)
+    }
+
+    /// Records that a request has read the key since logins under it have ended. `reader` is the
+    /// application of that request; `None`: any.
+    pub(crate) fn note_key_read(
+        &mut self,
+        entry: Entry,
+        token: &TokenHash,
+        reader: Option<&str>,
+    ) -> Outcome {
+        let is_empty = self.active_under(entry, token).is_none();
+        let ended: Vec<_> = self
+            .sessions_by_token(token)
+            .filter(|session| session.ended.is_some() && needs_note(session, is_empty))
+            .filter(|session| reader.is_none_or(|it| self.share_users(it, &session.client_id)))
+            .collect();
+        for session in &ended {
+            let key = own_key(session);
+            self.put_own_key(
+                session,
+                OwnSessionKey {
+                    was_read: true,
+                    ..key
+                },
+            );
+        }
+        Outcome::Count(ended.len() as u64)
+    }
+
+    pub(crate) fn remove_key(
+        &mut self,
+        entry: Entry,
+        remove: EndStoredSession,
+    ) -> Result<CommandResult, Refusal> {
+        let version = |session: &Session| self.data(session.rev).map_or(0, |data| data.version);
+        let is_meant = |session: &Arc<Session>| match remove.condition {
+            RemoveCondition::Always(()) => true,
+            RemoveCondition::Version(wanted) => version(session) == wanted,
+            RemoveCondition::Imported(()) => {
+                (self.data(session.rev)).is_some_and(|it| it.is_imported || it.origin.is_some())
+            }
+        };
+        let session = self
+            .active_by_token(&remove.token, entry.at)
+            .filter(|session| session.client_id == remove.client_id)
+            .filter(is_meant);
+        let Some(session) = session else {
+            return Ok(CommandResult::nothing());
+        };
+        let revoked = Revoked {
+            by: remove.by,
+            reason: Some("logout".to_owned()),
+        };
+        if session.user_id.is_some() {
+            return self.revoke_one(entry, Some(session), revoked);
+        }
+        match remove.condition {
+            RemoveCondition::Imported(()) => self.drop_visitor(entry, &session),
+            _ => self.delete_visitor(entry, &session, revoked),
+        }
+        Ok(CommandResult::once(StoredOutcome::Count(1)))
+    }
+
+    /// The session may be a login whose user Curfew does not see. So it leaves a tombstone, if that
+    /// can tell the late writes of its framework.
+    fn delete_visitor(&mut self, entry: Entry, session: &Session, revoked: Revoked) {
+        let mut key = own_key(session);
+        let is_known = matches!(
+            key.writer,
+            SessionWriter::ReadsOnItsConnection(()) | SessionWriter::NewKeyIfEmpty(())
+        );
+        if !is_known || !self.has_level(APPLICATIONS_LEVEL) {
+            self.exclude_key(session);
+            return self.drop_visitor(entry, session);
+        }
+        key.notes.was_deleted = true;
+        self.put_own_key(session, key);
+        let deleted = Session {
+            own_key: Some(key),
+            ..session.clone()
+        };
+        let ending = Ending {
+            cause: Cause::Revoked(revoked),
+            ..given_way(entry)
+        };
+        self.end(&deleted, ending);
+    }
+
+    /// The active session that has this token. If the newest one has ended without an ending in its
+    /// record, writes that ending, so that another session can follow.
+    pub(crate) fn active_under(&mut self, entry: Entry, token: &TokenHash) -> Option<Arc<Session>> {
+        let newest = self
+            .session_by_token(token)
+            .filter(|session| session.ended.is_none())?;
+        match self.ending_of(entry, &newest) {
+            None => Some(newest),
+            Some(ending) => {
+                self.end(&newest, ending);
+                None
+            }
+        }
+    }
+
+    /// Replaces the data beside an active session.
+    pub(crate) fn put_data(
+        &mut self,
+        entry: Entry,
+        put: PutData,
+    ) -> Result<CommandResult, Refusal> {
+        let session = self.active(entry, &put.session_id)?;
+        let old = self.data(session.rev);
+        let version = old.as_ref().map_or(0, |old| old.version);
+        if put
+            .expected_version
+            .is_some_and(|expected| expected != version)
+        {
+            return Err(Refusal::VersionConflict(version));
+        }
+        let old_bytes = old.as_ref().map_or(0, |old| old.data.0.len());
+        let added = put.data.0.len().saturating_sub(old_bytes);
+        self.make_room_for_data(entry, added, Some(session.rev))?;
+        if version_after_data(&session) != session.version {
+            self.put_session(
+                &session,
+                Session {
+                    version: version_after_data(&session),
+                    ..Session::clone(&session)
+                },
+            );
+        }
+        match old {
+            Some(old) => self.write_data(SessionData {
+                version: version.saturating_add(1),
+                is_imported: false,
+                data: put.data,
+                ..old
+            }),
+            None => self.add_data(session.rev, put.data),
+        }
+        Ok(CommandResult::once(StoredOutcome::Count(
+            version.saturating_add(1),
+        )))
+    }
+}
+
+/// What decides about late writes under the key of a session. Nothing is known of a session that was
+/// started without such a key.
+pub(crate) fn own_key(session: &Session) -> OwnSessionKey {
+    session.own_key.unwrap_or(OwnSessionKey {
+        writer: SessionWriter::Unknown(()),
+        was_read: false,
+        refused_at: None,
+        notes: KeyNotes::default(),
+    })
+}
+
+/// The version of a session after a change of its data. The first change of a visitor's data is
+/// noted in the session: a visitor who has put something into a basket is kept longer than one who
+/// has only come by.
+fn version_after_data(session: &Session) -> u64 {
+    if session.user_id.is_none() {
+        session.version.max(2)
+    } else {
+        session.version
+    }
+}
+
+/// Identifies a write among the last ones of the same data.
+fn write_id(id: SessionId) -> u64 {
+    u64::from_be_bytes(*id.0.first_chunk().expect("an id has 16 bytes"))
+}
+
+/// The ending of a visitor's session that gives way.
+pub(crate) fn given_way(entry: Entry) -> Ending {
+    Ending {
+        at: entry.at,
+        index: entry.index,
+        cause: Cause::Expired(Expired { idle: false }),
+    }
+}

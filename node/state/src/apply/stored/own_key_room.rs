@@ -1,0 +1,139 @@
+//! Room for the sessions of visitors and for the data beside sessions. Visitors give way first: they
+//! are many, and a crawler can make a million of them.
+
+use super::own_key::given_way;
+use crate::State;
+use crate::apply::Entry;
+use crate::bounds::{ENDED_PER_KEY_MAX, VISITORS_DROPPED_PER_ENTRY};
+use crate::rows::SessionData;
+use curfew_core::command::{Outcome, Refusal, SWEEP_ENTRY_MAX};
+use curfew_core::domain::{Blob, LogIndex, Session, StateLimit};
+use std::sync::Arc;
+
+/// How many sessions of visitors one new visitor may replace. More than one, so that a lowered limit
+/// is reached.
+const VISITORS_DROPPED_PER_VISITOR: usize = 2;
+
+impl State {
+    /// Ends a visitor's session and deletes its record. The feed does not report it, because it had
+    /// no JWT.
+    pub(crate) fn drop_visitor(&mut self, entry: Entry, session: &Session) {
+        assert!(session.user_id.is_none(), "a user's session is dropped");
+        self.end(session, given_way(entry));
+    }
+
+    /// Deletes the oldest session of a visitor that was never changed, or else the oldest one.
+    pub(crate) fn drop_oldest_visitor(&mut self, entry: Entry) -> bool {
+        let oldest = self.indexes.visitors.first().map(|(_, rev)| *rev);
+        let Some(session) = oldest.and_then(|rev| self.session_by_rev(rev)) else {
+            return false;
+        };
+        self.drop_visitor(entry, &session);
+        true
+    }
+
+    pub(crate) fn drop_visitors(&mut self, entry: Entry, revs: &[LogIndex]) -> Outcome {
+        let is_visitor = |it: &Arc<Session>| it.user_id.is_none() && it.ended.is_none();
+        let mut dropped = 0;
+        for rev in revs.iter().take(SWEEP_ENTRY_MAX as usize) {
+            if let Some(session) = self.session_by_rev(*rev).filter(is_visitor) {
+                self.drop_visitor(entry, &session);
+                dropped += 1;
+            }
+        }
+        Outcome::Count(dropped)
+    }
+
+    pub(crate) fn make_room_for_a_visitor(&mut self, entry: Entry) -> Result<(), Refusal> {
+        let max = self.policy().visitors_max;
+        if max == 0 {
+            return Err(Refusal::Overloaded(StateLimit::Visitors));
+        }
+        for _ in 0..VISITORS_DROPPED_PER_VISITOR {
+            if self.visitors() >= max {
+                self.drop_oldest_visitor(entry);
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes sessions of visitors until `added` more bytes fit, but not the one that `kept` names,
+    /// nor that of its actor, with which it would end. An actor becomes a visitor when the fields change.
+    pub(crate) fn make_room_for_data(
+        &mut self,
+        entry: Entry,
+        added: usize,
+        kept: Option<LogIndex>,
+    ) -> Result<(), Refusal> {
+        let max = self.policy().data_total_max_bytes;
+        let fits = |state: &Self| state.data_bytes().saturating_add(added as u64) <= max;
+        if added == 0 || fits(self) {
+            return Ok(());
+        }
+        let actor = kept.and_then(|rev| Some(self.session_by_rev(rev)?.actor.as_ref()?.rev));
+        for _ in 0..VISITORS_DROPPED_PER_ENTRY {
+            if fits(self) {
+                return Ok(());
+            }
+            let next = self
+                .indexes
+                .visitors
+                .iter()
+                .map(|(_, rev)| *rev)
+                .find(|rev| ![kept, actor].contains(&Some(*rev)));
+            let Some(session) = next.and_then(|rev| self.session_by_rev(rev)) else {
+                break;
+            };
+            self.drop_visitor(entry, &session);
+        }
+        if fits(self) {
+            Ok(())
+        } else {
+            Err(Refusal::Overloaded(StateLimit::DataBytes))
+        }
+    }
+
+    /// Writes the first data beside a session.
+    pub(crate) fn add_data(&mut self, rev: LogIndex, data: Blob) {
+        self.write_data(SessionData {
+            rev,
+            version: 1,
+            ttl_ms: None,
+            name: None,
+            is_imported: false,
+            writes: Vec::new(),
+            data,
+            origin: None,
+        });
+    }
+
+    pub(crate) fn write_data(&mut self, data: SessionData) {
+        assert!(
+            self.indexes.live.contains(data.rev),
+            "ended session {} gets data",
+            data.rev
+        );
+        let old = self.tables.data.bytes_of(data.rev) as u64;
+        let new = self.tables.data.put(&data, &mut self.ledger) as u64;
+        self.indexes.data_bytes = self.indexes.data_bytes.strict_sub(old) + new;
+    }
+
+    pub(crate) fn remove_data(&mut self, rev: LogIndex) {
+        let old = self.tables.data.bytes_of(rev) as u64;
+        if old > 0 {
+            self.tables.data.remove(rev, &mut self.ledger);
+            self.indexes.data_bytes = self.indexes.data_bytes.strict_sub(old);
+        }
+    }
+
+    /// Keeps only the newest ended sessions under a key.
+    pub(crate) fn forget_old_logins(&mut self, newest: &Session) {
+        let old: Vec<LogIndex> = self
+            .sessions_under(&newest.token, &newest.client_id)
+            .filter(|session| session.ended.is_some())
+            .skip(ENDED_PER_KEY_MAX)
+            .map(|session| session.rev)
+            .collect();
+        old.into_iter().for_each(|rev| self.forget_session(rev));
+    }
+}

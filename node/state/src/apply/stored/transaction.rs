@@ -1,0 +1,46 @@
+//! Writes under several keys in one entry, if the sessions that the writer has read are unchanged.
+
+use crate::State;
+use crate::apply::Entry;
+use crate::apply::remember::{CommandResult, Drawn};
+use crate::rows::StoredOutcome;
+use curfew_core::command::{Refusal, StoredWrite, Transaction};
+
+impl State {
+    /// The outcome counts the writes that were done. A limit that refuses a later write leaves the
+    /// earlier ones in place, as in Redis.
+    pub(crate) fn transact(
+        &mut self,
+        entry: Entry,
+        drawn: Drawn,
+        transaction: Transaction,
+    ) -> Result<CommandResult, Refusal> {
+        self.must_be_recent(entry, drawn)?;
+        if !self.has_versions(&transaction.read, entry.at) {
+            return Err(Refusal::VersionConflict(0));
+        }
+        for write in &transaction.writes {
+            if let StoredWrite::Store(put) = write {
+                self.must_have_current_fields(put)?;
+            }
+        }
+        let (all, mut done) = (transaction.writes.len(), 0);
+        for write in transaction.writes {
+            let result = match write {
+                // The index of the entry is the start index of a session, so only one can start.
+                StoredWrite::Store(put) => self.store(entry, put, done + 1 == all).map(drop),
+                StoredWrite::End(end) => self.remove_key(entry, end).map(drop),
+                StoredWrite::Renew(renew) => {
+                    self.renew_key(entry, renew);
+                    Ok(())
+                }
+            };
+            match result {
+                Ok(()) => done += 1,
+                Err(refusal) if done == 0 => return Err(refusal),
+                Err(_) => break,
+            }
+        }
+        Ok(CommandResult::once(StoredOutcome::Count(done as u64)))
+    }
+}

@@ -1,0 +1,80 @@
+//! Finds API keys by hash, id, name and expiry.
+
+use super::RandomKeyMap;
+use crate::load::LoadError;
+use curfew_core::domain::{ApiKey, ApiKeyId, LogIndex, Moment, SecretHash};
+use std::collections::{BTreeSet, HashMap};
+
+/// The index over the table of API keys.
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct ApiKeyIndex {
+    /// The hashes of current and previous secrets. A caller cannot choose the hash of a key that it
+    /// does not know, so the time of a lookup reveals nothing.
+    by_hash: RandomKeyMap<SecretHash>,
+    by_id: RandomKeyMap<ApiKeyId>,
+    by_name: HashMap<String, LogIndex>,
+    expiries: BTreeSet<(Moment, LogIndex)>,
+}
+
+impl ApiKeyIndex {
+    /// Adds a row while the state is loaded. Refuses a duplicate.
+    pub(crate) fn found(&mut self, key: &ApiKey) -> Result<(), LoadError> {
+        let twice = hashes(key).any(|hash| self.by_hash.contains_key(&hash))
+            || self.by_id.contains_key(&key.id)
+            || self.by_name.contains_key(&key.name)
+            || key
+                .previous
+                .as_ref()
+                .is_some_and(|previous| previous.hash == key.hash);
+        if twice {
+            return Err(LoadError::Contradiction(
+                "two API keys have the same hash, id or name",
+            ));
+        }
+        self.put(key);
+        Ok(())
+    }
+
+    /// Adds a row.
+    pub(crate) fn put(&mut self, key: &ApiKey) {
+        self.by_hash
+            .extend(hashes(key).map(|hash| (hash, key.index)));
+        self.by_id.insert(key.id, key.index);
+        self.by_name.insert(key.name.clone(), key.index);
+        self.expiries
+            .extend(key.expires_at.map(|at| (at, key.index)));
+    }
+
+    /// Removes a row.
+    pub(crate) fn remove(&mut self, key: &ApiKey) {
+        for hash in hashes(key) {
+            self.by_hash.remove(&hash);
+        }
+        self.by_id.remove(&key.id);
+        self.by_name.remove(&key.name);
+        if let Some(at) = key.expires_at {
+            self.expiries.remove(&(at, key.index));
+        }
+    }
+
+    pub(crate) fn by_hash(&self, hash: &SecretHash) -> Option<LogIndex> {
+        self.by_hash.get(hash).copied()
+    }
+
+    pub(crate) fn by_id(&self, id: ApiKeyId) -> Option<LogIndex> {
+        self.by_id.get(&id).copied()
+    }
+
+    pub(crate) fn has_name(&self, name: &str) -> bool {
+        self.by_name.contains_key(name)
+    }
+
+    /// The key that expires first, with its expiry.
+    pub(crate) fn first_expiry(&self) -> Option<(Moment, LogIndex)> {
+        self.expiries.first().copied()
+    }
+}
+
+fn hashes(key: &ApiKey) -> impl Iterator<Item = SecretHash> {
+    std::iter::once(key.hash).chain(key.previous.as_ref().map(|previous| previous.hash))
+}

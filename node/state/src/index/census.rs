@@ -1,0 +1,88 @@
+//! Counts the sessions of users apart from those of visitors. No count visits the sessions.
+
+use crate::State;
+use curfew_core::domain::Session;
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// A number of sessions.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Census {
+    /// All of them.
+    pub sessions: u64,
+    /// Those without a user.
+    pub visitors: u64,
+}
+
+impl Census {
+    /// The sessions with a user.
+    #[must_use]
+    pub fn with_user(self) -> u64 {
+        self.sessions.saturating_sub(self.visitors)
+    }
+}
+
+/// `7`, or with visitors `7 (2 of users, 5 of visitors)`.
+impl fmt::Display for Census {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}", self.sessions)?;
+        if self.visitors > 0 {
+            let (users, visitors) = (self.with_user(), self.visitors);
+            write!(out, " ({users} of users, {visitors} of visitors)")?;
+        }
+        Ok(())
+    }
+}
+
+/// The records of sessions, active and ended ones, by their `client_id`.
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct RecordsByApplication(BTreeMap<String, Census>);
+
+impl RecordsByApplication {
+    pub(crate) fn add(&mut self, session: &Session) {
+        let one = Census {
+            sessions: 1,
+            visitors: session.user_id.is_none().into(),
+        };
+        if let Some(census) = self.0.get_mut(&session.client_id) {
+            census.sessions += one.sessions;
+            census.visitors += one.visitors;
+        } else {
+            self.0.insert(session.client_id.clone(), one);
+        }
+    }
+
+    pub(crate) fn remove(&mut self, session: &Session) {
+        let census = (self.0.get_mut(&session.client_id)).expect("each record is counted");
+        census.sessions = census.sessions.strict_sub(1);
+        census.visitors = census.visitors.strict_sub(session.user_id.is_none().into());
+        if census.sessions == 0 {
+            self.0.remove(&session.client_id);
+        }
+    }
+
+    pub(crate) fn change(&mut self, old: &Session, new: &Session) {
+        if old.user_id.is_none() != new.user_id.is_none() || old.client_id != new.client_id {
+            self.add(new);
+            self.remove(old);
+        }
+    }
+}
+
+impl State {
+    /// The sessions that [`State::active_sessions`] counts.
+    #[must_use]
+    pub fn active_census(&self) -> Census {
+        Census {
+            sessions: self.active_sessions(),
+            visitors: self.indexes.active_visitors(),
+        }
+    }
+
+    /// The sessions of an application whose records are kept: active and ended ones.
+    #[must_use]
+    pub fn records_of_application(&self, name: &str) -> Census {
+        let census = self.indexes.records.0.get(name);
+        census.copied().unwrap_or_default()
+    }
+}

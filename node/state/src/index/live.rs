@@ -1,0 +1,484 @@
+//! The indexes of the sessions without an ending in their record: of all users, and of each user.
+//!
+//! A wide revocation must not visit the sessions that it ends. So these indexes can count the
+//! active sessions, and the sessions whose ending still has to be written for a cutoff.
+
+use crate::rows::{Cutoff, UserReach};
+use aws_lc_rs::digest::{SHA256, digest};
+use curfew_core::domain::{LogIndex, Session};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Start indexes that differ only in this many low bits share one leaf.
+const LEAF_BITS: u32 = 8;
+/// Start indexes that differ only in this many low bits share one count.
+const COUNT_BITS: u32 = 16;
+
+/// A set of start indexes that can count how many of them are below a given index. It is rebuilt
+/// when the state is loaded, and never stored.
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct LiveRevs {
+    counts: BTreeMap<u64, u64>,
+    /// One bit per start index. A leaf without any bit set is removed.
+    leaves: BTreeMap<u64, [u64; 4]>,
+}
+
+impl LiveRevs {
+    /// Adds an index, which must not be in the set.
+    pub(crate) fn insert(&mut self, rev: LogIndex) {
+        let (word, bit) = place(rev);
+        let leaf = self.leaves.entry(rev >> LEAF_BITS).or_default();
+        assert!(leaf[word] & bit == 0, "session {rev} starts twice");
+        leaf[word] |= bit;
+        *self.counts.entry(rev >> COUNT_BITS).or_insert(0) += 1;
+    }
+
+    /// Removes an index, which must be in the set.
+    pub(crate) fn remove(&mut self, rev: LogIndex) {
+        let (word, bit) = place(rev);
+        let leaf = self
+            .leaves
+            .get_mut(&(rev >> LEAF_BITS))
+            .expect("a live session is in the set");
+        assert!(leaf[word] & bit != 0, "session {rev} ends twice");
+        leaf[word] &= !bit;
+        if *leaf == [0; 4] {
+            self.leaves.remove(&(rev >> LEAF_BITS));
+        }
+        let count = self
+            .counts
+            .get_mut(&(rev >> COUNT_BITS))
+            .expect("a live session is counted");
+        *count -= 1;
+        if *count == 0 {
+            self.counts.remove(&(rev >> COUNT_BITS));
+        }
+    }
+
+    pub(crate) fn contains(&self, rev: LogIndex) -> bool {
+        let (word, bit) = place(rev);
+        let leaf = self.leaves.get(&(rev >> LEAF_BITS));
+        leaf.is_some_and(|leaf| leaf[word] & bit != 0)
+    }
+
+    /// How many indexes of the set are below `rev`. Reads one count per 65,536 start indexes, and
+    /// at most 256 leaves.
+    pub(crate) fn below(&self, rev: LogIndex) -> u64 {
+        let (leaf, count) = (rev >> LEAF_BITS, rev >> COUNT_BITS);
+        let counted: u64 = self.counts.range(..count).map(|(_, count)| count).sum();
+        let first_leaf = count << (COUNT_BITS - LEAF_BITS);
+        let whole: u64 = self
+            .leaves
+            .range(first_leaf..leaf)
+            .map(|(_, bits)| ones(bits))
+            .sum();
+        counted
+            + whole
+            + self
+                .leaves
+                .get(&leaf)
+                .map_or(0, |bits| ones(&lower(bits, rev)))
+    }
+
+    /// How many indexes are in the set.
+    pub(crate) fn len(&self) -> u64 {
+        self.counts.values().sum()
+    }
+
+    /// The indexes from `from` up to, but not including, `to`, in order.
+    pub(crate) fn range(&self, from: LogIndex, to: LogIndex) -> impl Iterator<Item = LogIndex> {
+        let leaves = self.leaves.range(from >> LEAF_BITS..);
+        let revs = leaves.flat_map(|(leaf, bits)| {
+            let first = leaf << LEAF_BITS;
+            (0..1u64 << LEAF_BITS)
+                .map(move |at| first + at)
+                .filter(|rev| {
+                    let (word, bit) = place(*rev);
+                    bits[word] & bit != 0
+                })
+        });
+        revs.skip_while(move |rev| *rev < from)
+            .take_while(move |rev| *rev < to)
+    }
+
+    /// The lowest index.
+    pub(crate) fn first(&self) -> Option<LogIndex> {
+        self.range(0, LogIndex::MAX).next()
+    }
+}
+
+/// The position of an index in its leaf: the word, and the bit in that word.
+fn place(rev: LogIndex) -> (usize, u64) {
+    let at = rev & ((1 << LEAF_BITS) - 1);
+    (
+        usize::try_from(at >> 6).expect("a leaf has four words"),
+        1 << (at & 63),
+    )
+}
+
+/// The bits of a leaf for the indexes below `rev`. `rev` belongs to this leaf.
+fn lower(bits: &[u64; 4], rev: LogIndex) -> [u64; 4] {
+    let (last, bit) = place(rev);
+    std::array::from_fn(|word| match word.cmp(&last) {
+        std::cmp::Ordering::Less => bits[word],
+        std::cmp::Ordering::Equal => bits[word] & (bit - 1),
+        std::cmp::Ordering::Greater => 0,
+    })
+}
+
+fn ones(bits: &[u64; 4]) -> u64 {
+    bits.iter().map(|word| u64::from(word.count_ones())).sum()
+}
+
+/// Represents a user id in a fixed size: 192 bits of its SHA-256. An attacker cannot find two users
+/// with the same key.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(crate) struct UserHash([u64; 3]);
+
+impl UserHash {
+    /// All sessions without a user have the same key.
+    pub(crate) fn for_user(user_id: Option<&str>) -> Self {
+        let hash = digest(&SHA256, user_id.unwrap_or_default().as_bytes());
+        let mut words = hash
+            .as_ref()
+            .chunks_exact(8)
+            .map(|word| u64::from_be_bytes(word.try_into().expect("a word has 8 bytes")));
+        Self(std::array::from_fn(|_| {
+            words.next().expect("a hash has four words")
+        }))
+    }
+}
+
+/// A cutoff, and the number of sessions that it covers and whose ending still has to be written. At
+/// zero, the cutoff is removed.
+#[derive(Clone, PartialEq)]
+struct Waiting {
+    cutoff: Arc<Cutoff>,
+    sessions: u64,
+}
+
+/// The index over all users.
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct UserIndex {
+    /// Sessions without an ending in their record.
+    live: BTreeSet<(UserHash, LogIndex)>,
+    /// Sessions with an ending in their record.
+    ended: BTreeSet<(UserHash, LogIndex)>,
+    /// How many live sessions of a user are not covered by a cutoff. Only users with more than one
+    /// such session have an entry.
+    several: BTreeMap<UserHash, u64>,
+    cutoffs: BTreeMap<(UserHash, LogIndex), Waiting>,
+}
+
+impl UserIndex {
+    /// How many sessions have an ending in their record.
+    pub(crate) fn ended_sessions(&self) -> u64 {
+        self.ended.len() as u64
+    }
+
+    /// How many sessions of the user have no ending in their record and no cutoff of the user that
+    /// covers them.
+    pub(crate) fn uncovered_of(&self, user: UserHash) -> u64 {
+        let one_or_none = || self.uncovered_revs(user, 0).take(1).count() as u64;
+        self.several.get(&user).copied().unwrap_or_else(one_or_none)
+    }
+
+    /// The same sessions, oldest first, starting at `from`.
+    pub(crate) fn uncovered_revs(
+        &self,
+        user: UserHash,
+        from: LogIndex,
+    ) -> impl DoubleEndedIterator<Item = LogIndex> {
+        let newest = self.newest_cutoff(user);
+        // Below the newest cutoff, only the session that it excepts can be uncovered.
+        let excepted = newest
+            .and_then(|cutoff| cutoff.user()?.except)
+            .filter(|rev| *rev >= from && self.live.contains(&(user, *rev)));
+        let floor = newest.map_or(0, |cutoff| cutoff.index);
+        excepted
+            .into_iter()
+            .chain(self.live_revs(user, from.max(floor)))
+    }
+
+    /// The user's sessions without an ending in their record, oldest first, starting at `from`.
+    pub(crate) fn live_revs(
+        &self,
+        user: UserHash,
+        from: LogIndex,
+    ) -> impl DoubleEndedIterator<Item = LogIndex> {
+        self.live
+            .range((user, from)..=(user, LogIndex::MAX))
+            .map(|(_, rev)| *rev)
+    }
+
+    /// The user's sessions with an ending in their record, oldest first, starting at `from`.
+    pub(crate) fn ended_revs(
+        &self,
+        user: UserHash,
+        from: LogIndex,
+    ) -> impl Iterator<Item = LogIndex> {
+        self.ended
+            .range((user, from)..=(user, LogIndex::MAX))
+            .map(|(_, rev)| *rev)
+    }
+
+    /// The user's sessions below a start index, newest first: those without an ending in their
+    /// record, and those with one.
+    pub(crate) fn newest_revs(
+        &self,
+        user: UserHash,
+        below: LogIndex,
+    ) -> [impl Iterator<Item = LogIndex>; 2] {
+        [&self.live, &self.ended].map(|revs| {
+            revs.range((user, 0)..(user, below))
+                .rev()
+                .map(|(_, rev)| *rev)
+        })
+    }
+
+    /// The user's earliest cutoff that covers a session, whatever its record says.
+    pub(crate) fn covering(&self, session: &Session) -> Option<&Arc<Cutoff>> {
+        // Usually there is no cutoff at all. Then no hash of the user id is needed.
+        if self.cutoffs.is_empty() {
+            return None;
+        }
+        self.covering_key(UserHash::for_user(session.user_id.as_deref()), session.rev)
+            .map(|key| &self.cutoffs[&key].cutoff)
+    }
+
+    pub(crate) fn covering_key(
+        &self,
+        user: UserHash,
+        rev: LogIndex,
+    ) -> Option<(UserHash, LogIndex)> {
+        // A cutoff excepts only an active session. So if the newest cutoff does not cover a
+        // session, no cutoff does.
+        self.newest_cutoff(user)
+            .filter(|newest| newest.covers_rev(rev))?;
+        let later = self.cutoffs.range((user, rev)..=(user, LogIndex::MAX));
+        later
+            .filter(|(_, waiting)| waiting.cutoff.covers_rev(rev))
+            .map(|(key, _)| *key)
+            .next()
+    }
+
+    fn newest_cutoff(&self, user: UserHash) -> Option<&Arc<Cutoff>> {
+        self.cutoffs
+            .range((user, 0)..=(user, LogIndex::MAX))
+            .next_back()
+            .map(|(_, waiting)| &waiting.cutoff)
+    }
+
+    /// Adds a session that started.
+    pub(crate) fn started(&mut self, session: &Session) {
+        let user = UserHash::for_user(session.user_id.as_deref());
+        let before = self.uncovered_of(user);
+        if before > 0 {
+            self.several.insert(user, before + 1);
+        }
+        self.live.insert((user, session.rev));
+    }
+
+    /// Records that the ending of a session was written into its record. If the session was the
+    /// last one of a cutoff, returns the index of that cutoff, which is no longer needed.
+    pub(crate) fn ended(&mut self, session: &Session) -> Option<LogIndex> {
+        let user = UserHash::for_user(session.user_id.as_deref());
+        let was_live = self.live.remove(&(user, session.rev));
+        assert!(was_live, "session {} was not live", session.rev);
+        self.ended.insert((user, session.rev));
+        match self.covering_key(user, session.rev) {
+            Some(key) => self.waits_no_more(key),
+            None => {
+                self.forget_uncovered(user);
+                None
+            }
+        }
+    }
+
+    fn waits_no_more(&mut self, key: (UserHash, LogIndex)) -> Option<LogIndex> {
+        let waiting = self
+            .cutoffs
+            .get_mut(&key)
+            .expect("the cut-off was found under this key");
+        waiting.sessions = waiting.sessions.strict_sub(1);
+        if waiting.sessions > 0 {
+            return None;
+        }
+        self.cutoffs.remove(&key);
+        Some(key.1)
+    }
+
+    fn forget_uncovered(&mut self, user: UserHash) {
+        let Some(several) = self.several.get_mut(&user) else {
+            return;
+        };
+        *several -= 1;
+        if *several == 1 {
+            self.several.remove(&user);
+        }
+    }
+
+    /// Gives a session another user. No cutoff of either user may cover it, unless it has ended.
+    pub(crate) fn moved(&mut self, old: &Session, new: &Session) {
+        if old.ended.is_some() {
+            let user = UserHash::for_user(new.user_id.as_deref());
+            self.ended.insert((user, new.rev));
+        } else {
+            let is_covered = self.covering(old).or(self.covering(new)).is_some();
+            assert!(!is_covered, "revoked session {} gets another user", old.rev);
+            self.ended(old);
+            self.started(new);
+        }
+        self.forgotten(old);
+    }
+
+    /// Removes a tombstone.
+    pub(crate) fn forgotten(&mut self, session: &Session) {
+        let user = UserHash::for_user(session.user_id.as_deref());
+        let had_ended = self.ended.remove(&(user, session.rev));
+        assert!(
+            had_ended,
+            "session {} is deleted before its end",
+            session.rev
+        );
+    }
+
+    /// Adds a cutoff for a revocation of all active sessions of a user. An excepted session must be
+    /// active.
+    pub(crate) fn cut_off(&mut self, cutoff: Arc<Cutoff>) {
+        let Some(reach) = cutoff.user() else { return };
+        let user = UserHash::for_user(Some(&reach.user_id));
+        let kept = u64::from(reach.except.is_some());
+        let sessions = self.uncovered_of(user).strict_sub(kept);
+        assert!(sessions > 0, "cutoff {} covers no session", cutoff.index);
+        self.several.remove(&user);
+        self.cutoffs
+            .insert((user, cutoff.index), Waiting { cutoff, sessions });
+    }
+
+    /// How many covered sessions without an ending in their record have a start index from `from`
+    /// up to, but not including, `to`.
+    pub(crate) fn waiting_within(&self, from: LogIndex, to: LogIndex) -> u64 {
+        let within = |((user, index), waiting): (&(UserHash, LogIndex), &Waiting)| {
+            if from == 0 && *index <= to {
+                return waiting.sessions;
+            }
+            if from >= to.min(*index) {
+                return 0;
+            }
+            let of_user = self
+                .live
+                .range((*user, from)..(*user, to.min(*index)))
+                .map(|(_, rev)| *rev);
+            // A session that an earlier cutoff covers is counted for that cutoff.
+            let earlier = self
+                .cutoffs
+                .range((*user, 0)..(*user, *index))
+                .next_back()
+                .map(|(_, earlier)| &earlier.cutoff);
+            let is_anothers =
+                |rev: &LogIndex| earlier.is_some_and(|earlier| earlier.covers_rev(*rev));
+            of_user
+                .filter(|rev| waiting.cutoff.covers_rev(*rev) && !is_anothers(rev))
+                .count() as u64
+        };
+        self.cutoffs.iter().map(within).sum()
+    }
+
+    /// The oldest sessions that the cutoff with this index covers and whose ending still has to be
+    /// written, at most `max`.
+    pub(crate) fn waiting_under(
+        &self,
+        index: LogIndex,
+        reach: &UserReach,
+        max: usize,
+    ) -> Vec<LogIndex> {
+        let user = UserHash::for_user(Some(&reach.user_id));
+        let below = self
+            .live
+            .range((user, 0)..(user, index))
+            .map(|(_, rev)| *rev);
+        below
+            .filter(|rev| reach.except != Some(*rev))
+            .take(max)
+            .collect()
+    }
+
+    /// Used while the state is loaded: adds a cutoff. [`UserIndex::found`] then counts its
+    /// sessions.
+    pub(crate) fn expect(&mut self, cutoff: Arc<Cutoff>) {
+        let Some(user) = cutoff
+            .user()
+            .map(|reach| UserHash::for_user(Some(&reach.user_id)))
+        else {
+            return;
+        };
+        self.cutoffs.insert(
+            (user, cutoff.index),
+            Waiting {
+                cutoff,
+                sessions: 0,
+            },
+        );
+    }
+
+    /// Used while the state is loaded, after all cutoffs were added. Adds all sessions, with and
+    /// without an ending in their record.
+    pub(crate) fn found(
+        &mut self,
+        live: Vec<(UserHash, LogIndex)>,
+        ended: Vec<(UserHash, LogIndex)>,
+    ) {
+        (self.live, self.ended) = (live.into_iter().collect(), ended.into_iter().collect());
+        let (mut covering, mut uncovered) = (Vec::new(), Vec::<(UserHash, u64)>::new());
+        for (user, rev) in &self.live {
+            match (self.covering_key(*user, *rev), uncovered.last_mut()) {
+                (Some(key), _) => covering.push(key),
+                (None, Some((last, sessions))) if last == user => *sessions += 1,
+                (None, _) => uncovered.push((*user, 1)),
+            }
+        }
+        for key in covering {
+            self.cutoffs
+                .get_mut(&key)
+                .expect("the cut-off was found under this key")
+                .sessions += 1;
+        }
+        self.several = uncovered
+            .into_iter()
+            .filter(|(_, sessions)| *sessions > 1)
+            .collect();
+    }
+
+    /// Used when the state is loaded: whether every cutoff has a session whose ending still has to
+    /// be written.
+    pub(crate) fn is_coherent(&self) -> bool {
+        self.cutoffs.values().all(|waiting| waiting.sessions > 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        /// Compares the set with an ordinary ordered set while indexes are added and removed.
+        #[test]
+        fn live_revs_count_like_an_ordered_set(steps in prop::collection::vec((0u64..400_000, any::<bool>()), 1..300), probes in prop::collection::vec(0u64..400_001, 1..20)) {
+            let (mut live, mut plain) = (LiveRevs::default(), BTreeSet::new());
+            for (rev, sparse) in steps {
+                // Half of the indexes are close to each other, so that leaves fill and become
+                // empty.
+                let rev = if sparse { rev } else { rev % 600 };
+                if plain.insert(rev) { live.insert(rev) } else { plain.remove(&rev); live.remove(rev) }
+            }
+            prop_assert_eq!((live.len(), live.first()), (plain.len() as u64, plain.first().copied()));
+            for probe in probes {
+                prop_assert_eq!(live.below(probe), plain.range(..probe).count() as u64);
+                let (from, to) = (probe / 2, probe);
+                prop_assert_eq!(live.range(from, to).collect::<Vec<_>>(), plain.range(from..to).copied().collect::<Vec<_>>());
+            }
+        }
+    }
+}

@@ -1,0 +1,533 @@
+//! The lookup indexes over the rows. They are rebuilt from the rows when the state is loaded, and
+//! never stored. A hash map is never iterated where its order could change the rows.
+
+mod api_key_index;
+pub(crate) mod census;
+pub(crate) mod live;
+mod revs_by_key;
+
+use super::bounds::SessionBytes;
+use super::load::LoadError;
+use super::outbox::OutboxIndex;
+use super::providers::ProviderIndex;
+use super::receipts::ReceiptShares;
+use super::rows::{Cutoff, Reach, Remembered, StateTables};
+use crate::queries::stores::StoredIndex;
+use api_key_index::ApiKeyIndex;
+use census::RecordsByApplication;
+use curfew_core::domain::{CommandId, Ending, LogIndex, Moment, OwnSessionKey, Session};
+use live::{LiveRevs, UserHash, UserIndex};
+use revs_by_key::{PrefixEntry, RevsByPrefix, first_bytes};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::hash::{BuildHasherDefault, Hasher};
+use std::sync::Arc;
+
+/// All indexes.
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct Indexes {
+    pub(crate) by_id: RevsByPrefix,
+    /// Includes tombstones, so that the end of a session can be explained to the holder of its
+    /// token.
+    pub(crate) by_token: RevsByPrefix,
+    pub(crate) by_command: RandomKeyMap<CommandId>,
+    /// Keyed writes by their scope.
+    pub(crate) by_scope: RandomKeyMap<[u8; 32]>,
+    pub(crate) bytes: SessionBytes,
+    pub(crate) users: UserIndex,
+    /// Sessions without an ending in their record.
+    pub(crate) live: LiveRevs,
+    pub(crate) wide: WideCutoffs,
+    pub(crate) api_keys: ApiKeyIndex,
+    /// Applications by name.
+    pub(crate) applications: HashMap<String, LogIndex>,
+    /// The stores of applications by name.
+    pub(crate) stores: HashMap<String, LogIndex>,
+    pub(crate) stored: StoredIndex,
+    /// API keys whose verifiers accept while stale, by name.
+    pub(crate) accepting: HashMap<String, LogIndex>,
+    /// The deadlines of the sessions without an ending in their record.
+    pub(crate) deadlines: BTreeSet<(Moment, LogIndex)>,
+    /// The times of the endings in the records of the tombstones.
+    pub(crate) ends: BTreeSet<(Moment, LogIndex)>,
+    /// The same for sessions under keys of an application. Their tombstones are needed to tell late
+    /// writes, so they are kept for longer.
+    pub(crate) key_ends: BTreeSet<(Moment, LogIndex)>,
+    /// The sessions of visitors without an ending in their record. Those that were never changed
+    /// come first, the oldest of them at the beginning.
+    pub(crate) visitors: BTreeSet<(bool, LogIndex)>,
+    /// The same sessions, to count those that a wide revocation covers.
+    visitor_revs: LiveRevs,
+    pub(crate) records: RecordsByApplication,
+    /// The sessions in which a user acts as another, without an ending in their record: the start
+    /// indexes of the actor's own session and of the acting one.
+    pub(crate) acting: BTreeSet<(LogIndex, LogIndex)>,
+    /// The sessions of the console without an ending in their record.
+    consoles: BTreeSet<(UserHash, LogIndex)>,
+    pub(crate) receipts: ReceiptShares,
+    pub(crate) providers: ProviderIndex,
+    pub(crate) outbox: OutboxIndex,
+    /// How many bytes the data beside the sessions has.
+    pub(crate) data_bytes: u64,
+}
+
+/// The key of a session whose tombstone is kept even if the state is full. A crawler can make many
+/// visitors that the application deletes, so their tombstones give way.
+fn kept_key(session: &Session) -> Option<&OwnSessionKey> {
+    session
+        .own_key
+        .as_ref()
+        .filter(|key| !key.notes.was_deleted)
+}
+
+/// From when on a tombstone under a key of an application is kept.
+fn kept_from(ending: &Ending, key: &OwnSessionKey) -> Moment {
+    key.refused_at.map_or(ending.at, |at| at.max(ending.at))
+}
+
+/// The place of a visitor's session in [`Indexes::visitors`].
+fn visitor_place(session: &Session) -> Option<(bool, LogIndex)> {
+    (session.user_id.is_none() && session.ended.is_none())
+        .then_some((session.version > 1, session.rev))
+}
+
+/// The place of a session in [`Indexes::acting`], if a user acts as another in it.
+fn acting_place(session: &Session) -> Option<(LogIndex, LogIndex)> {
+    let actor = session.actor.as_ref().filter(|_| session.ended.is_none())?;
+    Some((actor.rev, session.rev))
+}
+
+/// The place of a session in [`Indexes::consoles`], if it is one of the console.
+fn console_place(session: &Session) -> Option<(UserHash, LogIndex)> {
+    (session.is_of_console() && session.ended.is_none())
+        .then(|| (UserHash::for_user(session.user_id.as_deref()), session.rev))
+}
+
+impl Indexes {
+    pub(crate) fn rebuilt(tables: &StateTables, found: FoundSessions) -> Result<Self, LoadError> {
+        let mut indexes = Self {
+            providers: ProviderIndex::rebuilt(tables),
+            outbox: OutboxIndex::rebuilt(tables),
+            ..Self::default()
+        };
+        for cutoff in tables.cutoffs.values() {
+            match cutoff.reach {
+                Reach::User(_) => indexes.users.expect(cutoff.clone()),
+                Reach::All(rev_below) => indexes.wide.insert(rev_below, cutoff.clone()),
+            }
+        }
+        indexes.find_sessions(tables, found)?;
+        for outcome in tables.outcomes.values() {
+            indexes.remembered(outcome)?;
+        }
+        for keyed in tables.keyed.values() {
+            if indexes.by_scope.insert(keyed.scope, keyed.index).is_some() {
+                return Err(LoadError::Contradiction(
+                    "two keyed writes have the same name",
+                ));
+            }
+        }
+        for key in tables.api_keys.values() {
+            indexes.api_keys.found(key)?;
+        }
+        for application in tables.applications.values() {
+            let (name, index) = (application.name.clone(), application.index);
+            if indexes.applications.insert(name, index).is_some() {
+                return Err(LoadError::Contradiction(
+                    "two applications have the same name",
+                ));
+            }
+        }
+        let stores = tables.stores.values();
+        indexes.stores = stores
+            .map(|it| (it.application.clone(), it.index))
+            .collect();
+        for receipt in tables.receipts.values() {
+            indexes.receipts.add(receipt);
+        }
+        for row in tables.accepting.values() {
+            if indexes
+                .accepting
+                .insert(row.key_name.clone(), row.index)
+                .is_some()
+            {
+                return Err(LoadError::Contradiction(
+                    "two rows of verifiers that accept while stale have the same name",
+                ));
+            }
+        }
+        if !indexes.users.is_coherent() || !indexes.wide.is_coherent(indexes.live.first()) {
+            return Err(LoadError::Contradiction("a cutoff covers no session"));
+        }
+        Ok(indexes)
+    }
+
+    fn find_sessions(
+        &mut self,
+        tables: &StateTables,
+        found: FoundSessions,
+    ) -> Result<(), LoadError> {
+        let FoundSessions {
+            ids,
+            tokens,
+            live,
+            ended,
+            deadlines,
+            ends,
+            key_ends,
+            visitors,
+            acting,
+            consoles,
+            bytes,
+            data_bytes,
+            stored,
+            records,
+        } = found;
+        self.records = records;
+        for (_, rev) in &visitors {
+            self.visitor_revs.insert(*rev);
+        }
+        live.iter().for_each(|(_, rev)| self.live.insert(*rev));
+        (self.by_id, self.by_token, self.bytes) = (
+            RevsByPrefix::from_entries(ids),
+            RevsByPrefix::from_entries(tokens),
+            bytes,
+        );
+        (self.deadlines, self.ends) = (deadlines.into_iter().collect(), ends.into_iter().collect());
+        (self.key_ends, self.visitors) = (
+            key_ends.into_iter().collect(),
+            visitors.into_iter().collect(),
+        );
+        self.acting = acting.into_iter().collect();
+        self.consoles = consoles.into_iter().collect();
+        (self.data_bytes, self.stored) = (data_bytes, stored);
+        self.users.found(live, ended);
+        let twins = |rev: LogIndex, index: &RevsByPrefix, key: fn(&Session) -> &[u8]| {
+            let Some(session) = tables.sessions.get(rev) else {
+                return Vec::new();
+            };
+            let others = index
+                .candidates(key(&session))
+                .filter(|other| *other != rev)
+                .filter_map(|other| tables.sessions.get(other));
+            others
+                .filter(|other| key(other) == key(&session))
+                .map(|other| other.ended.is_none() && session.ended.is_none())
+                .collect::<Vec<_>>()
+        };
+        if self
+            .by_id
+            .alike()
+            .any(|rev| !twins(rev, &self.by_id, |session| &session.id.0).is_empty())
+        {
+            return Err(LoadError::Contradiction("two sessions have the same id"));
+        }
+        // Under a key of an application, sessions follow each other.
+        if self
+            .by_token
+            .alike()
+            .any(|rev| twins(rev, &self.by_token, |session| &session.token.0).contains(&true))
+        {
+            return Err(LoadError::Contradiction("two sessions have the same token"));
+        }
+        Ok(())
+    }
+
+    fn remembered(&mut self, outcome: &Remembered) -> Result<(), LoadError> {
+        match self.by_command.insert(outcome.id, outcome.index) {
+            None => Ok(()),
+            Some(_) => Err(LoadError::Contradiction(
+                "two outcomes of the same command are stored",
+            )),
+        }
+    }
+
+    pub(crate) fn started(&mut self, session: &Session) {
+        self.users.started(session);
+        self.records.add(session);
+        self.set_times(session);
+        self.live.insert(session.rev);
+        self.by_id.insert(&session.id.0, session.rev);
+        self.by_token.insert(&session.token.0, session.rev);
+    }
+
+    /// Replaces the record of a session by a later one. Returns the cutoffs that are no longer
+    /// needed.
+    pub(crate) fn changed(&mut self, old: &Session, new: &Session) -> Vec<LogIndex> {
+        self.unset_times(old);
+        self.set_times(new);
+        self.records.change(old, new);
+        if old.token != new.token {
+            self.by_token.remove(&old.token.0, old.rev);
+            self.by_token.insert(&new.token.0, new.rev);
+        }
+        if old.ended.is_none() && new.ended.is_some() {
+            self.ended(new)
+        } else {
+            Vec::new()
+        }
+    }
+
+    fn ended(&mut self, session: &Session) -> Vec<LogIndex> {
+        self.live.remove(session.rev);
+        let mut useless: Vec<LogIndex> = self.users.ended(session).into_iter().collect();
+        // This check comes first, because the search for the first live session takes time.
+        while !self.wide.is_empty()
+            && let Some(index) = self.wide.take_useless(self.live.first())
+        {
+            useless.push(index);
+        }
+        useless
+    }
+
+    /// The earliest cutoff that covers a session, whatever its record says.
+    pub(crate) fn covering(&self, session: &Session) -> Option<&Arc<Cutoff>> {
+        let (of_user, of_all) = (
+            self.users.covering(session),
+            self.wide.covering(session.rev),
+        );
+        of_user
+            .into_iter()
+            .chain(of_all)
+            .min_by_key(|cutoff| cutoff.index)
+    }
+
+    /// The user's sessions without an ending in their record and without a cutoff that covers them.
+    /// Oldest first, starting at `from`.
+    pub(crate) fn active_revs(
+        &self,
+        user: UserHash,
+        from: LogIndex,
+    ) -> impl DoubleEndedIterator<Item = LogIndex> {
+        self.users.uncovered_revs(user, from.max(self.wide.floor()))
+    }
+
+    /// How many sessions of the user have no ending in their record and no cutoff that covers them.
+    pub(crate) fn active_of(&self, user: UserHash) -> u64 {
+        let floor = self.wide.floor();
+        let uncovered = self.users.uncovered_of(user);
+        // Count one by one only while a wide revocation waits for its endings to be written, and
+        // only for a user with sessions.
+        if floor == 0 || uncovered == 0 {
+            uncovered
+        } else {
+            self.users.uncovered_revs(user, floor).count() as u64
+        }
+    }
+
+    /// How many sessions below the start index `rev` have no ending in their record and no cutoff
+    /// that covers them.
+    pub(crate) fn active_below(&self, rev: LogIndex) -> u64 {
+        let floor = self.wide.floor();
+        if rev <= floor {
+            return 0;
+        }
+        let live = self.live.below(rev).strict_sub(self.live.below(floor));
+        live.strict_sub(self.users.waiting_within(floor, rev))
+    }
+
+    /// How many sessions of visitors have no ending in their record and no cutoff that covers them.
+    pub(crate) fn active_visitors(&self) -> u64 {
+        let covered = self.visitor_revs.below(self.wide.floor());
+        self.visitor_revs.len().strict_sub(covered)
+    }
+
+    /// How many sessions of the console have no ending in their record and no cutoff that covers
+    /// them: of one user id, or of all. Only those below the start index `rev` count.
+    pub(crate) fn active_consoles(&self, user: Option<UserHash>, rev: LogIndex) -> u64 {
+        let consoles = match user {
+            Some(user) => self.consoles.range((user, 0)..(user, rev)),
+            None => self.consoles.range(..),
+        };
+        let uncovered = self.wide.floor()..rev;
+        let is_active = |(user, rev): &&(UserHash, LogIndex)| {
+            uncovered.contains(rev) && self.users.covering_key(*user, *rev).is_none()
+        };
+        consoles.filter(is_active).count() as u64
+    }
+
+    /// The oldest sessions that a cutoff covers and whose ending is not yet in their record, at
+    /// most `max`.
+    pub(crate) fn waiting_under(&self, cutoff: &Cutoff, max: usize) -> Vec<LogIndex> {
+        match &cutoff.reach {
+            Reach::User(user) => self.users.waiting_under(cutoff.index, user, max),
+            Reach::All(rev_below) => self.live.range(0, *rev_below).take(max).collect(),
+        }
+    }
+
+    /// Removes a tombstone.
+    pub(crate) fn forgotten(&mut self, session: &Session) {
+        self.users.forgotten(session);
+        self.records.remove(session);
+        self.unset_times(session);
+        self.by_id.remove(&session.id.0, session.rev);
+        self.by_token.remove(&session.token.0, session.rev);
+    }
+
+    fn set_times(&mut self, session: &Session) {
+        let rev = session.rev;
+        match (&session.ended, kept_key(session)) {
+            (Some(ending), Some(key)) => self.key_ends.insert((kept_from(ending, key), rev)),
+            (Some(ending), None) => self.ends.insert((ending.at, rev)),
+            (None, _) => self.deadlines.insert((session.deadline().at, rev)),
+        };
+        if let Some(place) = visitor_place(session) {
+            self.visitors.insert(place);
+            self.visitor_revs.insert(rev);
+        }
+        self.acting.extend(acting_place(session));
+        self.consoles.extend(console_place(session));
+        self.stored.add(session);
+    }
+
+    fn unset_times(&mut self, session: &Session) {
+        let rev = session.rev;
+        let was_there = match (&session.ended, kept_key(session)) {
+            (Some(ending), Some(key)) => self.key_ends.remove(&(kept_from(ending, key), rev)),
+            (Some(ending), None) => self.ends.remove(&(ending.at, rev)),
+            (None, _) => self.deadlines.remove(&(session.deadline().at, rev)),
+        };
+        assert!(was_there, "the indexes have another time of session {rev}");
+        self.stored.remove(session);
+        if let Some(place) = visitor_place(session) {
+            self.visitors.remove(&place);
+            self.visitor_revs.remove(rev);
+        }
+        if let Some(place) = acting_place(session) {
+            self.acting.remove(&place);
+        }
+        if let Some(place) = console_place(session) {
+            self.consoles.remove(&place);
+        }
+    }
+}
+
+/// The entries of the indexes over the sessions, collected while the rows are loaded. Each index is
+/// then built at once from its sorted entries, which takes a fraction of the time of single
+/// insertions.
+#[derive(Default)]
+pub(crate) struct FoundSessions {
+    ids: Vec<PrefixEntry>,
+    tokens: Vec<PrefixEntry>,
+    live: Vec<(UserHash, LogIndex)>,
+    ended: Vec<(UserHash, LogIndex)>,
+    deadlines: Vec<(Moment, LogIndex)>,
+    ends: Vec<(Moment, LogIndex)>,
+    key_ends: Vec<(Moment, LogIndex)>,
+    visitors: Vec<(bool, LogIndex)>,
+    acting: Vec<(LogIndex, LogIndex)>,
+    consoles: Vec<(UserHash, LogIndex)>,
+    bytes: SessionBytes,
+    data_bytes: u64,
+    stored: StoredIndex,
+    records: RecordsByApplication,
+}
+
+impl FoundSessions {
+    /// Adds a session. `bytes` is the length of its row.
+    pub(crate) fn add(&mut self, session: &Session, bytes: usize) {
+        let (rev, user) = (session.rev, UserHash::for_user(session.user_id.as_deref()));
+        self.ids.push((first_bytes(&session.id.0), rev));
+        self.tokens.push((first_bytes(&session.token.0), rev));
+        self.visitors.extend(visitor_place(session));
+        self.acting.extend(acting_place(session));
+        self.consoles.extend(console_place(session));
+        if let Some(ending) = &session.ended {
+            self.ended.push((user, rev));
+            match kept_key(session) {
+                Some(key) => self.key_ends.push((kept_from(ending, key), rev)),
+                None => self.ends.push((ending.at, rev)),
+            }
+        } else {
+            self.live.push((user, rev));
+            self.deadlines.push((session.deadline().at, rev));
+        }
+        self.bytes.add(session, bytes);
+        self.records.add(session);
+        self.stored.add(session);
+    }
+
+    /// Adds the data beside a session. `bytes` is the length of its row.
+    pub(crate) fn add_data(&mut self, bytes: usize) {
+        self.data_bytes += bytes as u64;
+    }
+}
+
+/// Maps a key that a node has drawn at random, or a hash, to the index of its row.
+pub(crate) type RandomKeyMap<K> = HashMap<K, LogIndex, BuildHasherDefault<FirstBytes>>;
+
+/// A hasher for keys that are already random. It uses their first eight bytes.
+#[derive(Default)]
+pub(crate) struct FirstBytes(u64);
+
+impl Hasher for FirstBytes {
+    fn write(&mut self, bytes: &[u8]) {
+        for (at, byte) in bytes.iter().take(8).enumerate() {
+            self.0 ^= u64::from(*byte) << (8 * at);
+        }
+    }
+
+    /// Ignores the length of the key, which is always the same.
+    fn write_usize(&mut self, _: usize) {}
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
+/// The cutoffs that cover the sessions of all users below a start index, as long as they still
+/// cover a session without an ending in its record. Each one covers more sessions than the one
+/// before it.
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct WideCutoffs {
+    cutoffs: BTreeMap<LogIndex, (LogIndex, Arc<Cutoff>)>,
+}
+
+impl WideCutoffs {
+    /// Adds a cutoff. It must cover more sessions than the existing ones.
+    pub(crate) fn insert(&mut self, rev_below: LogIndex, cutoff: Arc<Cutoff>) {
+        self.cutoffs.insert(cutoff.index, (rev_below, cutoff));
+    }
+
+    /// The start index below which every session is covered.
+    pub(crate) fn floor(&self) -> LogIndex {
+        self.cutoffs
+            .values()
+            .next_back()
+            .map_or(0, |(rev_below, _)| *rev_below)
+    }
+
+    /// The earliest cutoff that covers the session with this start index.
+    pub(crate) fn covering(&self, rev: LogIndex) -> Option<&Arc<Cutoff>> {
+        self.cutoffs
+            .values()
+            .find(|(rev_below, _)| rev < *rev_below)
+            .map(|(_, cutoff)| cutoff)
+    }
+
+    /// Removes and returns the oldest cutoff if it covers no live session. `first_live` is the
+    /// lowest start index of a live session.
+    pub(crate) fn take_useless(&mut self, first_live: Option<LogIndex>) -> Option<LogIndex> {
+        let oldest = self.cutoffs.first_entry()?;
+        let rev_below = oldest.get().0;
+        if first_live.is_some_and(|rev| rev < rev_below) {
+            None
+        } else {
+            Some(oldest.remove().1.index)
+        }
+    }
+
+    /// Whether each cutoff covers more than the one before it, and the oldest covers a session.
+    pub(crate) fn is_coherent(&self, first_live: Option<LogIndex>) -> bool {
+        let floors: Vec<LogIndex> = self
+            .cutoffs
+            .values()
+            .map(|(rev_below, _)| *rev_below)
+            .collect();
+        let covers = |floor: &LogIndex| first_live.is_some_and(|rev| rev < *floor);
+        floors.is_sorted_by(|one, other| one < other) && floors.first().is_none_or(covers)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.cutoffs.is_empty()
+    }
+}

@@ -1,0 +1,177 @@
+//! Finds sessions by a random key: their id, or the hash of their token.
+//!
+//! The index is a hash table that grows by one bucket at a time (linear hashing). An ordinary hash map
+//! would need more memory, and would stop the log each time it doubles. A tree of a million keys takes
+//! several reads of memory that is not in the cache of the processor, and this table takes two.
+//!
+//! The index stores the first eight bytes of each key, with the start index of the session. Two keys can
+//! have the same first eight bytes, although this is rare. So the caller must compare the whole key.
+
+use curfew_core::domain::LogIndex;
+
+/// How many entries the buckets have on average at most.
+const BUCKET_ENTRIES: usize = 16;
+/// A full bucket grows by an eighth and this many entries, so that little memory stays unused.
+const SPARE_ENTRIES: usize = 4;
+
+/// The first eight bytes of a key, and a start index.
+pub(crate) type PrefixEntry = (u64, LogIndex);
+
+/// The index.
+#[derive(Clone)]
+pub(crate) struct RevsByPrefix {
+    /// Never empty. Each bucket is sorted.
+    buckets: Vec<Vec<PrefixEntry>>,
+    len: usize,
+}
+
+impl Default for RevsByPrefix {
+    fn default() -> Self {
+        Self::from_entries(Vec::new())
+    }
+}
+
+/// The number of buckets depends on the history of the index, so only the entries count.
+impl PartialEq for RevsByPrefix {
+    fn eq(&self, other: &Self) -> bool {
+        let has = |entry: &PrefixEntry| {
+            other.buckets[bucket_of(entry.0, other.buckets.len())].contains(entry)
+        };
+        self.len == other.len && self.buckets.iter().flatten().all(has)
+    }
+}
+
+impl RevsByPrefix {
+    /// Makes the index from all its entries.
+    pub(crate) fn from_entries(mut entries: Vec<PrefixEntry>) -> Self {
+        let count = entries.len() / BUCKET_ENTRIES + 1;
+        let bucket = |(key, _): &PrefixEntry| bucket_of(*key, count);
+        entries.sort_unstable_by_key(|entry| (bucket(entry), *entry));
+        let mut buckets = vec![Vec::new(); count];
+        for own in entries.chunk_by(|one, next| bucket(one) == bucket(next)) {
+            buckets[bucket(&own[0])] = own.to_vec();
+        }
+        Self {
+            buckets,
+            len: entries.len(),
+        }
+    }
+
+    pub(crate) fn insert(&mut self, key: &[u8], rev: LogIndex) {
+        let entry = (first_bytes(key), rev);
+        let bucket = self.bucket_mut(entry.0);
+        let at = bucket
+            .binary_search(&entry)
+            .expect_err("a session is added once");
+        if bucket.len() == bucket.capacity() {
+            bucket.reserve_exact(bucket.len() / 8 + SPARE_ENTRIES);
+        }
+        bucket.insert(at, entry);
+        self.len += 1;
+        if self.len > self.buckets.len() * BUCKET_ENTRIES {
+            self.add_bucket();
+        }
+    }
+
+    pub(crate) fn remove(&mut self, key: &[u8], rev: LogIndex) {
+        let entry = (first_bytes(key), rev);
+        let bucket = self.bucket_mut(entry.0);
+        let at = bucket
+            .binary_search(&entry)
+            .expect("a stored session is in the index");
+        bucket.remove(at);
+        if bucket.len() <= bucket.capacity() / 4 {
+            bucket.shrink_to(bucket.len() * 2);
+        }
+        self.len -= 1;
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// All sessions that may have this key, oldest first.
+    pub(crate) fn candidates(
+        &self,
+        key: &[u8],
+    ) -> impl DoubleEndedIterator<Item = LogIndex> + use<'_> {
+        let key = first_bytes(key);
+        let bucket = &self.buckets[bucket_of(key, self.buckets.len())];
+        let from = &bucket[bucket.partition_point(|(other, _)| *other < key)..];
+        let count = from.iter().take_while(|(other, _)| *other == key).count();
+        from[..count].iter().map(|(_, rev)| *rev)
+    }
+
+    /// The sessions whose key has the same first eight bytes as the key of an older session.
+    pub(crate) fn alike(&self) -> impl Iterator<Item = LogIndex> {
+        let pairs = self.buckets.iter().flat_map(|bucket| bucket.windows(2));
+        pairs
+            .filter(|pair| pair[0].0 == pair[1].0)
+            .map(|pair| pair[1].1)
+    }
+
+    fn bucket_mut(&mut self, key: u64) -> &mut Vec<PrefixEntry> {
+        let at = bucket_of(key, self.buckets.len());
+        &mut self.buckets[at]
+    }
+
+    /// The new bucket takes about half of the entries of one other bucket.
+    fn add_bucket(&mut self) {
+        let new = self.buckets.len();
+        let divided = &mut self.buckets[new - (1 << new.ilog2())];
+        let mut moved: Vec<_> = divided
+            .extract_if(.., |(key, _)| bucket_of(*key, new + 1) == new)
+            .collect();
+        divided.shrink_to(divided.len() + SPARE_ENTRIES);
+        moved.shrink_to(moved.len() + SPARE_ENTRIES);
+        self.buckets.push(moved);
+    }
+}
+
+/// The lowest bits of a key choose its bucket: one bit more if the bucket of that number exists.
+fn bucket_of(key: u64, buckets: usize) -> usize {
+    let all = buckets.next_power_of_two();
+    let at = key as usize & (all - 1);
+    if at < buckets { at } else { at - all / 2 }
+}
+
+/// The part of a random key that the index holds.
+pub(crate) fn first_bytes(key: &[u8]) -> u64 {
+    u64::from_be_bytes(
+        *key.first_chunk()
+            .expect("ids and hashes have at least 16 bytes"),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use std::collections::BTreeSet;
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
+        #[test]
+        fn index_behaves_like_an_ordered_set(
+            loaded in prop::collection::btree_set((0u64..200, 0u64..4), 0..100),
+            steps in prop::collection::vec((0u64..200, 0u64..4, prop::bool::weighted(0.7)), 1..800),
+        ) {
+            let mut index = RevsByPrefix::from_entries(loaded.iter().copied().collect());
+            let mut plain: BTreeSet<PrefixEntry> = loaded;
+            for (key, rev, inserts) in steps {
+                if inserts && plain.insert((key, rev)) {
+                    index.insert(&key.to_be_bytes(), rev);
+                } else if !inserts && plain.remove(&(key, rev)) {
+                    index.remove(&key.to_be_bytes(), rev);
+                }
+            }
+            for key in 0..200u64 {
+                let expected = plain.range((key, 0)..(key + 1, 0)).map(|(_, rev)| *rev);
+                prop_assert!(index.candidates(&key.to_be_bytes()).eq(expected));
+            }
+            let keys: BTreeSet<_> = plain.iter().map(|(key, _)| key).collect();
+            prop_assert_eq!((index.len, index.alike().count()), (plain.len(), plain.len() - keys.len()));
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! What holds for the whole state after every entry. The rules for one row are asserted where the row
+//! is written.
+
+use super::State;
+use super::load::Loader;
+
+impl State {
+    /// Asserts that each index has as many entries as its table has rows. Takes constant time.
+    pub(crate) fn assert_counts(&self) {
+        let (tables, indexes) = (&self.tables, &self.indexes);
+        let sessions = tables.sessions.len();
+        let live = indexes.deadlines.len();
+        let ended = indexes.ends.len() + indexes.key_ends.len();
+        assert_eq!(live + ended, sessions, "sessions by time");
+        assert_eq!(indexes.by_id.len(), sessions, "sessions by id");
+        assert_eq!(indexes.by_token.len(), sessions, "sessions by token");
+        assert_eq!(indexes.users.ended_sessions(), ended as u64, "tombstones");
+        assert_eq!(indexes.by_command.len(), tables.outcomes.len(), "outcomes");
+        assert_eq!(indexes.by_scope.len(), tables.keyed.len(), "keyed writes");
+    }
+
+    /// Asserts that a restart would give the same state. Visits every row, so only tests call it.
+    ///
+    /// # Panics
+    /// If the rows contradict each other, the digest or an index.
+    pub fn assert_consistent(&self) {
+        let mut loader = Loader::new();
+        for (key, value) in self.rows() {
+            loader.row(&key, &value).expect("each row can be loaded");
+        }
+        let loaded = loader
+            .finish(self.last_applied)
+            .expect("the rows agree with each other");
+        assert_eq!(loaded.digest(), self.digest(), "the digest misses a change");
+        assert!(loaded.indexes == self.indexes, "an index misses a change");
+        for rev in self.tables.links.keys_from(0) {
+            assert!(
+                self.indexes.live.contains(rev),
+                "ended session {rev} has a link"
+            );
+        }
+        for data in self.tables.data.range(..) {
+            assert!(
+                self.indexes.live.contains(data.rev),
+                "ended session {} has data",
+                data.rev
+            );
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! The replicated state: the result of applying the log, as every node holds it in memory.
+//!
+//! [`State::apply`] applies one entry and returns the changed rows and the events; the caller acts
+//! on them. This crate uses no clock, disk, network, random numbers or log output. So two nodes
+//! that have applied the same index hold the same rows, and their digests are equal (G9).
+
+#![forbid(unsafe_code)]
+
+mod accepting;
+mod activity;
+mod apply;
+mod bounds;
+mod chunks;
+mod index;
+mod invariants;
+mod ledger;
+mod load;
+mod outbox;
+mod proposers;
+mod providers;
+mod queries;
+mod receipts;
+mod rows;
+mod table;
+
+#[cfg(test)]
+mod tests;
+
+pub use accepting::Accepting;
+pub use activity::{ACTIVITY_STEP_MS, ACTIVITY_STEPS, ActivityPoint, Logout, LogoutScope};
+pub use apply::{IdempotentEnding, NewCluster, OldSessions};
+pub use bounds::{
+    ACCEPT_SECONDS_MAX, ACCEPTING_KEYS_MAX, API_KEY_NOTE_INTERVAL_MS, API_KEY_OVERLAP_MAX_MS,
+    API_KEYS_NOTED_MAX, AUDIT_BATCH_MAX, AUDIT_ENTRIES_MAX, EVICTIONS_MAX, EXPIRED_API_KEY_LIFE_MS,
+    EXPIRED_INVITATION_LIFE_MS, FACTORS_MAX, IMPORT_OPEN_MS, INVITATION_LIFE_MAX_MS,
+    INVITATION_USES_MAX, KEYED_LIFE_MIN_MS, KEYS_ENDED_MAX, PUT_AGE_MAX_MS, RECEIPT_MAX_BYTES,
+    TOMBSTONE_LIFE_MIN_MS,
+};
+pub(crate) use bounds::{
+    API_KEYS_MAX, AUDIT_ENTRIES_DEFAULT, COUNTED_EXACTLY_MAX, EARLIER_ISSUERS_MAX, INVITATIONS_MAX,
+    KEYS_IN_USE_MAX, RETIRED_NODES_MAX, REVOCATIONS_MAX, TOUCHES_MAX, USER_COUNTED_EXACTLY_MAX,
+};
+pub use index::census::Census;
+pub use ledger::{Row, digest_of};
+pub use load::{LoadError, Loader};
+pub use outbox::Backlog;
+pub use providers::AddedProvider;
+pub use queries::encrypted::{Encrypted, EncryptedSlice};
+pub use queries::search::{SessionCounts, StoredSession};
+pub use queries::stores::StoredCounts;
+pub use rows::{
+    ApplicationStore, AuditChain, ClusterFacts, SessionData, Stolen, StolenEnded, Walk,
+};
+pub use table::SessionRow;
+
+use activity::Activity;
+use apply::Replaced;
+use curfew_core::command::{Event, Outcome};
+use curfew_core::domain::{Keyring, LogIndex, Moment, PolicyInForce, Stamp};
+use index::Indexes;
+use ledger::Ledger;
+use rows::StateTables;
+use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+/// All replicated data, with the indexes that make lookups fast.
+#[derive(Clone, Default)]
+pub struct State {
+    tables: StateTables,
+    indexes: Indexes,
+    ledger: Ledger,
+    last_applied: LogIndex,
+    unformed: Unformed,
+    replaced: Replaced,
+    activity: Activity,
+}
+
+/// The values that apply before the first command of the cluster.
+#[derive(Clone, Default)]
+struct Unformed {
+    policy: Arc<PolicyInForce>,
+    keyring: Arc<Keyring>,
+}
+
+/// The result of applying one entry.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Applied {
+    /// The index of the entry that made the outcome. For a repeated command, this is the first
+    /// entry with the command.
+    pub index: LogIndex,
+    /// The outcome, for the proposer only.
+    pub outcome: Outcome,
+    /// The changed rows in order. A later row replaces an earlier one with the same key.
+    pub rows: Vec<Row>,
+    /// The events in order, for the feed and the actors of this node.
+    pub events: Vec<Event>,
+}
+
+impl State {
+    /// The index of the last entry that was applied or skipped; 0 before the first.
+    #[must_use]
+    pub fn last_applied(&self) -> LogIndex {
+        self.last_applied
+    }
+
+    /// The cluster time of the last applied entry. It goes back only when an operator sets it back.
+    #[must_use]
+    pub fn last_at(&self) -> Moment {
+        self.tables
+            .time
+            .only()
+            .map_or(Moment(0), |time| time.last_at)
+    }
+
+    /// How often cluster time was set back.
+    #[must_use]
+    pub fn recoveries(&self) -> u16 {
+        self.tables.time.only().map_or(0, |time| time.recoveries)
+    }
+
+    /// Returns the moment of a leader's stamp, for [`State::apply`]. If the leader did not yet know
+    /// that cluster time was set back, its stamp has the wrong time. Then this returns 0, and
+    /// `apply` uses the time of the last entry.
+    #[must_use]
+    pub fn believed(&self, stamp: Stamp) -> Moment {
+        if stamp.recoveries < self.recoveries() {
+            Moment(0)
+        } else {
+            stamp.at
+        }
+    }
+
+    /// The digest of all rows. It is equal on every node that has applied the same index. It is
+    /// updated with every change, so reading it is cheap.
+    #[must_use]
+    pub fn digest(&self) -> [u8; 32] {
+        self.ledger.digest().to_bytes()
+    }
+
+    /// All rows in key order, as a snapshot holds them.
+    pub fn rows(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
+        self.tables.rows()
+    }
+
+    /// A copy of the rows only, which shares them with the state. A snapshot can be written from it
+    /// while further entries are applied.
+    #[must_use]
+    pub fn frozen(&self) -> Frozen {
+        Frozen {
+            tables: self.tables.clone(),
+        }
+    }
+}
+
+/// The rows after one entry, without the lookup indexes.
+#[derive(Clone)]
+pub struct Frozen {
+    tables: StateTables,
+}
+
+impl Frozen {
+    /// All rows in key order.
+    pub fn rows(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
+        self.tables.rows()
+    }
+}
+
+/// A handle to the shared state, which all threads read through a lock. A reader holds the guard
+/// only for a short lookup, never across an `await`.
+#[derive(Clone)]
+pub struct View(Arc<RwLock<State>>);
+
+impl View {
+    /// Locks the state for reading.
+    ///
+    /// # Panics
+    /// If a thread has panicked while it applied an entry. The state that it left must not be read.
+    pub fn read(&self) -> RwLockReadGuard<'_, State> {
+        self.0
+            .read()
+            .expect("no thread panicked while it applied an entry")
+    }
+}
+
+/// The only way to change a shared state. Each state has one writer: the state machine of Raft.
+pub struct StateWriter(View);
+
+impl StateWriter {
+    /// Shares a state.
+    #[must_use]
+    pub fn new(state: State) -> Self {
+        Self(View(Arc::new(RwLock::new(state))))
+    }
+
+    /// A handle for readers.
+    #[must_use]
+    pub fn view(&self) -> &View {
+        &self.0
+    }
+
+    /// Locks the state for writing. The state machine does this once per batch of entries.
+    ///
+    /// # Panics
+    /// If a thread has panicked while it applied an entry.
+    pub fn write(&self) -> RwLockWriteGuard<'_, State> {
+        self.0
+            .0
+            .write()
+            .expect("no thread panicked while it applied an entry")
+    }
+}

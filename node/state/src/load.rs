@@ -1,0 +1,156 @@
+//! Builds a state from its rows, when the store is opened and when a snapshot is installed. This
+//! rebuilds the indexes and checks the rows.
+
+use super::activity::Activity;
+use super::apply::Replaced;
+use super::index::{FoundSessions, Indexes};
+use super::ledger::{Digest, Ledger};
+use super::rows::{AuditChain, StateTables};
+use super::{Frozen, State, Unformed};
+use curfew_core::codec::DecodeError;
+use curfew_core::domain::LogIndex;
+
+/// Why rows do not form a state. Each variant means that the rows are damaged, or that a newer
+/// release wrote them.
+#[derive(Debug, thiserror::Error)]
+pub enum LoadError {
+    /// A row without a key.
+    #[error("a row has an empty key")]
+    EmptyKey,
+    /// A kind of row that this release does not know.
+    #[error("a row has the unknown tag {0}; a newer release may have written it")]
+    UnknownTag(u8),
+    /// The value of the row cannot be decoded.
+    #[error("a row of kind {tag} cannot be read: {source}")]
+    Unreadable {
+        /// The kind.
+        tag: u8,
+        /// What is wrong with it.
+        source: DecodeError,
+    },
+    /// The value can be decoded, but it is not encoded as this release would encode it.
+    #[error("a row of kind {0} is not in canonical form")]
+    NotCanonical(u8),
+    /// The key of the row does not match its value.
+    #[error("a row of kind {0} has the wrong key")]
+    WrongKey(u8),
+    /// The same key came twice.
+    #[error("a row of kind {0} occurs twice")]
+    Twice(u8),
+    /// The rows contradict each other.
+    #[error("the rows contradict each other: {0}")]
+    Contradiction(&'static str),
+}
+
+/// Builds a state from rows, which may come in any order.
+#[derive(Default)]
+pub struct Loader {
+    tables: StateTables,
+    digest: Digest,
+    sessions: FoundSessions,
+    earlier: StateTables,
+}
+
+impl Loader {
+    /// Creates a loader without rows.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Creates a loader whose state shares equal rows with an earlier state. So a node that installs
+    /// a snapshot does not need the memory of two states.
+    #[must_use]
+    pub fn sharing(earlier: Frozen) -> Self {
+        Self {
+            earlier: earlier.tables,
+            ..Self::default()
+        }
+    }
+
+    /// Adds one row.
+    ///
+    /// # Errors
+    /// See [`LoadError`].
+    pub fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
+        self.tables
+            .load(key, value, &mut self.digest, &mut self.sessions)?;
+        self.tables.share(key, &self.earlier);
+        Ok(())
+    }
+
+    /// Builds the state after all rows were added. `last_applied` is the index of its last entry.
+    ///
+    /// # Errors
+    /// When the rows contradict each other, or when a row is newer than `last_applied`.
+    pub fn finish(self, last_applied: LogIndex) -> Result<State, LoadError> {
+        let Self {
+            tables,
+            digest,
+            sessions,
+            earlier: _,
+        } = self;
+        let newest = [
+            tables.sessions.last_key(),
+            tables.revocations.values().next_back().map(|it| it.index),
+            tables.cutoffs.values().next_back().map(|it| it.index),
+            tables.outcomes.values().next_back().map(|it| it.index),
+            tables.keyed.values().next_back().map(|it| it.index),
+            tables.api_keys.values().next_back().map(|it| it.index),
+            tables.accepting.values().next_back().map(|it| it.index),
+            tables.invitations.values().next_back().map(|it| it.index),
+            tables.receipts.values().next_back().map(|it| it.index),
+            tables
+                .stolen_ended
+                .only()
+                .map(|it| it.clean_from.unwrap_or(it.index)),
+        ];
+        if newest
+            .into_iter()
+            .flatten()
+            .any(|index| index > last_applied)
+        {
+            return Err(LoadError::Contradiction(
+                "a row is newer than the last applied entry",
+            ));
+        }
+        if !has_whole_audit_log(&tables) {
+            return Err(LoadError::Contradiction("the audit log lacks an entry"));
+        }
+        let indexes = Indexes::rebuilt(&tables, sessions)?;
+        Ok(State {
+            activity: Activity::since(tables.time.only().map(|time| time.last_at)),
+            tables,
+            indexes,
+            ledger: Ledger::starting_with(digest),
+            last_applied,
+            unformed: Unformed::default(),
+            replaced: Replaced::after(last_applied),
+        })
+    }
+}
+
+/// Whether the audit log has every entry between the two ends of its chain.
+fn has_whole_audit_log(tables: &StateTables) -> bool {
+    let AuditChain {
+        last,
+        last_hash,
+        deleted,
+        ..
+    } = tables
+        .audit_chain
+        .only()
+        .map_or_else(AuditChain::default, |chain| **chain);
+    let ends = (tables.audit.first(), tables.audit.values().next_back());
+    let (Some(first), Some(newest)) = ends else {
+        return last == deleted;
+    };
+    let count = tables.audit.len() as u64;
+    (first.index, newest.index, newest.hash, count)
+        == (
+            deleted.saturating_add(1),
+            last,
+            last_hash,
+            last.saturating_sub(deleted),
+        )
+}

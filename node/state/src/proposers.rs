@@ -1,0 +1,90 @@
+//! Decides each write at most once, however many of its attempts reach the log (G7).
+//!
+//! Each process numbers its writes, and one row says which of its numbers are closed. The row has no
+//! outcomes: the process applies the log itself, and so sees the outcome of the first attempt.
+
+use super::State;
+use super::table::Record;
+use curfew_core::command::Ticket;
+use curfew_core::domain::LogIndex;
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+
+/// The most processes that are remembered. A further one replaces the one that was silent for the longest
+/// time. The attempts of that one are refused for their age, unless so many nodes start within 30 s.
+pub(crate) const PROPOSERS_MAX: usize = 1_024;
+/// The most gaps among the closed numbers of a process. A further one closes the oldest, and the process
+/// gives those writes new numbers.
+pub(crate) const GAPS_MAX: usize = 64;
+
+// Key space 35: the processes that propose writes. Key: the id of the process.
+
+/// Which writes of a process can still be decided.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct ProposerWindow {
+    id: u64,
+    /// The last entry that decided one of its writes.
+    last_index: LogIndex,
+    /// All numbers from this one on are open.
+    next: u64,
+    /// The open numbers below `next`, in order.
+    gaps: Vec<Range<u64>>,
+}
+
+impl Record for ProposerWindow {
+    const TAG: u8 = 35;
+    type Key = u64;
+
+    fn key(&self) -> u64 {
+        self.id
+    }
+}
+
+impl ProposerWindow {
+    /// Closes the number of the ticket, and those that no caller waits for. Returns whether it was open.
+    fn close(&mut self, ticket: Ticket) -> bool {
+        let (number, after) = (ticket.number, ticket.number.saturating_add(1));
+        if number >= self.next {
+            self.gaps
+                .extend((number > self.next).then_some(self.next..number));
+            self.next = after;
+        } else if let Some(at) = self.gaps.iter().position(|gap| gap.contains(&number)) {
+            let end = std::mem::replace(&mut self.gaps[at].end, number);
+            self.gaps.insert(at + 1, after..end);
+        } else {
+            return false;
+        }
+        self.gaps.retain_mut(|gap| {
+            gap.start = gap.start.max(ticket.oldest_open);
+            gap.start < gap.end
+        });
+        self.gaps.drain(..self.gaps.len().saturating_sub(GAPS_MAX));
+        true
+    }
+}
+
+impl State {
+    /// Whether the entry at `index` may decide the write with this ticket. No later entry may.
+    pub(crate) fn use_ticket(&mut self, index: LogIndex, ticket: Ticket) -> bool {
+        let proposers = &mut self.tables.proposers;
+        let known = proposers.get(ticket.proposer);
+        let mut window = ProposerWindow {
+            id: ticket.proposer,
+            last_index: index,
+            ..known.map_or_else(ProposerWindow::default, |it| ProposerWindow::clone(it))
+        };
+        if !window.close(ticket) {
+            return false;
+        }
+        proposers.put(window, &mut self.ledger);
+        if proposers.len() > PROPOSERS_MAX
+            && let Some(silent) = proposers
+                .values()
+                .min_by_key(|it| it.last_index)
+                .map(|it| it.id)
+        {
+            proposers.remove(silent, &mut self.ledger);
+        }
+        true
+    }
+}

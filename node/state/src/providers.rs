@@ -1,0 +1,234 @@
+//! The rows of login providers, with their indexes and queries.
+
+use super::State;
+use super::bounds::PROVIDER_LOGOUT_LIFE_MS;
+use super::rows::StateTables;
+use super::table::Record;
+use curfew_core::domain::{
+    Attempts, Link, LogIndex, Moment, Provider, ProviderLogout, Revoked, Subject,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+// Key space 30: providers. Key: the index of the entry that added one. Rewritten by each logout.
+
+/// A provider that an operator has added.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct AddedProvider {
+    /// The log index of the entry that added it.
+    pub index: LogIndex,
+    /// When it was added.
+    pub created_at: Moment,
+    /// Its settings.
+    pub provider: Arc<Provider>,
+    /// How its tokens fared.
+    pub attempts: Attempts,
+}
+
+impl Record for AddedProvider {
+    const TAG: u8 = 30;
+    type Key = LogIndex;
+
+    fn key(&self) -> LogIndex {
+        self.index
+    }
+}
+
+// Key space 31: links. Key: the start index of the session. Removed when the session ends.
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct LinkedSession {
+    pub(crate) rev: LogIndex,
+    pub(crate) link: Link,
+}
+
+impl Record for LinkedSession {
+    const TAG: u8 = 31;
+    type Key = LogIndex;
+
+    fn key(&self) -> LogIndex {
+        self.rev
+    }
+}
+
+// Key space 32: logouts at providers. Key: the index of the entry. Removed in order, after an hour.
+
+/// A logout that also counts for logins which reach the cluster after it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct KeptLogout {
+    pub(crate) index: LogIndex,
+    pub(crate) at: Moment,
+    /// What the records of the sessions have in place of an API key.
+    pub(crate) by: String,
+    pub(crate) logout: ProviderLogout,
+    /// While sessions are left to end: the start index from which unlinked ones are to be visited.
+    pub(crate) next: Option<LogIndex>,
+}
+
+impl KeptLogout {
+    pub(crate) fn revoked(&self) -> Revoked {
+        Revoked {
+            by: self.by.clone(),
+            reason: Some(self.logout.reason.clone()),
+        }
+    }
+
+    fn places(&self) -> impl Iterator<Item = Place> {
+        let subjects = self.logout.subjects.iter();
+        subjects.map(|subject| (*subject, self.logout.issued_at, self.index))
+    }
+}
+
+impl Record for KeptLogout {
+    const TAG: u8 = 32;
+    type Key = LogIndex;
+
+    fn key(&self) -> LogIndex {
+        self.index
+    }
+}
+
+/// A subject, a time of the provider, and the key of a row.
+type Place = (Subject, Moment, LogIndex);
+
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct ProviderIndex {
+    by_name: BTreeMap<String, LogIndex>,
+    by_application: BTreeMap<String, Arc<[Arc<Provider>]>>,
+    links: BTreeSet<Place>,
+    links_by_client: BTreeMap<Subject, u64>,
+    logouts: BTreeSet<Place>,
+    /// The logouts that have sessions left to end.
+    pub(crate) unfinished: BTreeSet<LogIndex>,
+}
+
+impl ProviderIndex {
+    pub(crate) fn rebuilt(tables: &StateTables) -> Self {
+        let mut index = Self::default();
+        index.set_providers(tables);
+        tables.links.range(..).for_each(|it| index.add_link(&it));
+        tables.logouts.values().for_each(|it| index.put_logout(it));
+        index
+    }
+
+    pub(crate) fn set_providers(&mut self, tables: &StateTables) {
+        let mut lists = BTreeMap::<String, Vec<_>>::new();
+        self.by_name.clear();
+        for added in tables.providers.values() {
+            let provider = &added.provider;
+            self.by_name.insert(provider.name.clone(), added.index);
+            let list = lists.entry(provider.application.clone()).or_default();
+            list.push(provider.clone());
+        }
+        let lists = lists.into_iter();
+        self.by_application = lists.map(|(name, list)| (name, list.into())).collect();
+    }
+
+    pub(crate) fn add_link(&mut self, LinkedSession { rev, link }: &LinkedSession) {
+        let places = link.subjects().map(|it| (it, link.issued_at, *rev));
+        self.links.extend(places);
+        *self.links_by_client.entry(link.client).or_default() += 1;
+    }
+
+    pub(crate) fn remove_link(&mut self, LinkedSession { rev, link }: &LinkedSession) {
+        for subject in link.subjects() {
+            self.links.remove(&(subject, link.issued_at, *rev));
+        }
+        let count = self.links_by_client.get_mut(&link.client);
+        let count = count.expect("each link is counted");
+        *count -= 1;
+        if *count == 0 {
+            self.links_by_client.remove(&link.client);
+        }
+    }
+
+    pub(crate) fn put_logout(&mut self, kept: &KeptLogout) {
+        self.logouts.extend(kept.places());
+        match kept.next {
+            Some(_) => self.unfinished.insert(kept.index),
+            None => self.unfinished.remove(&kept.index),
+        };
+    }
+
+    pub(crate) fn remove_logout(&mut self, kept: &KeptLogout) {
+        for place in kept.places() {
+            self.logouts.remove(&place);
+        }
+    }
+
+    /// The start indexes of the sessions whose link a logout covers.
+    pub(crate) fn linked(&self, logout: &ProviderLogout) -> impl Iterator<Item = LogIndex> {
+        logout.subjects.iter().flat_map(|subject| {
+            let covered = (*subject, Moment(0), 0)..=(*subject, logout.issued_at, LogIndex::MAX);
+            self.links.range(covered).map(|(.., rev)| *rev)
+        })
+    }
+
+    /// The first logout of a subject that is not before this time of the provider.
+    fn logout_from(&self, subject: Subject, from: Moment) -> Option<LogIndex> {
+        let later = (subject, from, 0)..=(subject, Moment(u64::MAX), LogIndex::MAX);
+        self.logouts.range(later).next().map(|(.., index)| *index)
+    }
+}
+
+impl State {
+    /// The provider with this name.
+    #[must_use]
+    pub fn provider(&self, name: &str) -> Option<&Arc<AddedProvider>> {
+        let index = self.indexes.providers.by_name.get(name)?;
+        self.tables.providers.get(*index)
+    }
+
+    /// All providers, oldest first.
+    pub fn providers(&self) -> impl Iterator<Item = &Arc<AddedProvider>> {
+        self.tables.providers.values()
+    }
+
+    /// The providers of an application, oldest first; `None` if it has none.
+    #[must_use]
+    pub fn providers_of(&self, application: &str) -> Option<&Arc<[Arc<Provider>]>> {
+        self.indexes.providers.by_application.get(application)
+    }
+
+    /// How many sessions have a link to a provider.
+    #[must_use]
+    pub fn linked_sessions(&self, provider: &Provider) -> u64 {
+        let counts = &self.indexes.providers.links_by_client;
+        counts.get(&provider.client()).copied().unwrap_or(0)
+    }
+
+    /// The link of the session that started at `rev`.
+    #[must_use]
+    pub fn link(&self, rev: LogIndex) -> Option<Link> {
+        self.tables.links.get(rev).map(|it| it.link)
+    }
+
+    /// Whether the cluster has this logout already, or a later one of the same subjects.
+    #[must_use]
+    pub fn has_logout(&self, logout: &ProviderLogout) -> bool {
+        let index = &self.indexes.providers;
+        let mut subjects = logout.subjects.iter();
+        subjects.all(|subject| index.logout_from(*subject, logout.issued_at).is_some())
+    }
+
+    /// Whether a logout at a provider has sessions left to end.
+    #[must_use]
+    pub fn has_unfinished_logouts(&self) -> bool {
+        !self.indexes.providers.unfinished.is_empty()
+    }
+
+    /// The logout that has ended this login at the provider.
+    pub(crate) fn logout_of(&self, link: &Link) -> Option<&Arc<KeptLogout>> {
+        let (index, mut subjects) = (&self.indexes.providers, link.subjects().into_iter());
+        let found = subjects.find_map(|subject| index.logout_from(subject, link.issued_at))?;
+        self.tables.logouts.get(found)
+    }
+
+    /// The oldest logout, if no login that it covers can still come. An import or a walk may find one.
+    pub(crate) fn old_logout(&self, now: Moment) -> Option<LogIndex> {
+        let oldest = self.tables.logouts.first()?;
+        let is_old = now.ms_since(oldest.at) > PROVIDER_LOGOUT_LIFE_MS || oldest.at > now;
+        (is_old && oldest.next.is_none() && !self.needs_exclusions()).then_some(oldest.index)
+    }
+}

@@ -1,0 +1,206 @@
+//! Queries about sessions under keys of an application, and about the data beside sessions.
+
+use crate::State;
+use crate::rows::SessionData;
+use curfew_core::codec::APPLICATIONS_LEVEL;
+use curfew_core::command::{PutCondition, StoreSession, StoredVersion};
+use curfew_core::domain::{
+    LogIndex, Moment, Session, SessionStatus, SessionWriter, StoredLifetime, TokenHash,
+};
+use std::sync::Arc;
+
+/// How many sessions one search visits at most, because writers wait meanwhile.
+const VISITED_MAX: usize = 2_000;
+/// A page ends when its values have this many bytes.
+const PAGE_MAX_BYTES: usize = 4 << 20;
+
+impl State {
+    /// The data beside the session that started at `rev`.
+    #[must_use]
+    pub fn data(&self, rev: LogIndex) -> Option<SessionData> {
+        self.tables.data.get(rev)
+    }
+
+    /// The session under a key of an application, if it is active at `now`.
+    #[must_use]
+    pub fn active_by_token(&self, token: &TokenHash, now: Moment) -> Option<Arc<Session>> {
+        self.session_by_token(token)
+            .filter(|session| self.session_status(session, now) == SessionStatus::Active)
+    }
+
+    /// The version of the session under a key; `None` if none is active at `now`.
+    #[must_use]
+    fn stored_version(&self, token: &TokenHash, now: Moment) -> Option<StoredVersion> {
+        let session = self.active_by_token(token, now)?;
+        let data = self.data(session.rev).map_or(0, |data| data.version);
+        Some(StoredVersion::new(&session, data))
+    }
+
+    /// Whether these keys have these versions at `now`.
+    #[must_use]
+    pub fn has_versions(&self, read: &[(TokenHash, Option<StoredVersion>)], now: Moment) -> bool {
+        read.iter()
+            .all(|(token, version)| self.stored_version(token, now) == *version)
+    }
+
+    /// The sessions under a key that have the users of this application, newest first. A login that
+    /// has ended in another application says nothing about these users.
+    pub(crate) fn sessions_under(
+        &self,
+        token: &TokenHash,
+        client_id: &str,
+    ) -> impl Iterator<Item = Arc<Session>> {
+        self.sessions_by_token(token)
+            .filter(move |session| self.share_users(&session.client_id, client_id))
+    }
+
+    /// Whether the state knows a session under a key, active or ended, that has the users of this
+    /// application.
+    #[must_use]
+    pub fn has_had_session(&self, token: &TokenHash, client_id: &str) -> bool {
+        self.sessions_under(token, client_id).next().is_some()
+    }
+
+    /// The newest session with a user under a key, active or ended.
+    #[must_use]
+    pub fn last_login(&self, token: &TokenHash, client_id: &str) -> Option<Arc<Session>> {
+        self.sessions_under(token, client_id)
+            .find(|it| it.user_id.is_some())
+    }
+
+    /// The lifetime that a stored session gets.
+    #[must_use]
+    pub fn stored_lifetime(&self, asked_ms: Option<u64>, has_user: bool) -> StoredLifetime {
+        if self.has_level(APPLICATIONS_LEVEL) {
+            StoredLifetime::new(self.policy(), asked_ms, has_user)
+        } else {
+            StoredLifetime::with_whole_margin(self.policy(), asked_ms, has_user)
+        }
+    }
+
+    /// The ended session that makes a write late: it has the same user, and the writer has not read the
+    /// key since. `present` is the active session under the key.
+    #[must_use]
+    pub fn ended_before(
+        &self,
+        present: Option<&Session>,
+        put: &StoreSession,
+    ) -> Option<Arc<Session>> {
+        // Most keys have had only one session, and then no record needs to be decoded.
+        let mut revs = self.indexes.by_token.candidates(&put.token.0);
+        let has_no_tombstone = revs.all(|rev| self.indexes.live.contains(rev));
+        if has_no_tombstone || matches!(put.condition, PutCondition::Moved(())) {
+            return None;
+        }
+        let is_update = present.is_some_and(|present| present.user_id == put.user_id);
+        // A client that has connected again has read nothing. Its update brings no login back.
+        let has_reconnected = put.read == 0 && self.has_level(APPLICATIONS_LEVEL);
+        let mut ended = self
+            .sessions_under(&put.token, &put.client_id)
+            .filter(|session| session.ended.is_some() && session.user_id == put.user_id)
+            // Caches delete and store again, so a deleted key is closed only to its own framework.
+            .filter(|it| !was_deleted(it) || it.own_key.is_some_and(|it| it.writer == put.writer));
+        ended.find(|login| match put.writer {
+            _ if put.facts.has_new_key_at_login && !was_deleted(login) => !is_update,
+            SessionWriter::ReadsOnItsConnection(()) if has_reconnected => {
+                !is_update && !was_deleted(login)
+            }
+            SessionWriter::ReadsOnItsConnection(()) => put.read <= login.rev,
+            _ if is_update => false,
+            SessionWriter::NewKeyAtLogin(()) => true,
+            SessionWriter::NewKeyIfEmpty(()) if present.is_none() => true,
+            SessionWriter::NewKeyIfEmpty(()) | SessionWriter::Unknown(()) => {
+                !was_deleted(login) && !login.own_key.is_some_and(|key| key.was_read)
+            }
+        })
+    }
+
+    /// Whether a read of this key must be recorded before it is answered. It then decides whether a
+    /// later write under the key is late.
+    #[must_use]
+    pub fn must_note_read(&self, token: &TokenHash, client_id: &str, now: Moment) -> bool {
+        let mut is_empty = true;
+        self.sessions_under(token, client_id).any(|session| {
+            if self.session_status(&session, now) == SessionStatus::Active {
+                is_empty = false;
+                return false;
+            }
+            needs_note(&session, is_empty)
+        })
+    }
+
+    /// Whether a login of this user has ended under a key that is empty at `now`. A change of it is
+    /// late.
+    #[must_use]
+    pub fn login_has_ended(
+        &self,
+        token: &TokenHash,
+        client_id: &str,
+        user_id: Option<&str>,
+        now: Moment,
+    ) -> bool {
+        self.active_by_token(token, now).is_none()
+            && self
+                .sessions_under(token, client_id)
+                .filter(|session| session.user_id.is_some() || session.ended.is_some())
+                .filter(|session| !was_deleted(session))
+                .any(|session| session.user_id.as_deref() == user_id)
+    }
+
+    /// The sessions under keys of an application that `is_wanted` accepts, oldest first: those with a
+    /// start index from `from` on, at most `most`. Also returns the index at which to continue.
+    #[must_use]
+    pub fn stored_page(
+        &self,
+        is_wanted: impl Fn(&Session) -> bool,
+        now: Moment,
+        from: LogIndex,
+        most: usize,
+    ) -> (Vec<(Arc<Session>, SessionData)>, Option<LogIndex>) {
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        for (visited, rev) in self.tables.data.keys_from(from).enumerate() {
+            if found.len() == most || visited == VISITED_MAX || bytes >= PAGE_MAX_BYTES {
+                return (found, Some(rev));
+            }
+            let session = self.session_by_rev(rev).filter(|session| {
+                is_wanted(session) && self.session_status(session, now) == SessionStatus::Active
+            });
+            let stored = session.and_then(|session| Some((session, self.data(rev)?)));
+            if let Some((session, data)) = stored.filter(|(_, data)| data.name.is_some()) {
+                bytes += data.data.0.len();
+                found.push((session, data));
+            }
+        }
+        (found, None)
+    }
+
+    /// How many bytes the data beside all sessions has.
+    #[must_use]
+    pub fn data_bytes(&self) -> u64 {
+        self.indexes.data_bytes
+    }
+
+    /// How many sessions visitors have who have not logged in.
+    #[must_use]
+    pub fn visitors(&self) -> u64 {
+        self.indexes.visitors.len() as u64
+    }
+}
+
+/// Whether an ended session must learn that its key was read. `is_empty`: the key has no session.
+pub(crate) fn needs_note(session: &Session, is_empty: bool) -> bool {
+    let writer = session
+        .own_key
+        .map_or(SessionWriter::Unknown(()), |key| key.writer);
+    let counts = match writer {
+        SessionWriter::ReadsOnItsConnection(()) | SessionWriter::NewKeyAtLogin(()) => false,
+        SessionWriter::NewKeyIfEmpty(()) => !is_empty,
+        SessionWriter::Unknown(()) => true,
+    };
+    counts && !was_deleted(session) && !session.own_key.is_some_and(|key| key.was_read)
+}
+
+/// Whether the application has deleted the session while it had no user.
+pub(crate) fn was_deleted(session: &Session) -> bool {
+    session.own_key.is_some_and(|key| key.notes.was_deleted)
+}

@@ -1,0 +1,10 @@
+//! What readers ask of the state.
+
+mod applications;
+pub(crate) mod encrypted;
+pub(crate) mod exclusions;
+mod export;
+pub(crate) mod keys_read;
+mod read;
+pub(crate) mod search;
+pub(crate) mod stores;

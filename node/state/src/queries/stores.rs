@@ -1,0 +1,140 @@
+//! Queries about the stores of applications: their fields, and how many sessions they have.
+
+use crate::State;
+use crate::rows::{ApplicationStore, Walk};
+use curfew_core::domain::{LogIndex, Moment, Session, SessionStatus};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// How many sessions one count visits for each cause of an ending that no record has yet.
+const PENDING_VISITED_MAX: usize = 1_000;
+
+/// Counts stored sessions that have no ending in their record.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct StoredCounts {
+    /// All of them.
+    pub sessions: u64,
+    /// Those with a user.
+    pub with_user: u64,
+    /// Those whose value could not be read.
+    pub unreadable: u64,
+    /// Those with a user whose lifetime the policy has cut.
+    pub cut_logins: u64,
+    /// The same without a user.
+    pub cut_visitors: u64,
+}
+
+impl StoredCounts {
+    fn combine(self, other: Self, combine: fn(u64, u64) -> u64) -> Self {
+        Self {
+            sessions: combine(self.sessions, other.sessions),
+            with_user: combine(self.with_user, other.with_user),
+            unreadable: combine(self.unreadable, other.unreadable),
+            cut_logins: combine(self.cut_logins, other.cut_logins),
+            cut_visitors: combine(self.cut_visitors, other.cut_visitors),
+        }
+    }
+}
+
+/// The counts by application and database.
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct StoredIndex(BTreeMap<String, BTreeMap<u16, StoredCounts>>);
+
+impl StoredIndex {
+    pub(crate) fn add(&mut self, session: &Session) {
+        self.count(session, u64::strict_add);
+    }
+
+    pub(crate) fn remove(&mut self, session: &Session) {
+        self.count(session, u64::strict_sub);
+    }
+
+    fn count(&mut self, session: &Session, combine: fn(u64, u64) -> u64) {
+        let Some(key) = session.own_key.filter(|_| session.ended.is_none()) else {
+            return;
+        };
+        let (notes, has_user) = (key.notes, session.user_id.is_some());
+        let one = StoredCounts {
+            sessions: 1,
+            with_user: has_user.into(),
+            unreadable: notes.is_unreadable.into(),
+            cut_logins: (notes.is_cut && has_user).into(),
+            cut_visitors: (notes.is_cut && !has_user).into(),
+        };
+        let databases = self.0.entry(session.client_id.clone()).or_default();
+        let counts = databases.entry(notes.database).or_default();
+        *counts = counts.combine(one, combine);
+        if counts.sessions == 0 {
+            databases.remove(&notes.database);
+        }
+        if databases.is_empty() {
+            self.0.remove(&session.client_id);
+        }
+    }
+}
+
+impl State {
+    /// The fields and the import of an application, if it has ever had one of them.
+    #[must_use]
+    pub fn store_of(&self, application: &str) -> Option<&Arc<ApplicationStore>> {
+        let index = self.indexes.stores.get(application)?;
+        self.tables.stores.get(*index)
+    }
+
+    /// The version of an application's fields; 0 if it has none.
+    #[must_use]
+    pub fn fields_version(&self, application: &str) -> LogIndex {
+        self.store_of(application).map_or(0, |it| it.fields_version)
+    }
+
+    /// The walk, while the leader reads the stored sessions again.
+    #[must_use]
+    pub fn walk(&self) -> Option<Walk> {
+        self.tables.walk.only().map(|it| **it)
+    }
+
+    /// The walk, if it has yet to read the session with this start index.
+    #[must_use]
+    pub fn walk_before(&self, rev: LogIndex) -> Option<Walk> {
+        self.walk().filter(|it| (it.next..it.index).contains(&rev))
+    }
+
+    /// The counts of stored sessions, by application and by the number of the database.
+    #[must_use]
+    pub fn stored_counts(&self) -> &BTreeMap<String, BTreeMap<u16, StoredCounts>> {
+        &self.indexes.stored.0
+    }
+
+    /// The counts of one application.
+    #[must_use]
+    pub fn stored_in(&self, application: &str) -> StoredCounts {
+        let databases = self.stored_counts().get(application).into_iter().flatten();
+        databases.fold(StoredCounts::default(), |sum, (_, it)| {
+            sum.combine(*it, u64::strict_add)
+        })
+    }
+
+    /// How many stored sessions are active in the applications that `is_wanted` accepts. Takes
+    /// constant time. So for a moment after more than a thousand have ended together, it is too high.
+    #[must_use]
+    pub fn count_stored(&self, is_wanted: impl Fn(&str) -> bool, now: Moment) -> u64 {
+        let wanted = self.stored_counts().iter().filter(|(it, _)| is_wanted(it));
+        let databases = wanted.flat_map(|(_, databases)| databases.values());
+        let unended: u64 = databases.map(|counts| counts.sessions).sum();
+        let expired = self.due(now, PENDING_VISITED_MAX);
+        let revoked = (self.tables.cutoffs.values())
+            .flat_map(|cutoff| self.indexes.waiting_under(cutoff, PENDING_VISITED_MAX));
+        let stolen = (self.pending_theft().into_iter())
+            .flat_map(|(from, theft)| self.indexes.live.range(from, theft.index));
+        let pending: BTreeSet<LogIndex> = (expired.into_iter().map(|(rev, _)| rev))
+            .chain(revoked.take(PENDING_VISITED_MAX))
+            .chain(stolen.take(PENDING_VISITED_MAX))
+            .collect();
+        let ended = pending
+            .into_iter()
+            .filter_map(|rev| self.session_by_rev(rev))
+            .filter(|it| it.own_key.is_some() && is_wanted(&it.client_id))
+            .filter(|it| self.session_status(it, now) != SessionStatus::Active);
+        unended.strict_sub(ended.count() as u64)
+    }
+}

@@ -1,0 +1,93 @@
+//! The receipts of confirmed revocations. The newest ones stay. Calls on `admin` and on `api` have
+//! separate shares, so the logouts of applications never push out the receipt of an operator.
+
+use super::State;
+use super::bounds::{RECEIPT_MAX_BYTES, RECEIPTS_PER_LISTENER_MAX};
+use super::table::Record;
+use curfew_core::codec;
+use curfew_core::command::{Outcome, Refusal};
+use curfew_core::domain::{Ending, LogIndex, Position, Receipt, Session};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// How many receipts after an ending are compared with it. Its own receipt is the first, unless the
+/// revocation had several entries.
+const COMPARED_MAX: usize = 256;
+
+// Key space 24: receipts. Key: the index of the revocation. Written once, removed when newer
+// receipts of the same listener need the room.
+
+impl Record for Receipt {
+    const TAG: u8 = 24;
+    type Key = LogIndex;
+
+    fn key(&self) -> LogIndex {
+        self.index
+    }
+}
+
+/// The keys of the receipts, by listener.
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct ReceiptShares {
+    admin: BTreeSet<LogIndex>,
+    api: BTreeSet<LogIndex>,
+}
+
+impl ReceiptShares {
+    /// Adds a receipt, and returns its share.
+    pub(crate) fn add(&mut self, receipt: &Receipt) -> &mut BTreeSet<LogIndex> {
+        let share = if receipt.is_of_admin {
+            &mut self.admin
+        } else {
+            &mut self.api
+        };
+        share.insert(receipt.index);
+        share
+    }
+}
+
+impl State {
+    pub(crate) fn keep_receipt(&mut self, receipt: Receipt) -> Outcome {
+        if receipt.index >= self.last_applied {
+            return Outcome::Refused(Refusal::AboveCap(self.last_applied - 1));
+        }
+        if codec::encode(&receipt).len() > RECEIPT_MAX_BYTES {
+            return Outcome::Refused(Refusal::AboveCap(RECEIPT_MAX_BYTES as u64));
+        }
+        if self.tables.receipts.get(receipt.index).is_some() {
+            return Outcome::Done(());
+        }
+        let share = self.indexes.receipts.add(&receipt);
+        self.tables.receipts.put(receipt, &mut self.ledger);
+        if share.len() > RECEIPTS_PER_LISTENER_MAX
+            && let Some(oldest) = share.pop_first()
+        {
+            self.tables.receipts.remove(oldest, &mut self.ledger);
+        }
+        Outcome::Done(())
+    }
+
+    /// The receipt of the revocation at this position.
+    #[must_use]
+    pub fn receipt(&self, position: Position) -> Option<&Arc<Receipt>> {
+        self.receipt_at(position.index)
+            .filter(|receipt| receipt.cluster == position.cluster)
+    }
+
+    /// The receipt of the revocation with this log index.
+    #[must_use]
+    pub fn receipt_at(&self, index: LogIndex) -> Option<&Arc<Receipt>> {
+        self.tables.receipts.get(index)
+    }
+
+    /// The receipt of the revocation that has caused the ending of a session.
+    #[must_use]
+    pub fn receipt_of(&self, session: &Session, ending: &Ending) -> Option<&Arc<Receipt>> {
+        let mut later = self
+            .tables
+            .receipts
+            .range(ending.index..)
+            .take(COMPARED_MAX);
+        later.find(|receipt| receipt.has_ended(session, ending))
+    }
+}

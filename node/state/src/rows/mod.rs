@@ -1,0 +1,184 @@
+//! The kinds of rows. Together they are the replicated state. In [`StateTables`], they are in the order
+//! of their tags, which is the order of their keys.
+
+mod access;
+mod cluster;
+#[allow(
+    unreachable_pub,
+    reason = "the macro declares what crosses the log, which is public"
+)]
+mod outcomes;
+#[allow(
+    unreachable_pub,
+    reason = "the macro declares what crosses the log, which is public"
+)]
+mod sessions;
+mod stores;
+
+pub use access::{AuditChain, Stolen, StolenEnded};
+pub(crate) use access::{AuditShares, RootKey};
+pub use cluster::ClusterFacts;
+pub(crate) use cluster::{BytesBound, ClusterTime, Issuers, RetiredNode};
+pub(crate) use outcomes::{IdempotentWrite, Remembered, StoredOutcome};
+pub use sessions::SessionData;
+pub(crate) use sessions::{Cutoff, Floor, Reach, UserReach};
+pub use stores::{ApplicationStore, Walk};
+pub(crate) use stores::{Exclusion, Import};
+
+use super::accepting::Accepting;
+use super::index::FoundSessions;
+use super::ledger::Digest;
+use super::load::LoadError;
+use super::outbox::OutboxEntry;
+use super::proposers::ProposerWindow;
+use super::providers::{AddedProvider, KeptLogout, LinkedSession};
+use super::table::{PackedTable, Record, Table};
+use curfew_core::domain::{
+    ApiKey, Application, AuditEntry, CaRing, Invitation, JwtTyp, Keyring, PolicyInForce, Receipt,
+    RevocationEntry, Session, Webhook,
+};
+
+/// All tables of the state.
+#[derive(Clone, Default)]
+pub(crate) struct StateTables {
+    pub(crate) cluster: Table<ClusterFacts>,
+    pub(crate) policy: Table<PolicyInForce>,
+    pub(crate) keyring: Table<Keyring>,
+    pub(crate) root_key: Table<RootKey>,
+    pub(crate) sessions: PackedTable<Session>,
+    pub(crate) revocations: Table<RevocationEntry>,
+    pub(crate) cutoffs: Table<Cutoff>,
+    pub(crate) outcomes: Table<Remembered>,
+    pub(crate) retired: Table<RetiredNode>,
+    pub(crate) time: Table<ClusterTime>,
+    pub(crate) floor: Table<Floor>,
+    pub(crate) api_keys: Table<ApiKey>,
+    pub(crate) keyed: Table<IdempotentWrite>,
+    pub(crate) accepting: Table<Accepting>,
+    pub(crate) invitations: Table<Invitation>,
+    pub(crate) issuers: Table<Issuers>,
+    pub(crate) jwt_typ: Table<JwtTyp>,
+    pub(crate) audit: Table<AuditEntry>,
+    pub(crate) audit_chain: Table<AuditChain>,
+    pub(crate) stolen_ended: Table<StolenEnded>,
+    pub(crate) bytes_bound: Table<BytesBound>,
+    pub(crate) audit_shares: Table<AuditShares>,
+    pub(crate) data: PackedTable<SessionData>,
+    pub(crate) receipts: Table<Receipt>,
+    pub(crate) applications: Table<Application>,
+    pub(crate) stores: Table<ApplicationStore>,
+    pub(crate) exclusions: Table<Exclusion>,
+    pub(crate) walk: Table<Walk>,
+    pub(crate) cas: Table<CaRing>,
+    pub(crate) providers: Table<AddedProvider>,
+    pub(crate) links: PackedTable<LinkedSession>,
+    pub(crate) logouts: Table<KeptLogout>,
+    pub(crate) webhooks: Table<Webhook>,
+    pub(crate) outbox: Table<OutboxEntry>,
+    pub(crate) proposers: Table<ProposerWindow>,
+}
+
+impl StateTables {
+    /// All rows in key order.
+    pub(crate) fn rows(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
+        (self.cluster.rows())
+            .chain(self.policy.rows())
+            .chain(self.keyring.rows())
+            .chain(self.root_key.rows())
+            .chain(self.sessions.rows())
+            .chain(self.revocations.rows())
+            .chain(self.cutoffs.rows())
+            .chain(self.outcomes.rows())
+            .chain(self.retired.rows())
+            .chain(self.time.rows())
+            .chain(self.floor.rows())
+            .chain(self.api_keys.rows())
+            .chain(self.keyed.rows())
+            .chain(self.accepting.rows())
+            .chain(self.invitations.rows())
+            .chain(self.issuers.rows())
+            .chain(self.jwt_typ.rows())
+            .chain(self.audit.rows())
+            .chain(self.audit_chain.rows())
+            .chain(self.stolen_ended.rows())
+            .chain(self.bytes_bound.rows())
+            .chain(self.audit_shares.rows())
+            .chain(self.data.rows())
+            .chain(self.receipts.rows())
+            .chain(self.applications.rows())
+            .chain(self.stores.rows())
+            .chain(self.exclusions.rows())
+            .chain(self.walk.rows())
+            .chain(self.cas.rows())
+            .chain(self.providers.rows())
+            .chain(self.links.rows())
+            .chain(self.logouts.rows())
+            .chain(self.webhooks.rows())
+            .chain(self.outbox.rows())
+            .chain(self.proposers.rows())
+    }
+
+    /// Replaces a row by that of an earlier state, if both are equal. Only for the kinds that need much
+    /// memory.
+    pub(crate) fn share(&mut self, key: &[u8], earlier: &Self) {
+        match key.first() {
+            Some(&Session::TAG) => self.sessions.share(key, &earlier.sessions),
+            Some(&SessionData::TAG) => self.data.share(key, &earlier.data),
+            _ => {}
+        }
+    }
+
+    /// Loads one row of a snapshot or of the store. Sessions are also added to `found`.
+    pub(crate) fn load(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        digest: &mut Digest,
+        found: &mut FoundSessions,
+    ) -> Result<(), LoadError> {
+        match *key.first().ok_or(LoadError::EmptyKey)? {
+            ClusterFacts::TAG => self.cluster.load(key, value, digest),
+            PolicyInForce::TAG => self.policy.load(key, value, digest),
+            Keyring::TAG => self.keyring.load(key, value, digest),
+            RootKey::TAG => self.root_key.load(key, value, digest),
+            Session::TAG => self
+                .sessions
+                .load(key, value, digest)
+                .map(|session| found.add(&session, value.len())),
+            RevocationEntry::TAG => self.revocations.load(key, value, digest),
+            Cutoff::TAG => self.cutoffs.load(key, value, digest),
+            Remembered::TAG => self.outcomes.load(key, value, digest),
+            RetiredNode::TAG => self.retired.load(key, value, digest),
+            ClusterTime::TAG => self.time.load(key, value, digest),
+            Floor::TAG => self.floor.load(key, value, digest),
+            ApiKey::TAG => self.api_keys.load(key, value, digest),
+            IdempotentWrite::TAG => self.keyed.load(key, value, digest),
+            Accepting::TAG => self.accepting.load(key, value, digest),
+            Invitation::TAG => self.invitations.load(key, value, digest),
+            Issuers::TAG => self.issuers.load(key, value, digest),
+            JwtTyp::TAG => self.jwt_typ.load(key, value, digest),
+            AuditEntry::TAG => self.audit.load(key, value, digest),
+            AuditChain::TAG => self.audit_chain.load(key, value, digest),
+            StolenEnded::TAG => self.stolen_ended.load(key, value, digest),
+            BytesBound::TAG => self.bytes_bound.load(key, value, digest),
+            AuditShares::TAG => self.audit_shares.load(key, value, digest),
+            SessionData::TAG => self
+                .data
+                .load(key, value, digest)
+                .map(|_| found.add_data(value.len())),
+            Receipt::TAG => self.receipts.load(key, value, digest),
+            Application::TAG => self.applications.load(key, value, digest),
+            ApplicationStore::TAG => self.stores.load(key, value, digest),
+            Exclusion::TAG => self.exclusions.load(key, value, digest),
+            Walk::TAG => self.walk.load(key, value, digest),
+            CaRing::TAG => self.cas.load(key, value, digest),
+            AddedProvider::TAG => self.providers.load(key, value, digest),
+            LinkedSession::TAG => self.links.load(key, value, digest).map(drop),
+            KeptLogout::TAG => self.logouts.load(key, value, digest),
+            Webhook::TAG => self.webhooks.load(key, value, digest),
+            OutboxEntry::TAG => self.outbox.load(key, value, digest),
+            ProposerWindow::TAG => self.proposers.load(key, value, digest),
+            unknown => Err(LoadError::UnknownTag(unknown)),
+        }
+    }
+}

@@ -1,0 +1,386 @@
+//! A table holds all rows of one kind in key order. The [`Record`] implementation of a type defines
+//! the kind.
+
+use super::chunks::Chunks;
+use super::ledger::{Digest, Ledger};
+use super::load::LoadError;
+use curfew_core::codec;
+use curfew_core::domain::LogIndex;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::fmt::Debug;
+use std::ops::RangeBounds;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+/// How many counts of changes a [`PackedTable`] has. Rows share them. Together they need 256 KiB.
+const COUNTS: usize = 65_536;
+
+/// One kind of row.
+pub(crate) trait Record: Serialize + DeserializeOwned {
+    /// The first byte of the keys of this kind. It is never reused for another kind.
+    const TAG: u8;
+    /// The part of the key that orders the rows.
+    type Key: RowKey;
+
+    fn key(&self) -> Self::Key;
+}
+
+/// A key that orders rows. Its bytes must sort in the same order as the key.
+pub(crate) trait RowKey: Ord + Copy + Debug {
+    fn append_to(self, bytes: &mut Vec<u8>);
+
+    /// How many keys there can be from `first` up to, but not including, this key.
+    fn keys_since(self, first: Self) -> usize;
+}
+
+/// A kind that has only one row needs no key.
+impl RowKey for () {
+    fn append_to(self, _: &mut Vec<u8>) {}
+
+    fn keys_since(self, (): Self) -> usize {
+        0
+    }
+}
+
+/// Log indexes and node ids.
+impl RowKey for LogIndex {
+    fn append_to(self, bytes: &mut Vec<u8>) {
+        bytes.extend_from_slice(&self.to_be_bytes());
+    }
+
+    fn keys_since(self, first: Self) -> usize {
+        usize::try_from(self.saturating_sub(first)).unwrap_or(usize::MAX)
+    }
+}
+
+/// All rows of one kind.
+pub(crate) struct Table<R: Record>(Chunks<R::Key, Arc<R>>);
+
+impl<R: Record> Table<R> {
+    pub(crate) fn get(&self, key: R::Key) -> Option<&Arc<R>> {
+        self.0.get(key)
+    }
+
+    pub(crate) fn first(&self) -> Option<&Arc<R>> {
+        self.values().next()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(crate) fn values(&self) -> impl DoubleEndedIterator<Item = &Arc<R>> + Clone {
+        self.0.iter().map(|(_, record)| record)
+    }
+
+    pub(crate) fn range(
+        &self,
+        range: impl RangeBounds<R::Key>,
+    ) -> impl DoubleEndedIterator<Item = &Arc<R>> {
+        self.0.range(range).map(|(_, record)| record)
+    }
+
+    pub(crate) fn put(&mut self, record: impl Into<Arc<R>>, ledger: &mut Ledger) {
+        let record = record.into();
+        let (key, new) = (record.key(), shared_row(&*record, None));
+        let old = self.0.insert(key, record).map(|old| codec::encode(&*old));
+        ledger.write(key_bytes::<R>(key), old.as_deref(), Some(new));
+    }
+
+    pub(crate) fn remove(&mut self, key: R::Key, ledger: &mut Ledger) -> Option<Arc<R>> {
+        let old = self.0.remove(key)?;
+        ledger.write(key_bytes::<R>(key), Some(&codec::encode(&*old)), None);
+        Some(old)
+    }
+
+    pub(crate) fn rows(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
+        self.0
+            .iter()
+            .map(|(key, record)| (key_bytes::<R>(*key), codec::encode(&**record)))
+    }
+
+    /// Loads a row that [`Table::rows`] returned. Refuses a row that would not be encoded to the
+    /// same bytes again.
+    pub(crate) fn load(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        digest: &mut Digest,
+    ) -> Result<(), LoadError> {
+        let record: R = checked(key, value)?;
+        if self.0.insert(record.key(), Arc::new(record)).is_some() {
+            return Err(LoadError::Twice(R::TAG));
+        }
+        digest.add(key, value);
+        Ok(())
+    }
+}
+
+impl<R: Record<Key = ()>> Table<R> {
+    /// The only row of this kind, if it exists.
+    pub(crate) fn only(&self) -> Option<&Arc<R>> {
+        self.get(())
+    }
+}
+
+impl<R: Record> Clone for Table<R> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<R: Record> Default for Table<R> {
+    fn default() -> Self {
+        Self(Chunks::default())
+    }
+}
+
+/// Decodes a row that is loaded. Refuses it if it would not be encoded to the same key and value
+/// again.
+pub(crate) fn checked<R: Record>(key: &[u8], value: &[u8]) -> Result<R, LoadError> {
+    let record: R = codec::decode(value).map_err(|source| LoadError::Unreadable {
+        tag: R::TAG,
+        source,
+    })?;
+    if !is_encoded_as(&record, value) {
+        return Err(LoadError::NotCanonical(R::TAG));
+    }
+    if key_bytes::<R>(record.key()) != key {
+        return Err(LoadError::WrongKey(R::TAG));
+    }
+    Ok(record)
+}
+
+fn is_encoded_as<R: Record>(record: &R, row: &[u8]) -> bool {
+    codec::with_encoded(record, codec::named_level(row), |bytes, _| bytes == row)
+}
+
+fn shared_row<R: Record>(record: &R, likely_level: Option<u32>) -> Arc<[u8]> {
+    codec::with_encoded(record, likely_level, |bytes, _| Arc::from(bytes))
+}
+
+/// The key under which a row is stored.
+pub(crate) fn key_bytes<R: Record>(key: R::Key) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(1 + size_of::<R::Key>());
+    bytes.push(R::TAG);
+    key.append_to(&mut bytes);
+    bytes
+}
+
+/// Checks the rule for keys: they sort as their bytes do, and begin with their tag.
+#[cfg(test)]
+pub(crate) fn assert_order<R: Record>(one: R::Key, other: R::Key) {
+    let (a, b) = (key_bytes::<R>(one), key_bytes::<R>(other));
+    assert_eq!(
+        one.cmp(&other),
+        a.cmp(&b),
+        "{one:?} and {other:?} do not sort as their bytes"
+    );
+    assert!(a.starts_with(&[R::TAG]) && b.starts_with(&[R::TAG]));
+}
+
+/// All rows of a kind with millions of rows. It holds each row as the bytes that are stored, which
+/// take much less memory than the record, and decodes the record at each use.
+pub(crate) struct PackedTable<R: Record> {
+    rows: Chunks<R::Key, Arc<[u8]>>,
+    /// How often a row has changed, for each group of rows. A copy of the table has its own counts.
+    changes: ChangeCounts,
+    /// The format level of the row that was last written. The next one usually has the same.
+    last_level: Option<u32>,
+}
+
+/// The stored row of a session at some time.
+///
+/// Finding a row among millions takes several reads of memory that is not in the cache of the
+/// processor. So a reader that looks again first compares the number of changes.
+pub struct SessionRow {
+    rev: LogIndex,
+    row: Arc<[u8]>,
+    changes: ChangeCounts,
+    /// The number of changes when the row was last found.
+    change: AtomicU32,
+}
+
+impl SessionRow {
+    /// The log index of the session's start.
+    pub(crate) fn rev(&self) -> LogIndex {
+        self.rev
+    }
+}
+
+/// The counts are made in blocks: one by one, they take half of the time of this crate's tests.
+type ChangeCounts = Arc<[[AtomicU32; COUNTS_PER_BLOCK]]>;
+const COUNTS_PER_BLOCK: usize = 256;
+
+fn no_changes() -> ChangeCounts {
+    let block = |_| [const { AtomicU32::new(0) }; COUNTS_PER_BLOCK];
+    (0..COUNTS / COUNTS_PER_BLOCK).map(block).collect()
+}
+
+fn count_of(changes: &ChangeCounts, rev: LogIndex) -> &AtomicU32 {
+    &changes.as_flattened()[rev as usize % COUNTS]
+}
+
+impl<R: Record<Key = LogIndex>> PackedTable<R> {
+    pub(crate) fn get(&self, key: LogIndex) -> Option<R> {
+        self.rows.get(key).map(|row| record(row))
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    /// The keys from one on, without decoding their rows.
+    pub(crate) fn keys_from(&self, from: LogIndex) -> impl Iterator<Item = LogIndex> {
+        self.rows.range(from..).map(|(key, _)| *key)
+    }
+
+    /// Whether the row of this record's key is exactly this record. Encoding it takes less time than
+    /// decoding the row.
+    pub(crate) fn has_record(&self, record: &R) -> bool {
+        let row = self.rows.get(record.key());
+        row.is_some_and(|row| is_encoded_as(record, row))
+    }
+
+    /// The row of this key as it is stored.
+    pub(crate) fn row(&self, rev: LogIndex) -> Option<SessionRow> {
+        let row = self.rows.get(rev)?.clone();
+        let change = count_of(&self.changes, rev).load(Ordering::Relaxed).into();
+        Some(SessionRow {
+            rev,
+            row,
+            changes: self.changes.clone(),
+            change,
+        })
+    }
+
+    /// Whether this table still has the row.
+    pub(crate) fn has(
+        &self,
+        SessionRow {
+            rev,
+            row,
+            changes,
+            change,
+        }: &SessionRow,
+    ) -> bool {
+        let was_found_here = Arc::ptr_eq(changes, &self.changes);
+        let present = count_of(&self.changes, *rev).load(Ordering::Relaxed);
+        if was_found_here && change.load(Ordering::Relaxed) == present {
+            return true;
+        }
+        let is_there = self
+            .rows
+            .get(*rev)
+            .is_some_and(|present| Arc::ptr_eq(present, row));
+        if was_found_here && is_there {
+            change.store(present, Ordering::Relaxed);
+        }
+        is_there
+    }
+
+    /// How many bytes the row of this key has. A missing row has 0.
+    pub(crate) fn bytes_of(&self, key: LogIndex) -> usize {
+        self.rows.get(key).map_or(0, |row| row.len())
+    }
+
+    pub(crate) fn last_key(&self) -> Option<LogIndex> {
+        self.rows.iter().next_back().map(|(key, _)| *key)
+    }
+
+    pub(crate) fn range(
+        &self,
+        range: impl RangeBounds<LogIndex>,
+    ) -> impl DoubleEndedIterator<Item = R> {
+        self.rows.range(range).map(|(_, row)| record(row))
+    }
+
+    /// The rows below a key as they are stored, the highest key first.
+    pub(crate) fn stored_below(
+        &self,
+        key: LogIndex,
+    ) -> impl Iterator<Item = &(LogIndex, Arc<[u8]>)> {
+        self.rows.range(..key).rev()
+    }
+
+    /// Returns how many bytes the row has.
+    pub(crate) fn put(&mut self, record: &R, ledger: &mut Ledger) -> usize {
+        let key = record.key();
+        let new = shared_row(record, self.last_level);
+        self.last_level = codec::named_level(&new);
+        let bytes = new.len();
+        let old = self.rows.insert(key, Arc::clone(&new));
+        if old.is_some() {
+            count_of(&self.changes, key).fetch_add(1, Ordering::Relaxed);
+        }
+        ledger.write(key_bytes::<R>(key), old.as_deref(), Some(new));
+        bytes
+    }
+
+    pub(crate) fn remove(&mut self, key: LogIndex, ledger: &mut Ledger) -> Option<R> {
+        let old = self.rows.remove(key)?;
+        count_of(&self.changes, key).fetch_add(1, Ordering::Relaxed);
+        ledger.write(key_bytes::<R>(key), Some(&old), None);
+        Some(record(&old))
+    }
+
+    pub(crate) fn rows(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
+        self.rows
+            .iter()
+            .map(|(key, row)| (key_bytes::<R>(*key), row.to_vec()))
+    }
+
+    /// Loads a row that [`PackedTable::rows`] returned, and returns its record for the indexes.
+    pub(crate) fn load(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        digest: &mut Digest,
+    ) -> Result<R, LoadError> {
+        let record: R = checked(key, value)?;
+        if self.rows.insert(record.key(), Arc::from(value)).is_some() {
+            return Err(LoadError::Twice(R::TAG));
+        }
+        digest.add(key, value);
+        Ok(record)
+    }
+
+    /// Takes the row with this stored key from `earlier`, if both tables have the same one. Then it
+    /// is in memory only once.
+    pub(crate) fn share(&mut self, key: &[u8], earlier: &Self) {
+        let index = key.get(1..).and_then(|index| index.try_into().ok());
+        let Some(index) = index.map(LogIndex::from_be_bytes) else {
+            return;
+        };
+        if let Some(row) = earlier.rows.get(index)
+            && self.rows.get(index) == Some(row)
+        {
+            self.rows.insert(index, row.clone());
+        }
+    }
+}
+
+fn record<R: Record>(row: &[u8]) -> R {
+    codec::decode(row).expect("each row was encoded here, or checked when it was loaded")
+}
+
+impl<R: Record> Clone for PackedTable<R> {
+    fn clone(&self) -> Self {
+        Self {
+            rows: self.rows.clone(),
+            changes: no_changes(),
+            last_level: None,
+        }
+    }
+}
+
+impl<R: Record> Default for PackedTable<R> {
+    fn default() -> Self {
+        Self {
+            rows: Chunks::default(),
+            changes: no_changes(),
+            last_level: None,
+        }
+    }
+}

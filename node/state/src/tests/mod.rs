@@ -1,0 +1,251 @@
+//! Tests of the single rules of `apply`. The properties that hold for every log are tested in
+//! `tests/replay.rs`.
+
+mod accepting;
+mod audit;
+mod invariants;
+mod keyed;
+mod load;
+mod memory;
+mod policy;
+mod providers;
+mod receipts;
+mod recover;
+mod restore;
+pub(crate) mod secrets;
+pub(crate) mod sessions;
+pub(crate) mod stored;
+mod tickets;
+mod time;
+mod webhooks;
+
+use super::{Applied, State};
+use curfew_core::command::{
+    Command, DeleteExpired, Event, Expire, FinalizeEndings, Init, Outcome, Patch, Refusal, Request,
+    Revoke, SWEEP_ENTRY_MAX, Selector, Start, Touch, UserSelector,
+};
+use curfew_core::domain::{
+    ClusterId, CommandId, Ending, Keyring, LogIndex, Moment, Policy, Revocation, SecretHash,
+    Session, SessionId, SessionStatus, StateLimit, TokenHash,
+};
+use std::sync::Arc;
+
+const SECOND: u64 = 1_000;
+const MINUTE: u64 = 60 * SECOND;
+const HOUR: u64 = 60 * MINUTE;
+const DAY: u64 = 24 * HOUR;
+
+/// A formed cluster that consists of one state, the index of its log, and its time.
+pub(crate) struct World {
+    state: State,
+    index: LogIndex,
+    now: Moment,
+}
+
+impl World {
+    fn new() -> Self {
+        Self::with(|_| ())
+    }
+
+    fn with(change: impl FnOnce(&mut Policy)) -> Self {
+        let mut policy = Policy::default();
+        change(&mut policy);
+        let mut world = Self::unformed();
+        assert_eq!(world.run(init(policy)), Outcome::Done(()));
+        world
+    }
+
+    /// A cluster whose members all run this release.
+    fn newest() -> Self {
+        let mut world = Self::new();
+        world.run(Command::RaiseLevel(curfew_core::codec::NEWEST_LEVEL));
+        world
+    }
+
+    fn unformed() -> Self {
+        Self {
+            state: State::default(),
+            index: 0,
+            now: Moment(DAY),
+        }
+    }
+
+    fn wait(&mut self, ms: u64) {
+        self.now = self.now.plus_ms(ms);
+    }
+
+    fn request(&self, command: Command) -> Request {
+        Request {
+            id: CommandId(u128::from(self.index).to_be_bytes()),
+            drawn_at: self.now.max(self.state.last_at()),
+            command,
+            idempotency: None,
+            ticket: None,
+        }
+    }
+
+    fn apply(&mut self, command: Command) -> Applied {
+        self.apply_request(self.request(command))
+    }
+
+    fn apply_request(&mut self, request: Request) -> Applied {
+        self.index += 1;
+        self.state.apply(self.index, self.now, request)
+    }
+
+    fn run(&mut self, command: Command) -> Outcome {
+        self.apply(command).outcome
+    }
+
+    /// Starts session `n` of a user.
+    fn start(&mut self, user: &str, n: u8) -> Arc<Session> {
+        match self.run(Command::Start(start(user, n))) {
+            Outcome::Session(session) => session,
+            other => panic!("the start came to {other:?}"),
+        }
+    }
+
+    fn session(&self, n: u8) -> Arc<Session> {
+        self.state.session(&id(n)).expect("the session is known")
+    }
+
+    fn status(&self, n: u8) -> SessionStatus {
+        self.state.session_status(&self.session(n), self.now)
+    }
+
+    fn is_active(&self, n: u8) -> bool {
+        self.status(n) == SessionStatus::Active
+    }
+
+    /// The ending in the session's record.
+    fn ending(&self, n: u8) -> Ending {
+        self.session(n)
+            .ended
+            .clone()
+            .expect("the record says how the session ended")
+    }
+
+    fn revoke_user(&mut self, user: &str, except: Option<u8>) -> Applied {
+        self.apply(revoke_user(user, except))
+    }
+
+    /// Replaces the state by one that is loaded from its rows, as after a restart.
+    fn reload(&mut self) {
+        let mut loader = super::Loader::new();
+        for (key, value) in self.state.rows() {
+            loader.row(&key, &value).expect("a row");
+        }
+        self.state = loader.finish(self.index).expect("a state");
+    }
+
+    fn trim(&mut self) -> Outcome {
+        self.run(Command::DeleteExpired(DeleteExpired {
+            max: SWEEP_ENTRY_MAX,
+        }))
+    }
+
+    fn reap(&mut self, max: u64) -> Outcome {
+        self.run(Command::FinalizeEndings(FinalizeEndings { max }))
+    }
+
+    fn expire_due(&mut self) -> Outcome {
+        let due = self.state.due(self.now, SWEEP_ENTRY_MAX as usize);
+        self.run(Command::Expire(Expire { due }))
+    }
+
+    fn touch(&mut self, n: u8, at: Moment) -> Outcome {
+        let rev = self.session(n).rev;
+        self.run(Command::Touch(Touch {
+            seen: vec![(rev, at)],
+        }))
+    }
+}
+
+fn id(n: u8) -> SessionId {
+    SessionId([n; 16])
+}
+
+fn token(n: u8) -> TokenHash {
+    TokenHash([n; 32])
+}
+
+fn init(policy: Policy) -> Command {
+    Command::Init(Init {
+        cluster_id: ClusterId(0x7f3a_c210),
+        issuer: "https://curfew.test".to_owned(),
+        default_audience: "curfew".to_owned(),
+        format_level: 1,
+        policy,
+        keyring: Keyring::default(),
+        root_key: SecretHash([7; 32]),
+    })
+}
+
+fn start(user: &str, n: u8) -> Start {
+    Start {
+        session_id: id(n),
+        token: token(n),
+        user_id: Some(user.to_owned()),
+        client_id: "shop".to_owned(),
+        ttl_ms: Some(HOUR),
+        idle_timeout_ms: None,
+        attributes: "{}".to_owned(),
+        claims: "{}".to_owned(),
+        factors: Vec::new(),
+        audience: vec!["curfew".to_owned()],
+        own_token: false,
+        visitor: None,
+        earlier: None,
+        link: None,
+        data: None,
+        actor: None,
+    }
+}
+
+fn revoke(selector: Selector) -> Command {
+    Command::Revoke(Revoke {
+        selector,
+        reason: Some("logout".to_owned()),
+        by: "root".to_owned(),
+    })
+}
+
+fn revoke_user(user: &str, except: Option<u8>) -> Command {
+    revoke(Selector::User(UserSelector {
+        user_id: user.to_owned(),
+        except_session_id: except.map(id),
+    }))
+}
+
+fn patch(session: &Session) -> Patch {
+    Patch {
+        session_id: session.id,
+        expected_version: session.version,
+        attributes: None,
+        claims: None,
+        add_factor: None,
+        token: None,
+        at_once: false,
+    }
+}
+
+/// The revocations that this entry reported to the feed.
+fn told(applied: &Applied) -> Vec<Revocation> {
+    let entries = applied.events.iter().filter_map(|event| {
+        if let Event::Revoked(entry) = event {
+            Some(entry)
+        } else {
+            None
+        }
+    });
+    entries
+        .flat_map(|entry| entry.revocations.clone())
+        .collect()
+}
+
+fn refused(outcome: Outcome) -> Refusal {
+    match outcome {
+        Outcome::Refused(refusal) => refusal,
+        other => panic!("was not refused, but came to {other:?}"),
+    }
+}

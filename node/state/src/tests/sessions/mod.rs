@@ -1,0 +1,11 @@
+//! Sessions start, change and end.
+
+pub(crate) mod acting;
+mod activity;
+pub(crate) mod change;
+mod revoke;
+pub(crate) mod search;
+mod session_bytes;
+pub(crate) mod start;
+mod sweep;
+mod wide;

@@ -1,0 +1,6 @@
+//! Sessions under the keys of an application.
+
+pub(crate) mod found_later;
+mod late_writes;
+pub(crate) mod own_keys;
+pub(crate) mod transactions;

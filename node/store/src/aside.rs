@@ -1,0 +1,251 @@
+//! Moves a store aside, so that a new one can take its place in the same data directory.
+
+use super::disk;
+use super::error::OpenError;
+use super::own_files::{DirectoryLock, is_in_use, lock, own_names};
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+const LOG_TARGET: &str = "curfew_consensus::store::aside";
+
+/// The subdirectory that gets the old store.
+pub(crate) const ASIDE: &str = "before-recovery";
+
+/// A file in that subdirectory, from before the first file is moved until the new store is
+/// complete.
+const UNFINISHED: &str = "UNFINISHED";
+
+/// Moves a store back if the process ended before the new store was complete. Called before a
+/// directory is opened. Blocking.
+///
+/// # Errors
+/// When the recovery is still running, or a file cannot be moved.
+pub fn undo_interrupted(data_dir: &Path) -> Result<(), OpenError> {
+    let aside = data_dir.join(ASIDE);
+    if !aside.join(UNFINISHED).exists() {
+        return Ok(());
+    }
+    // The recovery holds the lock of the old store, or that of the new one.
+    if [data_dir, &aside].into_iter().any(is_in_use) {
+        return Err(OpenError::Locked(data_dir.to_owned()));
+    }
+    let failed = |error| OpenError::failed("move the store back from", &aside, error);
+    if !data_dir.join("FORMAT").exists() && aside.join("FORMAT").exists() {
+        // A file that is in both places belongs to the unfinished new store, so it is replaced. The
+        // header is moved last. So if this is interrupted too, the next start continues here.
+        let mut names: Vec<_> = own_names().collect();
+        names.reverse();
+        for name in names {
+            let (from, to) = (aside.join(name), data_dir.join(name));
+            if from.exists() {
+                disk::remove(&to)
+                    .and_then(|()| fs::rename(&from, &to))
+                    .map_err(failed)?;
+            }
+        }
+        disk::remove(&data_dir.join("FORMAT.part")).map_err(failed)?;
+        tracing::warn!(target: LOG_TARGET, path = %data_dir.display(), "a recovery was interrupted; the store is as it was before");
+    }
+    finish(&aside).map_err(failed)
+}
+
+/// Removes the mark of an unfinished recovery, and the subdirectory if it has no store.
+fn finish(aside: &Path) -> io::Result<()> {
+    disk::remove(&aside.join(UNFINISHED))?;
+    if aside.join("FORMAT").exists() {
+        return disk::sync_dir(aside);
+    }
+    fs::remove_dir(aside)?;
+    disk::sync_parent(aside)
+}
+
+/// A store that was moved aside. Unless [`keep`](Self::keep) is called, it is moved back when this
+/// value is dropped.
+pub struct SetAside {
+    data_dir: PathBuf,
+    /// The files that were moved, in this order. The header is the first, so that no half of a
+    /// store can be started.
+    moved: Vec<&'static str>,
+    is_kept: bool,
+    _lock: DirectoryLock,
+}
+
+impl SetAside {
+    /// Moves everything that belongs to the store into a subdirectory. Secrets and other files
+    /// stay. Blocking.
+    ///
+    /// # Errors
+    /// When a process uses the directory, an earlier store is still aside, or a file cannot be
+    /// moved.
+    pub fn begin(data_dir: &Path) -> Result<Self, OpenError> {
+        let lock = lock(data_dir)?;
+        let aside = data_dir.join(ASIDE);
+        DirBuilder::new().mode(0o700).create(&aside).map_err(|error| match error.kind() {
+            io::ErrorKind::AlreadyExists => {
+                let why = "it has the data from before an earlier recovery; move it elsewhere, or delete it";
+                OpenError::failed("create", &aside, io::Error::new(error.kind(), why))
+            }
+            _ => OpenError::failed("create", &aside, error),
+        })?;
+        let mut set_aside = Self {
+            data_dir: data_dir.to_owned(),
+            moved: Vec::new(),
+            is_kept: false,
+            _lock: lock,
+        };
+        let mark = aside.join(UNFINISHED);
+        let marked = disk::write_synced(&mark, b"")
+            .and_then(|()| disk::sync_parent(&mark))
+            .and_then(|()| disk::sync_parent(&aside));
+        marked.map_err(|error| OpenError::failed("create", &mark, error))?;
+        for name in own_names() {
+            let from = data_dir.join(name);
+            match fs::rename(&from, aside.join(name)) {
+                Ok(()) => set_aside.moved.push(name),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(OpenError::failed("move", &from, error)),
+            }
+        }
+        disk::sync_parent(&aside).map_err(|error| OpenError::failed("sync", data_dir, error))?;
+        Ok(set_aside)
+    }
+
+    /// Leaves the store in the subdirectory, because the new one is complete. Returns the path of
+    /// the subdirectory.
+    #[must_use]
+    pub fn keep(mut self) -> PathBuf {
+        self.is_kept = true;
+        let aside = self.data_dir.join(ASIDE);
+        // If this fails, the next start removes the mark.
+        let _ = finish(&aside);
+        aside
+    }
+}
+
+impl Drop for SetAside {
+    fn drop(&mut self) {
+        if self.is_kept {
+            return;
+        }
+        let aside = self.data_dir.join(ASIDE);
+        let back = self
+            .moved
+            .iter()
+            .rev()
+            .try_for_each(|name| fs::rename(aside.join(name), self.data_dir.join(name)));
+        if let Err(error) = back.and_then(|()| finish(&aside)) {
+            tracing::error!(target: LOG_TARGET, %error, path = %aside.display(), "cannot move the store back; move the files of this directory up by hand");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::{Home, STORE, at};
+    use super::super::{NewStore, OpenError, SnapshotMeta, Store};
+    use super::*;
+    use bytes::Bytes;
+    use curfew_core::domain::ClusterId;
+
+    #[test]
+    fn store_is_moved_aside_and_back() {
+        let home = Home::new();
+        let data_dir = home.settings().data_dir;
+        let opened = home.open().unwrap();
+        assert!(
+            matches!(SetAside::begin(&data_dir), Err(OpenError::Locked(_))),
+            "a running node keeps its store"
+        );
+        drop(opened);
+        fs::write(data_dir.join("cluster.secret"), "secret").unwrap();
+
+        let set_aside = SetAside::begin(&data_dir).unwrap();
+        assert!(!data_dir.join("FORMAT").exists() && data_dir.join("cluster.secret").exists());
+        drop(set_aside);
+        assert!(!data_dir.join(ASIDE).exists());
+        assert!(home.open().unwrap().resumed, "the store is whole again");
+
+        // The process ends while the new store is being created, or while the files are being
+        // moved.
+        for moved in [usize::MAX, 3, 0] {
+            let set_aside = SetAside::begin(&data_dir).unwrap();
+            assert!(
+                matches!(undo_interrupted(&data_dir), Err(OpenError::Locked(_))),
+                "the recovery still runs"
+            );
+            let aside = killed(set_aside);
+            for name in own_names()
+                .skip(moved)
+                .filter(|name| aside.join(name).exists())
+            {
+                fs::rename(aside.join(name), data_dir.join(name)).unwrap();
+            }
+            if moved == usize::MAX {
+                begin_store(&data_dir);
+            }
+            assert!(home.open().unwrap().resumed, "the store is whole again");
+            assert!(!aside.exists() && !data_dir.join("FORMAT.part").exists());
+        }
+
+        let kept = SetAside::begin(&data_dir).unwrap().keep();
+        assert!(kept.join("FORMAT").exists());
+        fs::write(
+            data_dir.join("FORMAT"),
+            fs::read(kept.join("FORMAT")).unwrap(),
+        )
+        .unwrap();
+        assert!(
+            Store::open(&home.settings(), STORE).is_err(),
+            "a new store is never replaced by the old one"
+        );
+        let refused = SetAside::begin(&data_dir).err().unwrap();
+        assert!(refused.to_string().contains("delete it"), "{refused}");
+    }
+
+    /// Leaves what a process leaves that is killed during the recovery.
+    fn killed(mut set_aside: SetAside) -> PathBuf {
+        set_aside.is_kept = true;
+        set_aside.data_dir.join(ASIDE)
+    }
+
+    /// Leaves what a process leaves that is killed while it creates a store.
+    fn begin_store(data_dir: &Path) {
+        fs::write(data_dir.join("FORMAT.part"), "half").unwrap();
+        fs::create_dir(data_dir.join("log")).unwrap();
+    }
+
+    #[test]
+    fn finished_recovery_is_never_undone() {
+        let home = Home::new();
+        let data_dir = home.settings().data_dir;
+        drop(home.open().unwrap());
+        // The second recovery is killed when its new store is complete.
+        for end in [SetAside::keep, killed] {
+            let set_aside = SetAside::begin(&data_dir).unwrap();
+            let meta = SnapshotMeta {
+                last: Some(at(7)),
+                membership: Bytes::new(),
+                membership_at: None,
+                rows: 0,
+            };
+            NewStore::begin(&home.settings(), STORE)
+                .unwrap()
+                .finish(ClusterId(7), meta, std::iter::empty())
+                .unwrap();
+            let kept = end(set_aside);
+            assert_eq!(
+                home.open().unwrap().identity.cluster_id(),
+                Some(ClusterId(7))
+            );
+            // An operator deletes the new store, and a restore is killed.
+            for name in own_names() {
+                disk::remove(&data_dir.join(name)).unwrap();
+            }
+            begin_store(&data_dir);
+            assert!(!home.open().unwrap().resumed, "the old store came back");
+            fs::remove_dir_all(kept).unwrap();
+        }
+    }
+}

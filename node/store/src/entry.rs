@@ -1,0 +1,248 @@
+//! A log entry and its position. This module does not interpret the payload.
+//!
+//! The log's database keeps an entry inside a run (log/layout.rs) as
+//! `[crc32c u32][term u64][tag u8][payload]`, all big-endian. The CRC also covers the index.
+
+use super::fields::{Fields, SEAL_BYTES, seal_to, unseal};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// The largest payload of one entry: 16 MiB.
+pub(crate) const ENTRY_BYTES_MAX: usize = 16 << 20;
+
+/// The position of an entry in the log. The leader is not part of it, because a term has only one
+/// leader.
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize,
+)]
+pub struct LogPos {
+    /// The term of the leader that proposed the entry.
+    pub term: u64,
+    /// The index of the entry. Indexes have no gaps.
+    pub index: u64,
+}
+
+impl LogPos {
+    /// The length of the encoded position, in bytes.
+    pub(crate) const LEN: usize = 16;
+
+    pub(crate) fn to_bytes(self) -> [u8; Self::LEN] {
+        let mut bytes = [0; Self::LEN];
+        for (field, value) in bytes.chunks_exact_mut(8).zip([self.term, self.index]) {
+            field.copy_from_slice(&value.to_be_bytes());
+        }
+        bytes
+    }
+
+    pub(crate) fn take(fields: &mut Fields<'_>) -> Option<Self> {
+        Some(Self {
+            term: fields.u64()?,
+            index: fields.u64()?,
+        })
+    }
+
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let mut fields = Fields(bytes);
+        let pos = Self::take(&mut fields)?;
+        fields.end().map(|()| pos)
+    }
+}
+
+impl fmt::Display for LogPos {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of term {}", self.index, self.term)
+    }
+}
+
+/// The vote that this node has given, or the leader that it follows.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
+pub struct Vote {
+    /// The term of the election.
+    pub term: u64,
+    /// The candidate.
+    pub node: u64,
+    /// Whether a majority has elected the candidate.
+    pub committed: bool,
+}
+
+impl Vote {
+    pub(crate) fn to_bytes(self) -> [u8; 17] {
+        let mut bytes = [0; 17];
+        bytes[..8].copy_from_slice(&self.term.to_be_bytes());
+        bytes[8..16].copy_from_slice(&self.node.to_be_bytes());
+        bytes[16] = u8::from(self.committed);
+        bytes
+    }
+
+    pub(crate) fn take(fields: &mut Fields<'_>) -> Option<Self> {
+        Some(Self {
+            term: fields.u64()?,
+            node: fields.u64()?,
+            committed: fields.flag()?,
+        })
+    }
+
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let mut fields = Fields(bytes);
+        let vote = Self::take(&mut fields)?;
+        fields.end().map(|()| vote)
+    }
+
+    /// Whether this vote can have been given after `other`.
+    pub(crate) fn is_not_before(&self, other: &Self) -> bool {
+        (self.term, self.committed) >= (other.term, other.committed)
+    }
+}
+
+/// What an entry carries.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Payload {
+    /// No content: the first entry of a new leader.
+    Blank,
+    /// A command for the state.
+    Command(Bytes),
+    /// A membership of the cluster.
+    Membership(Bytes),
+}
+
+impl Payload {
+    /// How many bytes it carries.
+    #[must_use]
+    #[expect(clippy::len_without_is_empty, reason = "only its size matters")]
+    pub fn len(&self) -> usize {
+        self.tagged().1.len()
+    }
+
+    fn tagged(&self) -> (u8, &[u8]) {
+        match self {
+            Self::Blank => (0, &[]),
+            Self::Command(bytes) => (1, bytes),
+            Self::Membership(bytes) => (2, bytes),
+        }
+    }
+
+    fn from_tagged(tag: u8, bytes: &[u8]) -> Option<Self> {
+        match tag {
+            0 if bytes.is_empty() => Some(Self::Blank),
+            1 => Some(Self::Command(Bytes::copy_from_slice(bytes))),
+            2 => Some(Self::Membership(Bytes::copy_from_slice(bytes))),
+            _ => None,
+        }
+    }
+}
+
+/// One entry of the replicated log.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LogEntry {
+    /// The position of the entry.
+    pub at: LogPos,
+    /// The content of the entry.
+    pub payload: Payload,
+}
+
+impl LogEntry {
+    /// The approximate size of the entry in memory, in bytes.
+    pub(crate) fn weight(&self) -> usize {
+        self.payload.len() + 64
+    }
+
+    /// The length of the stored record, in bytes.
+    pub(crate) fn encoded_len(&self) -> usize {
+        SEAL_BYTES + 9 + self.payload.len()
+    }
+
+    /// Appends the record of this entry, as it is stored, to `bytes`.
+    pub(crate) fn encode_to(&self, bytes: &mut Vec<u8>) {
+        let (tag, payload) = self.payload.tagged();
+        seal_to(
+            bytes,
+            &self.at.index.to_be_bytes(),
+            &[&self.at.term.to_be_bytes(), &[tag], payload],
+        );
+    }
+
+    /// Decodes the entry at `index`. Returns `None` if the record is not what was stored there.
+    pub fn decode(index: u64, record: &[u8]) -> Option<Self> {
+        let mut fields = Fields(unseal(&index.to_be_bytes(), record)?);
+        let at = LogPos {
+            term: fields.u64()?,
+            index,
+        };
+        let tag = fields.u8()?;
+        Some(Self {
+            at,
+            payload: Payload::from_tagged(tag, fields.0)?,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::fields::hex;
+    use super::*;
+    use proptest::prelude::*;
+
+    impl LogEntry {
+        fn encode(&self) -> Vec<u8> {
+            let mut record = Vec::new();
+            self.encode_to(&mut record);
+            assert_eq!(record.len(), self.encoded_len());
+            record
+        }
+    }
+
+    fn payload() -> impl Strategy<Value = Payload> {
+        let bytes = || prop::collection::vec(any::<u8>(), 0..200).prop_map(Bytes::from);
+        prop_oneof![
+            Just(Payload::Blank),
+            bytes().prop_map(Payload::Command),
+            bytes().prop_map(Payload::Membership)
+        ]
+    }
+
+    #[test]
+    fn entry_encoding_is_stable() {
+        let entry = LogEntry {
+            at: LogPos {
+                term: 3,
+                index: 4711,
+            },
+            payload: Payload::Command(Bytes::from_static(b"start")),
+        };
+        assert_eq!(hex(&entry.encode()), "577a81d10000000000000003017374617274");
+        assert_eq!(
+            hex(&Vote {
+                term: 7,
+                node: 3,
+                committed: true
+            }
+            .to_bytes()),
+            "0000000000000007000000000000000301"
+        );
+        assert_eq!(
+            hex(&entry.at.to_bytes()),
+            "00000000000000030000000000001267"
+        );
+    }
+
+    proptest! {
+        #[test]
+        fn entry_with_a_flipped_bit_is_not_decoded(term: u64, index: u64, payload in payload(), bit: prop::sample::Index) {
+            let entry = LogEntry { at: LogPos { term, index }, payload };
+            let mut record = entry.encode();
+            prop_assert_eq!(LogEntry::decode(index, &record), Some(entry));
+            prop_assert_eq!(LogEntry::decode(index ^ 1, &record), None);
+            let bit = bit.index(record.len() * 8);
+            record[bit / 8] ^= 1 << (bit % 8);
+            prop_assert_eq!(LogEntry::decode(index, &record), None);
+        }
+
+        #[test]
+        fn decoding_never_panics(index: u64, record: Vec<u8>) {
+            let _ = LogEntry::decode(index, &record);
+            let _ = Vote::from_bytes(&record);
+            let _ = LogPos::from_bytes(&record);
+        }
+    }
+}

@@ -1,0 +1,296 @@
+//! The disk of a node: the replicated log, the tables that hold the state, and the snapshots.
+//!
+//! Only this crate knows sled and the file system. It deals in bytes, indexes and durability. It
+//! knows nothing of sessions or of Raft, and needs no async runtime: its own threads do the
+//! blocking work. The file of each record describes its layout on the disk, and a test there
+//! compares the encoding with golden bytes. `directory.rs` shows the layout of the data directory.
+//!
+//! - An append is acknowledged after a real sync; one sync serves many appends.
+//! - Rows are written to the tables only after the log has synced their entries. The log is purged
+//!   only as far as the tables are durable.
+//! - Every record that is read back is checked against its CRC. The marker says what must be on the
+//!   disk. If any of that is missing, the store does not open.
+//! - The first failed write or sync ends the store. `Health::fatal` reports it to the process.
+
+#![forbid(unsafe_code)]
+
+mod aside;
+mod database;
+mod directory;
+mod disk;
+mod entry;
+mod error;
+mod fields;
+mod forecast;
+mod health;
+mod history;
+mod keeper;
+mod log;
+mod marker;
+mod new;
+mod own_files;
+mod row;
+mod settings;
+mod snapshots;
+mod tables;
+
+// `curfew-consensus` compiles `testing` too, so that file names this crate.
+#[cfg(test)]
+extern crate self as curfew_store;
+#[cfg(test)]
+mod testing;
+#[cfg(test)]
+mod tests;
+
+pub use aside::{SetAside, undo_interrupted};
+pub use directory::{Identity, belongs_to_cluster, check_owner, check_vacant};
+pub use disk::{RealSync, Syncer};
+pub use entry::LogPos;
+pub use entry::{LogEntry, Payload, Vote};
+pub use error::{DiskFull, OpenError, StoreError};
+pub use health::{Health, Stats};
+pub use history::HistoryFile;
+pub use log::Log;
+pub use new::NewStore;
+pub use own_files::is_in_use;
+pub use row::MEMBERSHIP_BYTES_MAX;
+pub use row::SnapshotMeta;
+pub use settings::DataSettings;
+pub use snapshots::{SnapshotFile, Snapshots};
+pub use snapshots::{SnapshotRows, read_snapshot};
+pub use tables::Tables;
+
+use curfew_core::domain::StoreUuid;
+use database::Database;
+use directory::Directory;
+use keeper::Space;
+use log::{LogFiles, LogState, RecoveredLog};
+use marker::Marker;
+use std::path::Path;
+use std::sync::Arc;
+use std::thread;
+use tables::Rows;
+use tracing::warn;
+
+const LOG_TARGET: &str = "curfew_consensus::store";
+
+/// Opens the data directory of a node.
+pub struct Store;
+
+/// The parts of an open store. The data directory stays locked until all parts except `health` are
+/// dropped, with all their clones.
+pub struct Opened {
+    /// The ids of this disk and of its cluster.
+    pub identity: Identity,
+    /// The history of this disk.
+    pub history: HistoryFile,
+    /// The replicated log.
+    pub log: Log,
+    /// The rows of the state.
+    pub tables: Tables,
+    /// The snapshots of the state.
+    pub snapshots: Snapshots,
+    /// Reports a failure of the store and the free disk space, and holds the counters.
+    pub health: Health,
+    /// Whether the store existed before it was opened.
+    pub resumed: bool,
+}
+
+impl Opened {
+    /// Shrinks tables that have no room for a compaction: deletes them, and writes `rows`, which are those
+    /// after the last queued change. After a crash in between, the snapshot and the log restore them.
+    /// Call this before anything can purge the log. Blocking.
+    pub fn shrink_tables(
+        &self,
+        rows: impl Iterator<Item = (Vec<u8>, Vec<u8>)>,
+    ) -> Result<(), StoreError> {
+        let can_restore =
+            self.log.state().last_purged.is_none() || self.snapshots.newest().is_some();
+        if can_restore && !self.health.has_room_for_snapshot() {
+            self.tables.rewrite_if_stuck(rows)?;
+        }
+        Ok(())
+    }
+}
+
+impl Store {
+    /// Opens the store in `settings.data_dir`. Creates an empty one with the id `fresh` if needed.
+    /// Blocking.
+    ///
+    /// # Errors
+    /// Fails if the directory is in use, holds foreign files or has an unknown format. Also fails
+    /// if its data is damaged, or if data is missing that the store had acknowledged.
+    pub fn open(settings: &DataSettings, fresh: StoreUuid) -> Result<Opened, OpenError> {
+        Self::open_with(settings, fresh, Arc::new(RealSync))
+    }
+
+    /// Reads the identity of the data directory. If there is no store, creates one with the id
+    /// `fresh`. No other process can open the directory as long as the caller keeps the identity.
+    /// Blocking.
+    ///
+    /// # Errors
+    /// As [`Self::open`], but the databases of an existing store are not checked.
+    pub fn identify(settings: &DataSettings, fresh: StoreUuid) -> Result<Identity, OpenError> {
+        let found = Directory::open(settings, fresh)?;
+        Identity::open(found.directory, found.store)
+    }
+
+    /// As [`Self::open`], but the caller chooses the sync. Tests use this to block a sync or to let
+    /// it fail.
+    pub fn open_with(
+        settings: &DataSettings,
+        fresh: StoreUuid,
+        syncer: Arc<dyn Syncer>,
+    ) -> Result<Opened, OpenError> {
+        let found = Directory::open(settings, fresh)?;
+        let (directory, store) = (found.directory, found.store);
+        let health = Health::new(settings.free_space_floor_bytes);
+        let space = Space::new(
+            directory.path(),
+            settings.ballast_bytes,
+            settings.free_space_floor_bytes,
+        );
+        let tables_dir = directory.tables();
+        disk::settle_dir(&tables_dir)
+            .map_err(|error| OpenError::failed("clean up", &tables_dir, error))?;
+        // sled cannot open on a full disk. This call deletes the ballast if the disk is full.
+        space.look(&health);
+
+        let identity = Identity::open(directory.clone(), store)?;
+        let history = HistoryFile::open(directory.clone(), store)?;
+        let marker = Marker::open(directory.marker(), store)?;
+        let log_files = LogFiles::open(
+            directory.clone(),
+            settings.log_cache_bytes,
+            store,
+            Arc::clone(&syncer),
+        )?;
+        let tables_db = Database::open(&tables_dir, settings.tables_cache_bytes, store, syncer)?;
+        let (mut recovered, found_snapshots) =
+            read_both(&log_files, &marker, &directory.snapshots())?;
+        let mut rows = Rows::open(tables_db, health.clone(), directory.clone())?;
+        restore(&mut rows, &recovered, &found_snapshots)?;
+        recovered.keeps(&log_files.db, &marker, rows.written())?;
+        join(&mut recovered, &log_files, &rows)?;
+        let purged = recovered.bounds.last_purged;
+        let snapshots = Snapshots::start(
+            directory.clone(),
+            health.clone(),
+            settings.snapshots_kept,
+            found_snapshots,
+            purged,
+        );
+
+        let tables_durable = rows.durable();
+        let shared = Arc::new(LogState::new(
+            log_files,
+            marker,
+            health.clone(),
+            recovered,
+            settings.log_tail_entries,
+        ));
+        let (promising, measured) = (Arc::clone(&shared), Arc::clone(&shared));
+        let keeper = keeper::Keeper::start(
+            &health,
+            move || promising.promise_committed(),
+            move || measured.bytes(),
+            space,
+        )?;
+        let tables = Tables::start(
+            rows,
+            health.clone(),
+            settings.queued_rows_max,
+            shared.watched(),
+        )?;
+        let log = Log::start(shared, tables_durable, keeper)?;
+        Ok(Opened {
+            identity,
+            history,
+            log,
+            tables,
+            snapshots,
+            health,
+            resumed: found.resumed,
+        })
+    }
+}
+
+/// Reads the whole log and all snapshots, in parallel because both can take long.
+fn read_both(
+    log: &LogFiles,
+    marker: &Marker,
+    snapshots: &Path,
+) -> Result<(RecoveredLog, snapshots::FoundSnapshots), OpenError> {
+    let (recovered, found) = thread::scope(|scope| {
+        let found = scope.spawn(|| snapshots::FoundSnapshots::look(snapshots));
+        (RecoveredLog::read(log, marker), found.join())
+    });
+    let found =
+        found.unwrap_or_else(|_| Err(StoreError::Panicked("reader of the snapshots").into()));
+    Ok((recovered?, found?))
+}
+
+/// Loads the tables from the newest snapshot if the process ended while it loaded one, or if the
+/// tables end before the log begins.
+fn restore(
+    rows: &mut Rows,
+    log: &RecoveredLog,
+    snapshots: &snapshots::FoundSnapshots,
+) -> Result<(), OpenError> {
+    let purged = log.bounds.last_purged;
+    let behind = index(rows.written()) < index(purged);
+    if !rows.is_incomplete() && !behind {
+        return Ok(());
+    }
+    let Some(snapshot) = snapshots.newest(purged) else {
+        let what = if behind {
+            "the tables end before the log begins"
+        } else {
+            "the process ended while a snapshot was loaded"
+        };
+        return Err(OpenError::forgot(
+            rows.db().dir(),
+            format!("{what}, and there is no whole snapshot to load the tables from"),
+        ));
+    };
+    warn!(
+        target: LOG_TARGET,
+        index = snapshot.meta().index(),
+        "the node loads the tables from a snapshot"
+    );
+    Ok(rows.replace(snapshot)?)
+}
+
+/// Checks that the log and the tables fit together. Rows are written only after the log has synced
+/// their entries, so only a snapshot can take the tables beyond the end of the log. Where both know
+/// an entry, it must be the same one. (Before a snapshot is loaded, the Raft engine truncates the
+/// entries that contradict it.)
+fn join(log: &mut RecoveredLog, files: &LogFiles, rows: &Rows) -> Result<(), OpenError> {
+    let log_db = &files.db;
+    let Some(written) = rows.written() else {
+        return Ok(());
+    };
+    if index(log.bounds.last) >= Some(written.index) {
+        return match log.at(files, written.index)? {
+            Some(own) if own != written => Err(OpenError::damaged(
+                log_db.dir(),
+                format!("the log has entry {own}, but the tables have entry {written}"),
+            )),
+            _ => Ok(()),
+        };
+    }
+    if rows.installed() == Some(written) {
+        return log.continue_after(log_db, written);
+    }
+    let end = log.bounds.last.map_or("is empty".to_owned(), |last| {
+        format!("ends at {}", last.index)
+    });
+    Err(OpenError::forgot(
+        log_db.dir(),
+        format!("the log {end}, but the tables have entry {written}"),
+    ))
+}
+
+fn index(pos: Option<LogPos>) -> Option<u64> {
+    pos.map(|pos| pos.index)
+}

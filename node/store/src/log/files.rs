@@ -1,0 +1,56 @@
+//! The files of the log. The database has the vote and the purged position. The segments have the
+//! entries.
+//!
+//! In a store of format 3, the database has the entries too. Such a store stays as it is until no
+//! member can go back to an earlier release. Then the log continues in segments, and the entries in
+//! the database stay there until they are purged.
+
+use super::super::database::Database;
+use super::super::directory::Directory;
+use super::super::disk::Syncer;
+use super::super::entry::LogEntry;
+use super::super::error::{OpenError, StoreError};
+use super::layout;
+use super::segments::Segments;
+use curfew_core::domain::StoreUuid;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The open files of the log.
+pub(crate) struct LogFiles {
+    pub(crate) db: Database,
+    pub(super) segments: Segments,
+    pub(super) directory: Directory,
+    pub(super) store: StoreUuid,
+    pub(super) syncer: Arc<dyn Syncer>,
+}
+
+impl LogFiles {
+    pub(crate) fn open(
+        directory: Directory,
+        cache_bytes: u64,
+        store: StoreUuid,
+        syncer: Arc<dyn Syncer>,
+    ) -> Result<Self, OpenError> {
+        Ok(Self {
+            db: Database::open(&directory.log(), cache_bytes, store, Arc::clone(&syncer))?,
+            segments: Segments::empty(directory.segments()),
+            directory,
+            store,
+            syncer,
+        })
+    }
+
+    /// The stored entries of `wanted`, in order. The CRC of each is checked.
+    pub(super) fn entries(
+        &self,
+        wanted: Range<u64>,
+    ) -> Result<impl Iterator<Item = Result<LogEntry, StoreError>> + '_, StoreError> {
+        let earlier = wanted.start..wanted.end.min(self.segments.begin().unwrap_or(u64::MAX));
+        let in_database = (!earlier.is_empty())
+            .then(|| layout::entries(&self.db, earlier))
+            .transpose()?;
+        let in_segments = self.segments.entries(wanted);
+        Ok(in_database.into_iter().flatten().chain(in_segments))
+    }
+}

@@ -1,0 +1,318 @@
+//! The part of the log that is in memory: its bounds and its newest entries.
+
+use super::super::entry::{LogEntry, LogPos, Vote};
+use super::super::error::StoreError;
+use super::sizes::LogSizes;
+use std::collections::VecDeque;
+use std::ops::Range;
+
+/// Above this many bytes, entries leave memory as soon as they are durable: 32 MiB.
+const TAIL_BYTES_MAX: usize = 32 << 20;
+
+/// Where the log begins and ends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct LogBounds {
+    /// The last entry that was purged. All entries up to it are gone.
+    pub last_purged: Option<LogPos>,
+    /// The last entry, or `last_purged` when there is none.
+    pub last: Option<LogPos>,
+}
+
+/// The log as its readers see it. It gets every change before the disk does.
+#[derive(Default)]
+pub(super) struct LogMemory {
+    pub(super) bounds: LogBounds,
+    pub(super) vote: Option<Vote>,
+    pub(super) committed: Option<LogPos>,
+    /// Whether `committed` still has to be written.
+    pub(super) committed_unwritten: bool,
+    /// Increases whenever entries are removed. A reader of the disk then knows that it must read
+    /// again.
+    pub(super) epoch: u64,
+    /// The lowest index that an entry can have.
+    first: u64,
+    pub(super) sizes: LogSizes,
+    tail: Tail,
+}
+
+/// How much to read: entries are taken until they have this many bytes together.
+pub(super) struct Allowance(pub(super) usize);
+
+impl Allowance {
+    /// Whether to take this entry too.
+    pub(super) fn takes(&mut self, entry: &LogEntry) -> bool {
+        let takes = self.0 > 0;
+        self.0 = self.0.saturating_sub(entry.weight());
+        takes
+    }
+}
+
+/// How to read a range: first `on_disk` from the disk, then `tail`.
+pub(super) struct ReadPlan {
+    pub(super) on_disk: Range<u64>,
+    pub(super) tail: Vec<LogEntry>,
+    pub(super) epoch: u64,
+}
+
+impl LogMemory {
+    pub(super) fn new(
+        bounds: LogBounds,
+        first: u64,
+        vote: Option<Vote>,
+        committed: Option<LogPos>,
+        sizes: LogSizes,
+    ) -> Self {
+        Self {
+            bounds,
+            first,
+            vote,
+            committed,
+            sizes,
+            ..Self::default()
+        }
+    }
+
+    /// Adds entries. They must follow the last one.
+    pub(super) fn push(&mut self, entries: &[LogEntry]) -> Result<(), StoreError> {
+        let Some(front) = entries.first() else {
+            return Ok(());
+        };
+        let next = self
+            .bounds
+            .last
+            .map_or(front.at.index, |last| last.index.saturating_add(1));
+        if !entries
+            .iter()
+            .zip(next..)
+            .all(|(entry, index)| entry.at.index == index)
+        {
+            return Err(StoreError::Refused(
+                "the entries do not follow the last entry of the log",
+            ));
+        }
+        if self.bounds.last.is_none() {
+            self.first = front.at.index;
+        }
+        self.bounds.last = entries.last().map(|entry| entry.at);
+        for entry in entries {
+            self.sizes.push(entry);
+            self.tail.push(entry.clone());
+        }
+        Ok(())
+    }
+
+    /// Removes every entry after `after`. Returns whether there was one.
+    pub(super) fn truncate_after(&mut self, after: Option<LogPos>) -> bool {
+        let floor = self.bounds.last_purged;
+        let after = if after.map(|pos| pos.index) < floor.map(|pos| pos.index) {
+            floor
+        } else {
+            after
+        };
+        if after.map(|pos| pos.index) >= self.bounds.last.map(|pos| pos.index) {
+            return false;
+        }
+        self.epoch += 1;
+        self.bounds.last = after;
+        let from = after.map_or(0, |pos| pos.index.saturating_add(1));
+        self.sizes.truncate(from);
+        self.tail.truncate(from);
+        true
+    }
+
+    /// Removes every entry up to `upto`. Returns false if a purge has already reached `upto`.
+    pub(super) fn purge(&mut self, upto: LogPos) -> bool {
+        if self
+            .bounds
+            .last_purged
+            .is_some_and(|purged| purged.index >= upto.index)
+        {
+            return false;
+        }
+        self.epoch += 1;
+        self.bounds.last_purged = Some(upto);
+        if self.bounds.last.is_none_or(|last| last.index < upto.index) {
+            self.bounds.last = Some(upto);
+        }
+        self.first = self.first.max(upto.index.saturating_add(1));
+        self.sizes.purge(self.first);
+        self.tail.purge(self.first);
+        true
+    }
+
+    /// Asserts that the bounds and the entries in memory agree.
+    pub(super) fn assert_bounds(&self) {
+        let index = |pos: Option<LogPos>| pos.map(|pos| pos.index);
+        let (purged, last) = (index(self.bounds.last_purged), index(self.bounds.last));
+        assert!(purged <= last, "the log ends before it begins");
+        if let Some(first) = self.tail.first_index() {
+            assert!(purged < Some(first), "a purged entry is in memory");
+            let newest = first + (self.tail.entries.len() as u64 - 1);
+            assert_eq!(Some(newest), last, "the entries in memory have a gap");
+        }
+    }
+
+    /// Drops the oldest durable entries until `keep` entries are left.
+    pub(super) fn prune(&mut self, synced: LogPos, keep: usize) {
+        self.tail.prune(synced.index, keep);
+    }
+
+    /// Says which entries of `range` exist, and where to read them. Takes entries from memory until
+    /// they have `bytes_max` bytes.
+    pub(super) fn plan(&self, range: Range<u64>, bytes_max: usize) -> ReadPlan {
+        let end = range.end.min(
+            self.bounds
+                .last
+                .map_or(0, |last| last.index.saturating_add(1)),
+        );
+        let start = range.start.max(self.first).min(end);
+        let middle = self
+            .tail
+            .first_index()
+            .map_or(end, |first| first.clamp(start, end));
+        ReadPlan {
+            on_disk: start..middle,
+            tail: self.tail.get(middle..end, Allowance(bytes_max)),
+            epoch: self.epoch,
+        }
+    }
+}
+
+/// The newest entries, without gaps.
+#[derive(Default)]
+struct Tail {
+    entries: VecDeque<LogEntry>,
+    bytes: usize,
+}
+
+impl Tail {
+    fn first_index(&self) -> Option<u64> {
+        self.entries.front().map(|entry| entry.at.index)
+    }
+
+    fn push(&mut self, entry: LogEntry) {
+        self.bytes += entry.weight();
+        self.entries.push_back(entry);
+    }
+
+    fn truncate(&mut self, from: u64) {
+        while let Some(entry) = self.entries.pop_back_if(|entry| entry.at.index >= from) {
+            self.bytes = self.bytes.strict_sub(entry.weight());
+        }
+    }
+
+    fn purge(&mut self, below: u64) {
+        while let Some(entry) = self.entries.pop_front_if(|entry| entry.at.index < below) {
+            self.bytes = self.bytes.strict_sub(entry.weight());
+        }
+    }
+
+    fn prune(&mut self, synced: u64, keep: usize) {
+        while self.entries.len() > keep || self.bytes > TAIL_BYTES_MAX {
+            let Some(entry) = self.entries.pop_front_if(|entry| entry.at.index <= synced) else {
+                break;
+            };
+            self.bytes = self.bytes.strict_sub(entry.weight());
+        }
+    }
+
+    fn get(&self, range: Range<u64>, mut allowance: Allowance) -> Vec<LogEntry> {
+        let Some(first) = self.first_index() else {
+            return Vec::new();
+        };
+        let skip = usize::try_from(range.start.saturating_sub(first)).unwrap_or(usize::MAX);
+        let take = usize::try_from(range.end.saturating_sub(range.start)).unwrap_or(usize::MAX);
+        let entries = self.entries.iter().skip(skip).take(take);
+        entries
+            .take_while(|entry| allowance.takes(entry))
+            .cloned()
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::super::entry::Payload;
+    use super::*;
+
+    fn at(index: u64) -> LogPos {
+        LogPos { term: 1, index }
+    }
+
+    fn memory(indexes: Range<u64>) -> LogMemory {
+        let mut memory = LogMemory::default();
+        let entries: Vec<_> = indexes
+            .map(|index| LogEntry {
+                at: at(index),
+                payload: Payload::Blank,
+            })
+            .collect();
+        memory.push(&entries).unwrap();
+        memory
+    }
+
+    fn tail(plan: &ReadPlan) -> Vec<u64> {
+        plan.tail.iter().map(|entry| entry.at.index).collect()
+    }
+
+    #[test]
+    fn truncation_after_the_end_changes_nothing() {
+        let mut memory = memory(0..11);
+        assert!(!memory.truncate_after(Some(at(11))));
+        assert_eq!(memory.bounds.last, Some(at(10)));
+        assert!(memory.truncate_after(Some(at(5))));
+        assert_eq!(tail(&memory.plan(0..100, usize::MAX)), [0, 1, 2, 3, 4, 5]);
+        assert!(memory.truncate_after(None));
+        assert_eq!(memory.bounds, LogBounds::default());
+    }
+
+    #[test]
+    fn pruned_entries_are_read_from_the_disk() {
+        let mut memory = memory(1..11);
+        memory.prune(at(4), 3);
+        let plan = memory.plan(2..8, usize::MAX);
+        assert_eq!(plan.on_disk, 2..5, "more was pruned than is durable");
+        assert_eq!(tail(&plan), [5, 6, 7]);
+        assert_eq!(memory.plan(3..4, usize::MAX).on_disk, 3..4);
+        assert!(memory.plan(11..20, usize::MAX).on_disk.is_empty());
+    }
+
+    #[test]
+    fn purge_may_pass_the_end_of_the_log() {
+        let mut memory = memory(1..11);
+        assert!(memory.purge(at(4)));
+        assert!(!memory.purge(at(3)));
+        assert_eq!(tail(&memory.plan(0..7, usize::MAX)), [5, 6]);
+        memory.purge(at(50));
+        assert_eq!(
+            memory.bounds,
+            LogBounds {
+                last_purged: Some(at(50)),
+                last: Some(at(50))
+            }
+        );
+        assert!(memory.plan(0..100, usize::MAX).on_disk.is_empty());
+        assert!(
+            memory
+                .push(&[LogEntry {
+                    at: at(60),
+                    payload: Payload::Blank
+                }])
+                .is_err(),
+            "a gap was taken"
+        );
+        memory
+            .push(&[LogEntry {
+                at: at(51),
+                payload: Payload::Blank,
+            }])
+            .unwrap();
+        assert_eq!(tail(&memory.plan(0..100, usize::MAX)), [51]);
+        memory.truncate_after(None);
+        assert_eq!(
+            memory.bounds.last,
+            Some(at(50)),
+            "a purged entry was cut off"
+        );
+    }
+}

@@ -1,0 +1,213 @@
+//! A store that begins with the rows of a backup, instead of empty.
+//!
+//! It looks like a store that has just installed a snapshot: the tables and the newest snapshot
+//! file hold the rows, and the log begins after them. The header of the directory is written last.
+//! So an interrupted restore leaves no store.
+
+use super::DataSettings;
+use super::database::Database;
+use super::directory::Directory;
+use super::disk::{self, RealSync};
+use super::error::{OpenError, StoreError};
+use super::health::Health;
+use super::row::SnapshotMeta;
+use super::snapshots::{FoundSnapshots, Snapshots};
+use super::tables::Rows;
+use curfew_core::domain::{ClusterId, StoreUuid};
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+const LOG_TARGET: &str = "curfew_consensus::store::new";
+
+/// A store that is being created. Unless [`finish`](Self::finish) is called, it is removed when
+/// this value is dropped.
+pub struct NewStore {
+    directory: Directory,
+    settings: DataSettings,
+    store: StoreUuid,
+    /// Whether the directory was made for this store.
+    is_own: bool,
+    is_complete: bool,
+}
+
+impl NewStore {
+    /// Begins a store with the id `fresh`. Blocking.
+    ///
+    /// # Errors
+    /// As [`Store::open`](super::Store::open), and if there is a store already.
+    pub fn begin(settings: &DataSettings, fresh: StoreUuid) -> Result<Self, OpenError> {
+        let is_own = !settings.data_dir.exists();
+        let directory = Directory::vacant(&settings.data_dir)?;
+        let new = Self {
+            directory,
+            settings: settings.clone(),
+            store: fresh,
+            is_own,
+            is_complete: false,
+        };
+        new.directory.create(settings, fresh)?;
+        Ok(new)
+    }
+
+    /// The data directory. Files that are put there now are removed with an unfinished store, if
+    /// the directory was made for it.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        self.directory.path()
+    }
+
+    /// Writes the rows, which must come in key order, and completes the store. `meta` names the
+    /// last log entry that they contain. The log begins after that entry. Blocking.
+    ///
+    /// # Errors
+    /// When the disk is full or fails.
+    pub fn finish(
+        mut self,
+        cluster: ClusterId,
+        meta: SnapshotMeta,
+        rows: impl Iterator<Item = (Vec<u8>, Vec<u8>)>,
+    ) -> Result<(), OpenError> {
+        let health = Health::new(0);
+        let snapshots = Snapshots::start(
+            self.directory.clone(),
+            health.clone(),
+            1,
+            FoundSnapshots::none(),
+            None,
+        );
+        let snapshot = snapshots.create(meta, rows)?;
+        let database = Database::open(
+            &self.directory.tables(),
+            self.settings.tables_cache_bytes,
+            self.store,
+            Arc::new(RealSync),
+        )?;
+        Rows::open(database, health, self.directory.clone())?.replace(&snapshot)?;
+        self.directory
+            .set_cluster(cluster)
+            .map_err(|error| StoreError::failed("write the cluster id to", self.path(), error))?;
+        self.directory.complete()?;
+        self.is_complete = true;
+        Ok(())
+    }
+}
+
+impl Drop for NewStore {
+    fn drop(&mut self) {
+        if self.is_complete {
+            return;
+        }
+        let removed = if self.is_own {
+            fs::remove_dir_all(self.path())
+        } else {
+            self.directory.remove_incomplete()
+        };
+        if let Err(error) = removed.and_then(|()| disk::sync_parent(self.path())) {
+            tracing::warn!(target: LOG_TARGET, %error, path = %self.path().display(), "cannot remove an unfinished store");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::{Home, STORE};
+    use super::super::{LogPos, OpenError, Store};
+    use super::*;
+    use bytes::Bytes;
+
+    const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);
+    const LAST: LogPos = LogPos {
+        term: 0,
+        index: 1_000_000_000_007,
+    };
+
+    fn meta() -> SnapshotMeta {
+        SnapshotMeta {
+            last: Some(LAST),
+            membership: Bytes::from_static(b"members"),
+            membership_at: Some(LAST),
+            rows: 0,
+        }
+    }
+
+    fn rows() -> Vec<(Vec<u8>, Vec<u8>)> {
+        (0..3_000_u16)
+            .map(|n| (n.to_be_bytes().to_vec(), vec![b'x'; usize::from(n)]))
+            .collect()
+    }
+
+    #[test]
+    fn new_store_opens_with_its_rows() {
+        let home = Home::new();
+        NewStore::begin(&home.settings(), STORE)
+            .unwrap()
+            .finish(CLUSTER, meta(), rows().into_iter())
+            .unwrap();
+        // The second start must find what the first one has left.
+        for _ in 0..2 {
+            let opened = home.open().unwrap();
+            assert_eq!(
+                (
+                    opened.resumed,
+                    opened.identity.store_uuid(),
+                    opened.identity.cluster_id()
+                ),
+                (true, STORE, Some(CLUSTER))
+            );
+            let bounds = opened.log.state();
+            assert_eq!((bounds.last_purged, bounds.last), (Some(LAST), Some(LAST)));
+            let mut loaded = Vec::new();
+            let mut row = |key: &[u8], value: &[u8]| {
+                loaded.push((key.to_vec(), value.to_vec()));
+                Ok(())
+            };
+            let tables = opened.tables.load(&mut row).unwrap();
+            assert_eq!(
+                (tables.last_applied, tables.membership),
+                (
+                    Some(LAST),
+                    Some((Some(LAST), Bytes::from_static(b"members")))
+                )
+            );
+            assert!(loaded == rows(), "other rows came back");
+            assert_eq!(opened.snapshots.newest().unwrap().meta().last, Some(LAST));
+        }
+    }
+
+    #[test]
+    fn unfinished_store_leaves_nothing() {
+        let home = Home::new();
+        let data_dir = home.settings().data_dir;
+        drop(NewStore::begin(&home.settings(), STORE).unwrap());
+        assert!(!data_dir.exists());
+        // A row that is too long fails like a full disk: after everything before it was written.
+        let too_long = std::iter::once((vec![0; 300], Vec::new()));
+        fs::create_dir(&data_dir).unwrap();
+        fs::write(data_dir.join("cluster.secret"), "secret").unwrap();
+        assert!(
+            NewStore::begin(&home.settings(), STORE)
+                .unwrap()
+                .finish(CLUSTER, meta(), too_long)
+                .is_err()
+        );
+        let left: Vec<_> = fs::read_dir(&data_dir)
+            .unwrap()
+            .map(|entry| entry.unwrap().file_name())
+            .collect();
+        assert_eq!(left, ["cluster.secret"]);
+    }
+
+    #[test]
+    fn existing_data_is_not_overwritten() {
+        let home = Home::new();
+        drop(home.open().unwrap());
+        let refused = NewStore::begin(&home.settings(), STORE).err().unwrap();
+        assert!(
+            matches!(&refused, OpenError::Taken(_))
+                && refused.to_string().contains("choose an empty directory"),
+            "{refused}"
+        );
+        assert!(Store::open(&home.settings(), STORE).unwrap().resumed);
+    }
+}

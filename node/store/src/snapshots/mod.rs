@@ -1,0 +1,311 @@
+//! Snapshots of the state. This node creates them or receives them from a peer, verifies them
+//! before it trusts them, and keeps the newest few.
+//!
+//! A failure here does not end the store, because no acknowledged write depends on a snapshot.
+
+mod file;
+
+pub use file::SnapshotFile;
+pub use file::{SnapshotRows, read_snapshot};
+
+use super::directory::Directory;
+use super::disk;
+use super::entry::LogPos;
+use super::error::{OpenError, StoreError};
+use super::health::{Health, Stats};
+use super::row::SnapshotMeta;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tracing::warn;
+
+const LOG_TARGET: &str = "curfew_consensus::store::snapshots";
+
+const ENDING: &str = "snap";
+/// The largest snapshot that is received: 256 GiB.
+const SNAPSHOT_BYTES_MAX: u64 = 256 << 30;
+
+/// The snapshots of this store. All clones share them.
+#[derive(Clone)]
+pub struct Snapshots(Arc<SnapshotParts>);
+
+struct SnapshotParts {
+    directory: Directory,
+    health: Health,
+    kept: usize,
+    /// The verified snapshots, oldest first.
+    files: Mutex<Vec<SnapshotFile>>,
+    /// The last purged log entry at the time when the store was opened.
+    purged: Option<LogPos>,
+    /// Makes the names of unfinished files unique.
+    drafts: AtomicU64,
+}
+
+impl Snapshots {
+    /// Starts with the snapshots that were found. `purged` is the last purged entry of the log.
+    pub fn start(
+        directory: Directory,
+        health: Health,
+        kept: usize,
+        found: FoundSnapshots,
+        purged: Option<LogPos>,
+    ) -> Self {
+        let files = Mutex::new(found.into_files());
+        Self(Arc::new(SnapshotParts {
+            directory,
+            health,
+            kept: kept.max(1),
+            files,
+            purged,
+            drafts: AtomicU64::new(0),
+        }))
+    }
+
+    /// The newest snapshot. It was verified when it was created or when the store was opened.
+    /// Returns `None` if that snapshot ends before the log begins, because entries would be missing
+    /// between the two. This can happen when a newer snapshot was damaged.
+    #[must_use]
+    pub fn newest(&self) -> Option<SnapshotFile> {
+        self.files()
+            .last()
+            .filter(|file| file.reaches(self.0.purged))
+            .cloned()
+    }
+
+    /// Writes a snapshot, reads it back, and keeps it. The rows must come in key order; `meta.rows`
+    /// is set to their number. Blocking.
+    ///
+    /// # Errors
+    /// When the file cannot be written, when other bytes are read back than were written, or when a
+    /// row is too large. Then no snapshot is left.
+    pub fn create(
+        &self,
+        meta: SnapshotMeta,
+        rows: impl Iterator<Item = (Vec<u8>, Vec<u8>)>,
+    ) -> Result<SnapshotFile, StoreError> {
+        let draft = self.draft("made")?;
+        file::write(
+            draft
+                .file
+                .try_clone()
+                .map_err(|error| draft.failed(error))?,
+            &draft.path,
+            meta,
+            rows,
+        )?;
+        self.keep(draft)
+    }
+
+    /// Begins to receive a snapshot from elsewhere. The hint becomes part of the name of the
+    /// unfinished file.
+    ///
+    /// # Errors
+    /// When the file cannot be created.
+    pub fn receive(&self, name_hint: &str) -> Result<Receiving, StoreError> {
+        Ok(Receiving {
+            draft: self.draft(name_hint)?,
+            received: 0,
+            snapshots: self.clone(),
+        })
+    }
+
+    /// Removes the snapshots that end before `index`, if there is a newer one.
+    pub fn remove_before(&self, index: u64) {
+        let mut files = self.files();
+        while files.len() > 1 && files[0].meta().index() < index {
+            remove(files.remove(0).path());
+        }
+    }
+
+    fn draft(&self, hint: &str) -> Result<Draft, StoreError> {
+        let hint: String = hint
+            .chars()
+            .filter(char::is_ascii_alphanumeric)
+            .take(40)
+            .collect();
+        let number = self.0.drafts.fetch_add(1, Ordering::Relaxed);
+        let path = self
+            .0
+            .directory
+            .snapshots()
+            .join(format!("{hint}-{number}.{}", disk::PART));
+        let file = disk::private().create(true).truncate(true).open(&path);
+        Ok(Draft {
+            file: file.map_err(|error| StoreError::failed("create", &path, error))?,
+            path,
+        })
+    }
+
+    /// Verifies a synced draft, gives it its final name, and removes the oldest snapshots beyond
+    /// the number to keep, and those of a much larger state.
+    fn keep(&self, draft: Draft) -> Result<SnapshotFile, StoreError> {
+        let file = SnapshotFile::open(&draft.path)?;
+        file.verify()?;
+        let path = self
+            .0
+            .directory
+            .snapshots()
+            .join(format!("{:020}.{ENDING}", file.meta().index()));
+        let mut files = self.files();
+        disk::rename(&draft.path, &path).map_err(|error| draft.failed(error))?;
+        let file = file.named(path);
+        files.retain(|other| other.path() != file.path());
+        files.push(file.clone());
+        files.sort_by_key(|file| file.meta().index());
+        while files.len() > self.0.kept
+            || files[0].meta().index() < file.meta().index() && files[0].is_oversized(file.len())
+        {
+            remove(files.remove(0).path());
+        }
+        Stats::add(&self.0.health.stats().snapshots, 1);
+        Ok(file)
+    }
+
+    fn files(&self) -> MutexGuard<'_, Vec<SnapshotFile>> {
+        self.0.files.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A snapshot that is being received. If it is dropped before `finish`, it leaves no file behind.
+pub struct Receiving {
+    draft: Draft,
+    received: u64,
+    snapshots: Snapshots,
+}
+
+impl Receiving {
+    /// Writes a chunk at its offset. A chunk may be written more than once. Blocking.
+    ///
+    /// # Errors
+    /// When the chunk would leave a gap, the snapshot is larger than 256 GiB, or the file cannot be
+    /// written.
+    pub fn write_at(&mut self, offset: u64, chunk: &[u8]) -> Result<(), StoreError> {
+        if offset > self.received {
+            return Err(StoreError::Refused("a chunk of a snapshot is missing"));
+        }
+        let end = offset.saturating_add(chunk.len() as u64);
+        if end > SNAPSHOT_BYTES_MAX {
+            return Err(StoreError::Refused("a snapshot is larger than 256 GiB"));
+        }
+        self.draft
+            .file
+            .write_all_at(chunk, offset)
+            .map_err(|error| self.draft.failed(error))?;
+        self.received = self.received.max(end);
+        Ok(())
+    }
+
+    /// Syncs the file, verifies it, and keeps it. Blocking.
+    ///
+    /// # Errors
+    /// When the received bytes are not a whole snapshot. Then the file is deleted.
+    pub fn finish(self) -> Result<SnapshotFile, StoreError> {
+        self.draft
+            .file
+            .sync_all()
+            .map_err(|error| self.draft.failed(error))?;
+        self.snapshots.keep(self.draft)
+    }
+}
+
+/// A file that is not trusted yet. It is deleted when this value is dropped, unless it was renamed
+/// before.
+struct Draft {
+    file: File,
+    path: PathBuf,
+}
+
+impl Draft {
+    fn failed(&self, error: std::io::Error) -> StoreError {
+        StoreError::failed("write the snapshot", &self.path, error)
+    }
+}
+
+impl Drop for Draft {
+    fn drop(&mut self) {
+        remove(&self.path);
+    }
+}
+
+fn remove(path: &Path) {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            warn!(target: LOG_TARGET, %error, path = %path.display(), "cannot remove a snapshot")
+        }
+        _ => {}
+    }
+}
+
+// When the store is opened, each file is read to its end before it is trusted. A damaged file does
+// not prevent the start. It is renamed, so that an operator can examine it, and only the newest
+// damaged file is kept.
+
+/// The extension of a damaged snapshot.
+const DAMAGED: &str = "damaged";
+
+/// Verified snapshots, oldest first.
+pub struct FoundSnapshots(Vec<SnapshotFile>);
+
+impl FoundSnapshots {
+    /// For a new store.
+    pub fn none() -> Self {
+        Self(Vec::new())
+    }
+
+    /// Verifies the snapshots in `dir`, renames damaged ones, and removes unfinished ones.
+    pub fn look(dir: &Path) -> Result<Self, OpenError> {
+        let (mut files, mut damaged) = (Vec::new(), Vec::new());
+        for path in paths(dir)? {
+            match path.extension().and_then(|ending| ending.to_str()) {
+                Some(disk::PART) => fs::remove_file(&path)
+                    .map_err(|error| OpenError::failed("remove", &path, error))?,
+                Some(DAMAGED) => damaged.push(path),
+                Some(ENDING) => match verified(&path) {
+                    Some(file) => files.push(file),
+                    None => damaged.extend(set_aside(&path)),
+                },
+                _ => {}
+            }
+        }
+        damaged.sort();
+        damaged.pop();
+        damaged.iter().for_each(|path| remove(path));
+        files.sort_by_key(|file| file.meta().index());
+        Ok(Self(files))
+    }
+
+    /// The newest snapshot, if the log continues it without a gap.
+    pub fn newest(&self, purged: Option<LogPos>) -> Option<&SnapshotFile> {
+        self.0.last().filter(|file| file.reaches(purged))
+    }
+
+    pub(crate) fn into_files(self) -> Vec<SnapshotFile> {
+        self.0
+    }
+}
+
+fn paths(dir: &Path) -> Result<Vec<PathBuf>, OpenError> {
+    let entries =
+        fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    entries.map_err(|error| OpenError::failed("read", dir, error))
+}
+
+fn verified(path: &Path) -> Option<SnapshotFile> {
+    let file = SnapshotFile::open(path).and_then(|file| file.verify().map(|()| file));
+    file.inspect_err(|error| warn!(target: LOG_TARGET, %error, "a snapshot is damaged, so the node does not use it"))
+        .ok()
+}
+
+/// Renames a damaged file and returns its new path, or `None` if it cannot be renamed.
+fn set_aside(path: &Path) -> Option<PathBuf> {
+    let aside = path.with_extension(DAMAGED);
+    match fs::rename(path, &aside) {
+        Ok(()) => Some(aside),
+        Err(error) => {
+            warn!(target: LOG_TARGET, %error, path = %path.display(), "cannot rename a damaged snapshot");
+            None
+        }
+    }
+}

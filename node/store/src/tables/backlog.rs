@@ -1,0 +1,248 @@
+//! The changes that the tables on the disk lack, and when they are due. The log has made them durable,
+//! so they can wait: then a hot row is written once for many changes, and a short-lived row never.
+
+use super::super::entry::LogPos;
+use super::super::row::stored_bytes;
+use bytes::Bytes;
+use curfew_state::Row;
+use std::collections::hash_map::Entry;
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+/// To replay a change takes about as long as this many further bytes of its row.
+const CHANGE_BYTES: u64 = 700;
+/// The changes are due when their replay has this many bytes, or as many as all rows if that is more.
+const REPLAY_BYTES_MIN: u64 = 256 << 20;
+/// At this multiple, further changes wait for the disk. So the replay after a kill is bounded.
+const OVERDUE_FACTOR: u64 = 4;
+/// A row that waits for the sync of the log counts as one more for each of these bytes that it has.
+const ROW_SHARE_BYTES: usize = 1_024;
+
+/// The changes of log entries that were applied together.
+pub(super) struct AppliedRows {
+    pub(super) applied: LogPos,
+    pub(super) membership: Option<(LogPos, Bytes)>,
+    pub(super) rows: Vec<Row>,
+}
+
+impl AppliedRows {
+    fn share(&self) -> usize {
+        let values = self.rows.iter().filter_map(|row| row.value.as_deref());
+        self.rows.len().max(1) + values.map(<[u8]>::len).sum::<usize>() / ROW_SHARE_BYTES
+    }
+}
+
+/// The key of a row, and its new value. `None`: the row is removed.
+pub(super) type RowChange<'a> = (&'a [u8], Option<&'a [u8]>);
+
+/// The last value of a row. The state has the same bytes, so they need no further memory.
+struct LastValue {
+    value: Option<Arc<[u8]>>,
+    /// Whether the row did not exist before these changes.
+    is_new: bool,
+}
+
+/// The last change of each row, for entries that the log has synced.
+#[derive(Default)]
+pub(super) struct Checkpoint {
+    /// The last of these entries; `None` if there is none.
+    pub(super) applied: Option<LogPos>,
+    pub(super) membership: Option<(LogPos, Bytes)>,
+    rows: HashMap<Vec<u8>, LastValue>,
+    /// How much disk these changes need.
+    pub(super) bytes: u64,
+    replay_bytes: u64,
+}
+
+impl Checkpoint {
+    fn add(&mut self, changes: AppliedRows) {
+        self.applied = Some(changes.applied);
+        self.membership = changes.membership.or(self.membership.take());
+        for Row {
+            key,
+            value,
+            old_len,
+        } in changes.rows
+        {
+            let key_bytes = stored_bytes(&key, 0);
+            let bytes_with = |value: &Option<Arc<[u8]>>| {
+                key_bytes + value.as_ref().map_or(0, |it| it.len() as u64)
+            };
+            self.replay_bytes += bytes_with(&value) + CHANGE_BYTES;
+            self.bytes += bytes_with(&value);
+            match self.rows.entry(key) {
+                Entry::Vacant(first) => {
+                    first.insert(LastValue {
+                        value,
+                        is_new: old_len.is_none(),
+                    });
+                }
+                Entry::Occupied(last) if last.get().is_new && value.is_none() => {
+                    self.bytes -= bytes_with(&last.remove().value) + key_bytes;
+                }
+                Entry::Occupied(mut last) => {
+                    self.bytes -= bytes_with(&std::mem::replace(&mut last.get_mut().value, value));
+                }
+            }
+        }
+    }
+
+    /// The changes in key order.
+    pub(super) fn sorted(&self) -> Vec<RowChange<'_>> {
+        let mut changes: Vec<_> = (self.rows.iter())
+            .map(|(key, last)| (&key[..], last.value.as_deref()))
+            .collect();
+        changes.sort_unstable_by_key(|(key, _)| *key);
+        changes
+    }
+}
+
+/// All changes that wait for the table writer.
+#[derive(Default)]
+pub(super) struct Backlog {
+    /// The last entry that is here or in the tables.
+    pub(super) last: Option<LogPos>,
+    /// The size of all rows after that entry. `None` until the tables are loaded.
+    pub(super) rows_bytes: Option<u64>,
+    /// The changes that may be written.
+    pub(super) ready: Checkpoint,
+    /// The changes whose entries the log has not yet synced, and the sum of their shares.
+    unsynced: VecDeque<AppliedRows>,
+    unsynced_share: usize,
+}
+
+impl Backlog {
+    /// An empty backlog of tables that end at `last`.
+    pub(super) fn after(last: Option<LogPos>, rows_bytes: Option<u64>) -> Self {
+        Self {
+            last,
+            rows_bytes,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn push(&mut self, changes: AppliedRows) {
+        if let Some(all) = &mut self.rows_bytes {
+            for row in &changes.rows {
+                let bytes = |len: Option<usize>| len.map_or(0, |len| stored_bytes(&row.key, len));
+                *all += bytes(row.value.as_deref().map(<[u8]>::len));
+                *all = all.saturating_sub(bytes(row.old_len));
+            }
+        }
+        self.last = Some(changes.applied);
+        self.unsynced_share += changes.share();
+        self.unsynced.push_back(changes);
+    }
+
+    /// Makes the changes ready whose entries the log has synced.
+    pub(super) fn advance(&mut self, synced: LogPos) {
+        let is_synced = |changes: &mut AppliedRows| changes.applied.index <= synced.index;
+        while let Some(changes) = self.unsynced.pop_front_if(is_synced) {
+            self.unsynced_share -= changes.share();
+            self.ready.add(changes);
+        }
+    }
+
+    /// Takes back changes that the writer could not write. They are older than all that are here.
+    pub(super) fn put_back(&mut self, older: Checkpoint) {
+        let newer = std::mem::replace(&mut self.ready, older);
+        let Some(applied) = newer.applied else { return };
+        let replay_bytes = self.ready.replay_bytes + newer.replay_bytes;
+        let row = |(key, LastValue { value, is_new })| Row {
+            key,
+            value,
+            old_len: (!is_new).then_some(0),
+        };
+        let rows = newer.rows.into_iter().map(row).collect();
+        self.ready.add(AppliedRows {
+            applied,
+            membership: newer.membership,
+            rows,
+        });
+        self.ready.replay_bytes = replay_bytes;
+    }
+
+    /// The index up to which the log must sync before further changes are ready.
+    pub(super) fn awaited(&self) -> Option<u64> {
+        self.unsynced.front().map(|changes| changes.applied.index)
+    }
+
+    /// Whether the replay of the changes would take long.
+    pub(super) fn is_due(&self) -> bool {
+        self.ready.replay_bytes >= self.due_bytes()
+    }
+
+    /// Whether further changes must wait, for the log or for the table writer.
+    pub(super) fn is_full(&self, unsynced_rows_max: usize) -> bool {
+        self.unsynced_share >= unsynced_rows_max
+            || self.ready.replay_bytes >= OVERDUE_FACTOR * self.due_bytes()
+    }
+
+    fn due_bytes(&self) -> u64 {
+        self.rows_bytes.unwrap_or(0).max(REPLAY_BYTES_MIN)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::at;
+
+    fn change(backlog: &mut Backlog, key: u8, old_len: Option<usize>, value: Option<Arc<[u8]>>) {
+        let applied = at(backlog.last.map_or(0, |last| last.index + 1));
+        let rows = vec![Row {
+            key: vec![key],
+            value,
+            old_len,
+        }];
+        backlog.push(AppliedRows {
+            applied,
+            membership: None,
+            rows,
+        });
+        backlog.advance(applied);
+    }
+
+    #[test]
+    fn only_the_last_lasting_change_is_written() {
+        let mut backlog = Backlog::after(None, Some(2 * stored_bytes(&[0], 1)));
+        for (key, old_len, last) in [
+            (1, Some(1), Some([9].into())),
+            (2, Some(1), None),
+            (3, None, None),
+        ] {
+            change(&mut backlog, key, old_len, Some([7, 7].into()));
+            change(&mut backlog, key, Some(2), last);
+        }
+        let expected: [RowChange<'_>; 2] = [(&[1], Some(&[9])), (&[2], None)];
+        assert_eq!(backlog.ready.sorted(), expected);
+        assert_eq!(
+            backlog.ready.bytes,
+            stored_bytes(&[1], 1) + stored_bytes(&[2], 0)
+        );
+        assert_eq!(backlog.rows_bytes, Some(stored_bytes(&[1], 1)));
+    }
+
+    #[test]
+    fn newer_changes_win_over_those_put_back() {
+        let mut backlog = Backlog::default();
+        (1..=3).for_each(|key| change(&mut backlog, key, None, Some([1].into())));
+        let taken = std::mem::take(&mut backlog.ready);
+        change(&mut backlog, 2, Some(1), Some([2].into()));
+        (3..=4).for_each(|key| change(&mut backlog, key, Some(1), None));
+        backlog.put_back(taken);
+        let expected: [RowChange<'_>; 3] = [(&[1], Some(&[1])), (&[2], Some(&[2])), (&[4], None)];
+        assert_eq!(backlog.ready.sorted(), expected);
+        assert_eq!(backlog.ready.applied, backlog.last);
+    }
+
+    #[test]
+    fn replay_of_one_hot_row_is_bounded() {
+        let (mut backlog, value) = (Backlog::default(), Arc::from(vec![0; 1 << 20]));
+        for megabytes in 1..=1_024 {
+            change(&mut backlog, 1, Some(1 << 20), Some(Arc::clone(&value)));
+            assert_eq!(backlog.is_due(), megabytes >= 256);
+            assert_eq!(backlog.is_full(1), megabytes == 1_024);
+        }
+    }
+}

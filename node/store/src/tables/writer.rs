@@ -1,0 +1,204 @@
+//! The thread that writes the tables, behind the log. It decides between a run and a compaction.
+
+use super::super::entry::LogPos;
+use super::super::error::StoreError;
+use super::super::health::{Health, Stats};
+use super::super::log::WatchedLog;
+use super::super::snapshots::SnapshotFile;
+use super::backlog::{Backlog, Checkpoint};
+use super::rows::Rows;
+use curfew_base::clock::wait::{self, Deadline};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::{Notify, oneshot};
+use tracing::{info, warn};
+
+const LOG_TARGET: &str = "curfew_consensus::store::tables::writer";
+
+/// How often the writer looks whether there is work.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// The longest time for which changes gather.
+const GATHER_MAX: Duration = Duration::from_secs(60);
+/// The pause after a compaction that was not possible.
+const COMPACTION_RETRY: Duration = Duration::from_secs(30);
+/// Changes are due when they need this part of the free space, so that a disk that fills has room for them.
+const FREE_SPACE_PARTS: u64 = 4;
+
+/// Receives the position up to which the tables are durable.
+pub(super) type OnDurable = oneshot::Sender<Result<Option<LogPos>, StoreError>>;
+
+/// A request to the writer.
+pub(super) enum TableJob {
+    Sync(OnDurable),
+    Replace(SnapshotFile, OnDurable),
+    Close,
+}
+
+/// What the handle of the tables and their writer share.
+pub(super) struct TableState {
+    pub(super) rows: Mutex<Rows>,
+    pub(super) backlog: Mutex<Backlog>,
+    /// Signals that the writer has taken changes out of the backlog.
+    pub(super) taken: Notify,
+    /// When this is set, a compaction ends early, and no further one begins.
+    pub(super) is_stopping: AtomicBool,
+    /// The same while a snapshot waits to replace the rows. It is set under the lock of the backlog.
+    pub(super) is_replacing: AtomicBool,
+    pub(super) log: WatchedLog,
+    pub(super) health: Health,
+}
+
+impl TableState {
+    fn wants_compaction(&self) -> bool {
+        !self.is_stopping.load(Ordering::Relaxed) && !self.is_replacing.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn rows(&self) -> MutexGuard<'_, Rows> {
+        self.rows.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The backlog, in which all changes are ready that the log has synced.
+    pub(super) fn backlog(&self) -> MutexGuard<'_, Backlog> {
+        let mut backlog = self.backlog.lock().unwrap_or_else(PoisonError::into_inner);
+        let synced = *self.log.synced.borrow();
+        if let Some(synced) = synced {
+            backlog.advance(synced);
+        }
+        backlog
+    }
+}
+
+pub(super) struct TableWriter {
+    state: Arc<TableState>,
+    next_checkpoint: Deadline,
+    next_compaction: Deadline,
+    /// Whether the last run that was due had no room.
+    lacks_room: bool,
+}
+
+impl TableWriter {
+    pub(super) fn new(state: Arc<TableState>) -> Self {
+        Self {
+            state,
+            next_checkpoint: Deadline::after(GATHER_MAX),
+            next_compaction: Deadline::after(Duration::ZERO),
+            lacks_room: false,
+        }
+    }
+
+    /// Works until the store is closed.
+    pub(super) fn run(mut self, jobs: &Receiver<TableJob>) {
+        let state = Arc::clone(&self.state);
+        loop {
+            let job = match wait::receive(jobs, LOOK_EVERY) {
+                Err(RecvTimeoutError::Timeout) => None,
+                job => Some(job.unwrap_or(TableJob::Close)),
+            };
+            let mut rows = state.rows();
+            let worked = state.health.check().and_then(|()| match &job {
+                Some(TableJob::Replace(snapshot, _)) => {
+                    state.is_replacing.store(false, Ordering::Relaxed);
+                    rows.replace(snapshot)
+                }
+                job => self.checkpoint(&mut rows, job.is_some()),
+            });
+            let durable = state.health.watched(worked).map(|()| rows.written());
+            match job {
+                // Sending fails if the caller has stopped waiting.
+                Some(TableJob::Sync(answer) | TableJob::Replace(_, answer)) => {
+                    drop(answer.send(durable))
+                }
+                Some(TableJob::Close) => return,
+                None => {}
+            }
+        }
+    }
+
+    /// Writes the backlog if that is asked for or due, or if the file is too large.
+    fn checkpoint(&mut self, rows: &mut Rows, is_asked: bool) -> Result<(), StoreError> {
+        let (bytes, rows_bytes, is_long) = {
+            let backlog = self.state.backlog();
+            (backlog.ready.bytes, backlog.rows_bytes, backlog.is_due())
+        };
+        let is_due = is_asked
+            || is_long
+            || self.next_checkpoint.has_passed()
+            || bytes > self.state.health.free_space() / FREE_SPACE_PARTS;
+        let added = if is_due { bytes } else { 0 };
+        if rows_bytes
+            .is_some_and(|all| rows.is_oversized(all, added) && self.may_compact(rows, all))
+            && self.compact(rows)?
+        {
+            return Ok(());
+        }
+        if is_due && self.may_append(rows) {
+            rows.append(&self.take_changes())?;
+        }
+        Ok(())
+    }
+
+    fn take_changes(&mut self) -> Checkpoint {
+        let changes = std::mem::take(&mut self.state.backlog().ready);
+        self.state.taken.notify_waiters();
+        self.next_checkpoint = Deadline::after(GATHER_MAX);
+        changes
+    }
+
+    fn may_append(&mut self, rows: &Rows) -> bool {
+        let bytes = self.state.backlog().ready.bytes;
+        let lacked_room = std::mem::replace(&mut self.lacks_room, !rows.has_room_for_run(bytes));
+        if self.lacks_room && !lacked_room {
+            warn!(
+                target: LOG_TARGET,
+                bytes,
+                "the disk has no room for the changes of the tables, so they stay in the log; free some space"
+            );
+        }
+        !self.lacks_room
+    }
+
+    fn may_compact(&mut self, rows: &Rows, rows_bytes: u64) -> bool {
+        if !self.state.wants_compaction() || !self.next_compaction.has_passed() {
+            return false;
+        }
+        let has_room = rows.has_room_for_copy(rows_bytes);
+        if !has_room {
+            self.next_compaction = Deadline::after(COMPACTION_RETRY);
+            warn!(
+                target: LOG_TARGET,
+                rows_bytes,
+                free = self.state.health.free_space(),
+                "the disk has no room to compact the tables, so they grow; free some space, or restart the node"
+            );
+        }
+        has_room
+    }
+
+    /// Returns whether it has succeeded. No acknowledged write depends on the copy, so its failure does not
+    /// end the store.
+    fn compact(&mut self, rows: &mut Rows) -> Result<bool, StoreError> {
+        let changes = self.take_changes();
+        let file_bytes = || Stats::get(&self.state.health.stats().tables_bytes);
+        match rows.compacted(&changes, || self.state.wants_compaction()) {
+            Ok(new) => {
+                let bytes_before = file_bytes();
+                rows.switch_to(new)?;
+                info!(target: LOG_TARGET, bytes_before, bytes = file_bytes(), "compacted the tables");
+                return Ok(true);
+            }
+            Err(error @ StoreError::Damaged { .. }) => return Err(error),
+            Err(StoreError::Closed) => {}
+            Err(error) => {
+                warn!(target: LOG_TARGET, %error, "the node could not compact the tables, so they grow; it tries again")
+            }
+        }
+        self.next_compaction = Deadline::after(COMPACTION_RETRY);
+        let mut backlog = self.state.backlog();
+        if !self.state.is_replacing.load(Ordering::Relaxed) {
+            backlog.put_back(changes);
+        }
+        Ok(false)
+    }
+}

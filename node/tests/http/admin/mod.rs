@@ -1,0 +1,14 @@
+//! The routes for operators.
+
+mod activity;
+mod api_keys;
+mod applications;
+mod audit;
+mod backup;
+mod console;
+mod import;
+mod keys;
+mod policy;
+mod receipts;
+mod search;
+mod theft;

@@ -1,0 +1,14 @@
+//! The routes for sessions.
+
+mod acting;
+mod again;
+mod attacks;
+mod changed;
+mod devices;
+mod input;
+mod keyed;
+mod life;
+mod own_sessions;
+mod own_tokens;
+mod session_data;
+mod visitors;

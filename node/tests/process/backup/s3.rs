@@ -1,0 +1,235 @@
+//! Backups in S3-compatible storage, against a server on this machine: `moto_server`, from the
+//! Python package `moto[server]`. Without it, the tests that need it are skipped.
+
+use crate::backup::{TestFolders, text};
+use crate::node::{KeptConnection, ServeProcess, free_address};
+use curfew_server::bucket::{Bucket, S3Address, S3Settings};
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Output, Stdio};
+
+/// More than one part of an upload.
+const LARGE_BYTES: usize = 20 << 20;
+
+/// A server with the bucket `backups`, killed when it is dropped.
+struct Storage {
+    process: Child,
+    address: SocketAddr,
+    credentials: PathBuf,
+}
+
+impl Storage {
+    /// `None` if the program is not installed.
+    fn start(home: &TestFolders) -> Option<Self> {
+        let address = free_address();
+        let credentials = home.path("credentials");
+        fs::write(
+            &credentials,
+            "[default]\naws_access_key_id = tester\naws_secret_access_key = of-no-value\n",
+        )
+        .expect("written");
+        let program = std::env::var("MOTO_SERVER").unwrap_or_else(|_| "moto_server".to_owned());
+        let mut command = Command::new(program);
+        command
+            .args([
+                "-H",
+                &address.ip().to_string(),
+                "-p",
+                &address.port().to_string(),
+            ])
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
+        let Ok(process) = command.spawn() else {
+            test_skip::skip("moto_server is not installed (pip install 'moto[server]')");
+            return None;
+        };
+        let storage = Self {
+            process,
+            address,
+            credentials,
+        };
+        let (head, _) = KeptConnection::open(address).ask("PUT", "/backups");
+        assert!(head.contains(" 200 "), "{head}");
+        Some(storage)
+    }
+
+    fn endpoint(&self) -> String {
+        format!("http://{}", self.address)
+    }
+
+    /// Runs a command, and returns what it printed.
+    #[track_caller]
+    fn curfew(&self, args: &[&str], succeeds: bool) -> String {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_curfew"));
+        command
+            .env("AWS_ENDPOINT_URL", self.endpoint())
+            .env("AWS_ALLOW_HTTP", "true");
+        command
+            .env("AWS_ACCESS_KEY_ID", "tester")
+            .env("AWS_SECRET_ACCESS_KEY", "of-no-value")
+            .env("NO_PROXY", "*");
+        said(command.args(args), succeeds)
+    }
+}
+
+impl Drop for Storage {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+#[track_caller]
+fn said(command: &mut Command, succeeds: bool) -> String {
+    let Output {
+        status,
+        stdout,
+        stderr,
+    } = command.output().expect("the program runs");
+    let said = String::from_utf8_lossy(&stdout).into_owned() + &String::from_utf8_lossy(&stderr);
+    assert_eq!(status.success(), succeeds, "{command:?}: {said}");
+    assert!(!said.contains("of-no-value"), "a secret was printed");
+    said
+}
+
+#[test]
+fn backup_in_a_bucket_is_restored() {
+    let home = TestFolders::new();
+    let Some(storage) = Storage::start(&home) else {
+        return;
+    };
+    let (old, new, backup) = (
+        home.path("old"),
+        home.path("new"),
+        "s3://backups/curfew/state.backup",
+    );
+    let mut command = Command::new(env!("CARGO_BIN_EXE_curfew"));
+    command
+        .env("CURFEW__BACKUP__DIRECTORY", "s3://backups/daily")
+        .env("CURFEW__BACKUP__S3_ENDPOINT", storage.endpoint());
+    command
+        .env("CURFEW__BACKUP__S3_ALLOW_HTTP", "true")
+        .env("CURFEW__BACKUP__S3_CREDENTIALS_FILE", &storage.credentials)
+        .env("NO_PROXY", "*");
+    let mut node = ServeProcess::start_by(command, &old);
+    node.logged("a backup was made by=\"schedule\"");
+    let (admin, root_key) = (format!("http://{}", node.admin), old.join("root.key"));
+    let make = [
+        "backup",
+        "--out",
+        backup,
+        "--admin-url",
+        &admin,
+        "--key-file",
+        text(&root_key),
+    ];
+    assert!(storage.curfew(&make, true).contains("position"));
+    assert!(storage.curfew(&make, false).contains("add --force"));
+    storage.curfew(&[&make[..], &["--force"]].concat(), true);
+    assert!(node.terminate().success());
+    assert!(
+        storage
+            .curfew(&["backup", "check", backup, "--data-dir", text(&old)], true)
+            .contains("all of it can be read")
+    );
+    let missing = storage.curfew(
+        &[
+            "backup",
+            "check",
+            "s3://backups/missing",
+            "--data-dir",
+            text(&old),
+        ],
+        false,
+    );
+    assert!(missing.contains("does not exist"), "{missing}");
+    let new = home.with_secret(
+        new.file_name()
+            .and_then(|name| name.to_str())
+            .expect("a name"),
+        &old.join("cluster.secret"),
+    );
+    storage.curfew(&["restore", backup, "--data-dir", text(&new)], true);
+    ServeProcess::start(&new).wait_for("is ready");
+    let settings = S3Settings {
+        endpoint: Some(storage.endpoint()),
+        allow_http: true,
+        credentials_file: Some(storage.credentials.clone()),
+        ..S3Settings::default()
+    };
+    let daily: S3Address = "s3://backups/daily".parse().expect("an address");
+    let listed = Bucket::open(&daily, &settings)
+        .and_then(|bucket| bucket.list(&daily))
+        .expect("a list");
+    assert!(
+        matches!(&listed[..], [only] if only.name.starts_with("curfew-1-") && only.written > 0),
+        "{listed:?}"
+    );
+}
+
+#[test]
+fn object_appears_only_when_it_is_whole() {
+    let home = TestFolders::new();
+    let Some(storage) = Storage::start(&home) else {
+        return;
+    };
+    let settings = S3Settings {
+        endpoint: Some(storage.endpoint()),
+        allow_http: true,
+        credentials_file: Some(storage.credentials.clone()),
+        ..S3Settings::default()
+    };
+    let address = S3Address::of_object(Path::new("s3://backups/large")).expect("an address");
+    let bucket = Bucket::open(&address, &settings).expect("the settings are complete");
+    let content: Vec<u8> = (0..LARGE_BYTES)
+        .map(|at| (at % 251).to_le_bytes()[0])
+        .collect();
+    let mut broken = bucket.write(&address).expect("an upload");
+    broken.write_all(&content).expect("sent");
+    drop(broken);
+    assert_eq!(bucket.size(&address), Ok(None));
+    let mut whole = bucket.write(&address).expect("an upload");
+    whole.write_all(&content).expect("sent");
+    assert_eq!(bucket.size(&address), Ok(None));
+    whole.finish().expect("finished");
+    assert_eq!(bucket.size(&address), Ok(Some(LARGE_BYTES as u64)));
+    let mut read = Vec::new();
+    bucket
+        .read(&address)
+        .expect("the object")
+        .read_to_end(&mut read)
+        .expect("all of it");
+    assert!(read == content, "the object has another content");
+    bucket.delete(&address).expect("deleted");
+    assert_eq!(bucket.size(&address), Ok(None));
+}
+
+/// This needs no server: the command must refuse before it sends any request.
+#[test]
+fn missing_credentials_are_named() {
+    let home = TestFolders::new();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_curfew"));
+    for name in [
+        "AWS_ACCESS_KEY_ID",
+        "AWS_SECRET_ACCESS_KEY",
+        "AWS_SHARED_CREDENTIALS_FILE",
+        "AWS_ENDPOINT_URL",
+        "AWS_ENDPOINT_URL_S3",
+    ] {
+        command.env_remove(name);
+    }
+    command.args([
+        "backup",
+        "check",
+        "s3://backups/x",
+        "--data-dir",
+        text(&home.path("data")),
+    ]);
+    let refusal = said(&mut command, false);
+    assert!(
+        refusal.contains("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"),
+        "{refusal}"
+    );
+}

@@ -1,0 +1,458 @@
+//! Runs the commands of README.md and of the pages in `docs/`, and compares their output with what
+//! the pages show.
+//!
+//! The commands of a page run from top to bottom, on [`DocumentMachines`] of its own. Every block
+//! of code is checked, here or by another test, or [`NOT_RUN`] says why not.
+
+mod links;
+mod machines;
+mod page;
+mod rust;
+
+use machines::DocumentMachines;
+use page::{Block, Section};
+use std::collections::BTreeSet;
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Mutex;
+use std::thread;
+
+/// How many pages are checked at the same time.
+const PAGES_AT_ONCE: usize = 2;
+
+/// The programs that the commands need.
+const PROGRAMS: &[&str] = &["bash", "curl", "openssl"];
+
+const PICTURE_BYTES_MAX: u64 = 200 * 1024;
+
+/// Commands, and blocks in other languages, that do not run here: the page, a part of their text,
+/// and the reason.
+const NOT_RUN: &[(&str, &str, &str)] = &[
+    (
+        "README.md",
+        "cargo test --workspace",
+        "scripts/verify runs it",
+    ),
+    (
+        "README.md",
+        "cargo run -- demo",
+        "cluster-tests/interop/tests/console/demo.rs runs it",
+    ),
+    ("README.md", "uvx --from", "scripts/check-pack runs it"),
+    ("README.md", "npx -y", "scripts/check-pack runs it"),
+    ("README.md", "browser --", "it is a drawing"),
+    (
+        "README.md",
+        "new Verifier()",
+        "it is a part of the program in docs/use/verifiers.md",
+    ),
+    (
+        "docs/run/install.md",
+        "cargo install",
+        "the test runs the program that cargo has built for it",
+    ),
+    (
+        "docs/run/install.md",
+        "scripts/package",
+        "it builds a release; scripts/check-package tries the package",
+    ),
+    (
+        "docs/run/install.md",
+        "scripts/image",
+        "it builds a release",
+    ),
+    ("docs/run/install.md", "podman", "it needs containers"),
+    ("docs/run/install.md", "kubectl", "it needs Kubernetes"),
+    ("docs/run/install.md", "helm ", "scripts/check-helm runs it"),
+    ("docs/run/install.md", "sudo ", "it changes the machine"),
+    ("docs/run/cluster.md", "sudo ", "it changes the machine"),
+    (
+        "docs/run/cluster.md",
+        "10.0.1.",
+        "it needs machines with new addresses; cluster-tests/tests/stories/members/renumbered_machines.rs has them",
+    ),
+    (
+        "docs/run/monitoring.md",
+        "scrape_configs:",
+        "it needs Prometheus",
+    ),
+    (
+        "docs/reference/benchmarks.md",
+        "sudo apt install",
+        "it changes the machine",
+    ),
+    (
+        "docs/reference/benchmarks.md",
+        "scripts/bench",
+        "it takes minutes, and needs other programs",
+    ),
+    (
+        "docs/reference/benchmarks.md",
+        "curfew bench revocation",
+        "it takes 30 s; cluster-tests/tests/stories/tools/bench.rs runs it for 2 s",
+    ),
+    (
+        "docs/use/import.md",
+        "CURFEW_IMPORT_PASSWORD",
+        "the password of the next command",
+    ),
+    (
+        "docs/use/import.md",
+        "curfew import",
+        "it needs a Redis; node/tests/http/admin/import.rs imports sessions",
+    ),
+    (
+        "docs/use/providers.md",
+        "curfew ",
+        "it needs a provider or a receiver",
+    ),
+    ("docs/use/providers.md", "{\"type\"", "a receiver gets it"),
+    (
+        "docs/use/providers.md",
+        "[outbound]",
+        "it needs a CA of your own",
+    ),
+    ("docs/use/node.md", "npm ", "it installs packages"),
+    (
+        "docs/use/node.md",
+        "node --env-file",
+        "clients/node/test/web/page.test.ts runs the program",
+    ),
+    ("docs/use/python.md", "pip install", "it installs packages"),
+    (
+        "docs/use/python.md",
+        ". ./shop.env",
+        "the environment of the next command",
+    ),
+    (
+        "docs/use/python.md",
+        "uvicorn fastapi_app",
+        "the tests in clients/python/tests/web run the program",
+    ),
+    (
+        "verifier/docs/feed-protocol.md",
+        "{\"revocations\":[",
+        "verifier/tests/vectors/main.rs reads it",
+    ),
+    (
+        "verifier/docs/feed-protocol.md",
+        "as_of =",
+        "these are formulas; the test vectors check them",
+    ),
+    (
+        "verifier/docs/freshness.md",
+        "cargo test -p lease-tests",
+        "scripts/verify runs these tests",
+    ),
+];
+
+/// Other tests that read blocks of a page. They name the heading and the language of each block, or
+/// read all blocks of a language.
+const OTHER_TESTS: &[(&str, &str)] = &[
+    (
+        "README.md",
+        "cluster-tests/interop/tests/applications/six_commands.rs",
+    ),
+    (
+        "docs/use/verifiers.md",
+        "clients/node/test/web/support/page.ts",
+    ),
+    ("docs/use/verifiers.md", "clients/python/tests/web/page.py"),
+    ("docs/use/node.md", "clients/node/test/web/support/page.ts"),
+    ("docs/use/python.md", "clients/python/tests/web/page.py"),
+    ("docs/use/http.md", "cluster-tests/interop/src/languages.rs"),
+    (
+        "docs/use/redis.md",
+        "cluster-tests/interop/src/applications/mod.rs",
+    ),
+    (
+        "docs/use/redis-clients.md",
+        "cluster-tests/interop/src/applications/mod.rs",
+    ),
+    (
+        "docs/use/redis-clients.md",
+        "cluster-tests/interop/src/applications/programs.rs",
+    ),
+    (
+        "docs/use/import.md",
+        "cluster-tests/interop/src/applications/mod.rs",
+    ),
+];
+
+/// The pages whose own commands start the nodes. The others begin with a cluster of three.
+const START_NODES: &[&str] = &["README.md", "docs/run/node.md", "docs/run/cluster.md"];
+
+/// Commands that run before a section, because the text of the section assumes their result.
+const BEFORE: &[(&str, &str, &str)] = &[
+    (
+        "docs/concepts/guarantees.md",
+        "Wait until nobody accepts the session",
+        "curfew session start user-123",
+    ),
+    (
+        "docs/run/audit.md",
+        "The audit log",
+        "curfew api-keys create billing --scope sessions:read,sessions:revoke --out billing.key
+         curfew session revoke --user ann --reason logout --key-file billing.key",
+    ),
+    (
+        "docs/run/backup.md",
+        "Check it",
+        "export CURFEW_CLUSTER_SECRET=$(cat cluster.secret)",
+    ),
+    (
+        "docs/run/backup.md",
+        "Restore",
+        "rm -rf curfew-data  # machines 1, 2 and 3",
+    ),
+    (
+        "docs/run/cluster.md",
+        "Form a cluster from configuration files",
+        "rm -rf curfew-data  # machines 1, 2 and 3",
+    ),
+    (
+        "docs/run/cluster.md",
+        "After `curfew join`",
+        "rm -rf curfew-data  # machines 1, 2, 3 and 4
+         curfew serve --config curfew.toml  # machines 1, 2 and 3",
+    ),
+    (
+        "docs/run/cluster.md",
+        "With the settings of the node",
+        "rm -rf curfew-data  # machine 3
+         curfew serve --config curfew.toml  # machine 3",
+    ),
+    (
+        "docs/run/secrets.md",
+        "An API key has leaked",
+        "curfew session start ada --key-file billing.key",
+    ),
+    (
+        "docs/run/secrets.md",
+        "Changing the cluster secret",
+        "curfew secret new --out new.secret
+         cat ../1/new.secret >> cluster.secret  # machines 1, 2 and 3
+         curfew serve --config curfew.toml  # machine 1
+         curfew serve --config curfew.toml  # machine 2
+         curfew serve --config curfew.toml  # machine 3
+         tac cluster.secret > turned; cat turned > cluster.secret  # machines 1, 2 and 3
+         curfew serve --config curfew.toml  # machine 1
+         curfew serve --config curfew.toml  # machine 2
+         curfew serve --config curfew.toml  # machine 3",
+    ),
+    (
+        "docs/run/secrets.md",
+        "After a theft",
+        "curfew api-keys create shop-prod --scope sessions:write --out shop.key
+         curfew secret new --out after-theft.secret
+         cat cluster.secret > old.secret  # machines 1, 2 and 3
+         cat ../1/after-theft.secret old.secret > cluster.secret  # machines 1, 2 and 3
+         curfew serve --config curfew.toml  # machine 1
+         curfew serve --config curfew.toml  # machine 2
+         curfew serve --config curfew.toml  # machine 3",
+    ),
+    (
+        "docs/run/secrets.md",
+        "The CA",
+        "cat curfew.toml | sed 's/^\\[node]$/&\\ntls = true/' > tls.toml
+         curfew serve --config tls.toml",
+    ),
+    (
+        "docs/use/verifiers.md",
+        "Verify JWTs in a service",
+        "curfew applications add shop --out shop.key",
+    ),
+    (
+        "docs/use/verifiers.md",
+        "The process `curfew verifier`",
+        "curfew policy set issuer=http://127.0.0.1:7410
+         curfew session start user-123 --key-file shop.key",
+    ),
+];
+
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
+/// The path of each page from the root of the repository.
+fn pages() -> Vec<String> {
+    let is_page =
+        |file: &String| file.ends_with(".md") && (file.contains("docs/") || file == "README.md");
+    links::files().into_iter().filter(is_page).collect()
+}
+
+/// The sections of a page with what is to be checked here.
+fn sections(page: &str) -> Vec<Section> {
+    let mut sections = page::sections(&root().join(page));
+    for section in &mut sections {
+        section
+            .blocks
+            .retain(|block| !is_read_by_another_test(page, &section.heading, &block.language));
+        for block in &mut section.blocks {
+            let is_run = |text: &String| {
+                !NOT_RUN
+                    .iter()
+                    .any(|(of, part, _)| *of == page && text.contains(part))
+            };
+            let parts = if block.language == "sh" {
+                page::commands(&block.text)
+            } else {
+                vec![block.text.clone()]
+            };
+            block.text = parts.into_iter().filter(is_run).collect();
+        }
+        section.blocks.retain(|block| !block.text.is_empty());
+    }
+    sections.retain(|section| !section.blocks.is_empty());
+    sections
+}
+
+fn is_read_by_another_test(page: &str, heading: &str, language: &str) -> bool {
+    OTHER_TESTS
+        .iter()
+        .filter(|(read, _)| *read == page)
+        .any(|(_, test)| {
+            let test = std::fs::read_to_string(root().join(test)).expect("the test is there");
+            let names = |name: &str| test.contains(&format!("{name:?}"));
+            test.contains(&format!("```{language}\\n")) || names(heading) && names(language)
+        })
+}
+
+/// Runs and checks sections of a page from top to bottom.
+fn check(
+    page: &str,
+    sections: Vec<Section>,
+    machines: &mut DocumentMachines,
+) -> Result<(), String> {
+    for Section { heading, blocks } in sections {
+        for (_, _, commands) in BEFORE
+            .iter()
+            .filter(|(of, before, _)| *of == page && *before == heading)
+        {
+            machines
+                .run(commands, None)
+                .map_err(|why| format!("{page}, before section {heading:?}: {why}"))?;
+        }
+        let mut blocks = blocks.iter().peekable();
+        while let Some(block) = blocks.next() {
+            let result = match &*block.language {
+                "sh" => machines.run(&block.text, blocks.next_if(|next| next.is_output())),
+                "toml" => machines.configure(&block.text),
+                "rust" => rust::check(&block.text),
+                _ if block.is_output() => machines.show(block),
+                _ => Err("This test cannot check this language.".to_owned()),
+            };
+            result.map_err(|why| explain(page, &heading, block, &why))?;
+        }
+    }
+    Ok(())
+}
+
+fn explain(page: &str, heading: &str, Block { language, text }: &Block, why: &str) -> String {
+    format!(
+        "{page}, section {heading:?}:\n```{language}\n{text}```\n{why}\nCorrect the page. If the block cannot run in a test, add it to NOT_RUN \
+         in node/tests/process/documents/mod.rs, with the reason.\n"
+    )
+}
+
+fn check_page(page: &str) -> Result<(), String> {
+    let sections = sections(page);
+    if sections.is_empty() {
+        return Ok(());
+    }
+    let mut machines = DocumentMachines::new();
+    if !START_NODES.contains(&page) {
+        let (page, mut forming) = ("docs/run/cluster.md", self::sections("docs/run/cluster.md"));
+        forming.retain(|section| section.heading == "Form a cluster from configuration files");
+        check(page, forming, &mut machines)?;
+    }
+    check(page, sections, &mut machines)
+}
+
+#[test]
+fn documented_commands_print_what_pages_show() {
+    if let Some(missing) = PROGRAMS
+        .iter()
+        .find(|program| Command::new(program).arg("--version").output().is_err())
+    {
+        return test_skip::skip(&format!("{missing} is not installed"));
+    }
+    if TcpListener::bind("127.0.0.2:0").is_err() {
+        return test_skip::skip("this system has only one loopback address");
+    }
+    let (pages, failures) = (Mutex::new(pages()), Mutex::new(String::new()));
+    let next_page = || pages.lock().expect("no thread panics").pop();
+    thread::scope(|scope| {
+        for _ in 0..PAGES_AT_ONCE {
+            scope.spawn(|| {
+                while let Some(page) = next_page() {
+                    let why = check_page(&page).err().unwrap_or_default();
+                    *failures.lock().expect("no thread panics") += &why;
+                }
+            });
+        }
+    });
+    let failures = failures.into_inner().expect("no thread panics");
+    assert!(failures.is_empty(), "\n{failures}");
+}
+
+#[test]
+fn lists_name_what_pages_have() {
+    for (page, part, reason) in NOT_RUN {
+        for test in reason
+            .split_whitespace()
+            .filter(|word| word.ends_with(".rs"))
+        {
+            assert!(
+                root().join(test).exists(),
+                "{test} should run {part:?} of {page}, but does not exist: correct NOT_RUN"
+            );
+        }
+        let has_part =
+            |section: &Section| section.blocks.iter().any(|block| block.text.contains(part));
+        assert!(
+            page::sections(&root().join(page)).iter().any(has_part),
+            "{page} has no code with {part:?}: remove it from NOT_RUN"
+        );
+    }
+    for (page, heading, _) in BEFORE {
+        assert!(
+            sections(page)
+                .iter()
+                .any(|section| section.heading == *heading),
+            "{page} has nothing to run under {heading:?}: correct BEFORE"
+        );
+    }
+}
+
+#[test]
+fn pictures_exist_and_are_small() {
+    let mut shown = BTreeSet::new();
+    for page in pages() {
+        let text = std::fs::read_to_string(root().join(&page)).expect("the page is there");
+        for picture in text
+            .split("![")
+            .skip(1)
+            .filter_map(|rest| Some(rest.split_once("](")?.1.split_once(')')?.0))
+        {
+            let file = root().join(&page).with_file_name(picture);
+            let size = std::fs::metadata(&file)
+                .unwrap_or_else(|error| panic!("{page} shows {picture}: {error}"))
+                .len();
+            assert!(
+                size < PICTURE_BYTES_MAX,
+                "{page} shows {picture}, which has {size} bytes, not less than {PICTURE_BYTES_MAX}"
+            );
+            shown.insert(file.file_name().expect("a name").to_owned());
+        }
+    }
+    let files = std::fs::read_dir(root().join("docs/pictures"))
+        .expect("the folder is there")
+        .map(|file| file.expect("a file").file_name());
+    assert_eq!(
+        files.collect::<BTreeSet<_>>(),
+        shown,
+        "each picture stands in a page"
+    );
+}
