@@ -11,7 +11,7 @@ import { CurfewError, SettingsError } from "./errors.js";
 import { report } from "./problem.js";
 import { devicesPage, type DevicesOptions } from "./web/devices-page.js";
 import { type GuardOptions, makeGuard } from "./web/guard.js";
-import { send } from "./web/handle-node.js";
+import { send } from "./web/handlers/handle-node.js";
 import type { Forwarded } from "./web/request.js";
 import type { RequestSession } from "./web/session.js";
 import { Sessions, type WebSettings } from "./web/sessions.js";

@@ -11,7 +11,7 @@ import { CurfewError } from "./errors.js";
 import { type Answer, report } from "./problem.js";
 import { devicesPage, type DevicesOptions } from "./web/devices-page.js";
 import { type GuardOptions, makeGuard } from "./web/guard.js";
-import { attach } from "./web/handle-node.js";
+import { attach } from "./web/handlers/handle-node.js";
 import type { RequestSession } from "./web/session.js";
 import { Sessions, type WebSettings } from "./web/sessions.js";
 

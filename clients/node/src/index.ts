@@ -14,6 +14,6 @@ export type {
   StartRequest,
 } from "./client/api.js";
 export { Verifier, type VerifierStatus } from "./verifier/verifier.js";
-export type { Claims } from "./verifier/jwt.js";
+export type { Claims } from "./verifier/tokens/jwt.js";
 export type { VerifiedSession } from "./verifier/session.js";
 export type { WatchEndedCode } from "./verifier/watches.js";

@@ -9,7 +9,7 @@ import { actionAsyncStorage } from "next/dist/server/app-render/action-async-sto
 import { cookies, headers } from "next/headers.js";
 import { after, type NextRequest, NextResponse } from "next/server.js";
 import { CurfewError } from "./errors.js";
-import type { Cookie } from "./web/cookies.js";
+import type { Cookie } from "./web/cookies/cookies.js";
 import { devicesPage, type DevicesOptions } from "./web/devices-page.js";
 import { type GuardOptions, makeGuard } from "./web/guard.js";
 import type { WebRequest } from "./web/request.js";

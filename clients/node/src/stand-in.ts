@@ -2,7 +2,7 @@
 import type { HttpResponse } from "./http/http.js";
 import type { Clock } from "./verifier/clock.js";
 import type { Core } from "./verifier/core.js";
-import type { News } from "./verifier/tracker.js";
+import type { News } from "./verifier/feed/tracker.js";
 
 /** A call of the HTTP API. */
 export interface StandInCall {

@@ -8,9 +8,9 @@ import { join, resolve } from "node:path";
 import { Refused } from "../src/errors.js";
 import type { Clock } from "../src/verifier/clock.js";
 import { Core } from "../src/verifier/core.js";
-import { readKeys } from "../src/verifier/keys.js";
-import { writePosition } from "../src/verifier/messages.js";
-import { Tracker } from "../src/verifier/tracker.js";
+import { readKeys } from "../src/verifier/tokens/keys.js";
+import { writePosition } from "../src/verifier/feed/messages.js";
+import { Tracker } from "../src/verifier/feed/tracker.js";
 
 interface Step {
   boot_us: number;

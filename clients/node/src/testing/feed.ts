@@ -1,7 +1,7 @@
 /** Signs the JWTs of the stand-in, and tells its verifiers of keys and revocations. It needs no timer and no socket. */
 import { generateKeyPairSync, randomUUID, sign } from "node:crypto";
 import type { FedVerifier } from "../stand-in.js";
-import { readKeys } from "../verifier/keys.js";
+import { readKeys } from "../verifier/tokens/keys.js";
 import type { Revocation } from "../verifier/memory.js";
 import type { Stored } from "./store.js";
 

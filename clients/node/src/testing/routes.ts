@@ -3,7 +3,7 @@ import type { AuthenticateRequest, RevokeRequest } from "../client/api.js";
 import { CurfewError } from "../errors.js";
 import type { HttpResponse } from "../http/http.js";
 import type { StandInCall } from "../stand-in.js";
-import { readJwt } from "../web/jwt.js";
+import { readJwt } from "../web/identity/jwt.js";
 import { checkStepUp } from "../web/step-up.js";
 import type { Feed } from "./feed.js";
 import { checkMembers, lacks, refuse, type Store, type Stored } from "./store.js";

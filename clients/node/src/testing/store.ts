@@ -2,8 +2,8 @@
 import { randomBytes } from "node:crypto";
 import type { ActorRequest, ChangeRequest, FactorRequest, FactorShape, SessionShape, StartRequest } from "../client/api.js";
 import { RequestRefused } from "../errors.js";
-import { peekClaims } from "../web/jwt.js";
-import { NEW_LOGIN } from "../web/refusals.js";
+import { peekClaims } from "../web/identity/jwt.js";
+import { NEW_LOGIN } from "../web/identity/refusals.js";
 import type { Feed } from "./feed.js";
 
 const SESSIONS_MAX = 100_000;

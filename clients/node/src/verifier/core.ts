@@ -7,12 +7,12 @@
 import { Refused } from "../errors.js";
 import { WatchedClock, type Clock, type Reading } from "./clock.js";
 import { driftOf, isValid, longer, type Lease } from "./freshness.js";
-import { strictObject } from "./json.js";
-import { checkSignature, CLAIMS_DEPTH_MAX, InvalidJwt, parseJwt, readClaims, type Claims } from "./jwt.js";
-import { KeyRequests } from "./key-requests.js";
-import type { Keys, PublicKey } from "./keys.js";
+import { strictObject } from "./tokens/json.js";
+import { checkSignature, CLAIMS_DEPTH_MAX, InvalidJwt, parseJwt, readClaims, type Claims } from "./tokens/jwt.js";
+import { KeyRequests } from "./tokens/key-requests.js";
+import type { Keys, PublicKey } from "./tokens/keys.js";
 import { Memory, type Ending, type Revocation } from "./memory.js";
-import { Seen } from "./seen.js";
+import { Seen } from "./tokens/seen.js";
 import { verifiedSession, type VerifiedSession } from "./session.js";
 
 /** Cluster time may go back by this much while the lease stays valid, milliseconds. Nodes keep revocations for longer. */

@@ -6,7 +6,7 @@
  */
 import type { Reading } from "./clock.js";
 import { driftOf } from "./freshness.js";
-import type { Claims } from "./jwt.js";
+import type { Claims } from "./tokens/jwt.js";
 
 /** More than the 2,000,000 that a node keeps, because a verifier keeps each a little longer. */
 const REVOCATIONS_MAX = 3_000_000;

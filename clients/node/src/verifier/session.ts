@@ -1,4 +1,4 @@
-import type { Claims } from "./jwt.js";
+import type { Claims } from "./tokens/jwt.js";
 
 /** The session that an accepted JWT names. It is frozen, because later calls of `verify` may return the same object. */
 export interface VerifiedSession {

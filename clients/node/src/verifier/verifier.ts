@@ -1,13 +1,13 @@
 import { ApiKeyRefused, Unavailable, type CurfewError } from "../errors.js";
 import { resolveSettings, type Settings } from "../settings.js";
 import { standIn } from "../stand-in.js";
-import { Caller, KeyRefused } from "./caller.js";
+import { Caller, KeyRefused } from "./network/caller.js";
 import { SystemClock } from "./clock.js";
 import { Core } from "./core.js";
-import { Follower } from "./follower.js";
-import { KeyKeeper } from "./key-keeper.js";
+import { Follower } from "./network/follower.js";
+import { KeyKeeper } from "./network/key-keeper.js";
 import type { VerifiedSession } from "./session.js";
-import { Tracker } from "./tracker.js";
+import { Tracker } from "./feed/tracker.js";
 import { Watches, type WatchEndedCode } from "./watches.js";
 
 export type { VerifiedSession };

@@ -2,7 +2,7 @@
 import type { RefusedCode } from "../errors.js";
 import type { Memory, Revocation } from "./memory.js";
 import { kidOf, type VerifiedSession } from "./session.js";
-import type { News } from "./tracker.js";
+import type { News } from "./feed/tracker.js";
 
 /** How many watches may be open. A further one ends at once. */
 const WATCHES_MAX = 200_000;

@@ -2,8 +2,8 @@
 import type { RevokeRequest, StartRequest } from "../client/api.js";
 import type { StartedSession } from "../client/client.js";
 import { RequestRefused } from "../errors.js";
-import type { Shown } from "./identify.js";
-import { NEW_LOGIN } from "./refusals.js";
+import type { Shown } from "./identity/identify.js";
+import { NEW_LOGIN } from "./identity/refusals.js";
 import type { Services } from "./services.js";
 
 /** Ends each session that may be active, or throws. */

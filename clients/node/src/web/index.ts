@@ -9,5 +9,5 @@ export type { DevicesOptions } from "./devices-page.js";
 export type { Device } from "./devices.js";
 export type { StepUp } from "./step-up.js";
 export type { Forwarded, WebRequest } from "./request.js";
-export type { WebResponse } from "./cookie-state.js";
-export type { Cookie } from "./cookies.js";
+export type { WebResponse } from "./cookies/cookie-state.js";
+export type { Cookie } from "./cookies/cookies.js";

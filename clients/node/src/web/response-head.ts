@@ -1,7 +1,7 @@
 /** What the session changes in the status and the headers of a response, in all frameworks. */
 import type { CurfewError } from "../errors.js";
 import { headersOf } from "../problem.js";
-import { type Cookie, setCookie } from "./cookies.js";
+import { type Cookie, setCookie } from "./cookies/cookies.js";
 
 /** The time that a download or a WebSocket has to finish after its session has ended. An event stream has none. */
 export const FINISH_MS = 1000;

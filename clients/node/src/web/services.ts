@@ -1,8 +1,8 @@
 import type { Client } from "../client/client.js";
 import type { Verifier } from "../verifier/verifier.js";
-import type { SessionChecker } from "./checker.js";
-import type { CrossSitePolicy } from "./cross-site.js";
-import type { SessionCookie } from "./session-cookie.js";
+import type { SessionChecker } from "./identity/checker.js";
+import type { CrossSitePolicy } from "./cookies/cross-site.js";
+import type { SessionCookie } from "./cookies/session-cookie.js";
 
 /** What the sessions of all requests share. */
 export interface Services {

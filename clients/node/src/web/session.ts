@@ -4,17 +4,17 @@ import { CurfewError, LoginRequired, Refused } from "../errors.js";
 import type { Claims } from "../index.js";
 import { CrossSiteRequest, forUser, fromRefused } from "../problem.js";
 import { checkMembers } from "./arguments.js";
-import type { ActiveSession, Login } from "./checker.js";
-import type { CookieState } from "./cookie-state.js";
-import type { Cookie } from "./cookies.js";
+import type { ActiveSession, Login } from "./identity/checker.js";
+import type { CookieState } from "./cookies/cookie-state.js";
+import type { Cookie } from "./cookies/cookies.js";
 import { type Device, deviceAttributes, endDevices, listDevices } from "./devices.js";
 import { endShown, startInPlaceOf } from "./ending.js";
-import type { Identity, Shown } from "./identify.js";
+import type { Identity, Shown } from "./identity/identify.js";
 import type { WebRequest } from "./request.js";
 import { type Head, type HeadChanges, headChanges, isPublic } from "./response-head.js";
 import type { Services } from "./services.js";
 import { checkStepUp, readStepUp, type StepUp } from "./step-up.js";
-import { SessionWatch } from "./watch.js";
+import { SessionWatch } from "./identity/watch.js";
 
 /** What a login can set besides the user: `claims`, `ttl_seconds` and other members of the HTTP API. */
 export interface LoginOptions extends Omit<StartRequest, "user_id" | "actor" | "factors" | "replaces_token" | "id_token"> {

@@ -7,17 +7,17 @@ import { forUser } from "../problem.js";
 import { resolveSettings, type Settings } from "../settings.js";
 import { standIn } from "../stand-in.js";
 import { Verifier } from "../verifier/verifier.js";
-import { SessionChecker } from "./checker.js";
-import { CookieState, type WebResponse } from "./cookie-state.js";
-import { CrossSitePolicy, type CrossSiteSettings } from "./cross-site.js";
-import { handleFetch } from "./handle-fetch.js";
-import { handleNode } from "./handle-node.js";
-import { handleUpgrade } from "./handle-upgrade.js";
-import { identify } from "./identify.js";
+import { SessionChecker } from "./identity/checker.js";
+import { CookieState, type WebResponse } from "./cookies/cookie-state.js";
+import { CrossSitePolicy, type CrossSiteSettings } from "./cookies/cross-site.js";
+import { handleFetch } from "./handlers/handle-fetch.js";
+import { handleNode } from "./handlers/handle-node.js";
+import { handleUpgrade } from "./handlers/handle-upgrade.js";
+import { identify } from "./identity/identify.js";
 import { type Forwarded, fromFetch, fromNode, isFetchRequest, type WebRequest } from "./request.js";
 import type { Services } from "./services.js";
 import { RequestSession } from "./session.js";
-import { type CookieSettings, SessionCookie } from "./session-cookie.js";
+import { type CookieSettings, SessionCookie } from "./cookies/session-cookie.js";
 
 /** The session whose handler `fetch` is running. */
 const outer = new AsyncLocalStorage<RequestSession>();

@@ -1,9 +1,9 @@
 /** What the test vectors cannot hold: bytes that are not UTF-8, and texts at the limits of size. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { JWKS_MAX_BYTES, readKeys, UnusableKeys } from "../../src/verifier/keys.js";
-import { Message, UnreadableMessage } from "../../src/verifier/messages.js";
-import { EventParser, UnreadableStream } from "../../src/verifier/sse.js";
+import { JWKS_MAX_BYTES, readKeys, UnusableKeys } from "../../src/verifier/tokens/keys.js";
+import { Message, UnreadableMessage } from "../../src/verifier/feed/messages.js";
+import { EventParser, UnreadableStream } from "../../src/verifier/feed/sse.js";
 
 const MIB = 1024 * 1024;
 

@@ -2,8 +2,8 @@
 import { generateKeyPairSync, sign } from "node:crypto";
 import { Refused } from "../../src/errors.js";
 import { Core } from "../../src/verifier/core.js";
-import { readKeys } from "../../src/verifier/keys.js";
-import { Tracker } from "../../src/verifier/tracker.js";
+import { readKeys } from "../../src/verifier/tokens/keys.js";
+import { Tracker } from "../../src/verifier/feed/tracker.js";
 import { Watches } from "../../src/verifier/watches.js";
 
 const START_MS = Date.parse("2026-01-01T10:00:00.000Z");

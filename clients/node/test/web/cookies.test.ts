@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { cookieValues, setCookie } from "../../src/web/cookies.js";
-import { CrossSitePolicy } from "../../src/web/cross-site.js";
-import { JwtMemory } from "../../src/web/jwt-memory.js";
+import { cookieValues, setCookie } from "../../src/web/cookies/cookies.js";
+import { CrossSitePolicy } from "../../src/web/cookies/cross-site.js";
+import { JwtMemory } from "../../src/web/identity/jwt-memory.js";
 import type { WebRequest } from "../../src/web/request.js";
-import { SessionCookie } from "../../src/web/session-cookie.js";
+import { SessionCookie } from "../../src/web/cookies/session-cookie.js";
 import type { WebSettings } from "../../src/web/sessions.js";
 
 const TOKEN = `cft_${"a".repeat(43)}`;

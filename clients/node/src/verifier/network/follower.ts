@@ -1,10 +1,10 @@
 /** Follows one node after the other: fetches the list if necessary, then reads the stream. */
-import { NodeError } from "../http/http.js";
+import { NodeError } from "../../http/http.js";
 import { BadRequest, KeyRefused } from "./caller.js";
-import { writePosition } from "./messages.js";
+import { writePosition } from "../feed/messages.js";
 import { NodeOrder, type Left } from "./nodes.js";
 import { ListNeeded, NotFresh, Subscription, type Feed } from "./subscription.js";
-import type { Due } from "./tracker.js";
+import type { Due } from "../feed/tracker.js";
 import { newNonce, Pause } from "./wait.js";
 
 /** A node keeps at most 2,000,000 revocations. */

@@ -1,5 +1,5 @@
-import { HttpClient, NodeError, type HttpResponse } from "../http/http.js";
-import type { ResolvedSettings } from "../settings.js";
+import { HttpClient, NodeError, type HttpResponse } from "../../http/http.js";
+import type { ResolvedSettings } from "../../settings.js";
 import type { IncomingMessage } from "node:http";
 
 /** How long a node may take for the head of a response, or for a short one, milliseconds. */

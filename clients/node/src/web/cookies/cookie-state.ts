@@ -1,7 +1,7 @@
-import type { SessionShape } from "../client/api.js";
-import { CurfewError } from "../errors.js";
+import type { SessionShape } from "../../client/api.js";
+import { CurfewError } from "../../errors.js";
 import type { Cookie } from "./cookies.js";
-import type { WebRequest } from "./request.js";
+import type { WebRequest } from "../request.js";
 import type { FoundCookie, SessionCookie } from "./session-cookie.js";
 
 /** What the web part must know about the response. */

@@ -1,12 +1,12 @@
 /** Reads one stream of revocations until it ends, and acknowledges what arrives. */
 import type { IncomingMessage } from "node:http";
-import { NodeError } from "../http/http.js";
+import { NodeError } from "../../http/http.js";
 import type { Caller } from "./caller.js";
-import type { Core } from "./core.js";
-import { writePosition } from "./messages.js";
+import type { Core } from "../core.js";
+import { writePosition } from "../feed/messages.js";
 import { PATIENCE_MIN_MS, patienceMs, type NodeOrder } from "./nodes.js";
 import { betterNode } from "./scout.js";
-import type { Due, Tracker } from "./tracker.js";
+import type { Due, Tracker } from "../feed/tracker.js";
 import { about, newNonce } from "./wait.js";
 
 /** How old the newest anchor may become before another one is needed, microseconds. */

@@ -1,12 +1,12 @@
 /** Decides who is logged in, from the cookies and the header `Authorization`. */
-import { LoginRequired } from "../errors.js";
-import { CrossSiteRequest } from "../problem.js";
+import { LoginRequired } from "../../errors.js";
+import { CrossSiteRequest } from "../../problem.js";
 import type { Credential, Login, SessionChecker } from "./checker.js";
-import type { CookieState } from "./cookie-state.js";
+import type { CookieState } from "../cookies/cookie-state.js";
 import { peekClaims } from "./jwt.js";
-import type { WebRequest } from "./request.js";
-import type { Services } from "./services.js";
-import { isSessionToken } from "./session-cookie.js";
+import type { WebRequest } from "../request.js";
+import type { Services } from "../services.js";
+import { isSessionToken } from "../cookies/session-cookie.js";
 
 const JWT_LENGTH_MAX = 16_384;
 

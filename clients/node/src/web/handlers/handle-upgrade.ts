@@ -1,12 +1,12 @@
 import type { IncomingMessage } from "node:http";
 import type { Duplex } from "node:stream";
-import { http } from "../builtins.js";
-import { CurfewError } from "../errors.js";
-import { type Answer, report } from "../problem.js";
-import { FINISH_MS } from "./response-head.js";
-import type { Forwarded } from "./request.js";
-import type { RequestSession } from "./session.js";
-import type { Sessions } from "./sessions.js";
+import { http } from "../../builtins.js";
+import { CurfewError } from "../../errors.js";
+import { type Answer, report } from "../../problem.js";
+import { FINISH_MS } from "../response-head.js";
+import type { Forwarded } from "../request.js";
+import type { RequestSession } from "../session.js";
+import type { Sessions } from "../sessions.js";
 
 /** A WebSocket frame that closes the connection with the code 1008, "policy violation". */
 const CLOSE_FRAME = Buffer.from([0x88, 2, 0x03, 0xf0]);

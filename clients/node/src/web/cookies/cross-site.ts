@@ -1,6 +1,6 @@
-import { SettingsError } from "../errors.js";
+import { SettingsError } from "../../errors.js";
 import { isLoopback } from "./place.js";
-import { hostnameOf, isHandshake, type WebRequest } from "./request.js";
+import { hostnameOf, isHandshake, type WebRequest } from "../request.js";
 
 const SAFE_METHODS = new Set(["GET", "HEAD", "OPTIONS"]);
 

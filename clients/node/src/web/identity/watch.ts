@@ -1,5 +1,5 @@
-import { type CurfewError, LoginRequired } from "../errors.js";
-import type { Verifier } from "../verifier/verifier.js";
+import { type CurfewError, LoginRequired } from "../../errors.js";
+import type { Verifier } from "../../verifier/verifier.js";
 import type { ActiveSession, Login, SessionChecker } from "./checker.js";
 
 /** How often a watch looks into the memory of the verifier, and how often it may ask a node. */

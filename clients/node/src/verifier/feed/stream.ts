@@ -1,4 +1,4 @@
-import type { Reading } from "./clock.js";
+import type { Reading } from "../clock.js";
 
 /** How urgent an acknowledgement is: `now` if a confirmation waits for it. */
 export type AckDue = "no" | "soon" | "now";

@@ -1,11 +1,11 @@
 import type { IncomingMessage, OutgoingHttpHeader, OutgoingHttpHeaders, ServerResponse } from "node:http";
-import { CurfewError } from "../errors.js";
-import { type Answer, NODE_STATUS_HEADER, report } from "../problem.js";
+import { CurfewError } from "../../errors.js";
+import { type Answer, NODE_STATUS_HEADER, report } from "../../problem.js";
 import { closeWithSession } from "./handle-upgrade.js";
-import { type Forwarded, fromNode, isHandshake } from "./request.js";
-import { BODY_HEADERS, FINISH_MS, isEventStream } from "./response-head.js";
-import type { RequestSession } from "./session.js";
-import type { Sessions } from "./sessions.js";
+import { type Forwarded, fromNode, isHandshake } from "../request.js";
+import { BODY_HEADERS, FINISH_MS, isEventStream } from "../response-head.js";
+import type { RequestSession } from "../session.js";
+import type { Sessions } from "../sessions.js";
 
 /** See `Sessions.handle`. */
 export async function handleNode<Result>(

@@ -1,5 +1,5 @@
-import { LoginRequired } from "../errors.js";
-import { type Claims, isSessionId } from "../verifier/jwt.js";
+import { LoginRequired } from "../../errors.js";
+import { type Claims, isSessionId } from "../../verifier/tokens/jwt.js";
 import type { ActiveSession } from "./checker.js";
 
 /** Reads a JWT without checking it. Use it only for a JWT that a node vouches for. */

@@ -1,8 +1,8 @@
-import type { AuthenticateRequest } from "../client/api.js";
-import type { AuthenticatedSession, Client } from "../client/client.js";
-import { LoginRequired, Refused, SettingsError, Unavailable } from "../errors.js";
-import { fromRefused } from "../problem.js";
-import type { VerifiedSession, Verifier } from "../verifier/verifier.js";
+import type { AuthenticateRequest } from "../../client/api.js";
+import type { AuthenticatedSession, Client } from "../../client/client.js";
+import { LoginRequired, Refused, SettingsError, Unavailable } from "../../errors.js";
+import { fromRefused } from "../../problem.js";
+import type { VerifiedSession, Verifier } from "../../verifier/verifier.js";
 import { JwtMemory, keyOf } from "./jwt-memory.js";
 import { peekClaims, readJwt } from "./jwt.js";
 import { NEW_LOGIN, Refusals } from "./refusals.js";

@@ -1,5 +1,5 @@
 /** Tells development from production. A proxy that passes on no `Host` makes both look like plain HTTP to `localhost`. */
-import { hostnameOf, type WebRequest } from "./request.js";
+import { hostnameOf, type WebRequest } from "../request.js";
 
 /** `unknown`: nothing tells, but the browser accepts a cookie with `Secure` in both places. */
 export type Place = "development" | "production" | "unknown";

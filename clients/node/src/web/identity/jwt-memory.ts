@@ -1,4 +1,4 @@
-import { createHash } from "../builtins.js";
+import { createHash } from "../../builtins.js";
 
 /** The size of all kept JWTs together: enough for about 40,000 sessions. */
 const MEMORY_BYTES_MAX = 32 * 1024 * 1024;

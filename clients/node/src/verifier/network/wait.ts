@@ -1,5 +1,5 @@
 /** Waits and random numbers. A wait may end late, and decides nothing about freshness. */
-import { randomBytes } from "../builtins.js";
+import { randomBytes } from "../../builtins.js";
 
 /** A random time between half of a time and all of it, so that many verifiers do not act at the same moment. */
 export function about(ms: number): number {

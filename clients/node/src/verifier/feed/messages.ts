@@ -2,10 +2,10 @@
  * Reads the messages of a node. Members that are not known are ignored. A message that lacks a member, or has a wrong
  * one, is refused as a whole.
  */
-import type { Beat } from "./freshness.js";
-import { isInteger, isIntegerText, strictObject } from "./json.js";
-import { isSessionId } from "./jwt.js";
-import type { Revocation } from "./memory.js";
+import type { Beat } from "../freshness.js";
+import { isInteger, isIntegerText, strictObject } from "../tokens/json.js";
+import { isSessionId } from "../tokens/jwt.js";
+import type { Revocation } from "../memory.js";
 
 /** A message that cannot be used. */
 export class UnreadableMessage extends Error {}

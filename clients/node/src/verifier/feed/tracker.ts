@@ -5,10 +5,10 @@
  * - The whole list must be fetched at the start, after `resync`, in another cluster, and after the memory was full. Until
  *   it is complete, revocations are stored, but nothing renews the lease, and nothing is acknowledged.
  */
-import type { Reading } from "./clock.js";
-import type { Core } from "./core.js";
-import { Anchors, isValid } from "./freshness.js";
-import type { Revocation } from "./memory.js";
+import type { Reading } from "../clock.js";
+import type { Core } from "../core.js";
+import { Anchors, isValid } from "../freshness.js";
+import type { Revocation } from "../memory.js";
 import { Message, readPosition, UnreadableMessage, type Position, type Pulse } from "./messages.js";
 import { EventParser, type ServerEvent } from "./sse.js";
 import { OpenStream, type AckDue } from "./stream.js";

@@ -2,7 +2,7 @@
  * Reads a JSON object so strictly that no two parsers can read it differently: an attacker could use that (RFC 8725,
  * section 2.4).
  */
-import { isUtf8 } from "../builtins.js";
+import { isUtf8 } from "../../builtins.js";
 
 type Members = Readonly<Record<string, unknown>>;
 

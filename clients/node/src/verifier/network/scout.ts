@@ -5,8 +5,8 @@
  * would not help then, and each closed stream makes confirmations wait for a whole lease.
  */
 import type { Caller } from "./caller.js";
-import type { Core } from "./core.js";
-import { isValid } from "./freshness.js";
+import type { Core } from "../core.js";
+import { isValid } from "../freshness.js";
 import { about, Pause } from "./wait.js";
 
 /** The pause before the nodes are asked, milliseconds. It doubles with every round in which no node was better. */

@@ -1,9 +1,9 @@
-import type { SessionShape } from "../client/api.js";
-import { SettingsError } from "../errors.js";
+import type { SessionShape } from "../../client/api.js";
+import { SettingsError } from "../../errors.js";
 import { type Cookie, cookieValues } from "./cookies.js";
 import type { CrossSitePolicy } from "./cross-site.js";
 import { isPlainLoopback, type Place, placeOf } from "./place.js";
-import type { WebRequest } from "./request.js";
+import type { WebRequest } from "../request.js";
 
 /** The settings of the cookie with the session token. */
 export interface CookieSettings {

@@ -1,6 +1,6 @@
 /** Reads the public keys of the cluster, its JWKS. */
 import type { JsonWebKey, KeyObject } from "node:crypto";
-import { createPublicKey, verify } from "../builtins.js";
+import { createPublicKey, verify } from "../../builtins.js";
 import { strictObject } from "./json.js";
 
 /** The largest JWKS that is read, bytes. */

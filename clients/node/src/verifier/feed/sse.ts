@@ -1,5 +1,5 @@
 /** A parser for Server-Sent Events, as the HTML standard defines them. Its input may be cut anywhere. */
-import { isUtf8 } from "../builtins.js";
+import { isUtf8 } from "../../builtins.js";
 
 /** The largest event that is read, bytes: all its lines, without their ends. No node sends a larger one. */
 const EVENT_MAX_BYTES = 1024 * 1024;

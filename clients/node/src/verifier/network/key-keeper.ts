@@ -1,8 +1,8 @@
 /** Fetches the public keys of the cluster: at the start, when they have changed, and every five minutes. */
 import type { Caller } from "./caller.js";
-import type { Core } from "./core.js";
-import { JWKS_MAX_BYTES, readKeys } from "./keys.js";
-import { Message } from "./messages.js";
+import type { Core } from "../core.js";
+import { JWKS_MAX_BYTES, readKeys } from "../tokens/keys.js";
+import { Message } from "../feed/messages.js";
 import { about, Pause } from "./wait.js";
 
 const AGAIN_MS = 300_000;

@@ -1,9 +1,9 @@
-import { CurfewError } from "../errors.js";
-import { report } from "../problem.js";
-import { type Forwarded, fromFetch, isHandshake } from "./request.js";
-import { BODY_HEADERS, FINISH_MS, isEventStream } from "./response-head.js";
-import type { RequestSession } from "./session.js";
-import type { Sessions } from "./sessions.js";
+import { CurfewError } from "../../errors.js";
+import { report } from "../../problem.js";
+import { type Forwarded, fromFetch, isHandshake } from "../request.js";
+import { BODY_HEADERS, FINISH_MS, isEventStream } from "../response-head.js";
+import type { RequestSession } from "../session.js";
+import type { Sessions } from "../sessions.js";
 
 /** See `Sessions.fetch`. */
 export async function handleFetch(
