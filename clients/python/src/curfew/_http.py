@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import httpx
 
-from ._forks import enter_openssl, leave_openssl
 from ._process import PerProcess
+from ._process.forks import enter_openssl, leave_openssl
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Callable, Iterator, Mapping

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from .testing.routes import Routes
+    from ..testing.routes import Routes
 
 T = TypeVar("T")
 
