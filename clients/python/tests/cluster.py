@@ -8,7 +8,7 @@ import ipaddress
 import os
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import httpx
 import pytest
@@ -22,18 +22,20 @@ from curfew.testing.node import start_nodes
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+T = TypeVar("T")
 PATIENCE_SECONDS = 20.0
 http = httpx.Client(timeout=5, trust_env=False)
 atexit.register(http.close)
 PROGRAM = Path(os.environ.get("CURFEW_BIN") or Path(__file__).parents[3] / "target/debug/curfew").absolute()
 
 
-def wait_until(what: str, is_so: Callable[[], object], seconds: float = PATIENCE_SECONDS) -> None:
-    """Waits for a fact; fails if it does not come true."""
+def wait_until(what: str, is_so: Callable[[], T | None], seconds: float = PATIENCE_SECONDS) -> T:
+    """Waits for a fact, and returns it; fails if it does not come true."""
     deadline = time.monotonic() + seconds
-    while not is_so():
+    while not (fact := is_so()):
         assert time.monotonic() < deadline, f"not within {seconds} s: {what}"
         time.sleep(0.005)
+    return fact
 
 
 def certificate(folder: Path) -> tuple[str, str]:
@@ -90,9 +92,9 @@ class Cluster:
         session: dict[str, Any] = self.call("POST", "/v1/sessions", {"user_id": user_id, **members})
         return session
 
-    def revoke(self, **members: Any) -> None:
-        """Revokes sessions."""
-        self.call("POST", "/v1/sessions/revoke", members)
+    def revoke(self, **members: Any) -> Any:
+        """Revokes sessions, and waits until no node and no verifier accepts them. Returns the confirmation."""
+        return self.call("POST", "/v1/sessions/revoke", {**members, "confirm": "everywhere"})["confirmed"]
 
     def __enter__(self) -> Cluster:
         return self

@@ -38,10 +38,10 @@ def comes_to(verifier: Verifier, jwt: str, expected: str) -> None:
     wait_until(f"the verdict is {expected}", lambda: verdict(verifier, jwt) == expected)
 
 
-def revoke_and_watch(cluster: Cluster, verifier: Verifier, session: dict[str, Any]) -> None:
-    """The session may be accepted for ``max_staleness`` after the acknowledgement, and then never again."""
+def check_revocation_bound(cluster: Cluster, verifier: Verifier, session: dict[str, Any]) -> None:
+    """After a revocation without confirmation, the session may be accepted for ``max_staleness`` at most."""
     jwt = session["session_jwt"]
-    cluster.revoke(session_token=session["session_token"])
+    cluster.call("POST", "/v1/sessions/revoke", {"session_token": session["session_token"]})
     acknowledged = time.monotonic()
 
     def is_refused() -> bool:
@@ -56,19 +56,17 @@ def test_revoked_session_is_refused(cluster: Cluster, verifier: Verifier) -> Non
     revoked, other = cluster.start_session("ada"), cluster.start_session("ada")
     session = verifier.verify(revoked["session_jwt"])
     assert (session.user_id, session.session_id) == ("ada", revoked["session"]["session_id"])
-    revoke_and_watch(cluster, verifier, revoked)
+    check_revocation_bound(cluster, verifier, revoked)
     assert verdict(verifier, other["session_jwt"]) == "accepted"
 
 
 def test_confirmation_waits_for_the_verifier(cluster: Cluster, verifier: Verifier) -> None:
     session = cluster.start_session("ada")
     assert verdict(verifier, session["session_jwt"]) == "accepted"
-    ended = cluster.call(
-        "POST", "/v1/sessions/revoke", {"session_token": session["session_token"], "confirm": "everywhere"}
-    )
+    confirmed = cluster.revoke(session_token=session["session_token"])
     assert verdict(verifier, session["session_jwt"]) == "session_revoked"
-    assert ended["confirmed"]["early"]
-    assert ended["confirmed"]["verifiers"]["acked"] >= 1
+    assert confirmed["early"]
+    assert confirmed["verifiers"]["acked"] >= 1
 
 
 def test_changed_session_gets_a_new_jwt(cluster: Cluster, verifier: Verifier) -> None:
@@ -99,7 +97,7 @@ def test_watch_tells_of_each_kind_of_revocation(cluster: Cluster, verifier: Veri
     wait_until("the second has ended", lambda: heard[1:] == [("user", "session_revoked")])
     cluster.revoke(user_id="late")
     cluster.revoke(user_id="dropped")
-    comes_to(verifier, sessions["dropped"]["session_jwt"], "session_revoked")
+    assert verdict(verifier, sessions["dropped"]["session_jwt"]) == "session_revoked"
     verifier.watch(verified["late"], hears("late"))
     assert heard[2:] == [("late", "session_revoked")]
 
@@ -114,7 +112,7 @@ def test_cut_connection_hides_no_revocation(cluster: Cluster) -> None:
                 assert verdict(verifier, session["session_jwt"]) == "accepted"
                 followed = proxies[verifier.status.node or ""]
                 fail(followed)
-                revoke_and_watch(cluster, verifier, session)
+                check_revocation_bound(cluster, verifier, session)
                 assert verifier.status.node != followed.url
                 followed.mend()
             one.cut()
@@ -133,7 +131,7 @@ def test_killed_node_hides_no_revocation() -> None:
         comes_to(verifier, session["session_jwt"], "accepted")
         followed = next(node for node in cluster.nodes if node.url == verifier.status.node)
         followed.kill()
-        revoke_and_watch(cluster, verifier, session)
+        check_revocation_bound(cluster, verifier, session)
         comes_to(verifier, other["session_jwt"], "accepted")
         assert verifier.status.node not in (None, followed.url)
 
@@ -142,7 +140,7 @@ def stays_on(stream: object, cluster: Cluster, verifier: Verifier) -> None:
     """The verifier becomes fresh, and gets a revocation on this stream."""
     session = cluster.start_session("ada")
     comes_to(verifier, session["session_jwt"], "accepted")
-    revoke_and_watch(cluster, verifier, session)
+    check_revocation_bound(cluster, verifier, session)
     assert verifier._feed.tracker.stream is stream
 
 
@@ -197,8 +195,7 @@ def test_blocked_event_loop_accepts_nothing_old(cluster: Cluster, verifier: Veri
         session = cluster.start_session("ada")
         await verifier.aready()
         assert verdict(verifier, session["session_jwt"]) == "accepted"
-        cluster.revoke(session_token=session["session_token"])
-        time.sleep(1)  # noqa: ASYNC251 - this blocks the loop
+        cluster.revoke(session_token=session["session_token"])  # blocks the loop
         return verdict(verifier, session["session_jwt"])
 
     assert asyncio.run(serve()) == "session_revoked"
@@ -211,8 +208,8 @@ def test_blocked_interpreter_accepts_nothing_old(
     assert verdict(verifier, session["session_jwt"]) == "accepted"
     monkeypatch.setenv("CURFEW_URL", cluster.urls[0])
     monkeypatch.setenv("CURFEW_API_KEY", cluster.key)
-    # The time counts from the revocation, however long the other process takes to start.
-    revoke = "import time, curfew; curfew.Client().revoke(user_id='ada'); time.sleep(2.5)"
+    # The blocked verifier cannot acknowledge, so the confirmation waits until its lease has ended.
+    revoke = "import curfew; curfew.Client().revoke(user_id='ada', confirm='everywhere')"
     command = shlex.join([sys.executable, "-c", revoke]).encode()
     assert ctypes.PyDLL(None).system(command) == 0  # keeps the lock of the interpreter
     assert verdict(verifier, session["session_jwt"]) != "accepted"
@@ -237,7 +234,6 @@ def test_stopped_process_accepts_nothing_old(cluster: Cluster) -> None:
         process.send_signal(signal.SIGSTOP)
         cluster.revoke(session_token=session["session_token"])
         ask(session["session_jwt"])
-        time.sleep(MAX_STALENESS_SECONDS)
         process.send_signal(signal.SIGCONT)
         said = process.stdout.readline()
         assert said in ("verifier_stale\n", "session_revoked\n")
@@ -262,7 +258,7 @@ def test_forked_child_follows_by_itself(cluster: Cluster, verifier: Verifier) ->
             os._exit(0)
         os._exit(1)
     assert os.read(told, 100) == b"verifier_stale"
-    revoke_and_watch(cluster, verifier, session)
+    check_revocation_bound(cluster, verifier, session)
     assert os.waitpid(child, 0)[1] == 0
     os.close(told)
     os.close(tell)

@@ -38,7 +38,7 @@ suite("a client and one node", { skip: noNode }, () => {
     for (const user_id of [".", "..", "%2e%2e", "a/b?c#d%2F", "%", "+", " ", "ü 😀"]) {
       const started: SessionAnswer[] = [];
       for (let count = 0; count < 3; count++) started.push(await client.start({ user_id }));
-      await client.revoke({ session_id: started[0]?.session.session_id ?? "" });
+      await cluster.revoke({ session_id: started[0]?.session.session_id ?? "" });
       const ids = async (status: "active" | "all"): Promise<string[]> => {
         const found: string[] = [];
         for await (const session of client.list(user_id, { status })) found.push(session.session_id);

@@ -2,8 +2,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { connect, createServer, type AddressInfo, type Socket } from "node:net";
 import { after, before, suite, test } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
-import { Client, Refused, Verifier, type RefusedCode } from "../../src/index.js";
+import { Refused, Verifier, type Client, type RefusedCode } from "../../src/index.js";
 import { Cluster, noNode, until } from "../support/cluster.js";
 import { FakeNode, send } from "../support/fake-node.js";
 import { Service } from "../support/service.js";
@@ -27,10 +26,9 @@ suite("a verifier and one node", { skip: noNode }, () => {
 
   before(async () => {
     cluster = await Cluster.start();
-    client = new Client(cluster.settings);
+    ({ client } = cluster);
   });
   after(async () => {
-    client.close();
     await cluster.stop();
   });
 
@@ -46,7 +44,7 @@ suite("a verifier and one node", { skip: noNode }, () => {
     const session = verifier.verify(session_jwt);
     assert.deepEqual([session.userId, session.claims.role], ["ada", "admin"]);
     assert.equal(verifier.verify(session_jwt), session, "the same JWT gives the same object");
-    const { confirmed } = await client.revoke({ session_id: session.sessionId, confirm: "everywhere" });
+    const { confirmed } = await cluster.revoke({ session_id: session.sessionId });
     assert.equal(confirmed?.verifiers.acked, 1);
     assert.equal(verdict(verifier, session_jwt), "session_revoked");
     verifier.close();
@@ -56,7 +54,7 @@ suite("a verifier and one node", { skip: noNode }, () => {
   test("a confirmation does not wait for the next heartbeat", async () => {
     const verifier = await ready();
     const elapsedMs: number[] = [];
-    for (let count = 0; count < 6; count++) elapsedMs.push((await client.revoke({ user_id: "ada", confirm: "everywhere" })).elapsed_ms);
+    for (let count = 0; count < 6; count++) elapsedMs.push((await cluster.revoke({ user_id: "ada" })).elapsed_ms);
     assert.ok(Math.min(...elapsedMs) < 100, `${elapsedMs.join(", ")} ms`);
     verifier.close();
   });
@@ -80,8 +78,8 @@ suite("a verifier and one node", { skip: noNode }, () => {
     verifier.watch(verifier.verify(ada.session_jwt), (code) => calls.push(`ada ${code}`));
     verifier.watch(verifier.verify(bob.session_jwt), (code) => calls.push(`bob ${code}`));
     verifier.watch(verifier.verify(ada.session_jwt), (code) => calls.push(`ended ${code}`))();
-    await client.revoke({ user_id: "ada", confirm: "everywhere" });
-    await client.revoke({ session_id: ada.session.session_id, confirm: "everywhere" });
+    await cluster.revoke({ user_id: "ada" });
+    await cluster.revoke({ session_id: ada.session.session_id });
     await until("the watch is called", () => calls.length > 0);
     assert.deepEqual(calls, ["ada session_revoked"]);
     verifier.close();
@@ -102,7 +100,7 @@ suite("a verifier and one node", { skip: noNode }, () => {
 
     proxy.close();
     for (const socket of sockets) socket.destroy();
-    await client.revoke({ session_id: ended.session.session_id });
+    await cluster.revoke({ session_id: ended.session.session_id });
     await until("the verifier is stale", () => !verifier.status.fresh);
     assert.equal(verdict(verifier, active.session_jwt), "verifier_stale");
     assert.equal(verifier.status.node, null);
@@ -129,9 +127,8 @@ suite("a verifier and one node", { skip: noNode }, () => {
     await using service = await Service.start(cluster.settings);
     const { session, session_jwt } = await client.start({ user_id: "ada" });
     assert.equal(await service.ask(`verify ${session_jwt}`), "accepted");
-    service.send(`block ${MAX_STALENESS_MS + 500} ${session_jwt}`);
-    await sleep(100);
-    await client.revoke({ session_id: session.session_id });
+    assert.equal(await service.ask(`block ${MAX_STALENESS_MS + 500} ${session_jwt}`), "blocking");
+    await cluster.revoke({ session_id: session.session_id });
     assert.equal(await service.read(), "verifier_stale");
     await service.ask(`await session_revoked ${session_jwt}`);
   });
@@ -141,8 +138,7 @@ suite("a verifier and one node", { skip: noNode }, () => {
     const { session, session_jwt } = await client.start({ user_id: "ada" });
     assert.equal(await service.ask(`verify ${session_jwt}`), "accepted");
     service.signal("SIGSTOP");
-    await client.revoke({ session_id: session.session_id });
-    await sleep(MAX_STALENESS_MS + 100);
+    await cluster.revoke({ session_id: session.session_id });
     service.send(`verify ${session_jwt}`);
     service.signal("SIGCONT");
     assert.match(await service.read(), /^(verifier_stale|session_revoked)$/);
@@ -153,7 +149,7 @@ suite("a verifier and one node", { skip: noNode }, () => {
   async function keepsItsStream(verifier: Verifier): Promise<void> {
     await verifier.ready();
     const { session, session_jwt } = await client.start({ user_id: "ada" });
-    await client.revoke({ session_id: session.session_id });
+    await cluster.revoke({ session_id: session.session_id });
     await until("the revocation has come", () => verdict(verifier, session_jwt) === "session_revoked");
     assert.equal(verifier.status.problem, null);
     verifier.close();
@@ -220,7 +216,7 @@ test("a refused API key is warned of without ready()", async () => {
 
 test("nobody notices that the followed node stops", { skip: noNode }, async () => {
   await using cluster = await Cluster.start(3);
-  const client = new Client(cluster.settings);
+  const { client } = cluster;
   const verifier = new Verifier(cluster.settings);
   await verifier.ready();
   const { session, session_jwt } = await client.start({ user_id: "ada" });
@@ -234,8 +230,7 @@ test("nobody notices that the followed node stops", { skip: noNode }, async () =
     });
     cluster.nodes.find(({ url }) => url === left)?.signal("SIGCONT");
   }
-  await client.revoke({ session_id: session.session_id });
+  await cluster.revoke({ session_id: session.session_id });
   await until("the revocation has come", () => verdict(verifier, session_jwt) === "session_revoked");
   verifier.close();
-  client.close();
 });

@@ -2,7 +2,7 @@
 import { existsSync } from "node:fs";
 import { resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Client } from "../../src/index.js";
+import { Client, type RevokeRequest, type SessionsEnded } from "../../src/index.js";
 import { type RunningNode, startNodes } from "../../src/testing/node.js";
 
 const PATIENCE_MS = 20_000;
@@ -45,6 +45,11 @@ export class Cluster implements AsyncDisposable {
   /** The settings of a client or a verifier of this cluster. */
   get settings(): { nodes: string[]; apiKey: string } {
     return { nodes: this.urls, apiKey: this.apiKey };
+  }
+
+  /** Revokes sessions, and waits until no node and no verifier accepts them. */
+  revoke(request: Omit<RevokeRequest, "confirm">): Promise<SessionsEnded> {
+    return this.client.revoke({ ...request, confirm: "everywhere" });
   }
 
   /** Sends a request to the admin listener of the first node. */

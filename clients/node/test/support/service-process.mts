@@ -2,7 +2,7 @@
  * A service with a verifier. It reads orders from its standard input, one on each line:
  *
  * - `verify JWT` answers `accepted`, or the code of the refusal.
- * - `block MS JWT` blocks the event loop, and then verifies at once.
+ * - `block MS JWT` answers `blocking`, blocks the event loop, and then verifies at once.
  * - `jump MS` changes the wall clock of this process.
  * - `await CODE JWT` answers as soon as the verdict is CODE.
  * - `watch JWT` answers `watching`, and later the time of the refusal, in nanoseconds of the clock that all processes of
@@ -36,6 +36,7 @@ for await (const line of createInterface(process.stdin)) {
   const [order, value = "", jwt = ""] = line.split(" ");
   if (order === "verify") console.log(verdict(value));
   else if (order === "block") {
+    console.log("blocking");
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, Number(value));
     console.log(verdict(jwt));
   } else if (order === "jump") {

@@ -52,7 +52,7 @@ describe("acting as a user", { skip: noNode, timeout: 60_000 }, () => {
     assert.equal((await user.get("/who")).text, '["ada",null]');
     assert.match((await user.get("/devices")).text, /<h2>Support<\/h2><p>Last seen .* ticket 4711/);
 
-    await cluster.client.revoke({ session_token: own.get("session") ?? "", confirm: "everywhere" });
+    await cluster.revoke({ session_token: own.get("session") ?? "" });
     assert.equal((await staff.get("/who")).status, 401);
     assert.equal((await user.get("/who")).status, 200);
   });

@@ -88,7 +88,7 @@ describe("Next.js", { skip: noNode, timeout: 120_000 }, () => {
 
   test("revoked session loses its cookie, and an outage keeps it", async () => {
     await press("/");
-    await cluster.client.revoke({ user_id: "ada" });
+    await cluster.revoke({ user_id: "ada" });
     await until("the browser is logged out", async () => (await browser.get("/account")).headers.location === "/" && browser.cookies.size === 0);
     await press("/");
     await cluster.nodes[0]?.kill();

@@ -96,7 +96,7 @@ describe("programs of the pages", { skip: noNode, timeout: 120_000 }, () => {
     const code = new Promise((resolve) => socket.on("close", resolve));
     const hello = await new Promise((resolve) => socket.on("message", resolve));
     assert.equal(String(hello), "Hello ada");
-    await cluster.client.revoke({ user_id: "ada" });
+    await cluster.revoke({ user_id: "ada" });
     assert.equal(await code, 4401);
   });
 

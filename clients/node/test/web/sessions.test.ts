@@ -77,7 +77,7 @@ describe("sessions of a web application", { skip: noNode, timeout: 60_000 }, () 
   test("late answer keeps the cookie of a newer login", async () => {
     const browser = await login("ada");
     const old = { cookie: `session=${browser.cookies.get("session") ?? ""}` };
-    await cluster.client.revoke({ user_id: "ada", confirm: "everywhere" });
+    await cluster.revoke({ user_id: "ada" });
     let finish = (): void => undefined;
     let hasBegun = false;
     action = () => {
@@ -96,7 +96,7 @@ describe("sessions of a web application", { skip: noNode, timeout: 60_000 }, () 
   test("dead cookie and foreign JWT cost no further requests", async () => {
     const { session_token } = await cluster.client.start({ user_id: "gone" });
     const { session_jwt } = await cluster.client.start({ user_id: "gone", audience: ["billing"] });
-    await cluster.client.revoke({ session_token, confirm: "everywhere" });
+    await cluster.revoke({ session_token });
     const before = gate.authenticated();
     const headers = { cookie: `session=${session_token}`, authorization: `Bearer ${session_jwt}` };
     for (let count = 0; count < 5; count++) assert.equal((await new Browser(shop.url).get("/account", headers)).code, "session_revoked");
@@ -132,7 +132,7 @@ describe("sessions of a web application", { skip: noNode, timeout: 60_000 }, () 
     await until("the change has come", () => heard.claims?.role === "buyer");
     heard.require();
     assert.throws(() => { unheard.require(); }, { code: "session_changed" });
-    await cluster.client.revoke({ user_id: "kim" });
+    await cluster.revoke({ user_id: "kim" });
     await until("the session has ended", () => ended.aborted);
     for (const session of kept) assert.throws(() => { session.require(); }, { code: "session_revoked" });
   });

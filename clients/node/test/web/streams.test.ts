@@ -98,7 +98,7 @@ describe("streams", { skip: noNode, timeout: 30_000 }, () => {
     const [events, download] = [await open("text/event-stream"), await open("application/json")];
     assert.deepEqual([await events.read(), await download.read()], [false, false]);
     const broken = assert.rejects(download.read(), { code: "session_revoked" });
-    await cluster.client.revoke({ user_id: "eve" });
+    await cluster.revoke({ user_id: "eve" });
     assert.equal(await events.read(), true, "an event stream just ends");
     await broken;
     assert.deepEqual([events.wasCancelled(), download.wasCancelled()], [true, true]);
@@ -115,7 +115,7 @@ describe("streams", { skip: noNode, timeout: 30_000 }, () => {
     const [hello] = (await once(socket, "message")) as [Buffer];
     assert.equal(hello.toString(), "hello ada");
     const end = once(socket, "close");
-    await cluster.client.revoke({ user_id: "ada" });
+    await cluster.revoke({ user_id: "ada" });
     assert.equal((await end)[0], 4401);
   });
 

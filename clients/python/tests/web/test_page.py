@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import time
 from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
@@ -58,11 +57,7 @@ def test_logout_everywhere_ends_other_browsers(server: Server) -> None:
         assert phone.get("/").is_success
         assert laptop.post("/logout-everywhere").is_success
 
-        refused = phone.get("/")
-        deadline = time.monotonic() + 5
-        while refused.is_success and time.monotonic() < deadline:
-            # A verifier hears of it some milliseconds after the response.
-            refused = phone.get("/")
+        refused = wait_until("the phone is refused", lambda: None if (page := phone.get("/")).is_success else page)
         assert (refused.status_code, refused.json()["code"]) == (401, "session_revoked")
         # A slow response deletes no cookie, because the browser may have a newer one by then.
         wait_until("the cookie is deleted", lambda: phone.get("/").status_code == 401 and not phone.cookies)
