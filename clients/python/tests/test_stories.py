@@ -24,6 +24,8 @@ from curfew.verify import verdict
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+    from curfew.testing import StandIn
+
 MAX_STALENESS_SECONDS = 2.0
 
 
@@ -36,6 +38,23 @@ def verifier(cluster: Cluster) -> Iterator[Verifier]:
 
 def comes_to(verifier: Verifier, jwt: str, expected: str) -> None:
     wait_until(f"the verdict is {expected}", lambda: verdict(verifier, jwt) == expected)
+
+
+def followed_url(verifier: Verifier) -> str:
+    """A verifier becomes fresh a moment before its status names the node."""
+    return wait_until("the verifier follows a node", lambda: verifier.status.node)
+
+
+@contextlib.contextmanager
+def paused(process: subprocess.Popen[Any] | None) -> Iterator[None]:
+    """Stops a child process for the block. Its threads may run on for a moment after the signal, so wait for them."""
+    assert process
+    process.send_signal(signal.SIGSTOP)
+    try:
+        assert os.WIFSTOPPED(os.waitpid(process.pid, os.WUNTRACED)[1])
+        yield
+    finally:
+        process.send_signal(signal.SIGCONT)
 
 
 def check_revocation_bound(cluster: Cluster, verifier: Verifier, session: dict[str, Any]) -> None:
@@ -99,7 +118,17 @@ def test_watch_tells_of_each_kind_of_revocation(cluster: Cluster, verifier: Veri
     cluster.revoke(user_id="dropped")
     assert verdict(verifier, sessions["dropped"]["session_jwt"]) == "session_revoked"
     verifier.watch(verified["late"], hears("late"))
-    assert heard[2:] == [("late", "session_revoked")]
+    # The thread of the feed may take the callback before `watch` does.
+    wait_until("the late watch has ended", lambda: heard[2:] == [("late", "session_revoked")])
+
+
+def test_late_watch_needs_no_further_message(curfew: StandIn) -> None:
+    heard: list[str] = []
+    with Verifier() as verifier:
+        session = verifier.verify(curfew.login("ada").jwt)
+        curfew.revoke("ada")
+        verifier.watch(session, heard.append)
+        assert heard == ["session_revoked"]
 
 
 def test_cut_connection_hides_no_revocation(cluster: Cluster) -> None:
@@ -110,10 +139,10 @@ def test_cut_connection_hides_no_revocation(cluster: Cluster) -> None:
             for fail in (Proxy.cut, Proxy.hold):
                 session = cluster.start_session("ada")
                 assert verdict(verifier, session["session_jwt"]) == "accepted"
-                followed = proxies[verifier.status.node or ""]
+                followed = proxies[followed_url(verifier)]
                 fail(followed)
                 check_revocation_bound(cluster, verifier, session)
-                assert verifier.status.node != followed.url
+                assert followed_url(verifier) != followed.url
                 followed.mend()
             one.cut()
             other.cut()
@@ -129,11 +158,11 @@ def test_killed_node_hides_no_revocation() -> None:
         verifier.ready()
         session, other = cluster.start_session("ada"), cluster.start_session("eve")
         comes_to(verifier, session["session_jwt"], "accepted")
-        followed = next(node for node in cluster.nodes if node.url == verifier.status.node)
+        followed = cluster.nodes[cluster.urls.index(followed_url(verifier))]
         followed.kill()
         check_revocation_bound(cluster, verifier, session)
         comes_to(verifier, other["session_jwt"], "accepted")
-        assert verifier.status.node not in (None, followed.url)
+        assert followed_url(verifier) != followed.url
 
 
 def stays_on(stream: object, cluster: Cluster, verifier: Verifier) -> None:
@@ -147,13 +176,8 @@ def stays_on(stream: object, cluster: Cluster, verifier: Verifier) -> None:
 def test_paused_node_keeps_the_stream(cluster: Cluster, verifier: Verifier) -> None:
     verifier.ready()
     stream = verifier._feed.tracker.stream
-    for node in cluster.nodes:
-        node.signal(signal.SIGSTOP)
-    try:
+    with paused(cluster.nodes[0]._process):
         wait_until("the verifier is stale", lambda: not verifier.status.fresh)
-    finally:
-        for node in cluster.nodes:
-            node.signal(signal.SIGCONT)
     stays_on(stream, cluster, verifier)
 
 
@@ -168,9 +192,10 @@ def test_wall_clock_that_jumps_voids_freshness(cluster: Cluster, verifier: Verif
     jwt = cluster.start_session("ada")["session_jwt"]
     assert verdict(verifier, jwt) == "accepted"
     clocks, ahead_ns = verifier._feed.clocks, 2_000_000_000
-    clocks.wall_ns = lambda: time.time_ns() + ahead_ns
     try:
-        assert verdict(verifier, jwt) == "verifier_stale"
+        with verifier._feed.lock:  # keeps the threads of the verifier from renewing the lease
+            clocks.wall_ns = lambda: time.time_ns() + ahead_ns
+            assert verdict(verifier, jwt) == "verifier_stale"
         comes_to(verifier, jwt, "accepted")
     finally:
         clocks.wall_ns = time.time_ns
@@ -231,10 +256,9 @@ def test_stopped_process_accepts_nothing_old(cluster: Cluster) -> None:
         session = cluster.start_session("ada")
         ask(session["session_jwt"])
         assert process.stdout.readline() == "accepted\n"
-        process.send_signal(signal.SIGSTOP)
-        cluster.revoke(session_token=session["session_token"])
-        ask(session["session_jwt"])
-        process.send_signal(signal.SIGCONT)
+        with paused(process):
+            cluster.revoke(session_token=session["session_token"])
+            ask(session["session_jwt"])
         said = process.stdout.readline()
         assert said in ("verifier_stale\n", "session_revoked\n")
         while said != "session_revoked\n":
@@ -248,20 +272,22 @@ def test_forked_child_follows_by_itself(cluster: Cluster, verifier: Verifier) ->
     session = cluster.start_session("ada")
     assert verdict(verifier, session["session_jwt"]) == "accepted"
     told, tell = os.pipe()
-    child = os.fork()
-    if child == 0:
-        with contextlib.suppress(BaseException):
-            first = verdict(verifier, session["session_jwt"])
-            comes_to(verifier, session["session_jwt"], "accepted")
-            os.write(tell, first.encode())
-            comes_to(verifier, session["session_jwt"], "session_revoked")
-            os._exit(0)
-        os._exit(1)
-    assert os.read(told, 100) == b"verifier_stale"
+    with paused(cluster.nodes[0]._process):  # or the child could be fresh before its first verdict
+        child = os.fork()
+        if child == 0:
+            with contextlib.suppress(BaseException):
+                os.write(tell, verdict(verifier, session["session_jwt"]).encode())
+                comes_to(verifier, session["session_jwt"], "accepted")
+                os.write(tell, b"accepted")
+                comes_to(verifier, session["session_jwt"], "session_revoked")
+                os._exit(0)
+            os._exit(1)
+        os.close(tell)
+        assert os.read(told, 100) == b"verifier_stale"
+    assert os.read(told, 100) == b"accepted"
     check_revocation_bound(cluster, verifier, session)
     assert os.waitpid(child, 0)[1] == 0
     os.close(told)
-    os.close(tell)
 
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="this system has no fork")
@@ -286,11 +312,10 @@ def test_ready_says_why_not(cluster: Cluster, caplog: pytest.LogCaptureFixture) 
             verifier.ready()
         assert refused.value.code == code
         assert logged in caplog.text
-    with (
-        Verifier(nodes="http://127.0.0.1:1", api_key="k") as verifier,
-        pytest.raises(Unavailable, match=r"127\.0\.0\.1:1: "),
-    ):
-        verifier.ready(0.2)
+    with Verifier(nodes="http://127.0.0.1:1", api_key="k") as verifier:
+        wait_until("the connection has failed", lambda: "127.0.0.1" in (verifier.status.trouble or ""))
+        with pytest.raises(Unavailable, match=r"127\.0\.0\.1:1: "):
+            verifier.ready(0.2)
 
 
 def test_anchor_is_renewed_without_revocations(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
