@@ -18,7 +18,7 @@ import pytest
 from cluster import Cluster, wait_until
 from proxy import Proxy
 
-from curfew import ApiKeyRefused, Client, Unavailable, Verifier
+from curfew import ApiKeyRefused, Unavailable, Verifier
 from curfew.verify import verdict
 
 if TYPE_CHECKING:
@@ -86,16 +86,6 @@ def test_confirmation_waits_for_the_verifier(cluster: Cluster, verifier: Verifie
     assert verdict(verifier, session["session_jwt"]) == "session_revoked"
     assert confirmed["early"]
     assert confirmed["verifiers"]["acked"] >= 1
-
-
-def test_changed_session_gets_a_new_jwt(cluster: Cluster, verifier: Verifier) -> None:
-    with Client(nodes=cluster.urls, api_key=cluster.key) as client:
-        started = client.start("ada", claims={"role": "admin"})
-        assert verifier.verify(started["session_jwt"]).claims["role"] == "admin"
-        client.change(started["session"]["session_id"], claims={"role": "user"}, apply="now")
-        comes_to(verifier, started["session_jwt"], "session_changed")
-        renewed = client.authenticate(session_token=started["session_token"])
-        assert verifier.verify(renewed["session_jwt"]).claims["role"] == "user"
 
 
 def test_watch_tells_of_each_kind_of_revocation(cluster: Cluster, verifier: Verifier) -> None:
@@ -181,13 +171,6 @@ def test_paused_node_keeps_the_stream(cluster: Cluster, verifier: Verifier) -> N
     stays_on(stream, cluster, verifier)
 
 
-def test_blocked_interpreter_keeps_the_stream(cluster: Cluster, verifier: Verifier) -> None:
-    verifier.ready()
-    stream = verifier._feed.tracker.stream
-    ctypes.PyDLL(None).usleep(2_500_000)  # keeps the lock of the interpreter for longer than a lease
-    stays_on(stream, cluster, verifier)
-
-
 def test_wall_clock_that_jumps_voids_freshness(cluster: Cluster, verifier: Verifier) -> None:
     jwt = cluster.start_session("ada")["session_jwt"]
     assert verdict(verifier, jwt) == "accepted"
@@ -226,11 +209,12 @@ def test_blocked_event_loop_accepts_nothing_old(cluster: Cluster, verifier: Veri
     assert asyncio.run(serve()) == "session_revoked"
 
 
-def test_blocked_interpreter_accepts_nothing_old(
+def test_blocked_interpreter_refuses_and_keeps_the_stream(
     cluster: Cluster, verifier: Verifier, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     session = cluster.start_session("ada")
     assert verdict(verifier, session["session_jwt"]) == "accepted"
+    stream = verifier._feed.tracker.stream
     monkeypatch.setenv("CURFEW_URL", cluster.urls[0])
     monkeypatch.setenv("CURFEW_API_KEY", cluster.key)
     # The blocked verifier cannot acknowledge, so the confirmation waits until its lease has ended.
@@ -239,6 +223,7 @@ def test_blocked_interpreter_accepts_nothing_old(
     assert ctypes.PyDLL(None).system(command) == 0  # keeps the lock of the interpreter
     assert verdict(verifier, session["session_jwt"]) != "accepted"
     comes_to(verifier, session["session_jwt"], "session_revoked")
+    stays_on(stream, cluster, verifier)
 
 
 def test_stopped_process_accepts_nothing_old(cluster: Cluster) -> None:

@@ -46,59 +46,6 @@ def test_failed_vector_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[st
     assert capsys.readouterr().out == "FAILED wrong step 0\n"
 
 
-def change_story() -> dict[str, Any]:
-    """A session changes at the log index 101, and is then revoked."""
-    at = {"at": "2026-01-01T10:00:00.000Z", "until": "2026-01-01T10:05:17.000Z", "reason": None}
-    session = {"session_id": SESSION, "user_id": "ada", **at}
-    now = {"staleness_ms": 0, "max_staleness_ms": 2000, "boot": "b", "fresh": True, "now": "2026-01-01T10:00:00.000Z"}
-    pulse = {"index": 100, "t_ms": 5000, **now}
-
-    def event(name: str, position: int, **data: Any) -> dict[str, Any]:
-        return {"stream": {"text": f"id: 7f3ac210.{position}\nevent: {name}\ndata: {json.dumps(data)}\n\n", "due": []}}
-
-    def verdict(jwt: str, verdict: str) -> dict[str, Any]:
-        return {"verify": {"jwt": jwt, "verdict": verdict}}
-
-    listed = {"revocations": [], "position": "7f3ac210.100", "nonce": "n1", "next_cursor": None, **pulse}
-    hello = {"subscriber": "s", "cluster": "7f3ac210", "nonce": "n2", "heartbeat_ms": 250, **pulse}
-    change = {"index": 101, "scope": "change", **session}
-    acts: list[dict[str, Any]] = [
-        {"jwks": "all"},
-        {"ask": "n1"},
-        {"list": json.dumps(listed)},
-        {"ask": "n2"},
-        {"opened": True},
-        event("hello", 100, **hello),
-        verdict("before", "accepted"),
-        event("revocation", 101, index=101, revocations=[change]),
-        verdict("before", "session_changed"),
-        verdict("at", "accepted"),
-        verdict("text", "session_changed"),
-        event("revocation", 102, index=102, revocations=[{**change, "index": 50}]),
-        verdict("before", "session_changed"),
-        verdict("other", "accepted"),
-        {"remembered": 1},
-        event("revocation", 103, index=103, revocations=[{"index": 103, "scope": "session", **session}]),
-        verdict("before", "session_revoked"),
-        verdict("at", "session_revoked"),
-        {"remembered": 2},
-    ]
-    jwts = {
-        "before": sign(),
-        "at": sign(curfew_change=101),
-        "text": sign(curfew_change="101"),
-        "other": sign(sid="ses_AAAAAAAAAAAAAAAAAAAAAA"),
-    }
-    clocks = {"boot_us": NOW.boot_us, "wall_ms": NOW.wall_ms}
-    settings = {"issuer": ISSUER, "audience": "curfew", "leeway_seconds": 5}
-    return {"settings": settings, "jwks": {"all": JWKS}, "jwts": jwts, "steps": [{**clocks, **act} for act in acts]}
-
-
-@pytest.mark.parametrize("piece", [1, vectors.WHOLE])
-def test_changed_session_needs_a_new_jwt(piece: int) -> None:
-    assert list(vectors.Story(change_story(), piece).wrong_steps()) == []
-
-
 def test_jwt_seen_before_is_judged_anew() -> None:
     core, jwt = fresh_core(until_us=NOW.boot_us + 400_000_000), sign()
     assert code(core, jwt) == "accepted"

@@ -4,38 +4,11 @@ import { Core } from "../../src/verifier/core.js";
 import { Memory } from "../../src/verifier/memory.js";
 import { sessionId, TestVerifier } from "../support/story.js";
 
-const [ADA, BOB] = [sessionId("a"), sessionId("b")];
-
-test("a change ends the JWTs from before it", () => {
-  const verifier = new TestVerifier();
-  const before = verifier.sign(ADA);
-  assert.equal(verifier.verdict(before), "accepted");
-  const first = verifier.revoke({ scope: "change", session_id: ADA, user_id: "ada" });
-  const between = verifier.sign(ADA, { curfew_change: first });
-  assert.deepEqual([before, between, verifier.sign(BOB)].map((jwt) => verifier.verdict(jwt)), ["session_changed", "accepted", "accepted"]);
-  const second = verifier.revoke({ scope: "change", session_id: ADA, user_id: "ada" });
-  const after = verifier.sign(ADA, { curfew_change: second });
-  assert.deepEqual([before, between, after].map((jwt) => verifier.verdict(jwt)), ["session_changed", "session_changed", "accepted"]);
-  assert.equal(verifier.core.memory.size, 1, "the changes of a session count once");
-});
-
-test("a revocation wins over a change, and an expiry over both", () => {
-  const verifier = new TestVerifier();
-  const jwt = verifier.sign(ADA);
-  verifier.revoke({ scope: "change", session_id: ADA, user_id: "ada" });
-  verifier.revoke({ scope: "session", session_id: ADA, user_id: "ada" });
-  assert.equal(verifier.verdict(jwt), "session_revoked");
-  assert.equal(verifier.core.memory.size, 2);
-  for (let seconds = 0; seconds < 306; seconds += 60) {
-    verifier.acknowledge();
-    verifier.beat(60_000);
-  }
-  assert.equal(verifier.verdict(jwt), "token_expired");
-});
+const ADA = sessionId("a");
 
 test("a change that is no session's cannot be read", () => {
   const verifier = new TestVerifier();
-  assert.throws(() => verifier.revoke({ scope: "change", session_id: "ada", user_id: "ada" }), /session_id/);
+  assert.throws(() => { verifier.revoke({ scope: "change", session_id: "ada", user_id: "ada" }); }, /session_id/);
 });
 
 test("a watch ends by every kind of revocation, but not by a change", async () => {

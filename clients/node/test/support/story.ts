@@ -60,19 +60,11 @@ export class TestVerifier {
     this.send("heartbeat", this.#pulse());
   }
 
-  /** The node answers an acknowledgement, which ties its clock to ours anew. */
-  acknowledge(): void {
-    this.tracker.asked("ack");
-    this.tracker.acknowledge();
-    this.tracker.acknowledged(Buffer.from(JSON.stringify({ ...this.#pulse(), nonce: "ack" })));
-  }
-
-  /** A revocation arrives. Returns its index. */
-  revoke(revocation: object): number {
+  /** A revocation arrives. */
+  revoke(revocation: object): void {
     const [at, until] = [0, 310_000].map((ms) => new Date(this.clock.wallMs + ms).toISOString());
     this.#index++;
     this.send("revocation", { index: this.#index, revocations: [{ index: this.#index, reason: null, at, until, ...revocation }] });
-    return this.#index;
   }
 
   /** Signs a JWT of the session `sid`. */

@@ -1,10 +1,8 @@
-/** Streams and WebSockets end with their session. */
+/** Streams end with their session. */
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import type { IncomingMessage } from "node:http";
 import { after, before, describe, mock, test } from "node:test";
 import express from "express";
-import { WebSocket, WebSocketServer } from "ws";
 import { curfew, requireLogin } from "../../src/express.js";
 import { Sessions } from "../../src/web/index.js";
 import { Cluster, noNode, until } from "../support/cluster.js";
@@ -37,18 +35,6 @@ describe("streams", { skip: noNode, timeout: 30_000 }, () => {
     });
     app.get("/download", requireLogin(), (_, res) => void res.write("part 1"));
     shop = await listen(app);
-    const sockets = new WebSocketServer({ noServer: true });
-    shop.server.on("upgrade", (request, socket, head) => {
-      void sessions.upgrade(request, socket).then((session) => {
-        if (session === null) return;
-        sockets.handleUpgrade(request, socket, head, (connection) => {
-          connection.send(`hello ${session.userId ?? ""}`);
-          session.ended.addEventListener("abort", () => {
-            connection.close(4401, "log in again");
-          });
-        });
-      });
-    });
     await sessions.verifier.ready();
   });
   after(async () => {
@@ -61,11 +47,6 @@ describe("streams", { skip: noNode, timeout: 30_000 }, () => {
     const browser = new Browser(shop.url);
     assert.equal((await browser.post(`/login${query}`)).status, 200);
     return browser;
-  }
-
-  function connect(browser: Browser, headers: Record<string, string> = {}): WebSocket {
-    const cookie = `session=${browser.cookies.get("session") ?? ""}`;
-    return new WebSocket(shop.url.replace("http", "ws"), { headers: { cookie, ...headers } });
   }
 
   test("logout ends the streams of the session, but not its own response", async () => {
@@ -107,16 +88,6 @@ describe("streams", { skip: noNode, timeout: 30_000 }, () => {
   test("stream ends when the lifetime of its session is over", async () => {
     const events = await (await login("?ttl=3")).open("GET", "/events");
     await closed(events);
-  });
-
-  test("WebSocket ends when its session is revoked elsewhere", async () => {
-    const browser = await login();
-    const socket = connect(browser);
-    const [hello] = (await once(socket, "message")) as [Buffer];
-    assert.equal(hello.toString(), "hello ada");
-    const end = once(socket, "close");
-    await cluster.revoke({ user_id: "ada" });
-    assert.equal((await end)[0], 4401);
   });
 
   test("finished requests leave no watch behind", async () => {

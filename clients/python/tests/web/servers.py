@@ -76,10 +76,10 @@ def serve(folder: Path, nodes: Iterable[str], key: str, *command: str, **environ
             process.wait()
 
 
-def serve_shop(folder: Path, cluster: Cluster, *arguments: str, **environment: str) -> AbstractContextManager[Server]:
+def serve_shop(folder: Path, cluster: Cluster) -> AbstractContextManager[Server]:
     """Runs apps/shop.py with uvicorn."""
-    command = ("uvicorn", "--port={port}", f"--app-dir={APPS}", *arguments, "shop:app")
-    return serve(folder, cluster.urls, cluster.key, *command, **environment)
+    command = ("uvicorn", "--port={port}", f"--app-dir={APPS}", "shop:app")
+    return serve(folder, cluster.urls, cluster.key, *command)
 
 
 def _answers(server: Server) -> bool:

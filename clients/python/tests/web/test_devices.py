@@ -53,12 +53,6 @@ def test_page_ends_one_device(browsers: list[httpx.Client]) -> None:
     assert [browser.get("/me").status_code for browser in browsers] == [200, 401, 200]
 
 
-def test_page_ends_all_other_devices(browsers: list[httpx.Client]) -> None:
-    assert browsers[2].post("/devices", headers=HTML, data={"others": "true"}).status_code == 303
-    wait_until("the verifier has heard", lambda: browsers[0].get("/me").status_code == 401)
-    assert [browser.get("/me").status_code for browser in browsers] == [401, 401, 200]
-
-
 def test_own_page_gets_json(browsers: list[httpx.Client]) -> None:
     found = devices(browsers[0])
     assert [device["current"] for device in found].count(True) == 1

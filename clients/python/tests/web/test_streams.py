@@ -21,9 +21,9 @@ if TYPE_CHECKING:
 SOON_SECONDS = 2.0
 
 
-def open_socket(shop: Server, cookie: str, **headers: str) -> ClientConnection:
+def open_socket(shop: Server, cookie: str) -> ClientConnection:
     url = shop.url.replace("http:", "ws:") + "/socket"
-    return connect(url, additional_headers={"Cookie": cookie, **headers}, proxy=None)
+    return connect(url, additional_headers={"Cookie": cookie}, proxy=None)
 
 
 def test_silent_download_breaks_without_a_traceback(shop: Server) -> None:

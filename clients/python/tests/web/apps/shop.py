@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import AsyncIterator
 from typing import Any
 
@@ -33,13 +32,13 @@ async def logout(session: Session) -> None:
 
 
 @app.post("/logout-everywhere")
-async def logout_everywhere(session: Session, keep: bool = False) -> None:
-    await session.logout_everywhere(keep_this=keep)
+async def logout_everywhere(session: Session) -> None:
+    await session.logout_everywhere()
 
 
 @app.get("/me")
 async def me(session: Session, user_id: UserId) -> dict[str, Any]:
-    return {"user_id": user_id, "session_id": session.session_id, "claims": session.claims, "pid": os.getpid()}
+    return {"user_id": user_id, "session_id": session.session_id, "claims": session.claims}
 
 
 @app.post("/role")
