@@ -26,7 +26,7 @@ declare global {
   }
 }
 
-/** A request after the middleware `curfew()`. */
+/** @hidden Internal. A request after the middleware `curfew()`. */
 export type CurfewRequest = IncomingMessage & { curfew: RequestSession };
 /** Calls the next middleware, or the error handler. */
 export type Next = (error?: unknown) => void;

@@ -33,7 +33,7 @@ export class StepUpRefusal extends StepUpRequired {
   }
 }
 
-/** The response to a request that has failed with this error: a problem document (RFC 9457). */
+/** @hidden Internal. The response to a request that has failed with this error: a problem document (RFC 9457). */
 export function problem(error: CurfewError): Answer {
   const known = translate(error);
   const document = { title: http.STATUS_CODES[known.status] ?? "Error", status: known.status, code: known.code, detail: known.message };

@@ -1,7 +1,7 @@
 import type { Client } from "../client/client.js";
 import type { WebRequest } from "./request.js";
 
-/** A device on which the user is logged in. */
+/** @hidden Internal. A device on which the user is logged in. */
 export interface Device {
   session_id: string;
   /** Whether this request comes from it. */

@@ -1,6 +1,6 @@
 import type { IncomingMessage } from "node:http";
 
-/** What the web part has to know about an HTTP request, whichever framework has received it. */
+/** @hidden Internal. What the web part has to know about an HTTP request, whichever framework has received it. */
 export interface WebRequest {
   readonly method: string;
   /** Returns the value of a header, or `null`. The name is in lower case. */

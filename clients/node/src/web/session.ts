@@ -173,7 +173,7 @@ export class RequestSession {
     return this.#change(changes);
   }
 
-  /** Lists the devices on which the user is logged in, the present one first. */
+  /** @hidden Internal. Lists the devices on which the user is logged in, the present one first. */
   devices(): Promise<Device[]>;
   devices(unwanted: unknown = {}): Promise<Device[]> {
     return this.#do(() => {
@@ -182,7 +182,7 @@ export class RequestSession {
     });
   }
 
-  /** Logs the user out on one device, or on all others. */
+  /** @hidden Internal. Logs the user out on one device, or on all others. */
   endDevice(which: { session_id: string } | { others: true }): Promise<void> {
     return this.#do(async () => {
       checkMembers("endDevice", which, ["session_id", "others"]);
@@ -191,7 +191,7 @@ export class RequestSession {
     });
   }
 
-  /** The cookie that the response must set. Adapters ask for it when the response begins. */
+  /** @hidden Internal. The cookie that the response must set. Adapters ask for it when the response begins. */
   cookieAtBegin(cacheControl?: number | string | string[]): Cookie | null {
     return this.#cookies.atBegin(isPublic(cacheControl === undefined ? null : String(cacheControl), this.#wasRead));
   }

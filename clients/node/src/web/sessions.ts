@@ -53,13 +53,15 @@ export class Sessions {
   /**
    * Returns the session of a request, also if nobody is logged in. Throws `Unavailable` if no node can tell, and
    * `CrossSiteRequest` if a page of another site has sent the request with the user's cookie.
+   *
+   * @hidden Internal. Use `handle`, `fetch` or `upgrade`.
    */
   async open(request: IncomingMessage | Request, forwarded?: Forwarded, response: WebResponse = NOT_BEGUN): Promise<RequestSession> {
     const facts = isFetchRequest(request) ? fromFetch(request, forwarded) : fromNode(request, forwarded);
     return this.openFacts(facts, response);
   }
 
-  /** As `open`, for a request that is neither one of `node:http` nor one of the Fetch API. */
+  /** @hidden Internal. As `open`, for a request that is neither one of `node:http` nor one of the Fetch API. */
   async openFacts(request: WebRequest, response: WebResponse = NOT_BEGUN): Promise<RequestSession> {
     outer.getStore()?.noteInnerSession();
     const cookies = new CookieState(this.#services.cookie, request, response);

@@ -4,7 +4,7 @@ import type { Cookie } from "./cookies.js";
 import type { WebRequest } from "../request.js";
 import type { FoundCookie, SessionCookie } from "./session-cookie.js";
 
-/** What the web part must know about the response. */
+/** @hidden Internal. What the web part must know about the response. */
 export interface WebResponse {
   /** Whether the response has begun: then it takes no cookie. */
   readonly hasBegun: () => boolean;

@@ -1,4 +1,4 @@
-/** A cookie to set. Each is `HttpOnly`, and has the path `/`. */
+/** @hidden Internal. A cookie to set. Each is `HttpOnly`, and has the path `/`. */
 export interface Cookie {
   readonly name: string;
   /** Empty, with `maxAgeSeconds` 0: the browser deletes the cookie. */
