@@ -1,0 +1,6 @@
+"""Responses and WebSockets of an ASGI application, which end with their session."""
+
+from ._http import LAYERS_MAX, WATCH_AFTER_SECONDS, Response, send_answer, send_with_cors
+from ._websocket import Socket, close_socket
+
+__all__ = ["LAYERS_MAX", "WATCH_AFTER_SECONDS", "Response", "Socket", "close_socket", "send_answer", "send_with_cors"]

@@ -1,0 +1,58 @@
+"""WebSockets of an ASGI application, which end with their session."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+from ...errors import LoginRequired
+from ..cut import SessionHasEnded
+
+if TYPE_CHECKING:
+    from ..session import AsyncSession
+    from ._http import Message, Send
+
+
+async def close_socket(send: Send, code: int, reason: str = "") -> None:
+    """Closes a WebSocket. Daphne refuses the codes 1001 to 2999, so it gets 4008 for 1008."""
+    try:
+        await send({"type": "websocket.close", "code": code, "reason": reason})
+    except Exception as error:
+        if "close code" not in str(error):
+            raise
+        await send({"type": "websocket.close", "code": code + 3000, "reason": reason})
+
+
+class Socket:
+    """The way of an application's messages to a WebSocket."""
+
+    def __init__(self, session: AsyncSession, send: Send) -> None:
+        self._session = session
+        self._send = send
+        self._guard: asyncio.Task[None] | None = None
+        self.is_cut = False
+        session.state.ends_cleanly = True
+
+    async def send(self, message: Message) -> None:
+        """Passes on what the application sends."""
+        if self.is_cut:
+            raise SessionHasEnded
+        self._session.state.begin_response()
+        if message["type"] == "websocket.close":
+            self.close()
+        await self._send(message)
+        if message["type"] == "websocket.accept" and self._session.state.identity is not None:
+            self._guard = asyncio.create_task(self._end_with_session())
+
+    def close(self) -> None:
+        """Ends the watch on the session."""
+        if self._guard is not None:
+            self._guard.cancel()
+
+    async def _end_with_session(self) -> None:
+        await self._session.ended()
+        self.is_cut = True
+        if isinstance(self._session.state.end, (LoginRequired, type(None))):
+            await close_socket(self._send, 1008, "the session has ended")
+        else:
+            await close_socket(self._send, 1013, "try again later")
