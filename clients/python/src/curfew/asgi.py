@@ -152,7 +152,7 @@ async def devices(scope: Scope, receive: Receive, send: Send) -> None:
 
 
 def session_of(scope: Any) -> AsyncSession:
-    """Returns the session of a request."""
+    """Internal. Returns the session of a request."""
     session = scope.get("state", {}).get("curfew")
     if not isinstance(session, AsyncSession):
         raise RuntimeError("this request did not pass CurfewMiddleware; add it to the application")

@@ -2,6 +2,8 @@
 
 Add ``"curfew.django.CurfewMiddleware"`` to ``MIDDLEWARE``. A view then finds the session of its request in
 ``request.curfew``. Settings can stand in ``settings.py``: ``CURFEW = {"login_url": "/login"}``.
+
+Names outside ``__all__`` are internal.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 Add :class:`CurfewMiddleware` to the application. Then a handler gets the session of its request by a parameter of the
 type :data:`Session`, and the user by one of the type :data:`UserId`.
+
+Names outside ``__all__`` are internal.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 ``Curfew(app)`` adds them to an application. A view then finds the session of its request, a
 :class:`~curfew.web.Session`, in ``flask.g.curfew``.
+
+Names outside ``__all__`` are internal.
 """
 
 from __future__ import annotations

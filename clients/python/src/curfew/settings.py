@@ -1,4 +1,7 @@
-"""The settings that :class:`~curfew.Client`, :class:`~curfew.AsyncClient` and :class:`~curfew.Verifier` share."""
+"""The settings that :class:`~curfew.Client`, :class:`~curfew.AsyncClient` and :class:`~curfew.Verifier` share.
+
+Internal, except for :class:`SettingsOptions`.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +54,7 @@ class SettingsOptions(TypedDict, total=False):
 
 @dataclass(frozen=True)
 class Settings:
-    """Complete settings. :meth:`load` makes them."""
+    """Internal. Complete settings. :meth:`load` makes them."""
 
     nodes: tuple[str, ...]
     api_key: str = field(repr=False)

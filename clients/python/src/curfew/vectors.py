@@ -1,6 +1,8 @@
 """Runs the test vectors of verifier/docs/feed-protocol.md: ``python -m curfew.vectors DIR``.
 
 Each story runs twice: with the texts of the stream as they are, and byte by byte.
+
+Only the command is public. The names in this module are internal.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Verifies JWTs in the process, and refuses those of revoked sessions."""
+"""Verifies JWTs in the process, and refuses those of revoked sessions.
+
+Internal, except for :class:`Verifier` and :class:`VerifierStatus`.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,8 @@
 
 It reads a JWT from each line of the standard input, and prints ``accepted`` or the code of the refusal, such as
 ``session_revoked``. The settings come from the environment: ``CURFEW_URL``, ``CURFEW_API_KEY`` and so on.
+
+Only the command is public. The names in this module are internal.
 """
 
 from __future__ import annotations

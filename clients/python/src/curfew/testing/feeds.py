@@ -1,4 +1,4 @@
-"""Keeps real verifiers up to date without a stream. A revocation reaches them before its call returns."""
+"""Internal. Keeps real verifiers up to date without a stream. A revocation reaches them before its call returns."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Real nodes for tests, each on free ports and in a temporary folder."""
+"""Real nodes for tests, each on free ports and in a temporary folder.
+
+Internal, except for :class:`RunningNode` and :func:`start_node`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The routes of the HTTP API that a stand-in has."""
+"""Internal. The routes of the HTTP API that a stand-in has."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The sessions of a stand-in, under the default policy of a cluster."""
+"""Internal. The sessions of a stand-in, under the default policy of a cluster."""
 
 from __future__ import annotations
 

@@ -1,6 +1,8 @@
 """Sessions for web applications: the part that all frameworks share.
 
 :mod:`curfew.asgi`, :mod:`curfew.fastapi`, :mod:`curfew.django` and :mod:`curfew.flask` are thin layers over it.
+
+Internal, except for :class:`AsyncSession`, :class:`Session`, :class:`LoginOptions` and :class:`WebOptions`.
 """
 
 from .answer import Answer, answer_to

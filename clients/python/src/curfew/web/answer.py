@@ -1,4 +1,4 @@
-"""Responses that this package sends by itself."""
+"""Internal. Responses that this package sends by itself."""
 
 from __future__ import annotations
 

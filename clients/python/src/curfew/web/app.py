@@ -1,4 +1,7 @@
-"""What all requests of an application share."""
+"""What all requests of an application share.
+
+Internal, except for :class:`WebOptions`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The session of a request, for threads."""
+"""The session of a request, for threads.
+
+Internal, except for :class:`Session`.
+"""
 
 from __future__ import annotations
 
@@ -74,7 +77,10 @@ class Session(Visitor):
         return not run(self.steps.goes_on())
 
     def until_ended(self, parts: Iterable[T]) -> Iterator[T]:
-        """Yields the parts of a long response. With the session, an event stream ends, and a download breaks."""
+        """Internal. Yields the parts of a long response.
+
+        With the session, an event stream ends, and a download breaks.
+        """
         active_at = time.monotonic()
         try:
             for part in parts:

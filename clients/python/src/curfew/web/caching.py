@@ -1,4 +1,4 @@
-"""The headers that keep the page of one user from another."""
+"""Internal. The headers that keep the page of one user from another."""
 
 from __future__ import annotations
 

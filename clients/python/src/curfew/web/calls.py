@@ -1,4 +1,4 @@
-"""Notes the calls of a session, so that the response shows an error or a missing ``await``."""
+"""Internal. Notes the calls of a session, so that the response shows an error or a missing ``await``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Resets the TCP connection of a response.
+"""Internal. Resets the TCP connection of a response.
 
 A body without chunks and without a length ends when its connection closes. So it is with HTTP/1.0, which nginx speaks
 by default, and always under uWSGI. Only a reset then tells the client that the body is not complete. Neither WSGI nor

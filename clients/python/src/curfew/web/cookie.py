@@ -1,4 +1,4 @@
-"""The cookie with the session token."""
+"""Internal. The cookie with the session token."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How a long response ends with its session."""
+"""Internal. How a long response ends with its session."""
 
 from __future__ import annotations
 

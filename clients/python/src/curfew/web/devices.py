@@ -1,4 +1,4 @@
-"""The page "your devices": a user sees where he is logged in, and ends sessions."""
+"""Internal. The page "your devices": a user sees where he is logged in, and ends sessions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The HTML of the page "your devices". It has no script, and works without one."""
+"""Internal. The HTML of the page "your devices". It has no script, and works without one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a guard asks of a login."""
+"""Internal. What a guard asks of a login."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who a credential stands for. This is the one place that decides it."""
+"""Internal. Who a credential stands for. This is the one place that decides it."""
 
 from __future__ import annotations
 

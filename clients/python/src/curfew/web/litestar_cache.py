@@ -1,4 +1,4 @@
-"""Keeps pages that depend on the session out of Litestar's response cache.
+"""Internal. Keeps pages that depend on the session out of Litestar's response cache.
 
 That cache stores a page under its path, and looks at no header. Its filter would decide before a stream has read the
 session, so the decision is made where the cache asks for its store.

@@ -1,4 +1,4 @@
-"""The present JWT of each session token that this process has seen lately."""
+"""Internal. The present JWT of each session token that this process has seen lately."""
 
 from __future__ import annotations
 

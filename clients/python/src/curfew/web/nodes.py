@@ -1,4 +1,4 @@
-"""How the decisions of this package reach the nodes: from a thread, or from an event loop.
+"""Internal. How the decisions of this package reach the nodes: from a thread, or from an event loop.
 
 The decisions are coroutines, written once. Under asyncio they await an :class:`~curfew.AsyncClient`. In a thread,
 :func:`run` drives the same coroutines, and each call simply blocks.

@@ -1,4 +1,4 @@
-"""What this package needs to know of a request, whatever the framework is."""
+"""Internal. What this package needs to know of a request, whatever the framework is."""
 
 from __future__ import annotations
 

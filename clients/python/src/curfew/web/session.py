@@ -1,4 +1,7 @@
-"""The session of a request: what a handler reads, and what it can do."""
+"""The session of a request: what a handler reads, and what it can do.
+
+Internal, except for :class:`AsyncSession` and :class:`LoginOptions`.
+"""
 
 from __future__ import annotations
 
@@ -155,7 +158,7 @@ class AsyncSession(Visitor):
 
     @Noted
     async def check(self, guard: Guard) -> None:
-        """Raises unless the user passes the guard."""
+        """Internal. Raises unless the user passes the guard."""
         identity = self.state.logged_in()
         if self.state.end is not None:
             raise self.state.end
@@ -202,7 +205,10 @@ class AsyncSession(Visitor):
                 return
 
     async def until_ended(self, parts: AsyncIterable[T]) -> AsyncIterator[T]:
-        """Yields the parts of a long response. With the session, an event stream ends, and a download breaks."""
+        """Internal. Yields the parts of a long response.
+
+        With the session, an event stream ends, and a download breaks.
+        """
         end, rest = asyncio.ensure_future(self.time_to_cut()), aiter(parts)
         part = asyncio.ensure_future(_next(rest))
         try:
@@ -221,13 +227,13 @@ class AsyncSession(Visitor):
             end.cancel()
 
     async def time_to_cut(self) -> None:
-        """Waits until the session has ended, and a download has had its time to finish."""
+        """Internal. Waits until the session has ended, and a download has had its time to finish."""
         await self.ended()
         if not self.state.ends_cleanly:
             await asyncio.sleep(GRACE_SECONDS)
 
     async def goes_on(self, *, renew: bool = False) -> bool:
-        """Whether the session is still active. If no node answers, it counts as active until its JWT expires."""
+        """Internal. Whether the session is active. If no node answers, it counts as active until its JWT expires."""
         state, identity = self.state, self.state.identity
         if identity is None or state.end is not None:
             return False
@@ -273,11 +279,11 @@ class AsyncSession(Visitor):
 
     @Noted
     async def ask(self, method: str, path: str, body: dict[str, Any] | None = None, *, bearer: str) -> Any:
-        """Calls a route of the nodes with the session token of the user."""
+        """Internal. Calls a route of the nodes with the session token of the user."""
         return await self._nodes.client.request(method, path, body, bearer=bearer)
 
     def forget(self) -> None:
-        """Treats the session as ended, and deletes the cookie."""
+        """Internal. Treats the session as ended, and deletes the cookie."""
         identity = self.state.read()
         if identity is not None and identity.token is not None:
             self.web.identifier.memory.refuse(key_of(identity.token), Refusal("session_revoked", is_over=True))

@@ -1,4 +1,4 @@
-"""Who has sent a request."""
+"""Internal. Who has sent a request."""
 
 from __future__ import annotations
 
