@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 /// How much further than the boot clock the wall clock may advance between two readings,
 /// milliseconds. Any more is a jump, which shows that a virtual machine was paused.
+#[doc(hidden)]
 pub const JUMP_MS: u64 = 100;
 /// How much the difference between the two clocks may change without being stored, microseconds.
 /// The wall clock has a resolution of 1 ms, and an ordinary reading should not write to memory that
@@ -74,6 +75,7 @@ pub struct Reading {
 
 /// A clock, and the number of jumps that its readings have seen. Clones share the number.
 #[derive(Clone)]
+#[doc(hidden)]
 pub struct Watched(Arc<WatchedClock>);
 
 struct WatchedClock {

@@ -93,12 +93,14 @@ impl FeedTime {
 impl Core {
     /// A core that knows nothing yet, and accepts nothing.
     #[must_use]
+    #[doc(hidden)]
     pub fn new(settings: Settings, clock: Arc<dyn Clock>) -> Self {
         Self::with_memory(settings, clock, Memory::default())
     }
 
     /// Like [`new`](Self::new), with a memory of another size.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_memory(settings: Settings, clock: Arc<dyn Clock>, memory: Memory) -> Self {
         Self {
             issuer: ArcSwapOption::from_pointee(settings.issuer.clone()),
@@ -118,6 +120,7 @@ impl Core {
 
     /// Also accepts the JWTs of these issuers.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_other_issuers(self, other_issuers: Vec<String>) -> Self {
         Self {
             other_issuers,
@@ -127,6 +130,7 @@ impl Core {
 
     /// What the clocks show now.
     #[must_use]
+    #[doc(hidden)]
     pub fn reading(&self) -> Reading {
         self.clock.reading()
     }
@@ -325,6 +329,7 @@ impl Core {
 
     /// Notes that the keys of the cluster have changed. Until the new keys have been fetched, a JWT
     /// with an unknown key is not called invalid.
+    #[doc(hidden)]
     pub fn keys_changed(&self) {
         self.wanted.changed();
     }
@@ -333,6 +338,7 @@ impl Core {
     /// unknown key. An unknown key is a reason at most once in 30 s. Returns `true` once for each
     /// reason.
     #[must_use]
+    #[doc(hidden)]
     pub fn keys_wanted(&self) -> bool {
         self.wanted.take()
     }
@@ -350,11 +356,13 @@ impl Core {
     /// How often the keys of the cluster have changed. If the number changes during a request, the
     /// response may hold the old keys.
     #[must_use]
+    #[doc(hidden)]
     pub fn key_changes(&self) -> u64 {
         self.wanted.changes()
     }
 
     /// Stores the keys that a node has sent.
+    #[doc(hidden)]
     pub fn set_keys(&self, keys: Keys) {
         let _writing = self.writing();
         self.memory
@@ -370,11 +378,13 @@ impl Core {
 
     /// The keys.
     #[must_use]
+    #[doc(hidden)]
     pub fn keys(&self) -> Arc<Keys> {
         self.keys.load_full()
     }
 
     /// Sets the issuer, for settings that do not name it.
+    #[doc(hidden)]
     pub fn set_issuer(&self, issuer: String) {
         if self.issuer.load().as_deref() != Some(&issuer) {
             self.issuer.store(Some(Arc::new(issuer)));
@@ -388,6 +398,7 @@ impl Core {
     /// # Errors
     /// [`Full`]: some of the revocations are not stored. The caller must not renew freshness until it has stored the
     /// whole list without this error.
+    #[doc(hidden)]
     pub fn remember(&self, revocations: &[Revocation], received: Reading) -> Result<(), Full> {
         for revocation in revocations {
             self.memory.remember(revocation, received).or_else(|Full| {
@@ -402,6 +413,7 @@ impl Core {
     ///
     /// # Errors
     /// [`Full`], as for revocations.
+    #[doc(hidden)]
     pub fn remember_changes(&self, changes: &[Change], received: Reading) -> Result<(), Full> {
         for change in changes {
             self.memory
@@ -416,6 +428,7 @@ impl Core {
 
     /// Renews freshness, unless the current lease lasts longer. Call this only after all
     /// revocations that the lease covers are stored.
+    #[doc(hidden)]
     pub fn renew(&self, lease: Lease) {
         self.change(|told| told.lease = Some(told.lease.map_or(lease, |held| held.longer(lease))));
         self.sweep_some();
@@ -423,6 +436,7 @@ impl Core {
 
     /// The time by which JWTs are judged, milliseconds since the epoch.
     #[must_use]
+    #[doc(hidden)]
     pub fn now_ms(&self) -> u64 {
         let now = self.clock.reading();
         self.told.load().now_ms(now)
@@ -436,12 +450,14 @@ impl Core {
 
     /// The last lease, even if it has ended.
     #[must_use]
+    #[doc(hidden)]
     pub fn lease(&self) -> Option<Lease> {
         self.told.load().lease
     }
 
     /// Stores the cluster time that a node reported. Call this before the lease of the same message
     /// renews freshness.
+    #[doc(hidden)]
     pub fn tell_time(&self, now_ms: u64, received: Reading) {
         self.change(|told| {
             let known_ms = told.time.map_or(0, |time| time.at_least_ms(received));
@@ -466,11 +482,13 @@ impl Core {
     /// Notes that cluster time may have been set back: the next reported time counts, whatever it
     /// is. Until then the old time stays in force, because the revocations of JWTs that expired by
     /// it may be deleted.
+    #[doc(hidden)]
     pub fn forget_time(&self) {
         self.change(|told| told.time_in_doubt = true);
     }
 
     /// Deletes everything, because it belongs to another cluster.
+    #[doc(hidden)]
     pub fn clear(&self) {
         self.change(|told| *told = FeedTime::default());
         self.set_keys(Keys::default());
@@ -481,12 +499,14 @@ impl Core {
 
     /// The stored revocations.
     #[must_use]
+    #[doc(hidden)]
     pub fn memory(&self) -> &Memory {
         &self.memory
     }
 
     /// How many verified JWTs are cached.
     #[must_use]
+    #[doc(hidden)]
     pub fn seen_len(&self) -> usize {
         self.seen.len()
     }

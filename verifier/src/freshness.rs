@@ -17,8 +17,10 @@ pub const DRIFT_PPM: u64 = 500;
 /// Two clocks drift apart by at most one microsecond in this many microseconds.
 pub(crate) const DRIFT_DIVISOR: u64 = 1_000_000 / (2 * DRIFT_PPM);
 /// The largest age of an anchor, microseconds. The deduction for drift grows with the age.
+#[doc(hidden)]
 pub const ANCHOR_LIFE_US: u64 = 120_000_000;
 /// How many anchors are kept. Beyond that, an anchor is dropped that lies close between two others.
+#[doc(hidden)]
 pub const ANCHORS_MAX: usize = 16;
 
 /// A moment that ties the boot clock of a node to ours.
@@ -155,6 +157,7 @@ pub struct Fresh {
 impl Fresh {
     /// The clock reading.
     #[must_use]
+    #[doc(hidden)]
     pub fn at(&self) -> Reading {
         self.at
     }
@@ -172,6 +175,7 @@ impl Lease {
     ///
     /// [`StaleMode::AcceptUntil`]: crate::StaleMode::AcceptUntil
     #[must_use]
+    #[doc(hidden)]
     pub fn check_within(&self, now: Reading, grace_us: u64) -> Option<Fresh> {
         self.check(now)
             .or_else(|| (self.ended_for_us(now) < grace_us).then_some(Fresh { at: now }))
@@ -183,6 +187,7 @@ impl Lease {
     /// the lease may have ended as soon as the verifier got it, and the clock that shows more
     /// elapsed time counts.
     #[must_use]
+    #[doc(hidden)]
     pub fn ended_for_us(&self, now: Reading) -> u64 {
         if self.gained.jumps == now.jumps {
             return now.boot_us.saturating_sub(self.until_us);
@@ -208,6 +213,7 @@ impl Lease {
 
     /// How much longer the lease is valid, microseconds.
     #[must_use]
+    #[doc(hidden)]
     pub fn left_us(&self, now: Reading) -> u64 {
         if self.gained.jumps == now.jumps {
             self.until_us.saturating_sub(now.boot_us)
@@ -218,12 +224,14 @@ impl Lease {
 
     /// The age of the knowledge that the lease stands for, microseconds.
     #[must_use]
+    #[doc(hidden)]
     pub fn age_us(&self, now: Reading) -> u64 {
         now.boot_us.saturating_sub(self.as_of_us)
     }
 
     /// The `max_staleness` that was in force when the verifier got the lease, milliseconds.
     #[must_use]
+    #[doc(hidden)]
     pub fn max_staleness_ms(&self) -> u64 {
         self.max_staleness_ms
     }

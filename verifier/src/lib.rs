@@ -65,7 +65,7 @@ mod verifier;
 mod wanted;
 mod watch;
 
-pub use build_error::{ACCEPT_MAX, BuildError, NODES_MAX};
+pub use build_error::{BuildError, NODES_MAX};
 pub use builder::Builder;
 pub use client::Follower;
 // For Curfew's command line, which trusts the same certificates and explains the same errors.
@@ -75,10 +75,17 @@ pub use client::{ca_certificates, tls_fault};
 pub use fact::{Fact, Loss, TlsFault};
 pub use freshness::DRIFT_PPM;
 pub use ids::SessionId;
-pub use keys::{JWKS_MAX_BYTES, KEYS_MAX, Keys, KeysError};
+pub use keys::{JWKS_MAX_BYTES, KEYS_MAX, KeysError};
 pub use refused::Refused;
-pub use settings::{LEEWAY_MAX, Settings, StaleMode};
+pub use settings::{LEEWAY_MAX, StaleMode};
 pub use status::{Status, Verdicts};
 pub use verified::Verified;
 pub use verifier::Verifier;
 pub use watch::{Ended, Reason, WATCHES_MAX, Watch};
+
+#[doc(hidden)]
+pub use build_error::ACCEPT_MAX;
+#[doc(hidden)]
+pub use keys::Keys;
+#[doc(hidden)]
+pub use settings::Settings;

@@ -11,12 +11,15 @@ pub mod sse;
 mod told;
 mod tracker;
 
-pub use position::Position;
-pub use sse::EVENT_MAX_BYTES;
+pub use tracker::Tracker;
 pub(crate) use tracker::jwks;
-pub use tracker::{
-    AckDue, Acknowledgement, Due, FeedError, LIST_BODY_MAX_BYTES, ListPage, News, Tracker,
-};
+
+#[doc(hidden)]
+pub use position::Position;
+#[doc(hidden)]
+pub use sse::EVENT_MAX_BYTES;
+#[doc(hidden)]
+pub use tracker::{AckDue, Acknowledgement, Due, FeedError, LIST_BODY_MAX_BYTES, ListPage, News};
 
 #[cfg(test)]
 mod tests;

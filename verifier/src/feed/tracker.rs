@@ -214,6 +214,7 @@ struct OpenStream {
     acking: Option<u64>,
 }
 
+#[doc(hidden)]
 impl Tracker {
     /// A tracker that has received nothing, so that the list must be fetched.
     #[must_use]

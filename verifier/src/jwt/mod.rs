@@ -19,12 +19,21 @@ mod verifying_key;
 mod wycheproof;
 
 pub(crate) use claims::last_change;
-pub use claims::{AllClaims, CLAIMS_DEPTH_MAX, Claims, INTEGER_MAX};
+pub use claims::{AllClaims, Claims};
 pub use error::{JWT_MAX_BYTES, JwsError, JwtError};
-pub use expect::Expect;
-pub use json::{JsonError, object};
+pub use json::JsonError;
 pub(crate) use jws::is_kid;
-pub use jws::{Header, Jws, KID_MAX_BYTES};
 pub(crate) use read::check_object;
 pub use text::{Audience, Text};
-pub use verifying_key::{JwkError, VerifyingKey};
+pub use verifying_key::JwkError;
+
+#[doc(hidden)]
+pub use claims::{CLAIMS_DEPTH_MAX, INTEGER_MAX};
+#[doc(hidden)]
+pub use expect::Expect;
+#[doc(hidden)]
+pub use json::object;
+#[doc(hidden)]
+pub use jws::{Header, Jws, KID_MAX_BYTES};
+#[doc(hidden)]
+pub use verifying_key::VerifyingKey;

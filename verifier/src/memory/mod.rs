@@ -21,6 +21,7 @@ use crate::clock::Reading;
 use crate::freshness::{DRIFT_DIVISOR, Fresh};
 use crate::jwt::Claims;
 use kids::Kids;
+#[doc(hidden)]
 pub use room::Full;
 use room::{Room, Until};
 use sessions::{LastChange, Sessions};
@@ -40,6 +41,7 @@ pub(crate) const SWEEPS: usize = shards::SHARDS;
 
 /// A revocation from the feed.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[doc(hidden)]
 pub struct Revocation {
     /// What it ends.
     pub scope: Scope,
@@ -51,6 +53,7 @@ pub struct Revocation {
 
 /// What a revocation ends.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[doc(hidden)]
 pub enum Scope {
     /// One session.
     Session(SessionId),
@@ -78,6 +81,7 @@ pub enum Scope {
 /// A change of a session that applies at once, from the feed. The session continues, but its JWTs
 /// from before the change are refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(hidden)]
 pub struct Change {
     /// The session.
     pub session_id: SessionId,
@@ -89,6 +93,7 @@ pub struct Change {
 
 /// What ended a JWT.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(hidden)]
 pub enum Ending {
     /// Its session was revoked.
     Session,
@@ -147,6 +152,7 @@ impl Default for Memory {
     }
 }
 
+#[doc(hidden)]
 impl Memory {
     /// An empty memory with room for `max` revocations.
     #[must_use]
