@@ -80,6 +80,7 @@ def test_revoked_session_is_refused(cluster: Cluster, verifier: Verifier) -> Non
 
 
 def test_confirmation_waits_for_the_verifier(cluster: Cluster, verifier: Verifier) -> None:
+    cluster.revoke(user_id="nobody")  # A node confirms early only after the leases from before its start have ended.
     session = cluster.start_session("ada")
     assert verdict(verifier, session["session_jwt"]) == "accepted"
     confirmed = cluster.revoke(session_token=session["session_token"])
