@@ -194,6 +194,8 @@ fn only_the_service_writes_sessions() {
         "Transaction",
         "DropVisitors",
         "PutData",
+        "NoteAccepting",
+        "KeepReceipt",
     ];
     for command in commands {
         let users = |krate| {

@@ -31,6 +31,7 @@ pub mod identify;
 pub mod json;
 pub mod jwt;
 pub mod node;
+pub mod notes;
 pub mod outbound;
 pub mod own_token;
 pub mod provider;

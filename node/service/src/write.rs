@@ -6,8 +6,8 @@ use super::find::FoundSession;
 use crate::error::{Kind, Problem, problems};
 use curfew_base::dice;
 use curfew_base::telemetry::names;
-use curfew_consensus::propose::{Done, NotDone, WriteDeadline};
-use curfew_consensus::raft::{CONFIRMS_MAX, ConfirmPlace, Confirmable};
+use curfew_consensus::propose::{Done, NotDone, ProposeError, WriteDeadline};
+use curfew_consensus::raft::{CONFIRMS_MAX, Cluster, ConfirmPlace, Confirmable};
 use curfew_core::command::{Command, Outcome, Replayed, Revoke, Selector};
 use curfew_core::domain::{CommandId, Idempotency, LogIndex, Moment, SessionStatus};
 use curfew_state::{IdempotentEnding, PUT_AGE_MAX_MS};
@@ -17,6 +17,14 @@ const LOG_TARGET: &str = "curfew_api::service::write";
 /// After how long a write under a key is given up, milliseconds. `apply` refuses it before that, so
 /// it cannot overtake the next one.
 const STORED_WAIT_MAX_MS: u64 = 2_000;
+
+/// Proposes a command that no caller's deadline or idempotency key applies to.
+///
+/// # Errors
+/// When the command was not applied, or its outcome is unknown.
+pub async fn propose_as_node(cluster: &Cluster, command: Command) -> Result<Done, ProposeError> {
+    cluster.propose(dice::command_id(), command).await
+}
 
 impl ServiceCall<'_> {
     /// Proposes a command under the caller's idempotency key. `shown` is the secret that the response

@@ -11,9 +11,8 @@ use crate::actors::Audited;
 use crate::error::{Kind, Problem, problems};
 use crate::node::Service;
 use crate::provider_keys::{KeySource, Signature, SignatureCheck, TokenKind};
-use crate::write::AppliedWrite;
+use crate::write::{AppliedWrite, propose_as_node};
 use curfew_base::clock::wait::{self, Deadline};
-use curfew_base::dice;
 use curfew_base::telemetry::names;
 use curfew_base::tokens::ForeignJwt;
 use curfew_consensus::propose::NotDone;
@@ -212,11 +211,7 @@ impl Service {
     async fn commit(&self, command: Command) -> Result<(), Problem> {
         let deadline = Deadline::after(TRY_FOR);
         loop {
-            match self
-                .cluster
-                .propose(dice::command_id(), command.clone())
-                .await
-            {
+            match propose_as_node(&self.cluster, command.clone()).await {
                 Ok(done) => {
                     let ended = AppliedWrite::from_done(done)?.count.unwrap_or(0);
                     metrics::counter!(names::SESSIONS_REVOKED_TOTAL).increment(ended);
@@ -290,7 +285,7 @@ impl Service {
         if !is_known && self.may_tell(added, true) {
             let provider = added.index;
             let note = Command::NoteProvider(NoteProvider { provider, error });
-            if let Err(error) = self.cluster.propose(dice::command_id(), note).await {
+            if let Err(error) = propose_as_node(&self.cluster, note).await {
                 tracing::debug!(target: LOG_TARGET, %error, "the status of a provider was not recorded");
             }
         }

@@ -7,8 +7,8 @@ use super::handle::StoredSessions;
 use super::value::ValueReader;
 use crate::error::Problem;
 use crate::node::Service;
+use crate::write::propose_as_node;
 use curfew_base::clock::wait;
-use curfew_base::dice;
 use curfew_core::command::{Command, LISTED_MAX, Outcome, Reread};
 use curfew_core::domain::{LogIndex, Session, TokenHash};
 use curfew_state::{SessionData, Walk};
@@ -45,9 +45,7 @@ async fn step(service: Arc<Service>, walk: Walk) -> bool {
     let Ok(reread) = tokio::task::spawn_blocking(move || read_next(&service, walk)).await else {
         return false;
     };
-    let done = cluster
-        .propose(dice::command_id(), Command::Reread(reread))
-        .await;
+    let done = propose_as_node(&cluster, Command::Reread(reread)).await;
     let now = cluster.view().read().walk();
     if now.is_none() {
         tracing::info!(target: LOG_TARGET, "the stored sessions were read again");

@@ -6,8 +6,8 @@
 use super::message::{Message, SendError};
 use crate::node::Service;
 use crate::outbound::CallError;
+use crate::write::propose_as_node;
 use curfew_base::clock::wait::{self, Deadline};
-use curfew_base::dice;
 use curfew_core::command::{Command, NoteDelivery, SWEEP_ENTRY_MAX};
 use curfew_core::domain::{LogIndex, Webhook};
 use std::collections::BTreeMap;
@@ -169,9 +169,7 @@ impl Sender {
             error: error.map(|error| format!("node {}: {error}", cluster.node_id())),
             ..self.sent.clone()
         };
-        let done = cluster
-            .propose(dice::command_id(), Command::NoteDelivery(note))
-            .await;
+        let done = propose_as_node(cluster, Command::NoteDelivery(note)).await;
         (self.uncommitted, self.next_commit) = (0, Deadline::after(COMMIT_INTERVAL));
         done.inspect_err(|error| tracing::debug!(target: LOG_TARGET, %error, "the cursor of a webhook was not stored"))
             .ok()

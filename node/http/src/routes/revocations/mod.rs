@@ -14,15 +14,13 @@ use crate::request::freshness::strict_if_asked;
 use actix_web::HttpResponse;
 use actix_web::http::header::{CACHE_CONTROL, HeaderMap, HeaderName};
 use bytes::Bytes;
-use curfew_base::clock::wait;
-use curfew_base::dice;
 use curfew_consensus::feed::{ListedRevocation, Pulse, StaleMode, Stream, Subscription};
 use curfew_consensus::raft::{CatchUpError, Cluster};
-use curfew_core::command::{Command, NoteAccepting, Outcome, Refusal};
-use curfew_core::domain::{LogIndex, Position, StateLimit};
+use curfew_core::domain::{LogIndex, Position};
 use curfew_service::error::{Kind, Problem, problems};
 use curfew_service::json::JsonObject;
-use curfew_state::{ACCEPT_SECONDS_MAX, ACCEPTING_KEYS_MAX};
+use curfew_service::notes::{note_accepting, room_for_accepting};
+use curfew_state::ACCEPT_SECONDS_MAX;
 use fan_out::StreamWaker;
 use futures::future::LocalBoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
@@ -39,8 +37,6 @@ static LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 static SCOPES: HeaderName = HeaderName::from_static("curfew-scopes");
 /// The longest nonce, characters.
 const NONCE_MAX: usize = 128;
-/// How long to wait before a [`NoteAccepting`] that was not applied is proposed again.
-const NOTE_AGAIN: Duration = Duration::from_millis(500);
 /// How long to check whether the log of this cluster has reached a client's position. Without a
 /// result, the stream itself sends `resync` if the client stays ahead.
 const INVENTED_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -123,7 +119,7 @@ pub(crate) async fn stream(call: Call) -> HandlerResult {
         return Ok(response);
     }
     if let Some(StaleMode::Accept { .. }) = subscription.verifier {
-        room_for_accepting(&call)?;
+        room_for_accepting(&call.shared.cluster, call.caller.name())?;
     }
     let ahead = subscription.after.filter(|after| {
         Some(after.cluster) == call.shared.cluster.cluster_id()
@@ -159,52 +155,6 @@ async fn invented(cluster: Cluster, index: LogIndex) {
     if cluster.caught_up(index, INVENTED_WAIT_MAX).await != Err(CatchUpError::Ahead) {
         std::future::pending().await
     }
-}
-
-/// Checks that the state can note one more API key whose verifiers accept while stale.
-fn room_for_accepting(call: &Call) -> Result<(), Problem> {
-    let state = call.shared.cluster.view().read();
-    if state.accepting_of(call.caller.name()).is_none()
-        && state.accepting().count() >= ACCEPTING_KEYS_MAX
-    {
-        return Err(problems::refused(Refusal::Overloaded(
-            StateLimit::AcceptingApiKeys,
-        )));
-    }
-    Ok(())
-}
-
-/// Notes in the replicated state that a verifier accepts while stale, and for how long, as soon as
-/// there is a leader. So every node can name the verifier's API key, even if this node fails. Until
-/// then the hub does not tell the verifier that the node is fresh. This function returns only if
-/// the note is refused. That ends the stream, and the next request to open it gets the reason.
-async fn note_accepting(cluster: Cluster, key_name: String, verifier: Option<StaleMode>) {
-    if let Some(StaleMode::Accept {
-        seconds: accept_seconds,
-    }) = verifier
-    {
-        while cluster
-            .view()
-            .read()
-            .accepting_of(&key_name)
-            .is_none_or(|noted| noted.accept_seconds < accept_seconds)
-        {
-            let command = Command::NoteAccepting(NoteAccepting {
-                key_name: key_name.clone(),
-                accept_seconds,
-            });
-            match cluster
-                .propose(dice::command_id(), command)
-                .await
-                .map(|done| done.outcome)
-            {
-                Ok(Outcome::Refused(_)) => return,
-                Ok(_) => {}
-                Err(_) => wait::sleep(NOTE_AGAIN).await,
-            }
-        }
-    }
-    std::future::pending().await
 }
 
 /// A response in progress: its events, and the check of the client's position while it runs.

@@ -5,30 +5,21 @@ use super::device::DeviceFacts;
 use crate::request::call::Call;
 use crate::request::confirm::ConfirmResult;
 use crate::request::context::ApiContext;
-use curfew_base::clock::{BootTime, wait};
-use curfew_base::dice;
-use curfew_consensus::raft::Cluster;
+use curfew_base::clock::BootTime;
 use curfew_core::codec::{self, RECEIPTS_LEVEL};
-use curfew_core::command::Command;
 use curfew_core::domain::{
     LogIndex, Position, Receipt, ReceiptDevice, ReceiptScope, Revoked, Session, SessionId,
     TokenHash,
 };
+use curfew_service::notes::keep_receipt;
 use curfew_service::write::AppliedWrite;
 use curfew_state::{RECEIPT_MAX_BYTES, State};
 use std::sync::Arc;
-use std::time::Duration;
-
-const LOG_TARGET: &str = "curfew_api::sessions::keep_receipt";
 
 /// The most characters of each text about the device.
 const TEXT_CHARS_MAX: usize = 128;
 /// The lengths to which the lists of a receipt are cut, one after the other, until it fits.
 const LIST_LENGTHS: [usize; 4] = [usize::MAX, 16, 4, 0];
-/// How often the write is tried. The tries outlast an election.
-const TRIES_MAX: usize = 5;
-const PAUSE: Duration = Duration::from_secs(1);
-
 /// What the caller of a revocation has selected, and why.
 pub(super) struct Subject {
     pub(super) target: Target,
@@ -100,7 +91,7 @@ impl ReceiptDraft {
         };
         let receipt = with_result(receipt, result.clone())?;
         let position = receipt.position();
-        actix_web::rt::spawn(write(shared.cluster.clone(), receipt));
+        actix_web::rt::spawn(keep_receipt(shared.cluster.clone(), receipt));
         Some(position)
     }
 
@@ -168,18 +159,4 @@ fn with_result(mut receipt: Receipt, mut result: ConfirmResult) -> Option<Receip
         }
     }
     None
-}
-
-async fn write(cluster: Cluster, receipt: Receipt) {
-    let index = receipt.index;
-    let command = Command::KeepReceipt(Box::new(receipt));
-    for tries in 1..=TRIES_MAX {
-        match cluster.propose(dice::command_id(), command.clone()).await {
-            Ok(_) => return,
-            Err(error) if tries == TRIES_MAX => {
-                tracing::warn!(target: LOG_TARGET, %error, index, "the receipt of a revocation was not stored");
-            }
-            Err(_) => wait::sleep(PAUSE).await,
-        }
-    }
 }

@@ -4,7 +4,6 @@ use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::{Unwritten, WriteRequest};
 use crate::request::position;
 use actix_web::HttpResponse;
-use curfew_base::dice;
 use curfew_base::rewrap::{self, EncryptedCount};
 use curfew_base::secret::{SecretRing, hex};
 use curfew_consensus::propose::{NotDone, ProposeError};
@@ -12,7 +11,7 @@ use curfew_consensus::raft::{Rewrap, RewrapError};
 use curfew_core::command::{Command, Outcome, Refusal};
 use curfew_core::domain::{EncryptedKind, LogIndex, NodeId};
 use curfew_service::error::{Kind, Problem, problems};
-use curfew_service::write::{AppliedWrite, still_there};
+use curfew_service::write::{AppliedWrite, propose_as_node, still_there};
 use curfew_state::EncryptedSlice;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -121,7 +120,7 @@ impl KeyRewrap {
         })
         .await?
         {
-            let proposed = cluster.propose(dice::command_id(), Command::Reseal(command));
+            let proposed = propose_as_node(cluster, Command::Reseal(command));
             let done = match proposed.await {
                 Err(ProposeError::NotDone(NotDone::MixedReleases)) => {
                     self.has_older_member = true;
