@@ -140,4 +140,11 @@ impl Recorder {
         lines.sort_by_key(|it| it.t0);
         lines
     }
+
+    /// When the last recorded operation of a client began.
+    #[must_use]
+    pub fn last_began_us(&self, client: &str) -> Option<u64> {
+        let lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        Some(lines.iter().rfind(|it| it.client == client)?.t0)
+    }
 }

@@ -1,6 +1,6 @@
 //! Makes the pictures of the documents, in `docs/pictures`, if the environment variable
 //! `CURFEW_MAKE_PICTURES` is set:
-//! `CURFEW_MAKE_PICTURES=1 cargo test --workspace --test stories -- t94 t95`. This needs Chromium
+//! `CURFEW_MAKE_PICTURES=1 cargo test --workspace --test console -- tour demo`. This needs Chromium
 //! and its driver. A debug build shows longer times than the shipped program: add `--release`.
 
 use crate::browser::Browser;

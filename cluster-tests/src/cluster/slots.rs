@@ -12,9 +12,33 @@ const SLOTS_OF_A_BUSY_CLUSTER: usize = 2;
 /// The stories that put no load on their nodes, run no browser, and measure no time. Each takes one
 /// slot.
 const MOSTLY_WAITING: &[&str] = &[
-    "t10", "t11", "t12", "t13", "t14", "t15", "t20", "t23", "t32", "t33", "t34", "t36", "t40",
-    "t41", "t42", "t43", "t48", "t50", "t52", "t60", "t64", "t70", "t71", "t75w", "t80", "t81",
-    "t88", "t91",
+    "start_anywhere",
+    "racing_starts",
+    "sessions_per_user",
+    "parallel_refreshes",
+    "keyed_starts",
+    "retried_start_revives_nothing",
+    "revoke_on_a_follower",
+    "revoked_while_logging_in",
+    "wiped_disk",
+    "damaged_directory",
+    "lost_majority",
+    "disk_copies",
+    "paused_node",
+    "minority",
+    "paused_streams",
+    "far_apart",
+    "feed_over_a_snapshot",
+    "ack_on_any_node",
+    "first_start",
+    "wrong_wall_clocks",
+    "clock_steps",
+    "recover_clock",
+    "waiting_provider",
+    "no_faults_in_a_release",
+    "sync_is_real",
+    "receipts_and_activity",
+    "withdrawal",
 ];
 
 /// The right to run a cluster. It is given back when this value is dropped, or when the process

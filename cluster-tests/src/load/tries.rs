@@ -6,8 +6,9 @@
 //! attempts.
 
 use crate::client::{ReadLevel, RecordingClient, StartedSession};
-use crate::clock::park;
-use crate::cluster::TestCluster;
+use crate::clock::{now_us, park};
+use crate::cluster::{PATIENCE, TestCluster};
+use crate::facts::wait_for;
 use crate::history::{HistoryLine, Operation, OperationOutcome};
 use crate::load::beside;
 use std::collections::BTreeMap;
@@ -133,6 +134,20 @@ pub fn during<T>(
         go_on(&readers[reader], wanted, over);
     };
     beside(readers.len() as u64, read, story)
+}
+
+/// Waits until each of these readers has finished an attempt that began `time` from now, or later.
+#[track_caller]
+pub fn wait_asked_for(cluster: &TestCluster, readers: &[impl AsRef<str>], time: Duration) {
+    let until_us = now_us() + time.as_micros() as u64;
+    for reader in readers.iter().map(AsRef::as_ref) {
+        wait_for(&format!("{reader} asks"), time + PATIENCE, || {
+            cluster
+                .recorder()
+                .last_began_us(reader)
+                .filter(|it| *it >= until_us)
+        });
+    }
 }
 
 fn go_on(reader: &CredentialReader<'_>, wanted: &SharedSessions, over: &AtomicBool) {

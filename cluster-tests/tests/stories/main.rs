@@ -2,8 +2,7 @@
 //! starts a fresh cluster and waits for facts instead of sleeping. At the end it usually checks the
 //! recorded history and that all state digests are equal (`facts::happy_end`).
 //!
-//! The tests start in the order of their names. `t01` takes longest, mostly by waiting, so it
-//! starts first and others run beside it.
+//! The stories that need a browser or an application are in `cluster-tests/interop/tests`.
 
 mod credentials;
 mod disks;

@@ -1,5 +1,5 @@
 // The lines of code for each framework, for the console and the page of `curfew demo`. They are copies of programs in
-// `docs/use/node.md`, `python.md` and `redis.md`, which other tests run. The story t90 fails if a copy differs.
+// `docs/use/node.md`, `python.md` and `redis.md`, which other tests run. The story first_application fails if a copy differs.
 
 const EXPRESS = `// shop.js
 import express from "express";

@@ -14,8 +14,9 @@ use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts;
 
 #[test]
-fn t89_lost_node_logs_nobody_out() {
-    let cluster = TestCluster::formed_as(applications::cluster_plan("t89"));
+fn lost_node_logs_nobody_out() {
+    let cluster =
+        TestCluster::formed_as(applications::cluster_plan("applications_lose_their_node"));
     let mut judge = |name: &str, result: &ExampleResult| match result {
         ExampleResult::Works => println!("{name}"),
         ExampleResult::Skipped(why) => test_skip::skip(&format!("{name}: {why}")),

@@ -15,8 +15,8 @@ use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts;
 
 #[test]
-fn t84_existing_applications_get_log_out_everywhere() {
-    let cluster = TestCluster::formed_as(applications::cluster_plan("t84"));
+fn existing_applications_get_log_out_everywhere() {
+    let cluster = TestCluster::formed_as(applications::cluster_plan("existing_applications"));
     for name in ["Express", "Django"] {
         match applications::run(name, &cluster) {
             ExampleResult::Works => {}

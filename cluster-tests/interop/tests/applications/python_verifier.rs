@@ -24,7 +24,7 @@ use std::sync::mpsc::{Receiver, channel};
 const PYTHON: &str = "CURFEW_PYTHON";
 
 #[test]
-fn t58_python_verifier_survives_leader_kills() {
+fn python_verifier_survives_leader_kills() {
     if let Some(why) = python_is_missing() {
         return test_skip::skip(&why);
     }
@@ -42,8 +42,8 @@ fn t58_python_verifier_survives_leader_kills() {
         "{said}"
     );
 
-    let cluster = TestCluster::formed("t58", 3);
-    let client = cluster.client("t58");
+    let cluster = TestCluster::formed("python_verifier", 3);
+    let client = cluster.client("story");
     let sessions: Vec<StartedSession> = (1..=3)
         .map(|node| client.start_surely(node, "ada"))
         .collect();

@@ -27,7 +27,7 @@ const BY_REDIS: &str = "http://localhost:8081";
 const BY_PACKAGE: &str = "http://localhost:8080";
 
 #[test]
-fn t79_six_commands_connect_an_application() {
+fn six_commands_connect_an_application() {
     let mut machines = match NetworkMachines::start(4) {
         Ok(machines) => machines,
         Err(why) => return test_skip::skip(&why),
@@ -93,7 +93,7 @@ fn t79_six_commands_connect_an_application() {
 }
 
 #[test]
-fn t79_readme_has_the_commands_of_this_story() {
+fn readme_has_the_commands_of_this_story() {
     let readme = include_str!("../../../../README.md");
     let (_, section) = readme
         .split_once("Six commands to production")

@@ -24,15 +24,15 @@ use serde_json::json;
 const OWN_TOKEN: &str = "a-token-that-the-application-chose";
 
 #[test]
-fn t99_console_finds_and_keeps_its_place() {
+fn console_finds_and_keeps_its_place() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
         Err(why) => return test_skip::skip(&why),
     };
     let cluster = TestCluster::formed_as(
-        ClusterPlan::new("t99", 1).settings(cluster_tests::cluster::PATIENT_SETTINGS),
+        ClusterPlan::new("addresses", 1).settings(cluster_tests::cluster::PATIENT_SETTINGS),
     );
-    let client = cluster.client("t99");
+    let client = cluster.client("story");
     let console = format!("http://{}/console", cluster.admin(1));
     browser.go(&console);
     sign_in(

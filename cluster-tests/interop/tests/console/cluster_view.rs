@@ -23,7 +23,7 @@ const EARLIER: u64 = 13;
 
 fn cluster_seen_by(cluster: &TestCluster, node: u64) -> Value {
     let answer = cluster
-        .client("t96")
+        .client("story")
         .ask_admin(node, "GET", "/admin/v1/cluster", None)
         .expect("an answer");
     assert_eq!(answer.status, 200, "{:?}", answer.body);
@@ -75,14 +75,14 @@ fn names_earlier_releases(cluster: &TestCluster, expected: &Value) {
 }
 
 #[test]
-fn t96_members_say_how_fresh_they_are() {
-    let cluster = TestCluster::planned(ClusterPlan::new("t96", 3));
+fn members_say_how_fresh_they_are() {
+    let cluster = TestCluster::planned(ClusterPlan::new("cluster_view", 3));
     cluster.speaks(3, EARLIER);
     cluster.start_all();
     cluster.all_fresh();
     shows_fresh(&cluster, &json!([true, true, true]));
     names_earlier_releases(&cluster, &json!([3]));
-    let client = cluster.client("t96");
+    let client = cluster.client("story");
     let session = client.start_surely(3, "ada");
     client.revoke_surely(1, &session);
 
@@ -109,13 +109,13 @@ fn t96_members_say_how_fresh_they_are() {
 }
 
 #[test]
-fn t96_receipt_is_drawn_while_it_arrives() {
+fn receipt_is_drawn_while_it_arrives() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
         Err(why) => return test_skip::skip(&why),
     };
-    let cluster = TestCluster::formed("t96-receipt", 3);
-    let client = cluster.client("t96-receipt");
+    let cluster = TestCluster::formed("cluster_view-receipt", 3);
+    let client = cluster.client("receipt");
     browser.go(&format!("http://{}/console", cluster.admin(1)));
     // On a busy machine, the cluster may have no leader for a moment. Then the form can be sent
     // again.

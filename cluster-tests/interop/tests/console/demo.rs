@@ -24,7 +24,7 @@ const WATCH_FIGURE: &str = "const measure = document.getElementById('measure');
         .observe(measure, { childList: true, subtree: true })";
 
 #[test]
-fn t95_demo_tells_its_story_on_one_page() {
+fn demo_tells_its_story_on_one_page() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
         Err(why) => return test_skip::skip(&why),

@@ -34,17 +34,17 @@ fn press_enter_again_and_again(browser: &Browser) {
 }
 
 #[test]
-fn t98_dangerous_dialogs_need_more_than_enter() {
+fn dangerous_dialogs_need_more_than_enter() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
         Err(why) => return test_skip::skip(&why),
     };
     let cluster = TestCluster::formed_as(
-        ClusterPlan::new("t98", 1)
+        ClusterPlan::new("dialogs", 1)
             .redis(&[])
             .settings(cluster_tests::cluster::PATIENT_SETTINGS),
     );
-    let client = cluster.client("t98");
+    let client = cluster.client("story");
     let sessions: Vec<_> = (0..USERS)
         .map(|user| client.start_surely(1, &format!("user-{user}")))
         .collect();

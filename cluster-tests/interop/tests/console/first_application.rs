@@ -22,12 +22,14 @@ use serde_json::{Value, json};
 const PHONE: (u32, u32) = (360, 640);
 
 #[test]
-fn t90_console_connects_the_first_application() {
+fn console_connects_the_first_application() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
         Err(why) => return test_skip::skip(&why),
     };
-    let plan = ClusterPlan::new("t90", 1).redis(&[]).sentinels();
+    let plan = ClusterPlan::new("first_application", 1)
+        .redis(&[])
+        .sentinels();
     let cluster = TestCluster::formed_as(plan.settings(cluster_tests::cluster::PATIENT_SETTINGS));
     let looks = Looks::load();
     let zone = json!({"timezoneId": "Asia/Tokyo"});
@@ -161,7 +163,7 @@ fn shows_escapes(browser: &Browser, looks: &Looks, cluster: &TestCluster) {
     ));
     assert_eq!(wrong, json!([]));
 
-    let client = cluster.client("t90");
+    let client = cluster.client("story");
     let device =
         json!({"attributes": {"device_name": "Mac\u{200b}Book", "a\u{2066}": "b\u{3164}"}});
     let evil = client.start_with(1, "evil\u{202e}gnp.exe", device);

@@ -33,15 +33,15 @@ const CONTROLS: &str =
     .filter((it) => !it.closest('[role=search]')).map((it) => it.innerText || it.name)";
 
 #[test]
-fn t97_readers_see_100000_users_and_change_none() {
+fn readers_see_100000_users_and_change_none() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
         Err(why) => return test_skip::skip(&why),
     };
     let cluster = TestCluster::formed_as(
-        ClusterPlan::new("t97", 1).settings(cluster_tests::cluster::PATIENT_SETTINGS),
+        ClusterPlan::new("many_sessions", 1).settings(cluster_tests::cluster::PATIENT_SETTINGS),
     );
-    let client = cluster.client("t97");
+    let client = cluster.client("story");
     let shop = json!({"name": "shop", "scopes": ["sessions:read", "sessions:write"]});
     client
         .admin(1, "POST", "/admin/v1/api-keys", Some(&shop))
@@ -75,7 +75,7 @@ fn t97_readers_see_100000_users_and_change_none() {
         );
     }
     let each = (work(&browser) - before) / u32::try_from(PAGES - 1).expect("few");
-    println!("t97: each page of sessions takes the browser {each:?}");
+    println!("each page of sessions takes the browser {each:?}");
     assert!(
         each < WORK_OF_A_PAGE_MAX,
         "each page of sessions takes the browser {each:?}"

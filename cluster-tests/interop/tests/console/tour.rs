@@ -75,16 +75,16 @@ fn tab_to(browser: &Browser, name: &str) {
 }
 
 #[test]
-fn t94_console_shows_and_ends_sessions() {
+fn console_shows_and_ends_sessions() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
         Err(why) => return test_skip::skip(&why),
     };
     let looks = Looks::load();
     let cluster = TestCluster::formed_as(
-        ClusterPlan::new("t94", 3).settings(cluster_tests::cluster::PATIENT_SETTINGS),
+        ClusterPlan::new("tour", 3).settings(cluster_tests::cluster::PATIENT_SETTINGS),
     );
-    let client = cluster.client("t94");
+    let client = cluster.client("story");
 
     browser.go(&format!("http://{}/console", cluster.admin(1)));
     browser.sees("Sign in");
@@ -126,9 +126,9 @@ fn t94_console_shows_and_ends_sessions() {
 }
 
 fn ends_a_stolen_laptop(browser: &Browser, looks: &Looks, cluster: &TestCluster) {
-    let client = cluster.client("t94-laptop");
+    let client = cluster.client("laptop");
     // A node that has just started holds its first confirmation back for as long as a lease lasts.
-    let first = cluster.client("t94-first").everywhere().patience(PATIENCE);
+    let first = cluster.client("first").everywhere().patience(PATIENCE);
     first.revoke_user(1, "nobody", None).done("a confirmation");
     let verifiers = [1, 2, 2, 3].map(|node| AckingSubscriber::on(cluster, node));
     verifiers.iter().for_each(AckingSubscriber::wait_counted);
@@ -210,7 +210,7 @@ fn ends_a_stolen_laptop(browser: &Browser, looks: &Looks, cluster: &TestCluster)
 
 /// Users log in and out for three minutes, so that the plots have something to show.
 fn fill_the_plots(cluster: &TestCluster) {
-    let client = cluster.client("t94-plots");
+    let client = cluster.client("plots");
     for turn in 1..=360_usize {
         let number = turn * turn % 997;
         let agent = [MAC, IPHONE, WINDOWS][number % 3];
@@ -261,7 +261,7 @@ fn marks_a_killed_node(browser: &Browser, looks: &Looks, cluster: &TestCluster) 
     view(browser, "cluster", "Healthy: 3 of 3 nodes");
     if cluster.wait_leader() == 3 {
         let (path, to) = ("/admin/v1/cluster/leader/transfer", json!({"node_id": 1}));
-        let client = cluster.client("t94-leader");
+        let client = cluster.client("leader");
         client
             .admin(1, "POST", path, Some(&to))
             .done("another leader");
@@ -272,7 +272,7 @@ fn marks_a_killed_node(browser: &Browser, looks: &Looks, cluster: &TestCluster) 
     cluster.kill(3);
     let took = Duration::from_millis(browser.run("return marked").as_u64().expect("a number"));
     let late = lateness.worst();
-    println!("t94: the killed node was marked after {took:?}; the machine was late by {late:?}");
+    println!("the killed node was marked after {took:?}; the machine was late by {late:?}");
     assert!(
         took <= MARKED_WITHIN + late * HAND_OVERS,
         "marked after {took:?}, while the machine was late by {late:?}"

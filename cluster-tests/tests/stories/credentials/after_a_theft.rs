@@ -35,11 +35,11 @@ const THIEF: u64 = 4;
 const KEY: &str = "login-8e03978e";
 
 #[test]
-fn t93_stolen_data_is_worthless_after_the_replacement() {
-    let mut cluster = TestCluster::planned(ClusterPlan::new("t93", 3).spares(1));
+fn stolen_data_is_worthless_after_the_replacement() {
+    let mut cluster = TestCluster::planned(ClusterPlan::new("after_a_theft", 3).spares(1));
     cluster.start_all();
     cluster.all_fresh();
-    let client = cluster.client("t93");
+    let client = cluster.client("story");
     let session = client.start_surely(2, "ada");
     let login = json!({"user_id": "eve"});
     let keyed = client
@@ -146,7 +146,7 @@ fn t93_stolen_data_is_worthless_after_the_replacement() {
     ];
     refused_everywhere(&cluster, &old_root_key, &sessions);
     purged(&cluster, index);
-    let young = cluster.client("t93").start_surely(1, "ada");
+    let young = cluster.client("story").start_surely(1, "ada");
     wait_until(
         "the verifier accepts a JWT of the new key",
         PATIENCE,
@@ -342,7 +342,7 @@ fn run(command: &mut Command) -> (bool, String) {
 #[track_caller]
 fn refused_everywhere(cluster: &TestCluster, old_root_key: &str, credentials: &[&Value]) {
     let (client, thief) = (
-        cluster.client("t93"),
+        cluster.client("story"),
         cluster.client("thief").with_key(old_root_key),
     );
     for node in 1..=3 {
@@ -365,7 +365,7 @@ fn refused_everywhere(cluster: &TestCluster, old_root_key: &str, credentials: &[
 
 #[track_caller]
 fn accepted_everywhere(cluster: &TestCluster, session: &StartedSession) {
-    let client = cluster.client("t93");
+    let client = cluster.client("story");
     (1..=3).for_each(|node| {
         assert!(
             client

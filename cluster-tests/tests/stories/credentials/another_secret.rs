@@ -29,10 +29,10 @@ const DRAIN: Duration = Duration::from_secs(10);
 const REWRAP: &str = "/admin/v1/secrets/rewrap";
 
 #[test]
-fn t62_secret_changes_without_a_refused_request() {
-    let chance = Chance::of_this_run("t62");
-    let cluster = TestCluster::formed_as(ClusterPlan::new("t62", 3).redis(&[]));
-    let client = cluster.client("t62");
+fn secret_changes_without_a_refused_request() {
+    let chance = Chance::of_this_run("another_secret");
+    let cluster = TestCluster::formed_as(ClusterPlan::new("another_secret", 3).redis(&[]));
+    let client = cluster.client("story");
     let session = client.start_surely(1, "held-throughout");
     load::during(&cluster, &chance, 2, &[1, 2, 3], || {
         restart(&cluster, 1, &[NEW, OLD]);
@@ -161,9 +161,9 @@ fn accepted(client: &RecordingClient, node: u64, session: &StartedSession) {
 ///    `/readyz` and in `waiting_for`. The other two nodes go on.
 /// 3. With the right secrets it is admitted again.
 #[test]
-fn t62_wrong_secret_is_refused_with_its_reason() {
-    let cluster = TestCluster::formed("t62-wrong", 3);
-    let client = cluster.client("t62");
+fn wrong_secret_is_refused_with_its_reason() {
+    let cluster = TestCluster::formed("another_secret-wrong", 3);
+    let client = cluster.client("story");
     let session = client.start_surely(1, "ada");
     for node in 1..=3 {
         restart(&cluster, node, &[OLD, NEW]);

@@ -106,15 +106,15 @@ impl ApiKeyCluster {
 }
 
 #[test]
-fn t92_every_node_knows_the_same_api_keys() {
+fn every_node_knows_the_same_api_keys() {
     let cluster = TestCluster::planned(
-        ClusterPlan::new("t92", 3)
+        ClusterPlan::new("api_keys", 3)
             .spares(1)
             .settings(crate::SHORT_LOG),
     );
     cluster.start_all();
     cluster.all_fresh();
-    let root = cluster.client("t92");
+    let root = cluster.client("story");
     let story = ApiKeyCluster { cluster, root };
     let (first, second, third) = rotated_under_a_leader_kill(&story);
     let streaming = revoked_with_streams(&story);
@@ -239,9 +239,9 @@ fn revoked_behind_the_back_of_a_node(story: &ApiKeyCluster) -> IssuedApiKey {
 const TRIES: u64 = 60;
 
 #[test]
-fn t92_changes_of_api_keys_count_everywhere_at_once() {
-    let cluster = TestCluster::formed("t92-at-once", 3);
-    let root = cluster.client("t92");
+fn changes_of_api_keys_count_everywhere_at_once() {
+    let cluster = TestCluster::formed("api_keys-at-once", 3);
+    let root = cluster.client("story");
     let story = ApiKeyCluster { cluster, root };
     let path = "/v1/users/ada/sessions";
     for at in 0..TRIES {

@@ -25,9 +25,10 @@ const SESSIONS: u64 = 2_200;
 const EARLIER: u64 = 20;
 
 #[test]
-fn t72_rewrap_is_complete_or_says_why_not() {
+fn rewrap_is_complete_or_says_why_not() {
     // The imports keep the processors as busy as a browser does.
-    let plan = ClusterPlan::new("t72", 3).settings(cluster_tests::cluster::PATIENT_SETTINGS);
+    let plan = ClusterPlan::new("rewrap_of_stored_sessions", 3)
+        .settings(cluster_tests::cluster::PATIENT_SETTINGS);
     let cluster = TestCluster::planned(plan.redis(&["user_id"]));
     cluster.speaks(3, EARLIER);
     cluster.start_all();
@@ -36,7 +37,7 @@ fn t72_rewrap_is_complete_or_says_why_not() {
 
     (1..=3).for_each(|node| restart(&cluster, node, &[NEW, OLD]));
     let theft = json!({"keep_sessions": true, "root_key_hash": URL_SAFE_NO_PAD.encode([1; 32])});
-    let client = cluster.client("t72").patience(PATIENCE);
+    let client = cluster.client("story").patience(PATIENCE);
     let refused = wait_until("the cluster has a leader", PATIENCE, || {
         match client.ask_admin(1, "POST", "/admin/v1/secrets/replace", Some(&theft)) {
             Ok(answer) if answer.status != 503 => Ok(answer),

@@ -30,14 +30,14 @@ const ROTATION: Duration = Duration::from_secs(100);
 const SEEN_AFTER: u64 = 30;
 
 #[test]
-fn t01_rotation_refuses_nobody() {
-    let cluster = TestCluster::planned(ClusterPlan::new("t01", 3).settings(
+fn rotation_refuses_nobody() {
+    let cluster = TestCluster::planned(ClusterPlan::new("rotation_under_load", 3).settings(
         "[policy]\nkey_lead_seconds = 60\nkey_rotation_seconds = 60\nleeway_seconds = 0",
     ));
     cluster.start_all();
     cluster.all_fresh();
     let beginning = fetch(&cluster, 1);
-    let signer = kid_of(&cluster.client("t01").start_surely(1, "ada").jwt);
+    let signer = kid_of(&cluster.client("story").start_surely(1, "ada").jwt);
     let follower = cluster.follow(2, None, "");
     let (over, seen) = (
         AtomicBool::new(false),
@@ -47,7 +47,11 @@ fn t01_rotation_refuses_nobody() {
         let end = SetOnDrop(&over);
         let clients: Vec<_> = (0..3)
             .map(|number| {
-                let (client, over, seen) = (cluster.client(&format!("t01-{number}")), &over, &seen);
+                let (client, over, seen) = (
+                    cluster.client(&format!("rotation_under_load-{number}")),
+                    &over,
+                    &seen,
+                );
                 let witness = JwtChecks {
                     cluster: &cluster,
                     beginning: &beginning,
@@ -74,7 +78,7 @@ fn t01_rotation_refuses_nobody() {
             });
             cluster.start(leader);
             cluster.all_fresh();
-            println!("t01: round {round}: node {leader} led, died and came back");
+            println!("round {round}: node {leader} led, died and came back");
         }
         wait_until("the next key signs", ROTATION, || {
             enough(count(true), SEEN_AFTER)

@@ -22,9 +22,9 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 #[test]
-fn t91_withdrawal_refuses_the_jwts_of_one_key() {
-    let cluster = TestCluster::formed("t91", 3);
-    let client = cluster.client("t91");
+fn withdrawal_refuses_the_jwts_of_one_key() {
+    let cluster = TestCluster::formed("withdrawal", 3);
+    let client = cluster.client("story");
     let old: Vec<StartedSession> = (1..=3)
         .map(|node| client.start_surely(node, "ada"))
         .collect();

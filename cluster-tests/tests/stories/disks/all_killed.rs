@@ -15,9 +15,9 @@ use std::time::Duration;
 const WRITES: usize = 60;
 
 #[test]
-fn t30_all_killed_and_restarted() {
-    let chance = Chance::of_this_run("t30");
-    let cluster = TestCluster::formed_as(ClusterPlan::new("t30", 3).redis(&[]));
+fn all_killed_and_restarted() {
+    let chance = Chance::of_this_run("all_killed");
+    let cluster = TestCluster::formed_as(ClusterPlan::new("all_killed", 3).redis(&[]));
     for round in 1..=2 {
         load::during(
             &cluster,

@@ -71,9 +71,9 @@ fn check(cluster: &TestCluster, file: &Path) -> Value {
 }
 
 #[test]
-fn t35_backup_has_the_state_of_one_moment() {
-    let chance = Chance::of_this_run("t35");
-    let cluster = TestCluster::formed_as(ClusterPlan::new("t35", 3).redis(&[]));
+fn backup_has_the_state_of_one_moment() {
+    let chance = Chance::of_this_run("backup_under_load");
+    let cluster = TestCluster::formed_as(ClusterPlan::new("backup_under_load", 3).redis(&[]));
     let saved: Mutex<Vec<PathBuf>> = Mutex::default();
     let back_up = |number: u64, over: &AtomicBool| {
         for at in 0.. {

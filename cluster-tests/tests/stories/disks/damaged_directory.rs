@@ -18,13 +18,13 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 #[test]
-fn t33_damaged_or_foreign_directory_stops_the_node() {
+fn damaged_or_foreign_directory_stops_the_node() {
     // The spare, node 2, never runs on its own directory. Its settings have other ports than node
     // 1, so that a process can run beside node 1.
-    let cluster = TestCluster::planned(ClusterPlan::new("t33", 1).spares(1));
+    let cluster = TestCluster::planned(ClusterPlan::new("damaged_directory", 1).spares(1));
     cluster.start(1);
     cluster.all_fresh();
-    let client = cluster.client("t33");
+    let client = cluster.client("story");
     let sessions: Vec<_> = (0..20).map(|_| client.start_surely(1, "ada")).collect();
     refuses(
         cluster.config_file(2),
@@ -147,7 +147,7 @@ fn refuses(settings: &Path, data: &Path, what: &str) {
         .filter(|it| it.starts_with("curfew: "))
         .collect();
     assert_eq!(errors.len(), 1, "{what}: one sentence says it: {text}");
-    println!("t33: {what}: {}", errors[0]);
+    println!("{what}: {}", errors[0]);
 }
 
 fn flip(file: &Path, at: f64) {

@@ -21,9 +21,9 @@ use std::time::Duration;
 const LONG_ENOUGH: Duration = Duration::from_millis(2_200);
 
 #[test]
-fn t36_no_copied_disk_revives_a_session() {
-    let cluster = TestCluster::formed("t36", 3);
-    let client = cluster.client("t36").patience(Duration::from_secs(1));
+fn no_copied_disk_revives_a_session() {
+    let cluster = TestCluster::formed("disk_copies", 3);
+    let client = cluster.client("story").patience(Duration::from_secs(1));
     let ann = client.start_surely(1, "ann");
 
     stop(&cluster, &[1, 2, 3]);

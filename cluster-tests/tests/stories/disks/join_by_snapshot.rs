@@ -13,15 +13,15 @@ use serde_json::json;
 use std::time::Duration;
 
 #[test]
-fn t31_join_from_nothing_by_snapshot() {
+fn join_from_nothing_by_snapshot() {
     let cluster = TestCluster::planned(
-        ClusterPlan::new("t31", 3)
+        ClusterPlan::new("join_by_snapshot", 3)
             .spares(1)
             .settings(crate::SHORT_LOG),
     );
     cluster.start_all();
     let leader = cluster.all_fresh();
-    let client = cluster.client("t31");
+    let client = cluster.client("story");
     let sessions: Vec<StartedSession> = (0..30)
         .map(|at| client.start_surely(1 + at % 3, "ada"))
         .collect();

@@ -88,11 +88,11 @@ fn back_up(cluster: &TestCluster, node: u64) -> String {
 }
 
 #[test]
-fn t34_survivor_goes_on_alone() {
-    let cluster = TestCluster::planned(ClusterPlan::new("t34", 3).spares(2));
+fn survivor_goes_on_alone() {
+    let cluster = TestCluster::planned(ClusterPlan::new("lost_majority", 3).spares(2));
     cluster.start_all();
     cluster.all_fresh();
-    let client = cluster.client("t34");
+    let client = cluster.client("story");
     let mut sessions: Vec<StartedSession> = (0..9)
         .map(|at| client.start_surely(1 + at % 3, "ada"))
         .collect();

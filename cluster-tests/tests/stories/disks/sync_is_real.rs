@@ -18,9 +18,9 @@ const SYNCS: &str = "curfew_store_syncs_total";
 const SLOW_SYNC: Duration = Duration::from_millis(500);
 
 #[test]
-fn t81_each_acknowledged_write_was_synced_on_a_majority() {
-    let cluster = TestCluster::formed("t81a", 3);
-    let client = cluster.client("t81");
+fn each_acknowledged_write_was_synced_on_a_majority() {
+    let cluster = TestCluster::formed("sync_is_real-a", 3);
+    let client = cluster.client("story");
     for _ in 0..10 {
         let before = [1, 2, 3].map(|node| cluster.metric(node, SYNCS));
         client.start_surely(1, "ada");
@@ -36,12 +36,12 @@ fn t81_each_acknowledged_write_was_synced_on_a_majority() {
 }
 
 #[test]
-fn t81_an_acknowledgement_waits_for_the_disk() {
+fn an_acknowledgement_waits_for_the_disk() {
     if !strace_works() {
         return test_skip::skip("strace is not installed, or has no right to trace");
     }
-    let cluster = TestCluster::formed("t81b", 1);
-    let client = cluster.client("t81");
+    let cluster = TestCluster::formed("sync_is_real-b", 1);
+    let client = cluster.client("story");
     client.start_surely(1, "ada");
     let inject = format!(
         "--inject=fdatasync,fsync:delay_enter={}",

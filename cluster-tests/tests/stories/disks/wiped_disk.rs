@@ -18,11 +18,11 @@ use std::time::Duration;
 const LONG_ENOUGH: Duration = Duration::from_secs(3);
 
 #[test]
-fn t32_wiped_disk_cannot_take_part() {
-    let cluster = TestCluster::planned(ClusterPlan::new("t32", 3).spares(1));
+fn wiped_disk_cannot_take_part() {
+    let cluster = TestCluster::planned(ClusterPlan::new("wiped_disk", 3).spares(1));
     cluster.start_all();
     cluster.all_fresh();
-    let client = cluster.client("t32").patience(Duration::from_millis(800));
+    let client = cluster.client("story").patience(Duration::from_millis(800));
     let sessions: Vec<StartedSession> = (0..12)
         .map(|at| client.start_surely(1 + at % 3, "ada"))
         .collect();

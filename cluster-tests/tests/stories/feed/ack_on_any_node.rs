@@ -13,9 +13,9 @@ use cluster_tests::facts;
 use serde_json::json;
 
 #[test]
-fn t52_any_node_takes_an_acknowledgement() {
-    let cluster = TestCluster::formed("t52", 3);
-    let client = cluster.client("t52");
+fn any_node_takes_an_acknowledgement() {
+    let cluster = TestCluster::formed("ack_on_any_node", 3);
+    let client = cluster.client("story");
     let verifier = cluster.follow(1, None, "ack=1&stale=fail_closed");
     let hello = verifier.wait("hello", PATIENCE, |told| {
         told.iter()

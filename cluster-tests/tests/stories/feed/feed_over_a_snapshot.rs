@@ -14,11 +14,13 @@ use cluster_tests::facts;
 use std::collections::BTreeSet;
 
 #[test]
-fn t50_feed_tells_all_over_a_snapshot_install() {
-    let cluster = TestCluster::planned(ClusterPlan::new("t50", 3).settings(crate::SHORT_LOG));
+fn feed_tells_all_over_a_snapshot_install() {
+    let cluster = TestCluster::planned(
+        ClusterPlan::new("feed_over_a_snapshot", 3).settings(crate::SHORT_LOG),
+    );
     cluster.start_all();
     cluster.all_fresh();
-    let client = cluster.client("t50");
+    let client = cluster.client("story");
     let lonely = cluster.a_follower();
     let sessions: Vec<StartedSession> = (0..40)
         .map(|at| client.start_surely(1 + at % 3, if at < 30 { "ada" } else { "eve" }))

@@ -18,10 +18,10 @@ use std::time::Duration;
 const REVOCATIONS_A_ROUND: usize = 12;
 
 #[test]
-fn t51_feed_resumes_elsewhere_under_leader_kills() {
-    let chance = Chance::of_this_run("t51");
-    let cluster = TestCluster::formed_as(ClusterPlan::new("t51", 3).redis(&[]));
-    let first = cluster.client("t51").start_surely(1, "ada");
+fn feed_resumes_elsewhere_under_leader_kills() {
+    let chance = Chance::of_this_run("feed_under_leader_kills");
+    let cluster = TestCluster::formed_as(ClusterPlan::new("feed_under_leader_kills", 3).redis(&[]));
+    let first = cluster.client("story").start_surely(1, "ada");
     let subscribers = [1, 2, 3].map(|node| cluster.follow(node, Some(&first.position), ""));
     load::during(&cluster, &chance, 3, &[1, 2, 3], || {
         for round in 1..=2 {
@@ -33,13 +33,13 @@ fn t51_feed_resumes_elsewhere_under_leader_kills() {
             subscribers.iter().for_each(|it| it.break_off());
             cluster.start(leader);
             cluster.all_fresh();
-            println!("t51: round {round}: node {leader} led, died and came back");
+            println!("round {round}: node {leader} led, died and came back");
         }
         more_revocations(&cluster);
     });
     cluster.all_fresh();
-    let last = cluster.client("t51").start_surely(1, "ada");
-    let last = cluster.client("t51").revoke_surely(1, &last);
+    let last = cluster.client("story").start_surely(1, "ada");
+    let last = cluster.client("story").revoke_surely(1, &last);
     let told = subscribers.map(|subscriber| {
         subscriber.wait_index(last.index);
         subscriber.told()

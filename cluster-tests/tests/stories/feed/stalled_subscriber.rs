@@ -28,8 +28,9 @@ const MOST: usize = 30_000;
 const WORKERS: u64 = 48;
 
 #[test]
-fn t53_a_stalled_subscriber_loses_nothing_and_delays_nobody() {
-    let cluster = TestCluster::formed_as(ClusterPlan::new("t53", 3).settings(SHORT_RING));
+fn a_stalled_subscriber_loses_nothing_and_delays_nobody() {
+    let cluster =
+        TestCluster::formed_as(ClusterPlan::new("stalled_subscriber", 3).settings(SHORT_RING));
     let began = crate::change_policy(
         &cluster,
         1,
@@ -65,7 +66,7 @@ fn t53_a_stalled_subscriber_loses_nothing_and_delays_nobody() {
 
     let late = stalled.read_on(last);
     println!(
-        "t53: it stalled over {} revocations, and was told {}",
+        "it stalled over {} revocations, and was told {}",
         revoked.len(),
         late.iter().filter(|it| it.event == "revocation").count()
     );

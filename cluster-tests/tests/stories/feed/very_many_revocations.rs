@@ -26,12 +26,12 @@ const LEADER_KILLS: u64 = 3;
 const WORKERS: u64 = 96;
 
 #[test]
-fn t55_many_revocations_arrive_exactly_once() {
+fn many_revocations_arrive_exactly_once() {
     let wanted = std::env::var("CURFEW_TEST_REVOCATIONS")
         .ok()
         .and_then(|it| it.parse().ok())
         .unwrap_or(REVOCATIONS);
-    let cluster = TestCluster::formed("t55", 3);
+    let cluster = TestCluster::formed("very_many_revocations", 3);
     let began = crate::change_policy(
         &cluster,
         1,
@@ -52,20 +52,20 @@ fn t55_many_revocations_arrive_exactly_once() {
             cluster.start(leader);
             cluster.all_fresh();
             println!(
-                "t55: round {round}: node {leader} led, died and came back after {} revocations",
+                "round {round}: node {leader} led, died and came back after {} revocations",
                 so_far.load(Ordering::SeqCst)
             );
         }
     });
     println!(
-        "t55: {} revocations in {} ms",
+        "{} revocations in {} ms",
         revoked.len(),
         (cluster_tests::clock::now_us() - t0) / 1_000
     );
     assert!(revoked.len() as u64 >= wanted);
 
-    let last = cluster.client("t55").start_surely(1, "last");
-    let last = cluster.client("t55").revoke_surely(2, &last);
+    let last = cluster.client("story").start_surely(1, "last");
+    let last = cluster.client("story").revoke_surely(2, &last);
     let told = subscribers.map(|subscriber| {
         subscriber.wait_index(last.index);
         subscriber.told()

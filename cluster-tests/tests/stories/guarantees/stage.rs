@@ -25,7 +25,7 @@ pub(super) struct Stage {
 
 impl Stage {
     pub(super) fn plan(row: &str, nodes: u64, max_staleness_ms: u64) -> ClusterPlan {
-        ClusterPlan::new(&format!("t02-{row}"), nodes)
+        ClusterPlan::new(&format!("guarantees-{row}"), nodes)
             .redis(&[])
             .settings(STEADY)
             .settings(ALLOW_LOOPBACK)

@@ -16,9 +16,9 @@ use cluster_tests::load;
 use std::time::Duration;
 
 #[test]
-fn t61_drain_ends_with_zero_in_time() {
-    let chance = Chance::of_this_run("t61");
-    let cluster = TestCluster::formed_as(ClusterPlan::new("t61", 3).redis(&[]));
+fn drain_ends_with_zero_in_time() {
+    let chance = Chance::of_this_run("drain");
+    let cluster = TestCluster::formed_as(ClusterPlan::new("drain", 3).redis(&[]));
     let mut ends = Vec::new();
     load::during(&cluster, &chance, 3, &[1, 2, 3], || {
         for _ in 0..2 {

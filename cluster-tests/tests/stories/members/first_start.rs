@@ -14,8 +14,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 #[test]
-fn t60_wrong_list_of_peers_prevents_a_cluster() {
-    let cluster = TestCluster::planned(ClusterPlan::new("t60a", 3).peers_seen_by(3, &[1, 3]));
+fn wrong_list_of_peers_prevents_a_cluster() {
+    let cluster =
+        TestCluster::planned(ClusterPlan::new("first_start-a", 3).peers_seen_by(3, &[1, 3]));
     for node in [3, 2, 1] {
         cluster.start(node);
         waits(&cluster, node);
@@ -53,8 +54,8 @@ fn t60_wrong_list_of_peers_prevents_a_cluster() {
 }
 
 #[test]
-fn t60_cluster_forms_when_the_last_node_starts() {
-    let cluster = TestCluster::planned(ClusterPlan::new("t60b", 3));
+fn cluster_forms_when_the_last_node_starts() {
+    let cluster = TestCluster::planned(ClusterPlan::new("first_start-b", 3));
     for node in [2, 3] {
         cluster.start(node);
         waits(&cluster, node);
@@ -98,7 +99,7 @@ fn one_cluster(cluster: &TestCluster) {
             .all(|it| it.members.iter().filter(|it| it.voter).count() == 3),
         "{statuses:?}"
     );
-    let client = cluster.client("t60");
+    let client = cluster.client("story");
     let session = client.start_surely(3, "ada");
     assert!((1..=3).all(|node| {
         client

@@ -24,7 +24,7 @@ use std::time::Duration;
 const ALL_VOTE_MAX: Duration = Duration::from_secs(30);
 
 #[test]
-fn t67_three_commands_make_a_cluster() {
+fn three_commands_make_a_cluster() {
     let mut machines = match NetworkMachines::start(4) {
         Ok(machines) => machines,
         Err(why) => return test_skip::skip(&why),

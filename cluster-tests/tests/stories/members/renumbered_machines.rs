@@ -18,7 +18,7 @@ use cluster_tests::machines::{reachable, said, voters};
 const MISTYPED: &str = "10.74.2.77";
 
 #[test]
-fn t65_renumbered_machines_keep_their_sessions() {
+fn renumbered_machines_keep_their_sessions() {
     let mut machines = match NetworkMachines::start(3) {
         Ok(machines) => machines,
         Err(why) => return test_skip::skip(&why),

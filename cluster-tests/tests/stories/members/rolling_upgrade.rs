@@ -33,9 +33,9 @@ const PAUSE: Duration = Duration::from_millis(20);
 const EARLIER: u64 = 13;
 
 #[test]
-fn t68_nodes_are_upgraded_one_by_one() {
-    let chance = Chance::of_this_run("t68");
-    let cluster = TestCluster::planned(ClusterPlan::new("t68", 3).spares(1));
+fn nodes_are_upgraded_one_by_one() {
+    let chance = Chance::of_this_run("rolling_upgrade");
+    let cluster = TestCluster::planned(ClusterPlan::new("rolling_upgrade", 3).spares(1));
     let earlier_program = std::env::var_os("CURFEW_EARLIER_BIN").map(PathBuf::from);
     let as_earlier = |node| match &earlier_program {
         Some(binary) => cluster.runs(node, binary),
@@ -48,7 +48,7 @@ fn t68_nodes_are_upgraded_one_by_one() {
     (1..=3).for_each(as_earlier);
     cluster.start_all();
     cluster.all_fresh();
-    let client = cluster.client("t68");
+    let client = cluster.client("story");
     let change = |node: u64| {
         let new = json!({"session_data_max_bytes": 1024});
         client.admin(node, "PATCH", "/admin/v1/policy", Some(&new))

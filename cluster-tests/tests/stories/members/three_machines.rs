@@ -22,7 +22,7 @@ const SECRET: &str = "a-cluster-secret-that-must-not-be-on-the-wire";
 const USER: &str = "ada-must-not-be-on-the-wire";
 
 #[test]
-fn t66_three_machines_form_an_encrypted_cluster() {
+fn three_machines_form_an_encrypted_cluster() {
     let mut machines = match NetworkMachines::start(3) {
         Ok(machines) => machines,
         Err(why) => return test_skip::skip(&why),

@@ -22,8 +22,8 @@ use std::time::Duration;
 const ROUND_TRIPS: [(u64, u64, u64); 3] = [(1, 2, 240), (1, 3, 160), (2, 3, 90)];
 
 #[test]
-fn t48_far_nodes_keep_their_leader() {
-    let cluster = TestCluster::planned(ClusterPlan::new("t48", 3));
+fn far_nodes_keep_their_leader() {
+    let cluster = TestCluster::planned(ClusterPlan::new("far_apart", 3));
     let move_apart = || {
         for (a, b, ms) in ROUND_TRIPS {
             cluster.set_links(a, b, LinkState::Delay(ms / 2));
@@ -32,7 +32,7 @@ fn t48_far_nodes_keep_their_leader() {
     move_apart();
     cluster.start_all();
     cluster.all_fresh();
-    let client = cluster.client("t48");
+    let client = cluster.client("story");
     let status = || {
         let answer = client.ask_admin(1, "GET", "/admin/v1/cluster", None);
         answer.expect("an answer").body
@@ -86,12 +86,12 @@ fn t48_far_nodes_keep_their_leader() {
 }
 
 #[test]
-fn t48_leader_moves_to_the_preferred_node() {
-    let cluster = TestCluster::planned(ClusterPlan::new("t48p", 3));
+fn leader_moves_to_the_preferred_node() {
+    let cluster = TestCluster::planned(ClusterPlan::new("far_apart-p", 3));
     cluster.sets(3, "CURFEW__RAFT__LEADER_PRIORITY", "1");
     cluster.start_all();
     cluster.all_fresh();
-    let client = cluster.client("t48p");
+    let client = cluster.client("story");
     wait_for("node 1 leads", PATIENCE, || {
         let to = json!({"node_id": 1});
         client
@@ -106,9 +106,9 @@ fn t48_leader_moves_to_the_preferred_node() {
 }
 
 #[test]
-fn t48_far_learner_serves_its_region() {
-    let cluster = TestCluster::formed_as(ClusterPlan::new("t48l", 4).redis(&[]));
-    let client = cluster.client("t48l");
+fn far_learner_serves_its_region() {
+    let cluster = TestCluster::formed_as(ClusterPlan::new("far_apart-l", 4).redis(&[]));
+    let client = cluster.client("story");
     let demote = "/admin/v1/cluster/members/4/demote";
     client.admin(1, "POST", demote, None).done("the demotion");
     // After a restart, it knows no distance, and its first connection takes longer than a request may wait.

@@ -19,7 +19,7 @@ use serde_json::Value;
 const NEW_ADDRESS: &str = "10.74.2.99";
 
 #[test]
-fn t69_five_machines_survive_their_network() {
+fn five_machines_survive_their_network() {
     let mut machines = match NetworkMachines::start(5) {
         Ok(machines) => machines,
         Err(why) => return test_skip::skip(&why),

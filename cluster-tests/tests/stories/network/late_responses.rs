@@ -16,11 +16,11 @@ use std::time::Duration;
 const NEXT_ROUND: Duration = Duration::from_millis(750);
 
 #[test]
-fn t44_late_responses_confirm_no_old_leader() {
-    let cluster = TestCluster::formed("t44", 3);
+fn late_responses_confirm_no_old_leader() {
+    let cluster = TestCluster::formed("late_responses", 3);
     let old = cluster.all_fresh();
     let followers = [1 + old % 3, 1 + (old + 1) % 3];
-    let client = cluster.client("t44");
+    let client = cluster.client("story");
     let session = client.start_surely(old, "ada");
     facts::equal_digests(&cluster);
 

@@ -14,8 +14,8 @@ use cluster_tests::facts::{self, wait_until};
 use std::time::Duration;
 
 #[test]
-fn t42_minority_goes_stale_and_recovers() {
-    let cluster = TestCluster::formed("t42", 3);
+fn minority_goes_stale_and_recovers() {
+    let cluster = TestCluster::formed("minority", 3);
     let follower = cluster.a_follower();
     cut_off_and_heal(&cluster, follower);
     let leader = cluster.wait_leader();
@@ -51,7 +51,7 @@ fn shown(cluster: &TestCluster, id: u64, cookie: &str) -> u16 {
 }
 
 fn cut_off_and_heal(cluster: &TestCluster, lonely: u64) {
-    let client = cluster.client("t42").patience(Duration::from_secs(11));
+    let client = cluster.client("story").patience(Duration::from_secs(11));
     let session = client.start_surely(lonely, "ada");
     let subscriber = cluster.follow_only(lonely, Some(&session.position));
     subscriber.wait_index(session.index);

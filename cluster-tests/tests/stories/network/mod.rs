@@ -4,6 +4,5 @@ mod far_apart;
 mod five_machines;
 mod late_responses;
 mod minority;
-pub(crate) mod paused_follower;
-mod paused_leader;
+pub(crate) mod paused_node;
 mod paused_streams;

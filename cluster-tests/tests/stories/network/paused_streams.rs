@@ -13,16 +13,16 @@ use cluster_tests::facts::{self, wait_for};
 use cluster_tests::service::ServiceProcess;
 
 #[test]
-fn t43_paused_sidecar_keeps_its_stream() {
-    let cluster = TestCluster::formed("t43s", 1);
-    let client = cluster.client("t43s");
+fn paused_sidecar_keeps_its_stream() {
+    let cluster = TestCluster::formed("paused_streams-s", 1);
+    let client = cluster.client("story");
     let sidecar = sidecar(&cluster, &[1]);
     let [ended, active] = ["ada", "eve"].map(|user| client.start_surely(1, user));
     accepts(&sidecar, &ended);
 
     sidecar.pause();
     // The sidecar cannot acknowledge, so the response comes when its lease has ended.
-    let confirming = cluster.client("t43s confirms").everywhere();
+    let confirming = cluster.client("confirms").everywhere();
     confirming.revoke_surely(1, &ended);
     sidecar.resume();
     assert_ne!(verify(&sidecar, &ended.jwt).status, 200);
@@ -36,10 +36,10 @@ fn t43_paused_sidecar_keeps_its_stream() {
 }
 
 #[test]
-fn t43_paused_node_keeps_its_streams() {
-    let cluster = TestCluster::formed("t43n", 1);
+fn paused_node_keeps_its_streams() {
+    let cluster = TestCluster::formed("paused_streams-n", 1);
     let sidecar = sidecar(&cluster, &[1]);
-    let session = cluster.client("t43n").start_surely(1, "ada");
+    let session = cluster.client("story").start_surely(1, "ada");
     accepts(&sidecar, &session);
 
     cluster.pause(1);
@@ -53,10 +53,10 @@ fn t43_paused_node_keeps_its_streams() {
 }
 
 #[test]
-fn t43_paused_node_is_left_for_a_fresh_one() {
-    let cluster = TestCluster::formed("t43f", 3);
+fn paused_node_is_left_for_a_fresh_one() {
+    let cluster = TestCluster::formed("paused_streams-f", 3);
     let sidecar = sidecar(&cluster, &[1, 2, 3]);
-    let session = cluster.client("t43f").start_surely(1, "ada");
+    let session = cluster.client("story").start_surely(1, "ada");
     accepts(&sidecar, &session);
 
     let paused = followed(&cluster, &sidecar);
@@ -78,7 +78,7 @@ fn accepts(sidecar: &ServiceProcess, session: &StartedSession) {
 /// Checks that the first stream of the sidecar is its only one, and still delivers.
 #[track_caller]
 fn has_had_one_stream(cluster: &TestCluster, sidecar: &ServiceProcess, session: &StartedSession) {
-    cluster.client("t43 ends").revoke_surely(1, session);
+    cluster.client("ends").revoke_surely(1, session);
     sidecar.wait("401 session_revoked", PATIENCE, |it| {
         verify(it, &session.jwt)
     });

@@ -18,7 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Repeats a request while the cluster has no leader.
 fn post(cluster: &TestCluster, node: u64, path: &str, body: &Value) -> Value {
-    let client = cluster.client("t73").patience(PATIENCE);
+    let client = cluster.client("story").patience(PATIENCE);
     wait_until(path, PATIENCE, || {
         match client.ask_admin(node, "POST", path, Some(body)) {
             Ok(answer) if answer.status < 300 && !answer.text.contains("\"retry\"") => {
@@ -30,18 +30,20 @@ fn post(cluster: &TestCluster, node: u64, path: &str, body: &Value) -> Value {
 }
 
 fn report(cluster: &TestCluster, node: u64) -> Value {
-    let status =
-        cluster
-            .client("t73")
-            .patience(PATIENCE)
-            .ask_admin(node, "GET", "/admin/v1/cluster", None);
+    let status = cluster.client("story").patience(PATIENCE).ask_admin(
+        node,
+        "GET",
+        "/admin/v1/cluster",
+        None,
+    );
     let mut status: Value = serde_json::from_str(&status.expect("the status").text).expect("JSON");
     status["stored_sessions"][0].take()
 }
 
 #[test]
-fn t73_new_leader_goes_on_reading_sessions() {
-    let cluster = TestCluster::formed_as(ClusterPlan::new("t73", 3).redis(&[]));
+fn new_leader_goes_on_reading_sessions() {
+    let cluster =
+        TestCluster::formed_as(ClusterPlan::new("fields_under_a_new_leader", 3).redis(&[]));
     let shop = post(
         &cluster,
         1,

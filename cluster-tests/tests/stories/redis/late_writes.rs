@@ -46,9 +46,9 @@ impl Application {
 }
 
 #[test]
-fn t85_late_write_does_not_revive_a_session() {
-    let mut chance = Chance::of_this_run("t85");
-    let cluster = TestCluster::formed_as(ClusterPlan::new("t85", 3).redis(&["user_id"]));
+fn late_write_does_not_revive_a_session() {
+    let mut chance = Chance::of_this_run("late_writes");
+    let cluster = TestCluster::formed_as(ClusterPlan::new("late_writes", 3).redis(&["user_id"]));
     for application in [Application::Express, Application::Php] {
         for browser in 0..LOGINS {
             let nodes = [(); 3].map(|()| 1 + chance.below(3));
@@ -96,7 +96,7 @@ fn revoked_while_saved(
 
     thread::scope(|scope| {
         scope.spawn(|| save(&mut page, &key, &application.value(&user, 2)));
-        let (client, body) = (cluster.client("t85"), json!({"user_id": user}));
+        let (client, body) = (cluster.client("story"), json!({"user_id": user}));
         wait_until("a revocation", Duration::from_secs(30), || {
             let revoked = client.ask(revokes, "POST", "/v1/sessions/revoke", Some(&body));
             match revoked {

@@ -60,8 +60,8 @@ fn visits_of(value: &str) -> u64 {
 }
 
 #[test]
-fn t86_no_page_finds_the_session_gone() {
-    let cluster = TestCluster::formed_as(ClusterPlan::new("t86", 3).redis(&[]));
+fn no_page_finds_the_session_gone() {
+    let cluster = TestCluster::formed_as(ClusterPlan::new("pages_without_a_leader", 3).redis(&[]));
     let leader = cluster.wait_leader();
     let mut browser = Browser {
         at: cluster.redis(cluster.a_follower()),

@@ -89,9 +89,9 @@ fn hears(subscriber: &mut RedisClient, wanted: &str) {
 }
 
 #[test]
-fn t74_sentinels_send_clients_to_a_serving_node() {
+fn sentinels_send_clients_to_a_serving_node() {
     let stage = Stage(TestCluster::formed_as(
-        ClusterPlan::new("t74", 3).redis(&[]).sentinels(),
+        ClusterPlan::new("sentinels", 3).redis(&[]).sentinels(),
     ));
     let (cluster, leader) = (&stage.0, stage.0.wait_leader());
     let node = leader % 3 + 1;

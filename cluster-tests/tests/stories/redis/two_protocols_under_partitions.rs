@@ -33,11 +33,12 @@ enum Fault {
 }
 
 #[test]
-fn t46_both_protocols_hold_under_random_partitions() {
+fn both_protocols_hold_under_random_partitions() {
     let seconds = std::env::var("CURFEW_TEST_FAULT_SECONDS").ok();
     let seconds = seconds.and_then(|it| it.parse().ok()).unwrap_or(SECONDS);
-    let chance = Chance::of_this_run("t46");
-    let cluster = TestCluster::formed_as(ClusterPlan::new("t46", 3).redis(&[]));
+    let chance = Chance::of_this_run("two_protocols_under_partitions");
+    let cluster =
+        TestCluster::formed_as(ClusterPlan::new("two_protocols_under_partitions", 3).redis(&[]));
     load::during(&cluster, &chance, CLIENTS, &NODES, || {
         let (mut chance, until) = (chance.branch(CLIENTS), now_us() + seconds * 1_000_000);
         let mut faults = [
@@ -62,7 +63,7 @@ fn inject(cluster: &TestCluster, fault: Fault, chance: &mut Chance) {
     let leader = cluster.all_fresh();
     let node = 1 + (leader - 1 + chance.pick(&[0, 0, 1, 2])) % 3;
     let time = Duration::from_millis(300 + chance.below(2_700));
-    println!("t46: {fault:?} at node {node} for {time:?}; node {leader} leads");
+    println!("{fault:?} at node {node} for {time:?}; node {leader} leads");
     match fault {
         Fault::Links(state) => cluster.set_links_of(node, state),
         Fault::OneLink => cluster.set_links(node, 1 + node % 3, LinkState::Cut),

@@ -79,9 +79,9 @@ fn waited_for(revoked: &AckedRevocation, why: &str) -> Vec<u64> {
 }
 
 #[test]
-fn t54_confirmation_is_early_when_all_acknowledge() {
-    let cluster = TestCluster::formed("t54a", 3);
-    let client = cluster.client("t54").everywhere();
+fn confirmation_is_early_when_all_acknowledge() {
+    let cluster = TestCluster::formed("confirmed_everywhere-a", 3);
+    let client = cluster.client("story").everywhere();
     settled(&client, 1);
     let verifiers: Vec<AckingSubscriber> = (1..=3)
         .map(|node| AckingSubscriber::on(&cluster, node))
@@ -133,9 +133,9 @@ fn t54_confirmation_is_early_when_all_acknowledge() {
 }
 
 #[test]
-fn t54_moved_verifier_also_counts_at_its_old_node() {
-    let cluster = TestCluster::formed("t54b", 3);
-    let client = cluster.client("t54").everywhere();
+fn moved_verifier_also_counts_at_its_old_node() {
+    let cluster = TestCluster::formed("confirmed_everywhere-b", 3);
+    let client = cluster.client("story").everywhere();
     settled(&client, 3);
     let verifier = AckingSubscriber::on(&cluster, 1);
     verifier.wait_hello(1);
@@ -160,9 +160,9 @@ fn t54_moved_verifier_also_counts_at_its_old_node() {
 }
 
 #[test]
-fn t54_confirmation_names_the_paused_node() {
-    let cluster = TestCluster::formed("t54c", 3);
-    let client = cluster.client("t54").everywhere();
+fn confirmation_names_the_paused_node() {
+    let cluster = TestCluster::formed("confirmed_everywhere-c", 3);
+    let client = cluster.client("story").everywhere();
     let home = cluster.wait_leader();
     let verifier = AckingSubscriber::on(&cluster, home);
     verifier.wait_hello(1);
@@ -211,16 +211,16 @@ fn t54_confirmation_names_the_paused_node() {
     );
     let answers = crate::ask_a_sleeper(&cluster, sleeper, &session);
     assert!(
-        answers.iter().all(crate::network::paused_follower::honest),
+        answers.iter().all(crate::network::paused_node::honest),
         "{answers:?}"
     );
     facts::happy_end(&cluster);
 }
 
 #[test]
-fn t54_lagging_node_still_hears_the_others() {
-    let cluster = TestCluster::formed("t54f", 3);
-    let client = cluster.client("t54").everywhere();
+fn lagging_node_still_hears_the_others() {
+    let cluster = TestCluster::formed("confirmed_everywhere-f", 3);
+    let client = cluster.client("story").everywhere();
     settled(&client, 1);
     let other = cluster.a_follower();
     let verifier = AckingSubscriber::on(&cluster, other);
@@ -266,9 +266,9 @@ fn t54_lagging_node_still_hears_the_others() {
 }
 
 #[test]
-fn t54_confirmation_waits_for_a_restarted_node() {
-    let cluster = TestCluster::formed("t54d", 3);
-    let client = cluster.client("t54").everywhere();
+fn confirmation_waits_for_a_restarted_node() {
+    let cluster = TestCluster::formed("confirmed_everywhere-d", 3);
+    let client = cluster.client("story").everywhere();
     settled(&client, 1);
     let victim = cluster.a_follower();
     cluster.kill(victim);
@@ -289,9 +289,9 @@ fn t54_confirmation_waits_for_a_restarted_node() {
 }
 
 #[test]
-fn t54_removed_node_counts_until_its_lease_expires() {
-    let cluster = TestCluster::formed("t54e", 3);
-    let client = cluster.client("t54").everywhere();
+fn removed_node_counts_until_its_lease_expires() {
+    let cluster = TestCluster::formed("confirmed_everywhere-e", 3);
+    let client = cluster.client("story").everywhere();
     settled(&client, 1);
     let leaver = cluster.a_follower();
     let leader = cluster.wait_leader();

@@ -13,9 +13,9 @@
 use crate::service::ProxiedVerifier;
 use cluster_tests::chance::Chance;
 use cluster_tests::client::StartedSession;
-use cluster_tests::clock::now_us;
+use cluster_tests::clock::{now_us, park};
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
-use cluster_tests::facts::{self, holds_for};
+use cluster_tests::facts::{self};
 use cluster_tests::history::OperationOutcome;
 use cluster_tests::load::tries::{self, CredentialReader, SharedSessions, answered_since};
 use cluster_tests::proxy::LinkState;
@@ -38,13 +38,13 @@ const CONFIRMED_MIN: u64 = 4;
 const TRIES_MIN: u64 = 20;
 
 #[test]
-fn t45_confirmed_revocations_hold_under_random_faults() {
+fn confirmed_revocations_hold_under_random_faults() {
     let seconds = std::env::var("CURFEW_TEST_FAULT_SECONDS")
         .ok()
         .and_then(|it| it.parse().ok())
         .unwrap_or(SECONDS);
-    let chance = Chance::of_this_run("t45");
-    let cluster = TestCluster::formed_as(ClusterPlan::new("t45", 3).redis(&[]));
+    let chance = Chance::of_this_run("everywhere_under_faults");
+    let cluster = TestCluster::formed_as(ClusterPlan::new("everywhere_under_faults", 3).redis(&[]));
     let verifiers = [1, 2, 3].map(|number| ProxiedVerifier::ready(&cluster, number));
     let wanted = SharedSessions::default();
     let readers: Vec<_> = CredentialReader::of_nodes(&cluster, &[1, 2, 3], NODE_PACE)
@@ -86,7 +86,7 @@ fn t45_confirmed_revocations_hold_under_random_faults() {
         .count() as u64;
     let tries = answered_since(&lines, &ended, 0);
     println!(
-        "t45: {confirmed} of {} revocations were confirmed everywhere; answered {tries:?}",
+        "{confirmed} of {} revocations were confirmed everywhere; answered {tries:?}",
         ended.len()
     );
     let tens = seconds / 10;
@@ -140,15 +140,12 @@ fn revoke_on(
             client.start(node, &user).ok()
         };
         let Some(session) = started else {
-            holds_for("a moment passes", Duration::from_millis(20), || true);
+            park(Duration::from_millis(20));
             continue;
         };
         wanted.add(&session);
-        holds_for(
-            "it is asked about",
-            Duration::from_millis(chance.below(400)),
-            || true,
-        );
+        // The lifetime of a session is drawn, like the length of a fault.
+        park(Duration::from_millis(chance.below(400)));
         if chance.percent(50) {
             drop(client.revoke(1 + chance.below(3), &session));
         } else {
@@ -186,20 +183,20 @@ fn faults(
         match chance.below(4) {
             0 => {
                 cluster.kill(node);
-                holds_for("it is dead", time / 2, || true);
+                park(time / 2);
                 cluster.start(node);
             }
             1 => {
                 cluster.pause(node);
-                holds_for("it sleeps", time, || true);
+                park(time);
                 cluster.resume(node);
             }
             2 => {
                 cluster.cut_off(node);
-                holds_for("it is cut off", time, || true);
+                park(time);
                 cluster.heal();
             }
-            _ => holds_for("only the verifier is hurt", time, || true),
+            _ => park(time),
         }
         verifier.set(LinkState::Pass);
         cluster.all_fresh();

@@ -25,9 +25,9 @@ const USERS: usize = 600;
 const STARTERS: usize = 24;
 
 #[test]
-fn t22_wide_revocation_makes_no_node_stale() {
-    let cluster = TestCluster::formed("t22", 3);
-    let client = cluster.client("t22");
+fn wide_revocation_makes_no_node_stale() {
+    let cluster = TestCluster::formed("issued_before", 3);
+    let client = cluster.client("story");
     let leader = cluster.wait_leader();
     let follower = cluster.a_follower();
     let feed = cluster.follow(follower, None, "");
@@ -75,14 +75,14 @@ fn t22_wide_revocation_makes_no_node_stale() {
     let revoked = thread::scope(|scope| {
         for node in 1..=3 {
             let (cluster, kept, stop) = (&cluster, &kept, &stop);
-            scope.spawn(move || stays_fresh(&cluster.client("t22-fresh"), node, kept, stop));
+            scope.spawn(move || stays_fresh(&cluster.client("fresh"), node, kept, stop));
         }
         let revoked = client
             .revoke_before(follower, &moment, &kept)
             .done("a revocation of all before");
         for node in 1..=3 {
             let seen = cluster
-                .client("t22-refused")
+                .client("refused")
                 .authenticate(node, &old[0], ReadLevel::Strict);
             assert!(seen.is_no("session_revoked"), "node {node}: {seen:?}");
         }

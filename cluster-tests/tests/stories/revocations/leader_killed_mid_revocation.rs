@@ -17,10 +17,10 @@ const SESSIONS: u64 = 36;
 const BEFORE_THE_KILL: usize = 6;
 
 #[test]
-fn t21_leader_killed_mid_revocation_loses_nothing_acknowledged() {
-    let cluster = TestCluster::formed("t21", 3);
+fn leader_killed_mid_revocation_loses_nothing_acknowledged() {
+    let cluster = TestCluster::formed("leader_killed_mid_revocation", 3);
     for round in 0..3 {
-        let client = cluster.client("t21");
+        let client = cluster.client("story");
         let sessions: Vec<StartedSession> = (0..SESSIONS)
             .map(|at| client.start_surely(1 + at % 3, &format!("user-{round}")))
             .collect();
@@ -94,7 +94,7 @@ fn agree(
     sessions: &[StartedSession],
     endings: &[WriteOutcome<()>],
 ) {
-    let client = cluster.client("t21-after");
+    let client = cluster.client("after");
     for (session, ending) in sessions.iter().zip(endings) {
         let seen: Vec<_> = nodes
             .iter()

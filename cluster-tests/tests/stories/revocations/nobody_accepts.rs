@@ -16,7 +16,7 @@ use crate::service::ProxiedVerifier;
 use cluster_tests::client::{AckedRevocation, ReadLevel, RecordingClient, StartedSession};
 use cluster_tests::clock::now_us;
 use cluster_tests::cluster::{PATIENCE, TestCluster};
-use cluster_tests::facts::{self, MAX_STALENESS_MS, holds_for, wait_until};
+use cluster_tests::facts::{self, MAX_STALENESS_MS, wait_until};
 use cluster_tests::history::OperationOutcome;
 use cluster_tests::lateness::Lateness;
 use cluster_tests::load::tries::{self, CredentialReader, SharedSessions, answered_since};
@@ -38,9 +38,9 @@ const TRIES_OF_A_NODE_MIN: usize = 10;
 const TRIES_OF_A_VERIFIER_MIN: usize = 100;
 
 #[test]
-fn t59_what_was_revoked_everywhere_is_accepted_nowhere() {
-    let cluster = TestCluster::formed("t59", 3);
-    let client = cluster.client("t59").everywhere();
+fn what_was_revoked_everywhere_is_accepted_nowhere() {
+    let cluster = TestCluster::formed("nobody_accepts", 3);
+    let client = cluster.client("story").everywhere();
     let (well, slow, cut) = (
         ProxiedVerifier::ready(&cluster, 1),
         ProxiedVerifier::ready(&cluster, 2),
@@ -102,9 +102,9 @@ fn t59_what_was_revoked_everywhere_is_accepted_nowhere() {
             .into_iter()
             .for_each(|it| waited_out(&it.confirmed, paused));
 
-        holds_for("everybody is being asked", WATCHED, || true);
+        tries::wait_asked_for(&cluster, &verifiers.map(|it| it.name()), WATCHED);
         wakes_and_tells_the_truth(&cluster, paused, &victims);
-        holds_for("everybody is being asked", WATCHED, || true);
+        tries::wait_asked_for(&cluster, &names, WATCHED);
         // Now the held data arrives late, all at once.
         cut.set(LinkState::Pass);
         slow.set(LinkState::Pass);
@@ -115,7 +115,7 @@ fn t59_what_was_revoked_everywhere_is_accepted_nowhere() {
         wide
     });
     let tries = answered_since(&cluster.recorder().lines(), &victims, last.t1);
-    println!("t59: answered about what was revoked: {tries:?}");
+    println!("answered about what was revoked: {tries:?}");
     for name in &names {
         let least = if name.starts_with("node") {
             TRIES_OF_A_NODE_MIN
@@ -186,7 +186,7 @@ impl<'a> InTime<'a> {
         for revoked in revoked {
             let took = Duration::from_micros(revoked.t1 - revoked.t0);
             println!(
-                "t59: confirmed in {took:?}; the bound is {bound:?} (a round trip {round_trip:?}, the machine late by {late:?})"
+                "confirmed in {took:?}; the bound is {bound:?} (a round trip {round_trip:?}, the machine late by {late:?})"
             );
             assert!(
                 took <= bound,
@@ -245,7 +245,7 @@ fn wakes_and_tells_the_truth(cluster: &TestCluster, paused: u64, victims: &[Star
     for held in held {
         let seen = held.answer();
         assert!(
-            crate::network::paused_follower::honest(&seen),
+            crate::network::paused_node::honest(&seen),
             "node {paused} slept, and says {seen:?}"
         );
     }

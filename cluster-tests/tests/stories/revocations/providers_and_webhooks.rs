@@ -34,7 +34,7 @@ use std::time::Duration;
 /// The name of the application and of its provider, the client id, and the audience of the signals.
 const SHOP: &str = "shop";
 /// The name of the stories that put no load on their nodes.
-const WAITING: &str = "t75w";
+const WAITING: &str = "waiting_provider";
 const NEW_SECRET: &str = "another-cluster-secret-0123456789abcdef0123456789abcdef";
 const BAD_TOKENS: u32 = 300;
 /// More tokens of 15 KiB than may wait for keys at one node.
@@ -45,7 +45,7 @@ const IDLE_ENTRIES_MAX: u64 = 10;
 const LONGER_THAN_A_RETRY: Duration = Duration::from_millis(1_500);
 
 #[test]
-fn t75_webhooks_hear_each_revocation_despite_kills() {
+fn webhooks_hear_each_revocation_despite_kills() {
     let mut shop = Shop::open();
     let (live, dead) = (
         shop.add_webhook("live", Some(200)),
@@ -97,7 +97,7 @@ fn t75_webhooks_hear_each_revocation_despite_kills() {
 }
 
 #[test]
-fn t75_provider_learns_that_a_logout_is_not_stored() {
+fn provider_learns_that_a_logout_is_not_stored() {
     let shop = Shop::open_as(WAITING, 3);
     let (user, old, token) = (new_user(), new_key(), new_key());
     let mut value = login_value(&user, 0);
@@ -140,7 +140,7 @@ fn t75_provider_learns_that_a_logout_is_not_stored() {
 }
 
 #[test]
-fn t75_logout_waits_until_the_keys_are_back() {
+fn logout_waits_until_the_keys_are_back() {
     let (shop, key) = (Shop::open_as(WAITING, 3), ProviderKey::generate("second"));
     let (kept, lost) = (shop.start(1), shop.start(2));
     shop.provider.publish(None);
@@ -161,7 +161,7 @@ fn t75_logout_waits_until_the_keys_are_back() {
 }
 
 #[test]
-fn t75_flood_for_another_provider_blocks_no_logout() {
+fn flood_for_another_provider_blocks_no_logout() {
     let (shop, other) = (Shop::open(), MockProvider::start());
     let body =
         json!({"name": "other", "issuer": other.issuer(), "client_id": SHOP, "application": SHOP});
@@ -202,7 +202,7 @@ fn t75_flood_for_another_provider_blocks_no_logout() {
 }
 
 #[test]
-fn t75_provider_recovers_without_a_logout() {
+fn provider_recovers_without_a_logout() {
     let shop = Shop::open_as(WAITING, 3);
     // A node that has accepted a token has the keys, and fetches none by itself for an hour.
     for node in 1..=3 {
@@ -218,7 +218,7 @@ fn t75_provider_recovers_without_a_logout() {
 }
 
 #[test]
-fn t75_receiver_hears_of_the_gap_after_a_restore() {
+fn receiver_hears_of_the_gap_after_a_restore() {
     let shop = Shop::open_as(WAITING, 1);
     let (cluster, crm) = (&shop.cluster, shop.add_webhook("crm", Some(200)));
     let (backup, data_dir) = (
@@ -315,7 +315,7 @@ struct Shop {
 
 impl Shop {
     fn open() -> Self {
-        Self::open_as("t75", 3)
+        Self::open_as("providers_and_webhooks", 3)
     }
 
     fn open_as(story: &str, nodes: u64) -> Self {

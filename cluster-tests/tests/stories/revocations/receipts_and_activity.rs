@@ -18,10 +18,10 @@ use serde_json::{Value, json};
 
 /// Asks on `admin` until the node answers with 200.
 fn ask(cluster: &TestCluster, node: u64, method: &str, path: &str, body: Option<&Value>) -> Value {
-    let client = cluster.client("t88");
+    let client = cluster.client("story");
     // A write has one key for all tries.
     let key = format!(
-        "t88-{}",
+        "receipts_and_activity-{}",
         body.map_or("", |body| body["user_id"].as_str().unwrap_or(""))
     );
     let headers = [("Idempotency-Key", key.as_str())];
@@ -89,9 +89,10 @@ fn now(cluster: &TestCluster, node: u64) -> String {
 }
 
 #[test]
-fn t88_every_node_tells_the_same() {
-    let cluster = TestCluster::formed_as(ClusterPlan::new("t88", 3).settings(SHORT_LOG));
-    let client = cluster.client("t88-users");
+fn every_node_tells_the_same() {
+    let cluster =
+        TestCluster::formed_as(ClusterPlan::new("receipts_and_activity", 3).settings(SHORT_LOG));
+    let client = cluster.client("users");
     for (node, user) in [(1, "ann"), (2, "bob"), (3, "eve")] {
         client.start_surely(node, user);
     }
@@ -185,12 +186,12 @@ fn assert_refused_in_time(revoked: &Value, node: u64) {
 }
 
 #[test]
-fn t88_earlier_release_means_no_receipt() {
-    let cluster = TestCluster::planned(ClusterPlan::new("t88-earlier", 3));
+fn earlier_release_means_no_receipt() {
+    let cluster = TestCluster::planned(ClusterPlan::new("receipts_and_activity-earlier", 3));
     cluster.speaks(3, 19);
     cluster.start_all();
     cluster.all_fresh();
-    cluster.client("t88-users").start_surely(1, "ann");
+    cluster.client("users").start_surely(1, "ann");
     let revoked = revoke(&cluster, 1, "ann");
     assert!(
         revoked["revoked"] != 0 && revoked.get("receipt").is_none(),

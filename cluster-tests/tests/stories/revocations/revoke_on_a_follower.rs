@@ -14,9 +14,9 @@ use cluster_tests::facts::{self, MAX_STALENESS_MS, wait_until};
 use std::time::Duration;
 
 #[test]
-fn t20_revoke_on_a_follower_is_refused_everywhere() {
-    let cluster = TestCluster::formed("t20", 3);
-    let client = cluster.client("t20");
+fn revoke_on_a_follower_is_refused_everywhere() {
+    let cluster = TestCluster::formed("revoke_on_a_follower", 3);
+    let client = cluster.client("story");
     let leader = cluster.wait_leader();
     let followers: Vec<u64> = (1..=3).filter(|it| *it != leader).collect();
     let sessions: Vec<StartedSession> = (0..4)
@@ -70,7 +70,7 @@ fn t20_revoke_on_a_follower_is_refused_everywhere() {
 /// the end also finds a `local` accept that began later than `max_staleness`.
 #[track_caller]
 fn refused_everywhere(cluster: &TestCluster, session: &StartedSession) {
-    let client = cluster.client("t20-refused");
+    let client = cluster.client("refused");
     for node in 1..=3 {
         let seen = client.authenticate(node, session, ReadLevel::Strict);
         assert!(

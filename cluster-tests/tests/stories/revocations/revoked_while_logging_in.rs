@@ -25,9 +25,9 @@ const ROUNDS: u64 = 3;
 const STARTS_A_ROUND: usize = 20;
 
 #[test]
-fn t23_user_revocation_spares_only_later_sessions() {
-    let cluster = TestCluster::formed("t23", 3);
-    let client = cluster.client("t23");
+fn user_revocation_spares_only_later_sessions() {
+    let cluster = TestCluster::formed("revoked_while_logging_in", 3);
+    let client = cluster.client("story");
     let verifier = ProxiedVerifier::ready(&cluster, 1);
     let bystander = client.start_surely(1, "bob");
     let started: Mutex<Vec<StartedSession>> = Mutex::default();
@@ -86,7 +86,7 @@ fn t23_user_revocation_spares_only_later_sessions() {
     assert!(alive.iter().all(|it| !it.jwt.is_empty()));
     let (dead, stillborn): (Vec<_>, Vec<_>) = dead.into_iter().partition(|it| !it.jwt.is_empty());
     println!(
-        "t23: {} dead, {} before they were told, {} alive; {} ended",
+        "{} dead, {} before they were told, {} alive; {} ended",
         dead.len(),
         stillborn.len(),
         alive.len(),
@@ -139,7 +139,7 @@ fn refused_everywhere(
     verifier: &ProxiedVerifier<'_>,
     session: &StartedSession,
 ) {
-    let client = cluster.client("t23-dead");
+    let client = cluster.client("dead");
     for node in 1..=3 {
         for seen in [
             client.authenticate(node, session, ReadLevel::Strict),
@@ -169,7 +169,7 @@ fn accepted_everywhere(
     verifier: &ProxiedVerifier<'_>,
     session: &StartedSession,
 ) {
-    let client = cluster.client("t23-alive");
+    let client = cluster.client("alive");
     for node in 1..=3 {
         for seen in [
             client.authenticate(node, session, ReadLevel::Strict),

@@ -36,9 +36,9 @@ fn service(cluster: &TestCluster, node: u64) -> Verifier {
 }
 
 #[test]
-fn t87_acting_session_ends_with_the_actors_own() {
-    let cluster = TestCluster::formed("t87", 3);
-    let client = cluster.client("t87");
+fn acting_session_ends_with_the_actors_own() {
+    let cluster = TestCluster::formed("acting", 3);
+    let client = cluster.client("story");
     cluster.all_fresh();
     let services = [1, 2, 3].map(|node| service(&cluster, node));
     let (staff, ada) = (

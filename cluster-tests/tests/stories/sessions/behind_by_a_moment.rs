@@ -21,12 +21,12 @@ use serde_json::{Value, json};
 const ROUNDS: usize = 60;
 
 #[test]
-fn t18_lagging_follower_gives_no_wrong_refusal() {
-    let cluster = TestCluster::planned(ClusterPlan::new("t18", 3));
+fn lagging_follower_gives_no_wrong_refusal() {
+    let cluster = TestCluster::planned(ClusterPlan::new("behind_by_a_moment", 3));
     cluster.start_all();
     let leader = cluster.all_fresh();
     let story = LateFollower {
-        client: cluster.client("t18"),
+        client: cluster.client("story"),
         leader,
         follower: cluster.a_follower(),
     };

@@ -18,9 +18,9 @@ use std::time::Duration;
 const USED_FOR_US: u64 = 8_000_000;
 
 #[test]
-fn t16_idle_edge() {
-    let cluster = TestCluster::formed("t16", 3);
-    let client = cluster.client("t16");
+fn idle_edge() {
+    let cluster = TestCluster::formed("idle_edge", 3);
+    let client = cluster.client("story");
     let sessions: Vec<(u64, StartedSession)> = [1, 1, 2, 2, 3, 3]
         .into_iter()
         .zip(1u64..)

@@ -24,8 +24,8 @@ const STARTS_PER_CLIENT: u64 = 40;
 const BETWEEN_KILLS: usize = 40;
 
 #[test]
-fn t14_keyed_starts_are_done_once_while_leaders_die() {
-    let cluster = TestCluster::formed("t14", 3);
+fn keyed_starts_are_done_once_while_leaders_die() {
+    let cluster = TestCluster::formed("keyed_starts", 3);
     let (done, retried) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let started = Mutex::new(BTreeMap::new());
     std::thread::scope(|scope| {

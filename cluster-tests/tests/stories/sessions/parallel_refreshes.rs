@@ -17,9 +17,9 @@ use std::sync::Barrier;
 const REFRESHES: u64 = 200;
 
 #[test]
-fn t13_parallel_refreshes() {
-    let cluster = TestCluster::formed("t13", 3);
-    let client = cluster.client("t13");
+fn parallel_refreshes() {
+    let cluster = TestCluster::formed("parallel_refreshes", 3);
+    let client = cluster.client("story");
     let session = client.start_surely(1, "ada");
     let target = format!("/v1/sessions/{}", session.session);
     let patched = client

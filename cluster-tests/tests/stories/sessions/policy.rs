@@ -19,15 +19,15 @@ use serde_json::{Value, json};
 const DAY_SECONDS: u64 = 86_400;
 
 #[test]
-fn t17_policy_is_state() {
+fn policy_is_state() {
     let cluster = TestCluster::planned(
-        ClusterPlan::new("t17", 3)
+        ClusterPlan::new("policy", 3)
             .spares(1)
             .settings(crate::SHORT_LOG),
     );
     cluster.start_all();
     cluster.all_fresh();
-    let client = cluster.client("t17");
+    let client = cluster.client("story");
     let feeds: Vec<_> = (1..=3)
         .map(|node| cluster.follow_only(node, None))
         .collect();

@@ -14,8 +14,8 @@ use std::sync::mpsc;
 const STARTS_PER_NODE: usize = 40;
 
 #[test]
-fn t11_racing_starts_are_found_everywhere() {
-    let cluster = TestCluster::formed("t11", 3);
+fn racing_starts_are_found_everywhere() {
+    let cluster = TestCluster::formed("racing_starts", 3);
     let (mut doors, mut halls) = (Vec::new(), Vec::new());
     for node in 1..=3 {
         let (door, hall) = mpsc::channel::<StartedSession>();

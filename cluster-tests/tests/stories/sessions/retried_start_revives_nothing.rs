@@ -79,16 +79,16 @@ impl IdempotentWrites {
 }
 
 #[test]
-fn t15_retried_start_revives_no_revoked_session() {
+fn retried_start_revives_no_revoked_session() {
     let cluster = TestCluster::planned(
-        ClusterPlan::new("t15", 3)
+        ClusterPlan::new("retried_start_revives_nothing", 3)
             .spares(1)
             .settings(crate::SHORT_LOG),
     );
     cluster.start_all();
     cluster.all_fresh();
     let mut story = IdempotentWrites {
-        client: cluster.client("t15"),
+        client: cluster.client("story"),
         session: String::new(),
     };
     let started = story.start(1);

@@ -18,9 +18,9 @@ const STARTS: u64 = 100;
 const LIMIT: usize = 7;
 
 #[test]
-fn t12_sessions_per_user() {
-    let cluster = TestCluster::formed("t12", 3);
-    let client = cluster.client("t12");
+fn sessions_per_user() {
+    let cluster = TestCluster::formed("sessions_per_user", 3);
+    let client = cluster.client("story");
     let limit = |body: Value| crate::change_policy(&cluster, cluster.a_follower(), &body);
 
     limit(json!({"sessions_per_user_max": LIMIT, "sessions_per_user_mode": "evict_oldest"}));

@@ -12,9 +12,9 @@ use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts;
 
 #[test]
-fn t10_start_anywhere_authenticate_anywhere() {
-    let cluster = TestCluster::formed("t10", 3);
-    let client = cluster.client("t10");
+fn start_anywhere_authenticate_anywhere() {
+    let cluster = TestCluster::formed("start_anywhere", 3);
+    let client = cluster.client("story");
     for from in 1..=3 {
         let session = client.start_surely(from, "ada");
         for node in 1..=3 {

@@ -16,9 +16,9 @@ const HOUR_MS: i64 = 3_600_000;
 const DECADE_MS: i64 = 10 * 365 * 24 * HOUR_MS;
 
 #[test]
-fn t70_clock_steps_never_resurrect() {
-    let cluster = TestCluster::formed("t70", 3);
-    let client = cluster.client("t70");
+fn clock_steps_never_resurrect() {
+    let cluster = TestCluster::formed("clock_steps", 3);
+    let client = cluster.client("story");
     let (revoked, active) = (client.start_surely(1, "ada"), client.start_surely(2, "ada"));
     let expired = client
         .start_with(3, "ada", json!({"ttl_seconds": 2}))
@@ -59,7 +59,7 @@ fn still_so(
     expired: &StartedSession,
     active: &StartedSession,
 ) {
-    let client = cluster.client("t70-still");
+    let client = cluster.client("still");
     holds_for(
         "what ended is ended, what lives, lives",
         Duration::from_millis(800),
@@ -74,7 +74,7 @@ fn still_so(
                     && seen[1].is_no("session_expired")
                     && seen[2].is_active();
                 if !good {
-                    println!("t70: node {node}: {seen:?}");
+                    println!("node {node}: {seen:?}");
                 }
                 good
             })

@@ -98,9 +98,9 @@ fn year_at(offset_ms: i64) -> String {
 }
 
 #[test]
-fn t71_operator_accepts_the_clock_after_long_outage() {
-    let cluster = TestCluster::formed("t71-off", 3);
-    let client = cluster.client("t71-off");
+fn operator_accepts_the_clock_after_long_outage() {
+    let cluster = TestCluster::formed("recover_clock-off", 3);
+    let client = cluster.client("off");
     let old = client
         .start_with(1, "ada", json!({"ttl_seconds": 2_592_000}))
         .done("a start for thirty days");
@@ -230,9 +230,9 @@ fn refuses_sessions(cluster: &TestCluster, node: u64, session: &StartedSession) 
 }
 
 #[test]
-fn t71_synchronised_node_returns_after_long_outage() {
-    let cluster = TestCluster::formed("t71-month", 1);
-    let client = cluster.client("t71-month");
+fn synchronised_node_returns_after_long_outage() {
+    let cluster = TestCluster::formed("recover_clock-month", 1);
+    let client = cluster.client("month");
     let old = client
         .start_with(1, "ada", json!({"ttl_seconds": 2_592_000}))
         .done("a start for thirty days");
@@ -256,12 +256,15 @@ fn t71_synchronised_node_returns_after_long_outage() {
 }
 
 #[test]
-fn t71_cluster_time_is_set_back_ten_years() {
-    let cluster = TestCluster::planned(cluster_tests::cluster::ClusterPlan::new("t71-2036", 3));
+fn cluster_time_is_set_back_ten_years() {
+    let cluster = TestCluster::planned(cluster_tests::cluster::ClusterPlan::new(
+        "recover_clock-2036",
+        3,
+    ));
     (1..=3).for_each(|node| cluster.step_wall_clock(node, DECADE_MS));
     cluster.start_all();
     cluster.all_fresh();
-    let client = cluster.client("t71-2036");
+    let client = cluster.client("2036");
     assert_eq!(year_of_a_start(&cluster, 1), year_at(DECADE_MS));
     let sessions: Vec<StartedSession> = (0..5)
         .map(|n| client.start_surely(1 + n % 3, "ada"))
@@ -380,16 +383,16 @@ fn t71_cluster_time_is_set_back_ten_years() {
 }
 
 #[test]
-fn t71_repair_requested_while_down_is_done() {
+fn repair_requested_while_down_is_done() {
     for nodes in [1, 3] {
         let cluster = TestCluster::planned(cluster_tests::cluster::ClusterPlan::new(
-            &format!("t71-offline-{nodes}"),
+            &format!("recover_clock-offline-{nodes}"),
             nodes,
         ));
         (1..=nodes).for_each(|node| cluster.step_wall_clock(node, DECADE_MS));
         cluster.start_all();
         cluster.all_fresh();
-        let client = cluster.client("t71-offline");
+        let client = cluster.client("offline");
         let old = client.start_surely(1, "ada");
         (1..=nodes).for_each(|node| cluster.kill(node));
         (1..=nodes).for_each(|node| cluster.step_wall_clock(node, 0));
@@ -425,12 +428,15 @@ fn t71_repair_requested_while_down_is_done() {
 }
 
 #[test]
-fn t71_one_wrong_clock_moves_nothing() {
-    let cluster = TestCluster::planned(cluster_tests::cluster::ClusterPlan::new("t71-one", 3));
+fn one_wrong_clock_moves_nothing() {
+    let cluster = TestCluster::planned(cluster_tests::cluster::ClusterPlan::new(
+        "recover_clock-one",
+        3,
+    ));
     cluster.step_wall_clock(3, DECADE_MS);
     cluster.start_all();
     cluster.all_fresh();
-    let session = cluster.client("t71-one").start_surely(1, "ada");
+    let session = cluster.client("one").start_surely(1, "ada");
     all_right_under(&cluster, 3, &session);
     for wrong_ms in [60 * DAY_MS, 3_600_000, -3_600_000] {
         cluster.kill(2);
@@ -493,9 +499,9 @@ fn all_right_under(cluster: &TestCluster, leader: u64, session: &StartedSession)
 }
 
 #[test]
-fn t71_single_node_follows_only_an_accepted_step() {
-    let cluster = TestCluster::formed("t71-alone", 1);
-    let client = cluster.client("t71-alone");
+fn single_node_follows_only_an_accepted_step() {
+    let cluster = TestCluster::formed("recover_clock-alone", 1);
+    let client = cluster.client("alone");
     let session = client.start_surely(1, "ada");
     cluster.step_wall_clock(1, DECADE_MS);
     wait_until("the step is seen", PATIENCE, || {
@@ -535,9 +541,9 @@ fn t71_single_node_follows_only_an_accepted_step() {
 }
 
 #[test]
-fn t71_nodes_eleven_seconds_apart_go_on() {
-    let cluster = TestCluster::formed("t71-apart", 3);
-    let client = cluster.client("t71-apart");
+fn nodes_eleven_seconds_apart_go_on() {
+    let cluster = TestCluster::formed("recover_clock-apart", 3);
+    let client = cluster.client("apart");
     let leader = cluster.wait_leader();
     let other = cluster.a_follower();
     let third = (1..=3)
@@ -574,9 +580,9 @@ fn t71_nodes_eleven_seconds_apart_go_on() {
 }
 
 #[test]
-fn t71_leader_hands_over_when_its_clock_jumps() {
-    let cluster = TestCluster::formed("t71-jump", 3);
-    let client = cluster.client("t71-jump");
+fn leader_hands_over_when_its_clock_jumps() {
+    let cluster = TestCluster::formed("recover_clock-jump", 3);
+    let client = cluster.client("jump");
     let session = client.start_surely(1, "ada");
     let leader = cluster.wait_leader();
     cluster.step_wall_clock(leader, DECADE_MS);

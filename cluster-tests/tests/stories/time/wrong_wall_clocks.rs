@@ -59,9 +59,10 @@ impl Clock for WrongWall {
 }
 
 #[test]
-fn t64_forgotten_revocation_never_reopens_a_session() {
-    let cluster = TestCluster::formed_as(ClusterPlan::new("t64", 3).settings(SHORT_LIVES));
-    let client = cluster.client("t64");
+fn forgotten_revocation_never_reopens_a_session() {
+    let cluster =
+        TestCluster::formed_as(ClusterPlan::new("wrong_wall_clocks", 3).settings(SHORT_LIVES));
+    let client = cluster.client("story");
     let verifier = |number: u64, wrong: i64| {
         let built = ProxiedVerifier::built(&cluster, number, |it| {
             it.leeway(Duration::ZERO).clock(Arc::new(WrongWall(wrong)))
@@ -152,8 +153,8 @@ fn t64_forgotten_revocation_never_reopens_a_session() {
 }
 
 #[test]
-fn t64_slow_first_leader_waits_for_other_clocks() {
-    let cluster = TestCluster::planned(ClusterPlan::new("t64-form", 3));
+fn slow_first_leader_waits_for_other_clocks() {
+    let cluster = TestCluster::planned(ClusterPlan::new("wrong_wall_clocks-form", 3));
     cluster.step_wall_clock(1, -HOUR_MS);
     // Nodes 2 and 3 tell their clocks when they ask the leader for its read index.
     [2, 3]
@@ -181,7 +182,7 @@ fn t64_slow_first_leader_waits_for_other_clocks() {
             .is_some_and(|answer| answer.text.contains("clock_behind"))
     };
     assert_eq!([1, 2, 3].map(behind), [true, false, false]);
-    let client = cluster.client("t64-form");
+    let client = cluster.client("form");
     let right = ProxiedVerifier::built(&cluster, 1, |it| it.leeway(Duration::ZERO)).wait_fresh();
     let short = client
         .start_with(1, "ada", json!({"ttl_seconds": 60}))

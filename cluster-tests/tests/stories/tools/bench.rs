@@ -31,9 +31,9 @@ fn bench(cluster: &TestCluster, folder: &Path, arguments: &[&str]) -> Output {
 }
 
 #[test]
-fn t82_every_verifier_refuses_and_the_figures_are_kept() {
+fn every_verifier_refuses_and_the_figures_are_kept() {
     let cluster = TestCluster::formed_as(
-        ClusterPlan::new("t82", 3)
+        ClusterPlan::new("bench", 3)
             .settings(&format!("[feed]\nstreams_per_key_max = {STREAMS_MAX}")),
     );
     let folder = tempfile::tempdir().expect("a temporary directory");

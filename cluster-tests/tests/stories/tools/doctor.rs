@@ -69,19 +69,19 @@ const STATUS: &[&str] = &["cluster", "status"];
 const DOCTOR: &[&str] = &["doctor"];
 
 #[test]
-fn t77_one_node_reports_on_all() {
+fn one_node_reports_on_all() {
     let cluster = TestCluster::planned(
-        ClusterPlan::new("t77", 3)
+        ClusterPlan::new("doctor", 3)
             .settings(STEADY)
             .redis(&[])
             .sentinels(),
     );
-    let backups = cluster.config_file(2).with_file_name("t77-backups");
+    let backups = cluster.config_file(2).with_file_name("doctor-backups");
     fs::create_dir(&backups).expect("a folder");
     cluster.sets(2, "CURFEW__BACKUP__DIRECTORY", &backups.to_string_lossy());
     cluster.start_all();
     cluster.all_fresh();
-    let client = cluster.client("t77");
+    let client = cluster.client("story");
     let key = wait_until("the application is added", PATIENCE, || {
         let body = json!({"name": "shop"});
         let answer = client.ask_admin(1, "POST", "/admin/v1/applications", Some(&body));
@@ -153,7 +153,7 @@ fn t77_one_node_reports_on_all() {
     let of_operator = finds(STATUS, &operator(&cluster, 1), 0, &troubles).to_string();
     let of_shop = finds(DOCTOR, &all, 0, &troubles).to_string();
     assert!(
-        of_operator.contains("t77-backups") && !of_shop.contains("t77-backups"),
+        of_operator.contains("doctor-backups") && !of_shop.contains("doctor-backups"),
         "{of_shop}"
     );
     cluster.step_wall_clock(3, 0);
@@ -208,7 +208,7 @@ fn t77_one_node_reports_on_all() {
 }
 
 #[test]
-fn t77_full_disk_of_another_member_is_found() {
+fn full_disk_of_another_member_is_found() {
     const ALONE: &str = "unshare --user --map-root-user --mount";
     let can_mount = format!("{ALONE} mount -t tmpfs tmpfs /mnt");
     let tried =
@@ -216,7 +216,7 @@ fn t77_full_disk_of_another_member_is_found() {
     if !tried.is_ok_and(|status| status.success()) {
         return test_skip::skip("this user may not mount a tmpfs in a namespace");
     }
-    let cluster = TestCluster::planned(ClusterPlan::new("t77-disk", 3).settings(STEADY));
+    let cluster = TestCluster::planned(ClusterPlan::new("doctor-disk", 3).settings(STEADY));
     // The disk is smaller than the least free space of a leader. The last argument is the data directory.
     let on_small_disk = format!(
         "#!/bin/sh\nmkdir -p \"$5\"\nexec {ALONE} sh -c 'mount -t tmpfs -o size=60m,mode=700 tmpfs \"$5\" && exec \"$0\" \"$@\"' '{}' \"$@\"\n",

@@ -14,7 +14,7 @@ const NAMES: &[&str] = &[
 ];
 
 #[test]
-fn t80_a_release_has_no_faults() {
+fn a_release_has_no_faults() {
     for name in NAMES {
         assert!(
             holds(binary::with_faults(), name),

@@ -12,8 +12,8 @@ use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use serde_json::Value;
 
 #[test]
-fn t83_soak_rotates_kills_samples_and_checks() {
-    let cluster = TestCluster::formed_as(ClusterPlan::new("t83", soak::NODES).redis(&[]));
+fn soak_rotates_kills_samples_and_checks() {
+    let cluster = TestCluster::formed_as(ClusterPlan::new("soak", soak::NODES).redis(&[]));
     let first_pids: Vec<u32> = (1..=soak::NODES).map(|node| cluster.pid(node)).collect();
     let folder = tempfile::tempdir().expect("a temporary directory");
     let file = folder.path().join("soak.json");

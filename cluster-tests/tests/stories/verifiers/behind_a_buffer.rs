@@ -18,7 +18,7 @@ use crate::service::ProxiedVerifier;
 use cluster_tests::client::StartedSession;
 use cluster_tests::clock::now_us;
 use cluster_tests::cluster::{PATIENCE, TestCluster};
-use cluster_tests::facts::{self, MAX_STALENESS_MS, holds_for, wait_until};
+use cluster_tests::facts::{self, MAX_STALENESS_MS, wait_until};
 use cluster_tests::history::{HistoryLine, Operation, OperationOutcome};
 use cluster_tests::load::tries::{self, SharedSessions};
 use cluster_tests::proxy::LinkState;
@@ -37,9 +37,9 @@ const WATCHED: Duration = Duration::from_millis(BUFFER_MS + 1_500);
 const TRIES_MIN: usize = 200;
 
 #[test]
-fn t63_verifier_behind_a_buffer_becomes_stale() {
-    let cluster = TestCluster::formed("t63", 3);
-    let client = cluster.client("t63");
+fn verifier_behind_a_buffer_becomes_stale() {
+    let cluster = TestCluster::formed("behind_a_buffer", 3);
+    let client = cluster.client("story");
     let verifier = ProxiedVerifier::ready(&cluster, 1);
     let (good, bad, later) = (
         client.start_surely(1, "good"),
@@ -56,7 +56,7 @@ fn t63_verifier_behind_a_buffer_becomes_stale() {
         // they say later.
         let from = now_us();
         let revoked = client.revoke_surely(1, &bad);
-        holds_for("it is being asked", WATCHED, || true);
+        tries::wait_asked_for(&cluster, &[verifier.name()], WATCHED);
         let until = from + BUFFER_MS * 1_000;
         stale_in_time(
             &cluster.recorder().lines(),
@@ -70,7 +70,7 @@ fn t63_verifier_behind_a_buffer_becomes_stale() {
         accepted(&verifier, &good);
         refused(&verifier, &bad);
         println!(
-            "t63: revoked at {}, stale in time, and back: {:?}",
+            "revoked at {}, stale in time, and back: {:?}",
             revoked.index,
             verifier.status()
         );
@@ -87,14 +87,14 @@ fn t63_verifier_behind_a_buffer_becomes_stale() {
 /// of a heartbeat would accept for longer and longer.
 #[track_caller]
 fn lags_behind(cluster: &TestCluster, verifier: &ProxiedVerifier<'_>, later: &StartedSession) {
-    let client = cluster.client("t63-later");
+    let client = cluster.client("later");
     verifier.set_streams(LinkState::StretchDown(STRETCH));
-    holds_for("it hears what is ever older", OLD, || true);
+    tries::wait_asked_for(cluster, &[verifier.name()], OLD);
     let revoked = client.revoke_surely(2, later);
-    holds_for(
-        "it is being asked",
+    tries::wait_asked_for(
+        cluster,
+        &[verifier.name()],
         Duration::from_millis(MAX_STALENESS_MS * 2),
-        || true,
     );
     let bound = revoked.t1 + MAX_STALENESS_MS * 1_000;
     stale_in_time(

@@ -78,9 +78,9 @@ impl Services {
 }
 
 #[test]
-fn t56_example_services_refuse_revoked_sessions_in_time() {
-    let cluster = TestCluster::formed("t56", 3);
-    let client = cluster.client("t56");
+fn example_services_refuse_revoked_sessions_in_time() {
+    let cluster = TestCluster::formed("examples", 3);
+    let client = cluster.client("story");
     let services = Services::start(&cluster);
 
     let session = client.start_surely(1, "ada");

@@ -67,9 +67,9 @@ fn forward(sidecar: &ServiceProcess, jwt: &str) -> HttpAnswer {
 }
 
 #[test]
-fn t57_a_sidecar_judges_within_the_bound() {
-    let cluster = TestCluster::formed("t57", 3);
-    let client = cluster.client("t57");
+fn a_sidecar_judges_within_the_bound() {
+    let cluster = TestCluster::formed("sidecar", 3);
+    let client = cluster.client("story");
     let mut sidecar = sidecar(&cluster, &[1, 2, 3]);
     sidecar.wait("200", PATIENCE, |it| it.get("/readyz", &[]));
 

@@ -34,9 +34,9 @@ struct ObservedVerifier {
 }
 
 #[test]
-fn t53_verifier_library_survives_killed_nodes() {
-    let cluster = TestCluster::formed("t53v", 3);
-    let client = cluster.client("t53v");
+fn verifier_library_survives_killed_nodes() {
+    let cluster = TestCluster::formed("verifier_library", 3);
+    let client = cluster.client("verifier_library");
     cluster.all_fresh();
     let service = ObservedVerifier::started(&cluster);
     service.ready();

@@ -330,7 +330,12 @@ mod tests {
         let (_reader, writer) = io::pipe().unwrap();
         let output = start(Unlocked(writer));
         (0..10_000).for_each(|number| output.push(line(number).as_bytes()));
-        output.flush(Duration::from_millis(1));
+        let (returned, has_returned) = channel();
+        std::thread::spawn(move || {
+            output.flush(Duration::from_millis(1));
+            returned.send(())
+        });
+        assert_eq!(has_returned.recv_timeout(LONG), Ok(()));
     }
 
     #[test]

@@ -5,11 +5,8 @@ use super::public;
 use curfew_core::domain::Alg;
 use serde_json::Value;
 
-fn groups(file: &str) -> Vec<Value> {
-    let Some(text) = test_skip::wycheproof(file) else {
-        return Vec::new();
-    };
-    let vectors: Value = serde_json::from_slice(&text).expect("the vectors have their known form");
+fn groups(text: &str) -> Vec<Value> {
+    let vectors: Value = serde_json::from_str(text).expect("the vectors have their known form");
     vectors["testGroups"]
         .as_array()
         .expect("the vectors have groups")
@@ -20,19 +17,23 @@ fn groups(file: &str) -> Vec<Value> {
 fn pem_equals_that_of_wycheproof() {
     let table: [(&str, Alg, &[&str]); 3] = [
         (
-            "ecdsa_secp256r1_sha256_p1363_test.json",
+            wycheproof::ecdsa::TestName::EcdsaSecp256r1Sha256P1363.json_data(),
             Alg::Es256(()),
             &["publicKey", "uncompressed"],
         ),
-        ("ed25519_test.json", Alg::EdDsa(()), &["publicKey", "pk"]),
         (
-            "rsa_signature_2048_sha256_test.json",
+            wycheproof::eddsa::TestName::Ed25519.json_data(),
+            Alg::EdDsa(()),
+            &["publicKey", "pk"],
+        ),
+        (
+            wycheproof::rsa_pkcs1_verify::TestName::Rsa2048Sha256.json_data(),
             Alg::Rs256(()),
             &["publicKeyAsn"],
         ),
     ];
-    for (file, alg, path) in table {
-        for group in groups(file) {
+    for (text, alg, path) in table {
+        for group in groups(text) {
             let public = path.iter().fold(&group, |value, name| &value[name]);
             let public = hex(public.as_str().expect("each group has a public key"));
             assert_eq!(

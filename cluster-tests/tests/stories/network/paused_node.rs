@@ -1,6 +1,7 @@
-//! G3: a follower that was paused answers correctly, or says that it is stale.
+//! G2, G3: a node that was paused answers correctly, or says that it is stale. That holds for a
+//! follower, and for a leader that has missed the election of its successor.
 //!
-//! 1. A follower is paused (SIGSTOP), and a session is revoked on the others.
+//! 1. The node is paused (SIGSTOP), and a session is revoked on the others.
 //! 2. For longer than `max_staleness` the others refuse the session. Then clients send requests to
 //!    the paused node, and its kernel keeps them.
 //! 3. The node is resumed. Until it is fresh, every response is `session_revoked` or 503, never an
@@ -12,22 +13,21 @@ use cluster_tests::facts::{self, MAX_STALENESS_MS, holds_for};
 use std::time::Duration;
 
 #[test]
-fn t40_resumed_follower_accepts_no_revoked_session() {
-    let cluster = TestCluster::formed("t40", 3);
-    let client = cluster.client("t40");
-    let sleeper = cluster.a_follower();
+fn resumed_node_accepts_no_revoked_session() {
+    let cluster = TestCluster::formed("paused_node", 3);
+    pause_and_revoke(&cluster, cluster.a_follower(), ReadLevel::Local);
+    pause_and_revoke(&cluster, cluster.wait_leader(), ReadLevel::Strict);
+    facts::happy_end(&cluster);
+}
+
+fn pause_and_revoke(cluster: &TestCluster, sleeper: u64, level: ReadLevel) {
+    let client = cluster.client("story");
     let session = client.start_surely(sleeper, "ada");
-    assert!(
-        client
-            .authenticate(sleeper, &session, ReadLevel::Local)
-            .is_active()
-    );
+    assert!(client.authenticate(sleeper, &session, level).is_active());
 
     cluster.pause(sleeper);
-    let awake = cluster.wait_leader();
-    client
-        .revoke(awake, &session)
-        .done("a revocation on the others");
+    let awake = cluster.all_fresh();
+    client.revoke_surely(awake, &session);
     let longer = Duration::from_millis(MAX_STALENESS_MS + 200);
     holds_for("the others refuse it", longer, || {
         client
@@ -35,15 +35,14 @@ fn t40_resumed_follower_accepts_no_revoked_session() {
             .is_no("session_revoked")
     });
 
-    let answers = crate::ask_a_sleeper(&cluster, sleeper, &session);
+    let answers = crate::ask_a_sleeper(cluster, sleeper, &session);
     assert!(answers.iter().all(honest), "{answers:?}");
     cluster.all_fresh();
     assert!(
         client
-            .authenticate(sleeper, &session, ReadLevel::Local)
+            .authenticate(sleeper, &session, level)
             .is_no("session_revoked")
     );
-    facts::happy_end(&cluster);
 }
 
 pub(crate) fn honest(seen: &ReadOutcome) -> bool {
