@@ -99,7 +99,7 @@ impl DiskSimulation {
         }
     }
 
-    fn facts(&self, at: usize) -> DiskFacts {
+    fn disk_facts(&self, at: usize) -> DiskFacts {
         let disk = &self.nodes[at].disk;
         DiskFacts {
             starts: disk.starts.clone(),
@@ -109,7 +109,7 @@ impl DiskSimulation {
 
     /// The handshake of two nodes: whether both accept the other.
     fn connect(&mut self, one: usize, other: usize) -> bool {
-        let facts = [self.facts(one), self.facts(other)];
+        let facts = [self.disk_facts(one), self.disk_facts(other)];
         if [one, other]
             .iter()
             .any(|at| self.nodes[*at].memory.is_none() || self.nodes[*at].disk.contradicts)
@@ -230,7 +230,7 @@ impl DiskSimulation {
             .chain([&leader])
             .map(|at| (id(*at), log as u64))
             .collect();
-        let own = self.facts(leader).starts;
+        let own = self.disk_facts(leader).starts;
         let told = self.nodes[leader]
             .memory
             .as_mut()

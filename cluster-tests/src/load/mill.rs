@@ -24,7 +24,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 ///
 /// The policy must allow each user one session, and evict the oldest. The history does not record
 /// these starts.
-pub fn during<T>(
+pub fn with_revocations<T>(
     cluster: &TestCluster,
     workers: u64,
     wanted: u64,

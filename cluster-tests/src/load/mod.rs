@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// starts, authenticates and revokes its own sessions, and a third of its reads are strict. If the
 /// cluster has the `redis` listener, the client also stores sessions there, and uses them through both
 /// protocols. The cluster's history has the results.
-pub fn during<T>(
+pub fn with_clients<T>(
     cluster: &TestCluster,
     seed: &Chance,
     clients: u64,

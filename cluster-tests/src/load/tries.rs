@@ -124,7 +124,7 @@ impl SharedSessions {
 
 /// Runs `story` while every reader presents the credentials of every wanted session repeatedly.
 /// Returns the result of `story`.
-pub fn during<T>(
+pub fn with_readers<T>(
     readers: Vec<CredentialReader<'_>>,
     wanted: &SharedSessions,
     story: impl FnOnce() -> T,

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 #[derive(Default)]
-pub struct ShownCertificates(Vec<(&'static str, Source)>);
+pub struct ShownCertificates(Vec<(&'static str, ValiditySource)>);
 
-enum Source {
+enum ValiditySource {
     Files(Arc<ArcSwap<Validity>>),
     Issued(IssuedCertificate),
 }
@@ -22,9 +22,10 @@ impl ShownCertificates {
         tls: Option<ListenerTls>,
     ) -> Option<ListenerTls> {
         let (source, tls) = match tls? {
-            ListenerTls::Issued(issued) => {
-                (Source::Issued(issued.clone()), ListenerTls::Issued(issued))
-            }
+            ListenerTls::Issued(issued) => (
+                ValiditySource::Issued(issued.clone()),
+                ListenerTls::Issued(issued),
+            ),
             ListenerTls::Files {
                 certificate,
                 read_again,
@@ -32,7 +33,7 @@ impl ShownCertificates {
                 let last = Arc::new(ArcSwap::from_pointee(certificate.validity()));
                 let read_again = noting(read_again, last.clone());
                 (
-                    Source::Files(last),
+                    ValiditySource::Files(last),
                     ListenerTls::Files {
                         certificate,
                         read_again,
@@ -46,9 +47,9 @@ impl ShownCertificates {
 
     /// `None` for a listener that waits for its first certificate.
     pub fn by_listener(&self) -> BTreeMap<String, Option<Validity>> {
-        let present = |source: &Source| match source {
-            Source::Files(last) => Some(**last.load()),
-            Source::Issued(issued) => issued.current().map(|it| it.validity()),
+        let present = |source: &ValiditySource| match source {
+            ValiditySource::Files(last) => Some(**last.load()),
+            ValiditySource::Issued(issued) => issued.current().map(|it| it.validity()),
         };
         let all = self.0.iter();
         all.map(|(listener, source)| ((*listener).to_owned(), present(source)))

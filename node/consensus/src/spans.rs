@@ -15,23 +15,23 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tracing::{Span, debug, debug_span};
 
 /// The spans of the steps in progress. Like the subscriber, it belongs to the process.
-static OPEN: Mutex<BTreeMap<Step, Span>> = Mutex::new(BTreeMap::new());
+static OPEN: Mutex<BTreeMap<WriteStep, Span>> = Mutex::new(BTreeMap::new());
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Step {
+enum WriteStep {
     Write(CommandId),
     Commit(LogIndex),
 }
 
 /// The span of a step. The next step can find it until this is dropped.
 pub(crate) struct StepSpan {
-    step: Step,
+    step: WriteStep,
     span: Span,
 }
 
 impl StepSpan {
     /// `None` if the span is off.
-    fn open(step: Step, span: Span) -> Option<Self> {
+    fn open(step: WriteStep, span: Span) -> Option<Self> {
         if span.is_disabled() {
             return None;
         }
@@ -49,7 +49,7 @@ impl Drop for StepSpan {
 /// This node proposes a request. The span is a child of the current one, which the listener opened.
 pub(crate) fn write(request: &Request) -> Option<StepSpan> {
     let span = debug_span!(target: WRITES, "write", command = request.command.variant());
-    let write = StepSpan::open(Step::Write(request.id), span)?;
+    let write = StepSpan::open(WriteStep::Write(request.id), span)?;
     write.span.in_scope(|| debug!(target: WRITES, "proposed"));
     Some(write)
 }
@@ -69,8 +69,9 @@ pub(crate) fn attempt_ended(
 
 /// A request is committed, and this node is about to apply it.
 pub(crate) fn commit(index: LogIndex, request: &Request) -> Option<StepSpan> {
-    let span = debug_span!(target: WRITES, parent: &find(Step::Write(request.id)), "commit", index);
-    let commit = StepSpan::open(Step::Commit(index), span)?;
+    let span =
+        debug_span!(target: WRITES, parent: &find(WriteStep::Write(request.id)), "commit", index);
+    let commit = StepSpan::open(WriteStep::Commit(index), span)?;
     let command = request.command.variant();
     commit
         .span
@@ -80,14 +81,14 @@ pub(crate) fn commit(index: LogIndex, request: &Request) -> Option<StepSpan> {
 
 /// The feed has the revocations of an entry, for all subscribers of this node.
 pub(crate) fn feed(index: LogIndex) {
-    let span = debug_span!(target: WRITES, parent: &find(Step::Commit(index)), "feed");
+    let span = debug_span!(target: WRITES, parent: &find(WriteStep::Commit(index)), "feed");
     span.in_scope(|| debug!(target: WRITES, index, "published"));
 }
 
-fn find(step: Step) -> Span {
+fn find(step: WriteStep) -> Span {
     open_spans().get(&step).cloned().unwrap_or_else(Span::none)
 }
 
-fn open_spans() -> MutexGuard<'static, BTreeMap<Step, Span>> {
+fn open_spans() -> MutexGuard<'static, BTreeMap<WriteStep, Span>> {
     OPEN.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -2,15 +2,15 @@
 
 use super::availability::Availability;
 use super::commands::call::{CommandCall, CommandReply, ConnectionFacts, TOGETHER_MAX};
-use super::commands::table::{Command, is_for_others};
+use super::commands::table::{RedisCommand, is_for_others};
 use super::error::{CommandError, CommandResult};
 use super::limits::RequestLimits;
-use super::login::Login;
+use super::login::RedisLogin;
 use super::reply::{ProtocolVersion, Reply};
 use super::request::{TooLarge, Words};
-use super::socket::Accepted;
+use super::socket::AcceptedClient;
 use super::together::WaitingCommand;
-use super::transaction::Transaction;
+use super::transaction::QueuedTransaction;
 use bytes::Bytes;
 use curfew_base::clock::Clock;
 use curfew_service::arrival::Arrival;
@@ -27,22 +27,22 @@ use std::sync::Arc;
 /// The longest name of a command, bytes.
 const NAME_MAX_BYTES: usize = 24;
 /// One connection.
-pub(crate) struct Client {
-    pub(crate) accepted: Accepted,
+pub(crate) struct ClientState {
+    pub(crate) accepted: AcceptedClient,
     pub(crate) facts: ConnectionFacts,
     pub(crate) name: Bytes,
     pub(crate) version: ProtocolVersion,
-    pub(crate) login: Option<Login>,
+    pub(crate) login: Option<RedisLogin>,
     read: RefCell<KeysRead>,
     pub(crate) arrival: Arrival,
-    transaction: Option<Transaction>,
+    transaction: Option<QueuedTransaction>,
     watched: WatchedKeys,
     /// Whether the client has sent `QUIT`.
     pub(crate) has_quit: bool,
 }
 
 /// A command that was answered.
-pub(crate) struct Answered {
+pub(crate) struct AnsweredCommand {
     /// The name in capital letters, or `other`.
     pub(crate) command: &'static str,
     pub(crate) reply: CommandReply,
@@ -50,15 +50,15 @@ pub(crate) struct Answered {
     pub(crate) audit: AuditNote,
 }
 
-impl Answered {
+impl AnsweredCommand {
     /// Whether the command may or may not have been done.
     pub(crate) fn is_unknown(&self) -> bool {
         self.reply.as_ref().is_err_and(CommandError::is_unknown)
     }
 }
 
-impl Client {
-    pub(crate) fn new(accepted: Accepted, availability: Arc<Availability>) -> Self {
+impl ClientState {
+    pub(crate) fn new(accepted: AcceptedClient, availability: Arc<Availability>) -> Self {
         Self {
             accepted,
             facts: ConnectionFacts {
@@ -95,7 +95,7 @@ impl Client {
     pub(crate) fn limits(&self) -> RequestLimits {
         self.login
             .as_ref()
-            .map_or(RequestLimits::WITHOUT_KEY, Login::limits)
+            .map_or(RequestLimits::WITHOUT_KEY, RedisLogin::limits)
     }
 
     /// Finds the caller again, so that a revoked or expired API key ends at once. To be called for
@@ -105,10 +105,10 @@ impl Client {
     }
 
     /// The command of a request, if it can run at the same time as commands for other sessions.
-    pub(crate) fn independent(&self, words: Words<'_>) -> Option<&'static Command> {
+    pub(crate) fn independent(&self, words: Words<'_>) -> Option<&'static RedisCommand> {
         let is_ready = self.is_known() && self.transaction.is_none() && words.refused().is_none();
         let mut capitals = [0; NAME_MAX_BYTES];
-        Command::find(in_capitals(words.name(), &mut capitals))
+        RedisCommand::find(in_capitals(words.name(), &mut capitals))
             .filter(|command| is_ready && command.is_for_one_session(words.len()))
     }
 
@@ -117,7 +117,7 @@ impl Client {
         &self,
         node: &Arc<Service>,
         waiting: &[WaitingCommand],
-    ) -> Vec<Answered> {
+    ) -> Vec<AnsweredCommand> {
         let started = node.clock.boot();
         let running = waiting.iter().map(async |one| {
             let audit = AuditNote::default();
@@ -130,7 +130,7 @@ impl Client {
                     .run(CommandCall::new(store, &self.facts, words))
                     .await
             };
-            Answered {
+            AnsweredCommand {
                 command: one.command.name,
                 reply: run.await,
                 elapsed_us: node.clock.boot().us_since(started),
@@ -148,13 +148,13 @@ impl Client {
         node: Option<&Arc<Service>>,
         clock: &Clock,
         words: Words<'_>,
-    ) -> Answered {
+    ) -> AnsweredCommand {
         let (started, audit) = (clock.boot(), AuditNote::default());
         let mut capitals = [0; NAME_MAX_BYTES];
         let name = in_capitals(words.name(), &mut capitals);
         let (command, reply) = match name {
             _ if let Some(exceeded) = words.refused() => {
-                let command = Command::find(name).map_or("other", |command| command.name);
+                let command = RedisCommand::find(name).map_or("other", |command| command.name);
                 (command, Err(self.too_large(node.is_some(), name, exceeded)))
             }
             "EXEC" if words.len() > 1 => {
@@ -177,14 +177,14 @@ impl Client {
             "UNWATCH" if self.transaction.is_none() => ("UNWATCH", self.unwatch()),
             "CLIENT" => ("CLIENT", self.client(clock, words)),
             _ => {
-                let command = Command::find(name);
+                let command = RedisCommand::find(name);
                 let reply = self.run(node, &audit, command, name, words).await;
                 (command.map_or("other", |command| command.name), reply)
             }
         };
         let now = clock.boot();
         self.arrival.note_progress(started, now);
-        Answered {
+        AnsweredCommand {
             command,
             reply,
             elapsed_us: now.us_since(started),
@@ -196,7 +196,7 @@ impl Client {
         &mut self,
         node: Option<&Arc<Service>>,
         audit: &AuditNote,
-        command: Option<&'static Command>,
+        command: Option<&'static RedisCommand>,
         name: &str,
         words: Words<'_>,
     ) -> CommandReply {
@@ -275,7 +275,7 @@ impl Client {
         if self.transaction.is_some() {
             return Err(CommandError::new("ERR MULTI calls can not be nested"));
         }
-        self.transaction = Some(Transaction::default());
+        self.transaction = Some(QueuedTransaction::default());
         Ok(Reply::OK)
     }
 

@@ -1,12 +1,12 @@
 //! Serves one connection: reads its commands, runs them in order, and writes the answers.
 
 use super::availability::Availability;
-use super::client::{Answered, Client};
+use super::client::{AnsweredCommand, ClientState};
 use super::error::CommandError;
 use super::metrics;
 use super::reply::Reply;
 use super::request::{ProtocolError, RequestReader};
-use super::socket::{Accepted, RespService};
+use super::socket::{AcceptedClient, RespService};
 use super::together::Together;
 use bytes::BytesMut;
 use curfew_base::clock::{BootTime, Clock};
@@ -60,10 +60,10 @@ impl RespService for RedisService {
     async fn serve(
         &self,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
-        accepted: Accepted,
+        accepted: AcceptedClient,
         stopped: impl Future<Output = ()>,
     ) -> io::Result<()> {
-        let mut client = Client::new(accepted, self.availability.clone());
+        let mut client = ClientState::new(accepted, self.availability.clone());
         let mut dismissal = self.availability.connect();
         let stopped = async {
             tokio::select! {
@@ -160,7 +160,7 @@ impl RedisService {
     async fn answer<IO: AsyncWrite + Unpin>(
         &self,
         stream: &mut IO,
-        client: &mut Client,
+        client: &mut ClientState,
         requests: &mut RequestReader,
         answers: &mut BytesMut,
     ) -> io::Result<Result<(), ConnectionEnd>> {
@@ -228,8 +228,8 @@ impl RedisService {
 }
 
 /// Counts a command, and hands it to the logs.
-fn report(answered: &Answered, node: Option<&Arc<Service>>, client: &Client) {
-    let Answered {
+fn report(answered: &AnsweredCommand, node: Option<&Arc<Service>>, client: &ClientState) {
+    let AnsweredCommand {
         command,
         reply,
         elapsed_us,
@@ -266,7 +266,7 @@ fn report(answered: &Answered, node: Option<&Arc<Service>>, client: &Client) {
     }
 }
 
-fn write(answered: Answered, client: &Client, answers: &mut BytesMut) {
+fn write(answered: AnsweredCommand, client: &ClientState, answers: &mut BytesMut) {
     let reply = answered.reply.unwrap_or_else(Reply::Error);
     reply.write(client.version, answers);
 }

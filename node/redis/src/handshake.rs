@@ -1,11 +1,11 @@
 //! The commands about a connection itself: who the client is, and which version of the protocol it
 //! speaks.
 
-use super::client::{Client, shown};
+use super::client::{ClientState, shown};
 use super::commands::call::{CommandReply, is_option};
 use super::commands::server::REDIS_VERSION;
 use super::error::{CommandError, CommandResult};
-use super::login::{DEFAULT_USER, Login};
+use super::login::{DEFAULT_USER, RedisLogin};
 use super::reply::Reply;
 use super::request::Words;
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use curfew_service::node::Service;
 /// The longest name of a connection, bytes.
 const CLIENT_NAME_MAX_BYTES: usize = 256;
 
-impl Client {
+impl ClientState {
     /// `AUTH password` or `AUTH user password`
     pub(crate) async fn auth(&mut self, node: Option<&Service>, words: Words<'_>) -> CommandReply {
         let (user, password) = match (words.get(1), words.get(2), words.len()) {
@@ -68,7 +68,7 @@ impl Client {
         password: &[u8],
     ) -> CommandResult<()> {
         let node = node.ok_or(CommandError::STARTING)?;
-        self.login = Some(Login::find(node, user, password).await?);
+        self.login = Some(RedisLogin::find(node, user, password).await?);
         Ok(())
     }
 

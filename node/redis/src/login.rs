@@ -12,14 +12,14 @@ use curfew_service::node::Service;
 pub(crate) const DEFAULT_USER: &[u8] = b"default";
 
 /// A client whose API key was valid when this was made.
-pub(crate) struct Login {
+pub(crate) struct RedisLogin {
     key: SecretHash,
     pub(crate) caller: Caller,
     /// The longest value that the policy allows.
     pub(crate) value_max_bytes: usize,
 }
 
-impl Login {
+impl RedisLogin {
     /// Finds the API key that a client sent as its password.
     pub(crate) async fn find(node: &Service, user: &[u8], password: &[u8]) -> CommandResult<Self> {
         let password = std::str::from_utf8(password)

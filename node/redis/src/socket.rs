@@ -31,14 +31,14 @@ pub(crate) trait RespService: Send + Sync + 'static {
     async fn serve(
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin,
-        accepted: Accepted,
+        accepted: AcceptedClient,
         stopped: impl Future<Output = ()>,
     ) -> io::Result<()>;
 }
 
 /// A new connection.
 #[derive(Clone, Copy)]
-pub(crate) struct Accepted {
+pub(crate) struct AcceptedClient {
     pub(crate) id: i64,
     pub(crate) address: Option<SocketAddr>,
     /// The earliest time at which the client may have connected.
@@ -99,7 +99,7 @@ impl<S: RespService> RespServer<S> {
         // Nagle's algorithm would hold back an answer until the client's kernel has acknowledged the
         // previous one.
         let _ = stream.set_nodelay(true);
-        let accepted = Accepted {
+        let accepted = AcceptedClient {
             id: self.last_id.fetch_add(1, Ordering::Relaxed) + 1,
             address: stream.peer_addr().ok(),
             since: earliest_arrival(&self.clock),

@@ -3,7 +3,7 @@
 //! Many clients send the commands of all their users over one connection. One after the other, each
 //! would wait for the log entries of those before it.
 
-use super::commands::table::Command;
+use super::commands::table::RedisCommand;
 use super::request::{KeptWords, Words};
 
 /// The most commands that run at the same time.
@@ -11,7 +11,7 @@ const TOGETHER_MAX: usize = 256;
 
 /// A command that waits for others.
 pub(crate) struct WaitingCommand {
-    pub(crate) command: &'static Command,
+    pub(crate) command: &'static RedisCommand,
     pub(crate) words: KeptWords,
 }
 
@@ -26,7 +26,7 @@ impl Together {
 
     /// Whether the commands must run before this one: they are enough, or one of them is for the same
     /// session. Two reads may run together, and so may equal renewals: Express sends one for each page.
-    pub(crate) fn must_run_before(&self, command: &Command, words: Words<'_>) -> bool {
+    pub(crate) fn must_run_before(&self, command: &RedisCommand, words: Words<'_>) -> bool {
         let is_renewal = is_renewal(command, words);
         let conflicts = |waiting: &WaitingCommand| {
             waiting.words.words().get(1) == words.get(1)
@@ -38,7 +38,7 @@ impl Together {
         self.0.len() == TOGETHER_MAX || self.0.iter().any(conflicts)
     }
 
-    pub(crate) fn add(&mut self, command: &'static Command, words: Words<'_>) {
+    pub(crate) fn add(&mut self, command: &'static RedisCommand, words: Words<'_>) {
         let words = words.keep();
         self.0.push(WaitingCommand { command, words });
     }
@@ -49,7 +49,7 @@ impl Together {
 }
 
 /// Whether it only gives a session a lifetime above zero. Its answer then does not depend on equal ones.
-fn is_renewal(command: &Command, words: Words<'_>) -> bool {
+fn is_renewal(command: &RedisCommand, words: Words<'_>) -> bool {
     matches!(command.name, "EXPIRE" | "PEXPIRE")
         && words.len() == 3
         && matches!(words.get(2), Some([b'1'..=b'9', ..]))

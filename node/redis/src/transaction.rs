@@ -5,7 +5,7 @@
 
 use super::commands::call::{CommandCall, CommandReply, ConnectionFacts};
 use super::commands::lifetime::TimeUnit;
-use super::commands::table::Command;
+use super::commands::table::RedisCommand;
 use super::commands::values;
 use super::error::{CommandError, CommandResult};
 use super::reply::Reply;
@@ -20,7 +20,7 @@ const QUEUE_MAX: usize = 10_000;
 
 /// The commands of a transaction that has not run yet.
 #[derive(Default)]
-pub(crate) struct Transaction {
+pub(crate) struct QueuedTransaction {
     commands: Vec<QueuedCommand>,
     bytes: usize,
     /// Whether a command was refused. Then none will run.
@@ -29,15 +29,15 @@ pub(crate) struct Transaction {
 
 /// A command that waits for `EXEC`.
 struct QueuedCommand {
-    command: &'static Command,
+    command: &'static RedisCommand,
     words: KeptWords,
 }
 
-impl Transaction {
+impl QueuedTransaction {
     /// Keeps a command for `EXEC`.
     pub(crate) fn add(
         &mut self,
-        command: &'static Command,
+        command: &'static RedisCommand,
         words: Words<'_>,
         value_max_bytes: usize,
     ) -> CommandResult<()> {

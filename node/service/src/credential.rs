@@ -171,7 +171,7 @@ fn decide(
             // This node has applied the start of the session, so the record was deleted since,
             // or the session is not the caller's.
             VerifiedCredential::Jwt(verified) if verified.rev <= state.last_applied() => {
-                unknown().for_good()
+                unknown().mark_final()
             }
             _ => unknown(),
         })?;

@@ -64,7 +64,7 @@ impl ServiceCall<'_> {
         if self.caller.may_act_on(Access::Sessions, &session) {
             Ok(FoundSession::new(state, session, now))
         } else {
-            Err(unknown(id).for_good())
+            Err(unknown(id).mark_final())
         }
     }
 

@@ -283,7 +283,7 @@ impl AppliedWrite {
                 },
                 Moment::default(),
             )),
-            Outcome::Refused(refusal) => Err(problems::refused(refusal).for_good()),
+            Outcome::Refused(refusal) => Err(problems::refused(refusal).mark_final()),
             Outcome::Replayed(_) => Err(problems::done_before()),
         }
     }

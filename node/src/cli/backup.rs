@@ -267,7 +267,7 @@ fn show(
         .iter()
         .map(|(name, value)| (name.replace('_', " "), show::word(value)))
         .collect();
-    console.print(&show::text(&show::facts(
+    console.print(&show::text(&show::named_values(
         names
             .iter()
             .map(|(name, value)| (name.as_str(), value.clone())),

@@ -26,7 +26,7 @@ pub(super) fn run(console: &mut Console<'_>, args: ConfigArgs) -> Result<(), Cli
         })?;
         return console.print(&text);
     }
-    console.print(&show::text(&show::facts(facts(
+    console.print(&show::text(&show::named_values(describe_settings(
         &config,
         &secrets,
         &certificates,
@@ -70,7 +70,7 @@ pub(super) fn run(console: &mut Console<'_>, args: ConfigArgs) -> Result<(), Cli
     Ok(())
 }
 
-fn facts(
+fn describe_settings(
     config: &Config,
     secrets: &NodeSecrets,
     certificates: &TlsOfListeners,

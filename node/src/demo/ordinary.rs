@@ -29,7 +29,7 @@ pub(super) enum OrdinaryVerdict {
 }
 
 #[derive(Deserialize)]
-struct Claims {
+struct OrdinaryClaims {
     exp: u64,
 }
 
@@ -53,7 +53,7 @@ impl OrdinaryService {
         let Some(key) = self.key_of(jwt).await else {
             return OrdinaryVerdict::Invalid;
         };
-        match jsonwebtoken::decode::<Claims>(jwt, &key, &self.validation) {
+        match jsonwebtoken::decode::<OrdinaryClaims>(jwt, &key, &self.validation) {
             Ok(token) => OrdinaryVerdict::Accepted {
                 seconds_left: token
                     .claims

@@ -105,7 +105,7 @@ pub(super) fn routes(config: &mut web::ServiceConfig, shop: &Shop) {
 }
 
 #[derive(Deserialize)]
-struct Login {
+struct ShopLogin {
     user: String,
 }
 
@@ -113,7 +113,7 @@ struct Login {
 async fn start(
     shop: web::Data<Shop>,
     request: HttpRequest,
-    login: web::Json<Login>,
+    login: web::Json<ShopLogin>,
 ) -> HttpResponse {
     let user_agent = request
         .headers()

@@ -49,7 +49,7 @@ pub(super) enum StoryError {
 /// What was wrong with the cluster during a logout.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum Fault {
+enum DemoFault {
     None,
     Killed,
     Cut,
@@ -57,28 +57,28 @@ enum Fault {
 
 #[derive(Clone, Default, Serialize)]
 struct Logouts {
-    last: Option<Logout>,
+    last: Option<DemoLogout>,
     /// The figure of the last logout with each fault, milliseconds.
-    ms_by_fault: BTreeMap<Fault, f64>,
+    ms_by_fault: BTreeMap<DemoFault, f64>,
 }
 
 /// A measured logout. All times count from the moment at which the device sent its request.
 #[derive(Clone, Serialize)]
-struct Logout {
+struct DemoLogout {
     #[serde(skip)]
     began: BootTime,
-    fault: Fault,
+    fault: DemoFault,
     /// When the last device was refused.
     ms: f64,
     /// How many devices were refused.
     devices: usize,
-    confirmation: Confirmation,
+    confirmation: DemoConfirmation,
 }
 
 /// Whether the cluster has confirmed that no node and no verifier accepts the sessions.
 #[derive(Clone, Serialize)]
 #[serde(tag = "state", rename_all = "snake_case")]
-enum Confirmation {
+enum DemoConfirmation {
     Waiting,
     Confirmed { ms: f64, waited_for: Vec<WaitedFor> },
     Failed,
@@ -193,10 +193,10 @@ impl Story {
             .copied()
             .reduce(f64::max)
             .ok_or(StoryError::Logout)?;
-        let confirmation = Confirmation::Waiting;
+        let confirmation = DemoConfirmation::Waiting;
         let mut logouts = self.logouts();
         logouts.ms_by_fault.insert(fault, ms);
-        logouts.last = Some(Logout {
+        logouts.last = Some(DemoLogout {
             began,
             fault,
             ms,
@@ -205,7 +205,7 @@ impl Story {
         });
         let story = self.clone();
         tokio::spawn(async move {
-            let confirmation = confirming.await.unwrap_or(Confirmation::Failed);
+            let confirmation = confirming.await.unwrap_or(DemoConfirmation::Failed);
             if let Some(last) = story
                 .logouts()
                 .last
@@ -218,13 +218,13 @@ impl Story {
         Ok(())
     }
 
-    async fn confirm_logout(&self, from: usize, began: BootTime) -> Confirmation {
+    async fn confirm_logout(&self, from: usize, began: BootTime) -> DemoConfirmation {
         match self.browsers[from].log_out_everywhere().await {
-            Some(answer) => Confirmation::Confirmed {
+            Some(answer) => DemoConfirmation::Confirmed {
                 ms: self.ms_since(began),
                 waited_for: answer.waited_for,
             },
-            None => Confirmation::Failed,
+            None => DemoConfirmation::Failed,
         }
     }
 
@@ -281,13 +281,13 @@ impl Story {
             && statuses.all(|status| status.fresh && status.node.as_deref().is_some_and(works))
     }
 
-    fn fault(&self) -> Fault {
+    fn fault(&self) -> DemoFault {
         if self.nodes.process_ids().contains(&None) {
-            Fault::Killed
+            DemoFault::Killed
         } else if self.cables.pulled().contains(&true) {
-            Fault::Cut
+            DemoFault::Cut
         } else {
-            Fault::None
+            DemoFault::None
         }
     }
 

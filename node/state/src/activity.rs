@@ -61,7 +61,7 @@ pub(crate) struct Activity {
     /// Every entry after this moment was counted. `None` before the first entry of the log.
     since: Option<Moment>,
     /// The steps in which an entry was applied, oldest first.
-    steps: VecDeque<Step>,
+    steps: VecDeque<ActivityStep>,
     /// Start indexes, newest first.
     logins: VecDeque<LogIndex>,
     /// Newest first.
@@ -69,7 +69,7 @@ pub(crate) struct Activity {
 }
 
 #[derive(Clone, Copy)]
-struct Step {
+struct ActivityStep {
     /// Cluster time divided by [`ACTIVITY_STEP_MS`].
     number: u64,
     /// The active sessions before the first entry of the step.
@@ -137,7 +137,7 @@ impl State {
         if steps.len() == ACTIVITY_STEPS {
             steps.pop_front();
         }
-        steps.push_back(Step {
+        steps.push_back(ActivityStep {
             number,
             active_before,
             logins: 0,

@@ -3,7 +3,7 @@
 //! The log's database keeps an entry inside a run (log/layout.rs) as
 //! `[crc32c u32][term u64][tag u8][payload]`, all big-endian. The CRC also covers the index.
 
-use super::fields::{Fields, SEAL_BYTES, seal_to, unseal};
+use super::fields::{FieldReader, SEAL_BYTES, seal_to, unseal};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -35,7 +35,7 @@ impl LogPos {
         bytes
     }
 
-    pub(crate) fn take(fields: &mut Fields<'_>) -> Option<Self> {
+    pub(crate) fn take(fields: &mut FieldReader<'_>) -> Option<Self> {
         Some(Self {
             term: fields.u64()?,
             index: fields.u64()?,
@@ -43,7 +43,7 @@ impl LogPos {
     }
 
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let mut fields = Fields(bytes);
+        let mut fields = FieldReader(bytes);
         let pos = Self::take(&mut fields)?;
         fields.end().map(|()| pos)
     }
@@ -75,7 +75,7 @@ impl Vote {
         bytes
     }
 
-    pub(crate) fn take(fields: &mut Fields<'_>) -> Option<Self> {
+    pub(crate) fn take(fields: &mut FieldReader<'_>) -> Option<Self> {
         Some(Self {
             term: fields.u64()?,
             node: fields.u64()?,
@@ -84,7 +84,7 @@ impl Vote {
     }
 
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let mut fields = Fields(bytes);
+        let mut fields = FieldReader(bytes);
         let vote = Self::take(&mut fields)?;
         fields.end().map(|()| vote)
     }
@@ -164,7 +164,7 @@ impl LogEntry {
 
     /// Decodes the entry at `index`. Returns `None` if the record is not what was stored there.
     pub fn decode(index: u64, record: &[u8]) -> Option<Self> {
-        let mut fields = Fields(unseal(&index.to_be_bytes(), record)?);
+        let mut fields = FieldReader(unseal(&index.to_be_bytes(), record)?);
         let at = LogPos {
             term: fields.u64()?,
             index,

@@ -3,9 +3,9 @@
 
 /// Takes fixed-size fields from the front of a record. Each method returns `None` if the record is
 /// too short.
-pub(crate) struct Fields<'a>(pub(crate) &'a [u8]);
+pub(crate) struct FieldReader<'a>(pub(crate) &'a [u8]);
 
-impl<'a> Fields<'a> {
+impl<'a> FieldReader<'a> {
     pub(crate) fn bytes(&mut self, len: usize) -> Option<&'a [u8]> {
         let (head, rest) = self.0.split_at_checked(len)?;
         self.0 = rest;
@@ -70,7 +70,7 @@ pub(crate) fn seal_to(sealed: &mut Vec<u8>, key: &[u8], body: &[&[u8]]) {
 
 /// The body of a sealed record; `None` if the record is not what was sealed under this key.
 pub(crate) fn unseal<'a>(key: &[u8], sealed: &'a [u8]) -> Option<&'a [u8]> {
-    let mut fields = Fields(sealed);
+    let mut fields = FieldReader(sealed);
     let crc = fields.u32()?;
     (crc == seal_crc(key, fields.0)).then_some(fields.0)
 }

@@ -11,7 +11,7 @@
 use super::disk;
 use super::entry::{LogPos, Vote};
 use super::error::{OpenError, StoreError};
-use super::fields::Fields;
+use super::fields::FieldReader;
 use curfew_core::domain::StoreUuid;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -126,10 +126,10 @@ fn encode(store: StoreUuid, promise: &Promise) -> Vec<u8> {
 
 fn decode(bytes: &[u8]) -> Option<(StoreUuid, Promise)> {
     let (guarded, crc) = bytes.split_at_checked(bytes.len().checked_sub(4)?)?;
-    if Fields(crc).u32()? != crc32c::crc32c(guarded) {
+    if FieldReader(crc).u32()? != crc32c::crc32c(guarded) {
         return None;
     }
-    let mut fields = Fields(guarded);
+    let mut fields = FieldReader(guarded);
     if fields.bytes(MAGIC.len())? != MAGIC || fields.u16()? != VERSION {
         return None;
     }

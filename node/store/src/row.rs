@@ -5,7 +5,7 @@
 
 use super::entry::LogPos;
 use super::error::StoreError;
-use super::fields::{Fields, seal, unseal};
+use super::fields::{FieldReader, seal, unseal};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -59,7 +59,7 @@ impl SnapshotMeta {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut fields = Fields(bytes);
+        let mut fields = FieldReader(bytes);
         let (last, membership_at, rows) = (
             take_pos(&mut fields)?,
             take_pos(&mut fields)?,
@@ -96,7 +96,7 @@ pub(crate) fn encode_membership(at: Option<LogPos>, membership: &[u8]) -> Vec<u8
 }
 
 pub(crate) fn decode_membership(bytes: &[u8]) -> Option<(Option<LogPos>, Bytes)> {
-    let mut fields = Fields(bytes);
+    let mut fields = FieldReader(bytes);
     let at = take_pos(&mut fields)?;
     Some((at, Bytes::copy_from_slice(fields.0)))
 }
@@ -116,7 +116,7 @@ pub(crate) fn put_pos(bytes: &mut Vec<u8>, pos: Option<LogPos>) {
 
 /// An absent position has only one valid encoding: zeros.
 #[allow(clippy::option_option)]
-pub(crate) fn take_pos(fields: &mut Fields<'_>) -> Option<Option<LogPos>> {
+pub(crate) fn take_pos(fields: &mut FieldReader<'_>) -> Option<Option<LogPos>> {
     match (fields.flag()?, LogPos::take(fields)?) {
         (true, pos) => Some(Some(pos)),
         (false, pos) => (pos == LogPos::default()).then_some(None),

@@ -9,7 +9,7 @@ use crate::scan::Scan;
 
 pub(crate) struct Tree<'a, 'n> {
     fields: Fields<'a, 'n>,
-    open: Vec<Group>,
+    open: Vec<TreeGroup>,
     /// More about the outermost of the open groups, as far as fields in them can matter.
     followed: Vec<Followed<'a>>,
     root: Option<Value<'a>>,
@@ -18,7 +18,7 @@ pub(crate) struct Tree<'a, 'n> {
 }
 
 /// A map, a list or an object whose content is being read.
-struct Group {
+struct TreeGroup {
     kind: Kind,
     /// How many names and values follow. `None` if the format marks the end instead.
     left: Option<u32>,
@@ -26,10 +26,10 @@ struct Group {
 
 struct Followed<'a> {
     id: GroupId,
-    position: Position<'a>,
+    position: TreePosition<'a>,
 }
 
-enum Position<'a> {
+enum TreePosition<'a> {
     /// The index of the next value in a list.
     Index(i64),
     /// Before a name in a map.
@@ -70,8 +70,8 @@ impl<'a, 'n> Tree<'a, 'n> {
         self.next += 1;
         if self.place(Value::Group(id))? && self.followed.len() < NAMES_MAX {
             let position = match kind {
-                Kind::List => Position::Index(0),
-                Kind::Map | Kind::Object => Position::Name,
+                Kind::List => TreePosition::Index(0),
+                Kind::Map | Kind::Object => TreePosition::Name,
             };
             self.followed.push(Followed { id, position });
         }
@@ -124,7 +124,7 @@ impl<'a, 'n> Tree<'a, 'n> {
 
     fn push(&mut self, kind: Kind, left: Option<usize>) -> Option<()> {
         let left = left.map(u32::try_from).transpose().ok()?;
-        self.open.push(Group { kind, left });
+        self.open.push(TreeGroup { kind, left });
         Some(())
     }
 
@@ -142,16 +142,16 @@ impl<'a, 'n> Tree<'a, 'n> {
             return Some(false);
         };
         let name = match group.position {
-            Position::Name => {
-                group.position = Position::Value(value);
+            TreePosition::Name => {
+                group.position = TreePosition::Value(value);
                 return Some(false);
             }
-            Position::Value(name) => {
-                group.position = Position::Name;
+            TreePosition::Value(name) => {
+                group.position = TreePosition::Name;
                 name
             }
-            Position::Index(index) => {
-                group.position = Position::Index(index + 1);
+            TreePosition::Index(index) => {
+                group.position = TreePosition::Index(index + 1);
                 Value::Integer(index)
             }
         };

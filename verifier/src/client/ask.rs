@@ -264,13 +264,13 @@ fn ended(code: String) -> Said {
         "api_key_missing" | "api_key_invalid" => Said::KeyRefused,
         "session_revoked" => Said::Ended(Refused::Revoked),
         "jwt_too_old_to_refresh" => Said::Ended(Refused::Expired),
-        _ if is_code(&code) => Said::Ended(Refused::ByNode(code)),
+        _ if is_error_code(&code) => Said::Ended(Refused::ByNode(code)),
         _ => Said::Nothing,
     }
 }
 
 /// Whether a text looks like an error code. Nothing else is passed on to callers.
-fn is_code(code: &str) -> bool {
+fn is_error_code(code: &str) -> bool {
     (1..=64).contains(&code.len())
         && code
             .bytes()

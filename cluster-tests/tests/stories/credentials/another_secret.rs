@@ -34,7 +34,7 @@ fn secret_changes_without_a_refused_request() {
     let cluster = TestCluster::formed_as(ClusterPlan::new("another_secret", 3).redis(&[]));
     let client = cluster.client("story");
     let session = client.start_surely(1, "held-throughout");
-    load::during(&cluster, &chance, 2, &[1, 2, 3], || {
+    load::with_clients(&cluster, &chance, 2, &[1, 2, 3], || {
         restart(&cluster, 1, &[NEW, OLD]);
         restart(&cluster, 2, &[OLD, NEW]);
         refreshed(&cluster, &client, &session);

@@ -19,7 +19,7 @@ fn all_killed_and_restarted() {
     let chance = Chance::of_this_run("all_killed");
     let cluster = TestCluster::formed_as(ClusterPlan::new("all_killed", 3).redis(&[]));
     for round in 1..=2 {
-        load::during(
+        load::with_clients(
             &cluster,
             &chance.branch(round as u64),
             4,

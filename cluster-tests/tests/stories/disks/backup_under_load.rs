@@ -92,7 +92,7 @@ fn backup_has_the_state_of_one_moment() {
             }
         }
     };
-    load::during(&cluster, &chance, 3, &[1, 2, 3], || {
+    load::with_clients(&cluster, &chance, 3, &[1, 2, 3], || {
         load::beside(3, back_up, || {
             for _ in 0..2 {
                 let leader = cluster.wait_leader();

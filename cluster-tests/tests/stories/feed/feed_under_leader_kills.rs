@@ -23,7 +23,7 @@ fn feed_resumes_elsewhere_under_leader_kills() {
     let cluster = TestCluster::formed_as(ClusterPlan::new("feed_under_leader_kills", 3).redis(&[]));
     let first = cluster.client("story").start_surely(1, "ada");
     let subscribers = [1, 2, 3].map(|node| cluster.follow(node, Some(&first.position), ""));
-    load::during(&cluster, &chance, 3, &[1, 2, 3], || {
+    load::with_clients(&cluster, &chance, 3, &[1, 2, 3], || {
         for round in 1..=2 {
             more_revocations(&cluster);
             let leader = cluster.wait_leader();

@@ -43,7 +43,7 @@ fn a_stalled_subscriber_loses_nothing_and_delays_nobody() {
 
     let mut revoked = BTreeSet::new();
     let last = loop {
-        revoked.extend(mill::during(&cluster, WORKERS, AT_A_TIME, |_| ()).1);
+        revoked.extend(mill::with_revocations(&cluster, WORKERS, AT_A_TIME, |_| ()).1);
         let last = *revoked.last().expect("some were revoked");
         // Wait for the others too. If they fell behind, the ring buffer would drop their events as
         // well.

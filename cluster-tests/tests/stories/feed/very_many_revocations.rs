@@ -40,7 +40,7 @@ fn many_revocations_arrive_exactly_once() {
     let subscribers = [1, 2, 3].map(|node| cluster.follow(node, Some(&began), ""));
     let verifier = ProxiedVerifier::ready(&cluster, 1);
     let t0 = cluster_tests::clock::now_us();
-    let ((), revoked) = mill::during(&cluster, WORKERS, wanted, |so_far| {
+    let ((), revoked) = mill::with_revocations(&cluster, WORKERS, wanted, |so_far| {
         for round in 1..=LEADER_KILLS {
             wait_for(so_far, wanted * round / (LEADER_KILLS + 1));
             let leader = cluster.wait_leader();

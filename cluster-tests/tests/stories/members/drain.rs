@@ -20,7 +20,7 @@ fn drain_ends_with_zero_in_time() {
     let chance = Chance::of_this_run("drain");
     let cluster = TestCluster::formed_as(ClusterPlan::new("drain", 3).redis(&[]));
     let mut ends = Vec::new();
-    load::during(&cluster, &chance, 3, &[1, 2, 3], || {
+    load::with_clients(&cluster, &chance, 3, &[1, 2, 3], || {
         for _ in 0..2 {
             let leader = cluster.wait_leader();
             let asked = now_us();

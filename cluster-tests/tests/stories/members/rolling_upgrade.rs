@@ -117,7 +117,7 @@ fn nodes_are_upgraded_one_by_one() {
             },
         );
     };
-    load::during(&cluster, &chance, 3, &[1, 2, 3], || {
+    load::with_clients(&cluster, &chance, 3, &[1, 2, 3], || {
         load::beside(1, starting, upgrade)
     });
     println!(

@@ -39,7 +39,7 @@ fn both_protocols_hold_under_random_partitions() {
     let chance = Chance::of_this_run("two_protocols_under_partitions");
     let cluster =
         TestCluster::formed_as(ClusterPlan::new("two_protocols_under_partitions", 3).redis(&[]));
-    load::during(&cluster, &chance, CLIENTS, &NODES, || {
+    load::with_clients(&cluster, &chance, CLIENTS, &NODES, || {
         let (mut chance, until) = (chance.branch(CLIENTS), now_us() + seconds * 1_000_000);
         let mut faults = [
             Fault::Links(LinkState::Cut),

@@ -54,7 +54,7 @@ fn confirmed_revocations_hold_under_random_faults() {
         .collect();
     let names: Vec<String> = readers.iter().map(|it| it.name().to_owned()).collect();
     let over = AtomicBool::new(false);
-    let ended = tries::during(readers, &wanted, || {
+    let ended = tries::with_readers(readers, &wanted, || {
         std::thread::scope(|scope| {
             let revoking: Vec<_> = (0..REVOKERS)
                 .map(|number| {

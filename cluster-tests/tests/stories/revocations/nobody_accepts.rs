@@ -70,7 +70,7 @@ fn what_was_revoked_everywhere_is_accepted_nowhere() {
         .chain(verifiers.iter().map(|it| it.reader()));
     let readers: Vec<_> = readers.collect();
     let names: Vec<String> = readers.iter().map(|it| it.name().to_owned()).collect();
-    let last = tries::during(readers, &SharedSessions::these(&everything), || {
+    let last = tries::with_readers(readers, &SharedSessions::these(&everything), || {
         all_accept(&cluster, &names, &everything, 0);
         let revoked = client.revoke(1, &first).done("a revocation with all well");
         told_by_all(&revoked.confirmed);

@@ -85,7 +85,7 @@ fn forgotten_revocation_never_reopens_a_session() {
         })
         .collect();
     let (revoked, left) = sessions.split_at(SESSIONS / 2);
-    tries::during(
+    tries::with_readers(
         all.iter().map(|it| it.reader()).collect(),
         &SharedSessions::these(&sessions),
         || {

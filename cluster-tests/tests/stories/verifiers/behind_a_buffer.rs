@@ -50,7 +50,7 @@ fn verifier_behind_a_buffer_becomes_stale() {
         accepted(&verifier, session);
     }
     let wanted = SharedSessions::these(&[good.clone(), bad.clone(), later.clone()]);
-    tries::during(vec![verifier.reader()], &wanted, || {
+    tries::with_readers(vec![verifier.reader()], &wanted, || {
         verifier.set_streams(LinkState::BufferDown(BUFFER_MS));
         // The verifier may have received what the nodes said before this moment, but nothing that
         // they say later.

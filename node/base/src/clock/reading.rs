@@ -34,7 +34,7 @@ pub struct Clock(Arc<ClockParts>);
 
 #[derive(Debug)]
 struct ClockParts {
-    source: Source,
+    source: ClockSource,
     /// The wall clock minus the boot clock at the last reading, microseconds; `NEVER_READ` before
     /// the first.
     ahead_us: AtomicI64,
@@ -44,7 +44,7 @@ struct ClockParts {
 const NEVER_READ: i64 = i64::MAX;
 
 #[derive(Debug)]
-enum Source {
+enum ClockSource {
     System,
     /// The system clocks, with a wall clock that a test has set wrong.
     Wrong(WallOffset),
@@ -56,8 +56,8 @@ impl Clock {
     #[must_use]
     pub fn system() -> Self {
         let offset_file = faults::enabled().and_then(|faults| faults.wall_offset_file.clone());
-        Self::over(offset_file.map_or(Source::System, |file| {
-            Source::Wrong(WallOffset::in_file(file))
+        Self::over(offset_file.map_or(ClockSource::System, |file| {
+            ClockSource::Wrong(WallOffset::in_file(file))
         }))
     }
 
@@ -65,10 +65,10 @@ impl Clock {
     #[must_use]
     pub fn manual() -> (Self, ManualClock) {
         let hands = ManualClock::new();
-        (Self::over(Source::Manual(hands.clone())), hands)
+        (Self::over(ClockSource::Manual(hands.clone())), hands)
     }
 
-    fn over(source: Source) -> Self {
+    fn over(source: ClockSource) -> Self {
         Self(Arc::new(ClockParts {
             source,
             ahead_us: AtomicI64::new(NEVER_READ),
@@ -120,7 +120,7 @@ impl Clock {
     }
 }
 
-impl Source {
+impl ClockSource {
     fn boot(&self) -> BootTime {
         match self {
             Self::Manual(hands) => hands.boot(),

@@ -12,9 +12,9 @@ pub(super) const BIT_STRING: u8 = 0x03;
 pub(super) const SEQUENCE: u8 = 0x30;
 
 /// Reads the values in a piece of DER, one after the other.
-pub(super) struct Reader<'a>(&'a [u8]);
+pub(super) struct DerReader<'a>(&'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> DerReader<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Self {
         Self(bytes)
     }
@@ -87,7 +87,7 @@ mod tests {
     #[test]
     fn only_the_shortest_length_is_accepted() {
         // The tag of an OCTET STRING.
-        let read = |bytes: &[u8]| Reader::new(bytes).value(0x04).map(<[u8]>::to_vec);
+        let read = |bytes: &[u8]| DerReader::new(bytes).value(0x04).map(<[u8]>::to_vec);
         assert_eq!(read(&[4, 1, 9]), Some(vec![9]));
         let long = [&[4, 0x81, 0x80][..], &[7; 128]].concat();
         assert_eq!(read(&long), Some(vec![7; 128]));
@@ -109,7 +109,7 @@ mod tests {
     #[test]
     fn only_shortest_positive_integers_are_accepted() {
         let read = |bytes: &[u8]| {
-            Reader::new(&write(INTEGER, &[bytes]))
+            DerReader::new(&write(INTEGER, &[bytes]))
                 .positive()
                 .map(<[u8]>::to_vec)
         };
@@ -124,10 +124,10 @@ mod tests {
         #[test]
         fn written_values_are_read_and_noise_never_panics(content in prop::collection::vec(any::<u8>(), 0..600), noise: Vec<u8>) {
             let written = write(SEQUENCE, &[&content]);
-            let mut reader = Reader::new(&written);
+            let mut reader = DerReader::new(&written);
             prop_assert_eq!(reader.value(SEQUENCE), Some(&content[..]));
             prop_assert!(reader.ended());
-            let _ = Reader::new(&noise).positive();
+            let _ = DerReader::new(&noise).positive();
         }
     }
 }

@@ -39,14 +39,14 @@ pub enum ForeignError {
 
 /// A JWT whose signature nobody has checked yet.
 pub struct ForeignJwt {
-    header: Header,
+    header: ForeignHeader,
     claims: Map<String, Value>,
     signed: String,
     signature: String,
 }
 
 #[derive(Deserialize)]
-struct Header {
+struct ForeignHeader {
     alg: String,
     kid: Option<String>,
     typ: Option<String>,

@@ -1,6 +1,6 @@
 //! A public key in the forms that verifiers read: a JWK with its thumbprint, and a PEM.
 
-use super::der::{self, Reader};
+use super::der::{self, DerReader};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use curfew_core::domain::{Alg, SigningKeyRecord};
@@ -97,8 +97,8 @@ fn point(public: &[u8]) -> Option<AlgorithmParameters> {
 /// Reads an `RSAPublicKey` (RFC 8017 appendix A.1.1). Accepts only the size and the exponent that
 /// clusters use.
 fn rsa(public: &[u8]) -> Option<AlgorithmParameters> {
-    let mut whole = Reader::new(public);
-    let mut numbers = Reader::new(whole.value(der::SEQUENCE)?);
+    let mut whole = DerReader::new(public);
+    let mut numbers = DerReader::new(whole.value(der::SEQUENCE)?);
     let (modulus, exponent) = (numbers.positive()?, numbers.positive()?);
     let fits = modulus.len() == MODULUS_BYTES
         && modulus[0] >= 0x80

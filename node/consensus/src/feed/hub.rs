@@ -4,7 +4,7 @@ use super::cursor::StreamCursor;
 use super::frame::{self, HelloData};
 use super::leases::{AckStatus, GONE_MAX, Leases, Report, StalenessBounds};
 use super::pulse::{HeartbeatFacts, Pulse};
-use super::ring::{Head, Item, Overtaken, Place, Ring};
+use super::ring::{Head, Overtaken, Place, Ring, RingItem};
 use super::signal::{Signal, Signals, Urgency};
 use super::subscribers::{
     AckError, StaleMode, StreamRegistry, SubscribeError, Subscriber, Subscription,
@@ -81,7 +81,7 @@ struct HubParts {
     wake: Signal,
     /// The lowest index that a verifier with an open stream has acknowledged.
     lowest: watch::Sender<LogIndex>,
-    counts: Counts,
+    counts: HubCounts,
 }
 
 struct HubState {
@@ -123,7 +123,7 @@ impl HubState {
 }
 
 #[derive(Default)]
-struct Counts {
+struct HubCounts {
     events: AtomicU64,
     heartbeats: AtomicU64,
     dropped: AtomicU64,
@@ -133,7 +133,7 @@ struct Counts {
 /// The result of reading the ring.
 pub(super) enum Look {
     /// The next items; empty if there is nothing new.
-    Items(Vec<Item>),
+    Items(Vec<RingItem>),
     /// The ring has dropped the next items. Read the state up to this index, then continue in the
     /// ring at this place.
     Overtaken(LogIndex, Place),
@@ -193,7 +193,7 @@ impl Hub {
             head,
             wake,
             lowest,
-            counts: Counts::default(),
+            counts: HubCounts::default(),
         }))
     }
 
@@ -201,7 +201,7 @@ impl Hub {
     /// contains the entries and before the node counts `applied` towards its freshness. It waits
     /// only for the hub's lock.
     pub fn publish(&self, applied: LogIndex, events: &[Event]) {
-        let items: Vec<Item> = self.cluster().map_or_else(Vec::new, |cluster| {
+        let items: Vec<RingItem> = self.cluster().map_or_else(Vec::new, |cluster| {
             events
                 .iter()
                 .filter_map(|event| item(cluster, event))
@@ -233,14 +233,14 @@ impl Hub {
         for item in items {
             // After a restart the log is replayed. Skip what the view already contained when the
             // hub was created.
-            if matches!(item, Item::Revocation(index, _) | Item::Change(index, _) if index <= inner.told)
+            if matches!(item, RingItem::Revocation(index, _) | RingItem::Change(index, _) if index <= inner.told)
             {
                 continue;
             }
-            if matches!(item, Item::SigningKeys(_)) {
+            if matches!(item, RingItem::SigningKeys(_)) {
                 inner.keys_changed = inner.keys_changed.max(applied);
             }
-            if let Item::Revocation(index, _) | Item::Change(index, _) = item {
+            if let RingItem::Revocation(index, _) | RingItem::Change(index, _) = item {
                 self.0.counts.events.fetch_add(1, Ordering::Relaxed);
                 crate::spans::feed(index);
             }
@@ -289,8 +289,8 @@ impl Hub {
             .staleness_bounds
             .note(inherited.policy.max_staleness_ms, self.0.clock.boot());
         inner.inherited = inherited;
-        inner.ring.push(Item::Installed(applied));
-        inner.ring.push(Item::SigningKeys(frame::keys()));
+        inner.ring.push(RingItem::Installed(applied));
+        inner.ring.push(RingItem::SigningKeys(frame::keys()));
         (inner.told, inner.keys_changed) = (applied, applied);
         drop(inner);
         self.0.wake.send(Urgency::AtOnce);
@@ -305,7 +305,7 @@ impl Hub {
         let facts = inner.facts;
         let Some(cluster) = cluster else { return };
         let told = inner.told;
-        inner.ring.push(Item::Heartbeat(
+        inner.ring.push(RingItem::Heartbeat(
             told,
             frame::heartbeat(cluster, &facts.heartbeat(told, &self.0.boot)),
         ));
@@ -573,7 +573,7 @@ impl Hub {
         }
         let told = inner.told;
         inner.confirming = told;
-        inner.ring.push(Item::Confirm(frame::confirm(told)));
+        inner.ring.push(RingItem::Confirm(frame::confirm(told)));
         drop(inner);
         self.0.wake.send(Urgency::AtOnce);
     }
@@ -672,18 +672,18 @@ impl Hub {
     }
 }
 
-fn item(cluster: ClusterId, event: &Event) -> Option<Item> {
+fn item(cluster: ClusterId, event: &Event) -> Option<RingItem> {
     match event {
         Event::Revoked(entry) => {
             let frame = Arc::new(frame::RevocationFrames::new(cluster, entry));
             Some(if entry.is_change() {
-                Item::Change(entry.index, frame)
+                RingItem::Change(entry.index, frame)
             } else {
-                Item::Revocation(entry.index, frame)
+                RingItem::Revocation(entry.index, frame)
             })
         }
-        Event::SigningKeys => Some(Item::SigningKeys(frame::keys())),
-        Event::ClockRecovered(_) => Some(Item::SetBack),
+        Event::SigningKeys => Some(RingItem::SigningKeys(frame::keys())),
+        Event::ClockRecovered(_) => Some(RingItem::SetBack),
         Event::SigningKeysRewrapped | Event::Policy { .. } | Event::ApiKeyRevoked(_) => None,
         Event::Changed(_) | Event::Ended(_) => None,
     }

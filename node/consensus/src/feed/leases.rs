@@ -38,13 +38,13 @@ pub fn lease_ms(max_staleness_ms: u64) -> u64 {
 pub struct Leases {
     started: BootTime,
     gone_max: usize,
-    open: HashMap<String, Holder>,
+    open: HashMap<String, LeaseHolder>,
     /// The number of open streams per acknowledged index.
     acked: BTreeMap<LogIndex, usize>,
     /// Closed streams, by the end of their last lease.
-    gone: BTreeMap<LeaseEnd, Holder>,
+    gone: BTreeMap<LeaseEnd, LeaseHolder>,
     /// Closed streams of verifiers that accept while stale, by the time when they stop accepting.
-    accepting: BTreeMap<LeaseEnd, Holder>,
+    accepting: BTreeMap<LeaseEnd, LeaseHolder>,
     closed: u64,
     /// Until this time `accepting` is incomplete, because an entry was dropped for lack of room.
     accepting_forgotten_until: BootTime,
@@ -56,7 +56,7 @@ pub struct Leases {
 type LeaseEnd = (BootTime, u64);
 
 #[derive(Clone, Debug)]
-struct Holder {
+struct LeaseHolder {
     key_name: String,
     accept_seconds: Option<u64>,
     acked: LogIndex,
@@ -176,7 +176,7 @@ impl Leases {
         *self.acked.entry(has).or_default() += 1;
         self.open.insert(
             subscriber.to_owned(),
-            Holder {
+            LeaseHolder {
                 key_name: key_name.to_owned(),
                 accept_seconds,
                 acked: has,
@@ -354,9 +354,9 @@ impl Leases {
 
 /// The entries that end after `moment`.
 fn after(
-    gone: &BTreeMap<LeaseEnd, Holder>,
+    gone: &BTreeMap<LeaseEnd, LeaseHolder>,
     moment: BootTime,
-) -> impl DoubleEndedIterator<Item = (&LeaseEnd, &Holder)> {
+) -> impl DoubleEndedIterator<Item = (&LeaseEnd, &LeaseHolder)> {
     gone.range((Excluded((moment, u64::MAX)), Unbounded))
 }
 
@@ -370,7 +370,7 @@ fn one_less(counts: &mut BTreeMap<LogIndex, usize>, index: LogIndex) {
 }
 
 /// Drops the entries that ended at least `keep_ms` ago.
-fn sweep(gone: &mut BTreeMap<LeaseEnd, Holder>, now: BootTime, keep_ms: u64) {
+fn sweep(gone: &mut BTreeMap<LeaseEnd, LeaseHolder>, now: BootTime, keep_ms: u64) {
     while gone
         .first_key_value()
         .is_some_and(|(ends, _)| ends.0.plus_ms(keep_ms) <= now)
@@ -380,7 +380,7 @@ fn sweep(gone: &mut BTreeMap<LeaseEnd, Holder>, now: BootTime, keep_ms: u64) {
 }
 
 /// If there are more than `max` entries, drops the one that ends first and returns its end.
-fn drop_first(gone: &mut BTreeMap<LeaseEnd, Holder>, max: usize) -> Option<BootTime> {
+fn drop_first(gone: &mut BTreeMap<LeaseEnd, LeaseHolder>, max: usize) -> Option<BootTime> {
     if gone.len() <= max {
         None
     } else {

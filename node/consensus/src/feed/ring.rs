@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// An item of the ring; streams send them in this order.
 #[derive(Clone, Debug)]
-pub(super) enum Item {
+pub(super) enum RingItem {
     /// A log entry with revocations.
     Revocation(LogIndex, Arc<RevocationFrames>),
     /// A log entry that ends only the older JWTs of a session that continues. Subscribers that do
@@ -33,7 +33,7 @@ pub(super) type Place = u64;
 /// The most recent items, at most `max`.
 #[derive(Debug)]
 pub(super) struct Ring {
-    items: VecDeque<Item>,
+    items: VecDeque<RingItem>,
     /// The place of the oldest item in the ring.
     first: Place,
     max: usize,
@@ -67,7 +67,7 @@ impl Ring {
     }
 
     /// Adds an item; drops the oldest one if the ring is full.
-    pub(super) fn push(&mut self, item: Item) {
+    pub(super) fn push(&mut self, item: RingItem) {
         if self.items.len() == self.max {
             self.items.pop_front();
             self.first += 1;
@@ -91,7 +91,7 @@ impl Ring {
         &self,
         from: Place,
         max: usize,
-    ) -> Result<impl Iterator<Item = &Item>, Overtaken> {
+    ) -> Result<impl Iterator<Item = &RingItem>, Overtaken> {
         let skip = from.checked_sub(self.first).ok_or(Overtaken)?;
         let skip = usize::try_from(skip).unwrap_or(usize::MAX);
         Ok(self.items.iter().skip(skip).take(max))
@@ -103,8 +103,8 @@ mod tests {
     use super::*;
 
     fn indexes(ring: &Ring, from: Place, max: usize) -> Result<Vec<LogIndex>, Overtaken> {
-        let index = |item: &Item| {
-            if let Item::Installed(index) = item {
+        let index = |item: &RingItem| {
+            if let RingItem::Installed(index) = item {
                 *index
             } else {
                 0
@@ -117,7 +117,7 @@ mod tests {
     fn reader_gets_every_item_or_an_overtaken_error() {
         let mut ring = Ring::new(3);
         for index in 10..15 {
-            ring.push(Item::Installed(index));
+            ring.push(RingItem::Installed(index));
         }
         assert_eq!(ring.head(), 5);
         assert_eq!(indexes(&ring, 2, 9), Ok(vec![12, 13, 14]));
@@ -132,7 +132,7 @@ mod tests {
         let head = ring.head_for_all();
         assert!(head.is_at(0));
         for place in 1..5 {
-            ring.push(Item::SetBack);
+            ring.push(RingItem::SetBack);
             assert!(head.is_at(place) && head.is_at(ring.head()) && !head.is_at(place - 1));
         }
     }

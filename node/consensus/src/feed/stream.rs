@@ -4,7 +4,7 @@ use super::cursor::StreamCursor;
 use super::frame;
 use super::hub::{Hub, Look};
 use super::pulse::Pulse;
-use super::ring::{Item, Place};
+use super::ring::{Place, RingItem};
 use super::subscribers::Subscriber;
 use super::subscribers::{SubscribeError, Subscription};
 use bytes::Bytes;
@@ -152,31 +152,31 @@ impl Stream {
     }
 
     /// Processes items until one of them changes where to read next.
-    fn take(&mut self, items: Vec<Item>) {
+    fn take(&mut self, items: Vec<RingItem>) {
         for item in items {
             self.course.place += 1;
             match self.guarded(item) {
-                Item::Change(..) if !self.me.knows_changes => {}
-                Item::Revocation(index, frame) | Item::Change(index, frame)
+                RingItem::Change(..) if !self.me.knows_changes => {}
+                RingItem::Revocation(index, frame) | RingItem::Change(index, frame)
                     if index > self.course.position =>
                 {
                     self.course.position = index;
                     self.ready.push_back(frame.seen_by(self.me.users));
                 }
-                Item::Revocation(..) | Item::Change(..) => {}
-                Item::Heartbeat(index, frame) if index >= self.course.position => {
+                RingItem::Revocation(..) | RingItem::Change(..) => {}
+                RingItem::Heartbeat(index, frame) if index >= self.course.position => {
                     self.course.position = index;
                     self.ready.push_back(frame.with_id());
                 }
-                Item::Heartbeat(_, frame) => {
+                RingItem::Heartbeat(_, frame) => {
                     self.ready.push_back(frame.without_id());
                     self.count_beat_ahead();
                 }
-                Item::SigningKeys(frame) | Item::Confirm(frame) => {
+                RingItem::SigningKeys(frame) | RingItem::Confirm(frame) => {
                     self.ready.push_back(frame.with_id())
                 }
-                Item::SetBack => self.course.lost = true,
-                Item::Installed(upto) => {
+                RingItem::SetBack => self.course.lost = true,
+                RingItem::Installed(upto) => {
                     self.course.backlog = (upto > self.course.position).then_some(upto)
                 }
             }
@@ -187,8 +187,8 @@ impl Stream {
     }
 
     /// Replaces a heartbeat by one with `fresh: false` while this subscriber must not rely on it.
-    fn guarded(&mut self, item: Item) -> Item {
-        let Item::Heartbeat(index, _) = item else {
+    fn guarded(&mut self, item: RingItem) -> RingItem {
+        let RingItem::Heartbeat(index, _) = item else {
             return item;
         };
         self.fresh_from = self
@@ -197,7 +197,7 @@ impl Stream {
         if self.course.may_hear_fresh(self.fresh_from, index) {
             return item;
         }
-        Item::Heartbeat(
+        RingItem::Heartbeat(
             index,
             frame::heartbeat(
                 self.course.cluster,

@@ -73,7 +73,7 @@ thread_local! {
 }
 
 /// Runs `work` at a level. Also returns the highest level that a value has asked for.
-pub(super) fn during<T>(level: u32, work: impl FnOnce() -> T) -> (T, u32) {
+pub(super) fn run_at_level<T>(level: u32, work: impl FnOnce() -> T) -> (T, u32) {
     struct Restore((u32, u32));
     impl Drop for Restore {
         fn drop(&mut self) {

@@ -123,7 +123,7 @@ fn encode_at<T: Serialize + ?Sized>(at: u32, value: &T, bytes: &mut Vec<u8>) -> 
     };
     bytes.clear();
     bytes.push(first);
-    let (_, needed) = level::during(at, || {
+    let (_, needed) = level::run_at_level(at, || {
         bincode::serde::encode_into_std_write(value, bytes, config())
             .expect("types of the log serialise without failure")
     });
@@ -141,7 +141,8 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
         level @ FIRST_NAMED_LEVEL..=NEWEST_LEVEL => level,
         unknown => return Err(DecodeError::Level(unknown)),
     };
-    let (decoded, _) = level::during(level, || bincode::serde::decode_from_slice(body, config()));
+    let (decoded, _) =
+        level::run_at_level(level, || bincode::serde::decode_from_slice(body, config()));
     let (value, read) = decoded.map_err(|error| DecodeError::Malformed(error.to_string()))?;
     if read == body.len() {
         Ok(value)

@@ -284,7 +284,7 @@ impl DiskMemory {
 mod tests {
     use super::*;
 
-    fn facts(recent: &[u64], served: u64, last: LogIndex) -> DiskFacts {
+    fn disk_facts(recent: &[u64], served: u64, last: LogIndex) -> DiskFacts {
         DiskFacts {
             starts: Starts {
                 count: recent.len() as u64,
@@ -297,7 +297,7 @@ mod tests {
 
     fn known(recent: &[u64], acknowledged: LogIndex) -> KnownDisk {
         KnownDisk {
-            starts: facts(recent, 0, 0).starts,
+            starts: disk_facts(recent, 0, 0).starts,
             acknowledged,
         }
     }
@@ -317,23 +317,23 @@ mod tests {
     fn older_disk_is_recognised() {
         let before = known(&[11, 22], 90);
         assert!(
-            !before.is_ahead_of(&facts(&[11, 22], 2, 95)),
+            !before.is_ahead_of(&disk_facts(&[11, 22], 2, 95)),
             "the same process"
         );
         assert!(
-            !before.is_ahead_of(&facts(&[11, 22, 33], 2, 90)),
+            !before.is_ahead_of(&disk_facts(&[11, 22, 33], 2, 90)),
             "the next process"
         );
         assert!(
-            before.is_ahead_of(&facts(&[11, 22, 33], 2, 89)),
+            before.is_ahead_of(&disk_facts(&[11, 22, 33], 2, 89)),
             "it lacks an acknowledged entry"
         );
         assert!(
-            before.is_ahead_of(&facts(&[11, 23], 1, 95)),
+            before.is_ahead_of(&disk_facts(&[11, 23], 1, 95)),
             "the copy is from before the last start"
         );
         assert!(
-            before.is_ahead_of(&facts(&[11], 1, 95)),
+            before.is_ahead_of(&disk_facts(&[11], 1, 95)),
             "the last start is missing"
         );
     }
@@ -352,7 +352,10 @@ mod tests {
     #[test]
     fn g1_single_old_disk_is_refused() {
         let memory = [(1, known(&[11, 22], 90)), (2, known(&[1, 2, 3, 4, 55], 90))];
-        let (old, sound) = (facts(&[11, 23], 1, 80), facts(&[1, 2, 3, 4, 55, 66], 5, 99));
+        let (old, sound) = (
+            disk_facts(&[11, 23], 1, 80),
+            disk_facts(&[1, 2, 3, 4, 55, 66], 5, 99),
+        );
         let mut node = hearing(&memory, &[(1, old.clone())]);
         assert_eq!(
             node.judge(1, 3, VOTERS, &BTreeSet::new()),
@@ -376,7 +379,7 @@ mod tests {
 
     #[test]
     fn disk_that_acknowledges_more_stays_sound() {
-        let (old, sound) = (facts(&[11, 23], 1, 80), facts(&[55], 1, 99));
+        let (old, sound) = (disk_facts(&[11, 23], 1, 80), disk_facts(&[55], 1, 99));
         let mut node = hearing(&[(1, known(&[11, 22], 90))], &[(2, sound)]);
         assert_eq!(
             node.judge(2, 3, VOTERS, &BTreeSet::new()),
@@ -392,10 +395,15 @@ mod tests {
 
     #[test]
     fn older_disk_does_not_lead_before_it_has_caught_up() {
-        let (own, later) = (facts(&[11, 23], 1, 80), known(&[11, 22], 90));
+        let (own, later) = (disk_facts(&[11, 23], 1, 80), known(&[11, 22], 90));
         let mut node = DiskMemory::default();
-        node.hear(2, &facts(&[55], 1, 99), Some(later), &own);
-        node.hear(2, &facts(&[55], 1, 99), Some(known(&[11, 23], 0)), &own);
+        node.hear(2, &disk_facts(&[55], 1, 99), Some(later), &own);
+        node.hear(
+            2,
+            &disk_facts(&[55], 1, 99),
+            Some(known(&[11, 23], 0)),
+            &own,
+        );
         assert!(
             node.went_back(),
             "the other node goes on together with this one"
@@ -404,9 +412,9 @@ mod tests {
         assert!(!node.went_back());
         node.hear(
             2,
-            &facts(&[55], 1, 99),
+            &disk_facts(&[55], 1, 99),
             Some(known(&[11, 22], 90)),
-            &facts(&[11, 23], 2, 80),
+            &disk_facts(&[11, 23], 2, 80),
         );
         assert!(!node.went_back(), "a cluster has gone on from this disk");
     }
@@ -414,7 +422,10 @@ mod tests {
     #[test]
     fn cluster_that_was_restored_together_goes_on() {
         let memory = [(1, known(&[11, 22], 90)), (2, known(&[1, 2, 3, 4, 55], 90))];
-        let (first, second) = (facts(&[11, 23], 1, 80), facts(&[1, 2, 3, 4, 56], 4, 85));
+        let (first, second) = (
+            disk_facts(&[11, 23], 1, 80),
+            disk_facts(&[1, 2, 3, 4, 56], 4, 85),
+        );
         let mut node = hearing(&memory, &[(1, first.clone()), (2, second)]);
         assert_eq!(
             node.judge(1, 3, VOTERS, &BTreeSet::new()),
@@ -425,7 +436,7 @@ mod tests {
             DiskVerdict::Sound,
             "the memory begins anew"
         );
-        let led = facts(&[1, 2, 3, 4, 56], 5, 85);
+        let led = disk_facts(&[1, 2, 3, 4, 56], 5, 85);
         let mut node = hearing(&memory, &[(1, first), (2, led)]);
         assert_eq!(
             node.judge(1, 3, VOTERS, &BTreeSet::new()),

@@ -12,7 +12,7 @@ const VOTERS_MIN: usize = 3;
 const ONE_ADDRESS: &str = " But an application that has only the Redis address of a node that is down has no sessions. Give it the Sentinels.";
 
 /// What the checks of a cluster look at.
-pub(crate) struct ClusterFacts<'a> {
+pub(crate) struct CheckedCluster<'a> {
     pub(crate) status: &'a ClusterStatus,
     pub(crate) timing: NodeTiming,
     pub(crate) now: Moment,
@@ -23,7 +23,7 @@ pub(crate) struct ClusterFacts<'a> {
     pub(crate) has_stored_sessions: bool,
 }
 
-impl ClusterFacts<'_> {
+impl CheckedCluster<'_> {
     /// What is wrong, the worst first; or else the one finding `healthy`.
     pub(crate) fn verdict(&self) -> Vec<Finding> {
         if self.status.cluster_id.is_none() {

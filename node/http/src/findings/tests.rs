@@ -1,6 +1,6 @@
 use super::certificates::why_unusable;
 use super::check::{Finding, Level};
-use super::cluster::ClusterFacts;
+use super::cluster::CheckedCluster;
 use curfew_consensus::raft::{
     BackupStatus, ClusterStatus, Freshness, MemberHealth, MemberStatus, NodeStatus, Role, Validity,
 };
@@ -69,8 +69,8 @@ fn three(change: impl FnOnce(&mut ClusterStatus)) -> ClusterStatus {
     status
 }
 
-fn facts(status: &ClusterStatus) -> ClusterFacts<'_> {
-    ClusterFacts {
+fn checked_cluster(status: &ClusterStatus) -> CheckedCluster<'_> {
+    CheckedCluster {
         status,
         timing: NodeTiming {
             refresh_interval_ms: 100,
@@ -84,7 +84,7 @@ fn facts(status: &ClusterStatus) -> ClusterFacts<'_> {
 }
 
 fn verdict(change: impl FnOnce(&mut ClusterStatus)) -> Vec<Finding> {
-    facts(&three(change)).verdict()
+    checked_cluster(&three(change)).verdict()
 }
 
 /// Also checks that each finding has its remedy.
@@ -313,8 +313,8 @@ fn failed_and_late_backups_are_found() {
         ),
     ] {
         let status = three(|it| it.members[1].backups = backups);
-        assert_eq!(names(&facts(&status).verdict()), [in_verdict]);
-        assert_eq!(names(&facts(&status).provisions()), in_provisions);
+        assert_eq!(names(&checked_cluster(&status).verdict()), [in_verdict]);
+        assert_eq!(names(&checked_cluster(&status).provisions()), in_provisions);
     }
 }
 
@@ -322,7 +322,7 @@ fn failed_and_late_backups_are_found() {
 fn two_voters_are_too_few_for_production() {
     let status = three(|it| it.members[2].voter = false);
     assert_eq!(
-        names(&facts(&status).provisions()),
+        names(&checked_cluster(&status).provisions()),
         ["few_voters", "backup_missing"]
     );
 }
@@ -345,9 +345,9 @@ fn details_are_kept_from_applications() {
         kill(it, 3);
     });
     for has_details in [true, false] {
-        let facts = ClusterFacts {
+        let facts = CheckedCluster {
             has_details,
-            ..facts(&status)
+            ..checked_cluster(&status)
         };
         let found = facts.verdict();
         assert_eq!(

@@ -102,7 +102,7 @@ pub(crate) async fn without_key(call: Call) -> HandlerResult {
 async fn look(call: &Call, has_details: bool) -> (Checkup, Vec<Finding>) {
     let cluster = &call.shared.cluster;
     let (status, members) = futures::join!(cluster.status(), cluster.client_endpoints());
-    let facts = health::facts(&call.shared, &status, has_details);
+    let facts = health::checked_cluster(&call.shared, &status, has_details);
     let checkup = Checkup {
         node_id: status.node_id,
         now: AsText(cluster.now()),

@@ -1,7 +1,7 @@
 //! The health of a process, and its metrics.
 
 use crate::findings::certificates::why_unusable;
-use crate::findings::cluster::ClusterFacts;
+use crate::findings::cluster::CheckedCluster;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::context::ApiContext;
 use actix_web::HttpResponse;
@@ -114,13 +114,13 @@ pub(crate) fn tell_members(shared: &Arc<ApiContext>) {
 }
 
 /// What the checks look at.
-pub(crate) fn facts<'a>(
+pub(crate) fn checked_cluster<'a>(
     shared: &ApiContext,
     status: &'a ClusterStatus,
     has_details: bool,
-) -> ClusterFacts<'a> {
+) -> CheckedCluster<'a> {
     let cluster = &shared.cluster;
-    ClusterFacts {
+    CheckedCluster {
         status,
         timing: shared.settings.timing,
         now: earliest_now(cluster),

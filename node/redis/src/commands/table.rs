@@ -6,7 +6,7 @@ use crate::reply::Reply;
 use futures::future::LocalBoxFuture;
 
 /// A command.
-pub(crate) struct Command {
+pub(crate) struct RedisCommand {
     /// In capital letters.
     pub(crate) name: &'static str,
     /// The number of words, with the name.
@@ -21,8 +21,8 @@ const ANY: usize = usize::MAX;
 macro_rules! commands {
     ($( $name:literal $words:expr, $is_for_sessions:expr => $run:path; )+) => {
         /// All commands, by name.
-        pub(crate) static COMMANDS: &[Command] = &[
-            $( Command {
+        pub(crate) static COMMANDS: &[RedisCommand] = &[
+            $( RedisCommand {
                 name: $name,
                 words: $words,
                 is_for_sessions: $is_for_sessions,
@@ -231,7 +231,7 @@ const OTHERS: &[&str] = &[
     "ZUNIONSTORE",
 ];
 
-impl Command {
+impl RedisCommand {
     /// Whether it reads a session, and does nothing else.
     pub(crate) fn only_reads(&self) -> bool {
         matches!(self.name, "GET" | "EXISTS" | "TTL" | "PTTL")
@@ -295,7 +295,7 @@ mod tests {
     #[test]
     fn every_command_is_found_by_name() {
         for command in COMMANDS {
-            let found = Command::find(command.name).map(|found| found.name);
+            let found = RedisCommand::find(command.name).map(|found| found.name);
             assert_eq!(found, Some(command.name));
             assert!(!is_for_others(command.name), "{}", command.name);
         }

@@ -9,7 +9,7 @@ use crate::error::CommandError;
 use crate::limits::RequestLimits;
 use crate::reply::{ProtocolVersion, Reply};
 use crate::request::{RequestReader, Words};
-use crate::socket::{Accepted, RespService};
+use crate::socket::{AcceptedClient, RespService};
 use bytes::{Bytes, BytesMut};
 use curfew_connection::connections::InRequest;
 use curfew_connection::refusal::refuse;
@@ -31,7 +31,7 @@ impl RespService for Sentinel {
     async fn serve(
         &self,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
-        accepted: Accepted,
+        accepted: AcceptedClient,
         stopped: impl Future<Output = ()>,
     ) -> io::Result<()> {
         let (mut stopped, mut events) = (pin!(stopped), self.events.subscribe());

@@ -27,7 +27,7 @@ struct VerifyRequest {
 /// The response for an accepted JWT. The claims are in an object of their own, because a session
 /// can have a claim named `active`.
 #[derive(Serialize)]
-struct Accepted<'a> {
+struct AcceptedJwt<'a> {
     active: bool,
     session_id: String,
     user_id: &'a str,
@@ -63,7 +63,7 @@ pub(super) async fn verify(
 fn accepted(verified: &Verified) -> HttpResponse {
     let claims = verified.claims();
     let (session_id, user_id) = (claims.session_id.to_string(), claims.user_id.as_str());
-    HttpResponse::Ok().json(Accepted {
+    HttpResponse::Ok().json(AcceptedJwt {
         active: true,
         session_id,
         user_id,

@@ -17,7 +17,7 @@ macro_rules! kinds {
             /// All kinds, for tests.
             pub const ALL: &'static [Self] = &[$( Self::$kind ),+];
 
-            fn facts(self) -> (u16, &'static str, &'static str) {
+            fn status_code_title(self) -> (u16, &'static str, &'static str) {
                 match self { $( Self::$kind => ($status, $code, $title) ),+ }
             }
         }
@@ -154,17 +154,17 @@ impl Kind {
     /// The HTTP status.
     #[must_use]
     pub fn status(self) -> u16 {
-        self.facts().0
+        self.status_code_title().0
     }
 
     /// The stable name that callers branch on.
     #[must_use]
     pub fn code(self) -> &'static str {
-        self.facts().1
+        self.status_code_title().1
     }
 
     pub fn title(self) -> &'static str {
-        self.facts().2
+        self.status_code_title().2
     }
 }
 
@@ -274,7 +274,7 @@ impl Problem {
 
     /// Marks the error as final: no newer write can remove its cause.
     #[must_use]
-    pub fn for_good(self) -> Self {
+    pub fn mark_final(self) -> Self {
         Self {
             is_final: true,
             ..self

@@ -271,7 +271,7 @@ pub(crate) fn must_be_active(status: &SessionStatus) -> Result<(), Problem> {
         SessionStatus::Active => Ok(()),
         SessionStatus::Expired(deadline) => Err(expired(deadline.idle, deadline.at)),
         SessionStatus::Ended(ending) => match &ending.cause {
-            Cause::Expired(cause) => Err(expired(cause.idle, ending.at).for_good()),
+            Cause::Expired(cause) => Err(expired(cause.idle, ending.at).mark_final()),
             Cause::Revoked(_) => Err(Problem::new(
                 Kind::SessionRevoked,
                 format!("the session was revoked at {}", ending.at),

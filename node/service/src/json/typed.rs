@@ -23,7 +23,7 @@ const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 /// # Errors
 /// See [`JsonObject::read`](super::JsonObject::read).
 pub(super) fn read<T: DeserializeOwned>(members: Map<String, Value>) -> Result<T, Problem> {
-    T::deserialize(ValueReader(Value::Object(members))).map_err(BodyError::into_problem)
+    T::deserialize(MemberDeserializer(Value::Object(members))).map_err(BodyError::into_problem)
 }
 
 /// What is wrong with a body, and where.
@@ -173,9 +173,9 @@ pub(super) fn kind_of(value: &Value) -> Cow<'static, str> {
     })
 }
 
-struct ValueReader(Value);
+struct MemberDeserializer(Value);
 
-impl<'de> Deserializer<'de> for ValueReader {
+impl<'de> Deserializer<'de> for MemberDeserializer {
     type Error = BodyError;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, BodyError> {
@@ -259,7 +259,7 @@ impl<'de> SeqAccess<'de> for Items {
         seed: T,
     ) -> Result<Option<T::Value>, BodyError> {
         let read = |(at, value)| {
-            seed.deserialize(ValueReader(value))
+            seed.deserialize(MemberDeserializer(value))
                 .map_err(|wrong| wrong.within(PathStep::Item(at)))
         };
         self.0.next().map(read).transpose()
@@ -295,7 +295,7 @@ impl<'de> MapAccess<'de> for ObjectMembers {
             .next
             .take()
             .ok_or_else(|| BodyError::said("was read in the wrong order".to_owned()))?;
-        seed.deserialize(ValueReader(value))
+        seed.deserialize(MemberDeserializer(value))
             .map_err(|wrong| wrong.within(PathStep::Member(name)))
     }
 }

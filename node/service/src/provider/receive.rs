@@ -49,9 +49,9 @@ pub struct PushedToken {
 }
 
 /// Sends the response, once.
-struct Reply(Option<oneshot::Sender<Result<(), Problem>>>);
+struct ProviderReply(Option<oneshot::Sender<Result<(), Problem>>>);
 
-impl Reply {
+impl ProviderReply {
     fn send(&mut self, result: Result<(), Problem>) {
         if let Some(sender) = self.0.take() {
             // The provider may have gone.
@@ -68,7 +68,7 @@ impl Service {
     pub async fn receive(self: &Arc<Self>, token: PushedToken) -> Result<(), Problem> {
         let (service, (sender, receiver)) = (self.clone(), oneshot::channel());
         tokio::task::spawn_local(async move {
-            let mut reply = Reply(Some(sender));
+            let mut reply = ProviderReply(Some(sender));
             match service.find_provider(&token.provider).await {
                 Ok(added) => {
                     let result = service.act_on(&added, token, &mut reply).await;
@@ -99,7 +99,7 @@ impl Service {
         &self,
         added: &AddedProvider,
         token: PushedToken,
-        reply: &mut Reply,
+        reply: &mut ProviderReply,
     ) -> Result<&'static str, Problem> {
         let (provider, now) = (&*added.provider, self.cluster.now());
         let source = KeySource::new(provider, token.kind).ok_or_else(|| {
@@ -179,7 +179,7 @@ impl Service {
         added: &AddedProvider,
         source: &KeySource,
         mut check: SignatureCheck<'_>,
-        reply: &mut Reply,
+        reply: &mut ProviderReply,
     ) -> Result<(), Problem> {
         let deadline = Deadline::after(KEYS_WAIT_MAX);
         loop {

@@ -127,7 +127,7 @@ impl CheckedChange {
             return Err(if self.expected.is_ahead_of(present.version) {
                 mismatch
             } else {
-                mismatch.for_good()
+                mismatch.mark_final()
             });
         }
         if self.add_factor.is_some() && present.user_id.is_none() {
@@ -196,6 +196,6 @@ pub(crate) fn must_be_changeable(status: &SessionStatus, id: SessionId) -> Resul
     match status {
         SessionStatus::Active => Ok(()),
         SessionStatus::Expired(_) => Err(problems::ended(id)),
-        SessionStatus::Ended(_) => Err(problems::ended(id).for_good()),
+        SessionStatus::Ended(_) => Err(problems::ended(id).mark_final()),
     }
 }

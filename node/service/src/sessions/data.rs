@@ -60,7 +60,7 @@ impl ServiceCall<'_> {
         };
         let done = self.propose(Command::PutData(put), None).await?;
         if let Outcome::Refused(Refusal::VersionConflict(version)) = done.outcome {
-            return Err(mismatch(expected, version).for_good());
+            return Err(mismatch(expected, version).mark_final());
         }
         AppliedWrite::from_done(done)
     }

@@ -216,10 +216,10 @@ impl ServiceCall<'_> {
         self.catch_up().await?;
         let found = self.own_by_id(&self.state(), id, self.now());
         let unknown =
-            |_| Problem::new(Kind::VersionMismatch, find::unknown(id).detail()).for_good();
+            |_| Problem::new(Kind::VersionMismatch, find::unknown(id).detail()).mark_final();
         let version = found.map_err(unknown)?.session.version;
         if !expected.allows(version) {
-            return Err(expected.mismatch("session", version).for_good());
+            return Err(expected.mismatch("session", version).mark_final());
         }
         Ok(Selector::Version(SessionVersion {
             session_id: id,

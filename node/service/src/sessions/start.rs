@@ -95,7 +95,7 @@ impl ServiceCall<'_> {
         let done = self.propose(Command::Start(start), made.as_ref()).await?;
         match done.outcome {
             Outcome::Refused(Refusal::AboveCap(cap_ms)) => {
-                return Err(above_cap("a lifetime in seconds", cap_ms).for_good());
+                return Err(above_cap("a lifetime in seconds", cap_ms).mark_final());
             }
             Outcome::Refused(Refusal::Taken(())) if made.is_none() => return Err(token_taken()),
             _ => {}

@@ -51,12 +51,12 @@ fn application_of<'a>(revocation: &Revocation, state: &'a State) -> Option<&'a s
 }
 
 /// A message. Each attempt has the same id and body, and its own time and signature.
-pub struct Message {
+pub struct OutgoingMessage {
     pub(super) id: String,
     body: String,
 }
 
-impl Message {
+impl OutgoingMessage {
     /// The messages of one entry.
     pub(super) fn revoked(cluster: ClusterId, entry: &RevocationEntry, state: &State) -> Vec<Self> {
         let index = entry.index;
@@ -149,7 +149,7 @@ mod tests {
             until: Moment(0),
             revocations: vec![Revocation::new(scope, Some(longest())); 101],
         };
-        let messages = Message::revoked(ClusterId(0x7f3a_c210), &entry, &State::default());
+        let messages = OutgoingMessage::revoked(ClusterId(0x7f3a_c210), &entry, &State::default());
         let shown = messages
             .iter()
             .map(|it| (&*it.id, it.body.matches("session_id").count()));

@@ -3,7 +3,7 @@
 //! A task sends one message after the other, and commits its cursor later. A new leader begins at the
 //! committed cursor. So a receiver may get a message twice, but gets the first copies in order.
 
-use super::message::{Message, SendError};
+use super::message::{OutgoingMessage, SendError};
 use crate::node::Service;
 use crate::outbound::CallError;
 use crate::write::propose_as_node;
@@ -39,7 +39,7 @@ pub async fn send_while_leading(node: Weak<Service>) {
         });
         for webhook in wanted {
             tasks.entry(webhook.changed_at).or_insert_with(|| {
-                let sender = Sender::new(node.clone(), webhook);
+                let sender = WebhookSender::new(node.clone(), webhook);
                 tokio::task::spawn_local(sender.run())
             });
         }
@@ -63,7 +63,7 @@ fn retry_pause(failing_ms: u64, error: &SendError) -> Duration {
     Duration::from_millis((failing_ms / 4).max(asked_ms).clamp(1_000, 300_000))
 }
 
-struct Sender {
+struct WebhookSender {
     service: Arc<Service>,
     webhook: Arc<Webhook>,
     /// What the receiver has accepted.
@@ -75,7 +75,7 @@ struct Sender {
     next_commit: Deadline,
 }
 
-impl Sender {
+impl WebhookSender {
     fn new(service: Arc<Service>, webhook: Arc<Webhook>) -> Self {
         Self {
             sent: NoteDelivery {
@@ -125,7 +125,7 @@ impl Sender {
 
     /// The next messages if there are some, and what the receiver then has. `None` ends the task.
     #[expect(clippy::option_option, reason = "the outer one is that of `run`")]
-    fn next(&mut self) -> Option<Option<(Vec<Message>, NoteDelivery)>> {
+    fn next(&mut self) -> Option<Option<(Vec<OutgoingMessage>, NoteDelivery)>> {
         let cluster = may_send(&self.service).then(|| self.service.cluster.cluster_id())??;
         let (now, state) = (
             self.service.cluster.now(),
@@ -142,16 +142,19 @@ impl Sender {
             .filter(|it| Some(*it) > sent.dropped_through)
         {
             sent.dropped_through = Some(through);
-            return Some(Some((vec![Message::dropped(cluster, through, now)], sent)));
+            return Some(Some((
+                vec![OutgoingMessage::dropped(cluster, through, now)],
+                sent,
+            )));
         }
         Some(state.next_message(&self.webhook, sent.cursor).map(|entry| {
             sent.cursor = entry.index;
-            (Message::revoked(cluster, &entry, &state), sent)
+            (OutgoingMessage::revoked(cluster, &entry, &state), sent)
         }))
     }
 
     /// Repeats no message that was accepted, or a receiver with a rate limit would never get the last one.
-    async fn send(&mut self, mut messages: Vec<Message>) -> Result<(), SendError> {
+    async fn send(&mut self, mut messages: Vec<OutgoingMessage>) -> Result<(), SendError> {
         messages.retain(|it| !self.sent_parts.contains(&it.id));
         for message in messages {
             let id = message.id.clone();

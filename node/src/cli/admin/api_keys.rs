@@ -235,7 +235,7 @@ fn hand_over(
     })?;
     let key = shown.key.as_deref();
     let key = key.ok_or_else(|| CliError::Failed("the response has no API key".to_owned()))?;
-    let facts = |place| facts(&shown.api_key, place);
+    let facts = |place| describe_key(&shown.api_key, place);
     let sent = match place {
         KeyOutput::Json => {
             return console
@@ -284,7 +284,7 @@ pub(crate) fn show_anyway(console: &mut Console<'_>, key: &str, why: &dyn Displa
 }
 
 /// Describes a new key. `secret` is the secret, or the place where it is.
-fn facts(key: &ApiKeyShape, secret: Option<String>) -> String {
+fn describe_key(key: &ApiKeyShape, secret: Option<String>) -> String {
     show::present([
         ("API key", Some(word(&key.id))),
         ("name", Some(word(&key.name))),

@@ -47,7 +47,7 @@ fn show_one(console: &mut Console<'_>, shown: &ApplicationShown) -> Result<(), C
     let Environment { lines, notes } = Environment::prepare(&shown.connection, Path::new("."));
     console.print(&format!(
         "{}\n\n{lines}",
-        facts(&shown.application).trim_end()
+        describe_application(&shown.application).trim_end()
     ))?;
     notes.iter().for_each(|note| console.note(note));
     Ok(())
@@ -153,8 +153,8 @@ fn table(applications: &[ApplicationShape]) -> String {
     )
 }
 
-fn facts(application: &ApplicationShape) -> String {
-    show::text(&show::facts([
+fn describe_application(application: &ApplicationShape) -> String {
+    show::text(&show::named_values([
         ("application", word(&application.name)),
         ("audience", word(&application.audience)),
         ("shares users with", word(&application.shares_users_with)),

@@ -191,7 +191,7 @@ fn headline(status: &ClusterShape) -> String {
         ("applied index", format!("{applied} of {committed}")),
         ("version", word(&node.version)),
     ];
-    show::text(&show::facts(facts))
+    show::text(&show::named_values(facts))
 }
 
 /// How many more machines may fail.

@@ -59,7 +59,7 @@ fn settings(shape: &FieldsShape) -> String {
         ([], default) => format!("{} (redis.user_fields)", word(&default)),
         (own, _) => word(&own),
     };
-    show::text(&show::facts([
+    show::text(&show::named_values([
         ("user", user),
         ("browser", word(&shape.browser)),
         ("address", word(&shape.address)),

@@ -41,7 +41,7 @@ fn get(console: &mut Console<'_>, client: &NodeClient, json: bool) -> Result<(),
     let settings = shown.policy.iter();
     let settings = settings.map(|(name, value)| (name.as_str(), setting(value)));
     let rows = HEAD.into_iter().zip(head).chain(settings);
-    console.print(&show::text(&show::facts(rows)))?;
+    console.print(&show::text(&show::named_values(rows)))?;
     for wider in shown.lingering {
         console.note(&format!(
             "larger values of an earlier policy still apply until {}: leeway_seconds {}, max_staleness_ms {} (0: this one does not apply)",

@@ -34,7 +34,7 @@ pub(crate) fn run(console: &mut Console<'_>, args: ProvidersArgs) -> Result<(), 
         }
         ProvidersVerb::List => {
             let all = answer.read::<ProviderList>()?.providers;
-            console.print(&blocks(all.iter().map(facts), "no providers"))
+            console.print(&blocks(all.iter().map(describe_provider), "no providers"))
         }
         ProvidersVerb::Remove { name } => console.print(&format!("{} is removed", clean(&name))),
     }
@@ -62,7 +62,7 @@ fn urls(provider: &ProviderShape) -> [Fact; 2] {
     ]
 }
 
-fn facts(provider: &ProviderShape) -> String {
+fn describe_provider(provider: &ProviderShape) -> String {
     let fields = &provider.id_token_fields;
     let own = [
         ("provider", Some(word(&provider.name))),

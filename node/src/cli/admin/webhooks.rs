@@ -47,7 +47,10 @@ pub(crate) fn run(console: &mut Console<'_>, args: WebhooksArgs) -> Result<(), C
         WebhooksVerb::List => {
             let answer = client.get(PATH)?;
             let all = answer.read::<WebhookList>()?.webhooks;
-            (answer, blocks(all.iter().map(facts), "no webhooks"))
+            (
+                answer,
+                blocks(all.iter().map(describe_webhook), "no webhooks"),
+            )
         }
         WebhooksVerb::Test { name } => {
             let answer = post(&name, "test")?;
@@ -106,7 +109,7 @@ fn hand_over(
     Ok(())
 }
 
-fn facts(webhook: &WebhookShape) -> String {
+fn describe_webhook(webhook: &WebhookShape) -> String {
     let state = match &webhook.paused {
         Some(why) => format!("paused ({})", word(why)),
         None if webhook.attempts.is_failing => "failing".to_owned(),

@@ -43,7 +43,7 @@ impl Latch {
         )
     }
 
-    fn come(&self) {
+    fn count_down(&self) {
         if self.left.fetch_sub(1, Ordering::AcqRel) == 1 {
             // The driver may have stopped waiting.
             let _ = self.open.try_send(());
@@ -89,7 +89,7 @@ impl BenchRound {
         let ended = ended
             .map_err(|verdict| self.say(verifier, too_early(verdict)))
             .ok();
-        self.armed.come();
+        self.armed.count_down();
         ended
     }
 
@@ -105,7 +105,7 @@ impl BenchRound {
         self.said[verifier]
             .set(heard)
             .expect("each verifier speaks once in a round");
-        self.heard.come();
+        self.heard.count_down();
     }
 }
 

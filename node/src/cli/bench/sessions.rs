@@ -50,13 +50,13 @@ impl BenchSession {
     /// The JWT has no issuer or no audience.
     pub(super) fn terms(&self) -> Result<JwtTerms, CliError> {
         #[derive(Deserialize)]
-        struct Claims {
+        struct BenchClaims {
             iss: String,
             aud: Value,
         }
         let read = || {
             let payload = URL_SAFE_NO_PAD.decode(self.jwt.split('.').nth(1)?).ok()?;
-            let Claims { iss: issuer, aud } = serde_json::from_slice(&payload).ok()?;
+            let BenchClaims { iss: issuer, aud } = serde_json::from_slice(&payload).ok()?;
             let audience = aud.as_str().or(aud[0].as_str())?.to_owned();
             Some(JwtTerms { issuer, audience })
         };

@@ -1,7 +1,7 @@
 //! The settings of an application, from its environment or from a file of `NAME=VALUE` lines.
 
 use super::super::import::address::{Endpoint, Login, RedisAddress, SENTINEL_PORT};
-use super::probe::{RedisTarget, Target};
+use super::probe::{ProbeTarget, RedisTarget};
 use crate::cli::client::target::{ListenerUrl, read_file};
 use crate::cli::client::trust::ServerTrust;
 use crate::cli::terminal::environment::value_in;
@@ -45,7 +45,7 @@ pub(super) struct Variables {
 pub(super) type WrongSetting = String;
 
 /// How an application reaches its cluster.
-pub(super) struct Application {
+pub(super) struct ApplicationEnvironment {
     pub(super) urls: Vec<ListenerUrl>,
     key: Option<String>,
     pub(super) audience: Option<String>,
@@ -156,7 +156,7 @@ impl Variables {
     }
 }
 
-impl Application {
+impl ApplicationEnvironment {
     pub(super) fn read(variables: &Variables) -> Result<Self, WrongSetting> {
         if !variables.name_a_server() {
             return Err(format!("None of {URL}, {REDIS_URL} and {SENTINELS} is set"));
@@ -214,24 +214,25 @@ impl Application {
     }
 
     /// The addresses in the settings.
-    pub(super) fn targets(&self) -> Vec<Target> {
+    pub(super) fn targets(&self) -> Vec<ProbeTarget> {
         let key = || self.key.clone().or_else(|| self.password_if_key());
         let mut targets: Vec<_> = self
             .urls
             .iter()
-            .map(|it| Target::Http(it.clone(), key()))
+            .map(|it| ProbeTarget::Http(it.clone(), key()))
             .collect();
         if let Some(redis) = &self.redis {
             targets.extend(redis.server.clone().map(|it| redis.server_at(it)));
-            let sentinel =
-                |it: &Endpoint| Target::Sentinel(redis.at(it.clone()), redis.master_name.clone());
+            let sentinel = |it: &Endpoint| {
+                ProbeTarget::Sentinel(redis.at(it.clone()), redis.master_name.clone())
+            };
             targets.extend(redis.sentinels.iter().map(sentinel));
         }
         targets
     }
 
     /// The servers that the Sentinels have named, without the one in the settings.
-    pub(super) fn masters(&self, named: BTreeSet<Endpoint>) -> Vec<Target> {
+    pub(super) fn masters(&self, named: BTreeSet<Endpoint>) -> Vec<ProbeTarget> {
         let Some(redis) = &self.redis else {
             return Vec::new();
         };
@@ -313,7 +314,7 @@ impl RedisAccess {
         }
     }
 
-    fn server_at(&self, endpoint: Endpoint) -> Target {
-        Target::Redis(self.at(endpoint), Some(self.login.clone()))
+    fn server_at(&self, endpoint: Endpoint) -> ProbeTarget {
+        ProbeTarget::Redis(self.at(endpoint), Some(self.login.clone()))
     }
 }

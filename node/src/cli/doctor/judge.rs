@@ -1,7 +1,7 @@
 //! Turns what the probes have seen into findings. These functions read no clock and ask no node.
 
-use super::environment::{Application, CA_FILE, WrongSetting};
-use super::probe::{Fault, Probe, Protocol, TimedCheckup};
+use super::environment::{ApplicationEnvironment, CA_FILE, WrongSetting};
+use super::probe::{Probe, ProbeFault, Protocol, TimedCheckup};
 use curfew_base::clock::STEP_MS;
 use curfew_consensus::raft::is_loopback;
 use curfew_core::domain::Moment;
@@ -36,7 +36,7 @@ pub(super) fn file_marked() -> Finding {
         .step("Save it as UTF-8 without a byte-order mark.")
 }
 
-fn settings(application: &Application) -> Vec<Finding> {
+fn settings(application: &ApplicationEnvironment) -> Vec<Finding> {
     let mut found: Vec<_> = application.mistakes().iter().map(setting_wrong).collect();
     if application.has_sentinels_without_key() {
         let finding = Check::SettingDoubtful.found(
@@ -54,7 +54,7 @@ fn dead_end(sentinel: &Probe, probes: &[Probe]) -> Option<Finding> {
     let is_blocked = probes.iter().any(|it| {
         it.protocol == Protocol::Redis
             && it.address == master
-            && matches!(it.fault, Some(Fault::Unreachable(_)))
+            && matches!(it.fault, Some(ProbeFault::Unreachable(_)))
     });
     is_blocked.then(|| {
         let title = format!(
@@ -69,12 +69,12 @@ fn dead_end(sentinel: &Probe, probes: &[Probe]) -> Option<Finding> {
 
 /// Whether nothing answers at a loopback address.
 fn is_silent_loopback(probe: &Probe) -> bool {
-    matches!(probe.fault, Some(Fault::Unreachable(_)))
+    matches!(probe.fault, Some(ProbeFault::Unreachable(_)))
         && probe.address.rsplit("://").next().is_some_and(is_loopback)
 }
 
 /// The findings on the machine of an application.
-pub(super) fn application(application: &Application, probes: &[Probe]) -> Vec<Finding> {
+pub(super) fn application(application: &ApplicationEnvironment, probes: &[Probe]) -> Vec<Finding> {
     let mut found = settings(application);
     found.extend(addresses(probes, true));
     found.extend(probes.iter().filter_map(|it| dead_end(it, probes)));
@@ -113,14 +113,14 @@ pub(super) fn node(asked: &Probe, probes: &[Probe], is_ca_given: bool) -> Vec<Fi
     }
     let found = match &asked.fault {
         None => not_checked("Run `curfew cluster status`. This node runs an earlier release."),
-        Some(Fault::Unreachable(why) | Fault::NotReady(why)) => Check::NoAddressWorks
+        Some(ProbeFault::Unreachable(why) | ProbeFault::NotReady(why)) => Check::NoAddressWorks
             .found(
                 format!("No node answers at {}: {why}", asked.address),
                 "Nothing was checked.",
             )
             .step("On the machine of a node: start the node, or name its settings with --config.")
             .step("On the machine of an application: set its environment, or use --env-file."),
-        Some(Fault::KeyRefused(why)) => Check::KeyRefused
+        Some(ProbeFault::KeyRefused(why)) => Check::KeyRefused
             .found(
                 format!("The node at {} refuses the API key: {why}", asked.address),
                 "Nothing was checked.",
@@ -185,33 +185,33 @@ fn address(probe: &Probe, is_ca_given: bool) -> Finding {
         return Check::AddressWorks.found(format!("{at} answers"), "");
     };
     match fault {
-        Fault::Unreachable(why) => Check::AddressFails
+        ProbeFault::Unreachable(why) => Check::AddressFails
             .found(format!("{at} cannot be reached: {why}"), FAILS_OVER)
             .step("Check that the node runs, that it listens at this address, and that no firewall is in between."),
-        Fault::NotReady(why) => Check::AddressFails
+        ProbeFault::NotReady(why) => Check::AddressFails
             .found(format!("{at} is not ready: {why}"), FAILS_OVER)
             .step("Follow the findings about the cluster. If there are none, run `curfew doctor` on the machine of that node."),
-        Fault::NeedsTls => Check::SchemeWrong
+        ProbeFault::NeedsTls => Check::SchemeWrong
             .found(format!("{at} speaks TLS, but the address says otherwise"), CANNOT_USE)
             .step(format!("Begin the address with {secure}.")),
-        Fault::Tls(TlsFault::PlainHttp) => Check::SchemeWrong
+        ProbeFault::Tls(TlsFault::PlainHttp) => Check::SchemeWrong
             .found(format!("{at} does not speak TLS"), CANNOT_USE)
             .step(format!("Begin the address with {plain}, or give the node a certificate.")),
-        Fault::Tls(TlsFault::UnknownCa | TlsFault::NoSystemCa) if !is_ca_given => Check::NotChecked
+        ProbeFault::Tls(TlsFault::UnknownCa | TlsFault::NoSystemCa) if !is_ca_given => Check::NotChecked
             .found(format!("{at} has a certificate of an unknown CA"), "This address is not checked.")
             .step("Set CURFEW_CA_FILE to the certificate of that CA."),
-        Fault::Tls(fault) => certificate(&at, fault),
-        Fault::NotCurfew => Check::NotCurfew
+        ProbeFault::Tls(fault) => certificate(&at, fault),
+        ProbeFault::NotCurfew => Check::NotCurfew
             .found(format!("{at} does not answer like that listener of Curfew"), CANNOT_USE)
             .step("Check the host and the port. Another program may listen there, such as an earlier Redis."),
-        Fault::AdminListener => Check::NotCurfew
+        ProbeFault::AdminListener => Check::NotCurfew
             .found(format!("{at} is the `admin` listener, not `api`"), CANNOT_USE)
             .step("Put the port of `api` into CURFEW_URL. `curfew applications show NAME` prints it."),
-        Fault::OtherMasters(names) => Check::SettingWrong
+        ProbeFault::OtherMasters(names) => Check::SettingWrong
             .found(format!("{at} does not list the name of the master in the settings"), "Clients such as redis-py find no node.")
             .step(format!("Set REDIS_SENTINEL_NAME to one of: {}.", names.join(", "))),
-        Fault::KeyRefused(why) => key_refused(&at, why),
-        Fault::KeyUnfit(why) => Check::KeyUnfit
+        ProbeFault::KeyRefused(why) => key_refused(&at, why),
+        ProbeFault::KeyUnfit(why) => Check::KeyUnfit
             .found(format!("{at} refuses to read sessions: {why}"), CANNOT_USE)
             .step(ADD_APPLICATION),
     }
@@ -304,7 +304,7 @@ fn rights(key: &KeyFacts, is_for_redis: bool, now: Moment) -> Vec<Finding> {
     )
 }
 
-fn jwts(key: &KeyFacts, application: &Application) -> Vec<Finding> {
+fn jwts(key: &KeyFacts, application: &ApplicationEnvironment) -> Vec<Finding> {
     const REFUSES: &str = "The application refuses every JWT.";
     let audiences = (
         application.audience.as_deref().or(Some(DEFAULT_AUDIENCE)),
@@ -369,7 +369,11 @@ fn clock(timed: &TimedCheckup) -> Finding {
         .step("Run NTP on this machine, and on those of the nodes.")
 }
 
-fn failover(application: &Application, probes: &[Probe], nodes: &[NodeListeners]) -> Vec<Finding> {
+fn failover(
+    application: &ApplicationEnvironment,
+    probes: &[Probe],
+    nodes: &[NodeListeners],
+) -> Vec<Finding> {
     if nodes.len() < 2 {
         return Vec::new();
     }
@@ -392,7 +396,7 @@ fn failover(application: &Application, probes: &[Probe], nodes: &[NodeListeners]
     )
 }
 
-fn no_sentinels(application: &Application) -> Option<Finding> {
+fn no_sentinels(application: &ApplicationEnvironment) -> Option<Finding> {
     application
         .redis
         .as_ref()

@@ -20,14 +20,14 @@ use super::terminal::findings;
 use curfew_consensus::raft::is_loopback;
 use curfew_http::types::{Finding, KEY_PLACEHOLDER, Level, NodeListeners};
 use curfew_server::config::certificates_in;
-use environment::{Application, Variables};
-use probe::{RedisTarget, Target};
+use environment::{ApplicationEnvironment, Variables};
+use probe::{ProbeTarget, RedisTarget};
 use serde::Serialize;
 use std::collections::BTreeSet;
 
 /// The output with `--json`.
 #[derive(Serialize)]
-struct Report<'a> {
+struct DoctorReport<'a> {
     /// The worst level of all findings.
     level: Level,
     findings: &'a [Finding],
@@ -52,7 +52,7 @@ pub(super) fn run(console: &mut Console<'_>, args: &DoctorArgs) -> Result<(), Cl
             ca_file: None,
         })?,
     });
-    let report = Report {
+    let report = DoctorReport {
         level: findings::worst(&found),
         findings: &found,
     };
@@ -66,7 +66,7 @@ pub(super) fn run(console: &mut Console<'_>, args: &DoctorArgs) -> Result<(), Cl
 /// Tries what the application would try: its URLs, its Redis, its Sentinels, and the nodes that these
 /// name.
 fn of_application(variables: &Variables) -> Vec<Finding> {
-    let application = match Application::read(variables) {
+    let application = match ApplicationEnvironment::read(variables) {
         Ok(application) => application,
         Err(wrong) => return vec![judge::setting_wrong(&wrong)],
     };
@@ -117,7 +117,7 @@ fn listeners(
     is_here: bool,
     trust: &ServerTrust,
     key: Option<&str>,
-) -> Vec<Target> {
+) -> Vec<ProbeTarget> {
     let tls_of = |address: &str, listener: &str| {
         let has_tls = node.tls.as_ref()?.iter().any(|it| it == listener);
         let is_open = if is_loopback(address) {
@@ -129,7 +129,7 @@ fn listeners(
     };
     let api = tls_of(&node.api, "api").and_then(|has_tls| {
         let url = format!("{}://{}", if has_tls { "https" } else { "http" }, node.api);
-        Some(Target::Http(
+        Some(ProbeTarget::Http(
             ListenerUrl::new(&url, "api.advertise", trust).ok()?,
             None,
         ))
@@ -145,8 +145,8 @@ fn listeners(
         user: None,
         password: Some(key.to_owned()),
     });
-    let redis = resp(&node.redis).map(|it| Target::Redis(it, login));
-    let sentinel = resp(&node.sentinel).map(|it| Target::Sentinel(it, None));
+    let redis = resp(&node.redis).map(|it| ProbeTarget::Redis(it, login));
+    let sentinel = resp(&node.sentinel).map(|it| ProbeTarget::Sentinel(it, None));
     [api, redis, sentinel].into_iter().flatten().collect()
 }
 

@@ -23,7 +23,7 @@ const SPEAKS_TLS: &str = "this port speaks ";
 const ANY_MASTER: &str = "curfew";
 
 /// An address to try.
-pub(super) enum Target {
+pub(super) enum ProbeTarget {
     /// With an API key, the probe also asks for the findings.
     Http(ListenerUrl, Option<String>),
     /// Without a login, the probe only connects: the audit log would record a refused command.
@@ -50,7 +50,7 @@ pub(super) struct Probe {
     pub(super) protocol: Protocol,
     /// A URL, or a host and a port.
     pub(super) address: String,
-    pub(super) fault: Option<Fault>,
+    pub(super) fault: Option<ProbeFault>,
     pub(super) checkup: Option<TimedCheckup>,
     /// The server that a Sentinel names.
     pub(super) master: Option<Endpoint>,
@@ -64,7 +64,7 @@ pub(super) struct TimedCheckup {
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Fault {
+pub(super) enum ProbeFault {
     Unreachable(String),
     /// The node answers, but sends its clients away.
     NotReady(String),
@@ -80,7 +80,7 @@ pub(super) enum Fault {
 }
 
 /// Tries all targets at the same time.
-pub(super) fn all(targets: &[Target]) -> Vec<Probe> {
+pub(super) fn all(targets: &[ProbeTarget]) -> Vec<Probe> {
     thread::scope(|scope| {
         let running: Vec<_> = targets
             .iter()
@@ -115,7 +115,7 @@ impl Probe {
     }
 }
 
-impl Target {
+impl ProbeTarget {
     fn probe(&self) -> Probe {
         match self {
             Self::Http(server, key) => http(server, key.as_deref()),
@@ -139,15 +139,15 @@ impl Target {
 fn http(server: &ListenerUrl, key: Option<&str>) -> Probe {
     let mut probe = Probe::new(Protocol::Http, server.url.clone());
     probe.fault = readiness(server).err();
-    if key.is_some() && matches!(probe.fault, None | Some(Fault::NotReady(_))) {
+    if key.is_some() && matches!(probe.fault, None | Some(ProbeFault::NotReady(_))) {
         match checkup(server, key) {
             Ok(checkup) => probe.checkup = checkup,
-            Err(refused @ Fault::KeyRefused(_)) => probe.fault = Some(refused),
+            Err(refused @ ProbeFault::KeyRefused(_)) => probe.fault = Some(refused),
             Err(fault) => probe.fault = probe.fault.or(Some(fault)),
         }
     }
     if probe.checkup.is_some() && is_admin_listener(server) {
-        probe.fault = Some(Fault::AdminListener);
+        probe.fault = Some(ProbeFault::AdminListener);
     }
     probe
 }
@@ -158,11 +158,11 @@ fn is_admin_listener(server: &ListenerUrl) -> bool {
     answer.is_ok_and(|(status, text)| status == 404 && !problem(&text).code.is_empty())
 }
 
-fn readiness(server: &ListenerUrl) -> Result<(), Fault> {
+fn readiness(server: &ListenerUrl) -> Result<(), ProbeFault> {
     let (status, text) = NodeClient::without_key(TIMEOUT, server.clone()).examine("/readyz")?;
     match serde_json::from_str::<Readiness>(&text) {
         Ok(_) if status == 200 => Ok(()),
-        Ok(it) => Err(Fault::NotReady(format!(
+        Ok(it) => Err(ProbeFault::NotReady(format!(
             "it fails these checks of /readyz: {}",
             it.failing.join(", ")
         ))),
@@ -171,7 +171,7 @@ fn readiness(server: &ListenerUrl) -> Result<(), Fault> {
 }
 
 /// `None` from a node of an earlier release.
-fn checkup(server: &ListenerUrl, key: Option<&str>) -> Result<Option<TimedCheckup>, Fault> {
+fn checkup(server: &ListenerUrl, key: Option<&str>) -> Result<Option<TimedCheckup>, ProbeFault> {
     let (client, path) = match key {
         Some(key) => (
             NodeClient::within(TIMEOUT, server.clone(), key.to_owned()),
@@ -196,19 +196,21 @@ fn problem(text: &str) -> ProblemDocument {
     serde_json::from_str(text).unwrap_or_default()
 }
 
-fn refusal(status: u16, text: &str) -> Fault {
+fn refusal(status: u16, text: &str) -> ProbeFault {
     let ProblemDocument { code, detail, .. } = problem(text);
     match status {
-        400 if detail.starts_with(SPEAKS_TLS) => Fault::NeedsTls,
-        502..=504 if code.is_empty() => Fault::Unreachable(format!("a proxy answers {status}")),
-        _ if code.is_empty() => Fault::NotCurfew,
-        400 | 401 => Fault::KeyRefused(detail),
-        500.. => Fault::NotReady(detail),
-        _ => Fault::NotCurfew,
+        400 if detail.starts_with(SPEAKS_TLS) => ProbeFault::NeedsTls,
+        502..=504 if code.is_empty() => {
+            ProbeFault::Unreachable(format!("a proxy answers {status}"))
+        }
+        _ if code.is_empty() => ProbeFault::NotCurfew,
+        400 | 401 => ProbeFault::KeyRefused(detail),
+        500.. => ProbeFault::NotReady(detail),
+        _ => ProbeFault::NotCurfew,
     }
 }
 
-fn redis(target: &RedisTarget, login: Option<&Login>) -> Result<(), Fault> {
+fn redis(target: &RedisTarget, login: Option<&Login>) -> Result<(), ProbeFault> {
     let mut redis = connect(target)?;
     let Some(Login { user, password }) = login else {
         return Ok(());
@@ -221,12 +223,12 @@ fn redis(target: &RedisTarget, login: Option<&Login>) -> Result<(), Fault> {
         )?;
     }
     ask(&mut redis, &["PING"])?;
-    info_field(&ask(&mut redis, &["INFO"])?, "curfew_version").ok_or(Fault::NotCurfew)?;
+    info_field(&ask(&mut redis, &["INFO"])?, "curfew_version").ok_or(ProbeFault::NotCurfew)?;
     // The first command that needs a scope and a leader.
     ask(&mut redis, &["DBSIZE"]).map(drop)
 }
 
-fn sentinel(target: &RedisTarget, name: Option<&str>) -> Result<Endpoint, Fault> {
+fn sentinel(target: &RedisTarget, name: Option<&str>) -> Result<Endpoint, ProbeFault> {
     let question = [
         "SENTINEL",
         "GET-MASTER-ADDR-BY-NAME",
@@ -235,7 +237,7 @@ fn sentinel(target: &RedisTarget, name: Option<&str>) -> Result<Endpoint, Fault>
     let mut redis = connect(target)?;
     let address = match ask(&mut redis, &question) {
         // The Sentinel of a node needs no password.
-        Err(Fault::KeyRefused(_)) => return Err(Fault::NotCurfew),
+        Err(ProbeFault::KeyRefused(_)) => return Err(ProbeFault::NotCurfew),
         other => other?,
     };
     // redis-py looks for its name in this list.
@@ -244,7 +246,7 @@ fn sentinel(target: &RedisTarget, name: Option<&str>) -> Result<Endpoint, Fault>
         let names = masters.items().iter().filter_map(|it| it.field("name"));
         let names: Vec<String> = names.map(str::to_owned).collect();
         if !names.iter().any(|it| it.as_str() == name) {
-            return Err(Fault::OtherMasters(names));
+            return Err(ProbeFault::OtherMasters(names));
         }
     }
     let master = || match address.items() {
@@ -254,11 +256,11 @@ fn sentinel(target: &RedisTarget, name: Option<&str>) -> Result<Endpoint, Fault>
         }),
         _ => None,
     };
-    master().ok_or(Fault::NotCurfew)
+    master().ok_or(ProbeFault::NotCurfew)
 }
 
-fn connect(target: &RedisTarget) -> Result<Redis, Fault> {
-    let tls = |trust| Tls::trusting(trust).ok_or(Fault::Tls(TlsFault::NoSystemCa));
+fn connect(target: &RedisTarget) -> Result<Redis, ProbeFault> {
+    let tls = |trust| Tls::trusting(trust).ok_or(ProbeFault::Tls(TlsFault::NoSystemCa));
     let tls = target.trust.as_ref().map(tls).transpose()?;
     Ok(Redis::connect_to_host(
         &target.endpoint,
@@ -267,24 +269,24 @@ fn connect(target: &RedisTarget) -> Result<Redis, Fault> {
     )?)
 }
 
-fn ask(redis: &mut Redis, words: &[&str]) -> Result<Reply, Fault> {
+fn ask(redis: &mut Redis, words: &[&str]) -> Result<Reply, ProbeFault> {
     let command = words.iter().map(|word| word.as_bytes()).collect();
     let said = match redis.exchange(&[command])?.pop() {
         Some(Reply::Error(said)) => without_arguments(&said),
-        reply => return reply.ok_or(Fault::NotCurfew),
+        reply => return reply.ok_or(ProbeFault::NotCurfew),
     };
     let (code, why) = said.split_once(' ').unwrap_or((&said, ""));
     Err(match code {
-        "WRONGPASS" | "NOAUTH" => Fault::KeyRefused(why.to_owned()),
-        "NOPERM" => Fault::KeyUnfit(why.to_owned()),
-        "ERR" if why.starts_with(SPEAKS_TLS) => Fault::NeedsTls,
+        "WRONGPASS" | "NOAUTH" => ProbeFault::KeyRefused(why.to_owned()),
+        "NOPERM" => ProbeFault::KeyUnfit(why.to_owned()),
+        "ERR" if why.starts_with(SPEAKS_TLS) => ProbeFault::NeedsTls,
         // A Redis without a password, or without the command.
-        "ERR" if why.starts_with("AUTH ") || why.starts_with("unknown ") => Fault::NotCurfew,
-        _ => Fault::NotReady(why.to_owned()),
+        "ERR" if why.starts_with("AUTH ") || why.starts_with("unknown ") => ProbeFault::NotCurfew,
+        _ => ProbeFault::NotReady(why.to_owned()),
     })
 }
 
-impl From<NoResponse> for Fault {
+impl From<NoResponse> for ProbeFault {
     fn from(why: NoResponse) -> Self {
         match why {
             NoResponse::Tls(fault) => Self::Tls(fault),
@@ -296,7 +298,7 @@ impl From<NoResponse> for Fault {
     }
 }
 
-impl From<io::Error> for Fault {
+impl From<io::Error> for ProbeFault {
     fn from(error: io::Error) -> Self {
         match (tls_fault(&error), error.kind()) {
             (Some(fault), _) => Self::Tls(fault),

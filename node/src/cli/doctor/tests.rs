@@ -1,6 +1,6 @@
 use super::super::import::address::Endpoint;
-use super::environment::{Application, Variables};
-use super::probe::{Fault, Probe, Protocol, Target, TimedCheckup};
+use super::environment::{ApplicationEnvironment, Variables};
+use super::probe::{Probe, ProbeFault, ProbeTarget, Protocol, TimedCheckup};
 use super::{judge, of_application, without_secrets};
 use curfew_base::as_text::AsText;
 use curfew_core::domain::Moment;
@@ -12,8 +12,8 @@ const SETTINGS: &str = "CURFEW_URL=https://n1:7400,https://n2:7400\nCURFEW_API_K
 const REDIS: &str = "REDIS_URL=rediss://:cfk_hush-hush@n1:6379\n";
 const SENTINEL: &str = "REDIS_SENTINELS=n1\nREDIS_SENTINEL_NAME=curfew\n";
 
-fn read(text: &str) -> Application {
-    Application::read(&Variables::from_file(text)).unwrap()
+fn read(text: &str) -> ApplicationEnvironment {
+    ApplicationEnvironment::read(&Variables::from_file(text)).unwrap()
 }
 
 fn texts(all: &[&str]) -> Vec<String> {
@@ -56,7 +56,7 @@ fn answer(id: u64) -> Probe {
     }
 }
 
-fn failed(address: &str, fault: Fault) -> Probe {
+fn failed(address: &str, fault: ProbeFault) -> Probe {
     Probe {
         fault: Some(fault),
         ..Probe::new(Protocol::Http, address.to_owned())
@@ -64,7 +64,7 @@ fn failed(address: &str, fault: Fault) -> Probe {
 }
 
 fn silent(address: &str) -> Probe {
-    failed(address, Fault::Unreachable(String::new()))
+    failed(address, ProbeFault::Unreachable(String::new()))
 }
 
 /// The names of the warnings and failures. Each must have its remedy.
@@ -108,32 +108,38 @@ fn good_settings_get_only_ok_lines() {
 fn each_fault_has_its_finding() {
     let text = String::new;
     for (fault, name) in [
-        (Fault::Unreachable(text()), "address_fails"),
-        (Fault::NotReady(text()), "address_fails"),
-        (Fault::NeedsTls, "scheme_wrong"),
-        (Fault::Tls(TlsFault::PlainHttp), "scheme_wrong"),
-        (Fault::Tls(TlsFault::UnknownCa), "certificate_untrusted"),
-        (Fault::Tls(TlsFault::CaAsServer), "certificate_untrusted"),
+        (ProbeFault::Unreachable(text()), "address_fails"),
+        (ProbeFault::NotReady(text()), "address_fails"),
+        (ProbeFault::NeedsTls, "scheme_wrong"),
+        (ProbeFault::Tls(TlsFault::PlainHttp), "scheme_wrong"),
         (
-            Fault::Tls(TlsFault::OtherName {
+            ProbeFault::Tls(TlsFault::UnknownCa),
+            "certificate_untrusted",
+        ),
+        (
+            ProbeFault::Tls(TlsFault::CaAsServer),
+            "certificate_untrusted",
+        ),
+        (
+            ProbeFault::Tls(TlsFault::OtherName {
                 asked: text(),
                 names: Vec::new(),
             }),
             "certificate_name_wrong",
         ),
         (
-            Fault::Tls(TlsFault::Expired { at: text() }),
+            ProbeFault::Tls(TlsFault::Expired { at: text() }),
             "certificate_expired",
         ),
         (
-            Fault::Tls(TlsFault::NotYetValid { from: text() }),
+            ProbeFault::Tls(TlsFault::NotYetValid { from: text() }),
             "certificate_not_yet_valid",
         ),
-        (Fault::NotCurfew, "not_curfew"),
-        (Fault::AdminListener, "not_curfew"),
-        (Fault::OtherMasters(Vec::new()), "setting_wrong"),
-        (Fault::KeyRefused(text()), "key_refused"),
-        (Fault::KeyUnfit(text()), "key_unfit"),
+        (ProbeFault::NotCurfew, "not_curfew"),
+        (ProbeFault::AdminListener, "not_curfew"),
+        (ProbeFault::OtherMasters(Vec::new()), "setting_wrong"),
+        (ProbeFault::KeyRefused(text()), "key_refused"),
+        (ProbeFault::KeyUnfit(text()), "key_unfit"),
     ] {
         assert_eq!(
             troubles_with("", &[answer(1), failed("https://n2:7400", fault)]),
@@ -162,7 +168,10 @@ fn protocol_that_works_nowhere_is_a_failure() {
 
 #[test]
 fn node_without_the_ca_only_warns() {
-    let unknown = [failed("https://n2:7400", Fault::Tls(TlsFault::UnknownCa))];
+    let unknown = [failed(
+        "https://n2:7400",
+        ProbeFault::Tls(TlsFault::UnknownCa),
+    )];
     assert_eq!(
         troubles(judge::node(&answer(1), &unknown, false)),
         ["not_checked"]
@@ -266,7 +275,7 @@ fn only_api_keys_go_to_the_cluster() {
             "CURFEW_URL=http://a\nREDIS_URL=redis://:{password}@b"
         ))
         .targets();
-        assert!(matches!(&targets[0], Target::Http(_, key) if key.is_some() == is_sent));
+        assert!(matches!(&targets[0], ProbeTarget::Http(_, key) if key.is_some() == is_sent));
     }
 }
 
@@ -287,7 +296,7 @@ fn wrong_settings_are_named_without_the_key() {
         "REDIS_SENTINELS=redis://:hush@n1",
     ] {
         let variables = Variables::from_file(&format!("{SETTINGS}{wrong}"));
-        assert!(Application::read(&variables).is_err(), "{wrong}");
+        assert!(ApplicationEnvironment::read(&variables).is_err(), "{wrong}");
         let found = of_application(&variables);
         let (name, _) = wrong.split_once('=').unwrap();
         assert!(
@@ -336,7 +345,7 @@ fn sentinel_must_name_a_reachable_node() {
 #[test]
 fn clock_is_not_compared_with_a_stale_node() {
     let mut stale = answer(1);
-    stale.fault = Some(Fault::NotReady(String::new()));
+    stale.fault = Some(ProbeFault::NotReady(String::new()));
     stale.checkup.as_mut().unwrap().checkup.now = AsText(Moment(NOW - 60_000));
     assert_eq!(
         troubles_with("", &[stale, silent("https://n2:7400")]),

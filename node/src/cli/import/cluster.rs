@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// Where the keys of a slot are.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Holder {
+pub(super) struct SlotHolder {
     pub(super) owner: Endpoint,
     /// It grows if the slot leaves the owner and returns.
     pub(super) epoch: u64,
@@ -27,14 +27,14 @@ const SLOTS: usize = 16_384;
 const PATIENCE: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(20);
 
-pub(super) struct Cluster {
+pub(super) struct RedisCluster {
     seed: Endpoint,
     /// All nodes that were ever listed, by their ids.
     nodes: BTreeMap<String, Endpoint>,
 }
 
 /// A line of `CLUSTER NODES`.
-struct Node {
+struct RedisNode {
     id: String,
     endpoint: Endpoint,
     hostname: Option<String>,
@@ -45,7 +45,7 @@ struct Node {
     migrating: Vec<(usize, String)>,
 }
 
-impl Cluster {
+impl RedisCluster {
     pub(super) fn new(seed: Endpoint) -> Self {
         Self {
             seed,
@@ -58,7 +58,7 @@ impl Cluster {
         self.nodes.keys()
     }
 
-    pub(super) fn slots(&mut self, servers: &mut Servers) -> Result<Vec<Rc<Holder>>, CliError> {
+    pub(super) fn slots(&mut self, servers: &mut Servers) -> Result<Vec<Rc<SlotHolder>>, CliError> {
         let deadline = Deadline::after(PATIENCE);
         loop {
             let (masters, failures) = self.masters(servers)?;
@@ -76,7 +76,10 @@ impl Cluster {
     }
 
     /// The own lines of all masters that answer, and why other nodes do not.
-    fn masters(&mut self, servers: &mut Servers) -> Result<(Vec<Node>, Vec<String>), CliError> {
+    fn masters(
+        &mut self,
+        servers: &mut Servers,
+    ) -> Result<(Vec<RedisNode>, Vec<String>), CliError> {
         let (mut masters, mut failures) = (Vec::new(), Vec::new());
         let mut seeds: Vec<_> = self.nodes.values().chain([&self.seed]).cloned().collect();
         let (mut waiting, mut listed) = (Vec::new(), BTreeSet::new());
@@ -102,7 +105,7 @@ impl Cluster {
                 self.nodes.insert(node.id.clone(), node.endpoint.clone());
                 let is_new = node.is("master") && listed.insert(node.id.clone());
                 if node.is("master") && node.is("myself") {
-                    masters.retain(|it: &Node| it.id != node.id);
+                    masters.retain(|it: &RedisNode| it.id != node.id);
                     masters.push(node);
                 } else if is_new && node.is("fail") && node.slots.is_empty() {
                     failures.push(format!("{} has failed", node.endpoint));
@@ -115,7 +118,7 @@ impl Cluster {
     }
 }
 
-impl Node {
+impl RedisNode {
     /// `by` is the server that has sent the line.
     fn parse(line: &str, by: &Endpoint) -> Option<Self> {
         let words: Vec<_> = line.split_whitespace().collect();
@@ -149,11 +152,11 @@ impl Node {
     }
 }
 
-fn ask(servers: &mut Servers, endpoint: &Endpoint) -> Result<Vec<Node>, CliError> {
+fn ask(servers: &mut Servers, endpoint: &Endpoint) -> Result<Vec<RedisNode>, CliError> {
     let reply = servers.with(endpoint, |redis| redis.ask("CLUSTER NODES", &[]))?;
     let nodes = reply.text().and_then(|text| {
         text.lines()
-            .map(|line| Node::parse(line, endpoint))
+            .map(|line| RedisNode::parse(line, endpoint))
             .collect()
     });
     nodes.ok_or_else(|| unexpected(endpoint, "CLUSTER NODES"))
@@ -161,10 +164,10 @@ fn ask(servers: &mut Servers, endpoint: &Endpoint) -> Result<Vec<Node>, CliError
 
 /// # Errors
 /// Which slot has not exactly one master.
-fn holders(masters: &[Node]) -> Result<Vec<Rc<Holder>>, String> {
+fn holders(masters: &[RedisNode]) -> Result<Vec<Rc<SlotHolder>>, String> {
     let mut slots = vec![None; SLOTS];
     for master in masters {
-        let holder = Rc::new(Holder {
+        let holder = Rc::new(SlotHolder {
             owner: master.endpoint.clone(),
             epoch: master.epoch,
             target: None,
@@ -180,9 +183,9 @@ fn holders(masters: &[Node]) -> Result<Vec<Rc<Holder>>, String> {
                 target.ok_or_else(|| format!("slot {slot} moves to no reachable master"))?;
             if master.slots.iter().any(|range| range.contains(slot)) {
                 let target = Some(target.endpoint.clone());
-                slots[*slot] = Some(Rc::new(Holder {
+                slots[*slot] = Some(Rc::new(SlotHolder {
                     target,
-                    ..Holder::clone(&holder)
+                    ..SlotHolder::clone(&holder)
                 }));
             }
         }
@@ -205,13 +208,13 @@ mod tests {
         };
         let line =
             "a ::1:7000@17000,one.example myself,master - 0 0 4 connected 0-9 12 [12->-b] [13-<-c]";
-        let node = Node::parse(line, &by).expect("a line");
+        let node = RedisNode::parse(line, &by).expect("a line");
         assert_eq!(node.endpoint.to_string(), "[::1]:7000");
         assert_eq!(node.hostname.as_deref(), Some("one.example"));
         assert_eq!((node.epoch, node.slots), (4, vec![0..=9, 12..=12]));
         assert_eq!(node.migrating, [(12, "b".to_owned())]);
-        let alone = Node::parse("a :7000@17000 myself,master - 0 0 0 connected", &by);
+        let alone = RedisNode::parse("a :7000@17000 myself,master - 0 0 0 connected", &by);
         assert_eq!(alone.expect("a line").endpoint.to_string(), "seed:7000");
-        assert!(Node::parse("a :1@2 master - 0 0 0 connected 16384", &by).is_none());
+        assert!(RedisNode::parse("a :1@2 master - 0 0 0 connected 16384", &by).is_none());
     }
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 /// What has become of the keys so far.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(super) struct Counts {
+pub(super) struct ImportCounts {
     pub(super) stored: u64,
     pub(super) unchanged: u64,
     pub(super) ended_here: u64,
@@ -26,7 +26,7 @@ pub(super) struct Counts {
     pub(super) error: Option<String>,
 }
 
-impl Counts {
+impl ImportCounts {
     pub(super) fn add(&mut self, became: ImportResult) {
         let count = match became {
             ImportResult::Stored => &mut self.stored,
@@ -42,10 +42,10 @@ impl Counts {
 
 pub(super) fn show_counts(
     console: &mut Console<'_>,
-    counts: &Counts,
+    counts: &ImportCounts,
     is_json: bool,
 ) -> Result<(), CliError> {
-    let Counts {
+    let ImportCounts {
         stored,
         unchanged,
         ended_here,
@@ -99,7 +99,7 @@ pub(super) fn show_counts(
             .filter(|(what, count)| *count > 0 || *what == "stored");
         let rows = rows.map(|(what, count)| (what, count.to_string()));
         let others = (!others.is_empty()).then(|| ("no sessions", others.join(", ")));
-        console.print(&show::text(&show::facts(rows.chain(others))))?;
+        console.print(&show::text(&show::named_values(rows.chain(others))))?;
     }
     match error {
         None => Ok(()),

@@ -2,7 +2,7 @@
 
 use super::super::error::CliError;
 use super::address::Endpoint;
-use super::cluster::{Cluster, Holder};
+use super::cluster::{RedisCluster, SlotHolder};
 use super::redis::{Redis, info_field};
 use super::sentinel::Sentinels;
 use super::servers::Servers;
@@ -13,13 +13,13 @@ use std::rc::Rc;
 pub(super) enum Topology {
     Single(Endpoint),
     Sentinels(Sentinels),
-    Cluster(Cluster),
+    Cluster(RedisCluster),
 }
 
 /// The servers at one moment.
-pub(super) struct Layout {
+pub(super) struct SourceLayout {
     /// The holder of each hash slot. A Redis that is no Cluster has one slot.
-    pub(super) slots: Vec<Rc<Holder>>,
+    pub(super) slots: Vec<Rc<SlotHolder>>,
     /// What the operator must know about these servers.
     pub(super) warning: Option<String>,
 }
@@ -27,10 +27,10 @@ pub(super) struct Layout {
 impl Topology {
     /// # Errors
     /// When some keys have no reachable server.
-    pub(super) fn layout(&mut self, servers: &mut Servers) -> Result<Layout, CliError> {
+    pub(super) fn layout(&mut self, servers: &mut Servers) -> Result<SourceLayout, CliError> {
         let (owner, epoch, warning) = match self {
             Self::Cluster(cluster) => {
-                return Ok(Layout {
+                return Ok(SourceLayout {
                     slots: cluster.slots(servers)?,
                     warning: None,
                 });
@@ -49,12 +49,12 @@ impl Topology {
                 (master, epoch, None)
             }
         };
-        let slots = vec![Rc::new(Holder {
+        let slots = vec![Rc::new(SlotHolder {
             owner,
             epoch,
             target: None,
         })];
-        Ok(Layout { slots, warning })
+        Ok(SourceLayout { slots, warning })
     }
 
     /// Names of the store, sorted. A later run that finds one of them reads the same store. The name

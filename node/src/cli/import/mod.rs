@@ -26,11 +26,11 @@ use super::terminal::meter::Meter;
 use address::{Login, RedisAddress, SENTINEL_EXAMPLE};
 use counts::show_counts;
 use curfew_base::clock::{Clock, wait};
-use pass::Import;
+use pass::RunningImport;
 use send::NodeAccess;
 use std::path::Path;
 use std::time::Duration;
-use store::Store;
+use store::SourceStore;
 use tls::Tls;
 
 /// The environment variable with the password of the Redis.
@@ -51,7 +51,7 @@ pub(super) fn run(console: &mut Console<'_>, args: &ImportArgs) -> Result<(), Cl
     // A wrong application or API key must be known before anything is read.
     let mut position = node.open(args.anew)?;
     warn_of_limits(console, &node);
-    let mut import = Import::new(store, node.clone(), args.vanished);
+    let mut import = RunningImport::new(store, node.clone(), args.vanished);
     let (clock, meter) = (Clock::system(), Meter::counting("importing sessions"));
     let interrupts = args.follow.then(interrupt::listen).transpose()?;
     let mut changed_at = clock.boot();
@@ -89,7 +89,7 @@ pub(super) fn run(console: &mut Console<'_>, args: &ImportArgs) -> Result<(), Cl
     show_counts(console, &import.finish(), args.target.json).and(ended)
 }
 
-fn connect(console: &mut Console<'_>, args: &ImportArgs) -> Result<Store, CliError> {
+fn connect(console: &mut Console<'_>, args: &ImportArgs) -> Result<SourceStore, CliError> {
     let mut address = RedisAddress::parse(&args.redis)?;
     if address.login.password.is_some() {
         console.note(&format!(
@@ -110,7 +110,7 @@ fn connect(console: &mut Console<'_>, args: &ImportArgs) -> Result<Store, CliErr
         password: password(console, file, SENTINEL_PASSWORD_VARIABLE)?,
     };
     let tls = Tls::for_address(&address, args)?;
-    Store::connect(address, sentinel_login, tls, args.pattern.clone())
+    SourceStore::connect(address, sentinel_login, tls, args.pattern.clone())
 }
 
 fn password(

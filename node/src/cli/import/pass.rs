@@ -3,10 +3,10 @@
 use super::super::Console;
 use super::super::args::Vanished;
 use super::super::error::CliError;
-use super::counts::Counts;
-use super::send::{Item, NodeAccess};
-use super::store::Store;
-use super::values::Value;
+use super::counts::ImportCounts;
+use super::send::{ImportItem, NodeAccess};
+use super::store::SourceStore;
+use super::values::SourceValue;
 use crate::cli::terminal::meter::Meter;
 use curfew_base::clock::{BootTime, Clock};
 use curfew_base::tokens::hash_of_key;
@@ -36,7 +36,7 @@ const RENEWED_PART: u64 = 20;
 const RENEWED_MIN_MS: u64 = 1_000;
 
 /// What was last read under a key, and what has become of it.
-struct Known {
+struct KnownKey {
     value: u64,
     /// When the key expires, milliseconds since the import began.
     ends_ms: u64,
@@ -45,25 +45,25 @@ struct Known {
 }
 
 /// The import of one command.
-pub(super) struct Import {
-    store: Store,
+pub(super) struct RunningImport {
+    store: SourceStore,
     node: NodeAccess,
     /// What the operator has decided about a mass of vanished keys. It holds for the first pass.
     decision: Option<Vanished>,
     clock: Clock,
     began: BootTime,
-    known: HashMap<TokenHash, Known>,
+    known: HashMap<TokenHash, KnownKey>,
     /// The keys of this pass that hold no session.
     skipped: HashSet<TokenHash>,
     passes: u32,
     /// The keys that are not in `known`.
-    counts: Counts,
+    counts: ImportCounts,
 }
 
-type Sent = Result<(Vec<Item>, Vec<ImportResult>, Option<String>), CliError>;
+type Sent = Result<(Vec<ImportItem>, Vec<ImportResult>, Option<String>), CliError>;
 
-impl Import {
-    pub(super) fn new(store: Store, node: NodeAccess, decision: Option<Vanished>) -> Self {
+impl RunningImport {
+    pub(super) fn new(store: SourceStore, node: NodeAccess, decision: Option<Vanished>) -> Self {
         let clock = Clock::system();
         Self {
             store,
@@ -74,7 +74,7 @@ impl Import {
             clock,
             known: HashMap::new(),
             passes: 0,
-            counts: Counts::default(),
+            counts: ImportCounts::default(),
         }
     }
 
@@ -110,7 +110,7 @@ impl Import {
     }
 
     /// What has become of all keys.
-    pub(super) fn finish(mut self) -> Counts {
+    pub(super) fn finish(mut self) -> ImportCounts {
         for known in self.known.values() {
             self.counts.add(known.became);
         }
@@ -123,7 +123,7 @@ impl Import {
         read_after: &str,
         meter: &Meter,
     ) -> Result<u64, CliError> {
-        let (batches, waiting) = mpsc::sync_channel::<Vec<Item>>(SENDERS);
+        let (batches, waiting) = mpsc::sync_channel::<Vec<ImportItem>>(SENDERS);
         let (waiting, has_failed) = (Mutex::new(waiting), AtomicBool::new(false));
         let node = self.node.clone();
         thread::scope(|scope| {
@@ -154,7 +154,7 @@ impl Import {
     fn read(
         &mut self,
         console: &mut Console<'_>,
-        batches: &SyncSender<Vec<Item>>,
+        batches: &SyncSender<Vec<ImportItem>>,
         reports: &Receiver<Sent>,
         meter: &Meter,
     ) -> Result<u64, CliError> {
@@ -184,7 +184,7 @@ impl Import {
     }
 
     /// The session under a key. Counts what is no session.
-    fn session(&mut self, key: Vec<u8>, value: Value) -> Option<Item> {
+    fn session(&mut self, key: Vec<u8>, value: SourceValue) -> Option<ImportItem> {
         let token = hash_of_key(&key);
         // A pass may find a key twice. Two values in concurrent batches could arrive in the wrong order.
         if self
@@ -195,12 +195,12 @@ impl Import {
             return None;
         }
         match value {
-            Value::Text {
+            SourceValue::Text {
                 value,
                 ttl_ms,
                 read_at,
             } => {
-                return Some(Item {
+                return Some(ImportItem {
                     token,
                     key,
                     value,
@@ -209,14 +209,14 @@ impl Import {
                 });
             }
             _ if !self.skipped.insert(token) => {}
-            Value::TooLong => self.counts.too_long += 1,
-            Value::OfType(name) => *self.counts.other_types.entry(name).or_default() += 1,
+            SourceValue::TooLong => self.counts.too_long += 1,
+            SourceValue::OfType(name) => *self.counts.other_types.entry(name).or_default() += 1,
         }
         None
     }
 
     /// Whether a node must hear of this. Notes what was read.
-    fn is_news(&mut self, item: &Item) -> bool {
+    fn is_news(&mut self, item: &ImportItem) -> bool {
         let mut hasher = DefaultHasher::new();
         item.value.hash(&mut hasher);
         let (value, pass) = (hasher.finish(), self.passes);
@@ -225,7 +225,7 @@ impl Import {
             .ttl_ms
             .map_or(u64::MAX, |ttl_ms| now_ms.saturating_add(ttl_ms));
         let spare_ms = RENEWED_MIN_MS + item.ttl_ms.unwrap_or(0) / RENEWED_PART;
-        let known = self.known.entry(item.token).or_insert(Known {
+        let known = self.known.entry(item.token).or_insert(KnownKey {
             value: !value,
             ends_ms,
             pass,
@@ -338,7 +338,7 @@ impl Import {
     }
 }
 
-fn next(waiting: &Mutex<Receiver<Vec<Item>>>) -> Option<Vec<Item>> {
+fn next(waiting: &Mutex<Receiver<Vec<ImportItem>>>) -> Option<Vec<ImportItem>> {
     let waiting = waiting.lock().unwrap_or_else(PoisonError::into_inner);
     waiting.recv().ok()
 }

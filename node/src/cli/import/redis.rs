@@ -14,17 +14,17 @@ use std::time::Duration;
 /// The errors of a Redis that is starting, busy, or in a failover.
 const TEMPORARY: [&str; 5] = ["LOADING", "BUSY", "CLUSTERDOWN", "MASTERDOWN", "TRYAGAIN"];
 
-trait Connection: Read + Write {}
-impl<T: Read + Write> Connection for T {}
+trait SourceConnection: Read + Write {}
+impl<T: Read + Write> SourceConnection for T {}
 
 /// A connection to a Redis.
 pub(in crate::cli) struct Redis {
-    stream: BufReader<Box<dyn Connection>>,
+    stream: BufReader<Box<dyn SourceConnection>>,
     endpoint: Endpoint,
 }
 
 /// What a server says about itself.
-pub(super) struct Role {
+pub(super) struct RedisRole {
     /// `standalone`, `cluster` or `sentinel`.
     pub(super) mode: String,
     pub(super) is_master: bool,
@@ -40,7 +40,7 @@ impl Redis {
         timeout: Duration,
     ) -> Result<Self, CliError> {
         let open = || open(endpoint, timeout);
-        let stream: io::Result<Box<dyn Connection>> = match tls {
+        let stream: io::Result<Box<dyn SourceConnection>> = match tls {
             Some(tls) => tls
                 .connect(&endpoint.host, hostname, open)
                 .map(|it| Box::new(it) as _),
@@ -59,14 +59,14 @@ impl Redis {
         timeout: Duration,
     ) -> io::Result<Self> {
         let stream = open(endpoint, timeout)?;
-        let stream: Box<dyn Connection> = match tls {
+        let stream: Box<dyn SourceConnection> = match tls {
             Some(tls) => Box::new(tls.handshake(stream, &endpoint.host)?),
             None => Box::new(stream),
         };
         Ok(Self::over(stream, endpoint))
     }
 
-    fn over(stream: Box<dyn Connection>, endpoint: &Endpoint) -> Self {
+    fn over(stream: Box<dyn SourceConnection>, endpoint: &Endpoint) -> Self {
         Self {
             stream: BufReader::with_capacity(64 * 1024, stream),
             endpoint: endpoint.clone(),
@@ -85,16 +85,16 @@ impl Redis {
     }
 
     /// `HELLO` needs no right in the ACL. A Redis before version 6 has neither.
-    pub(super) fn role(&mut self) -> Result<Role, CliError> {
+    pub(super) fn role(&mut self) -> Result<RedisRole, CliError> {
         match self.ask("HELLO", &["2"]) {
-            Ok(hello) => Ok(Role {
+            Ok(hello) => Ok(RedisRole {
                 mode: hello.field("mode").unwrap_or_default().to_owned(),
                 is_master: hello.field("role") != Some("replica"),
             }),
             Err(CliError::Refused(_)) => {
                 let info = self.ask("INFO", &[])?;
                 let mode = info_field(&info, "redis_mode").or(info_field(&info, "server_mode"));
-                Ok(Role {
+                Ok(RedisRole {
                     mode: mode.unwrap_or_default().to_owned(),
                     is_master: info_field(&info, "role") != Some("slave"),
                 })

@@ -26,12 +26,12 @@ pub(super) struct NodeAccess {
     pub(super) api_key: String,
     pub(super) application: Option<String>,
     /// `None` while a node runs an earlier release, which refuses these members.
-    pub(super) origin: Option<Origin>,
+    pub(super) origin: Option<SessionsOrigin>,
 }
 
 /// Where the sessions come from.
 #[derive(Clone)]
-pub(super) struct Origin {
+pub(super) struct SessionsOrigin {
     /// The names that an earlier run may have given to the store. This run uses the first.
     pub(super) sources: Vec<String>,
     pub(super) database: u16,
@@ -39,14 +39,14 @@ pub(super) struct Origin {
 
 /// The imported sessions that no application has changed here.
 #[derive(Default)]
-pub(super) struct ImportedKeys {
+pub(super) struct UnchangedKeys {
     /// The keys that the store must still have.
     pub tokens: HashSet<TokenHash>,
     pub of_other_sources: u64,
 }
 
 /// A session to send.
-pub(super) struct Item {
+pub(super) struct ImportItem {
     pub(super) token: TokenHash,
     pub(super) key: Vec<u8>,
     pub(super) value: Vec<u8>,
@@ -55,7 +55,7 @@ pub(super) struct Item {
     pub(super) read_at: BootTime,
 }
 
-impl Item {
+impl ImportItem {
     /// The session as it is sent now: it may have waited for its turn.
     fn sent(&self, now: BootTime) -> SessionToImport {
         let waited_ms = now.ms_since(self.read_at);
@@ -70,15 +70,15 @@ impl Item {
 }
 
 /// A client of one thread.
-pub(super) struct Sender {
+pub(super) struct ImportSender {
     client: NodeClient,
     access: NodeAccess,
     clock: Clock,
 }
 
 impl NodeAccess {
-    pub(super) fn sender(&self) -> Sender {
-        Sender {
+    pub(super) fn sender(&self) -> ImportSender {
+        ImportSender {
             client: NodeClient::new(self.server.clone(), self.api_key.clone()),
             access: self.clone(),
             clock: Clock::system(),
@@ -109,8 +109,8 @@ impl NodeAccess {
     }
 
     /// What earlier runs have imported.
-    pub(super) fn imported(&self) -> Result<ImportedKeys, CliError> {
-        let mut all = ImportedKeys::default();
+    pub(super) fn imported(&self) -> Result<UnchangedKeys, CliError> {
+        let mut all = UnchangedKeys::default();
         let (Some(application), Some(origin)) = (&self.application, &self.origin) else {
             return Ok(all);
         };
@@ -148,13 +148,13 @@ impl NodeAccess {
     }
 }
 
-impl Sender {
+impl ImportSender {
     /// Sends sessions that were read after a position. Returns what has become of each, and why the
     /// first one was refused.
     pub(super) fn sessions(
         &self,
         read_after: &str,
-        items: &[Item],
+        items: &[ImportItem],
     ) -> Result<(Vec<ImportResult>, Option<String>), CliError> {
         let mut became = vec![ImportResult::Retry; items.len()];
         let deadline = Deadline::after(PATIENCE);
@@ -191,10 +191,10 @@ impl Sender {
         Ok(self.post(None, vec![], keys)?.removed)
     }
 
-    fn imported(&self, application: &str, source: &str) -> Result<ImportedKeys, CliError> {
+    fn imported(&self, application: &str, source: &str) -> Result<UnchangedKeys, CliError> {
         let (application, source) = (segment(application), segment(source));
         let first = format!("/admin/v1/applications/{application}/imported?source={source}");
-        let (mut path, mut found) = (first.clone(), ImportedKeys::default());
+        let (mut path, mut found) = (first.clone(), UnchangedKeys::default());
         loop {
             let page: ImportedPage = with_retries(|| self.client.get(&path)?.read())?;
             for key in page.keys {

@@ -7,11 +7,11 @@
 use super::super::Console;
 use super::super::error::CliError;
 use super::address::{Endpoint, Login, RedisAddress};
-use super::cluster::{Cluster, Holder};
+use super::cluster::{RedisCluster, SlotHolder};
 use super::layout::Topology;
 use super::redis::{Redis, unexpected};
 use super::reply::Reply;
-use super::send::Origin;
+use super::send::SessionsOrigin;
 use super::sentinel::Sentinels;
 use super::servers::Servers;
 use super::tls::Tls;
@@ -32,7 +32,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// The most rounds of one attempt.
 const ROUNDS_MAX: u32 = 50;
 
-pub(super) struct Store {
+pub(super) struct SourceStore {
     topology: Topology,
     servers: Servers,
     database: u16,
@@ -40,24 +40,24 @@ pub(super) struct Store {
     masters: usize,
     /// The last warning about the servers.
     warning: Option<String>,
-    progress: Progress,
+    progress: ScanProgress,
     /// The failures in this pass, and when to give up.
     failures: Option<(u32, Deadline)>,
 }
 
 /// How far an attempt has come.
 #[derive(Default)]
-struct Progress {
+struct ScanProgress {
     rounds: u32,
     /// The slots that are not complete, with their holders at the start of the round.
-    open_slots: Vec<(usize, Rc<Holder>)>,
+    open_slots: Vec<(usize, Rc<SlotHolder>)>,
     /// The servers of this round that are left, last one first.
     waiting: Vec<Endpoint>,
-    scan: Option<Scan>,
+    scan: Option<SourceScan>,
 }
 
 /// The scan of one server.
-struct Scan {
+struct SourceScan {
     endpoint: Endpoint,
     /// `None` at the end.
     cursor: Option<String>,
@@ -65,7 +65,7 @@ struct Scan {
     keys: Vec<Vec<u8>>,
 }
 
-impl Store {
+impl SourceStore {
     /// # Errors
     /// When some keys have no reachable server.
     pub(super) fn connect(
@@ -85,7 +85,7 @@ impl Store {
                 epoch: 0,
             }),
             None if servers.with(&first, Redis::role)?.mode == "cluster" => {
-                Topology::Cluster(Cluster::new(first))
+                Topology::Cluster(RedisCluster::new(first))
             }
             None => Topology::Single(first),
         };
@@ -97,17 +97,17 @@ impl Store {
             pattern,
             masters: 1,
             warning: None,
-            progress: Progress::default(),
+            progress: ScanProgress::default(),
             failures: None,
         })
     }
 
-    pub(super) fn origin(&self) -> Origin {
+    pub(super) fn origin(&self) -> SessionsOrigin {
         let (database, names) = (self.database, self.topology.names());
         let sources = names
             .iter()
             .map(|name| format!("{name} {database} {}", self.pattern));
-        Origin {
+        SessionsOrigin {
             sources: sources.collect(),
             database,
         }
@@ -124,7 +124,7 @@ impl Store {
     }
 
     pub(super) fn begin_pass(&mut self) {
-        (self.progress, self.failures) = (Progress::default(), None);
+        (self.progress, self.failures) = (ScanProgress::default(), None);
     }
 
     /// The next keys of the pass, or `None` when it is complete. A key may come more than once.
@@ -147,7 +147,7 @@ impl Store {
                     "{what}; run the command again to continue"
                 )));
             }
-            self.progress = Progress::default();
+            self.progress = ScanProgress::default();
             wait::sleep_thread(PAUSE);
         }
     }
@@ -165,7 +165,7 @@ impl Store {
             let Some(endpoint) = self.progress.waiting.pop() else {
                 return Ok(None);
             };
-            self.progress.scan = Some(Scan {
+            self.progress.scan = Some(SourceScan {
                 endpoint,
                 cursor: Some("0".to_owned()),
                 keys: Vec::new(),
@@ -189,8 +189,8 @@ impl Store {
     }
 }
 
-impl Progress {
-    fn begin_round(&mut self, slots: Vec<Rc<Holder>>) -> Result<(), CliError> {
+impl ScanProgress {
+    fn begin_round(&mut self, slots: Vec<Rc<SlotHolder>>) -> Result<(), CliError> {
         if self.rounds == 0 {
             self.open_slots = slots.into_iter().enumerate().collect();
         } else {
@@ -213,7 +213,7 @@ impl Progress {
     }
 }
 
-impl Scan {
+impl SourceScan {
     fn next_page(
         &mut self,
         servers: &mut Servers,
@@ -244,13 +244,13 @@ mod tests {
     use super::*;
 
     /// Begins a round with slots of an owner and a target. Returns the servers in the order of the scans.
-    fn round(progress: &mut Progress, slots: [(u16, Option<u16>); 2]) -> Vec<u16> {
+    fn round(progress: &mut ScanProgress, slots: [(u16, Option<u16>); 2]) -> Vec<u16> {
         let at = |port| Endpoint {
             host: "old".to_owned(),
             port,
         };
         let slots = slots.map(|(owner, target)| {
-            Rc::new(Holder {
+            Rc::new(SlotHolder {
                 owner: at(owner),
                 epoch: 0,
                 target: target.map(at),
@@ -262,7 +262,7 @@ mod tests {
 
     #[test]
     fn moved_slot_is_scanned_again() {
-        let progress = &mut Progress::default();
+        let progress = &mut ScanProgress::default();
         assert_eq!(round(progress, [(1, None), (2, None)]), [2, 1]);
         assert_eq!(round(progress, [(1, Some(2)), (2, None)]), [1, 2]);
         assert_eq!(round(progress, [(2, None), (2, Some(3))]), [2]);

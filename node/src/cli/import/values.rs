@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 const REDIRECTS_MAX: usize = 16;
 
 /// Keys, and what they hold.
-pub(super) type Page = Vec<(Vec<u8>, Value)>;
+pub(super) type Page = Vec<(Vec<u8>, SourceValue)>;
 
-pub(super) enum Value {
+pub(super) enum SourceValue {
     Text {
         value: Vec<u8>,
         /// `None`: the key does not expire.
@@ -27,7 +27,7 @@ pub(super) enum Value {
 
 /// Where to ask for a key.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Route {
+struct ValueRoute {
     endpoint: Endpoint,
     /// Whether the server imports the slot. Then each command needs `ASKING` before it.
     is_asking: bool,
@@ -39,7 +39,7 @@ pub(super) fn read(
     endpoint: &Endpoint,
     keys: Vec<Vec<u8>>,
 ) -> Result<Page, CliError> {
-    let first = Route {
+    let first = ValueRoute {
         endpoint: endpoint.clone(),
         is_asking: false,
     };
@@ -67,7 +67,7 @@ pub(super) fn read(
     ))
 }
 
-impl Route {
+impl ValueRoute {
     /// Sends a command for each key.
     fn ask(
         &self,
@@ -108,14 +108,14 @@ impl Route {
         key: &[u8],
         replies: (Reply, Reply),
         read_at: BootTime,
-    ) -> Result<Option<Value>, CliError> {
+    ) -> Result<Option<SourceValue>, CliError> {
         match replies {
             (Reply::Error(said), _) if said.starts_with("WRONGTYPE") => self.type_of(servers, key),
             (Reply::Error(said), _) => Err(refusal(&self.endpoint, "GET", &said)),
             (_, Reply::Error(said)) => Err(refusal(&self.endpoint, "PTTL", &said)),
             (Reply::Nothing, _) | (_, Reply::Number(-2)) => Ok(None),
-            (Reply::Long(_), _) => Ok(Some(Value::TooLong)),
-            (Reply::Text(value), Reply::Number(ms @ -1..)) => Ok(Some(Value::Text {
+            (Reply::Long(_), _) => Ok(Some(SourceValue::TooLong)),
+            (Reply::Text(value), Reply::Number(ms @ -1..)) => Ok(Some(SourceValue::Text {
                 value,
                 ttl_ms: u64::try_from(ms).ok(),
                 read_at,
@@ -124,13 +124,13 @@ impl Route {
         }
     }
 
-    fn type_of(&self, servers: &mut Servers, key: &[u8]) -> Result<Option<Value>, CliError> {
+    fn type_of(&self, servers: &mut Servers, key: &[u8]) -> Result<Option<SourceValue>, CliError> {
         let reply = self.ask(servers, "TYPE", &[key.to_vec()])?.remove(0);
         match &reply {
             Reply::Error(said) if self.redirect(&reply).is_none() => {
                 Err(refusal(&self.endpoint, "TYPE", said))
             }
-            _ => Ok(Some(Value::OfType(
+            _ => Ok(Some(SourceValue::OfType(
                 reply.text().unwrap_or("unknown").to_owned(),
             ))),
         }

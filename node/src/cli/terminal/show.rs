@@ -29,13 +29,13 @@ pub(crate) fn list<T>(items: &[T], columns: &[Column<'_, T>]) -> String {
 /// Renders a table of names and values, without those that are absent.
 pub(crate) fn present<'a>(rows: impl IntoIterator<Item = (&'a str, Option<String>)>) -> String {
     let rows = rows.into_iter();
-    text(&facts(
+    text(&named_values(
         rows.filter_map(|(name, value)| Some((name, value?))),
     ))
 }
 
 /// Creates a table of names and values.
-pub(crate) fn facts<'a>(facts: impl IntoIterator<Item = (&'a str, String)>) -> Table {
+pub(crate) fn named_values<'a>(facts: impl IntoIterator<Item = (&'a str, String)>) -> Table {
     let mut table = empty();
     for (name, value) in facts {
         table.add_row([name.to_owned(), value]);
@@ -89,6 +89,6 @@ mod tests {
         let mut table = table(&["node", "role"]);
         table.add_row(["1", "leader"]);
         assert_eq!(text(&table), "node  role\n1     leader\n");
-        assert_eq!(text(&facts([("term", "3".to_owned())])), "term  3\n");
+        assert_eq!(text(&named_values([("term", "3".to_owned())])), "term  3\n");
     }
 }

@@ -237,7 +237,7 @@ impl UserIndex {
     }
 
     /// The user's earliest cutoff that covers a session, whatever its record says.
-    pub(crate) fn covering(&self, session: &Session) -> Option<&Arc<Cutoff>> {
+    pub(crate) fn earliest_cutoff(&self, session: &Session) -> Option<&Arc<Cutoff>> {
         // Usually there is no cutoff at all. Then no hash of the user id is needed.
         if self.cutoffs.is_empty() {
             return None;
@@ -324,7 +324,10 @@ impl UserIndex {
             let user = UserHash::for_user(new.user_id.as_deref());
             self.ended.insert((user, new.rev));
         } else {
-            let is_covered = self.covering(old).or(self.covering(new)).is_some();
+            let is_covered = self
+                .earliest_cutoff(old)
+                .or(self.earliest_cutoff(new))
+                .is_some();
             assert!(!is_covered, "revoked session {} gets another user", old.rev);
             self.ended(old);
             self.started(new);

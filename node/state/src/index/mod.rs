@@ -280,10 +280,10 @@ impl Indexes {
     }
 
     /// The earliest cutoff that covers a session, whatever its record says.
-    pub(crate) fn covering(&self, session: &Session) -> Option<&Arc<Cutoff>> {
+    pub(crate) fn earliest_cutoff(&self, session: &Session) -> Option<&Arc<Cutoff>> {
         let (of_user, of_all) = (
-            self.users.covering(session),
-            self.wide.covering(session.rev),
+            self.users.earliest_cutoff(session),
+            self.wide.earliest_cutoff(session.rev),
         );
         of_user
             .into_iter()
@@ -497,7 +497,7 @@ impl WideCutoffs {
     }
 
     /// The earliest cutoff that covers the session with this start index.
-    pub(crate) fn covering(&self, rev: LogIndex) -> Option<&Arc<Cutoff>> {
+    pub(crate) fn earliest_cutoff(&self, rev: LogIndex) -> Option<&Arc<Cutoff>> {
         self.cutoffs
             .values()
             .find(|(rev_below, _)| rev < *rev_below)

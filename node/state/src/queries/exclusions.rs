@@ -107,7 +107,7 @@ impl State {
                 let mut found = self.exclusions(&session.client_id, &user);
                 found.any(|it| session.rev < it.rev_below)
                     || was_imported && self.is_excluded_after(&session.client_id, &user, 0)
-                    || self.indexes.users.covering(session).is_some()
+                    || self.indexes.users.earliest_cutoff(session).is_some()
             })
     }
 

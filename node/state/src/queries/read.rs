@@ -320,7 +320,10 @@ impl State {
     /// The earliest ending that covers a session together with many others, whatever its record says:
     /// that of a cutoff, or that of a theft.
     pub(crate) fn pending_ending(&self, session: &Session) -> Option<Ending> {
-        let cutoff = self.indexes.covering(session).map(|cutoff| cutoff.ending());
+        let cutoff = self
+            .indexes
+            .earliest_cutoff(session)
+            .map(|cutoff| cutoff.ending());
         let endings = cutoff.into_iter().chain(self.theft_ending(session));
         endings.min_by_key(|ending| ending.index)
     }

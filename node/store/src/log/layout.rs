@@ -13,7 +13,7 @@
 use super::super::database::{Batch, Database};
 use super::super::entry::{LogEntry, LogPos, Vote};
 use super::super::error::StoreError;
-use super::super::fields::{self, Fields, PART_BYTES};
+use super::super::fields::{self, FieldReader, PART_BYTES};
 use std::ops::Range;
 use std::path::Path;
 
@@ -83,7 +83,7 @@ pub(super) fn count_whole(run: &[u8]) -> Option<u64> {
 /// The complete records of a run in order, each with the offset at which it ends. The first piece
 /// of a long entry holds none.
 fn records(run: &[u8]) -> impl Iterator<Item = (&[u8], usize)> {
-    let mut fields = Fields(run);
+    let mut fields = FieldReader(run);
     std::iter::from_fn(move || {
         let len = usize::try_from(fields.u32()?).ok()?;
         let record = fields.bytes(len)?;

@@ -16,7 +16,7 @@ pub(super) const BATCH_BYTES_MAX: usize = 256 * 1024;
 
 /// What a round has appended.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Appended {
+pub(super) struct AppendedEntries {
     pub(super) entries: usize,
     /// How many more keys than one the long entries have in the database.
     pub(super) more_keys: usize,
@@ -35,7 +35,7 @@ pub(super) struct RoundChanges<'a> {
     /// Whether the round has synced anything.
     has_synced: bool,
     pub(super) vote: Option<Vote>,
-    pub(super) appended: Appended,
+    pub(super) appended: AppendedEntries,
     /// How many bytes of entries are in the batch or in the run.
     unwritten: usize,
 }
@@ -50,7 +50,7 @@ impl<'a> RoundChanges<'a> {
             is_unsynced: false,
             has_synced: false,
             vote: None,
-            appended: Appended::default(),
+            appended: AppendedEntries::default(),
             unwritten: 0,
         }
     }

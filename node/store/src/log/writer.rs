@@ -8,7 +8,7 @@ use super::super::health::Stats;
 use super::LogState;
 use super::layout;
 use super::recover::after;
-use super::round::{Appended, BATCH_BYTES_MAX, RoundChanges};
+use super::round::{AppendedEntries, BATCH_BYTES_MAX, RoundChanges};
 use super::segments::{FoundSegments, SegmentWriter};
 use futures::executor::block_on;
 use std::sync::{Arc, PoisonError};
@@ -101,9 +101,9 @@ impl Purge {
     /// After a round, a step removes at most twice as much as the round appended. So the purge is
     /// still faster than the log grows. While no jobs come, each step is twice as large as the one
     /// before, so an append waits hardly longer than the time since the previous append.
-    fn pace(&mut self, appended: Option<Appended>) {
+    fn pace(&mut self, appended: Option<AppendedEntries>) {
         let chunk = match appended {
-            Some(Appended {
+            Some(AppendedEntries {
                 entries, more_keys, ..
             }) => (2 * entries).min(PURGE_CHUNK) + 2 * more_keys,
             None => (2 * self.chunk).min(PURGE_CHUNK),
@@ -197,7 +197,7 @@ impl LogWriter {
     }
 
     /// Writes and syncs all jobs, then gives all callers the same result.
-    fn round(&mut self, jobs: Vec<LogJob>) -> Appended {
+    fn round(&mut self, jobs: Vec<LogJob>) -> AppendedEntries {
         let (mut works, mut told) = (Vec::new(), Vec::new());
         for job in jobs {
             if let LogJob::Write {
@@ -218,7 +218,7 @@ impl LogWriter {
         ending.unwrap_or_default()
     }
 
-    fn write(&mut self, works: Vec<LogWork>) -> Result<Appended, StoreError> {
+    fn write(&mut self, works: Vec<LogWork>) -> Result<AppendedEntries, StoreError> {
         let shared = Arc::clone(&self.shared);
         let mut changes = RoundChanges::new(&shared.files.db, self.segments.as_mut());
         let mut wants_upgrade = false;
@@ -275,7 +275,7 @@ impl LogWriter {
         Ok(appended)
     }
 
-    fn publish(&self, appended: Appended) {
+    fn publish(&self, appended: AppendedEntries) {
         let stats = self.shared.health.stats();
         Stats::add(&stats.syncs, 1);
         let entries = appended.entries;

@@ -8,7 +8,7 @@
 
 use super::super::entry::LogPos;
 use super::super::error::StoreError;
-use super::super::fields::Fields;
+use super::super::fields::FieldReader;
 use super::super::row::{
     MEMBERSHIP_BYTES_MAX, ROW_BYTES_MAX, ROW_KEY_BYTES_MAX, SnapshotMeta, check_sizes,
 };
@@ -58,7 +58,7 @@ impl SnapshotFile {
             file,
         };
         let trailer = opened.read_chunk(len.saturating_sub(TRAILER_LEN as u64), TRAILER_LEN)?;
-        if Fields(&trailer).u64() == Some(opened.meta.rows) {
+        if FieldReader(&trailer).u64() == Some(opened.meta.rows) {
             Ok(opened)
         } else {
             Err(StoreError::damaged(path, "the snapshot is truncated"))
@@ -319,7 +319,7 @@ impl SnapshotRows {
 fn read_header(reader: &mut impl Read) -> io::Result<(SnapshotMeta, u32)> {
     let mut prefix = [0; PREFIX_LEN];
     reader.read_exact(&mut prefix)?;
-    let mut fields = Fields(&prefix);
+    let mut fields = FieldReader(&prefix);
     let (magic, version, len, crc) = (
         fields.array::<8>(),
         fields.u16(),
@@ -348,7 +348,7 @@ fn read_header(reader: &mut impl Read) -> io::Result<(SnapshotMeta, u32)> {
 fn read_row(reader: &mut impl Read, crc: &mut u32) -> io::Result<(Vec<u8>, Vec<u8>)> {
     let mut prefix = [0; ROW_PREFIX_LEN];
     reader.read_exact(&mut prefix)?;
-    let mut fields = Fields(&prefix);
+    let mut fields = FieldReader(&prefix);
     let lens = fields
         .u16()
         .map(usize::from)
@@ -371,7 +371,7 @@ fn read_row(reader: &mut impl Read, crc: &mut u32) -> io::Result<(Vec<u8>, Vec<u
 fn read_trailer(reader: &mut impl Read, count: u64, crc: u32) -> io::Result<()> {
     let mut trailer = [0; TRAILER_LEN];
     reader.read_exact(&mut trailer)?;
-    let mut fields = Fields(&trailer);
+    let mut fields = FieldReader(&trailer);
     if fields.u64() != Some(count) || fields.u32() != Some(crc) {
         return Err(wrong("its trailer does not match its rows"));
     }

@@ -119,7 +119,7 @@ impl Snapshots {
         }
     }
 
-    fn draft(&self, hint: &str) -> Result<Draft, StoreError> {
+    fn draft(&self, hint: &str) -> Result<SnapshotDraft, StoreError> {
         let hint: String = hint
             .chars()
             .filter(char::is_ascii_alphanumeric)
@@ -132,7 +132,7 @@ impl Snapshots {
             .snapshots()
             .join(format!("{hint}-{number}.{}", disk::PART));
         let file = disk::private().create(true).truncate(true).open(&path);
-        Ok(Draft {
+        Ok(SnapshotDraft {
             file: file.map_err(|error| StoreError::failed("create", &path, error))?,
             path,
         })
@@ -140,7 +140,7 @@ impl Snapshots {
 
     /// Verifies a synced draft, gives it its final name, and removes the oldest snapshots beyond
     /// the number to keep, and those of a much larger state.
-    fn keep(&self, draft: Draft) -> Result<SnapshotFile, StoreError> {
+    fn keep(&self, draft: SnapshotDraft) -> Result<SnapshotFile, StoreError> {
         let file = SnapshotFile::open(&draft.path)?;
         file.verify()?;
         let path = self
@@ -170,7 +170,7 @@ impl Snapshots {
 
 /// A snapshot that is being received. If it is dropped before `finish`, it leaves no file behind.
 pub struct Receiving {
-    draft: Draft,
+    draft: SnapshotDraft,
     received: u64,
     snapshots: Snapshots,
 }
@@ -212,18 +212,18 @@ impl Receiving {
 
 /// A file that is not trusted yet. It is deleted when this value is dropped, unless it was renamed
 /// before.
-struct Draft {
+struct SnapshotDraft {
     file: File,
     path: PathBuf,
 }
 
-impl Draft {
+impl SnapshotDraft {
     fn failed(&self, error: std::io::Error) -> StoreError {
         StoreError::failed("write the snapshot", &self.path, error)
     }
 }
 
-impl Drop for Draft {
+impl Drop for SnapshotDraft {
     fn drop(&mut self) {
         remove(&self.path);
     }

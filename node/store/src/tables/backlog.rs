@@ -99,7 +99,7 @@ impl Checkpoint {
 
 /// All changes that wait for the table writer.
 #[derive(Default)]
-pub(super) struct Backlog {
+pub(super) struct PendingChanges {
     /// The last entry that is here or in the tables.
     pub(super) last: Option<LogPos>,
     /// The size of all rows after that entry. `None` until the tables are loaded.
@@ -111,7 +111,7 @@ pub(super) struct Backlog {
     unsynced_share: usize,
 }
 
-impl Backlog {
+impl PendingChanges {
     /// An empty backlog of tables that end at `last`.
     pub(super) fn after(last: Option<LogPos>, rows_bytes: Option<u64>) -> Self {
         Self {
@@ -188,7 +188,12 @@ mod tests {
     use super::*;
     use crate::testing::at;
 
-    fn change(backlog: &mut Backlog, key: u8, old_len: Option<usize>, value: Option<Arc<[u8]>>) {
+    fn change(
+        backlog: &mut PendingChanges,
+        key: u8,
+        old_len: Option<usize>,
+        value: Option<Arc<[u8]>>,
+    ) {
         let applied = at(backlog.last.map_or(0, |last| last.index + 1));
         let rows = vec![Row {
             key: vec![key],
@@ -205,7 +210,7 @@ mod tests {
 
     #[test]
     fn only_the_last_lasting_change_is_written() {
-        let mut backlog = Backlog::after(None, Some(2 * stored_bytes(&[0], 1)));
+        let mut backlog = PendingChanges::after(None, Some(2 * stored_bytes(&[0], 1)));
         for (key, old_len, last) in [
             (1, Some(1), Some([9].into())),
             (2, Some(1), None),
@@ -225,7 +230,7 @@ mod tests {
 
     #[test]
     fn newer_changes_win_over_those_put_back() {
-        let mut backlog = Backlog::default();
+        let mut backlog = PendingChanges::default();
         (1..=3).for_each(|key| change(&mut backlog, key, None, Some([1].into())));
         let taken = std::mem::take(&mut backlog.ready);
         change(&mut backlog, 2, Some(1), Some([2].into()));
@@ -238,7 +243,7 @@ mod tests {
 
     #[test]
     fn replay_of_one_hot_row_is_bounded() {
-        let (mut backlog, value) = (Backlog::default(), Arc::from(vec![0; 1 << 20]));
+        let (mut backlog, value) = (PendingChanges::default(), Arc::from(vec![0; 1 << 20]));
         for megabytes in 1..=1_024 {
             change(&mut backlog, 1, Some(1 << 20), Some(Arc::clone(&value)));
             assert_eq!(backlog.is_due(), megabytes >= 256);

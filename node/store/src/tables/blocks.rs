@@ -7,7 +7,7 @@
 
 use super::super::database::{Database, StoredBytes};
 use super::super::error::StoreError;
-use super::super::fields::{Fields, PART_BYTES, SEAL_BYTES, seal, unseal};
+use super::super::fields::{FieldReader, PART_BYTES, SEAL_BYTES, seal, unseal};
 use super::super::row::ROW_KEY_BYTES_MAX;
 use super::filler::Filler;
 
@@ -91,7 +91,7 @@ impl Block {
 }
 
 fn decode(body: &[u8]) -> Option<Vec<RowBytes<'_>>> {
-    let (mut fields, mut rows) = (Fields(body), Vec::new());
+    let (mut fields, mut rows) = (FieldReader(body), Vec::new());
     while fields.end().is_none() {
         let (key_len, value_len) = (fields.u16()?, fields.u16()?);
         rows.push((

@@ -11,7 +11,7 @@
 use super::super::database::{Batch, Database};
 use super::super::entry::LogPos;
 use super::super::error::StoreError;
-use super::super::fields::Fields;
+use super::super::fields::FieldReader;
 use super::super::row::{self, SnapshotMeta, TablesMeta};
 
 const APPLIED: &[u8] = b"mapplied";
@@ -99,7 +99,7 @@ impl Contents {
 }
 
 fn decode_runs(body: &[u8]) -> Option<(u32, Option<LogPos>, TablesMeta)> {
-    let mut fields = Fields(body);
+    let mut fields = FieldReader(body);
     let (runs, base_applied) = (fields.u32()?, row::take_pos(&mut fields)?);
     let end = TablesMeta {
         last_applied: row::take_pos(&mut fields)?,

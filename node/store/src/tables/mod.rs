@@ -21,7 +21,7 @@ use super::health::{Health, Stats, Thread};
 use super::log::WatchedLog;
 use super::row::{MEMBERSHIP_BYTES_MAX, TablesMeta, check_sizes, stored_bytes};
 use super::snapshots::SnapshotFile;
-use backlog::{AppliedRows, Backlog};
+use backlog::{AppliedRows, PendingChanges};
 use bytes::Bytes;
 use curfew_state::Row;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -59,7 +59,7 @@ impl Tables {
         log: WatchedLog,
     ) -> Result<Self, StoreError> {
         let state = Arc::new(TableState {
-            backlog: Mutex::new(Backlog::after(rows.written(), None)),
+            backlog: Mutex::new(PendingChanges::after(rows.written(), None)),
             rows: Mutex::new(rows),
             taken: Notify::new(),
             is_stopping: AtomicBool::new(false),
@@ -186,7 +186,7 @@ impl Tables {
             if backlog.last.map(|queued| queued.index) > last.map(|last| last.index) {
                 return Err(StoreError::Refused("the snapshot is older than the tables"));
             }
-            *backlog = Backlog::after(last, Some(snapshot.len()));
+            *backlog = PendingChanges::after(last, Some(snapshot.len()));
             Stats::set(&self.0.state.health.stats().rows_bytes, snapshot.len());
             self.0.state.is_replacing.store(true, Ordering::Relaxed);
         }
@@ -217,7 +217,7 @@ impl Tables {
     }
 
     /// Waits as long as the backlog meets the condition, and the log is open.
-    async fn wait_while(&self, holds: impl Fn(&Backlog) -> bool) -> Result<(), StoreError> {
+    async fn wait_while(&self, holds: impl Fn(&PendingChanges) -> bool) -> Result<(), StoreError> {
         let state = &self.0.state;
         let mut synced = state.log.synced.clone();
         loop {

@@ -56,7 +56,7 @@ pub(super) fn each_row(
     newest: &[RowChange<'_>],
     each: &mut EachRow<'_>,
 ) -> Result<(), StoreError> {
-    let mut merge = Merge {
+    let mut merge = MergedRuns {
         readers: (0..runs).map(|run| RunReader::new(db, run)).collect(),
         newest,
         heads: BinaryHeap::new(),
@@ -79,14 +79,14 @@ struct RunHead {
     value: Option<Vec<u8>>,
 }
 
-struct Merge<'a> {
+struct MergedRuns<'a> {
     readers: Vec<RunReader<'a>>,
     /// Counts as the run after those of the readers.
     newest: &'a [RowChange<'a>],
     heads: BinaryHeap<RunHead>,
 }
 
-impl Merge<'_> {
+impl MergedRuns<'_> {
     /// Calls `each` for the changed rows up to a key, or for all. Returns whether that key has a change.
     fn pass(&mut self, upto: Option<&[u8]>, each: &mut EachRow<'_>) -> Result<bool, StoreError> {
         let mut is_changed = false;

@@ -5,7 +5,7 @@ use super::super::error::StoreError;
 use super::super::health::{Health, Stats};
 use super::super::log::WatchedLog;
 use super::super::snapshots::SnapshotFile;
-use super::backlog::{Backlog, Checkpoint};
+use super::backlog::{Checkpoint, PendingChanges};
 use super::rows::Rows;
 use curfew_base::clock::wait::{self, Deadline};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,7 +39,7 @@ pub(super) enum TableJob {
 /// What the handle of the tables and their writer share.
 pub(super) struct TableState {
     pub(super) rows: Mutex<Rows>,
-    pub(super) backlog: Mutex<Backlog>,
+    pub(super) backlog: Mutex<PendingChanges>,
     /// Signals that the writer has taken changes out of the backlog.
     pub(super) taken: Notify,
     /// When this is set, a compaction ends early, and no further one begins.
@@ -60,7 +60,7 @@ impl TableState {
     }
 
     /// The backlog, in which all changes are ready that the log has synced.
-    pub(super) fn backlog(&self) -> MutexGuard<'_, Backlog> {
+    pub(super) fn backlog(&self) -> MutexGuard<'_, PendingChanges> {
         let mut backlog = self.backlog.lock().unwrap_or_else(PoisonError::into_inner);
         let synced = *self.log.synced.borrow();
         if let Some(synced) = synced {

@@ -19,7 +19,7 @@ const MAP: u64 = 4;
 const SCS_VALUES: GroupId = 1;
 
 pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields<'a, 'n>> {
-    let mut parts = Parts {
+    let mut parts = GobParts {
         reader: Reader::new(value),
         left_after: value.len(),
     };
@@ -36,7 +36,7 @@ pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields
         fields.keep(ROOT, Value::Text(b"Values"), Value::Group(SCS_VALUES));
         fields.enter("Values")?;
         if parts.reader.expect(&[1]).is_some() {
-            let read_name = |parts: &mut Parts<'a>| counted(&mut parts.reader).map(Value::Text);
+            let read_name = |parts: &mut GobParts<'a>| counted(&mut parts.reader).map(Value::Text);
             read_map(&mut parts, &mut fields, SCS_VALUES, read_name)?;
         }
         parts.reader.expect(&[0])?;
@@ -48,13 +48,13 @@ pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields
 
 /// A value comes in parts, each with its length before it. A part ends after each definition of a
 /// type, even within the content.
-struct Parts<'a> {
+struct GobParts<'a> {
     reader: Reader<'a>,
     /// The number of bytes after the present part.
     left_after: usize,
 }
 
-impl Parts<'_> {
+impl GobParts<'_> {
     /// Begins the next part. `None` if the present one is not at its end.
     fn next(&mut self) -> Option<()> {
         if self.reader.rest().len() != self.left_after {
@@ -86,7 +86,7 @@ impl Definition<'_> {
 }
 
 /// Reads the types before a value, and returns the first, which is that of the value.
-fn read_definitions<'a>(parts: &mut Parts<'a>) -> Option<Definition<'a>> {
+fn read_definitions<'a>(parts: &mut GobParts<'a>) -> Option<Definition<'a>> {
     let mut first = None;
     loop {
         parts.next()?;
@@ -144,10 +144,10 @@ fn read_name<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
 }
 
 fn read_map<'a>(
-    parts: &mut Parts<'a>,
+    parts: &mut GobParts<'a>,
     fields: &mut Fields<'a, '_>,
     group: GroupId,
-    read_name: impl Fn(&mut Parts<'a>) -> Option<Value<'a>>,
+    read_name: impl Fn(&mut GobParts<'a>) -> Option<Value<'a>>,
 ) -> Option<()> {
     for _ in 0..unsigned(&mut parts.reader)? {
         let name = read_name(parts)?;
@@ -159,7 +159,7 @@ fn read_map<'a>(
 }
 
 /// Reads a value of any type: the name of the type, definitions, its id, and the content.
-fn read_any<'a>(parts: &mut Parts<'a>) -> Option<Value<'a>> {
+fn read_any<'a>(parts: &mut GobParts<'a>) -> Option<Value<'a>> {
     if counted(&mut parts.reader)?.is_empty() {
         return Some(Value::Null);
     }

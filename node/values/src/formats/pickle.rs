@@ -8,7 +8,7 @@ use crate::reader::{Reader, signed};
 use crate::scan::Scan;
 
 pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields<'a, 'n>> {
-    let mut machine = Machine {
+    let mut machine = PickleMachine {
         reader: Reader::new(value),
         fields: Fields::new(scan),
         stack: Vec::new(),
@@ -21,7 +21,7 @@ pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields
     (is_session && machine.reader.is_empty()).then_some(machine.fields)
 }
 
-struct Machine<'a, 'n> {
+struct PickleMachine<'a, 'n> {
     reader: Reader<'a>,
     fields: Fields<'a, 'n>,
     /// `None` is a mark: what lies above it belongs together.
@@ -32,7 +32,7 @@ struct Machine<'a, 'n> {
     next: GroupId,
 }
 
-impl<'a> Machine<'a, '_> {
+impl<'a> PickleMachine<'a, '_> {
     /// Runs one instruction. Returns whether another follows.
     fn step(&mut self) -> Option<bool> {
         self.fields.count_part()?;

@@ -15,7 +15,7 @@ pub(super) fn find(fields: &Fields, starts: &[GroupId], read: ReadLeaf) -> Looku
     Lookup::first(starts.iter().flat_map(|&start| {
         let paths = fields.scan().paths.iter();
         paths.map(move |path| {
-            (Walk::new(fields, read).in_group(start, path))
+            (PathWalk::new(fields, read).in_group(start, path))
                 .or_else(|| in_passport_text(fields, start, path, read).unwrap_or(Lookup::Absent))
         })
     }))
@@ -29,24 +29,24 @@ fn in_passport_text(fields: &Fields, start: GroupId, path: &str, read: ReadLeaf)
         of_fastify => (of_fastify, rest),
     };
     passport::in_text(fields, user, |inner| {
-        Walk::new(inner, read).in_group(inner.top(), rest)
+        PathWalk::new(inner, read).in_group(inner.top(), rest)
     })
 }
 
-struct Walk<'f> {
+struct PathWalk<'f> {
     fields: &'f Fields<'f, 'f>,
     read: ReadLeaf,
     /// Many fields can share a group or a text. Each is visited once for each rest of the path.
-    visited: BTreeSet<(Identity, Option<usize>)>,
+    visited: BTreeSet<(FoundIdentity, Option<usize>)>,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Identity {
+enum FoundIdentity {
     Group(GroupId),
     Text(*const u8, usize),
 }
 
-impl<'f> Walk<'f> {
+impl<'f> PathWalk<'f> {
     fn new(fields: &'f Fields<'f, 'f>, read: ReadLeaf) -> Self {
         Self {
             fields,
@@ -95,7 +95,7 @@ impl<'f> Walk<'f> {
         let Some((fields, user)) = read_token(token, self.fields.scan()) else {
             return Lookup::Unreadable;
         };
-        let mut walk = Walk::new(&fields, self.read);
+        let mut walk = PathWalk::new(&fields, self.read);
         match Lookup::inside(Some(user), |user| walk.in_group(user, path)) {
             Lookup::Absent if fields.is_incomplete() => Lookup::Unreadable,
             lookup => lookup,
@@ -104,8 +104,10 @@ impl<'f> Walk<'f> {
 
     fn is_new(&mut self, value: Value, rest: Option<&str>) -> bool {
         let identity = match value {
-            Value::Group(group) => Identity::Group(group),
-            Value::Text(it) | Value::EscapedPickle(it) => Identity::Text(it.as_ptr(), it.len()),
+            Value::Group(group) => FoundIdentity::Group(group),
+            Value::Text(it) | Value::EscapedPickle(it) => {
+                FoundIdentity::Text(it.as_ptr(), it.len())
+            }
             _ => return true,
         };
         self.visited.insert((identity, rest.map(str::len)))

@@ -25,7 +25,7 @@ pub struct Survey {
     sessions: u64,
     unreadable: u64,
     /// Each path is here with all of its beginnings.
-    paths: BTreeMap<Vec<String>, Counts>,
+    paths: BTreeMap<Vec<String>, FieldCounts>,
     has_more_fields: bool,
 }
 
@@ -59,7 +59,7 @@ pub struct SurveyedField {
 
 /// Numbers of sessions.
 #[derive(Default)]
-struct Counts {
+struct FieldCounts {
     present: u64,
     leaf: u64,
     user: u64,
@@ -164,7 +164,10 @@ impl Survey {
     }
 
     /// The paths with a count above 0 that can be shown whole, and that are valid settings.
-    fn candidates(&self, count: fn(&Counts) -> u64) -> impl Iterator<Item = (&[String], &Counts)> {
+    fn candidates(
+        &self,
+        count: fn(&FieldCounts) -> u64,
+    ) -> impl Iterator<Item = (&[String], &FieldCounts)> {
         let paths = self.paths.iter().map(|(path, it)| (path.as_slice(), it));
         paths.filter(move |(path, counts)| {
             count(counts) > 0 && {
@@ -174,7 +177,7 @@ impl Survey {
         })
     }
 
-    fn most_frequent(&self, count: fn(&Counts) -> u64) -> Option<String> {
+    fn most_frequent(&self, count: fn(&FieldCounts) -> u64) -> Option<String> {
         let candidates = self.candidates(count);
         let (path, _) = candidates.min_by_key(|(path, it)| (Reverse(count(it)), path.len()))?;
         Some(path.join("."))

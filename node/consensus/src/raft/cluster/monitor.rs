@@ -40,7 +40,7 @@ impl MemberMonitor {
     }
 
     /// On the leader: what it knows about its members.
-    pub(crate) fn facts(&self) -> Vec<MemberFacts> {
+    pub(crate) fn member_facts(&self) -> Vec<MemberFacts> {
         let Some(raft) = self.local.raft() else {
             return Vec::new();
         };
@@ -87,7 +87,7 @@ impl MemberMonitor {
 
     /// On the leader: whether a member has acknowledged one of its messages lately.
     pub(crate) fn answers(&self, id: NodeId) -> bool {
-        is_reachable(&self.facts(), id)
+        is_reachable(&self.member_facts(), id)
     }
 
     pub(crate) fn replication_lags(&self) -> Vec<(NodeId, LogIndex)> {
@@ -140,7 +140,7 @@ impl MemberMonitor {
     pub(crate) async fn facts_of(&self, leader: Option<NodeId>) -> Option<Vec<MemberFacts>> {
         let leader = leader?;
         if leader == self.local.node_id() {
-            return Some(self.facts());
+            return Some(self.member_facts());
         }
         match self
             .calls

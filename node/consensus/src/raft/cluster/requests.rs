@@ -33,11 +33,11 @@ impl Handler for ClusterCore {
             PeerRequest::Propose(requests) => {
                 self.writes.propose_forwarded(requests, from.protocol).await
             }
-            PeerRequest::Members(()) => Answered::Members(self.monitor.facts()),
+            PeerRequest::Members(()) => Answered::Members(self.monitor.member_facts()),
             PeerRequest::AcceptClock(wall_ms) => clock_recovery::respond(&self.local, wall_ms),
             PeerRequest::Clock(()) => long_outage::respond(&self.local),
             PeerRequest::Ack(ack) => self.acks.respond(&ack),
-            PeerRequest::Facts(()) => Answered::Facts(self.status.facts()),
+            PeerRequest::Facts(()) => Answered::Facts(self.status.node_facts()),
             PeerRequest::Health(()) => Answered::Health(self.status.health(from.protocol)),
             PeerRequest::Confirm(ask) => self.confirmations.respond(&ask).await,
             PeerRequest::OlderVerifiers(()) => {

@@ -17,7 +17,7 @@ use crate::raft::engine::types::{decode_membership, member_ids};
 use crate::raft::peers::calls::Calls;
 use crate::raft::peers::local::{ConsensusSettings, Local};
 use crate::raft::peers::network::Network;
-use crate::raft::peers::server::{self, Server};
+use crate::raft::peers::server::{self, PeerServer};
 use crate::raft::peers::tls::{NodeKey, Tls};
 use curfew_base::clock::{Clock, ClusterClock};
 use curfew_base::dice;
@@ -250,7 +250,7 @@ fn serve_peers(
     listener
         .set_nonblocking(true)
         .map_err(|error| error.to_string())?;
-    let server = Server {
+    let server = PeerServer {
         local: core.local.clone(),
         handler: core.clone(),
         runtime: core.runtime.clone(),

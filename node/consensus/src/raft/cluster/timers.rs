@@ -62,7 +62,7 @@ pub(crate) fn leader_change_added_ms(local: &Local) -> u64 {
 }
 
 /// What the timers need of openraft's state.
-struct Seen {
+struct SeenState {
     is_leader: bool,
     is_only_voter: bool,
     follows_a_leader: bool,
@@ -72,7 +72,7 @@ struct Seen {
     heard: Option<InstantOf<Engine>>,
 }
 
-impl Seen {
+impl SeenState {
     fn new(state: &RaftState<Engine>, me: u64) -> Self {
         let leader = to_vote(state.vote_ref()).node;
         let voters = state.membership_state.effective().voter_ids();
@@ -102,7 +102,7 @@ impl ElectionTimer {
         }
     }
 
-    fn left(&self, local: &Local, seen: &Seen) -> Duration {
+    fn left(&self, local: &Local, seen: &SeenState) -> Duration {
         let settings = &local.settings;
         let heard = seen.heard.filter(|heard| *heard > self.since);
         let rank = Some(seen.rank).filter(|_| heard.is_some() && seen.follows_a_leader);
@@ -134,7 +134,9 @@ const fn timeout_ms(
 /// Runs until openraft stops.
 pub(crate) async fn run(local: Arc<Local>, leadership: Arc<Leadership>) {
     let (me, mut timer) = (local.node_id(), ElectionTimer::new());
-    while let Some(seen) = local.read_raft_state(move |it| Seen::new(it, me)).await
+    while let Some(seen) = local
+        .read_raft_state(move |it| SeenState::new(it, me))
+        .await
         && let Some(raft) = local.running_raft()
     {
         let mut pause = Duration::from_millis(local.settings.heartbeat_ms);

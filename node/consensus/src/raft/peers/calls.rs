@@ -24,7 +24,7 @@ const PING_TIMEOUT_MS: u64 = 1_000;
 
 /// Why a request has no response.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum CallError {
+pub(crate) enum PeerCallError {
     /// The request was not sent, so the peer has certainly not handled it.
     #[error("node {0} cannot be reached: {1}")]
     NotSent(NodeId, WireError),
@@ -35,7 +35,7 @@ pub(crate) enum CallError {
 
 type PendingCalls = Arc<Mutex<HashMap<u64, oneshot::Sender<Answered>>>>;
 
-struct Connection {
+struct PeerConnection {
     outbox: mpsc::Sender<Bytes>,
     waiting: PendingCalls,
     /// Counts the responses, to distinguish a dead connection from a slow response.
@@ -65,7 +65,7 @@ pub(crate) struct Calls {
 
 struct CallLine {
     /// It stays locked while it connects.
-    connection: Arc<AsyncMutex<Option<Connection>>>,
+    connection: Arc<AsyncMutex<Option<PeerConnection>>>,
     number: AtomicU64,
     /// How many connections it has had.
     opened: Arc<AtomicU64>,
@@ -99,14 +99,14 @@ impl Calls {
     /// and what the distance to that member adds.
     ///
     /// # Errors
-    /// See [`CallError`]. After [`CallError::NotSent`], a write was certainly not done.
+    /// See [`PeerCallError`]. After [`PeerCallError::NotSent`], a write was certainly not done.
     pub(crate) async fn ask(
         &self,
         to: NodeId,
         call: PeerRequest,
         ms: u64,
-    ) -> Result<Answered, CallError> {
-        let not_sent = |why: &str| CallError::NotSent(to, WireError::Refused(why.to_owned()));
+    ) -> Result<Answered, PeerCallError> {
+        let not_sent = |why: &str| PeerCallError::NotSent(to, WireError::Refused(why.to_owned()));
         let address = self.local.member(to).map(|member| member.peer);
         let address = address.ok_or_else(|| not_sent("it is not a member"))?;
         let ms = ms + self.local.round_trips.slack_ms_to(to);
@@ -119,16 +119,16 @@ impl Calls {
         )
         .await;
         let sent = sent.map_err(|_| not_sent("connecting took too long"))?;
-        let mut sent = sent.map_err(|error| CallError::NotSent(to, error))?;
+        let mut sent = sent.map_err(|error| PeerCallError::NotSent(to, error))?;
         match timeout_at(deadline, &mut sent.answer).await {
             Ok(Ok(answered)) => Ok(answered),
-            Ok(Err(_)) => Err(CallError::NoAnswer(to)),
+            Ok(Err(_)) => Err(PeerCallError::NoAnswer(to)),
             Err(_) => {
                 // A connection that is newer than the request has not had the whole time to respond.
                 if line.opened.load(Ordering::Relaxed) == opened {
                     line.give_up(sent.responses);
                 }
-                Err(CallError::NoAnswer(to))
+                Err(PeerCallError::NoAnswer(to))
             }
         }
     }
@@ -192,7 +192,7 @@ impl Calls {
         line: &CallLine,
         to: NodeId,
         address: String,
-    ) -> Result<OwnedMutexGuard<Option<Connection>>, WireError> {
+    ) -> Result<OwnedMutexGuard<Option<PeerConnection>>, WireError> {
         let mut connection = line.connection.clone().lock_owned().await;
         if connection.as_ref().is_some_and(|it| !it.outbox.is_closed()) {
             return Ok(connection);
@@ -201,14 +201,14 @@ impl Calls {
         let connecting = tokio::spawn(async move {
             let frames = dial_member(&local, to, &address, ConnectionKind::Calls(())).await?;
             opened.fetch_add(1, Ordering::Relaxed);
-            *connection = Some(Connection::over(frames));
+            *connection = Some(PeerConnection::over(frames));
             Ok(connection)
         });
         connecting.await.unwrap_or(Err(WireError::Closed))
     }
 }
 
-impl Connection {
+impl PeerConnection {
     fn over<T: AsyncRead + AsyncWrite + Send + 'static>(
         frames: Framed<T, LengthDelimitedCodec>,
     ) -> Self {
@@ -306,7 +306,7 @@ mod tests {
     #[tokio::test]
     async fn large_request_and_large_response_do_not_deadlock() {
         let (here, there) = tokio::io::duplex(4_096);
-        let connection = Connection::over(framed(here));
+        let connection = PeerConnection::over(framed(here));
         let mut first = connection
             .post(1, Bytes::from_static(b"first"))
             .expect("room");
@@ -347,7 +347,7 @@ mod tests {
     #[tokio::test]
     async fn request_that_did_not_fit_is_dropped() {
         let (here, _there) = tokio::io::duplex(64);
-        let connection = Connection::over(framed(here));
+        let connection = PeerConnection::over(framed(here));
         let posted: Vec<_> = (0..=OUTBOX_MAX as u64)
             .map(|number| connection.post(number, Bytes::from_static(b"q")))
             .collect();

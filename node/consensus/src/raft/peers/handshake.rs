@@ -202,7 +202,7 @@ async fn initiate(
             theirs.node_id
         )));
     }
-    let facts = facts(local, needs);
+    let facts = own_facts(local, needs);
     conclude(local, &facts, frames, theirs, &proof.needs).await
 }
 
@@ -246,7 +246,7 @@ async fn respond(local: &Local, secured: Secured) -> Result<ProvenPeer, WireErro
         return Err(unproven(&theirs));
     }
     compare_disks(local, &mut frames, &mine, &theirs).await?;
-    let facts = facts(local, needs);
+    let facts = own_facts(local, needs);
     match admitted(local, &facts, &theirs, &proof.needs).await {
         Ok(()) => send(&mut frames, &PeerVerdict::Welcome(())).await?,
         Err(why) => {
@@ -457,7 +457,7 @@ struct Facts {
     needs: Needs,
 }
 
-fn facts(local: &Local, needs: Needs) -> Facts {
+fn own_facts(local: &Local, needs: Needs) -> Facts {
     Facts {
         node_id: local.node_id(),
         store_uuid: local.store_uuid(),

@@ -1,7 +1,7 @@
 //! Connects openraft to its peers. Appends are pipelined on a connection of their own, votes are
 //! single requests, and snapshots are sent in chunks of limited size.
 
-use super::calls::{CallError, Calls};
+use super::calls::{Calls, PeerCallError};
 use super::handshake::{dial, dial_member};
 use super::local::Local;
 use super::wire::{
@@ -96,11 +96,11 @@ fn unreachable(error: &dyn std::fmt::Display) -> RPCError<Engine> {
     RPCError::Unreachable(Unreachable::from_string(error))
 }
 
-impl From<CallError> for RPCError<Engine> {
-    fn from(error: CallError) -> Self {
+impl From<PeerCallError> for RPCError<Engine> {
+    fn from(error: PeerCallError) -> Self {
         match error {
-            CallError::NotSent(..) => unreachable(&error),
-            CallError::NoAnswer(_) => RPCError::Network(NetworkError::from_string(error)),
+            PeerCallError::NotSent(..) => unreachable(&error),
+            PeerCallError::NoAnswer(_) => RPCError::Network(NetworkError::from_string(error)),
         }
     }
 }

@@ -27,7 +27,7 @@ use tokio::task::JoinHandle;
 const HANDSHAKES: RangeInclusive<usize> = 8..=32;
 
 /// What the server needs to handle a connection.
-pub(crate) struct Server<H> {
+pub(crate) struct PeerServer<H> {
     pub(crate) local: Arc<Local>,
     pub(crate) handler: Arc<H>,
     /// Serves the peers after their handshakes.
@@ -35,7 +35,7 @@ pub(crate) struct Server<H> {
 }
 
 /// Accepts connections until the task is dropped.
-pub(crate) async fn serve<H: Handler>(server: Arc<Server<H>>, listener: std::net::TcpListener) {
+pub(crate) async fn serve<H: Handler>(server: Arc<PeerServer<H>>, listener: std::net::TcpListener) {
     let listener = match TcpListener::from_std(listener) {
         Ok(listener) => listener,
         Err(error) => return tracing::error!(%error, "the peer listener cannot be used"),
@@ -101,7 +101,7 @@ fn count_closed(reason: &'static str, connections: u64) {
 }
 
 /// Does the handshake, and serves a proven peer in its own task.
-async fn admit<H: Handler>(server: Arc<Server<H>>, places: Arc<Semaphore>, stream: TcpStream) {
+async fn admit<H: Handler>(server: Arc<PeerServer<H>>, places: Arc<Semaphore>, stream: TcpStream) {
     let address = stream
         .peer_addr()
         .map_or_else(|_| String::new(), |address| address.ip().to_string());
@@ -140,7 +140,7 @@ async fn admit<H: Handler>(server: Arc<Server<H>>, places: Arc<Semaphore>, strea
 
 /// Handles a new node. Once the node has shown its invitation, it does not count as a handshake any
 /// more.
-async fn admit_guest<H: Handler>(server: &Server<H>, secured: Secured) {
+async fn admit_guest<H: Handler>(server: &PeerServer<H>, secured: Secured) {
     match within(HANDSHAKE_TIMEOUT_MS, join::greet(&server.local, secured)).await {
         Ok(Some(guest)) => {
             let (local, handler) = (server.local.clone(), server.handler.clone());
@@ -154,7 +154,10 @@ async fn admit_guest<H: Handler>(server: &Server<H>, secured: Secured) {
     }
 }
 
-async fn connection<H: Handler>(server: &Server<H>, ProvenPeer { mut frames, hello }: ProvenPeer) {
+async fn connection<H: Handler>(
+    server: &PeerServer<H>,
+    ProvenPeer { mut frames, hello }: ProvenPeer,
+) {
     let (local, from) = (&server.local, hello.node_id);
     if let Err(error) = move_here(&mut frames) {
         return local.warn_of_peer(

@@ -432,7 +432,7 @@ impl ClusterShape {
         let cluster = &call.shared.cluster;
         let status = cluster.status().await;
         Self {
-            findings: health::facts(&call.shared, &status, true).verdict(),
+            findings: health::checked_cluster(&call.shared, &status, true).verdict(),
             ..Self::from_status(&status)
         }
     }

@@ -22,7 +22,7 @@ const SLICE: usize = 512;
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// What a running scan may use.
-pub(super) struct Scan<'a> {
+pub(super) struct SessionScan<'a> {
     pub(super) view: &'a View,
     is_abandoned: &'a dyn Fn() -> bool,
 }
@@ -33,7 +33,7 @@ pub(super) struct Scan<'a> {
 /// [`Kind::Overloaded`] when other scans leave no room for this one.
 pub(super) async fn run<T: Send + 'static>(
     call: &Call,
-    work: impl FnOnce(&Scan) -> T + Send + 'static,
+    work: impl FnOnce(&SessionScan) -> T + Send + 'static,
 ) -> Result<T, Problem> {
     let place = wait::timeout(WAIT_MAX, call.shared.scans.clone().acquire_owned()).await;
     let Ok(Ok(place)) = place else {
@@ -46,7 +46,7 @@ pub(super) async fn run<T: Send + 'static>(
     let (sender, result) = oneshot::channel();
     tokio::task::spawn_blocking(move || {
         let _place = place;
-        let found = work(&Scan {
+        let found = work(&SessionScan {
             view: &view,
             is_abandoned: &|| sender.is_closed(),
         });
@@ -57,7 +57,7 @@ pub(super) async fn run<T: Send + 'static>(
         .map_err(|_| Problem::new(Kind::Internal, "the search has failed"))
 }
 
-impl Scan<'_> {
+impl SessionScan<'_> {
     /// Visits every session, newest first, until `visit` breaks.
     pub(super) fn all(&self, mut visit: impl FnMut(&State, StoredSession) -> ControlFlow<()>) {
         let mut below = LogIndex::MAX;

@@ -11,7 +11,7 @@ use curfew_core::command::{ChangeWebhook, Command, NewWebhook, Refusal, WebhookC
 use curfew_core::domain::{Moment, NodeId, Owner, SealedSecret, Webhook, WebhookPause};
 use curfew_service::error::{Problem, problems};
 use curfew_service::scope::ApiScope;
-use curfew_service::webhooks::message::{Message, secret_text};
+use curfew_service::webhooks::message::{OutgoingMessage, secret_text};
 use curfew_service::write::{AppliedWrite, still_there};
 use curfew_state::State;
 use schemars::JsonSchema;
@@ -210,7 +210,7 @@ pub(crate) async fn test(mut call: Call) -> HandlerResult {
     call.no_members().await?;
     call.service().catch_up().await?;
     let webhook = find(&call, &call.part("webhook")?)?;
-    let message = Message::test(&webhook, call.service().now());
+    let message = OutgoingMessage::test(&webhook, call.service().now());
     let sent = message.send(&call.shared, &webhook).await;
     Ok(HttpResponse::Ok().json(WebhookTested {
         node_id: call.shared.cluster.node_id(),

@@ -2,7 +2,7 @@
 
 use super::ended::{EndedSessions, answer, ended};
 use super::input;
-use super::keep_receipt::{Subject, Target};
+use super::keep_receipt::{ReceiptSubject, ReceiptTarget};
 use super::store_report::StoreReport;
 use crate::format::etag;
 use crate::request::call::{Call, HandlerResult};
@@ -113,7 +113,7 @@ impl CheckedRevoke {
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        let subject = receipt_target(&self.target).map(|target| Subject {
+        let subject = receipt_target(&self.target).map(|target| ReceiptSubject {
             target,
             reason: self.reason.clone(),
         });
@@ -183,14 +183,14 @@ pub(super) fn target_tag(target: &RevokeTarget) -> Vec<u8> {
 }
 
 /// What a receipt shows.
-fn receipt_target(target: &RevokeTarget) -> Option<Target> {
+fn receipt_target(target: &RevokeTarget) -> Option<ReceiptTarget> {
     Some(match target {
-        RevokeTarget::Id(id) | RevokeTarget::Version(id, _) => Target::Id(*id),
-        RevokeTarget::Token(hash) => Target::Token(*hash),
-        RevokeTarget::Jwt(jwt) => Target::Id(claimed_session(jwt)?),
-        RevokeTarget::User(user, _) => Target::User(user.user_id.clone()),
-        RevokeTarget::IssuedBefore(_) => Target::All,
-        RevokeTarget::Application(application) => Target::Application(application.clone()),
+        RevokeTarget::Id(id) | RevokeTarget::Version(id, _) => ReceiptTarget::Id(*id),
+        RevokeTarget::Token(hash) => ReceiptTarget::Token(*hash),
+        RevokeTarget::Jwt(jwt) => ReceiptTarget::Id(claimed_session(jwt)?),
+        RevokeTarget::User(user, _) => ReceiptTarget::User(user.user_id.clone()),
+        RevokeTarget::IssuedBefore(_) => ReceiptTarget::All,
+        RevokeTarget::Application(application) => ReceiptTarget::Application(application.clone()),
     })
 }
 

@@ -1,7 +1,7 @@
 //! The response to a revocation: one JSON object, or events for a caller that watches the
 //! confirmation.
 
-use super::keep_receipt::{ReceiptDraft, Subject};
+use super::keep_receipt::{ReceiptDraft, ReceiptSubject};
 use super::store_report::StoreReport;
 use crate::request::call::{Call, HandlerResult, about};
 use crate::request::confirm::{
@@ -127,7 +127,7 @@ pub(super) async fn ended(
     revoked: EndedSessions,
     confirm: ConfirmLevel,
     tag: &[u8],
-    subject: Option<Subject>,
+    subject: Option<ReceiptSubject>,
 ) -> HandlerResult {
     let index = written.index;
     let mut response = match confirm.begin(call, &mut written).await? {

@@ -21,13 +21,13 @@ const TEXT_CHARS_MAX: usize = 128;
 /// The lengths to which the lists of a receipt are cut, one after the other, until it fits.
 const LIST_LENGTHS: [usize; 4] = [usize::MAX, 16, 4, 0];
 /// What the caller of a revocation has selected, and why.
-pub(super) struct Subject {
-    pub(super) target: Target,
+pub(super) struct ReceiptSubject {
+    pub(super) target: ReceiptTarget,
     pub(super) reason: Option<String>,
 }
 
 /// The sessions that a revocation selects.
-pub(super) enum Target {
+pub(super) enum ReceiptTarget {
     Id(SessionId),
     Token(TokenHash),
     User(String),
@@ -43,7 +43,7 @@ pub(super) struct ReceiptDraft {
     by: String,
     /// The application to whose sessions the caller is restricted.
     own_application: Option<String>,
-    subject: Subject,
+    subject: ReceiptSubject,
     index: LogIndex,
     first_index: LogIndex,
     sessions: u64,
@@ -51,7 +51,11 @@ pub(super) struct ReceiptDraft {
 
 impl ReceiptDraft {
     /// `None` if the revocation has ended no session.
-    pub(super) fn new(call: &Call, written: &AppliedWrite, subject: Subject) -> Option<Self> {
+    pub(super) fn new(
+        call: &Call,
+        written: &AppliedWrite,
+        subject: ReceiptSubject,
+    ) -> Option<Self> {
         Some(Self {
             sessions: written.count.filter(|count| *count > 0)?,
             shared: call.shared.clone(),
@@ -97,17 +101,21 @@ impl ReceiptDraft {
 
     /// The receipt without the result of the confirmation.
     fn receipt(self, state: &State, Position { cluster, index }: Position) -> Receipt {
-        let Subject { target, reason } = self.subject;
+        let ReceiptSubject { target, reason } = self.subject;
         let (scope, session, user_id, application) = match target {
-            Target::Id(id) => (ReceiptScope::Session(()), state.session(&id), None, None),
-            Target::Token(token) => {
+            ReceiptTarget::Id(id) => (ReceiptScope::Session(()), state.session(&id), None, None),
+            ReceiptTarget::Token(token) => {
                 // Another session may have started under the same token since.
                 let session = state.sessions_by_token(&token).find(|it| it.rev < index);
                 (ReceiptScope::Session(()), session, None, None)
             }
-            Target::User(id) => (ReceiptScope::User(()), None, Some(id), self.own_application),
-            Target::Application(name) => (ReceiptScope::Application(()), None, None, Some(name)),
-            Target::All => (ReceiptScope::All(()), None, None, None),
+            ReceiptTarget::User(id) => {
+                (ReceiptScope::User(()), None, Some(id), self.own_application)
+            }
+            ReceiptTarget::Application(name) => {
+                (ReceiptScope::Application(()), None, None, Some(name))
+            }
+            ReceiptTarget::All => (ReceiptScope::All(()), None, None, None),
         };
         let entry = state
             .last_revocation_upto(index)

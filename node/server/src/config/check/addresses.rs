@@ -1,6 +1,6 @@
 //! Checks the addresses: which ones fit together, and which ones need TLS.
 
-use super::{Check, MIB};
+use super::{ConfigCheck, MIB};
 use crate::config::formed::is_joined_file;
 use crate::config::limits::MEMBERS_MAX;
 use crate::config::{Config, Listen};
@@ -14,7 +14,7 @@ const USER_FIELD_MAX_BYTES: usize = 128;
 /// The most names in `sentinel.names`.
 const SENTINEL_NAMES_MAX: usize = 16;
 
-impl Check<'_> {
+impl ConfigCheck<'_> {
     pub(super) fn listeners(&mut self, config: &Config) {
         let (api, admin) = (&config.api, &config.admin);
         let has_certificate = self.certificate(

@@ -13,7 +13,7 @@ use std::ops::RangeInclusive;
 
 /// Returns all problems of `config`. `source_of` returns the origin of a key's value.
 pub(super) fn problems(config: &Config, source_of: &dyn Fn(&str) -> String) -> Vec<SettingProblem> {
-    let mut check = Check {
+    let mut check = ConfigCheck {
         source_of,
         problems: Vec::new(),
     };
@@ -29,7 +29,7 @@ pub(super) fn problems(config: &Config, source_of: &dyn Fn(&str) -> String) -> V
     check.problems
 }
 
-struct Check<'a> {
+struct ConfigCheck<'a> {
     source_of: &'a dyn Fn(&str) -> String,
     problems: Vec<SettingProblem>,
 }
@@ -37,7 +37,7 @@ struct Check<'a> {
 const MIB: u64 = 1024 * 1024;
 const GIB: u64 = 1024 * MIB;
 
-impl Check<'_> {
+impl ConfigCheck<'_> {
     fn refuse(&mut self, key: &str, message: impl Into<String>) {
         self.problems.push(SettingProblem {
             key: key.to_owned(),

@@ -48,7 +48,7 @@ pub(crate) fn read_secret_file(
         user: found.uid(),
         group: found.gid(),
     };
-    if !access.is_private(place, &Process::this()?) {
+    if !access.is_private(place, &ProcessIdentity::this()?) {
         return Err(SecretFileError::Open(access.mode));
     }
     let mut bytes = Vec::new();
@@ -94,12 +94,12 @@ struct FileAccess {
 }
 
 /// The user and the groups of this process.
-struct Process {
+struct ProcessIdentity {
     user: u32,
     groups: Vec<u32>,
 }
 
-impl Process {
+impl ProcessIdentity {
     fn this() -> io::Result<Self> {
         let groups = getgroups()?
             .into_iter()
@@ -116,7 +116,7 @@ impl Process {
 impl FileAccess {
     /// Whether only its owner can access the file, or a group of this process that got access on
     /// purpose.
-    fn is_private(&self, place: SecretLocation, process: &Process) -> bool {
+    fn is_private(&self, place: SecretLocation, process: &ProcessIdentity) -> bool {
         let is_for_our_group = self.mode & 0o007 == 0 && process.groups.contains(&self.group);
         // An administrator, or Kubernetes with fsGroup, can give the process read access to a file
         // of root through a group.
@@ -156,7 +156,7 @@ mod tests {
     fn is_private(mode: u32, user: u32, group: u32, place: SecretLocation) -> bool {
         FileAccess { mode, user, group }.is_private(
             place,
-            &Process {
+            &ProcessIdentity {
                 user: OURS,
                 groups: vec![OURS, OUR_GROUP],
             },

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "curfew_api::actors::duties";
 
-/// The most commands of one kind in one round. The next round does the rest; see [`Backlog`].
+/// The most commands of one kind in one round. The next round does the rest; see [`DutyBacklog`].
 const PER_ROUND_MAX: usize = 20;
 
 /// Returns the next command of one kind, or `None` if there is nothing to do. The number limits how
@@ -26,18 +26,18 @@ const PER_ROUND_MAX: usize = 20;
 type Next = fn(&dyn Proposer, u64) -> Option<Command>;
 
 /// The kinds of work, in the order in which they are done, and what it means if a round leaves some.
-const KINDS: [(Next, Backlog); 6] = [
-    (continue_logout, Backlog::CanWait),
-    (expire, Backlog::Grows),
-    (reap, Backlog::CanWait),
-    (trim, Backlog::Grows),
-    (retire, Backlog::CanWait),
-    (delete_private, Backlog::CanWait),
+const KINDS: [(Next, DutyBacklog); 6] = [
+    (continue_logout, DutyBacklog::CanWait),
+    (expire, DutyBacklog::Grows),
+    (reap, DutyBacklog::CanWait),
+    (trim, DutyBacklog::Grows),
+    (retire, DutyBacklog::CanWait),
+    (delete_private, DutyBacklog::CanWait),
 ];
 
 /// The work that a round has left.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Backlog {
+pub(crate) enum DutyBacklog {
     /// The next round may come after the usual pause: no work is left, or load does not add to it.
     CanWait,
     /// Sessions expire as fast as they start. With one round a second, their records would pile up
@@ -70,20 +70,20 @@ pub(crate) enum DutyError {
 pub(crate) async fn round(
     proposer: &dyn Proposer,
     ring: &Arc<SecretRing>,
-    before: Backlog,
-) -> Result<Backlog, DutyError> {
-    let mut backlog = Backlog::CanWait;
+    before: DutyBacklog,
+) -> Result<DutyBacklog, DutyError> {
+    let mut backlog = DutyBacklog::CanWait;
     for (next, rest) in KINDS {
         // Under load every command is slow, because it waits behind the starts. Small commands would
         // then end fewer sessions than start meanwhile.
         let least = match before.min(rest) {
-            Backlog::CanWait => LEAST_MAX,
-            Backlog::Grows => SWEEP_ENTRY_MAX,
+            DutyBacklog::CanWait => LEAST_MAX,
+            DutyBacklog::Grows => SWEEP_ENTRY_MAX,
         };
         let mut max = least;
         for number in 1..=PER_ROUND_MAX {
             if !proposer.is_leader() {
-                return Ok(Backlog::CanWait);
+                return Ok(DutyBacklog::CanWait);
             }
             let Some(command) = next(proposer, max) else {
                 break;

@@ -13,7 +13,7 @@ use curfew_base::dice;
 use curfew_consensus::propose::{Done, NotDone, ProposeError};
 use curfew_core::command::Command;
 use curfew_core::domain::{LogIndex, Moment};
-use duties::{Backlog, DutyError};
+use duties::{DutyBacklog, DutyError};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -107,7 +107,7 @@ impl Maintenance {
         self.note_keys(ctx);
         self.write_audit(ctx);
         if self.shared.proposer.is_leader() && !self.on_duty && !self.pause.holds() {
-            self.go_on_duty(Backlog::CanWait, ctx);
+            self.go_on_duty(DutyBacklog::CanWait, ctx);
         }
     }
 
@@ -194,18 +194,18 @@ impl Maintenance {
         );
     }
 
-    fn go_on_duty(&mut self, before: Backlog, ctx: &mut Context<Self>) {
+    fn go_on_duty(&mut self, before: DutyBacklog, ctx: &mut Context<Self>) {
         self.on_duty = true;
         let shared = self.shared.clone();
         let duty = async move { duties::round(&*shared.proposer, &shared.ring, before).await };
-        let then = |ending: Result<Backlog, DutyError>,
+        let then = |ending: Result<DutyBacklog, DutyError>,
                     keeper: &mut Self,
                     ctx: &mut Context<Self>| {
             keeper.on_duty = false;
             match ending {
                 Ok(backlog) => {
                     keeper.pause = Pause::default();
-                    if backlog == Backlog::Grows {
+                    if backlog == DutyBacklog::Grows {
                         keeper.go_on_duty(backlog, ctx);
                     }
                 }

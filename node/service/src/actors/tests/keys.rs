@@ -20,7 +20,7 @@ impl House {
         duties::round(
             &Shortcut(self.proposer.clone()),
             &self.ring,
-            duties::Backlog::CanWait,
+            duties::DutyBacklog::CanWait,
         )
         .await
         .unwrap();

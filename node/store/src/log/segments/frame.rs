@@ -9,7 +9,7 @@
 //! the log there.
 
 use super::super::super::entry::LogPos;
-use super::super::super::fields::{Fields, SEAL_BYTES, seal_to, unseal};
+use super::super::super::fields::{FieldReader, SEAL_BYTES, seal_to, unseal};
 use curfew_core::domain::StoreUuid;
 
 /// The length of a header, in bytes.
@@ -59,7 +59,7 @@ impl FrameHeader {
 
     /// Decodes the header at the beginning of `bytes`. Returns `None` if none was written there.
     pub(super) fn decode(bytes: &[u8], place: FramePlace) -> Option<Self> {
-        let mut fields = Fields(unseal(&place.key(), bytes.get(..HEADER_BYTES)?)?);
+        let mut fields = FieldReader(unseal(&place.key(), bytes.get(..HEADER_BYTES)?)?);
         let (run_bytes, first) = (fields.u32()?, fields.u64()?);
         let (is_committed, committed) = (fields.flag()?, LogPos::take(&mut fields)?);
         Some(Self {

@@ -173,7 +173,7 @@ impl Leadership {
     /// Transfers the leadership to a voter; without `to`, to the fittest one.
     pub(crate) async fn transfer(&self, to: Option<NodeId>) -> Changed {
         let (raft, membership) = leading(&self.local)?;
-        let facts = self.monitor.facts();
+        let facts = self.monitor.member_facts();
         let able = |id: NodeId| facts.iter().any(|one| one.node_id == id && one.reachable);
         let me = self.local.node_id();
         let target = match to {
@@ -270,7 +270,7 @@ impl Leadership {
     /// With `only`, no other voter is considered.
     async fn fittest(&self, only: Option<NodeId>) -> Option<(Option<Unfit>, NodeId)> {
         let membership = self.local.effective_membership()?;
-        let facts = self.monitor.facts();
+        let facts = self.monitor.member_facts();
         let clocks: Vec<_> = facts.iter().filter_map(|one| one.clock_offset_ms).collect();
         let others = facts
             .iter()
@@ -320,7 +320,7 @@ impl Leadership {
         self.local.time.disbelief()?;
         let clocks: Vec<_> = self
             .monitor
-            .facts()
+            .member_facts()
             .iter()
             .filter_map(|one| one.clock_offset_ms)
             .collect();

@@ -4,7 +4,7 @@
 //! With two voters the cluster stops when either fails, so it is less available than with one. A
 //! second node therefore waits for a third, and both get their votes in one change.
 
-use super::former_self::Arrival;
+use super::former_self::ArrivingNode;
 use super::membership::{MEMBERS_MAX, Membership, check_addresses};
 use crate::raft::cluster::membership_error::{Changed, MembershipError};
 use crate::raft::cluster::monitor::{MemberMonitor, PROMOTE_LAG_MAX};
@@ -108,7 +108,7 @@ impl Admission {
             ));
         }
         self.membership
-            .remove_former_self(&Arrival {
+            .remove_former_self(&ArrivingNode {
                 peer: &new.peer,
                 key: new.key,
                 store_uuid: new.store_uuid,
@@ -268,7 +268,7 @@ impl InvitedLearners {
         let last = self.local.raft().map_or(0, |raft| {
             raft.metrics().borrow_watched().last_log_index.unwrap_or(0)
         });
-        let (facts, now) = (self.monitor.facts(), self.local.clock.boot());
+        let (facts, now) = (self.monitor.member_facts(), self.local.clock.boot());
         let mut learners = Vec::new();
         for (id, member) in &invited {
             let facts = facts.iter().find(|facts| facts.node_id == *id);

@@ -48,11 +48,11 @@ pub(crate) struct Announcer {
     calls: Arc<Calls>,
     membership: Arc<Membership>,
     reads: Arc<Reads>,
-    progress: Mutex<Progress>,
+    progress: Mutex<AnnounceProgress>,
 }
 
 #[derive(Default)]
-struct Progress {
+struct AnnounceProgress {
     /// Whether the leader has recorded the addresses since this node started.
     recorded: bool,
     /// How many rounds in a row the addresses were refused.
@@ -91,7 +91,7 @@ impl Announcer {
         }
     }
 
-    fn progress(&self) -> MutexGuard<'_, Progress> {
+    fn progress(&self) -> MutexGuard<'_, AnnounceProgress> {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -266,7 +266,7 @@ impl Announcer {
                         "the cluster reaches this node at its address"
                     );
                 }
-                *progress = Progress {
+                *progress = AnnounceProgress {
                     recorded: true,
                     refusals: 0,
                     problem: None,

@@ -6,7 +6,7 @@ use super::announce::Announcer;
 use super::membership::{CHANGE_TIMEOUT_MS, Membership};
 use crate::raft::cluster::leadership::Leadership;
 use crate::raft::cluster::membership_error::{Changed, MembershipError, answer};
-use crate::raft::peers::calls::{CallError, Calls};
+use crate::raft::peers::calls::{Calls, PeerCallError};
 use crate::raft::peers::local::Local;
 use crate::raft::peers::wire::{Answered, PeerRequest};
 use curfew_base::clock::BootTime;
@@ -34,8 +34,8 @@ impl Changes {
         } else {
             match self.calls.ask(leader, call, CHANGE_TIMEOUT_MS).await {
                 Ok(answered) => answered,
-                Err(CallError::NotSent(..)) => return Err(MembershipError::NoLeader),
-                Err(CallError::NoAnswer(_)) => return Err(MembershipError::Unknown),
+                Err(PeerCallError::NotSent(..)) => return Err(MembershipError::NoLeader),
+                Err(PeerCallError::NoAnswer(_)) => return Err(MembershipError::Unknown),
             }
         };
         match answered {

@@ -18,7 +18,7 @@ const SILENCE_WAIT_MS: u64 = 3 * REACHABLE_MS;
 const LOOK_INTERVAL_MS: u64 = 100;
 
 /// A new node that has answered at its address with its key.
-pub(crate) struct Arrival<'a> {
+pub(crate) struct ArrivingNode<'a> {
     pub(crate) peer: &'a str,
     pub(crate) key: NodeKeyHash,
     pub(crate) store_uuid: StoreUuid,
@@ -28,7 +28,7 @@ pub(crate) struct Arrival<'a> {
 pub(crate) async fn former_selves(
     local: &Local,
     monitor: &MemberMonitor,
-    new: &Arrival<'_>,
+    new: &ArrivingNode<'_>,
 ) -> Result<Vec<NodeId>, MembershipError> {
     let Some(membership) = local.effective_membership() else {
         return Ok(Vec::new());

@@ -1,6 +1,6 @@
 //! Changes of the membership.
 
-use super::former_self::{Arrival, former_selves};
+use super::former_self::{ArrivingNode, former_selves};
 use crate::raft::cluster::leadership::leading;
 use crate::raft::cluster::membership_error::{Changed, MembershipError, not_a_member, only_voter};
 use crate::raft::cluster::monitor::{MemberMonitor, PROMOTE_LAG_MAX};
@@ -164,7 +164,7 @@ impl Membership {
                 )))
             };
         }
-        self.remove_former_self(&Arrival {
+        self.remove_former_self(&ArrivingNode {
             peer: &member.peer,
             key: hello.key,
             store_uuid: hello.store_uuid,
@@ -229,7 +229,7 @@ impl Membership {
     /// Refuses voters of which no majority responds: after such a change, no write could be
     /// committed.
     fn must_keep_a_majority(&self, voters: &BTreeSet<NodeId>) -> Result<(), MembershipError> {
-        let facts = self.monitor.facts();
+        let facts = self.monitor.member_facts();
         let (there, silent): (Vec<NodeId>, Vec<NodeId>) = voters.iter().partition(|id| {
             **id == self.local.node_id()
                 || facts
@@ -358,7 +358,7 @@ impl Membership {
     /// Removes the former node of a machine on which a new node asks for admission.
     pub(crate) async fn remove_former_self(
         &self,
-        new: &Arrival<'_>,
+        new: &ArrivingNode<'_>,
     ) -> Result<(), MembershipError> {
         for id in former_selves(&self.local, &self.monitor, new).await? {
             tracing::info!(
@@ -598,7 +598,7 @@ mod tests {
                 .cluster
                 .0
                 .monitor
-                .facts()
+                .member_facts()
                 .iter()
                 .any(|member| member.node_id == 3 && !member.reachable)
         })
@@ -649,7 +649,7 @@ mod tests {
     async fn change_that_loses_the_majority_is_refused() {
         let nodes = cluster_of(1..=3).await;
         nodes[2].cluster.shutdown().await.expect("stopped");
-        let facts = || nodes[0].cluster.0.monitor.facts();
+        let facts = || nodes[0].cluster.0.monitor.member_facts();
         wait_for("node 3 is silent", || {
             facts()
                 .iter()

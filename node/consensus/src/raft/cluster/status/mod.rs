@@ -190,7 +190,7 @@ impl StatusReporter {
     /// asked.
     async fn with_its_facts(&self, member: MemberStatus) -> MemberStatus {
         let (facts, health) = if member.node_id == self.local.node_id() {
-            (Some(self.facts()), self.health(PROTOCOL))
+            (Some(self.node_facts()), self.health(PROTOCOL))
         } else if member.reachable == Some(false) {
             (None, None)
         } else {
@@ -251,7 +251,7 @@ impl StatusReporter {
         let Some(membership) = self.local.effective_membership() else {
             return (0, None);
         };
-        let facts = self.local.is_leader().then(|| self.monitor.facts());
+        let facts = self.local.is_leader().then(|| self.monitor.member_facts());
         let tolerance = facts.map(|facts| {
             failure_tolerance(membership.membership().get_joint_config(), |id| {
                 is_reachable(&facts, id)
@@ -270,7 +270,7 @@ impl StatusReporter {
     }
 
     /// What this node knows about itself.
-    pub(crate) fn facts(&self) -> NodeFacts {
+    pub(crate) fn node_facts(&self) -> NodeFacts {
         let Freshness {
             fresh,
             staleness_ms,

@@ -45,7 +45,7 @@ impl ToleranceLog {
         };
         let groups = membership.membership().get_joint_config();
         let voters: BTreeSet<_> = membership.voter_ids().collect();
-        let facts = monitor.facts();
+        let facts = monitor.member_facts();
         let answers = |id| is_reachable(&facts, id);
         let now = failure_tolerance(groups, answers);
         let Some(before) = self.change(now, voters.len(), local.clock.boot()) else {

@@ -148,7 +148,7 @@ fn makes_first_command(core: &ClusterCore, former_silent_since: &mut Option<Boot
     }
     let is_heard = core
         .monitor
-        .facts()
+        .member_facts()
         .iter()
         .any(|one| Some(one.node_id) == former && one.reachable);
     if !core.local.is_leader() || is_heard {

@@ -77,7 +77,7 @@ fn matched_by_present_members(local: &Local, monitor: &MemberMonitor) -> Vec<Log
         lag_ms.is_some_and(|lag| lag < AWAY_MS) || local.snapshot_receivers.contains(id, now)
     };
     let others = monitor
-        .facts()
+        .member_facts()
         .into_iter()
         .filter(|one| one.node_id != local.node_id());
     others

@@ -3,7 +3,7 @@
 
 use crate::raft::cluster::gather::{BatchUnderWay, Pickup, ResultsPending};
 use crate::raft::engine::types::{BATCH_BYTES_MAX, Engine, Proposal};
-use crate::raft::peers::calls::{CallError, Calls};
+use crate::raft::peers::calls::{Calls, PeerCallError};
 use crate::raft::peers::local::Local;
 use crate::raft::peers::wire::{
     Answered, NOT_DONE_DISK_FULL, NOT_DONE_NO_LEADER, NOT_DONE_OVERLOADED, NOT_DONE_REMOVED,
@@ -37,18 +37,18 @@ const BATCH_ENOUGH: usize = 96;
 /// An encoded request.
 pub(crate) struct Submission {
     body: Bytes,
-    reply: Reply,
+    reply: WriteReply,
 }
 
 /// The channel for the result of a write, and the room that the write has until then.
-struct Reply {
+struct WriteReply {
     ended: oneshot::Sender<(EndedWrite, Option<Pickup>)>,
     /// Set when the write goes into a batch.
     pickup: Option<Pickup>,
     _room: OwnedSemaphorePermit,
 }
 
-impl Reply {
+impl WriteReply {
     /// Sends the result. Does nothing if the caller has stopped waiting.
     fn send(self, ended: impl Into<EndedWrite>) {
         let _ = self.ended.send((ended.into(), self.pickup));
@@ -112,7 +112,7 @@ impl WriteQueue {
         let kib = u32::try_from(body.len() / 1024 + 1).ok()?;
         let room = self.room.clone().try_acquire_many_owned(kib).ok()?;
         let (ended, ending) = oneshot::channel();
-        let reply = Reply {
+        let reply = WriteReply {
             ended,
             pickup: None,
             _room: room,
@@ -158,7 +158,7 @@ impl WaitingWrites {
                 let pickup = Some(pickup.clone());
                 (
                     one.body,
-                    Reply {
+                    WriteReply {
                         pickup,
                         ..one.reply
                     },
@@ -177,7 +177,7 @@ impl WaitingWrites {
 
 /// The replies to the writes of a batch, in their order.
 struct BatchReplies {
-    replies: Vec<Reply>,
+    replies: Vec<WriteReply>,
     _results: ResultsPending,
 }
 
@@ -317,9 +317,9 @@ async fn forward(local: Arc<Local>, calls: Arc<Calls>, bodies: Vec<Bytes>, batch
             Ok(Answered::Refused(refusal)) if refusal.code == REFUSED_NOT_MEMBER => {
                 not_done(NOT_DONE_REMOVED)
             }
-            Err(CallError::NotSent(_, WireError::Removed(_))) => not_done(NOT_DONE_REMOVED),
-            Ok(_) | Err(CallError::NotSent(..)) => not_done(NOT_DONE_NO_LEADER),
-            Err(CallError::NoAnswer(_)) => all(ProposalResult::Unknown(())),
+            Err(PeerCallError::NotSent(_, WireError::Removed(_))) => not_done(NOT_DONE_REMOVED),
+            Ok(_) | Err(PeerCallError::NotSent(..)) => not_done(NOT_DONE_NO_LEADER),
+            Err(PeerCallError::NoAnswer(_)) => all(ProposalResult::Unknown(())),
         },
         _ => not_done(NOT_DONE_NO_LEADER),
     };
@@ -335,10 +335,10 @@ async fn forward(local: Arc<Local>, calls: Arc<Calls>, bodies: Vec<Bytes>, batch
 
 /// Whether a full disk refuses the request. Requests that end sessions are always accepted.
 fn needs_room(body: &[u8]) -> bool {
-    codec::decode::<Request>(body).map_or(true, |request| grows(&request.command))
+    codec::decode::<Request>(body).map_or(true, |request| enlarges_state(&request.command))
 }
 
-fn grows(command: &Command) -> bool {
+fn enlarges_state(command: &Command) -> bool {
     matches!(
         command,
         Command::Start(_)

@@ -61,7 +61,7 @@ tagged! {
 
 /// What the new node sends after a valid proof.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Application {
+struct JoinApplication {
     secret: [u8; 32],
     store_uuid: StoreUuid,
     peer: String,
@@ -69,7 +69,7 @@ struct Application {
 }
 
 tagged! {
-    /// The response to [`Application`]. After an admission, [`Inherited`] follows. Earlier releases
+    /// The response to [`JoinApplication`]. After an admission, [`Inherited`] follows. Earlier releases
     /// neither send nor read that message.
     #[derive(Clone, PartialEq, Eq)]
     pub(crate) enum Decision {
@@ -150,7 +150,7 @@ pub(crate) async fn greet(local: &Local, secured: Secured) -> Result<Option<Gues
         .try_into()
         .expect("HMAC-SHA256 has 32 bytes");
     send(&mut frames, &Greeting::Proof(proof)).await?;
-    let Application {
+    let JoinApplication {
         secret,
         store_uuid,
         peer,
@@ -431,7 +431,7 @@ async fn ask(
         }
     }
     frames.codec_mut().set_max_frame_length(FRAME_MAX_BYTES);
-    let application = Application {
+    let application = JoinApplication {
         secret: code.secret,
         store_uuid: node.store_uuid,
         peer: node.peer.clone(),

@@ -108,7 +108,7 @@ impl KeyRewrap {
             }
         }
         Err(problems::refused(Refusal::KeyringChanged(0))
-            .for_good()
+            .mark_final()
             .into())
     }
 
@@ -178,7 +178,8 @@ impl WriteRequest for KeyRewrap {
             }
             Ok(())
         };
-        rest.await.map_err(|problem| stopped(&problem).for_good())?;
+        rest.await
+            .map_err(|problem| stopped(&problem).mark_final())?;
         Ok(written)
     }
 

@@ -143,7 +143,7 @@ impl WriteRequest for ChangePolicy {
             }
         }
         let detail = "other requests changed the policy at the same time; nothing was done. Retry";
-        Err(Problem::new(Kind::Overloaded, detail).for_good().into())
+        Err(Problem::new(Kind::Overloaded, detail).mark_final().into())
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {

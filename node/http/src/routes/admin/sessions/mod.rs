@@ -2,7 +2,7 @@
 
 pub(crate) mod search;
 
-use super::scan::{self, Scan};
+use super::scan::{self, SessionScan};
 use crate::format::cursor::List;
 use crate::format::page::{cut, page};
 use crate::request::call::{Call, HandlerResult};
@@ -66,7 +66,7 @@ pub(crate) struct DevicePage<'a> {
 }
 
 /// Whose sessions to list.
-enum Owner {
+enum SessionsOwner {
     User(String),
     Address(IpAddr),
 }
@@ -104,8 +104,8 @@ pub(crate) async fn list(call: Call) -> HandlerResult {
     let Listing {
         mut found, counts, ..
     } = match owner {
-        Owner::User(user) => listing.of_user(&call, &user).await,
-        Owner::Address(address) => {
+        SessionsOwner::User(user) => listing.of_user(&call, &user).await,
+        SessionsOwner::Address(address) => {
             scan::run(&call, move |scan| listing.of_address(scan, address)).await?
         }
     };
@@ -118,11 +118,11 @@ pub(crate) async fn list(call: Call) -> HandlerResult {
     }))
 }
 
-fn owner(call: &Call) -> Result<Owner, Problem> {
+fn owner(call: &Call) -> Result<SessionsOwner, Problem> {
     match (call.query.get("user_id"), call.query.get("ip_address")) {
-        (Some(user), None) => input::user_id(user.to_owned()).map(Owner::User),
+        (Some(user), None) => input::user_id(user.to_owned()).map(SessionsOwner::User),
         (None, Some(text)) => scan::address(text)
-            .map(Owner::Address)
+            .map(SessionsOwner::Address)
             .ok_or_else(|| Problem::field("ip_address must be an IPv4 or IPv6 address")),
         _ => Err(Problem::field("send exactly one of user_id and ip_address")),
     }
@@ -152,7 +152,7 @@ impl Listing {
         revs.len() == SLICE
     }
 
-    fn of_address(mut self, scan: &Scan, address: IpAddr) -> Self {
+    fn of_address(mut self, scan: &SessionScan, address: IpAddr) -> Self {
         scan.at_address(address, |state, session| {
             let counts_on = self.counts.active + self.counts.ended < ADDRESS_COUNTED_MAX;
             if counts_on {

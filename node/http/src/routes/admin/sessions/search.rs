@@ -3,7 +3,7 @@
 
 use crate::format::display::display;
 use crate::request::call::{Call, HandlerResult};
-use crate::routes::admin::scan::{self, Scan};
+use crate::routes::admin::scan::{self, SessionScan};
 use actix_web::HttpResponse;
 use curfew_core::domain::{CONSOLE_CLIENT_ID, Moment};
 use curfew_service::consistency::ReadConsistency;
@@ -96,15 +96,15 @@ pub(crate) async fn search(mut call: Call) -> HandlerResult {
 
 /// Where a user id has the text, the best place first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Place {
+enum SearchPlace {
     Beginning,
     BeginningOfWord,
     Inside,
 }
 
-fn place_in(id: &str, wanted: &str) -> Option<Place> {
+fn place_in(id: &str, wanted: &str) -> Option<SearchPlace> {
     if id.starts_with(wanted) {
-        return Some(Place::Beginning);
+        return Some(SearchPlace::Beginning);
     }
     // Most ids lack the text, and `contains` finds that out faster than `match_indices`.
     if !id.contains(wanted) {
@@ -112,21 +112,21 @@ fn place_in(id: &str, wanted: &str) -> Option<Place> {
     }
     let begins_word = |(at, _): (usize, &str)| !id[..at].ends_with(char::is_alphanumeric);
     Some(if id.match_indices(wanted).any(begins_word) {
-        Place::BeginningOfWord
+        SearchPlace::BeginningOfWord
     } else {
-        Place::Inside
+        SearchPlace::Inside
     })
 }
 
-/// The first user ids that contain a text, case ignored: the text itself, then by their [`Place`],
+/// The first user ids that contain a text, case ignored: the text itself, then by their [`SearchPlace`],
 /// then in the order of their lower case.
-fn first_user_ids(scan: &Scan, text: &str, most: usize) -> Vec<String> {
+fn first_user_ids(scan: &SessionScan, text: &str, most: usize) -> Vec<String> {
     let (mut wanted, mut lower) = (String::new(), String::new());
     write_lower_case(text, &mut wanted);
     let with_consoles = wanted.starts_with("console");
     // The place, the lower case of an id, whether the id differs from the text, and the id.
-    let mut first = BTreeSet::<(Place, String, bool, String)>::new();
-    let mut last: Option<(Place, String)> = None;
+    let mut first = BTreeSet::<(SearchPlace, String, bool, String)>::new();
+    let mut last: Option<(SearchPlace, String)> = None;
     scan.all(|_, stored| {
         let id = stored.user();
         write_lower_case(id, &mut lower);
@@ -162,7 +162,7 @@ fn write_lower_case(text: &str, lower: &mut String) {
 }
 
 /// `None` if the last record of the user was deleted during the scan.
-fn count_user(scan: &Scan, user_id: String, now: Moment) -> Option<UserMatch> {
+fn count_user(scan: &SessionScan, user_id: String, now: Moment) -> Option<UserMatch> {
     let counts = scan.view.read().count_sessions_of_user(&user_id, now);
     (counts.active + counts.ended > 0).then_some(UserMatch {
         user_id,
@@ -173,7 +173,7 @@ fn count_user(scan: &Scan, user_id: String, now: Moment) -> Option<UserMatch> {
 }
 
 /// `None` if no session has the address.
-fn count_address(scan: &Scan, address: IpAddr, now: Moment) -> Option<AddressMatch> {
+fn count_address(scan: &SessionScan, address: IpAddr, now: Moment) -> Option<AddressMatch> {
     let mut counts = SessionCounts::default();
     scan.at_address(address, |state, session| {
         counts.add(&session, &state.session_status(&session, now));
