@@ -30,6 +30,9 @@ jobs:
           apt-get -qq update
           apt-get -qq install --no-install-recommends python3-pip python3-venv
       - run: .ci/run
+      - run: scripts/interop console stories suite providers pack helm
+        env:
+          CURFEW_FORBID_SKIPS: 1
 
   macos:
     runs-on: ubuntu-24.04

@@ -4,7 +4,7 @@ use cluster_interop::ExampleResult;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    let mut has_failed = false;
+    let (mut has_run, mut has_failed) = (false, false);
     cluster_interop::run(std::env::args().nth(1).as_deref(), |name, outcome| {
         let said = match outcome {
             ExampleResult::Works => "works".to_owned(),
@@ -12,11 +12,16 @@ fn main() -> ExitCode {
             ExampleResult::Skipped(why) => format!("SKIPPED: {why}"),
         };
         println!("{name:26}{said}");
+        has_run = true;
         has_failed |= match outcome {
             ExampleResult::Works => false,
             ExampleResult::Failed(_) => true,
             ExampleResult::Skipped(_) => test_skip::is_forbidden(),
         };
     });
+    if !has_run {
+        eprintln!("error: no part and no example has this name; see scripts/interop --help");
+        return ExitCode::from(2);
+    }
     ExitCode::from(u8::from(has_failed))
 }

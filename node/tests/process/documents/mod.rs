@@ -64,7 +64,11 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ),
     ("docs/run/install.md", "podman", "it needs containers"),
     ("docs/run/install.md", "kubectl", "it needs Kubernetes"),
-    ("docs/run/install.md", "helm ", "scripts/check-helm runs it"),
+    (
+        "docs/run/install.md",
+        "helm ",
+        "scripts/lib/check-helm runs it",
+    ),
     ("docs/run/install.md", "sudo ", "it changes the machine"),
     ("docs/run/cluster.md", "sudo ", "it changes the machine"),
     (

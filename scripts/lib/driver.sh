@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # What scripts/bench and scripts/soak share: each sources this file, builds its programs, and runs its driver from cluster-tests.
 
-readonly root="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
+readonly root="$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)"
 keep=false
 folder=""
 driver=""

@@ -1,0 +1,129 @@
+# shellcheck shell=bash
+# What the scripts that check and build the tree share. Each sources this file at the top of the repository.
+
+has() { command -v "$1" >/dev/null 2>&1; }
+
+# The one way for a script to say that a check cannot run on this machine. It fails with CURFEW_FORBID_SKIPS=1, as in CI.
+skip() {
+    printf 'SKIPPED %s: %s\n' "${0##*/}" "$1" >&2
+    if [[ -n "${CURFEW_FORBID_SKIPS:-}" ]]; then
+        echo "FAILED: CURFEW_FORBID_SKIPS forbids this skip" >&2
+        return 1
+    fi
+}
+
+# Tells the tests where scripts/install-tools has put what they need.
+find_tools() {
+    local axe="$PWD/cluster-tests/pages/node_modules/axe-core/axe.min.js"
+    [[ ! -f "$axe" ]] || export AXE_CORE="${AXE_CORE:-$axe}"
+    [[ ! -x target/moto/bin/moto_server ]] || export MOTO_SERVER="${MOTO_SERVER:-$PWD/target/moto/bin/moto_server}"
+    [[ ! -f target/python/installed ]] || export CURFEW_PYTHON="${CURFEW_PYTHON:-$PWD/target/python/bin/python}"
+    export PATH="$PATH:$PWD/target/cargo-deny/bin:$PWD/target/actionlint/bin:$PWD/target/uv/bin"
+}
+
+# Installs packages in a virtual environment: the folder, then the arguments of pip.
+pip_install() {
+    python3 -m venv --without-pip "$1"
+    python3 -m pip --disable-pip-version-check --python "$1/bin/python" install --quiet "${@:2}"
+}
+
+# Runs a command that fills a folder, unless it has done so for the same list of packages: the text of the list, the folder, the command.
+once() {
+    [[ ! -f "$2/installed" || "$(<"$2/installed")" != "$1" ]] || return 0
+    rm -rf "$2"
+    mkdir -p "$2"
+    "${@:3}"
+    printf '%s\n' "$1" >"$2/installed"
+}
+
+# Makes `cargo zigbuild` work: installs it and zig from PyPI into target/zig, and puts both on the PATH.
+use_zig() {
+    local packages=(cargo-zigbuild==0.24.1 ziglang==0.15.2)
+    once "$PWD ${packages[*]}" target/zig pip_install target/zig --no-compile "${packages[@]}"
+    export PATH="$PWD/target/zig/bin:$PATH"
+}
+
+# `--all-targets` alone leaves out the stories of scripts/interop.
+clippy() {
+    cargo clippy --quiet --workspace --lib --bins --examples --benches --test '*' -- -D warnings
+}
+
+steps_folder=""
+step_count=0
+started_steps=()
+
+# Runs a command or a function: the name, then the command. The script goes on after a failure. It ends with a table of
+# its steps, and fails if one of them did.
+step() {
+    add_step "$1"
+    run_step "$@"
+}
+
+# A step without which the later ones make no sense.
+required_step() {
+    step "$@"
+    [[ -e "$steps_folder/$step_count.passed" ]] || exit 1
+}
+
+# Starts a step in the background. `finish` prints its output.
+start() {
+    add_step "$1"
+    run_step "$@" >"$steps_folder/$step_count.log" 2>&1 &
+    started_steps[step_count]=$!
+}
+
+# Waits for all started steps.
+finish() {
+    local number
+    for number in "${!started_steps[@]}"; do
+        wait "${started_steps[number]}" || true
+        cat "$steps_folder/$number.log"
+    done
+    started_steps=()
+}
+
+add_step() {
+    steps_folder="${steps_folder:-$(mktemp -d)}"
+    step_count=$((step_count + 1))
+    printf '%s\n' "$1" >"$steps_folder/$step_count.name"
+    echo '0 0 0' >"$steps_folder/$step_count.times"
+    trap report_steps EXIT
+}
+
+run_step() {
+    local file="$steps_folder/$step_count" TIMEFORMAT='%0R %0U %0S' code
+    printf '\n== %s\n' "$1"
+    # Not in a condition: bash would then ignore the failures inside a function.
+    set +e
+    (
+        time {
+            (
+                set -e
+                "${@:2}"
+            ) 2>&3 3>&-
+        }
+    ) 3>&2 2>"$file.times"
+    code=$?
+    set -e
+    if ((code == 0)); then
+        touch "$file.passed"
+    else
+        printf '== %s: FAILED with exit code %d\n' "$1" "$code" >&2
+    fi
+}
+
+report_steps() {
+    local code=$? row='%-50s %8s %10s  %s\n' number file seconds user system result
+    finish
+    printf "\n$row" "step of ${0##*/}" seconds processor result
+    for ((number = 1; number <= step_count; number++)); do
+        file="$steps_folder/$number" result=passed
+        [[ -e "$file.passed" ]] || result=FAILED code=1
+        read -r seconds user system < <(grep -E '^[0-9 ]+$' "$file.times" || echo 0 0 0)
+        printf "$row" "$(<"$file.name")" "$seconds" "$((user + system))" "$result"
+    done
+    ((code == 0)) || result=FAILED
+    printf "$row" all "$SECONDS" "" "$result"
+    rm -r "$steps_folder"
+    exit "$code"
+}
