@@ -125,7 +125,7 @@ fn commands_do_not_index_json_by_string() {
         .flatten()
         .filter(|it| !it.ends_with("tests.rs"))
     {
-        let text = std::fs::read_to_string(path).expect("a source file can be read");
+        let text = read_text(path);
         let product = text.lines().take_while(|line| *line != "mod tests {");
         let wrong: Vec<_> = product.filter(|line| indexes_by_string(line)).collect();
         assert!(wrong.is_empty(), "{}: {wrong:#?}", path.display());
@@ -230,12 +230,58 @@ fn modules_use_each_other_in_one_direction() {
 }
 
 #[test]
+fn crates_and_folders_stay_small() {
+    let node = Path::new(env!("CARGO_MANIFEST_DIR"));
+    for krate in CRATES {
+        let texts = rust_files(&node.join(krate)).into_iter().map(read_text);
+        let lines: usize = texts.map(|text| text.lines().count()).sum();
+        assert!(lines <= 25_000, "{krate} has {lines} lines");
+    }
+    let mut folders = BTreeMap::<_, usize>::new();
+    for top in [".", "../verifier", "../cluster-tests"] {
+        for file in rust_files(&node.join(top)) {
+            *folders.entry(file.with_file_name("")).or_default() += 1;
+        }
+    }
+    folders.retain(|_, files| *files >= 20);
+    assert!(folders.is_empty(), "too many files: {folders:?}");
+}
+
+/// Operators know these crates by other names, in `log.level` and in their log lines.
+#[test]
+fn log_lines_name_their_released_targets() {
+    let node = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let crates = ["store", "service", "connection", "redis", "http", "server"];
+    for file in crates.iter().flat_map(|it| rust_files(&node.join(it))) {
+        let text = read_text(&file);
+        for call in [
+            "error!(",
+            "warn!(",
+            "info!(",
+            "debug!(",
+            "trace!(",
+            "span!(",
+            "event!(",
+            "enabled!(",
+        ] {
+            let mut calls = text.split(call).skip(1);
+            let are_named = calls.all(|it| it.trim_start().starts_with("target:"));
+            assert!(are_named, "{call}..) in {file:?} lacks a target");
+        }
+    }
+}
+
+fn read_text(file: impl AsRef<Path>) -> String {
+    std::fs::read_to_string(file).expect("a source file can be read")
+}
+
+#[test]
 fn no_function_is_called_of() {
     let node = Path::new(env!("CARGO_MANIFEST_DIR"));
     let tests = ["tests", "../verifier/tests", "../cluster-tests"];
     let folders = CRATES.iter().chain(&tests);
     let mut files: Vec<_> = folders.flat_map(|it| rust_files(&node.join(it))).collect();
-    files.retain(|file| defines_of(&std::fs::read_to_string(file).expect("it can be read")));
+    files.retain(|file| defines_of(&read_text(file)));
     assert!(
         files.is_empty(),
         "a function in {files:?} is called `of`; say what it does: `new`, `parse`, `from_state`"
@@ -319,7 +365,7 @@ fn every_encrypted_member_is_walked() {
     let mut found = Vec::new();
     for folder in ["core/src/domain", "state/src/rows"] {
         for path in rust_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(folder)) {
-            let text = std::fs::read_to_string(&path).expect("a source file");
+            let text = read_text(&path);
             let file = path.file_name().expect("a name").display();
             let members = text.lines().filter_map(encrypted_member);
             found.extend(members.map(|name| format!("{file}: {name}")));
@@ -368,7 +414,7 @@ static FILES: LazyLock<BTreeMap<&str, Vec<File>>> =
 fn read(krate: &str) -> Vec<File> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(krate);
     let files = rust_files(&root).into_iter().map(|path| {
-        let text = std::fs::read_to_string(&path).expect("a source file can be read");
+        let text = read_text(&path);
         let name = path.strip_prefix(&root).expect("found below the root");
         File::parse(&name.to_string_lossy(), &text)
     });
