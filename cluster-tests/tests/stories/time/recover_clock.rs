@@ -526,6 +526,10 @@ fn single_node_follows_only_an_accepted_step() {
             .map(|_| ())
             .ok_or_else(|| "the wall is followed".to_owned())
     });
+    // Several voters would follow their common step after a second.
+    facts::holds_for("the step is not followed", Duration::from_secs(2), || {
+        clock_condition(&cluster, 1).is_some()
+    });
     let accepted = recover(&cluster, 1, 3_600_000, &["--accept"]);
     assert!(accepted.status.success(), "{}", said(&accepted));
     wait_until(

@@ -511,14 +511,16 @@ impl Face {
             self.waits_since = self.waits_since.filter(|_| !self.settled);
             return;
         };
-        let majority = offsets
+        let agreeing = offsets
             .iter()
             .filter(|offset| offset.abs_diff(median) <= STEP_MS)
-            .count()
-            > voters / 2;
+            .count();
+        let majority = agreeing > voters / 2;
+        // A single node is its own majority, but cannot confirm a step of its own clock.
+        let is_confirmed = majority && agreeing >= 2;
         let shown = Moment(now.wall_ms.saturating_add_signed(median));
         let behind_ms = shown.ms_since(self.own(now.boot));
-        if self.settled && !(majority && behind_ms > STEP_MS && behind_ms <= MAX_OUTAGE_MS) {
+        if self.settled && !(is_confirmed && behind_ms > STEP_MS && behind_ms <= MAX_OUTAGE_MS) {
             self.waits_since = None;
             return;
         }
@@ -919,7 +921,7 @@ mod tests {
         let waits = |seconds| {
             (0..seconds).for_each(|_| {
                 hands.advance_ms(1_000);
-                clock.alone();
+                settled_alone(&clock);
             });
             carry(&clock);
             clock.now()
