@@ -7,17 +7,14 @@
 //! - [`cluster`] starts node processes and injects faults. [`proxy`] forwards each link between two
 //!   nodes, and can disturb it.
 //! - [`http`] sends requests. [`client`] also records the results in the [`history`]. [`feed`] follows the
-//!   revocation feed. [`tries`] presents credentials repeatedly.
+//!   revocation feed. [`load`] keeps sending requests.
 //! - [`facts`] waits for conditions. [`check`] judges the history. [`secrets`] searches logs and
 //!   data directories for secrets.
 //! - [`redis_client`] reads and writes sessions as a web framework does. [`stored`] records that in
 //!   the history.
-//! - [`browser`] drives a real browser. [`looks`] checks its pages, and [`pictures`] keeps them for
-//!   the documents. [`demo`] runs `curfew demo`.
+//! - [`browser`] drives a real browser, and checks its pages.
 //! - [`machines`] creates network namespaces, for tests that need more than one machine.
 //! - [`mock`] has a login provider and a receiver of webhooks, which the nodes call.
-//! - [`mod@bench`] measures times and asserts nothing. [`interop`] runs the examples of the
-//!   documentation. [`soak`] runs a cluster under load for an hour.
 
 #![forbid(unsafe_code)]
 

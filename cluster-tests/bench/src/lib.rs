@@ -3,11 +3,12 @@
 //!
 //! - `rows` has the measurements. `rounds` lets Curfew and the peer take turns. `report` makes the
 //!   table.
-//! - `nodes` starts Curfew. `etcd`, `redis`, `bare` and `sockets` are the peers.
-//! - `wrk`, `session_store`, `crowd` and [`wire`] send requests.
+//! - `nodes` starts Curfew, and `peers` the other programs.
+//! - `wrk`, `session_store` and `crowd` send requests.
 //! - [`revocations`] runs `curfew bench revocation`. [`fleet`] runs verifiers that lose their node.
-//! - `program` starts and ends other programs. `machine`, `usage`, `footprint` and [`disk`] read
-//!   what the system reports.
+//! - `program` starts and ends programs. [`machine`] reads what the system reports.
+//!
+//! [`soak`] is the driver of `scripts/soak`.
 
 #![forbid(unsafe_code)]
 

@@ -149,7 +149,7 @@ impl TlsServer {
         self.server.store(Some(certificate.server));
     }
 
-    /// Like [`Self::accept`]. A server that stops does not wait for handshakes: they are not requests
+    /// Like `accept`. A server that stops does not wait for handshakes: they are not requests
     /// in progress.
     pub async fn accept_until(
         self: Arc<Self>,

@@ -76,7 +76,7 @@ impl SessionCredential {
     /// Verifies what can be verified without the session.
     ///
     /// # Errors
-    /// As [`jwt::verify`].
+    /// As `jwt::verify`.
     pub async fn open(&self, service: &Service) -> Result<VerifiedCredential, Problem> {
         match self {
             Self::Token(hash) => Ok(VerifiedCredential::Token(*hash)),

@@ -46,7 +46,11 @@ pub fn undo_interrupted(data_dir: &Path) -> Result<(), OpenError> {
             }
         }
         disk::remove(&data_dir.join("FORMAT.part")).map_err(failed)?;
-        tracing::warn!(target: LOG_TARGET, path = %data_dir.display(), "a recovery was interrupted; the store is as it was before");
+        tracing::warn!(
+            target: LOG_TARGET,
+            path = %data_dir.display(),
+            "a recovery was interrupted; the store is as it was before"
+        );
     }
     finish(&aside).map_err(failed)
 }
@@ -136,7 +140,12 @@ impl Drop for SetAside {
             .rev()
             .try_for_each(|name| fs::rename(aside.join(name), self.data_dir.join(name)));
         if let Err(error) = back.and_then(|()| finish(&aside)) {
-            tracing::error!(target: LOG_TARGET, %error, path = %aside.display(), "cannot move the store back; move the files of this directory up by hand");
+            tracing::error!(
+                target: LOG_TARGET,
+                %error,
+                path = %aside.display(),
+                "cannot move the store back; move the files of this directory up by hand"
+            );
         }
     }
 }

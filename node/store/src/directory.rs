@@ -202,7 +202,12 @@ impl Directory {
         let mode = fs::metadata(path).map_err(failed)?.permissions().mode() & 0o777;
         if mode & 0o077 != 0 {
             fs::set_permissions(path, Permissions::from_mode(0o700)).map_err(failed)?;
-            info!(target: LOG_TARGET, path = %path.display(), mode = %format_args!("{mode:03o}"), "the node removed other users' access to the data directory");
+            info!(
+                target: LOG_TARGET,
+                path = %path.display(),
+                mode = %format_args!("{mode:03o}"),
+                "the node removed other users' access to the data directory"
+            );
         }
         OWN.iter()
             .chain(&OWN_WHEN_MADE)

@@ -104,7 +104,12 @@ impl Drop for NewStore {
             self.directory.remove_incomplete()
         };
         if let Err(error) = removed.and_then(|()| disk::sync_parent(self.path())) {
-            tracing::warn!(target: LOG_TARGET, %error, path = %self.path().display(), "cannot remove an unfinished store");
+            tracing::warn!(
+                target: LOG_TARGET,
+                %error,
+                path = %self.path().display(),
+                "cannot remove an unfinished store"
+            );
         }
     }
 }

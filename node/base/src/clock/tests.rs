@@ -1,7 +1,7 @@
 //! Simulates a whole cluster with manual clocks. The leader, the order of messages and the wrong
 //! wall clocks are random.
 //!
-//! The simulation does the work of `read_index.rs` and `upkeep.rs` in
+//! The simulation does the work of `read_index.rs` and `upkeep/` in
 //! `consensus/src/raft/cluster/`. Members ask the leader for its read index and send their wall
 //! clocks with the request. The leader compares the wall clocks in its rounds, and writes the first
 //! entry when it knows the time.

@@ -1,4 +1,4 @@
-//! How the API reads and writes values: JSON, forms, query strings, entity tags, and the pages of
+//! How the API reads and writes values: forms, query strings, entity tags, and the pages of
 //! lists. What is malformed is refused with a text that names it.
 
 pub(crate) mod cursor;

@@ -1,7 +1,7 @@
 //! Admits a request: checks its method, its query string, its API key with the scope, and its
 //! headers. Then it waits for the position that the client has seen.
 //!
-//! `service/identify.rs` finds the caller.
+//! `service/src/identify.rs` finds the caller.
 
 use super::body::has_body;
 use super::call::{Call, Effect};

@@ -214,7 +214,17 @@ impl<'a> RequestArrival<'a> {
                 || tracing::info!(target: LOG_TARGET, listener, %method, route, status, elapsed_us, client, about = about(), "request"),
             );
         } else {
-            tracing::debug!(target: LOG_TARGET, listener, %method, route, status, elapsed_us, client, about = about(), "request");
+            tracing::debug!(
+                target: LOG_TARGET,
+                listener,
+                %method,
+                route,
+                status,
+                elapsed_us,
+                client,
+                about = about(),
+                "request"
+            );
         }
         count(self.path, method, status, elapsed_us);
     }

@@ -110,7 +110,11 @@ pub(super) async fn run(cluster: Cluster, ring: Arc<SecretRing>, settings: Backu
         match done {
             Ok(()) => said.clear(),
             Err(why) if why != said => {
-                tracing::error!(target: LOG_TARGET, reason = %why, "a scheduled backup was not made; the node tries again");
+                tracing::error!(
+                    target: LOG_TARGET,
+                    reason = %why,
+                    "a scheduled backup was not made; the node tries again"
+                );
                 said = why;
             }
             Err(_) => {}
@@ -161,7 +165,11 @@ async fn make(
     .await?;
     note_backup(cluster, "schedule", position, is_current);
     if let Err(error) = cleaned {
-        tracing::warn!(target: LOG_TARGET, reason = %error, "old backups were not deleted; the node tries again after its next backup");
+        tracing::warn!(
+            target: LOG_TARGET,
+            reason = %error,
+            "old backups were not deleted; the node tries again after its next backup"
+        );
     }
     Ok(())
 }

@@ -67,7 +67,19 @@ pub(super) async fn when_ready(
             cluster.node_id(),
             data_dir.display(),
         );
-        tracing::info!(target: LOG_TARGET, version, node, %data_dir, resumed, %api, %admin, %peer, redis, sentinel, "the node has started");
+        tracing::info!(
+            target: LOG_TARGET,
+            version,
+            node,
+            %data_dir,
+            resumed,
+            %api,
+            %admin,
+            %peer,
+            redis,
+            sentinel,
+            "the node has started"
+        );
     } else {
         telemetry::print(&started(&cluster, addresses, schemes, &data_dir, resumed));
     }

@@ -38,7 +38,12 @@ pub(super) fn show_kept(data_dir: &Path, listeners: &IssuedCertificate) {
     match kept.and_then(|pem| parse(&pem)) {
         Ok(certificate) => listeners.show(&certificate),
         Err(error) => {
-            tracing::warn!(target: LOG_TARGET, error, path = %path.display(), "the last certificate cannot be used; the node issues a new one when it has loaded its state");
+            tracing::warn!(
+                target: LOG_TARGET,
+                error,
+                path = %path.display(),
+                "the last certificate cannot be used; the node issues a new one when it has loaded its state"
+            );
         }
     }
 }

@@ -44,7 +44,12 @@ pub(super) async fn join(
         peer: peer.to_string(),
         api: api.to_string(),
     };
-    tracing::info!(target: LOG_TARGET, members = code.addresses.join(", "), peer = %peer, "asking the cluster to admit this node");
+    tracing::info!(
+        target: LOG_TARGET,
+        members = code.addresses.join(", "),
+        peer = %peer,
+        "asking the cluster to admit this node"
+    );
     let admitted = raft::join(&code, &node, listener)
         .await
         .map_err(|error| BootError::Join(error.to_string()))?;

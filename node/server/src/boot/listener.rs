@@ -90,7 +90,11 @@ impl SigningKeyWatch {
         match SigningKeys::open_for(&keyring, &self.ring, typ) {
             Ok(keys) => self.keys.store(Some(Arc::new(keys))),
             Err(error) => {
-                tracing::error!(target: LOG_TARGET, %error, "the node cannot open the signing keys with its cluster secrets");
+                tracing::error!(
+                    target: LOG_TARGET,
+                    %error,
+                    "the node cannot open the signing keys with its cluster secrets"
+                );
                 self.keys.store(None);
             }
         }

@@ -68,7 +68,11 @@ async fn start(
     let (kept, data_dir) = (flags.kept(), node.data_dir.path.clone());
     // A node with a full disk must still start.
     if let Err(error) = aside(move || Ok(kept.keep(&data_dir))).await? {
-        tracing::warn!(target: LOG_TARGET, %error, "the node cannot keep its flags in the data directory; repeat them at the next start");
+        tracing::warn!(
+            target: LOG_TARGET,
+            %error,
+            "the node cannot keep its flags in the data directory; repeat them at the next start"
+        );
     }
     Ok((node, schemes))
 }

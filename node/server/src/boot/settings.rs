@@ -291,7 +291,11 @@ pub(super) async fn note_formed(cluster: Cluster, data_dir: PathBuf) {
             match tokio::task::spawn_blocking(move || new.keep(&data_dir)).await {
                 Ok(Err(error)) if !has_warned => {
                     has_warned = true;
-                    tracing::warn!(target: LOG_TARGET, %error, "the node cannot write what `curfew config check` reads into the data directory; it tries again");
+                    tracing::warn!(
+                        target: LOG_TARGET,
+                        %error,
+                        "the node cannot write what `curfew config check` reads into the data directory; it tries again"
+                    );
                 }
                 Ok(Err(_)) => {}
                 _ => (noted, has_warned) = (Some(formed), false),

@@ -134,7 +134,11 @@ fn note(fact: &Fact) {
             tracing::warn!(target: LOG_TARGET, %node, %why, "refused the public keys of a node")
         }
         Fact::JwtRefused { why } => {
-            tracing::warn!(target: LOG_TARGET, %why, "refused a JWT; if this repeats, check --issuer, --audience and --node")
+            tracing::warn!(
+                target: LOG_TARGET,
+                %why,
+                "refused a JWT; if this repeats, check --issuer, --audience and --node"
+            )
         }
         Fact::AnotherCluster => tracing::warn!(
             target: LOG_TARGET,

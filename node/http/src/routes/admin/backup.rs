@@ -90,7 +90,12 @@ pub(crate) async fn make(mut call: Call) -> HandlerResult {
     let waits = counts_when_stored && is_current;
     let done = move || {
         if waits {
-            tracing::info!(target: LOG_TARGET, by, %position, "a backup was sent; it counts when the caller has stored it");
+            tracing::info!(
+                target: LOG_TARGET,
+                by,
+                %position,
+                "a backup was sent; it counts when the caller has stored it"
+            );
         } else {
             note_backup(&cluster, &by, position, is_current);
         }
@@ -173,7 +178,12 @@ pub fn note_backup(cluster: &Cluster, by: &str, position: Position, is_current: 
     if is_current {
         note_stored(cluster, by, position);
     } else {
-        tracing::warn!(target: LOG_TARGET, by, %position, "a backup was made of a node that reaches no majority, so it may lack later writes");
+        tracing::warn!(
+            target: LOG_TARGET,
+            by,
+            %position,
+            "a backup was made of a node that reaches no majority, so it may lack later writes"
+        );
     }
 }
 

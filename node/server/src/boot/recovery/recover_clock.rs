@@ -207,7 +207,11 @@ impl ClockRequests {
             if let Err(why) = self.take_up().await
                 && why != said
             {
-                tracing::warn!(target: LOG_TARGET, reason = %why, "the request of `curfew recover clock` is not done yet; the node tries again");
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    reason = %why,
+                    "the request of `curfew recover clock` is not done yet; the node tries again"
+                );
                 said = why;
             }
         }
@@ -231,7 +235,11 @@ impl ClockRequests {
             Err(RecoveryBlocked::Passing(why)) => return Err(why),
             Ok(done) => Ok(done),
             Err(RecoveryBlocked::Lasting(why)) => {
-                tracing::warn!(target: LOG_TARGET, reason = %why, "the node refused the request of `curfew recover clock`");
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    reason = %why,
+                    "the node refused the request of `curfew recover clock`"
+                );
                 Err(why)
             }
         };
@@ -279,7 +287,13 @@ impl ClockRequests {
             }
         };
         let wall = Moment(self.cluster.clock().wall_ms());
-        tracing::warn!(target: LOG_TARGET, by = "operator", away_ms, %wall, "audit: the wall clock of this node was accepted");
+        tracing::warn!(
+            target: LOG_TARGET,
+            by = "operator",
+            away_ms,
+            %wall,
+            "audit: the wall clock of this node was accepted"
+        );
         Ok(format!(
             "this node follows its wall clock, which shows {wall}, and cluster time has reached it"
         ))
@@ -334,7 +348,14 @@ impl ClockRequests {
                     "the cluster refused the command: {refusal:?}"
                 ))),
                 _ => {
-                    tracing::warn!(target: LOG_TARGET, by = "operator", from = %last_at, %to, index = done.index, "audit: cluster time was set back");
+                    tracing::warn!(
+                        target: LOG_TARGET,
+                        by = "operator",
+                        from = %last_at,
+                        %to,
+                        index = done.index,
+                        "audit: cluster time was set back"
+                    );
                     Ok(done_at(to))
                 }
             },

@@ -98,7 +98,11 @@ pub(crate) async fn watch(cluster: Cluster, data_dir: PathBuf) {
         if let Err(why) = take_up(&cluster, &data_dir).await
             && why != said
         {
-            tracing::warn!(target: LOG_TARGET, reason = %why, "the request of `curfew api-keys reset-root` is not done yet; the node tries again");
+            tracing::warn!(
+                target: LOG_TARGET,
+                reason = %why,
+                "the request of `curfew api-keys reset-root` is not done yet; the node tries again"
+            );
             said = why;
         }
     }

@@ -144,7 +144,12 @@ impl Maintenance {
                     .fetch_add(batch.len() as u64, Ordering::Relaxed);
             }
             Err(error) => {
-                tracing::debug!(target: LOG_TARGET, %error, sessions = batch.len(), "last-seen times were not written; the node will try again")
+                tracing::debug!(
+                    target: LOG_TARGET,
+                    %error,
+                    sessions = batch.len(),
+                    "last-seen times were not written; the node will try again"
+                )
             }
         }
         batch.ended(ending.map(|_| ()), &mut self.touches);
@@ -167,15 +172,19 @@ impl Maintenance {
             .shared
             .proposer
             .propose(dice::command_id(), Command::NoteApiKeys(batch.clone()));
-        let then = |ending: Result<Done, ProposeError>,
-                    keeper: &mut Self,
-                    _: &mut Context<Self>| {
-            keeper.noting = false;
-            if let Err(error) = ending {
-                tracing::debug!(target: LOG_TARGET, %error, api_keys = batch.used.len(), "last-used times of API keys were not written; the node will try again");
-                keeper.shared.uses.put_back(batch);
-            }
-        };
+        let then =
+            |ending: Result<Done, ProposeError>, keeper: &mut Self, _: &mut Context<Self>| {
+                keeper.noting = false;
+                if let Err(error) = ending {
+                    tracing::debug!(
+                        target: LOG_TARGET,
+                        %error,
+                        api_keys = batch.used.len(),
+                        "last-used times of API keys were not written; the node will try again"
+                    );
+                    keeper.shared.uses.put_back(batch);
+                }
+            };
         ctx.spawn(sent.into_actor(self).map(then));
     }
 
@@ -198,23 +207,27 @@ impl Maintenance {
         self.on_duty = true;
         let shared = self.shared.clone();
         let duty = async move { duties::round(&*shared.proposer, &shared.ring, before).await };
-        let then = |ending: Result<DutyBacklog, DutyError>,
-                    keeper: &mut Self,
-                    ctx: &mut Context<Self>| {
-            keeper.on_duty = false;
-            match ending {
-                Ok(backlog) => {
-                    keeper.pause = Pause::default();
-                    if backlog == DutyBacklog::Grows {
-                        keeper.go_on_duty(backlog, ctx);
+        let then =
+            |ending: Result<DutyBacklog, DutyError>, keeper: &mut Self, ctx: &mut Context<Self>| {
+                keeper.on_duty = false;
+                match ending {
+                    Ok(backlog) => {
+                        keeper.pause = Pause::default();
+                        if backlog == DutyBacklog::Grows {
+                            keeper.go_on_duty(backlog, ctx);
+                        }
+                    }
+                    Err(error) => {
+                        keeper.pause.failed();
+                        tracing::debug!(
+                            target: LOG_TARGET,
+                            %error,
+                            rounds = keeper.pause.left,
+                            "the periodic work of the leader failed and pauses"
+                        );
                     }
                 }
-                Err(error) => {
-                    keeper.pause.failed();
-                    tracing::debug!(target: LOG_TARGET, %error, rounds = keeper.pause.left, "the periodic work of the leader failed and pauses");
-                }
-            }
-        };
+            };
         ctx.spawn(duty.into_actor(self).map(then));
     }
 

@@ -165,7 +165,14 @@ impl<Step: CaStep> WriteRequest for Step {
         let step = change.variant();
         let done = call.service().propose(Command::ChangeCa(change), None);
         let written = AppliedWrite::from_done(done.await?)?;
-        tracing::info!(target: LOG_TARGET, step, ca = name, index = written.index, by = %call.caller.name(), "the CAs have changed");
+        tracing::info!(
+            target: LOG_TARGET,
+            step,
+            ca = name,
+            index = written.index,
+            by = %call.caller.name(),
+            "the CAs have changed"
+        );
         Ok(written)
     }
 

@@ -96,7 +96,12 @@ impl WriteRequest for SigningKeyRotation {
         });
         let written = written.await?;
         metrics::counter!(names::KEYS_ROTATED_TOTAL).increment(1);
-        tracing::info!(target: LOG_TARGET, index = written.index, by = %call.caller.name(), "the signing key was rotated");
+        tracing::info!(
+            target: LOG_TARGET,
+            index = written.index,
+            by = %call.caller.name(),
+            "the signing key was rotated"
+        );
         Ok(written)
     }
 
@@ -144,7 +149,13 @@ impl WriteRequest for SigningKeyWithdrawal {
         let written = written.await?;
         if was_good {
             metrics::counter!(names::KEYS_WITHDRAWN_TOTAL).increment(1);
-            tracing::warn!(target: LOG_TARGET, index = written.index, by = %call.caller.name(), kid = self.kid, "a signing key was withdrawn");
+            tracing::warn!(
+                target: LOG_TARGET,
+                index = written.index,
+                by = %call.caller.name(),
+                kid = self.kid,
+                "a signing key was withdrawn"
+            );
         }
         Ok(written.confirmed_in(place))
     }

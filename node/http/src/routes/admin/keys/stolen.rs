@@ -218,7 +218,13 @@ impl WriteRequest for ReplaceSecret {
         };
         let proposed = call.service().propose(Command::EndStolen(command), None);
         let written = AppliedWrite::from_done(proposed.await.map_err(not_replaced)?)?;
-        tracing::warn!(target: LOG_TARGET, secret = hex(&secret_id), index = written.index, by = %call.caller.name(), "audit: replaced the leaked cluster secret, the signing keys and the root API key");
+        tracing::warn!(
+            target: LOG_TARGET,
+            secret = hex(&secret_id),
+            index = written.index,
+            by = %call.caller.name(),
+            "audit: replaced the leaked cluster secret, the signing keys and the root API key"
+        );
         Ok(written)
     }
 
