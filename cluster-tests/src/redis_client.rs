@@ -2,6 +2,8 @@
 //! only the answers that sessions need.
 
 use crate::facts;
+use rustix::io::Errno;
+use rustix::net::{RecvFlags, recv};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
@@ -45,6 +47,13 @@ impl RedisClient {
             RedisAnswer::Word(word) if word == "OK" => Ok(client),
             other => Err(io::Error::other(format!("AUTH: {other:?}"))),
         }
+    }
+
+    /// Whether the node has closed this idle connection.
+    pub(crate) fn is_closed(&self) -> bool {
+        let flags = RecvFlags::PEEK | RecvFlags::DONTWAIT;
+        let peeked = recv(self.0.get_ref(), &mut [0_u8], flags);
+        matches!(peeked, Ok((0, _)) | Err(Errno::CONNRESET))
     }
 
     /// Sends a command and reads its answer.

@@ -163,6 +163,8 @@ impl<'a> StoredClient<'a> {
 
     /// `LOADING` means not done. A connection that closes leaves the outcome unknown.
     fn command(&mut self, node: u64, words: &[&str]) -> Result<RedisAnswer, OperationOutcome> {
+        // As a pool does. Otherwise a node that has stopped long ago would cause an unknown outcome.
+        self.connections.retain(|_, it| !it.is_closed());
         let connection = match self.connections.entry(node) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(place) => {
