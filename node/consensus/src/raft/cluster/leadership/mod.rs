@@ -440,12 +440,15 @@ mod tests {
     async fn full_leader_hands_on_to_member_with_room() {
         let nodes =
             TestNode::together(vec![Plan::new(1).full(), Plan::new(2).full(), Plan::new(3)]).await;
-        wait_for("the node with room leads", || nodes[2].cluster.is_leader()).await;
+        // Node 1 refuses writes until it has heard that it leads no more.
+        wait_for("only the node with room leads", || {
+            let leading = nodes.iter().map(|node| node.cluster.is_leader());
+            leading.eq([false, false, true])
+        })
+        .await;
         for node in &nodes {
-            assert!(
-                node.start_session().await.is_ok(),
-                "only the leader's disk decides"
-            );
+            let started = node.start_session().await;
+            started.expect("only the leader's disk decides");
         }
     }
 
