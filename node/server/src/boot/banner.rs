@@ -83,7 +83,11 @@ pub(super) async fn when_ready(
     } else {
         telemetry::print(&started(&cluster, addresses, schemes, &data_dir, resumed));
     }
-    while cluster.view().read().cluster().is_none() || !cluster.freshness().fresh {
+    // The state shows a new cluster a moment before its signing keys are open. A barrier waits for both.
+    while cluster.view().read().cluster().is_none()
+        || !cluster.freshness().fresh
+        || cluster.barrier().await.is_err()
+    {
         wait::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
     }
     while schemes.uses_ca && !is_published(&cluster, &data_dir) {
