@@ -180,8 +180,7 @@ impl Drop for PythonVerifier {
 
 fn folder(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
-        .parent()
-        .expect("the folder of the workspace")
+        .join("../..")
         .join(path)
 }
 
