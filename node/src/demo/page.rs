@@ -27,17 +27,22 @@ const FILES: &[(&str, &str, &str)] = &[
 ];
 
 pub(super) fn routes(config: &mut web::ServiceConfig) {
-    let (media_type, text) = console_file("programs.js").expect("the console has this file");
-    for &(path, media_type, text) in FILES.iter().chain(&[("/programs.js", media_type, text)]) {
+    for &(path, media_type, text) in FILES.iter() {
         let file = move || async move { HttpResponse::Ok().content_type(media_type).body(text) };
         config.route(path, web::get().to(file));
     }
     config
+        .route("/programs.js", web::get().to(programs))
         .route("/story", web::get().to(show))
         .route("/console-key", web::post().to(console_key))
         .route("/devices/{name}/{action}", web::post().to(use_device))
         .route("/nodes", web::get().to(nodes))
         .route("/nodes/{id}/{action}", web::post().to(change_node));
+}
+
+async fn programs() -> HttpResponse {
+    let (media_type, text) = console_file("programs.js").expect("the console has this file");
+    HttpResponse::Ok().content_type(media_type).body(text)
 }
 
 async fn show(story: web::Data<Story>) -> HttpResponse {

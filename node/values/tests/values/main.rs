@@ -13,10 +13,13 @@ use std::path::Path;
 
 use curfew_values::{Inspected, inspect};
 
-/// The session in a file of `tests/samples`.
+/// The session in a file below `tests/samples`.
 fn sample(name: &str) -> Vec<u8> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/samples");
-    std::fs::read(folder.join(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
+    let mut groups = std::fs::read_dir(folder).expect("the folder").flatten();
+    groups
+        .find_map(|group| std::fs::read(group.path().join(name)).ok())
+        .expect(name)
 }
 
 fn inspect_with(value: &[u8], fields: &[&str]) -> Inspected {

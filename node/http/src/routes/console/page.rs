@@ -21,58 +21,23 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 macro_rules! files {
-    ($($name:literal $type:expr;)+) => {
+    ($($folder:literal $type:expr => $($name:literal)+;)+) => {
+        const FOLDERS: &[&str] = &[$($folder),+];
         /// The name, the content type and the text of each file.
-        static FILES: &[(&str, &str, &str)] = &[$(($name, $type, include_str!(concat!("../../../console/", $name)))),+];
+        static FILES: &[(&str, &str, &str)] = &[$($(($name, $type, include_str!(concat!("../../../console/", $folder, $name)))),+),+];
     };
 }
 
 files! {
-    "index.html" "text/html; charset=utf-8";
-    "style.css" "text/css; charset=utf-8";
-    "icon.svg" "image/svg+xml";
-    "address.js" SCRIPT;
-    "api.js" SCRIPT;
-    "apikeys.js" SCRIPT;
-    "app.js" SCRIPT;
-    "applications.js" SCRIPT;
-    "audit.js" SCRIPT;
-    "caller.js" SCRIPT;
-    "cluster.js" SCRIPT;
-    "connect.js" SCRIPT;
-    "connection.js" SCRIPT;
-    "details.js" SCRIPT;
-    "device.js" SCRIPT;
-    "dialog.js" SCRIPT;
-    "dom.js" SCRIPT;
-    "end.js" SCRIPT;
-    "feed.js" SCRIPT;
-    "find.js" SCRIPT;
-    "format.js" SCRIPT;
-    "frame.js" SCRIPT;
-    "health.js" SCRIPT;
-    "icons.js" SCRIPT;
-    "keys.js" SCRIPT;
-    "live.js" SCRIPT;
-    "members.js" SCRIPT;
-    "overview.js" SCRIPT;
-    "parts.js" SCRIPT;
-    "plot.js" SCRIPT;
-    "policy.js" SCRIPT;
-    "programs.js" SCRIPT;
-    "providers.js" SCRIPT;
-    "receipt.js" SCRIPT;
-    "repeat.js" SCRIPT;
-    "router.js" SCRIPT;
-    "routes.js" SCRIPT;
-    "sessions.js" SCRIPT;
-    "settings.js" SCRIPT;
-    "status.js" SCRIPT;
-    "stored.js" SCRIPT;
-    "tab.js" SCRIPT;
-    "values.js" SCRIPT;
-    "verdict.js" SCRIPT;
-    "visible.js" SCRIPT;
+    "./" "text/html; charset=utf-8" => "index.html";
+    "./" "text/css; charset=utf-8" => "style.css";
+    "./" "image/svg+xml" => "icon.svg";
+    "access/" SCRIPT => "apikeys.js" "applications.js" "connect.js" "connection.js" "keys.js" "programs.js" "providers.js";
+    "cluster/" SCRIPT => "audit.js" "cluster.js" "members.js" "overview.js" "policy.js" "settings.js" "values.js";
+    "frame/" SCRIPT => "address.js" "app.js" "find.js" "frame.js" "router.js" "routes.js" "status.js" "tab.js" "verdict.js";
+    "parts/" SCRIPT => "dialog.js" "dom.js" "format.js" "icons.js" "parts.js" "plot.js" "visible.js";
+    "requests/" SCRIPT => "api.js" "caller.js" "feed.js" "health.js" "repeat.js";
+    "sessions/" SCRIPT => "details.js" "device.js" "end.js" "live.js" "receipt.js" "sessions.js" "stored.js";
 }
 
 /// `GET /console`
@@ -88,9 +53,11 @@ pub(crate) async fn file(call: Call) -> HandlerResult {
 
 /// The content type and the text of a file of the console.
 #[must_use]
-pub fn console_file(name: &str) -> Option<(&'static str, &'static str)> {
+pub fn console_file(name: &str) -> Option<(&'static str, String)> {
     let &(_, media_type, text) = FILES.iter().find(|(file, ..)| *file == name)?;
-    Some((media_type, text))
+    // The URLs have no folders.
+    let flatten = |text: String, folder| text.replace(&format!("from '../{folder}"), "from './");
+    Some((media_type, FOLDERS.iter().fold(text.to_owned(), flatten)))
 }
 
 fn show(call: &Call, name: &str) -> HandlerResult {
@@ -132,24 +99,25 @@ fn show(call: &Call, name: &str) -> HandlerResult {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::collections::BTreeSet;
 
     #[test]
-    fn every_file_of_the_page_is_embedded() {
-        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/console");
-        let there: BTreeSet<String> = std::fs::read_dir(folder)
-            .expect("the folder")
-            .map(|file| {
-                file.expect("a file")
-                    .file_name()
-                    .into_string()
-                    .expect("a name")
-            })
-            .collect();
-        assert_eq!(
-            there,
-            FILES.iter().map(|(name, ..)| (*name).to_owned()).collect()
-        );
+    fn embedded_scripts_are_those_that_are_imported() {
+        let mut reached = vec!["app.js".to_owned()];
+        let mut next = 0;
+        while let Some(name) = reached.get(next) {
+            let (_, text) = console_file(name).expect(name);
+            for rest in text.split("from '.").skip(1) {
+                let name = rest[1..rest.find('\'').expect("a quote")].to_owned();
+                if !reached.contains(&name) {
+                    reached.push(name);
+                }
+            }
+            next += 1;
+        }
+        let scripts = FILES
+            .iter()
+            .filter(|(_, media_type, _)| *media_type == SCRIPT);
+        assert_eq!(reached.len(), scripts.count(), "{reached:?}");
     }
 
     #[test]

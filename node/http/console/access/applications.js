@@ -1,0 +1,137 @@
+// The applications, each with its API keys and with the other keys that reach its sessions.
+
+import { href } from '../frame/address.js';
+import { change, get } from '../requests/api.js';
+import { can } from '../requests/caller.js';
+import { caDownload, environmentFile, environmentLines, warnings } from './connection.js';
+import { line } from '../sessions/device.js';
+import { secret } from '../parts/dialog.js';
+import { h } from '../parts/dom.js';
+import { count, number } from '../parts/format.js';
+import { icon } from '../parts/icons.js';
+import { badge, check, choice, empty, facts, field, named, opens, table } from '../parts/parts.js';
+
+const PATH = '/admin/v1/applications';
+/** A list shows so many names, and counts the rest. */
+const NAMES_MAX = 10;
+
+const pathOf = (name) => `${PATH}/${encodeURIComponent(name)}`;
+
+/** The scopes of the first API key of an application. */
+export const APPLICATION_SCOPES = ['sessions:read', 'sessions:write', 'sessions:revoke', 'revocations:read'];
+
+export const loadApplications = async () => (await get(PATH)).applications;
+
+export const loadApplication = (name) => get(pathOf(name));
+
+export const addButton = () =>
+  can('admin:write', ...APPLICATION_SCOPES) && opens('Add an application …', 'add-application', {}, { class: 'main' });
+
+/** For the overview of a cluster without users: the way to the first one. */
+export function firstSteps(all) {
+  if (all.some((one) => one.sessions_with_user > 0)) return null;
+  const newest = all.at(-1)?.name;
+  const picture = h('span', { class: 'avatar' }, icon('code'));
+  const add = addButton() || h('code', {}, 'curfew applications add shop');
+  return h(
+    'div',
+    { class: 'card row invitation', 'data-key': 'first steps' },
+    newest === undefined
+      ? line(picture, 'Connect your first application', ['You get its settings and its lines of code to paste.'], add)
+      : line(
+          picture,
+          [named(newest), ' has no user yet'],
+          ['Its page has the settings and the lines of code to paste.'],
+          h('a', { class: 'button', href: href('application', newest) }, 'Connect it'),
+        ),
+  );
+}
+
+export const applicationTable = (all) =>
+  all.length > 0
+    ? table('Applications', ['Name', 'Audience', 'Its API keys', 'Other API keys', 'Actions'], all.map(row))
+    : empty('There is no application yet', 'Add one for each program that logs users in.');
+
+function row(application) {
+  const { name, audience, shares_users_with: sharing, api_keys: keys } = application;
+  const remove = { class: 'small danger', 'aria-label': `Remove ${name}` };
+  return [
+    name,
+    [
+      h('a', { href: href('application', name) }, h('strong', {}, named(name))),
+      sharing.length > 0 && h('small', {}, 'shares its users with ', names(sharing)),
+    ],
+    named(audience),
+    keys.length > 0 ? names(keys) : 'None',
+    otherKeys(application),
+    can('admin:write') && opens('Remove …', 'remove-application', { application: name }, remove),
+  ];
+}
+
+const names = (all) => [
+  all.slice(0, NAMES_MAX).map((name, at) => [at > 0 && ', ', named(name)]),
+  all.length > NAMES_MAX && ` and ${number(all.length - NAMES_MAX)} more`,
+];
+
+/** Warns of the API keys that do not belong to the application, and still have rights in it. */
+function otherKeys({ reached_by: reaching, audience_named_by: naming }) {
+  const total = new Set([...reaching, ...naming]).size;
+  if (total === 0) return 'Only the root key has access';
+  return [
+    badge('warn', `${count(total, 'key')} with access`),
+    reaching.length > 0 && h('small', {}, 'Can read, change or end its sessions: ', names(reaching)),
+    naming.length > 0 && h('small', {}, 'Can start sessions with its audience: ', names(naming)),
+  ];
+}
+
+export async function addApplication() {
+  const others = (await loadApplications()).map(({ name }) => [name, name]);
+  let added;
+  return {
+    title: 'Add an application',
+    content: [
+      h('p', {}, 'It gets its own sessions, its own user ids, and an API key that reaches only these.'),
+      field('Name', { name: 'name', required: true, maxlength: 64 }, 'Such as shop. You cannot change it later.'),
+      field(
+        'Audience (optional)',
+        { name: 'audience', maxlength: 255 },
+        'Its JWTs have this in aud, and its verifiers must expect it. Without one, the name counts.',
+      ),
+      others.length > 0 &&
+        choice('A user id means the same person as in', 'shares_users_with', others, 'No other application'),
+      check('It gives each login a new session id', { name: 'new_key_at_login' }, 'Only for the Redis protocol.'),
+    ],
+    button: 'Add the application',
+    leadsTo: () => added && href('application', added),
+    async act(form) {
+      const { application, connection } = await change('POST', PATH, {
+        name: form.get('name').trim(),
+        audience: form.get('audience').trim() || undefined,
+        shares_users_with: form.get('shares_users_with') || undefined,
+        new_key_at_login: form.has('new_key_at_login'),
+      });
+      added = application.name;
+      const file = h('code', {}, environmentFile(added));
+      return secret(
+        ['You see its API key only once. Store these lines as ', file, '. The next page has the code.'],
+        environmentLines(connection),
+        caDownload(connection),
+        warnings(connection),
+        facts([['Other keys', otherKeys(application)]]),
+      );
+    },
+  };
+}
+
+export async function removeApplication({ application }) {
+  const { name, api_keys: keys } = (await loadApplication(application)).application;
+  const title = ['Remove ', named(name), '?'];
+  if (keys.length > 0) return { title, content: ['Revoke its API keys first: ', names(keys), '.'] };
+  return {
+    title,
+    content: 'Its name and its audience become free. The node refuses this while the application has active sessions.',
+    button: 'Remove',
+    danger: true,
+    act: async () => void (await change('DELETE', pathOf(name))),
+  };
+}

@@ -1,0 +1,108 @@
+// The login providers and the webhooks. The command line adds and removes them.
+
+import { ask, change, get } from '../requests/api.js';
+import { can } from '../requests/caller.js';
+import { h } from '../parts/dom.js';
+import { ago, count, number } from '../parts/format.js';
+import { badge, named, opens, problem, section, table, withCode } from '../parts/parts.js';
+
+/** The node waits 15 seconds for the receiver of a test message. */
+const TEST = { patience: 30000 };
+
+const PAUSES = {
+  gone: 'The receiver responded with 410',
+  restored: 'The cluster was restored',
+  stolen: 'Its secret was stolen. Run `curfew webhooks rotate`',
+};
+
+const pathOf = (name) => `/admin/v1/webhooks/${encodeURIComponent(name)}`;
+
+/** A node of an earlier release does not have these routes. */
+const loadList = (kind) =>
+  get(`/admin/v1/${kind}`).then(
+    (answer) => answer[kind],
+    (failure) => (failure.status === 404 ? [] : Promise.reject(failure)),
+  );
+
+export const loadProvidersAndWebhooks = () => Promise.all(['providers', 'webhooks'].map(loadList));
+
+export const providersAndWebhooks = ([providers, webhooks]) => [
+  providers.length > 0 &&
+    section(
+      'Providers',
+      { about: 'A logout at a login provider ends the linked sessions.' },
+      table(
+        'Providers',
+        ['Name', 'Issuer and logout URL', 'Linked sessions', 'Last success', 'Last error'],
+        providers.map(providerRow),
+      ),
+    ),
+  webhooks.length > 0 &&
+    section(
+      'Webhooks',
+      { about: 'The leader sends revocations to these receivers.' },
+      table(
+        'Webhooks',
+        ['Name', 'State', 'Backlog', 'Last success', 'Last error', 'Actions'],
+        webhooks.map(webhookRow),
+      ),
+    ),
+];
+
+const nameCell = ({ name, application }) => [
+  h('strong', {}, named(name)),
+  h('small', {}, 'for ', application === null ? 'all applications' : named(application)),
+];
+
+const attemptCells = ({ last_success_at: succeededAt, last_error_at: failedAt, last_error: error }) => [
+  succeededAt ? ago(succeededAt) : 'Never',
+  failedAt ? [ago(failedAt), h('small', {}, named(error))] : 'None',
+];
+
+const providerRow = (provider) => [
+  provider.name,
+  [nameCell(provider), provider.is_failing && badge('bad', 'Failing')],
+  [named(provider.issuer), h('small', {}, named(provider.logout_url))],
+  number(provider.linked_sessions),
+  ...attemptCells(provider),
+];
+
+function webhookRow(webhook) {
+  const { name, url, paused, is_failing: isFailing, backlog, backlog_since: since } = webhook;
+  const button = (text, dialog) =>
+    opens(`${text} …`, dialog, { webhook: name }, { class: 'small', 'aria-label': `${text} ${name}` });
+  const state = isFailing ? badge('bad', 'Failing') : badge('good', 'Active');
+  return [
+    name,
+    [nameCell(webhook), h('small', {}, named(url))],
+    paused ? [badge('warn', 'Paused'), h('small', {}, withCode(PAUSES[paused] ?? paused))] : state,
+    backlog > 0 ? [count(backlog, 'message'), h('small', {}, 'oldest: ', ago(since))] : 'None',
+    ...attemptCells(webhook),
+    can('admin:write') &&
+      h(
+        'div',
+        { class: 'actions' },
+        button('Test', 'test-webhook'),
+        (paused || isFailing) && paused !== 'stolen' && button('Resume', 'resume-webhook'),
+      ),
+  ];
+}
+
+export const testWebhook = ({ webhook }) => ({
+  title: ['Test ', named(webhook), '?'],
+  content: 'This node sends one message of the type webhook.test to the receiver.',
+  button: 'Send the test',
+  async act() {
+    const { delivered, error } = await ask(`${pathOf(webhook)}/test`, undefined, TEST);
+    return delivered
+      ? h('p', { role: 'status' }, 'The receiver has accepted the message.')
+      : problem(new Error(`The test has failed: ${error}`));
+  },
+});
+
+export const resumeWebhook = ({ webhook }) => ({
+  title: ['Resume ', named(webhook), '?'],
+  content: 'The leader sends the waiting messages now. Do not resume if this cluster is a restored copy for a test.',
+  button: 'Resume',
+  act: async () => void (await change('POST', `${pathOf(webhook)}/resume`)),
+});

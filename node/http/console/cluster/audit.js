@@ -1,0 +1,117 @@
+// The audit log, the newest entries first. The address holds the filters and the page.
+
+import { go, href } from '../frame/address.js';
+import { get } from '../requests/api.js';
+import { can } from '../requests/caller.js';
+import { h } from '../parts/dom.js';
+import { ago, number } from '../parts/format.js';
+import { badge, check, empty, field, heading, named, pager, table, userLink } from '../parts/parts.js';
+
+const PAGE = 50;
+/** With a filter, a page searches at most so many entries, a thousand at a time. */
+const SEARCHED_MAX = 10000;
+
+/** What a call does, in plain words. The first match counts. */
+const CALLS = [
+  [/^POST \/console\/session/, 'Sign in'],
+  [/^DELETE \/console\/session/, 'Sign out'],
+  [/^POST .*\/applications$/, 'Add an application'],
+  [/^DELETE .*\/applications\//, 'Remove an application'],
+  [/^GET |\/(explain|search)$/, 'Read'],
+  [/\/(revoke|end)$|^DELETE \/v1\/sessions/, 'End sessions'],
+  [/^POST \/v1\/sessions$/, 'Start a session'],
+  [/\/policy$/, 'Change the policy'],
+  [/^POST .*\/api-keys$/, 'Make an API key'],
+  [/\/api-keys\/.*\/rotate$/, 'Rotate an API key'],
+  [/\/api-keys\//, 'Revoke an API key'],
+  [/\/keys\/rotate$/, 'Rotate the signing key'],
+  [/\/withdraw$/, 'Withdraw a signing key'],
+  [/\/invitations/, 'Change an invitation'],
+  [/\/cluster\//, 'Change the cluster'],
+  [/\/backup/, 'Make a backup'],
+];
+
+const callOf = ({ method, path }) => `${method} ${path}`;
+const meaning = (entry) => CALLS.find(([pattern]) => pattern.test(callOf(entry)))?.[1] ?? 'Other call';
+
+export const audit = {
+  title: 'Audit log',
+  everyMs: () => 5000,
+  load: ({ query }) => newest(query),
+  draw: ({ entries, next }, { query }) => [
+    heading('Audit log', 'Who has changed what, from where. What you only look at in the console is not recorded.'),
+    filters(query),
+    entries.length > 0
+      ? table('Calls, the newest first', ['What', 'Target', 'Who', 'Result', 'When'], entries.map(row))
+      : empty(next ? 'None among these entries. Look at the next page.' : 'There is no such entry.'),
+    pager(next),
+  ],
+};
+
+/** Reads the log from its end, a part at a time. A page ends before the index that is last in `after`. */
+async function newest({ key, text = '', refused, after }) {
+  const { head, deleted } = await get('/admin/v1/audit?limit=1');
+  const hasText = (entry) =>
+    [meaning(entry), callOf(entry), entry.target, entry.reason, entry.client, entry.code].some((part) =>
+      part?.toLowerCase().includes(text.toLowerCase()),
+    );
+  const size = key || text || refused ? 1000 : PAGE;
+  const start = Math.min(head.index + 1, Number(after?.split('~').at(-1)) || Infinity);
+  const first = deleted.index + 1;
+  let [from, entries] = [start, []];
+  while (from > first && entries.length < PAGE && start - from < SEARCHED_MAX) {
+    const end = from;
+    from = Math.max(first, end - size);
+    const query = new URLSearchParams({ after: from - 1, limit: size, ...(key && { key_name: key }) });
+    const found = (await get(`/admin/v1/audit?${query}`)).entries;
+    const wanted = found.filter((entry) => entry.index < end && (!refused || entry.status >= 400) && hasText(entry));
+    entries = [...entries, ...wanted.toReversed()];
+  }
+  const oldest = entries.length > PAGE ? entries[PAGE - 1].index : from;
+  return { entries: entries.slice(0, PAGE), next: oldest > first && String(oldest) };
+}
+
+function filters({ key, text, refused }) {
+  const submit = (event) => {
+    event.preventDefault();
+    const form = new FormData(event.target);
+    go(href('audit', '', { text: form.get('text').trim(), key: form.get('key').trim(), refused: form.has('refused') }));
+  };
+  return h(
+    'form',
+    { class: 'filters', onsubmit: submit, role: 'search', 'aria-label': 'Filters', 'data-key': 'filters' },
+    field('Text', { name: 'text', value: text, maxlength: 255, placeholder: 'a user, a reason, an address …' }),
+    field('Name of the API key', { name: 'key', value: key, maxlength: 64 }),
+    check('Only refused calls', {
+      name: 'refused',
+      checked: Boolean(refused),
+      onchange: ({ target }) => target.form.requestSubmit(),
+    }),
+    h('button', {}, 'Filter'),
+  );
+}
+
+/** The target of a call, with a link if it is one session or one user. */
+function target(text) {
+  const [, kind, id] = (can('sessions:read') && /^(session_id|user_id) (\S+)$/.exec(text)) || [];
+  if (kind === 'session_id') return h('a', { href: href('session', id) }, h('code', {}, id));
+  return kind === 'user_id' ? ['User ', userLink(id)] : named(text);
+}
+
+const row = (entry) => [
+  String(entry.index),
+  [
+    meaning(entry),
+    entry.count > 1 && ` (${number(entry.count)} times)`,
+    h('small', { class: 'cut', title: callOf(entry) }, h('code', {}, callOf(entry))),
+  ],
+  (entry.target || entry.reason) && [
+    target(entry.target ?? ''),
+    entry.reason && h('small', {}, '“', named(entry.reason), '”'),
+  ],
+  [named(entry.key_name), h('small', { class: 'cut', title: entry.client }, entry.client)],
+  entry.status < 400
+    ? h('span', { class: 'quiet whole', title: `HTTP ${entry.status}` }, 'Done')
+    : [badge('bad', entry.status < 499 ? 'Refused' : 'Failed'), h('small', {}, `${entry.status} ${entry.code ?? ''}`)],
+  ago(entry.at),
+];

@@ -1,0 +1,147 @@
+// The nodes of the cluster, their backups, the checks of this node, and invitations. `members.js` has the dialogs.
+
+import { get, isOutage } from '../requests/api.js';
+import { can } from '../requests/caller.js';
+import { h } from '../parts/dom.js';
+import { ago, amount, count, number, prose, sentence, when } from '../parts/format.js';
+import { firstCheck, health } from '../requests/health.js';
+import { sign } from '../parts/icons.js';
+import { badge, facts, folded, heading, named, opens, quiet, section, shortId, table } from '../parts/parts.js';
+import { isLeading, memberState, verdictCard } from '../frame/status.js';
+import { CONDITIONS } from '../frame/verdict.js';
+
+export const cluster = {
+  title: 'Cluster',
+  showsHealth: true,
+  everyMs: () => 5000,
+  async load() {
+    const asked = get('/admin/v1/cluster/invitations').catch((failure) =>
+      isOutage(failure) ? { invitations: [] } : Promise.reject(failure),
+    );
+    return (await Promise.all([asked, firstCheck()]))[0].invitations;
+  },
+  draw(invitations) {
+    const seen = health.cluster;
+    return [
+      heading('Cluster', null, can('admin:members') && !health.outage && opens('Invite nodes …', 'invite')),
+      verdictCard(false),
+      seen && section('Nodes', {}, members(seen.members)),
+      health.conditions.length > 0 && section('Checks of this node', {}, conditions(health.conditions)),
+      invitations.length > 0 && section('Invitations', {}, invited(invitations)),
+      seen && !health.outage && section('Consensus', {}, h('div', { class: 'card row' }, consensus(seen))),
+    ];
+  },
+};
+
+function members(all) {
+  const may = (can('admin:members') || can('admin:write')) && !health.outage;
+  const head = Math.max(...all.map((member) => member.matched_index ?? 0));
+  const row = (member) => {
+    const { node_id: id, voter, unreachable_since: since } = member;
+    // What a silent node said last is not true any more.
+    const answers = member.reachable && !health.outage;
+    const role = isLeading(member) ? 'Leader' : !voter ? 'Learner, no vote' : answers ? 'Follower' : 'Voter';
+    return [
+      String(id),
+      [h('strong', { class: 'whole' }, `Node ${id}`), h('small', {}, role, id === health.nodeId && ' (you are here)')],
+      [
+        badge(...memberState(member)),
+        !health.outage &&
+          member.reachable === false &&
+          h('small', {}, 'does not answer', since && ['; last heard ', ago(since)]),
+      ],
+      [shortId(member.api), answers && member.version && h('small', {}, `Release ${member.version}`)],
+      answers ? replication(member, head) : '–',
+      answers && member.backups ? backup(member.backups) : '–',
+      may && opens('Manage …', 'manage', { node: id }, { class: 'small', 'aria-label': `Manage node ${id}` }),
+    ];
+  };
+  return table('Nodes of the cluster', ['Node', 'State', 'Address', 'Log', 'Last backup', 'Actions'], all.map(row));
+}
+
+function replication({ matched_index: matched, lag_ms: lag, clock_offset_ms: offset, round_trip_us: trip }, head) {
+  const missing = head - (matched ?? head);
+  return [
+    missing > 0 ? `${number(missing)} behind` : 'Complete',
+    h(
+      'small',
+      {},
+      [
+        lag !== null && `lag ${lag} ms`,
+        offset !== null && `clock ${offset} ms`,
+        trip >= 1000 && `round trip ${Math.round(trip / 1000)} ms`,
+      ]
+        .filter(Boolean)
+        .join(', '),
+    ),
+  ];
+}
+
+function backup({ every_seconds: every, last_at: last, failed_at: failed, failure }) {
+  return [
+    last ? ago(last) : 'None',
+    h('small', {}, every ? `every ${amount(every, 'seconds')}` : 'no schedule'),
+    failed && h('small', { class: failed > (last ?? '') ? 'error' : null }, 'Failed ', ago(failed), `: ${failure}`),
+  ];
+}
+
+function conditions(all) {
+  const item = ({ name, ok, needed, detail }) =>
+    h(
+      'li',
+      {},
+      sign(ok ? 'good' : needed ? 'bad' : 'warn'),
+      h('span', {}, h('strong', {}, CONDITIONS[name]?.[ok ? 0 : 1] ?? name), ' ', quiet(prose(sentence(detail)))),
+    );
+  const list = (some) => h('ul', { class: 'checks' }, some.map(item));
+  // The checks and the outage are two answers. For a moment, the first may not know of the second.
+  const known = all.filter(({ ok }) => !ok || !health.outage);
+  const [failed, passed] = [known.filter(({ ok }) => !ok), known.filter(({ ok }) => ok)];
+  return h(
+    'div',
+    { class: 'card row' },
+    failed.length > 0 && list(failed),
+    passed.length > 0 &&
+      h(
+        'div',
+        { 'data-key': 'passed' },
+        folded(
+          failed.length > 0 ? `${count(passed.length, 'other check')} pass` : `All ${passed.length} checks pass`,
+          list(passed),
+        ),
+      ),
+    known.length === 0 && 'Unknown',
+  );
+}
+
+function invited(all) {
+  const row = ({ id, status, used, uses, created_by: by, expires_at: until }) => [
+    id,
+    shortId(id),
+    badge(status === 'open' ? 'good' : 'plain', status.replace('_', ' ')),
+    `${used} of ${uses}`,
+    named(by),
+    when(until),
+    can('admin:members') && status === 'open' && opens('Take back …', 'take-back', { id }, { class: 'small' }),
+  ];
+  return table(
+    'Invitations for new nodes',
+    ['Invitation', 'Status', 'Used', 'Made by', 'Ends', 'Actions'],
+    all.map(row),
+  );
+}
+
+const consensus = ({ cluster_id: id, term, node, recent_leaders: leaders }) =>
+  facts([
+    ['Cluster id', h('code', {}, id)],
+    ['Term', number(term)],
+    ['Log entries applied here', number(node.applied_index)],
+    [
+      'Leaders that this node saw',
+      leaders
+        .slice(0, 5)
+        .map((leader) =>
+          h('div', {}, `Node ${leader.node_id} `, quiet(`in term ${leader.term}, elected `, ago(leader.at))),
+        ),
+    ],
+  ]);

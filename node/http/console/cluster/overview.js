@@ -1,0 +1,158 @@
+// The first page: one verdict, the last hour, and the newest logins and logouts.
+
+import { get, isOutage } from '../requests/api.js';
+import { firstSteps, loadApplications } from '../access/applications.js';
+import { can } from '../requests/caller.js';
+import { deviceFacts, deviceIcon, deviceName, endedBy, line } from '../sessions/device.js';
+import { h } from '../parts/dom.js';
+import { ago, clock, number } from '../parts/format.js';
+import { firstCheck, health } from '../requests/health.js';
+import { icon } from '../parts/icons.js';
+import { empty, heading, named, quiet, section, sessionCount, tile, userLink } from '../parts/parts.js';
+import { counts, levels } from '../parts/plot.js';
+import { loadReceipt, receiptLink } from '../sessions/receipt.js';
+import { verdictCard } from '../frame/status.js';
+import { storedSessions } from '../sessions/stored.js';
+import { backups } from '../frame/verdict.js';
+
+const HOUR_MS = 3600 * 1000;
+const NEWEST_MAX = 5;
+
+/** The last answer. During an outage, the verdict matters most, and stands above old figures or none. */
+let last = null;
+
+export const overview = {
+  title: 'Overview',
+  followsFeed: () => true,
+  showsHealth: true,
+  everyMs: () => 2000,
+  async load() {
+    const asked = get('/admin/v1/activity')
+      .then(withReceipts)
+      .then(withApplications)
+      .catch((failure) => (isOutage(failure) ? last : Promise.reject(failure)));
+    [last] = await Promise.all([asked, firstCheck()]);
+    return last;
+  },
+  draw: (activity) => [
+    heading('Overview'),
+    verdictCard(true),
+    activity?.applications && !health.outage && firstSteps(activity.applications),
+    activity && health.outage && h('p', { class: 'quiet' }, `The figures below are from ${clock(activity.now)}.`),
+    activity &&
+      h(
+        'div',
+        { class: 'tiles', 'data-key': 'tiles' },
+        level('Sessions of users', activity, ofUsers),
+        activity.points.some(ofVisitors) && level('Sessions of visitors', activity, ofVisitors),
+        tile(`Logins ${period(activity)}`, number(activity.logins), counts(activity, 'logins')),
+        tile(`Logouts ${period(activity)}`, number(activity.logouts), counts(activity, 'logouts')),
+        health.cluster?.term && lastBackup(backups(health.cluster)),
+      ),
+    health.cluster?.stored_sessions &&
+      section('Sessions by the Redis protocol', {}, storedSessions(health.cluster.stored_sessions)),
+    activity &&
+      can('sessions:read') &&
+      h('div', { class: 'halves', 'data-key': 'newest' }, newestLogins(activity), newestLogouts(activity)),
+  ],
+};
+
+const ofVisitors = ({ visitors }) => visitors;
+const ofUsers = ({ active, visitors }) => active - visitors;
+
+const level = (name, activity, levelOf) =>
+  tile(name, number(levelOf(activity.points.at(-1))), levels(activity, levelOf));
+
+/** A cluster that has seen no user for an hour may be new. Only then does the page ask for its applications. */
+async function withApplications(activity) {
+  const isUnused = activity.logins === 0 && !activity.points.some(ofUsers);
+  return { ...activity, applications: isUnused && (await loadApplications()) };
+}
+
+/** Gives the newest logouts their receipts. A receipt never changes, so those of the last answer serve again. */
+async function withReceipts(activity) {
+  const known = (position) => last?.newest_logouts.find(({ receipt }) => receipt === position)?.kept;
+  const withReceipt = async (logout) => ({
+    ...logout,
+    kept: logout.receipt && (known(logout.receipt) ?? (await loadReceipt(logout.receipt))),
+  });
+  const logouts = await Promise.all(activity.newest_logouts.slice(0, NEWEST_MAX).map(withReceipt));
+  return { ...activity, newest_logouts: logouts };
+}
+
+/** A node counts from its start, so it may know less than an hour. */
+export const period = ({ since, now }) =>
+  Date.parse(now) - Date.parse(since) < HOUR_MS - 60000 ? `since ${clock(since)}` : 'in the last hour';
+
+function backupState({ isScheduled, isOld, hasFailed }) {
+  if (hasFailed) return ['bad', 'The last try has failed.'];
+  if (isOld) return ['warn', 'That is more than a day.'];
+  return isScheduled ? ['good', 'The nodes make backups on a schedule.'] : ['plain', 'No node has a schedule.'];
+}
+
+function lastBackup(known) {
+  const { newest } = known;
+  const [state, text] = backupState(known);
+  return tile(
+    'Last backup',
+    newest ? ago(newest) : 'None yet',
+    h(
+      'p',
+      { class: 'quiet state' },
+      h('i', { class: `dot ${state}` }),
+      h('span', {}, text, !newest && [' Run ', h('code', {}, 'curfew backup --out FILE'), '.']),
+    ),
+  );
+}
+
+const list = (items) => h('ul', { class: 'card list' }, items);
+
+export function newestLogins({ newest_logins: logins }) {
+  const login = (device) =>
+    h(
+      'li',
+      { 'data-key': device.session_id },
+      line(
+        deviceIcon(device),
+        [userLink(device.user_id), ' ', quiet('on ', named(deviceName(device)))],
+        deviceFacts(device).some(Boolean) ? deviceFacts(device) : [['Started by ', named(device.application)]],
+        quiet(ago(device.started_at)),
+      ),
+    );
+  return section(
+    'Newest logins',
+    {},
+    logins.length > 0
+      ? list(logins.slice(0, NEWEST_MAX).map(login))
+      : empty('No login yet', 'A login appears here as soon as an application starts a session.'),
+  );
+}
+
+function newestLogouts({ newest_logouts: logouts }) {
+  const logout = ({ at, scope, sessions, user_id: user, device, by, reason, kept }) =>
+    h(
+      'li',
+      { 'data-key': `${at} ${user}` },
+      line(
+        device ? deviceIcon(device) : h('span', { class: 'avatar' }, icon('user')),
+        [
+          scope === 'all' ? 'All users' : userLink(user),
+          ' ',
+          h(
+            'span',
+            { class: 'quiet' },
+            device ? ['on ', named(deviceName(device))] : sessions !== null && `(${sessionCount(sessions)})`,
+          ),
+        ],
+        [kept ? receiptLink(kept) : ['Ended by ', endedBy({ by, reason })], reason && named(reason)],
+        quiet(ago(at)),
+      ),
+    );
+  return section(
+    'Newest logouts',
+    {},
+    logouts.length > 0
+      ? list(logouts.map(logout))
+      : empty('No logout yet', 'A logout appears here as soon as a session is revoked.'),
+  );
+}

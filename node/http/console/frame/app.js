@@ -1,0 +1,123 @@
+// Starts the console: signs the reader in and out, and runs the frame, the router and the checks in between.
+
+import { closeSession, events, openSession } from '../requests/api.js';
+import { caller, can, forget, identify, noteUse, onOtherTab, unusedForMs } from '../requests/caller.js';
+import { openDialog, removeDialogs } from '../parts/dialog.js';
+import { fill, h } from '../parts/dom.js';
+import { follow } from '../requests/feed.js';
+import { frame } from './frame.js';
+import { health, watchHealth, watchReadiness } from '../requests/health.js';
+import { logo } from '../parts/icons.js';
+import { field, problem } from '../parts/parts.js';
+import { startRouter, stopRouter, unlessChanged } from './router.js';
+import { DIALOGS, VIEWS } from './routes.js';
+import { verdictCard } from './status.js';
+import { nameTab } from './tab.js';
+
+const IDLE_MAX_MS = 30 * 60 * 1000;
+const ENDED = 'Your session of the console has ended. Sign in again.';
+
+/** What asks the node again and again. */
+let loops = [];
+
+/** Replaces the page. With `keepsReceipts`, a dialog with a receipt stays open over the new one. */
+function show(content, keepsReceipts) {
+  loops.forEach((loop) => loop.stop());
+  loops = [];
+  stopRouter();
+  removeDialogs(keepsReceipts);
+  document.querySelectorAll('body > :not(dialog)').forEach((child) => child.remove());
+  document.body.className = '';
+  document.body.prepend(content);
+}
+
+/** Shows the form for signing in. `note` says why the reader sees it. */
+function showSignIn(note, keepsReceipts = false) {
+  nameTab('Sign in');
+  const error = h('div', {}, note && h('p', { class: 'note', role: 'status' }, note));
+  const button = h('button', { class: 'main' }, 'Sign in');
+  const submit = async (event) => {
+    event.preventDefault();
+    const input = event.target.elements.key;
+    button.disabled = true;
+    try {
+      await openSession(input.value.trim());
+      input.value = '';
+      noteUse();
+      await begin().catch((failure) => {
+        throw failure.code === 'api_key_missing'
+          ? new Error('This browser keeps the cookie only over HTTPS.')
+          : failure;
+      });
+    } catch (failure) {
+      error.replaceChildren(problem(failure));
+      button.disabled = false;
+      input.select();
+    }
+  };
+  const key = field(
+    'API key',
+    { name: 'key', type: 'password', required: true, maxlength: 512, spellcheck: 'false' },
+    'The root key is in the file root.key of the first node. Any key with the scope admin:read works too. ' +
+      'The browser does not keep it.',
+  );
+  show(
+    h(
+      'main',
+      { class: 'signin' },
+      h('h1', {}, logo(), 'Curfew'),
+      h('p', { class: 'quiet' }, 'See who is logged in, and end a session everywhere.'),
+      h('div', { id: 'outage' }),
+      h('form', { class: 'card', onsubmit: submit }, key, error, button),
+    ),
+    keepsReceipts,
+  );
+  loops = [watchReadiness()];
+  document.querySelector('input').focus();
+}
+
+/** Signs out, and shows the form with this note. If that fails, the page stays and says why. */
+async function signOut(note) {
+  try {
+    await closeSession();
+  } catch (failure) {
+    if (!document.querySelector('dialog'))
+      openDialog({ title: 'You are still signed in', content: [problem(failure)] });
+    return;
+  }
+  forget();
+  showSignIn(note);
+}
+
+/** Shows the frame if the browser has a cookie that the node does not refuse, else the form for signing in. */
+async function begin() {
+  await identify();
+  if (!caller) return showSignIn(null, true);
+  show(frame(() => unlessChanged(() => signOut('You have signed out.'))));
+  loops = [watchHealth(), can('revocations:read') && follow()].filter(Boolean);
+  startRouter(VIEWS, DIALOGS);
+}
+
+const beginOrSayWhy = () => begin().catch((failure) => showSignIn(failure.status === 401 ? ENDED : failure.message));
+
+// A reader who ends the sessions of all users ends this one too, and still wants the receipt.
+events.addEventListener('signedout', () => {
+  const wasSignedIn = caller;
+  forget();
+  if (wasSignedIn) showSignIn(ENDED, true);
+});
+events.addEventListener('changed', () => loops[0]?.now());
+// The sign-in needs a majority of the nodes. Without one, the reader needs the verdict most.
+health.addEventListener('checked', () => {
+  const place = document.querySelector('#outage');
+  if (place) fill(place, health.outage && verdictCard(false));
+});
+onOtherTab(beginOrSayWhy);
+
+// The page itself asks the node all the time, so only the reader's own actions count as use.
+for (const action of ['pointerdown', 'keydown']) addEventListener(action, () => caller && noteUse(), { passive: true });
+setInterval(() => {
+  if (caller && unusedForMs() >= IDLE_MAX_MS) signOut('You were signed out after 30 minutes without use.');
+}, 10000);
+
+beginOrSayWhy();

@@ -1,0 +1,215 @@
+// The search in the header. It finds users, addresses, sessions and receipts, and the session of a token or a JWT.
+// A credential goes into the body of a request, never into a URL.
+
+import { go, href } from './address.js';
+import { Failure, SCAN, ask } from '../requests/api.js';
+import { fill, h } from '../parts/dom.js';
+import { count, sentence } from '../parts/format.js';
+import { icon } from '../parts/icons.js';
+import { named } from '../parts/parts.js';
+import { unseenUsers } from '../sessions/stored.js';
+import { unescaped } from '../parts/visible.js';
+
+/** The search waits so long for the next keystroke. */
+const PAUSE_MS = 100;
+const SHOWN_MAX = 8;
+const USER_ID_MAX_BYTES = 255;
+
+const isJwt = (text) => /^eyJ[\w-]*\.[\w-]+\.[\w-]*$/.test(text);
+
+/** What people paste: with quotes, or as a whole header. */
+const cleaned = (text) =>
+  text
+    .trim()
+    .replace(/^(authorization:\s*)?bearer\s+(?=cft_|eyJ)/i, '')
+    .replace(/^(["'])((?:cft_|eyJ|ses_).*)\1$/, '$2');
+
+/**
+ * Users whose id contains `text` or is shown with it, and sessions from the address `text`. An escape may stand for a
+ * hidden character or for itself: `isAmbiguous` says that there are users of both kinds.
+ */
+export async function search(text, limit) {
+  const containing = (part) => ask('/admin/v1/search', { text: part, limit }, SCAN);
+  const literal = await containing(text);
+  if (unescaped(text) === text) return literal;
+  const shown = await containing(unescaped(text));
+  const users = [...new Map([...shown.users, ...literal.users].map((user) => [user.user_id, user])).values()];
+  const isAmbiguous = users.length > 1 && shown.users.length > 0 && literal.users.length > 0;
+  return { ...literal, users, more_users: shown.more_users || literal.more_users, isAmbiguous };
+}
+
+export const activeSessions = (number) => (number ? count(number, 'active session') : 'No active session');
+
+/** Returns what the text names: `hits`, `none`, which says why there is none, and `doubt`, why none is marked. */
+async function find(text) {
+  if (text.startsWith('cft_') || isJwt(text)) return ofCredential(text);
+  if (text.startsWith('cfk_')) return { hits: [], none: 'This is an API key. The search finds users and sessions.' };
+  const fits = new TextEncoder().encode(unescaped(text)).length <= USER_ID_MAX_BYTES;
+  const found = fits ? await search(text, SHOWN_MAX) : { users: [], addresses: [] };
+  const hits = [
+    ...found.users.map(({ user_id: id, active_sessions: active }) => ({
+      kind: 'user',
+      title: id,
+      about: activeSessions(active),
+      to: href('sessions', id),
+    })),
+    ...found.addresses.map(({ ip_address: ip, active_sessions: active }) => ({
+      kind: 'address',
+      title: ip,
+      about: activeSessions(active),
+      to: href('address', ip),
+    })),
+  ];
+  if (/^ses_[\w-]{22}$/.test(text))
+    hits.push({ kind: 'device', title: text, about: 'Session', to: href('session', text) });
+  if (/^[\da-f]{8}\.\d+$/.test(text))
+    hits.push({ kind: 'log', title: text, about: 'Receipt', to: href('receipt', text) });
+  if (found.more_users) {
+    hits.push({ kind: 'search', title: 'More users …', about: '', to: href('sessions', '', { q: text }) });
+  }
+  if (found.isAmbiguous) return { hits, doubt: 'Choose a user. Only a highlighted <U+…> is a hidden character.' };
+  // A session token that an application has chosen looks like any other text.
+  const own = hits.length === 0 && /^[!-~]{20,256}$/.test(text) && (await ofCredential(text));
+  if (own?.hits?.length) return own;
+  const none = 'No such user. No user id contains this text, and no session has it as its address.';
+  return { hits, none: unseenUsers() ? `${none} But Curfew may not see all users: the overview says why.` : none };
+}
+
+async function ofCredential(text) {
+  const kind = isJwt(text) ? 'JWT' : 'Session token';
+  try {
+    const explained = await ask('/v1/sessions/explain', { [isJwt(text) ? 'session_jwt' : 'session_token']: text });
+    if (!explained.session_id) return { hits: [], none: sentence(explained.detail) };
+    const title = `${kind} of ${explained.user_id ?? 'a visitor'}`;
+    const state = { credential: { kind, status: explained.status, detail: explained.detail } };
+    return {
+      hits: [{ kind: 'key', title, about: explained.status, to: href('session', explained.session_id), state }],
+    };
+  } catch (failure) {
+    if (failure.status !== 400 && failure.status !== 404) throw failure;
+    return { hits: [], none: sentence(failure.message) };
+  }
+}
+
+/** The field with its list of hits. Enter opens the marked hit, which is the best one at first, unless in doubt. */
+export function searchBox() {
+  let [hits, marked, timer, latest] = [[], 0, null, null];
+  let running = Promise.resolve();
+  const list = h('ul', { id: 'hits', role: 'listbox', 'aria-label': 'Hits' });
+  const note = h('p', { role: 'status' });
+  const popup = h('div', { class: 'popup', hidden: true }, list, note);
+
+  const draw = (isOpen) => {
+    const hasHits = isOpen && hits.length > 0;
+    popup.hidden = !isOpen;
+    list.hidden = !hasHits;
+    input.setAttribute('aria-expanded', hasHits);
+    if (hasHits && marked >= 0) input.setAttribute('aria-activedescendant', `hit-${marked}`);
+    else input.removeAttribute('aria-activedescendant');
+    fill(
+      list,
+      hits.map((hit, at) =>
+        h(
+          'li',
+          { id: `hit-${at}`, role: 'option', 'aria-selected': String(at === marked), onclick: () => open(hit) },
+          icon(hit.kind),
+          h('span', { class: 'cut' }, named(hit.title)),
+          h('small', {}, hit.about),
+        ),
+      ),
+    );
+  };
+  const clear = () => {
+    [input.value, hits, latest] = ['', [], null];
+    draw(false);
+  };
+  const open = ({ to, state }) => {
+    clear();
+    document.querySelector('main h1')?.focus();
+    go(to, state);
+  };
+  /** Searches the present text once. Returns whether the field still has that text. */
+  const look = () => {
+    clearTimeout(timer);
+    const text = cleaned(input.value);
+    if (text === '') return void clear();
+    if (latest?.text === text) return latest.done;
+    const mine = { text };
+    latest = mine;
+    // A search visits all sessions, so only one runs at a time. Texts that are outdated by then are left out.
+    mine.done = running
+      .then(() => latest === mine && find(text))
+      .catch((failure) => {
+        if (!(failure instanceof Failure)) throw failure;
+        mine.text = null;
+        return { hits: [], none: sentence(failure.message) };
+      })
+      .then((found) => {
+        if (latest !== mine) return false;
+        [hits, marked] = [found.hits, found.doubt ? -1 : 0];
+        fill(note, hits.length === 0 ? found.none : found.doubt);
+        draw(document.activeElement === input);
+        return true;
+      });
+    running = mine.done.catch(reportError);
+    return mine.done;
+  };
+  const type = () => {
+    clearTimeout(timer);
+    timer = setTimeout(() => (input.value === '' ? clear() : input.value.trim() && look()), PAUSE_MS);
+  };
+  const press = (event) => {
+    const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
+    if (event.key === 'Escape') clear();
+    if (step && hits.length > 0) {
+      marked = marked < 0 ? 0 : (marked + step + hits.length) % hits.length;
+      draw(true);
+    }
+    if (step || (event.key === '/' && input.value === '')) event.preventDefault();
+  };
+  const submit = async (event) => {
+    event.preventDefault();
+    if ((await look()) && hits[marked]) open(hits[marked]);
+  };
+
+  const input = h('input', {
+    name: 'what',
+    role: 'combobox',
+    'aria-label': 'Find a user, session, token, JWT or address',
+    'aria-controls': 'hits',
+    'aria-expanded': 'false',
+    'aria-autocomplete': 'list',
+    'aria-keyshortcuts': '/',
+    placeholder: 'Find a user, token or address',
+    autocomplete: 'off',
+    autocapitalize: 'none',
+    spellcheck: 'false',
+    maxlength: 16384,
+    oninput: type,
+    onkeydown: press,
+  });
+  input.addEventListener('blur', () => {
+    latest = null;
+    draw(false);
+  });
+  input.addEventListener('focus', type);
+  // A click on a hit must not take the focus, or the list would close first.
+  popup.addEventListener('mousedown', (event) => event.preventDefault());
+  return h(
+    'form',
+    { class: 'find', role: 'search', onsubmit: submit },
+    icon('search'),
+    input,
+    h('kbd', { 'aria-hidden': 'true' }, '/'),
+    popup,
+  );
+}
+
+export const focusSearch = () => document.querySelector('[name=what]')?.select();
+
+addEventListener('keydown', (event) => {
+  const isTyping = event.target.matches('textarea, select, input:not([type=checkbox], [type=radio])');
+  if (event.key !== '/' || isTyping || event.ctrlKey || event.metaKey || document.querySelector('dialog')) return;
+  event.preventDefault();
+  focusSearch();
+});

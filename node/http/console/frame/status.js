@@ -1,0 +1,85 @@
+// Shows the verdict: in the header, above a view during an outage, and in full.
+
+import { href } from './address.js';
+import { h } from '../parts/dom.js';
+import { prose } from '../parts/format.js';
+import { health } from '../requests/health.js';
+import { sign } from '../parts/icons.js';
+import { quiet } from '../parts/parts.js';
+import { verdict } from './verdict.js';
+
+export const present = () => verdict(health);
+
+/** A step, with its commands set as code. */
+const step = (text) =>
+  h(
+    'li',
+    {},
+    text.split('`').map((part, at) => (at % 2 ? h('code', {}, part) : prose(part))),
+  );
+
+/** The dot and the words for the header. */
+export function statusLink() {
+  const { level, short, title } = present();
+  return [
+    h('a', { href: href('overview'), title }, h('i', { class: `dot ${level}` }), h('span', { class: 'cut' }, short)),
+    health.nodeId && quiet(`You are on node ${health.nodeId}`),
+  ];
+}
+
+/** Says why a view shows nothing new; nothing while the node answers. */
+export function outageNote() {
+  if (!health.outage) return null;
+  return h(
+    'p',
+    {},
+    h('strong', {}, `${present().title}.`),
+    ' This page shows what was true before, and keeps trying. ',
+    h('a', { href: href('overview') }, 'What to do'),
+  );
+}
+
+/** The state of a member as a level and a word. During an outage, this node knows only about itself. */
+export function memberState({ node_id: id, reachable, fresh }) {
+  if (health.outage === 'refused' || (health.outage && id !== health.nodeId)) return ['plain', 'Unknown'];
+  if (health.outage) return ['bad', health.outage === 'lost' ? 'Does not answer' : 'Cut off'];
+  if (reachable === false) return ['bad', 'Down'];
+  if (fresh === false) return ['warn', 'Behind'];
+  return reachable && fresh ? ['good', 'Up'] : ['plain', 'Unknown'];
+}
+
+/** Whether a member is known to lead now. */
+export const isLeading = ({ node_id: id, reachable }) =>
+  !health.outage && reachable === true && health.cluster.leader?.node_id === id;
+
+function chip(member) {
+  const [level, word] = memberState(member);
+  return h(
+    'li',
+    {},
+    h(
+      'a',
+      { href: href('cluster') },
+      h('i', { class: `dot ${level}` }),
+      `Node ${member.node_id}`,
+      quiet(level === 'good' && isLeading(member) ? 'Leader' : word),
+    ),
+  );
+}
+
+/** The verdict with what to do. With `hasMembers`, it also has a line with all nodes. */
+export function verdictCard(hasMembers) {
+  const { level, title, effect, steps } = present();
+  return h(
+    'div',
+    { class: `card verdict ${level}`, 'data-key': 'verdict' },
+    sign(level),
+    h(
+      'div',
+      {},
+      h('div', { role: 'status' }, h('h2', {}, title), h('p', {}, effect)),
+      steps.length > 0 && h('div', { class: 'steps' }, h('h3', {}, 'What to do'), h('ol', {}, steps.map(step))),
+      hasMembers && health.cluster && h('ul', { class: 'chips' }, health.cluster.members.map(chip)),
+    ),
+  );
+}

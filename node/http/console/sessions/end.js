@@ -1,0 +1,138 @@
+// The dialogs that end sessions: first the count, then the confirmation, then the receipt.
+
+import { goToDialog } from '../frame/address.js';
+import { Failure, ask, change } from '../requests/api.js';
+import { caller } from '../requests/caller.js';
+import { showDevice } from './details.js';
+import { deviceFacts, deviceIcon, deviceName, line } from './device.js';
+import { h } from '../parts/dom.js';
+import { ZONE, ago, exactly } from '../parts/format.js';
+import { field, named, sessionCount } from '../parts/parts.js';
+import { byApplication, receipt } from './receipt.js';
+import { renameDialog } from '../frame/router.js';
+import { storedSessions } from './stored.js';
+
+const PATH = '/v1/sessions/revoke';
+
+/** Ends one `session`; or those of a `user`, perhaps `except` one; or those that started `before` a moment. */
+export async function end(parameters) {
+  const { session, user, except, before } = parameters;
+  const selected = session
+    ? { session_id: session }
+    : { user_id: user, except_session_id: except, issued_before: before };
+  if (before && Number.isNaN(Date.parse(before)))
+    throw new Failure(400, 'invalid_field', 'This link has no valid time.');
+  const [{ revoked: total, applications, stored_sessions: unseen }, device] = await Promise.all([
+    ask(PATH, { ...selected, dry_run: true }),
+    session && showDevice(session),
+  ]);
+  const subject = {
+    device,
+    user_id: device ? device.user_id : (user ?? null),
+    scope: device ? 'session' : user ? 'user' : 'all',
+  };
+  const title = [
+    'End ',
+    device
+      ? ['the session of ', named(device.user_id ?? 'a visitor'), ' on ', named(deviceName(device))]
+      : [
+          except ? 'all other sessions' : before ? 'older sessions' : 'all sessions',
+          ' of ',
+          named(user ?? 'all users'),
+        ],
+    '?',
+  ];
+  // While sessions are read again, the revocation also counts for those that are found later.
+  if (total === 0 && !unseen?.some((report) => report.reading_again)) {
+    const doubt = unseen && [h('p', {}, 'Curfew sees no session of this user, but may miss some.'), storedSessions(unseen)];
+    return { title, content: doubt ?? 'There is no active session to end.' };
+  }
+  return {
+    title,
+    content: [
+      device &&
+        h(
+          'div',
+          { class: 'card row' },
+          line(deviceIcon(device), named(deviceName(device)), [...deviceFacts(device), ago(device.last_seen_at)]),
+        ),
+      h(
+        'p',
+        {},
+        'This ends ',
+        h('strong', {}, sessionCount(total)),
+        before && [' that started before ', exactly(before)],
+        '. ',
+        effect(subject.scope),
+      ),
+      byApplication({ revoked: total, applications }),
+      storedSessions(unseen),
+      field(
+        'Reason (optional)',
+        { name: 'reason', maxlength: 255 },
+        'The receipt and the audit log show it, and verifiers receive it.',
+      ),
+    ],
+    button: `End ${sessionCount(total)}`,
+    danger: true,
+    typed: subject.scope === 'all' && total,
+    async act(form, draw) {
+      const ended = await revoke(selected, subject, form.get('reason').trim() || undefined, draw);
+      if (ended.isKept) renameDialog(parameters, 'receipt', { position: ended.position });
+      return receipt(ended);
+    },
+  };
+}
+
+const effect = (scope) =>
+  ({
+    session: 'The user has to log in again on this device. The other devices stay logged in.',
+    user: 'The user has to log in again on these devices.',
+    all: 'Their users have to log in again. Consoles that were opened before that moment end too, perhaps this one.',
+  })[scope];
+
+/** Draws the receipt while it arrives. Returns all that the last one needs. */
+async function revoke(selected, subject, reason, draw) {
+  const about = { ...subject, reason, by: caller.key_name, at: new Date().toISOString() };
+  let nodes = [];
+  const progress = (report) => {
+    nodes = report.nodes;
+    draw(receipt({ ...about, ...report, isRunning: true }));
+  };
+  const ended = await change('POST', PATH, { ...selected, reason, confirm: 'everywhere' }, {}, progress)
+    // A node waits for a limited number of confirmations. The sessions must end all the same.
+    .catch((failure) =>
+      failure.code === 'overloaded' ? change('POST', PATH, { ...selected, reason }) : Promise.reject(failure),
+    );
+  return { ...about, nodes, ...ended, isKept: Boolean(ended.receipt) };
+}
+
+/** Asks for the moment before which the sessions of a `user`, or of all users, shall end. */
+export function endOlder({ user }) {
+  const setNow = () => {
+    const now = new Date();
+    const local = new Date(now - now.getTimezoneOffset() * 60000);
+    document.querySelector('#field-before').value = local.toISOString().slice(0, 19);
+  };
+  return {
+    title: ['End older sessions of ', named(user ?? 'all users')],
+    content: [
+      field(
+        'Started before',
+        { name: 'before', type: 'datetime-local', step: 1, required: true, max: '9999-12-30T00:00' },
+        `In the time zone of this browser, ${ZONE}. Sessions that started at this moment or later stay.`,
+      ),
+      h('button', { type: 'button', class: 'small', onclick: setNow }, 'Now'),
+    ],
+    button: 'Count them',
+    async act(form) {
+      const before = new Date(form.get('before')).toISOString();
+      // The node refuses a moment in the future. The reader can still correct it in this dialog.
+      await ask(PATH, { user_id: user, issued_before: before, dry_run: true }).catch((failure) =>
+        Promise.reject(Object.assign(failure, failure.status === 400 && { field: 'before' })),
+      );
+      document.querySelector('dialog')?.classList.remove('waits');
+      goToDialog('end', { user, before });
+    },
+  };
+}

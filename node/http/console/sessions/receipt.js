@@ -1,0 +1,208 @@
+// The receipt of a revocation: who refuses the sessions, and after how long. The dialog draws it again with each
+// report of a node. The cluster keeps it, so `#/receipt/<position>` shows it later on any node.
+
+import { href } from '../frame/address.js';
+import { get } from '../requests/api.js';
+import { deviceFacts, deviceName } from './device.js';
+import { h } from '../parts/dom.js';
+import { count, duration, elapsed, exactly, listed, number, utc } from '../parts/format.js';
+import { sign } from '../parts/icons.js';
+import { copies, dotted, empty, heading, named, sessionCount, userLink } from '../parts/parts.js';
+import { bar } from '../parts/plot.js';
+
+/** Why the revocation waited for something else than a silent node, by `why` in `waited_for`. */
+const WAITED = {
+  not_acknowledged: 'did not acknowledge',
+  gone: 'had lost the connection',
+  many_gone: 'many verifiers had just lost their connection',
+  restarted: 'the node had just started, and did not know its earlier verifiers',
+  members_unknown: 'the node had just started, and did not know who had left the cluster',
+};
+
+/** The receipt that the cluster keeps; `null` if it has none. */
+export const loadReceipt = (position) =>
+  get(`/admin/v1/receipts/${encodeURIComponent(position)}`).then(
+    (kept) => ({ ...kept, isKept: true }),
+    (failure) => (failure.status === 404 ? null : Promise.reject(failure)),
+  );
+
+const unknown = () =>
+  empty(
+    'No such receipt',
+    'The cluster keeps only the newest receipts, and none of another cluster. The audit log has the revocation itself.',
+  );
+
+export const keptReceipt = {
+  title: 'Receipt',
+  load: ({ id }) => loadReceipt(id),
+  draw: (kept) => [
+    heading(
+      'Receipt',
+      'What the nodes and the verifiers reported when the sessions ended.',
+      kept?.device && h('a', { class: 'button', href: href('session', kept.device.session_id) }, 'Show the session'),
+    ),
+    kept ? h('div', { class: 'card paper' }, receipt(kept)) : unknown(),
+  ],
+};
+
+export async function receiptDialog({ position }) {
+  const kept = await loadReceipt(position);
+  return { title: 'Receipt', content: kept ? receipt(kept) : unknown() };
+}
+
+/** `ended` has the members of a kept receipt. With `isRunning`, it has no `confirmed` yet. */
+export function receipt(ended) {
+  const { nodes, confirmed, isRunning, isKept, position } = ended;
+  const { level, words, took, detail } = summary(ended);
+  const link = `${location.origin}/console${href('receipt', position)}`;
+  const longest = Math.max(1, ...nodes.map((node) => node.refused_after_us ?? confirmed?.elapsed_us ?? 0));
+  const element = h(
+    'div',
+    { class: 'receipt' },
+    h(
+      'div',
+      { class: 'hero', role: 'status' },
+      sign(level),
+      h('h2', {}, words, took !== undefined && [' after ', h('span', { class: 'took' }, elapsed(took))]),
+      h('p', { class: 'subject' }, subject(ended)),
+      byApplication(ended),
+      h('p', { class: 'quiet' }, detail),
+    ),
+    nodes.length > 0 &&
+      h(
+        'ul',
+        { class: 'reports' },
+        nodes.map((node) => report(node, longest, isRunning)),
+      ),
+    confirmed && notes(confirmed),
+    h(
+      'p',
+      { class: 'quiet signed' },
+      dotted(['Ended by ', named(ended.by)], exactly(ended.at), ended.reason && ['“', named(ended.reason), '”']),
+    ),
+  );
+  if (!isKept) return element;
+  const text = [...element.querySelectorAll('.hero > *')].map((part) => part.textContent).filter(Boolean);
+  element.append(
+    h(
+      'div',
+      { class: 'share' },
+      h('a', { class: 'cut', href: link }, link),
+      copies('Copy link', link),
+      copies('Copy as text', [...text, `Ended by ${named(ended.by).textContent} at ${utc(ended.at)}.`, link].join('\n')),
+    ),
+  );
+  return element;
+}
+
+/** "Refused everywhere after 13 ms", as a link to the receipt. */
+export function receiptLink(kept) {
+  const { words, took } = summary(kept);
+  return h('a', { href: href('receipt', kept.position) }, `${words} after ${elapsed(took)}`);
+}
+
+/** What has ended: "ann on MacBook Air · Chrome · 203.0.113.69". */
+function subject({ scope, user_id: user, device, revoked }) {
+  if (device) return dotted([userLink(user), ' on ', named(deviceName(device))], ...deviceFacts(device));
+  const whose = user !== null ? userLink(user) : { all: 'all users', application: 'an application' }[scope];
+  return [sessionCount(revoked), whose && [' of ', whose]];
+}
+
+/** "By application: 1 in forum · 2 in shop". Only the response to a revocation of a user has `applications`. */
+export function byApplication({ revoked, applications }) {
+  const counts = Object.entries(applications ?? {});
+  if (counts.length === 0) return null;
+  const rest = counts.reduce((left, [, sessions]) => left - sessions, revoked);
+  const parts = counts.map(([name, sessions]) => [`${number(sessions)} in `, named(name)]);
+  return h('p', {}, 'By application: ', dotted(...parts, rest > 0 && `${number(rest)} not counted`));
+}
+
+const verifierCount = ({ verifiers: of }) => (of ? of.acked + of.waiting + of.lease_expired + of.unbounded : 0);
+
+/** The heading, its figure in microseconds, and one more sentence. */
+function summary({ nodes, confirmed, isRunning, elapsed_ms: ms }) {
+  if (!confirmed && !isRunning) {
+    return {
+      level: 'good',
+      words: 'Ended',
+      took: ms * 1000,
+      detail:
+        'A majority of the nodes has stored it. The node ' +
+        'was too busy to collect the reports; the others refuse within the time that the policy sets.',
+    };
+  }
+  const done = nodes.filter(({ applied }) => applied);
+  const acked = done.reduce((sum, { verifiers }) => sum + (verifiers?.acked ?? 0), 0);
+  const quick = Math.max(0, ...done.map((node) => node.refused_after_us ?? node.applied_after_us ?? 0));
+  const share = done.length === nodes.length ? count(done.length, 'node') : `${done.length} of ${nodes.length} nodes`;
+  const who = listed([share, ...(acked > 0 ? [count(acked, 'verifier')] : [])]);
+  if (isRunning) {
+    return done.length === 0
+      ? { level: 'plain', words: 'Ended', detail: 'The nodes report now …' }
+      : { level: 'plain', words: `Refused on ${share}`, took: quick, detail: 'Waiting for the others …' };
+  }
+  const took = confirmed.elapsed_us;
+  if (confirmed.unbounded.length > 0 || confirmed.unbounded_more) {
+    return { level: 'warn', words: 'Refused on all nodes', took, detail: 'Some verifiers may still accept.' };
+  }
+  if (confirmed.waited_for.length === 0 || done.length === 0) {
+    return { level: 'good', words: 'Refused everywhere', took, detail: `${who} confirmed it.` };
+  }
+  // The wait for a silent node must not hide how soon the others refused.
+  const detail = `Refused everywhere after ${elapsed(took)}, when nothing else could accept it any more.`;
+  return { level: 'good', words: `Refused on ${who}`, took: quick, detail };
+}
+
+/** One node: what it said, and a bar for how long that took. */
+function report(node, longest, isRunning) {
+  const { node_id: id, applied, verifiers } = node;
+  const [total, took] = [verifierCount(node), node.refused_after_us ?? node.applied_after_us];
+  const isWhole = applied && (total === 0 || verifiers.acked === total);
+  const silent = applied === false ? 'is behind' : isRunning ? 'has not answered yet' : 'did not answer';
+  const text = !applied
+    ? `${silent}${isRunning ? '' : '; its lease has expired, so it accepts no session'}`
+    : total === 0
+      ? 'refuses'
+      : `refuses, with ${isWhole ? '' : `${verifiers.acked} of `}${count(total, 'verifier')}`;
+  const level = isWhole ? 'good' : isRunning ? 'plain' : 'warn';
+  return h(
+    'li',
+    { 'data-key': `node-${id}` },
+    sign(level),
+    h('span', {}, h('strong', {}, `Node ${id}`), ' ', text),
+    applied && took !== null && [bar(took / longest), h('span', { class: 'amount' }, elapsed(took))],
+  );
+}
+
+/** The verifiers that did not acknowledge, and other reasons for a wait. */
+function notes({ waited_for: waited, unbounded, unbounded_more: more }) {
+  const group = ({ node_id: node, api_key: key, verifiers }) => [
+    verifiers ? count(verifiers, 'verifier') : 'Verifiers',
+    key && [' with the API key ', named(key)],
+    ` on node ${node}`,
+  ];
+  const late = waited
+    .filter(({ why }) => WAITED[why])
+    .map((one) =>
+      h(
+        'li',
+        {},
+        one.api_key
+          ? [group(one), ` ${WAITED[one.why]}. Without a lease, a verifier accepts no session.`]
+          : `Node ${one.node_id}: ${WAITED[one.why]}.`,
+      ),
+    );
+  const open = unbounded.map((one) =>
+    h(
+      'li',
+      {},
+      group(one),
+      ' did not acknowledge, and may accept while stale',
+      one.accept_seconds ? `, for up to ${duration(one.accept_seconds)}.` : '.',
+    ),
+  );
+  const all = [...open, more && h('li', {}, `So may ${count(more, 'more group')} of verifiers.`), ...late].filter(
+    Boolean,
+  );
+  return all.length > 0 && h('ul', { class: 'note' }, all);
+}
