@@ -4,7 +4,7 @@
 use crate::client::NodeAddresses;
 use crate::clock::{now_us, park};
 use crate::sse::{EventStream, SseEvent};
-use rustix::net::sockopt::set_socket_recv_buffer_size;
+use socket2::{Domain, Socket, Type};
 use std::net::{Shutdown, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -135,8 +135,15 @@ impl Drop for FeedSubscriber {
     }
 }
 
-/// The receive buffer of a stalled subscriber, bytes.
-const STALLED_BUFFER_BYTES: usize = 256 << 10;
+/// The node's kernel sizes its send buffer by the segments. With those of loopback, the buffers would take megabytes.
+fn connect_with_small_buffers(to: std::net::SocketAddr) -> std::io::Result<TcpStream> {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+    socket.set_tcp_mss(536)?;
+    socket.set_recv_buffer_size(16 << 10)?;
+    socket.connect(&to.into())?;
+    Ok(socket.into())
+}
+
 /// The longest time until the node's kernel retransmits dropped data. After a longer silence it has
 /// given up.
 const SENT_AGAIN_WITHIN: Duration = Duration::from_secs(70);
@@ -164,10 +171,9 @@ impl Stalled {
             "/v1/revocations/stream{}",
             after.map_or_else(String::new, |it| format!("?after={it}"))
         );
-        let (stream, socket) = EventStream::open(node.api, &target, key, None)
+        let (stream, socket) = connect_with_small_buffers(node.api)
+            .and_then(|socket| EventStream::open_on(socket, &target, key, None))
             .unwrap_or_else(|e| panic!("node {} opens no stream: {e}", node.id));
-        // Otherwise the kernel lets the buffer grow up to 32 MB if it has the memory.
-        set_socket_recv_buffer_size(&socket, STALLED_BUFFER_BYTES).expect("a socket has a buffer");
         let mut stalled = Self {
             node: node.id,
             stream,

@@ -27,7 +27,18 @@ impl EventStream {
         key: &str,
         last_event_id: Option<&str>,
     ) -> Result<(Self, TcpStream)> {
-        let mut socket = TcpStream::connect_timeout(&to, Duration::from_secs(2))?;
+        let socket = TcpStream::connect_timeout(&to, Duration::from_secs(2))?;
+        Self::open_on(socket, target, key, last_event_id)
+    }
+
+    /// As `open`, on a socket that is connected.
+    pub(crate) fn open_on(
+        mut socket: TcpStream,
+        target: &str,
+        key: &str,
+        last_event_id: Option<&str>,
+    ) -> Result<(Self, TcpStream)> {
+        let to = socket.peer_addr()?;
         // Longer than any pause in a test. The node sends a heartbeat every 250 ms.
         socket.set_read_timeout(Some(Duration::from_secs(15)))?;
         let resume =

@@ -276,7 +276,7 @@ fn promtool(arguments: &[&str]) {
         .output()
     {
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            test_skip::skip("promtool is not installed (Debian: package prometheus)");
+            test_support::skip("promtool is not installed (Debian: package prometheus)");
         }
         ran => {
             let output = ran.unwrap();

@@ -16,7 +16,7 @@ fn main() -> ExitCode {
         has_failed |= match outcome {
             ExampleResult::Works => false,
             ExampleResult::Failed(_) => true,
-            ExampleResult::Skipped(_) => test_skip::is_forbidden(),
+            ExampleResult::Skipped(_) => test_support::is_forbidden(),
         };
     });
     if !has_run {

@@ -14,7 +14,6 @@ mod sidecar;
 use cluster_tests::cluster::TestCluster;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -151,12 +150,6 @@ impl Drop for Running {
         }
         let _ = self.0.wait();
     }
-}
-
-fn free_port() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0")
-        .and_then(|listener| listener.local_addr())
-        .expect("loopback has a free port")
 }
 
 fn api_key(cluster: &TestCluster, name: &str, application: &str, scopes: &[&str]) -> String {

@@ -7,7 +7,6 @@ use crate::facts::{wait_for, wait_until};
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use serde_json::{Value, json};
 use std::fs::File;
-use std::net::TcpListener;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
@@ -46,7 +45,7 @@ impl DemoProcess {
         std::fs::create_dir(&temporary).expect("a temporary directory can be written");
         let mut command = Command::new(program);
         without_settings(&mut command)
-            .args(["demo", "--port", &two_ports().to_string()])
+            .args(["demo", "--port", &test_support::free_ports(2).to_string()])
             .env("TMPDIR", temporary);
         command
             .stdin(Stdio::null())
@@ -213,15 +212,4 @@ impl DemoPage<'_> {
             assert_eq!(is_so, true, "{state}, at {width} pixels");
         }
     }
-}
-
-/// The first of two adjacent free ports. The system gives such low ports to no connection, so they
-/// stay free.
-fn two_ports() -> u16 {
-    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let first = u16::try_from(std::process::id() % 5_000).expect("it is small") * 2 + 20_000;
-    (first..32_000)
-        .step_by(2)
-        .find(|port| is_free(*port) && is_free(port + 1))
-        .expect("two free ports")
 }

@@ -31,7 +31,7 @@ impl Looks {
     pub fn load() -> Self {
         let path = std::env::var_os(AXE);
         if path.is_none() {
-            test_skip::skip(
+            test_support::skip(
                 "the checks with axe: AXE_CORE does not name the file axe.min.js of the npm package axe-core",
             );
         }

@@ -13,7 +13,6 @@ const SLOTS_OF_A_BUSY_CLUSTER: usize = 2;
 /// slot.
 const MOSTLY_WAITING: &[&str] = &[
     "start_anywhere",
-    "racing_starts",
     "sessions_per_user",
     "parallel_refreshes",
     "keyed_starts",

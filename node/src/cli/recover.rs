@@ -282,7 +282,7 @@ mod tests {
     fn request_of_another_user_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         if std::os::unix::fs::chown(dir.path(), Some(4711), None).is_err() {
-            return test_skip::skip("only root can give a directory to another user");
+            return test_support::skip("only root can give a directory to another user");
         }
         assert!(
             run(dir.path(), true, true, WALL, Duration::ZERO)

@@ -319,14 +319,7 @@ fn health_is_good_only_if_node_is_ready() {
             "{seen:?}"
         );
     }
-    // Nothing listens on the port of a closed listener.
-    let closed = format!(
-        "http://{}",
-        TcpListener::bind("127.0.0.1:0")
-            .unwrap()
-            .local_addr()
-            .unwrap()
-    );
+    let closed = format!("http://{}", test_support::free_address());
     let ran = curfew(&["health", "--admin-url", &closed]);
     assert!(
         ran.code == 1 && ran.err.contains("cannot be reached"),
@@ -435,10 +428,7 @@ fn invitation_comes_from_file_or_standard_input() {
 
 #[test]
 fn unreachable_server_is_named_with_its_flag() {
-    let nobody = TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap();
+    let nobody = test_support::free_address();
     let url = format!("http://{nobody}");
     let ran = KeyFileDir::new().run(&url, &["cluster", "status"], "");
     assert_eq!(ran.code, 1);

@@ -647,7 +647,7 @@ mod tests {
         check_owner(&dir.path().join("missing")).unwrap();
         check_owner(dir.path()).unwrap();
         if !rustix::process::geteuid().is_root() {
-            return test_skip::skip("only root can give a directory to another user");
+            return test_support::skip("only root can give a directory to another user");
         }
         std::os::unix::fs::chown(dir.path(), Some(4711), None).unwrap();
         let refused = check_owner(dir.path()).unwrap_err();

@@ -164,7 +164,7 @@ pub(crate) fn wait_until(what: &str, mut fact: impl FnMut() -> bool) {
     let until = clock.boot().plus_ms(PATIENCE.as_secs() * 1000);
     while !fact() {
         assert!(clock.boot() < until, "waited in vain until {what}");
-        std::thread::yield_now();
+        curfew_base::clock::wait::sleep_thread(Duration::from_millis(1));
     }
 }
 

@@ -204,7 +204,7 @@ fn openssl_says(pem: &str, message: &str, signature: &[u8]) -> Option<bool> {
     match openssl.output() {
         Ok(output) => Some(output.status.success()),
         Err(error) => {
-            test_skip::skip(&format!("the comparison with openssl: {error}"));
+            test_support::skip(&format!("the comparison with openssl: {error}"));
             None
         }
     }

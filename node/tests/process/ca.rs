@@ -2,15 +2,17 @@
 //! secret, a theft and a restore.
 
 use crate::backup::{ApiClient, TestFolders, text};
-use crate::node::{KeptConnection, free_address};
-use crate::tls::{handshake, wait_until};
+use crate::node::{KeptConnection, wait_until};
+use crate::tls::handshake;
 use serde_json::{Value, json};
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use test_support::free_address;
 
 const OLD: &str = "the-old-cluster-secret-of-these-tests";
 const NEW: &str = "the-new-cluster-secret-of-these-tests";
@@ -94,11 +96,11 @@ impl Node {
         self.process = Some(serve.spawn().expect("the program starts"));
     }
 
+    /// Waits until the log has these words. Fails with the whole log.
     fn logged(&self, words: &str) -> String {
-        wait_until(&format!("the node says {words:?}"), || {
-            let log = fs::read_to_string(self.data_dir.with_extension("log")).ok();
-            log.filter(|log| log.contains(words))
-        })
+        let read = || fs::read_to_string(self.data_dir.with_extension("log")).expect("a log");
+        let wait = || wait_until(words, || Some(read()).filter(|log| log.contains(words)));
+        catch_unwind(AssertUnwindSafe(wait)).unwrap_or_else(|_| panic!("the log:\n{}", read()))
     }
 
     /// Starts the node, or starts it again.
@@ -262,7 +264,7 @@ fn assert_clients(home: &TestFolders, node: &Node, ca: &str, connect: bool) {
 fn strict_clients_accept_every_chain() {
     let is_missing = |name: &&str| Command::new(name).arg("--version").output().is_err();
     if let Some(missing) = CLIENTS.into_iter().find(is_missing) {
-        return test_skip::skip(&format!("{missing} is not installed"));
+        return test_support::skip(&format!("{missing} is not installed"));
     }
     let home = TestFolders::new();
     let mut node = Node::new(&home, "data");

@@ -1,11 +1,12 @@
 //! An application is connected with the lines that `curfew applications add` prints.
 
-use crate::node::{KeptConnection, PATIENCE, ServeProcess, free_address};
+use crate::node::{KeptConnection, PATIENCE, ServeProcess};
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use test_support::free_address;
 
 /// A command with the ports that the system chooses for Redis clients.
 fn curfew(folder: &Path) -> Command {

@@ -2,7 +2,6 @@
 
 use serde_json::{Value, json};
 use std::io::{BufRead as _, BufReader, Read as _};
-use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use ureq::Agent;
@@ -15,21 +14,6 @@ impl Drop for RunningDemo {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
-}
-
-/// A port that is free together with the next one.
-fn two_ports() -> u16 {
-    let free = (0..100).find_map(|_| {
-        let first = TcpListener::bind("127.0.0.1:0")
-            .ok()?
-            .local_addr()
-            .ok()?
-            .port();
-        TcpListener::bind(("127.0.0.1", first.checked_add(1)?))
-            .ok()
-            .map(|_| first)
-    });
-    free.expect("two free ports")
 }
 
 /// A browser window, with its own cookies.
@@ -124,7 +108,10 @@ fn refuses_other_sites_and_wrong_paths(window: &mut Window) {
 
 #[test]
 fn logout_everywhere_reaches_the_other_window() {
-    let (folder, port) = (tempfile::tempdir().expect("a folder"), two_ports());
+    let (folder, port) = (
+        tempfile::tempdir().expect("a folder"),
+        test_support::free_ports(2),
+    );
     let mut command = Command::new(env!("CARGO_BIN_EXE_curfew"));
     command
         .args(["demo", "--port", &port.to_string()])

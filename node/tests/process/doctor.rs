@@ -1,13 +1,14 @@
 //! `curfew doctor` and `curfew health` with a node whose `api` and `redis` speak TLS.
 
-use crate::node::{ServeProcess, free_address};
-use crate::tls::{TestAuthority, curfew, new_ca, wait_until};
+use crate::node::{ServeProcess, wait_until};
+use crate::tls::{TestAuthority, curfew, new_ca};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
 use std::process::Output;
+use test_support::free_address;
 
 struct Stage {
     node: ServeProcess,

@@ -1,6 +1,6 @@
 //! `curfew import` from real processes of `redis-server`: alone, as a Cluster, and with Sentinels.
 
-use crate::node::{PATIENCE, ServeProcess, free_address};
+use crate::node::{PATIENCE, ServeProcess};
 use curfew_base::clock::wait::{Deadline, sleep_thread};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustix::process::{Pid, Signal, kill_process};
@@ -11,6 +11,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
+use test_support::free_address;
 
 #[test]
 fn cluster_is_followed_through_migration_and_failover() {
@@ -283,7 +284,7 @@ impl Site {
             .output()
             .is_err()
         {
-            test_skip::skip("redis-server is not installed");
+            test_support::skip("redis-server is not installed");
             return None;
         }
         let (dir, at) = (tempfile::tempdir().expect("a directory"), free_address());

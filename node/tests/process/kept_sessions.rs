@@ -154,7 +154,7 @@ fn export_ends_what_ended_after_the_backup() {
         revoke(&root, &json!({ "session_id": single[nth].id }), 1)
     });
     // Otherwise the last line could have all revocations, and the file without it would have no gap.
-    crate::tls::wait_until("the export has a revocation", || {
+    crate::node::wait_until("the export has a revocation", || {
         let written = fs::read_to_string(&export).ok();
         written.filter(|it| it.contains("single-") && it.ends_with('\n'))
     });

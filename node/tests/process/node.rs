@@ -1,10 +1,12 @@
 //! A process of `curfew serve`, and requests to it.
 
+use curfew_base::clock::wait;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
+use test_support::free_address;
 
 /// Longer than a node needs to answer on a busy machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
@@ -35,7 +37,7 @@ impl ServeProcess {
 
     /// Starts a node by this command, on free ports.
     pub(crate) fn start_by(mut command: Command, data_dir: &Path) -> Self {
-        let [api, admin, peer] = free_addresses();
+        let [api, admin, peer] = [0; 3].map(|_| free_address());
         for (listener, address) in [("API", api), ("ADMIN", admin), ("PEER", peer)] {
             command.env(format!("CURFEW__{listener}__LISTEN"), address.to_string());
         }
@@ -127,13 +129,17 @@ impl Drop for ServeProcess {
     }
 }
 
-pub(crate) fn free_address() -> SocketAddr {
-    free_addresses()[0]
-}
-
-fn free_addresses() -> [SocketAddr; 3] {
-    let sockets = [0; 3].map(|_| TcpListener::bind("127.0.0.1:0").expect("a free port"));
-    sockets.map(|socket| socket.local_addr().expect("it is bound"))
+/// Waits until `fact` returns a value.
+#[track_caller]
+pub(crate) fn wait_until<T>(what: &str, mut fact: impl FnMut() -> Option<T>) -> T {
+    let deadline = wait::Deadline::after(PATIENCE);
+    loop {
+        if let Some(fact) = fact() {
+            return fact;
+        }
+        assert!(!deadline.has_passed(), "waited in vain until {what}");
+        wait::sleep_thread(Duration::from_millis(2));
+    }
 }
 
 /// A connection that is kept between requests.
@@ -142,15 +148,7 @@ pub(crate) struct KeptConnection(BufReader<TcpStream>);
 impl KeptConnection {
     /// Connects as soon as the node listens.
     pub(crate) fn open(to: SocketAddr) -> Self {
-        let mut tries = 0;
-        let stream = loop {
-            match TcpStream::connect(to) {
-                Ok(stream) => break stream,
-                Err(error) => assert!(tries < 100_000, "nobody listens: {error}"),
-            }
-            tries += 1;
-            std::thread::yield_now();
-        };
+        let stream = wait_until("the node listens", || TcpStream::connect(to).ok());
         stream.set_read_timeout(Some(PATIENCE)).expect("a time-out");
         Self(BufReader::new(stream))
     }

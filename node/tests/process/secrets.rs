@@ -1,12 +1,13 @@
 //! What the cluster secret encrypts, through a change of the secret, a theft and a restore.
 
 use crate::backup::{TestFolders, text};
-use crate::node::{PATIENCE, ServeProcess, free_address};
+use crate::node::{PATIENCE, ServeProcess};
 use serde_json::{Value, json};
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
+use test_support::free_address;
 
 const OLD: &str = "the-old-cluster-secret-of-these-tests";
 const NEW: &str = "the-new-cluster-secret-of-these-tests";

@@ -4,11 +4,12 @@
 //! 2. Stop the node, and read its log.
 
 use crate::backup::ApiClient;
-use crate::node::{PATIENCE, ServeProcess, free_address};
+use crate::node::{PATIENCE, ServeProcess};
 use serde_json::{Value, json};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
+use test_support::free_address;
 
 const USER: &str = "ada-the-user";
 const SESSION_KEY: &str = "sess:a-key-that-is-a-credential";

@@ -3,13 +3,14 @@
 //! The header of the store is a named pipe here. So a start lasts until the test writes the header
 //! into it.
 
-use crate::node::{KeptConnection, ServeProcess, free_address};
+use crate::node::{KeptConnection, ServeProcess};
 use std::fs::{self, File, OpenOptions};
 use std::io::Write as _;
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::Command;
 use tempfile::TempDir;
+use test_support::free_address;
 
 /// A store that a node can read only when the test has written its header.
 struct SlowStore {

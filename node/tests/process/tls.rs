@@ -1,8 +1,7 @@
 //! `api` and `admin` over https: certificates, clients that trust them or do not, and idle
 //! connections.
 
-use crate::node::{KeptConnection, ServeProcess, free_address};
-use curfew_base::clock::Clock;
+use crate::node::{KeptConnection, PATIENCE, ServeProcess, wait_until};
 use curfew_verifier::{Fact, Loss, TlsFault, Verifier};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, date_time_ymd};
 use rustls::pki_types::pem::PemObject as _;
@@ -16,10 +15,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, mpsc};
-use std::time::Duration;
-
-/// Longer than a node needs to answer on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(20);
+use test_support::free_address;
 
 /// A directory with a CA and the certificate that it issued.
 pub(crate) struct TestAuthority {
@@ -115,19 +111,6 @@ pub(crate) fn new_ca() -> (Issuer<'static, KeyPair>, String) {
 
 pub(crate) fn curfew() -> Command {
     Command::new(env!("CARGO_BIN_EXE_curfew"))
-}
-
-/// Waits until `fact` returns a value.
-pub(crate) fn wait_until<T>(what: &str, mut fact: impl FnMut() -> Option<T>) -> T {
-    let clock = Clock::system();
-    let until = clock.boot().plus_ms(PATIENCE.as_secs() * 1000);
-    loop {
-        if let Some(fact) = fact() {
-            return fact;
-        }
-        assert!(clock.boot() < until, "waited in vain until {what}");
-        std::thread::yield_now();
-    }
 }
 
 fn connect(home: &TestAuthority, to: SocketAddr) -> StreamOwned<ClientConnection, TcpStream> {

@@ -2,7 +2,7 @@
 
 use super::browser::CookieBrowser;
 use super::{Application, Route, programs, read};
-use crate::{ExampleResult, create_api_key, free_port};
+use crate::{ExampleResult, create_api_key};
 use cluster_tests::binary;
 use cluster_tests::cluster::{PATIENCE, TestCluster};
 use cluster_tests::facts::wait_for;
@@ -14,6 +14,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
+use test_support::free_address;
 
 /// The variable with the addresses of the Sentinels.
 pub(super) const SENTINELS_VARIABLE: &str = "REDIS_SENTINELS";
@@ -79,7 +80,7 @@ pub(super) struct ApplicationServer {
 impl ApplicationServer {
     /// Returns when the application accepts connections.
     pub(super) fn start(start: &ApplicationStart<'_>) -> Result<Self, ExampleResult> {
-        let listen = free_port();
+        let listen = free_address();
         let log = File::create(start.folder.join("log")).expect("there is room for a file");
         let mut command = programs::command(start, listen)?;
         if matches!(start.application.route, Route::Sentinels(_)) {

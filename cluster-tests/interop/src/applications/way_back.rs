@@ -3,17 +3,18 @@
 use super::catalog::EXPRESS;
 use super::programs::{python, source};
 use super::server::{ApplicationServer, ApplicationStart};
-use crate::{ExampleResult, Running, free_port, installed, printed_by};
+use crate::{ExampleResult, Running, installed, printed_by};
 use cluster_tests::cluster::{PATIENCE, TestCluster};
 use cluster_tests::facts::wait_until;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use test_support::free_address;
 
 const PASSWORD: &str = "the-password-of-redis";
 
 /// A browser that logged in while the sessions were in Curfew is still logged in afterwards.
 pub(super) fn way_back(cluster: &TestCluster, folder: &Path) -> Result<(), ExampleResult> {
-    let (redis, store) = (installed("redis-server")?, free_port());
+    let (redis, store) = (installed("redis-server")?, free_address());
     let before = ApplicationStart::new(cluster, folder, &EXPRESS);
     let application = ApplicationServer::start(&before)?;
     let mut browser = application.browser();

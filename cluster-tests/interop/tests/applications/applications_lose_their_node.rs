@@ -19,7 +19,7 @@ fn lost_node_logs_nobody_out() {
         TestCluster::formed_as(applications::cluster_plan("applications_lose_their_node"));
     let mut judge = |name: &str, result: &ExampleResult| match result {
         ExampleResult::Works => println!("{name}"),
-        ExampleResult::Skipped(why) => test_skip::skip(&format!("{name}: {why}")),
+        ExampleResult::Skipped(why) => test_support::skip(&format!("{name}: {why}")),
         ExampleResult::Failed(why) => panic!("{name}: {why}"),
     };
     applications::run_failover(&["Express", "Django"], &cluster, &mut judge);

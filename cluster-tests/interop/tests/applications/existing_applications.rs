@@ -20,7 +20,7 @@ fn existing_applications_get_log_out_everywhere() {
     for name in ["Express", "Django"] {
         match applications::run(name, &cluster) {
             ExampleResult::Works => {}
-            ExampleResult::Skipped(why) => test_skip::skip(&format!("{name}: {why}")),
+            ExampleResult::Skipped(why) => test_support::skip(&format!("{name}: {why}")),
             ExampleResult::Failed(why) => panic!("{name}: {why}"),
         }
     }

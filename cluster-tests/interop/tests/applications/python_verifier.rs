@@ -26,7 +26,7 @@ const PYTHON: &str = "CURFEW_PYTHON";
 #[test]
 fn python_verifier_survives_leader_kills() {
     if let Some(why) = python_is_missing() {
-        return test_skip::skip(&why);
+        return test_support::skip(&why);
     }
     let vectors = folder("verifier/tests/vectors");
     let passed = binary::start(

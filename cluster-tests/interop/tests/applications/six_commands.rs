@@ -30,10 +30,10 @@ const BY_PACKAGE: &str = "http://localhost:8080";
 fn six_commands_connect_an_application() {
     let mut machines = match NetworkMachines::start(4) {
         Ok(machines) => machines,
-        Err(why) => return test_skip::skip(&why),
+        Err(why) => return test_support::skip(&why),
     };
     match install_express(&machines.home(APPLICATIONS)) {
-        Err(ExampleResult::Skipped(why)) => return test_skip::skip(&why),
+        Err(ExampleResult::Skipped(why)) => return test_support::skip(&why),
         installed => installed.expect("the applications are installed"),
     }
     machines.capture(1);

@@ -27,7 +27,7 @@ const OWN_TOKEN: &str = "a-token-that-the-application-chose";
 fn console_finds_and_keeps_its_place() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
-        Err(why) => return test_skip::skip(&why),
+        Err(why) => return test_support::skip(&why),
     };
     let cluster = TestCluster::formed_as(
         ClusterPlan::new("addresses", 1).settings(cluster_tests::cluster::PATIENT_SETTINGS),

@@ -112,7 +112,7 @@ fn members_say_how_fresh_they_are() {
 fn receipt_is_drawn_while_it_arrives() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
-        Err(why) => return test_skip::skip(&why),
+        Err(why) => return test_support::skip(&why),
     };
     let cluster = TestCluster::formed("cluster_view-receipt", 3);
     let client = cluster.client("receipt");

@@ -27,7 +27,7 @@ const WATCH_FIGURE: &str = "const measure = document.getElementById('measure');
 fn demo_tells_its_story_on_one_page() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
-        Err(why) => return test_skip::skip(&why),
+        Err(why) => return test_support::skip(&why),
     };
     let (page, looks) = (DemoPage(&browser), Looks::load());
     let (demo, [first, second]) = DemoProcess::start();

@@ -37,7 +37,7 @@ fn press_enter_again_and_again(browser: &Browser) {
 fn dangerous_dialogs_need_more_than_enter() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
-        Err(why) => return test_skip::skip(&why),
+        Err(why) => return test_support::skip(&why),
     };
     let cluster = TestCluster::formed_as(
         ClusterPlan::new("dialogs", 1)

@@ -25,7 +25,7 @@ const PHONE: (u32, u32) = (360, 640);
 fn console_connects_the_first_application() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
-        Err(why) => return test_skip::skip(&why),
+        Err(why) => return test_support::skip(&why),
     };
     let plan = ClusterPlan::new("first_application", 1)
         .redis(&[])
@@ -107,7 +107,7 @@ fn has_the_programs_of_the_documents(browser: &Browser) {
         for program in &shown {
             assert!(
                 has(&text, program),
-                "node/http/console/programs.js differs from docs/{page}:\n{program}"
+                "node/http/console/access/programs.js differs from docs/{page}:\n{program}"
             );
         }
         let text = text.replace("\n### ", "\n## ");

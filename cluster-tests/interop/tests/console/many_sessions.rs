@@ -36,7 +36,7 @@ const CONTROLS: &str =
 fn readers_see_100000_users_and_change_none() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
-        Err(why) => return test_skip::skip(&why),
+        Err(why) => return test_support::skip(&why),
     };
     let cluster = TestCluster::formed_as(
         ClusterPlan::new("many_sessions", 1).settings(cluster_tests::cluster::PATIENT_SETTINGS),

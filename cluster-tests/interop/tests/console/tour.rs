@@ -78,7 +78,7 @@ fn tab_to(browser: &Browser, name: &str) {
 fn console_shows_and_ends_sessions() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
-        Err(why) => return test_skip::skip(&why),
+        Err(why) => return test_support::skip(&why),
     };
     let looks = Looks::load();
     let cluster = TestCluster::formed_as(

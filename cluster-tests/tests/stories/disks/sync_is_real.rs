@@ -38,7 +38,7 @@ fn each_acknowledged_write_was_synced_on_a_majority() {
 #[test]
 fn an_acknowledgement_waits_for_the_disk() {
     if !strace_works() {
-        return test_skip::skip("strace is not installed, or has no right to trace");
+        return test_support::skip("strace is not installed, or has no right to trace");
     }
     let cluster = TestCluster::formed("sync_is_real-b", 1);
     let client = cluster.client("story");

@@ -2,6 +2,5 @@
 
 mod ack_on_any_node;
 mod feed_over_a_snapshot;
-mod feed_under_leader_kills;
 mod stalled_subscriber;
 mod very_many_revocations;

@@ -27,7 +27,7 @@ const ALL_VOTE_MAX: Duration = Duration::from_secs(30);
 fn three_commands_make_a_cluster() {
     let mut machines = match NetworkMachines::start(4) {
         Ok(machines) => machines,
-        Err(why) => return test_skip::skip(&why),
+        Err(why) => return test_support::skip(&why),
     };
     machines.capture(2);
     let node = binary::with_faults();

@@ -21,7 +21,7 @@ const MISTYPED: &str = "10.74.2.77";
 fn renumbered_machines_keep_their_sessions() {
     let mut machines = match NetworkMachines::start(3) {
         Ok(machines) => machines,
-        Err(why) => return test_skip::skip(&why),
+        Err(why) => return test_support::skip(&why),
     };
     let node = binary::with_faults();
     let old = NetworkMachines::address(1);

@@ -25,7 +25,7 @@ const USER: &str = "ada-must-not-be-on-the-wire";
 fn three_machines_form_an_encrypted_cluster() {
     let mut machines = match NetworkMachines::start(3) {
         Ok(machines) => machines,
-        Err(why) => return test_skip::skip(&why),
+        Err(why) => return test_support::skip(&why),
     };
     machines.capture(1);
     for machine in 1..=3 {

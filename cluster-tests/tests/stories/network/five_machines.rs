@@ -22,7 +22,7 @@ const NEW_ADDRESS: &str = "10.74.2.99";
 fn five_machines_survive_their_network() {
     let mut machines = match NetworkMachines::start(5) {
         Ok(machines) => machines,
-        Err(why) => return test_skip::skip(&why),
+        Err(why) => return test_support::skip(&why),
     };
     let node = binary::with_faults();
     let first = ["serve", "--advertise", &NetworkMachines::address(1)];

@@ -134,8 +134,8 @@ fn what_was_revoked_everywhere_is_accepted_nowhere() {
 /// Measures how long a confirmation may take: the largest `max_staleness` in force, the drift of
 /// two clocks, one round trip, and the delays of this machine.
 ///
-/// One round trip is the time of a revocation without confirmation, at the same time and through
-/// one of the same nodes. It includes the commit, the forwarding and the work of a debug build. The
+/// One round trip is the slowest of the writes without confirmation that run at the same time. They follow each other
+/// without a gap, so none misses a slow sync. It includes the commit, the forwarding and the work of a debug build. The
 /// delays of the machine are measured too. The response passes four more hand-overs between
 /// threads: the timer's, the coordinator's, its connection's and the client's. Each may wait as
 /// long as a thread of this test has waited at worst.
@@ -159,7 +159,9 @@ impl<'a> InTime<'a> {
         let client = cluster.client("beside");
         let beside = std::thread::spawn(move || {
             while !over.load(Ordering::SeqCst) {
+                let began = now_us();
                 let session = client.start_surely(node, "beside");
+                worst_us.fetch_max(now_us() - began, Ordering::SeqCst);
                 let plain = client.revoke_surely(node, &session);
                 worst_us.fetch_max(plain.t1 - plain.t0, Ordering::SeqCst);
             }

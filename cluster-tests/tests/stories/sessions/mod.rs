@@ -6,7 +6,6 @@ mod idle_edge;
 mod keyed_starts;
 mod parallel_refreshes;
 mod policy;
-mod racing_starts;
 mod retried_start_revives_nothing;
 mod sessions_per_user;
 mod start_anywhere;

@@ -1,7 +1,7 @@
 //! G2, G10: a session started on any node authenticates on any node.
 //!
 //! 1. Three nodes form a cluster.
-//! 2. A session is started on each node. At once every node authenticates it, by token and by JWT,
+//! 2. Clients start sessions on all nodes at the same time. At once every node authenticates each, by token and by JWT,
 //!    with `local` and `strict`. Every node returns a presented JWT unchanged, whichever node
 //!    signed it, since a new one would be no better.
 //! 3. Every node publishes the same keys, and a read with the position of the start sees the
@@ -11,13 +11,15 @@ use cluster_tests::client::{ReadLevel, ReadOutcome};
 use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts;
 
+const STARTS_PER_NODE: usize = 40;
+
 #[test]
 fn start_anywhere_authenticate_anywhere() {
     let cluster = TestCluster::formed("start_anywhere", 3);
     let client = cluster.client("story");
-    for from in 1..=3 {
+    let start_and_check = |from: u64| {
         let session = client.start_surely(from, "ada");
-        for node in 1..=3 {
+        for node in (1..=3).map(|step| (from + step - 1) % 3 + 1) {
             for level in [ReadLevel::Local, ReadLevel::Strict] {
                 let seen = client.authenticate(node, &session, level);
                 assert!(
@@ -46,7 +48,12 @@ fn start_anywhere_authenticate_anywhere() {
             assert_eq!(answer.status, 200, "{answer:?}");
             assert_eq!(answer.body["session"]["user_id"], "ada", "{answer:?}");
         }
-    }
+    };
+    std::thread::scope(|scope| {
+        for from in 1..=3 {
+            scope.spawn(move || (0..STARTS_PER_NODE).for_each(|_| start_and_check(from)));
+        }
+    });
     let keys: Vec<String> = (1..=3)
         .map(|node| {
             client

@@ -214,7 +214,7 @@ fn full_disk_of_another_member_is_found() {
     let tried =
         binary::start(Command::new("sh").args(["-c", &can_mount])).and_then(|mut it| it.wait());
     if !tried.is_ok_and(|status| status.success()) {
-        return test_skip::skip("this user may not mount a tmpfs in a namespace");
+        return test_support::skip("this user may not mount a tmpfs in a namespace");
     }
     let cluster = TestCluster::planned(ClusterPlan::new("doctor-disk", 3).settings(STEADY));
     // The disk is smaller than the least free space of a leader. The last argument is the data directory.

@@ -186,9 +186,10 @@ pub fn check_count(name: &str, count: usize, max: usize) -> Result<(), Problem> 
 
 /// The canonical JSON text of an object: members in byte order, no spaces.
 pub fn canonical(members: &Map<String, Value>) -> String {
-    let mut text = String::new();
-    write_object(members, &mut text);
-    text
+    let mut object = Value::Object(members.clone());
+    // Any dependency may enable the feature of `serde_json` that keeps the original order.
+    object.sort_all_objects();
+    object.to_string()
 }
 
 /// The nesting depth of an object; 1 if it contains no object and no array.
@@ -201,40 +202,6 @@ fn depth(value: &Value) -> usize {
         Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
         Value::Object(members) => depth_of(members),
         _ => 0,
-    }
-}
-
-/// Sorts the members itself: any dependency may enable the feature of `serde_json` that keeps them
-/// in their original order.
-fn write_object(members: &Map<String, Value>, text: &mut String) {
-    let mut sorted: Vec<_> = members.iter().collect();
-    sorted.sort_by_key(|(name, _)| *name);
-    text.push('{');
-    for (at, (name, value)) in sorted.into_iter().enumerate() {
-        if at > 0 {
-            text.push(',');
-        }
-        text.push_str(&Value::from(name.as_str()).to_string());
-        text.push(':');
-        write_value(value, text);
-    }
-    text.push('}');
-}
-
-fn write_value(value: &Value, text: &mut String) {
-    match value {
-        Value::Object(members) => write_object(members, text),
-        Value::Array(items) => {
-            text.push('[');
-            for (at, item) in items.iter().enumerate() {
-                if at > 0 {
-                    text.push(',');
-                }
-                write_value(item, text);
-            }
-            text.push(']');
-        }
-        plain => text.push_str(&plain.to_string()),
     }
 }
 

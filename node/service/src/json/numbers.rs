@@ -4,9 +4,10 @@
 //! show how the number was written. So if a value contains a float that large, this module reads
 //! the text again.
 
-use super::text::printable;
+use super::text::path_text;
 use crate::error::Problem;
 use serde_json::Value;
+use serde_path_to_error::Segment;
 
 /// 2^63. An integer that does not fit into 64 bits becomes a float of at least this size.
 const LARGE: f64 = 9_223_372_036_854_775_808.0;
@@ -34,27 +35,21 @@ fn has_large_float(value: &Value) -> bool {
     }
 }
 
-/// The place of a value in the array or object around it.
-enum ValueStep<'a> {
-    /// The name of the member as it was written, with its quotes.
-    Member(&'a [u8]),
-    Item(usize),
-}
-
-/// Reads valid JSON once, up to the first integer that is too large. Only then is its path put into
-/// words.
+/// Reads valid JSON once, up to the first integer that is too large.
 fn find(json: &[u8]) -> Option<Problem> {
     let (mut path, mut last_string, mut at) = (Vec::new(), &json[..0], 0);
     while let Some(byte) = json.get(at) {
         let token = at..at + token_length(&json[at..]);
         at = token.end;
         match (byte, path.last_mut()) {
-            (b'{', _) => path.push(ValueStep::Member(&[])),
-            (b'[', _) => path.push(ValueStep::Item(0)),
+            (b'{', _) => path.push(Segment::Map { key: String::new() }),
+            (b'[', _) => path.push(Segment::Seq { index: 0 }),
             (b'}' | b']', _) => drop(path.pop()),
             (b'"', _) => last_string = &json[token],
-            (b':', Some(ValueStep::Member(name))) => *name = last_string,
-            (b',', Some(ValueStep::Item(nth))) => *nth += 1,
+            (b':', Some(Segment::Map { key })) => {
+                *key = serde_json::from_slice(last_string).unwrap_or_default()
+            }
+            (b',', Some(Segment::Seq { index })) => *index += 1,
             (b'-' | b'0'..=b'9', _) => {
                 let number = std::str::from_utf8(&json[token]).unwrap_or_default();
                 if is_large_integer(number) {
@@ -89,20 +84,8 @@ fn token_length(json: &[u8]) -> usize {
     length.unwrap_or(json.len())
 }
 
-fn refusal(path: &[ValueStep<'_>], number: &str) -> Problem {
-    let mut place = String::new();
-    for step in path {
-        match step {
-            ValueStep::Item(nth) => place.push_str(&format!("[{nth}]")),
-            ValueStep::Member(name) => {
-                let dot = if place.is_empty() { "" } else { "." };
-                place.push_str(dot);
-                place.push_str(&printable(
-                    &serde_json::from_slice::<String>(name).unwrap_or_default(),
-                ));
-            }
-        }
-    }
+fn refusal(path: &[Segment], number: &str) -> Problem {
+    let place = path_text(path);
     let cut = if number.len() > SHOWN_MAX_CHARS {
         "..."
     } else {

@@ -3,6 +3,7 @@
 use curfew_base::tokens::API_KEY_PREFIX;
 use curfew_consensus::raft::INVITATION_PREFIX;
 use curfew_core::domain::SESSION_TOKEN_PREFIX;
+use serde_path_to_error::Segment;
 
 /// Whether a text looks like a JWT.
 pub fn is_jwt(text: &str) -> bool {
@@ -28,4 +29,18 @@ pub fn printable(name: &str) -> String {
         .take(NAME_MAX_CHARS)
         .map(|c| if c.is_control() { '?' } else { c })
         .collect()
+}
+
+/// The path of a value in a body, such as `factors[0].method`.
+pub(super) fn path_text(path: &[Segment]) -> String {
+    let mut text = String::new();
+    for step in path {
+        match step {
+            Segment::Seq { index } => text += &format!("[{index}]"),
+            Segment::Map { key } if text.is_empty() => text += &printable(key),
+            Segment::Map { key } => text += &format!(".{}", printable(key)),
+            Segment::Enum { .. } | Segment::Unknown => {}
+        }
+    }
+    text
 }

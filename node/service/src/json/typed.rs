@@ -3,15 +3,13 @@
 //! An error names the place of the wrong member, such as `factors[0].method`. It never repeats a
 //! string value of the caller.
 
-use super::text::printable;
+use super::text::path_text;
 use crate::error::{Kind, Problem};
-use serde::de::value::StringDeserializer;
-use serde::de::{
-    DeserializeOwned, DeserializeSeed, Deserializer, Expected, IntoDeserializer, MapAccess,
-    SeqAccess, Unexpected, Visitor,
-};
+use serde::de::value::{MapDeserializer, SeqDeserializer};
+use serde::de::{DeserializeOwned, Deserializer, Expected, IntoDeserializer, Unexpected, Visitor};
 use serde::forward_to_deserialize_any;
 use serde_json::{Map, Value};
+use serde_path_to_error::Segment;
 use std::borrow::Cow;
 use std::fmt;
 
@@ -23,84 +21,51 @@ const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 /// # Errors
 /// See [`JsonObject::read`](super::JsonObject::read).
 pub(super) fn read<T: DeserializeOwned>(members: Map<String, Value>) -> Result<T, Problem> {
-    T::deserialize(MemberDeserializer(Value::Object(members))).map_err(BodyError::into_problem)
+    serde_path_to_error::deserialize(MemberDeserializer(Value::Object(members))).map_err(problem)
 }
 
-/// What is wrong with a body, and where.
-#[derive(Debug)]
-struct BodyError {
-    /// The path to the wrong value, innermost step first.
-    place: Vec<PathStep>,
-    what: BodyErrorCause,
+/// What is wrong with a value. The text follows the path of that value.
+#[derive(Debug, thiserror::Error)]
+enum BodyError {
+    #[error("is not known")]
+    Unknown(String),
+    #[error("is required")]
+    Missing(String),
+    #[error("{0}")]
+    Invalid(String),
 }
 
-#[derive(Debug)]
-enum PathStep {
-    Member(String),
-    Item(usize),
-}
-
-#[derive(Debug)]
-enum BodyErrorCause {
-    /// The member is unknown.
-    Unknown,
-    /// A text to put behind the member's name, such as `is required`.
-    Said(String),
-}
-
-impl BodyError {
-    fn said(said: String) -> Self {
-        Self {
-            place: Vec::new(),
-            what: BodyErrorCause::Said(said),
+fn problem(error: serde_path_to_error::Error<BodyError>) -> Problem {
+    let mut path: Vec<Segment> = error.path().iter().cloned().collect();
+    let cause = error.into_inner();
+    match (&cause, path.last()) {
+        // Most types refuse a name while they read it, and then it is in the path already.
+        (BodyError::Unknown(name), Some(Segment::Map { key })) if key == name => {}
+        (BodyError::Unknown(name) | BodyError::Missing(name), _) => {
+            path.push(Segment::Map { key: name.clone() })
         }
+        (BodyError::Invalid(_), _) => {}
     }
-
-    fn within(mut self, step: PathStep) -> Self {
-        self.place.push(step);
-        self
-    }
-
-    fn into_problem(self) -> Problem {
-        let mut place = String::new();
-        for step in self.place.iter().rev() {
-            match step {
-                PathStep::Item(at) => place.push_str(&format!("[{at}]")),
-                PathStep::Member(name) if place.is_empty() => place.push_str(&printable(name)),
-                PathStep::Member(name) => place.push_str(&format!(".{}", printable(name))),
-            }
+    let path = path_text(&path);
+    match cause {
+        BodyError::Unknown(_) => {
+            Problem::new(Kind::UnknownField, format!("the member {path} {cause}"))
         }
-        match self.what {
-            BodyErrorCause::Unknown => Problem::new(
-                Kind::UnknownField,
-                format!("the member {place} is not known"),
-            ),
-            BodyErrorCause::Said(said) if place.is_empty() => {
-                Problem::field(format!("the body {said}"))
-            }
-            BodyErrorCause::Said(said) => Problem::field(format!("{place} {said}")),
-        }
+        _ if path.is_empty() => Problem::field(format!("the body {cause}")),
+        _ => Problem::field(format!("{path} {cause}")),
     }
 }
-
-impl fmt::Display for BodyError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{self:?}")
-    }
-}
-
-impl std::error::Error for BodyError {}
 
 impl serde::de::Error for BodyError {
     fn custom<T: fmt::Display>(message: T) -> Self {
-        Self::said(message.to_string())
+        Self::Invalid(message.to_string())
     }
 
     fn invalid_type(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
         if found == Unexpected::Unit {
-            return Self::said("must not be null".to_owned());
+            return Self::Invalid("must not be null".to_owned());
         }
-        Self::said(format!(
+        Self::Invalid(format!(
             "must be {}, not {}",
             words_for(&expected.to_string()),
             words_of(&found)
@@ -120,18 +85,15 @@ impl serde::de::Error for BodyError {
         } else {
             format!("{} or ", others.join(", "))
         };
-        Self::said(format!("must be {before}{last}"))
+        Self::Invalid(format!("must be {before}{last}"))
     }
 
     fn unknown_field(field: &str, _: &'static [&'static str]) -> Self {
-        Self {
-            place: vec![PathStep::Member(field.to_owned())],
-            what: BodyErrorCause::Unknown,
-        }
+        Self::Unknown(field.to_owned())
     }
 
     fn missing_field(field: &'static str) -> Self {
-        Self::said("is required".to_owned()).within(PathStep::Member(field.to_owned()))
+        Self::Missing(field.to_owned())
     }
 }
 
@@ -173,6 +135,7 @@ pub(super) fn kind_of(value: &Value) -> Cow<'static, str> {
     })
 }
 
+/// Unlike `Value`, it has errors that repeat no string of the caller.
 struct MemberDeserializer(Value);
 
 impl<'de> Deserializer<'de> for MemberDeserializer {
@@ -183,11 +146,13 @@ impl<'de> Deserializer<'de> for MemberDeserializer {
             Value::Null => visitor.visit_unit(),
             Value::Bool(bool) => visitor.visit_bool(bool),
             Value::String(text) => visitor.visit_string(text),
-            Value::Array(items) => visitor.visit_seq(Items(items.into_iter().enumerate())),
-            Value::Object(members) => visitor.visit_map(ObjectMembers {
-                rest: members.into_iter(),
-                next: None,
-            }),
+            Value::Array(items) => {
+                visitor.visit_seq(SeqDeserializer::new(items.into_iter().map(Self)))
+            }
+            Value::Object(members) => {
+                let members = members.into_iter().map(|(name, value)| (name, Self(value)));
+                visitor.visit_map(MapDeserializer::new(members))
+            }
             Value::Number(number) => match (number.as_u64(), number.as_i64(), number.as_f64()) {
                 (Some(number), ..) => visitor.visit_u64(number),
                 (_, Some(number), _) => visitor.visit_i64(number),
@@ -236,7 +201,7 @@ impl<'de> Deserializer<'de> for MemberDeserializer {
     ) -> Result<V::Value, BodyError> {
         match self.0 {
             Value::String(text) => visitor.visit_enum(text.into_deserializer()),
-            other => Err(BodyError::said(format!(
+            other => Err(BodyError::Invalid(format!(
                 "must be a string, not {}",
                 kind_of(&other)
             ))),
@@ -249,54 +214,11 @@ impl<'de> Deserializer<'de> for MemberDeserializer {
     }
 }
 
-struct Items(std::iter::Enumerate<std::vec::IntoIter<Value>>);
+impl IntoDeserializer<'_, BodyError> for MemberDeserializer {
+    type Deserializer = Self;
 
-impl<'de> SeqAccess<'de> for Items {
-    type Error = BodyError;
-
-    fn next_element_seed<T: DeserializeSeed<'de>>(
-        &mut self,
-        seed: T,
-    ) -> Result<Option<T::Value>, BodyError> {
-        let read = |(at, value)| {
-            seed.deserialize(MemberDeserializer(value))
-                .map_err(|wrong| wrong.within(PathStep::Item(at)))
-        };
-        self.0.next().map(read).transpose()
-    }
-
-    fn size_hint(&self) -> Option<usize> {
-        Some(self.0.len())
-    }
-}
-
-struct ObjectMembers {
-    rest: serde_json::map::IntoIter,
-    next: Option<(String, Value)>,
-}
-
-impl<'de> MapAccess<'de> for ObjectMembers {
-    type Error = BodyError;
-
-    fn next_key_seed<K: DeserializeSeed<'de>>(
-        &mut self,
-        seed: K,
-    ) -> Result<Option<K::Value>, BodyError> {
-        self.next = self.rest.next();
-        let name: Option<StringDeserializer<BodyError>> = self
-            .next
-            .as_ref()
-            .map(|(name, _)| name.clone().into_deserializer());
-        name.map(|name| seed.deserialize(name)).transpose()
-    }
-
-    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, BodyError> {
-        let (name, value) = self
-            .next
-            .take()
-            .ok_or_else(|| BodyError::said("was read in the wrong order".to_owned()))?;
-        seed.deserialize(MemberDeserializer(value))
-            .map_err(|wrong| wrong.within(PathStep::Member(name)))
+    fn into_deserializer(self) -> Self {
+        self
     }
 }
 

@@ -6,6 +6,7 @@
 //! thread receives the acknowledgement, so that busy verifiers do not delay its measured time.
 
 mod args;
+mod chart;
 mod driver;
 mod figures;
 mod library;
@@ -17,7 +18,6 @@ mod report;
 mod round;
 mod sessions;
 mod subject;
-mod svg;
 
 use super::Console;
 use super::args::bench_args::{BenchArgs, BenchVerb, RevocationArgs};

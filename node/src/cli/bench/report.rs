@@ -1,9 +1,9 @@
 //! The report: a table for people, JSON for programs.
 
+use super::chart::{Panel, picture};
 use super::figures::{DelayRange, Delays, Summary};
 use super::load::Loaded;
 use super::measured::Measurements;
-use super::svg::{Panel, picture};
 use crate::cli::args::bench_args::RevocationArgs;
 use crate::cli::terminal::show;
 use serde_json::{Value, json};

@@ -133,14 +133,14 @@ fn full_disk_loses_nothing() {
         }
         // `unshare` exits with 1 where it may not create a namespace.
         Ok(output) if matches!(output.status.code(), Some(1 | 77)) => {
-            test_skip::skip("this system allows no mount in a namespace");
+            test_support::skip("this system allows no mount in a namespace");
         }
         Ok(output) => panic!(
             "{}{}",
             String::from_utf8_lossy(&output.stdout),
             String::from_utf8_lossy(&output.stderr)
         ),
-        Err(error) => test_skip::skip(&format!("cannot run `unshare`: {error}")),
+        Err(error) => test_support::skip(&format!("cannot run `unshare`: {error}")),
     }
 }
 

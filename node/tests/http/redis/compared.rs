@@ -7,7 +7,7 @@ use crate::node::{fresh_dir, start_with, wait_until};
 use crate::redis::{RedisClient, with_redis};
 use curfew_base::clock::Clock;
 use serde_json::json;
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
 
 const SEEDS: u64 = 4;
@@ -80,10 +80,7 @@ struct RedisServer(Child, SocketAddr);
 
 impl RedisServer {
     fn start() -> Option<Self> {
-        let address = TcpListener::bind("127.0.0.1:0")
-            .unwrap()
-            .local_addr()
-            .unwrap();
+        let address = test_support::free_address();
         let folder = fresh_dir("redis-server");
         std::fs::create_dir_all(&folder).unwrap();
         let started = Command::new("redis-server")
@@ -193,7 +190,7 @@ fn are_alike(ours: &str, theirs: &str) -> bool {
 #[test]
 fn random_commands_get_the_answers_of_redis() {
     let Some(redis) = RedisServer::start() else {
-        return test_skip::skip("redis-server is missing");
+        return test_support::skip("redis-server is missing");
     };
     let (node, stopper) = start_with("compared", with_redis);
     let added = node.post("/admin/v1/applications", &json!({"name": "shop"}));

@@ -2,13 +2,14 @@
 //! Python package `moto[server]`. Without it, the tests that need it are skipped.
 
 use crate::backup::{TestFolders, text};
-use crate::node::{KeptConnection, ServeProcess, free_address};
+use crate::node::{KeptConnection, ServeProcess};
 use curfew_server::bucket::{Bucket, S3Address, S3Settings};
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
+use test_support::free_address;
 
 /// More than one part of an upload.
 const LARGE_BYTES: usize = 20 << 20;
@@ -42,7 +43,7 @@ impl Storage {
             .stdout(Stdio::null())
             .stderr(Stdio::null());
         let Ok(process) = command.spawn() else {
-            test_skip::skip("moto_server is not installed (pip install 'moto[server]')");
+            test_support::skip("moto_server is not installed (pip install 'moto[server]')");
             return None;
         };
         let storage = Self {

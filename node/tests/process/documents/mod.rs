@@ -380,10 +380,10 @@ fn documented_commands_print_what_pages_show() {
         .iter()
         .find(|program| Command::new(program).arg("--version").output().is_err())
     {
-        return test_skip::skip(&format!("{missing} is not installed"));
+        return test_support::skip(&format!("{missing} is not installed"));
     }
     if TcpListener::bind("127.0.0.2:0").is_err() {
-        return test_skip::skip("this system has only one loopback address");
+        return test_support::skip("this system has only one loopback address");
     }
     let (pages, failures) = (Mutex::new(pages()), Mutex::new(String::new()));
     let next_page = || pages.lock().expect("no thread panics").pop();

@@ -8,7 +8,7 @@ mod visitor;
 
 use super::server::ApplicationStart;
 use super::{Application, Route};
-use crate::{ExampleResult, Running, api_key, free_port, installed};
+use crate::{ExampleResult, Running, api_key, installed};
 use cluster_tests::clock;
 use cluster_tests::cluster::{PATIENCE, TestCluster};
 use cluster_tests::facts::wait_until;
@@ -18,6 +18,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
+use test_support::free_address;
 use visitor::{Progress, Visitor};
 
 /// The node that fails. Each set-up of the page begins with it.
@@ -182,7 +183,7 @@ impl Drop for StopOnDrop<'_> {
 
 /// Runs the file as it is, and returns the address for applications.
 fn start_haproxy(cluster: &TestCluster) -> Result<(Running, SocketAddr), ExampleResult> {
-    let (mut command, listen) = (Command::new(installed("haproxy")?), free_port());
+    let (mut command, listen) = (Command::new(installed("haproxy")?), free_address());
     let key = api_key(cluster, "haproxy", "haproxy", &["sessions:read"]);
     command
         .args(["-f", HAPROXY_FILE])

@@ -23,6 +23,7 @@ use curfew_base::clock::{Clock, ClusterClock};
 use curfew_base::dice;
 use curfew_base::secret::SecretRing;
 use curfew_store::Opened;
+use futures::future::BoxFuture;
 use openraft::{Config, SnapshotPolicy};
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
@@ -67,7 +68,12 @@ impl Cluster {
     ///
     /// # Errors
     /// A sentence for the operator.
-    pub async fn start(parts: Parts) -> Result<Self, String> {
+    pub fn start(parts: Parts) -> BoxFuture<'static, Result<Self, String>> {
+        // With the box, this crate compiles openraft. Otherwise the caller's crate would, unoptimised in the tests.
+        Box::pin(Self::start_tasks(parts))
+    }
+
+    async fn start_tasks(parts: Parts) -> Result<Self, String> {
         let Parts {
             settings,
             opened,

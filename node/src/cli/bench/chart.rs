@@ -2,7 +2,8 @@
 //! Readable on light and dark backgrounds.
 
 use super::figures::{Delays, Summary};
-use std::fmt::Write as _;
+use svg::node::element::{Line, Rectangle, Style, Text};
+use svg::{Document, Node as _};
 
 const WIDTH: f64 = 860.0;
 const LEFT: f64 = 70.0;
@@ -31,28 +32,29 @@ pub(super) struct Panel<'a> {
 pub(super) fn picture(title: &str, subtitle: &str, panels: &[Panel<'_>]) -> String {
     let axis = Axis::for_all(panels);
     let height = TITLE + PANEL * f64::from(u32::try_from(panels.len()).unwrap_or(u32::MAX)) + FOOT;
-    let mut svg = format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" width=\"{WIDTH}\" height=\"{height}\" role=\"img\" \
-         aria-label=\"{}\">\n{STYLE}\n<rect class=\"paper\" width=\"100%\" height=\"100%\"/>\n",
-        escaped(title)
-    );
-    text(&mut svg, LEFT, 24.0, "title", title);
-    text(&mut svg, LEFT, 42.0, "small", subtitle);
+    let mut svg = Document::new()
+        .set("viewBox", (0, 0, WIDTH, height))
+        .set("width", WIDTH)
+        .set("height", height)
+        .set("role", "img")
+        .set("aria-label", title)
+        .add(Style::new(STYLE))
+        .add(rectangle("paper", [0.0, 0.0, WIDTH, height]))
+        .add(text("title", LEFT, 24.0, title))
+        .add(text("small", LEFT, 42.0, subtitle));
     let mut top = TITLE;
     for panel in panels {
         axis.draw(&mut svg, top, panel);
         top += PANEL;
     }
-    svg.push_str("</svg>\n");
-    svg
+    format!("{svg}\n")
 }
 
-const STYLE: &str = "<style>\n\
+const STYLE: &str = "\
     .paper{fill:#fff}.bar{fill:#2563eb}.line{stroke:#9ca3af;stroke-width:1}.mark{stroke:#b91c1c;stroke-width:1.5;stroke-dasharray:4 3}\n\
     text{font:12px system-ui,sans-serif;fill:#111827}.title{font-size:16px;font-weight:600}.head{font-weight:600}.small{fill:#4b5563}.marked{fill:#b91c1c}\n\
     @media (prefers-color-scheme:dark){.paper{fill:#111827}.bar{fill:#60a5fa}.line{stroke:#6b7280}.mark{stroke:#fca5a5}\
-    text{fill:#f3f4f6}.small{fill:#9ca3af}.marked{fill:#fca5a5}}\n\
-    </style>";
+    text{fill:#f3f4f6}.small{fill:#9ca3af}.marked{fill:#fca5a5}}";
 
 /// A logarithmic axis with whole powers of ten, from the shortest time to beyond the longest.
 struct Axis {
@@ -80,9 +82,9 @@ impl Axis {
         LEFT + (WIDTH - LEFT - RIGHT) * (decades / f64::from(self.decades)).min(1.0)
     }
 
-    fn draw(&self, svg: &mut String, top: f64, panel: &Panel<'_>) {
+    fn draw(&self, svg: &mut Document, top: f64, panel: &Panel<'_>) {
         let floor = top + HEAD + BARS;
-        text(svg, LEFT, top + 14.0, "head", panel.title);
+        svg.append(text("head", LEFT, top + 14.0, panel.title));
         let bars = self.bars(panel.delays);
         let tallest = bars.iter().copied().max().unwrap_or(0).max(1);
         for (at, count) in (0_i32..).zip(&bars).filter(|(_, count)| **count > 0) {
@@ -90,13 +92,7 @@ impl Axis {
             // A single delay among thousands must stay visible.
             let height = (BARS * float(*count) / float(tallest)).max(1.0);
             let (x, width) = (edge(at) + 0.5, edge(at + 1) - edge(at) - 1.0);
-            push(
-                svg,
-                format_args!(
-                    "<rect class=\"bar\" x=\"{x:.1}\" y=\"{:.1}\" width=\"{width:.1}\" height=\"{height:.1}\"/>\n",
-                    floor - height
-                ),
-            );
+            svg.append(rectangle("bar", [x, floor - height, width, height]));
         }
         self.scales(svg, floor, tallest, panel.of);
         if panel.delays.count() > 0 {
@@ -121,62 +117,26 @@ impl Axis {
         bars
     }
 
-    fn scales(&self, svg: &mut String, floor: f64, tallest: u64, of: &str) {
-        push(
-            svg,
-            format_args!(
-                "<line class=\"line\" x1=\"{LEFT}\" y1=\"{floor}\" x2=\"{}\" y2=\"{floor}\"/>\n",
-                WIDTH - RIGHT
-            ),
-        );
+    fn scales(&self, svg: &mut Document, floor: f64, tallest: u64, of: &str) {
+        let label =
+            |x, y, anchor, words: &str| text("small", x, y, words).set("text-anchor", anchor);
+        svg.append(line("line", [LEFT, floor, WIDTH - RIGHT, floor]));
         for decade in 0..=self.decades {
             let us = us_of(f64::from(decade));
-            let x = self.x(us);
-            push(
-                svg,
-                format_args!(
-                    "<line class=\"line\" x1=\"{x:.1}\" y1=\"{floor}\" x2=\"{x:.1}\" y2=\"{}\"/>\n",
-                    floor + 5.0
-                ),
-            );
-            push(
-                svg,
-                format_args!(
-                    "<text class=\"small\" x=\"{x:.1}\" y=\"{}\" text-anchor=\"middle\">{} ms</text>\n",
-                    floor + 18.0,
-                    us / 1_000.0
-                ),
-            );
+            let (x, time) = (self.x(us), format!("{} ms", us / 1_000.0));
+            svg.append(line("line", [x, floor, x, floor + 5.0]));
+            svg.append(label(x, floor + 18.0, "middle", &time));
         }
-        push(
-            svg,
-            format_args!(
-                "<text class=\"small\" x=\"{}\" y=\"{}\" text-anchor=\"end\">{tallest}</text>\n",
-                LEFT - 6.0,
-                floor - BARS + 4.0
-            ),
-        );
-        push(
-            svg,
-            format_args!(
-                "<text class=\"small\" x=\"{}\" y=\"{}\" text-anchor=\"end\">0</text>\n",
-                LEFT - 6.0,
-                floor + 4.0
-            ),
-        );
-        let middle = floor - BARS / 2.0;
-        push(
-            svg,
-            format_args!(
-                "<text class=\"small\" transform=\"translate(16 {middle}) rotate(-90)\" text-anchor=\"middle\">{}</text>\n",
-                escaped(of)
-            ),
-        );
+        for (count, y) in [(tallest, floor - BARS), (0, floor)] {
+            svg.append(label(LEFT - 6.0, y + 4.0, "end", &count.to_string()));
+        }
+        let upright = format!("translate(16 {}) rotate(-90)", floor - BARS / 2.0);
+        svg.append(label(0.0, 0.0, "middle", of).set("transform", upright));
     }
 
     /// Draws the percentiles. Their labels are above the bars and to the right of their lines, the
     /// longest time lowest, so that no line crosses a label.
-    fn marks(&self, svg: &mut String, floor: f64, summary: Summary) {
+    fn marks(&self, svg: &mut Document, floor: f64, summary: Summary) {
         for (row, (name, at_ms)) in (0_u8..).zip([
             ("p50", summary.p50_ms),
             ("p99", summary.p99_ms),
@@ -186,20 +146,8 @@ impl Axis {
                 self.x(at_ms * 1_000.0),
                 floor - BARS - 36.0 + 14.0 * f64::from(row),
             );
-            push(
-                svg,
-                format_args!(
-                    "<line class=\"mark\" x1=\"{x:.1}\" y1=\"{}\" x2=\"{x:.1}\" y2=\"{floor}\"/>\n",
-                    y - 9.0
-                ),
-            );
-            push(
-                svg,
-                format_args!(
-                    "<text class=\"marked\" x=\"{:.1}\" y=\"{y}\">{name} {at_ms:.2} ms</text>\n",
-                    x + 4.0
-                ),
-            );
+            svg.append(line("mark", [x, y - 9.0, x, floor]));
+            svg.append(text("marked", x + 4.0, y, &format!("{name} {at_ms:.2} ms")));
         }
     }
 }
@@ -213,27 +161,18 @@ fn float(number: u64) -> f64 {
     number as f64
 }
 
-fn text(svg: &mut String, x: f64, y: f64, class: &str, words: &str) {
-    push(
-        svg,
-        format_args!(
-            "<text class=\"{class}\" x=\"{x}\" y=\"{y}\">{}</text>\n",
-            escaped(words)
-        ),
-    );
+fn text(class: &str, x: f64, y: f64, words: &str) -> Text {
+    Text::new(words).set("class", class).set("x", x).set("y", y)
 }
 
-fn push(svg: &mut String, what: std::fmt::Arguments<'_>) {
-    svg.write_fmt(what)
-        .expect("writing to a string does not fail");
+fn line(class: &str, [x1, y1, x2, y2]: [f64; 4]) -> Line {
+    let line = Line::new().set("class", class);
+    line.set("x1", x1).set("y1", y1).set("x2", x2).set("y2", y2)
 }
 
-fn escaped(words: &str) -> String {
-    words
-        .replace('&', "&amp;")
-        .replace('<', "&lt;")
-        .replace('>', "&gt;")
-        .replace('"', "&quot;")
+fn rectangle(class: &str, [x, y, width, height]: [f64; 4]) -> Rectangle {
+    let corner = Rectangle::new().set("class", class).set("x", x).set("y", y);
+    corner.set("width", width).set("height", height)
 }
 
 #[cfg(test)]
@@ -256,48 +195,18 @@ mod tests {
         picture("Title", "on <3> nodes", &panels)
     }
 
-    /// Lists the element names, once per opening tag; panics if an element is not closed, or closed
-    /// twice.
-    fn elements(svg: &str) -> Vec<&str> {
-        let (mut open, mut all) = (Vec::new(), Vec::new());
-        for part in svg.split('<').skip(1) {
-            let (tag, after) = part.split_once('>').expect("every tag ends");
-            assert!(
-                !after.contains('>') || open.last() == Some(&"style"),
-                "text is escaped: {after}"
-            );
-            if let Some(name) = tag.strip_prefix('/') {
-                assert_eq!(open.pop(), Some(name));
-                continue;
-            }
-            assert_eq!(tag.matches('"').count() % 2, 0, "{tag}");
-            let name = tag.split([' ', '/']).next().expect("a tag has a name");
-            all.push(name);
-            if !tag.ends_with('/') {
-                open.push(name);
-            }
-        }
-        assert!(open.is_empty(), "{open:?} stay open");
-        all
-    }
-
     #[test]
-    fn chart_is_well_formed_and_complete() {
+    fn chart_is_complete() {
         let delays: Delays = [0, 90, 1_500, 9_000, 9_100, 250_000].into_iter().collect();
         let svg = drawn(&delays);
-        let all = elements(&svg);
-        assert_eq!(all[0], "svg");
         // In each panel: one bar each for the two shortest, 1.5 ms, 9 ms and 250 ms; plus the
         // background.
-        assert_eq!(
-            all.iter().filter(|name| **name == "rect").count(),
-            1 + 2 * 4
-        );
+        assert_eq!(svg.matches("<rect").count(), 1 + 2 * 4);
         for words in [
             "1000 ms",
             "0.1 ms",
             "p99 250.00 ms",
-            "a &lt; b &amp; &quot;c&quot;",
+            "a &lt; b &amp; \"c\"",
             "on &lt;3&gt; nodes",
             "prefers-color-scheme:dark",
         ] {
@@ -356,13 +265,7 @@ mod tests {
     #[test]
     fn chart_without_delays_is_valid() {
         let svg = drawn(&Delays::default());
-        assert_eq!(
-            elements(&svg)
-                .iter()
-                .filter(|name| **name == "rect")
-                .count(),
-            1
-        );
+        assert_eq!(svg.matches("<rect").count(), 1);
         assert!(!svg.contains("p99"));
     }
 
@@ -370,7 +273,6 @@ mod tests {
     fn chart_fits_however_long_the_delays() {
         let delays: Delays = [u64::MAX, 1].into_iter().collect();
         let svg = drawn(&delays);
-        elements(&svg);
         for at in svg.split(" x=\"").skip(1).map(|rest| {
             rest.split('"')
                 .next()
