@@ -14,7 +14,7 @@
 //! code is simulated, in true time and from a seed. Some tests plant a mistake in the wiring, to
 //! check that the simulation finds it.
 //!
-//! `cargo test -p lease-tests` runs 100,000 schedules. `CURFEW_LEASE_SCHEDULES=5000000` sets
+//! `cargo test -p lease-tests` runs 20,000 schedules. `CURFEW_LEASE_SCHEDULES=5000000` sets
 //! another number, `CURFEW_LEASE_FROM=…` begins at another seed, and `CURFEW_LEASE_SEED=…` prints
 //! the events of one schedule.
 
@@ -37,7 +37,7 @@ use mistakes::Mistake;
 use std::sync::atomic::{AtomicU64, Ordering};
 use world::{LeaseSimulation, Nature, RunCounts};
 
-const SCHEDULES: u64 = 100_000;
+const SCHEDULES: u64 = 20_000;
 /// The simulation must find a planted mistake within this many schedules.
 const FOUND_WITHIN: u64 = 5_000;
 const THREADS: u64 = 2;

@@ -128,6 +128,7 @@ fn purge_deletes_segments_once_tables_have_them() {
     append(&opened, entries(15..16, 10));
     assert_eq!(segment_files(&home).len(), 4, "the purge passed the tables");
     block_on(opened.tables.write(at(8), None, Vec::new())).unwrap();
+    block_on(opened.tables.sync()).unwrap();
     until_purged(&opened, 5);
     drop(opened);
     assert_eq!(segment_files(&home).len(), 3);
