@@ -117,7 +117,11 @@ fn verifier_refuses_the_older_jwt_and_confirms_the_change() {
         .issuer("http://127.0.0.1:7400")
         .start()
         .expect("it starts");
-    wait_until("the verifier is fresh", || verifier.status().fresh);
+    // The keys come by a request of their own, so they can arrive after the lease.
+    wait_until("the verifier is fresh and has the keys", || {
+        let status = verifier.status();
+        status.fresh && status.keys > 0
+    });
     verifier.verify(&session.jwt).expect("it is active");
     let changed = make_guest(node, &session, &json!({"confirm": "everywhere"}));
     assert_eq!(
