@@ -66,8 +66,13 @@ pub(crate) const ENDED_PER_KEY_MAX: usize = 8;
 pub const PUT_AGE_MAX_MS: u64 = 1_500;
 /// How many of the last writes of the data beside a session are remembered.
 pub(crate) const DATA_WRITES_REMEMBERED: usize = 4;
-/// How many sessions of visitors one entry may delete to make room for data.
+/// How many sessions of visitors one write deletes to get below the limit of the data.
 pub(crate) const VISITORS_DROPPED_PER_ENTRY: usize = 64;
+/// How many it may delete if it needs their bytes itself. If they free too little, it is refused.
+pub(crate) const VISITORS_DROPPED_PER_WRITE_MAX: usize = 1_000;
+/// How many sessions of visitors one new visitor may replace. More than one, so that a lowered limit
+/// is reached.
+pub(crate) const VISITORS_DROPPED_PER_VISITOR: usize = 2;
 /// The most keys that sign, will sign or still verify. At this number, a rotation is refused with
 /// `Refusal::Overloaded` until a key has retired. A withdrawal needs no room, because it ends a
 /// key.
@@ -209,14 +214,15 @@ impl State {
         twice.max(SESSION_BYTES_AVERAGE_MAX)
     }
 
-    /// Whether the stored sessions have reached their limit of bytes.
-    pub(crate) fn sessions_fill_their_room(&self) -> bool {
-        self.bound().is_some_and(|max| self.session_bytes() >= max)
+    /// Whether the stored sessions have reached their limit of bytes, also without `freed` bytes.
+    pub(crate) fn sessions_fill_their_room(&self, freed: u64) -> bool {
+        self.bound()
+            .is_some_and(|max| self.session_bytes().strict_sub(freed) >= max)
     }
 
     /// Whether the live sessions of an application have reached the limit of bytes for one
-    /// application.
-    pub(crate) fn application_fills_its_room(&self, application: &str) -> bool {
+    /// application, also without `freed` bytes.
+    pub(crate) fn application_fills_its_room(&self, application: &str, freed: u64) -> bool {
         let live = self
             .indexes
             .bytes
@@ -225,7 +231,7 @@ impl State {
             .copied()
             .unwrap_or(0);
         self.bound()
-            .is_some_and(|max| live >= max / 100 * APPLICATION_SHARE_PERCENT)
+            .is_some_and(|max| live.strict_sub(freed) >= max / 100 * APPLICATION_SHARE_PERCENT)
     }
 
     fn bound(&self) -> Option<u64> {

@@ -74,6 +74,8 @@ pub(super) struct Model {
     pub(super) accepting: BTreeMap<String, u64>,
     /// The last write that was done with each idempotency key. It is never forgotten.
     keyed: BTreeMap<[u8; 32], RecordedWrite>,
+    /// Whether the cluster has the newest format level.
+    is_newest: bool,
 }
 
 struct RecordedWrite {
@@ -314,7 +316,10 @@ impl Model {
             Command::RotateApiKey(it) => Some(self.api_keys.rotate(self.now, it)),
             Command::RevokeApiKey(it) => Some(self.api_keys.revoke(it.id)),
             Command::NoteApiKeys(it) => Some(self.api_keys.note(self.now, it)),
-            Command::RaiseLevel(_) => Some(Outcome::Done(())),
+            Command::RaiseLevel(_) => {
+                self.is_newest = true;
+                Some(Outcome::Done(()))
+            }
             Command::NoteAccepting(it) if it.accept_seconds > ACCEPT_SECONDS_MAX => {
                 Some(Outcome::Refused(Refusal::AboveCap(ACCEPT_SECONDS_MAX)))
             }
@@ -538,16 +543,18 @@ impl Model {
     }
 
     fn make_room(&mut self, policy: &Policy) -> Result<(), Refusal> {
+        let mut replaces_visitor = false;
         for _ in 0..2 {
             if self.sessions.len() as u64 >= policy.sessions_max {
                 let before = self.sessions.len();
                 self.forget_oldest_tombstone(TOMBSTONE_LIFE_MIN_MS);
                 if self.sessions.len() == before {
                     self.drop_oldest_visitor();
+                    replaces_visitor |= self.is_newest && self.sessions.len() < before;
                 }
             }
         }
-        if (self.sessions.len() as u64) < policy.sessions_max {
+        if replaces_visitor || (self.sessions.len() as u64) < policy.sessions_max {
             Ok(())
         } else {
             Err(Refusal::Overloaded(StateLimit::Sessions))

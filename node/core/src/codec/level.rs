@@ -47,7 +47,7 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
     ),
     (
         TICKETS_LEVEL,
-        "tickets of writes, the forecast for the disk of a member",
+        "tickets of writes, the forecast for the disk of a member, refused writes that end no visitor",
     ),
 ];
 

@@ -3,5 +3,6 @@
 pub(crate) mod acting;
 pub(crate) mod ending;
 mod revoke;
+pub(crate) mod room;
 pub(crate) mod session;
 mod sweep;

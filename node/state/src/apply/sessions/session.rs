@@ -1,6 +1,7 @@
 //! Starts sessions, and changes active ones: their texts, their factors, their expiry, and when
 //! they were last seen.
 
+use super::room::{AddedData, ROOM_PLAN_LEVEL};
 use crate::apply::Entry;
 use crate::apply::remember::CommandResult;
 use crate::bounds::TOMBSTONES_DROPPED_PER_START;
@@ -30,15 +31,20 @@ impl State {
             let carried = self.data(visitor.as_ref()?.rev)?;
             Some(carried.data)
         });
-        let added = data.as_ref().map_or(0, |data| data.0.len());
-        self.make_room_for_data(entry, added, visitor.as_ref().map(|visitor| visitor.rev))?;
+        let added = AddedData {
+            bytes: data.as_ref().map_or(0, |data| data.0.len()),
+            kept: visitor.as_ref().map(|visitor| visitor.rev),
+        };
+        if !self.has_level(ROOM_PLAN_LEVEL) {
+            self.drop_visitors_for_data(entry, added)?;
+        }
         // The log has the key of a stored visitor, encrypted. A theft must end the login too.
         let own_key = visitor
             .as_ref()
             .filter(|visitor| visitor.token == start.token && self.has_level(APPLICATIONS_LEVEL))
             .and_then(|visitor| visitor.own_key);
         let replaced = visitor.or_else(|| self.earlier_login(entry, &start));
-        let session = self.begin(entry, start, replaced.as_ref(), own_key, true)?;
+        let session = self.begin(entry, start, replaced.as_ref(), own_key, added, true)?;
         self.activity.started(&session);
         if let Some(data) = data {
             self.add_data(session.rev, data);
@@ -57,6 +63,7 @@ impl State {
         start: Start,
         replaced: Option<&Arc<Session>>,
         own_key: Option<OwnSessionKey>,
+        data: AddedData,
         is_new_login: bool,
     ) -> Result<Arc<Session>, Refusal> {
         let actor = self.actor(entry, &start)?;
@@ -70,7 +77,10 @@ impl State {
         if replaced.is_some_and(|replaced| replaced.user_id.is_some()) {
             self.has_room_for_a_revocation()?;
         }
-        self.make_room(entry, &start)?;
+        match self.has_level(ROOM_PLAN_LEVEL) {
+            true => self.make_room_for_start(entry, &start, data)?,
+            false => self.make_room(entry, &start)?,
+        }
         self.make_way(entry, &evicted, replaced, &start);
         let session = Arc::new(self.with_actor(self.record(entry, start, own_key), actor));
         self.indexes.started(&session);
@@ -215,14 +225,15 @@ impl State {
     }
 
     /// If the state is full, deletes the oldest tombstones, or else sessions of visitors. Refuses if
-    /// it is still full, or if the application has too large a share of it.
+    /// it is still full, or if the application has too large a share of it. Only below
+    /// [`ROOM_PLAN_LEVEL`].
     fn make_room(&mut self, entry: Entry, start: &Start) -> Result<(), Refusal> {
         if start.user_id.is_none() {
             self.make_room_for_a_visitor(entry)?;
         }
         let has_too_many =
             |state: &Self| state.tables.sessions.len() as u64 >= state.policy().sessions_max;
-        let is_full = |state: &Self| has_too_many(state) || state.sessions_fill_their_room();
+        let is_full = |state: &Self| has_too_many(state) || state.sessions_fill_their_room(0);
         for _ in 0..TOMBSTONES_DROPPED_PER_START {
             if is_full(self) {
                 match self.tombstone_older_than(TOMBSTONE_LIFE_MIN_MS, entry.at) {
@@ -241,8 +252,8 @@ impl State {
     /// Refuses if the sessions must not take more bytes.
     pub(crate) fn has_bytes_left(&self, application: &str) -> Result<(), Refusal> {
         let bound = match () {
-            () if self.sessions_fill_their_room() => StateLimit::SessionBytes,
-            () if self.application_fills_its_room(application) => StateLimit::ApplicationBytes,
+            () if self.sessions_fill_their_room(0) => StateLimit::SessionBytes,
+            () if self.application_fills_its_room(application, 0) => StateLimit::ApplicationBytes,
             () => return Ok(()),
         };
         Err(Refusal::Overloaded(bound))

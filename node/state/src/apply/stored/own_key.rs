@@ -5,6 +5,7 @@
 
 use crate::apply::Entry;
 use crate::apply::remember::{CommandResult, Drawn};
+use crate::apply::sessions::room::{AddedData, ROOM_PLAN_LEVEL};
 use crate::bounds::DATA_WRITES_REMEMBERED;
 use crate::queries::keys_read::needs_note;
 use crate::rows::{SessionData, StoredOutcome};
@@ -280,7 +281,13 @@ impl State {
     ) -> Result<u64, Refusal> {
         let asked_ms = put.lifetime.ms();
         let lifetime = self.stored_lifetime(asked_ms, put.user_id.is_some());
-        self.make_room_for_data(entry, put.data.0.len(), replaced.map(|session| session.rev))?;
+        let added = AddedData {
+            bytes: put.data.0.len(),
+            kept: replaced.map(|session| session.rev),
+        };
+        if !self.has_level(ROOM_PLAN_LEVEL) {
+            self.drop_visitors_for_data(entry, added)?;
+        }
         let carried = replaced.and_then(|session| self.data(session.rev));
         let audience = match self.application(&put.client_id) {
             Some(application) => Some(application.audience.clone()),
@@ -316,7 +323,7 @@ impl State {
                 ..KeyNotes::default()
             },
         };
-        let session = self.begin(entry, start, replaced, Some(key), is_new_login)?;
+        let session = self.begin(entry, start, replaced, Some(key), added, is_new_login)?;
         if !matches!(put.condition, PutCondition::Import(())) {
             self.activity.started(&session);
         }
@@ -346,8 +353,11 @@ impl State {
         }
         let old = self.data(present.rev);
         let old_bytes = old.as_ref().map_or(0, |old| old.data.0.len());
-        let added = put.data.0.len().saturating_sub(old_bytes);
-        self.make_room_for_data(entry, added, Some(present.rev))?;
+        let added = AddedData {
+            bytes: put.data.0.len().saturating_sub(old_bytes),
+            kept: Some(present.rev),
+        };
+        self.make_room_for_data(entry, added)?;
         // A logout at the old store counts also after a change here.
         let origin = put.facts.origin.or(old.as_ref().and_then(|old| old.origin));
         let (version, mut writes, name, old_ttl_ms) = old
@@ -538,8 +548,11 @@ impl State {
             return Err(Refusal::VersionConflict(version));
         }
         let old_bytes = old.as_ref().map_or(0, |old| old.data.0.len());
-        let added = put.data.0.len().saturating_sub(old_bytes);
-        self.make_room_for_data(entry, added, Some(session.rev))?;
+        let added = AddedData {
+            bytes: put.data.0.len().saturating_sub(old_bytes),
+            kept: Some(session.rev),
+        };
+        self.make_room_for_data(entry, added)?;
         if version_after_data(&session) != session.version {
             self.put_session(
                 &session,

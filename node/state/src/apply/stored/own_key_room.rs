@@ -4,15 +4,12 @@
 use super::own_key::given_way;
 use crate::State;
 use crate::apply::Entry;
-use crate::bounds::{ENDED_PER_KEY_MAX, VISITORS_DROPPED_PER_ENTRY};
+use crate::apply::sessions::room::AddedData;
+use crate::bounds::{ENDED_PER_KEY_MAX, VISITORS_DROPPED_PER_ENTRY, VISITORS_DROPPED_PER_VISITOR};
 use crate::rows::SessionData;
 use curfew_core::command::{Outcome, Refusal, SWEEP_ENTRY_MAX};
 use curfew_core::domain::{Blob, LogIndex, Session, StateLimit};
 use std::sync::Arc;
-
-/// How many sessions of visitors one new visitor may replace. More than one, so that a lowered limit
-/// is reached.
-const VISITORS_DROPPED_PER_VISITOR: usize = 2;
 
 impl State {
     /// Ends a visitor's session and deletes its record. The feed does not report it, because it had
@@ -57,30 +54,31 @@ impl State {
         Ok(())
     }
 
-    /// Deletes sessions of visitors until `added` more bytes fit, but not the one that `kept` names,
-    /// nor that of its actor, with which it would end. An actor becomes a visitor when the fields change.
-    pub(crate) fn make_room_for_data(
+    /// The visitors that may give way to data, in order. The session that has the data would end with
+    /// that of its actor, and an actor becomes a visitor when the fields change.
+    pub(crate) fn visitors_for(&self, data: AddedData) -> impl Iterator<Item = LogIndex> {
+        let kept = data.kept;
+        let actor = kept.and_then(|rev| Some(self.session_by_rev(rev)?.actor.as_ref()?.rev));
+        let all = self.indexes.visitors.iter().map(|(_, rev)| *rev);
+        all.filter(move |rev| ![kept, actor].contains(&Some(*rev)))
+    }
+
+    /// Deletes sessions of visitors until the data fits. Only below the level of `sessions/room.rs`.
+    pub(crate) fn drop_visitors_for_data(
         &mut self,
         entry: Entry,
-        added: usize,
-        kept: Option<LogIndex>,
+        data: AddedData,
     ) -> Result<(), Refusal> {
-        let max = self.policy().data_total_max_bytes;
+        let (added, max) = (data.bytes, self.policy().data_total_max_bytes);
         let fits = |state: &Self| state.data_bytes().saturating_add(added as u64) <= max;
         if added == 0 || fits(self) {
             return Ok(());
         }
-        let actor = kept.and_then(|rev| Some(self.session_by_rev(rev)?.actor.as_ref()?.rev));
         for _ in 0..VISITORS_DROPPED_PER_ENTRY {
             if fits(self) {
                 return Ok(());
             }
-            let next = self
-                .indexes
-                .visitors
-                .iter()
-                .map(|(_, rev)| *rev)
-                .find(|rev| ![kept, actor].contains(&Some(*rev)));
+            let next = self.visitors_for(data).next();
             let Some(session) = next.and_then(|rev| self.session_by_rev(rev)) else {
                 break;
             };

@@ -3,4 +3,5 @@
 pub(crate) mod found_later;
 mod late_writes;
 pub(crate) mod own_keys;
+mod room;
 pub(crate) mod transactions;

@@ -1,0 +1,175 @@
+//! Chooses the visitors that give way to a write, and ends them only when no limit refuses it.
+//!
+//! Below [`ROOM_PLAN_LEVEL`], visitors end one by one, also for a write that is then refused. Old logs
+//! and older members need that rule (G9).
+
+use crate::State;
+use crate::apply::Entry;
+use crate::bounds::{
+    TOMBSTONE_LIFE_MIN_MS, TOMBSTONES_DROPPED_PER_START, VISITORS_DROPPED_PER_ENTRY,
+    VISITORS_DROPPED_PER_VISITOR, VISITORS_DROPPED_PER_WRITE_MAX,
+};
+use curfew_core::codec::TICKETS_LEVEL;
+use curfew_core::command::{Refusal, Start};
+use curfew_core::domain::{LogIndex, Session, StateLimit};
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::sync::Arc;
+
+/// From this format level on, a refused write ends no visitor.
+pub(crate) const ROOM_PLAN_LEVEL: u32 = TICKETS_LEVEL;
+
+/// The data that a write adds.
+#[derive(Clone, Copy)]
+pub(crate) struct AddedData {
+    pub(crate) bytes: usize,
+    /// The session that has the data now. It does not give way to the data, nor does its actor.
+    pub(crate) kept: Option<LogIndex>,
+}
+
+/// The visitors that are to give way, and what that frees.
+#[derive(Default)]
+struct RoomPlan {
+    visitors: Vec<Arc<Session>>,
+    revs: BTreeSet<LogIndex>,
+    /// The place in the index up to which all visitors are chosen.
+    chosen_upto: Option<(bool, LogIndex)>,
+    session_bytes: u64,
+    data_bytes: u64,
+}
+
+impl RoomPlan {
+    fn count(&self) -> u64 {
+        self.visitors.len() as u64
+    }
+
+    fn add(&mut self, state: &State, rev: LogIndex) {
+        let session = state.session_by_rev(rev);
+        self.visitors
+            .push(session.expect("the index of visitors follows the sessions"));
+        self.revs.insert(rev);
+        self.session_bytes += state.tables.sessions.bytes_of(rev) as u64;
+        self.data_bytes += state.tables.data.bytes_of(rev) as u64;
+    }
+
+    /// Returns whether a visitor was left.
+    fn add_oldest(&mut self, state: &State) -> bool {
+        let from = self.chosen_upto.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut later = state.indexes.visitors.range((from, Bound::Unbounded));
+        let Some(place) = later.find(|(_, rev)| !self.revs.contains(rev)) else {
+            return false;
+        };
+        self.chosen_upto = Some(*place);
+        self.add(state, place.1);
+        true
+    }
+}
+
+impl State {
+    /// Makes room for a new session and its data, or refuses and ends no visitor.
+    pub(crate) fn make_room_for_start(
+        &mut self,
+        entry: Entry,
+        start: &Start,
+        data: AddedData,
+    ) -> Result<(), Refusal> {
+        let mut plan = self.plan_for_data(data)?;
+        if start.user_id.is_none() {
+            self.plan_for_visitor(&mut plan)?;
+        }
+        self.plan_for_session(entry, &mut plan)?;
+        let own = (plan.visitors.iter()).filter(|it| it.client_id == start.client_id);
+        let freed = own.map(|it| self.tables.sessions.bytes_of(it.rev) as u64);
+        if self.application_fills_its_room(&start.client_id, freed.sum()) {
+            return Err(Refusal::Overloaded(StateLimit::ApplicationBytes));
+        }
+        self.carry_out(entry, &plan);
+        Ok(())
+    }
+
+    /// Makes room for more data beside a session, or refuses and ends no visitor.
+    pub(crate) fn make_room_for_data(
+        &mut self,
+        entry: Entry,
+        data: AddedData,
+    ) -> Result<(), Refusal> {
+        if !self.has_level(ROOM_PLAN_LEVEL) {
+            return self.drop_visitors_for_data(entry, data);
+        }
+        let plan = self.plan_for_data(data)?;
+        self.carry_out(entry, &plan);
+        Ok(())
+    }
+
+    /// Above a lowered limit, it is enough that the visitors free as much as the write adds. Refused
+    /// writes free nothing, so they would be refused until the visitors expire.
+    fn plan_for_data(&self, data: AddedData) -> Result<RoomPlan, Refusal> {
+        let (mut plan, added) = (RoomPlan::default(), data.bytes as u64);
+        let max = self.policy().data_total_max_bytes;
+        let excess = self.data_bytes().saturating_add(added).saturating_sub(max);
+        if added == 0 || excess == 0 {
+            return Ok(plan);
+        }
+        let is_enough = |plan: &RoomPlan| plan.data_bytes >= excess.min(added);
+        for rev in self.visitors_for(data).take(VISITORS_DROPPED_PER_WRITE_MAX) {
+            let has_many = plan.visitors.len() >= VISITORS_DROPPED_PER_ENTRY;
+            if plan.data_bytes >= excess || has_many && is_enough(&plan) {
+                break;
+            }
+            plan.add(self, rev);
+        }
+        match is_enough(&plan) {
+            true => Ok(plan),
+            false => Err(Refusal::Overloaded(StateLimit::DataBytes)),
+        }
+    }
+
+    fn plan_for_visitor(&self, plan: &mut RoomPlan) -> Result<(), Refusal> {
+        let max = self.policy().visitors_max;
+        if max == 0 {
+            return Err(Refusal::Overloaded(StateLimit::Visitors));
+        }
+        for _ in 0..VISITORS_DROPPED_PER_VISITOR {
+            if self.visitors() - plan.count() >= max {
+                plan.add_oldest(self);
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes old tombstones at once, because that ends no session. Above a lowered limit, a session
+    /// may take the place of a visitor.
+    fn plan_for_session(&mut self, entry: Entry, plan: &mut RoomPlan) -> Result<(), Refusal> {
+        let has_too_many = |state: &Self, plan: &RoomPlan| {
+            state.tables.sessions.len() as u64 - plan.count() >= state.policy().sessions_max
+        };
+        let old_tombstone =
+            |state: &Self| state.tombstone_older_than(TOMBSTONE_LIFE_MIN_MS, entry.at);
+        for _ in 0..TOMBSTONES_DROPPED_PER_START {
+            if has_too_many(self, plan) || self.sessions_fill_their_room(plan.session_bytes) {
+                match old_tombstone(self) {
+                    Some(rev) => self.forget_session(rev),
+                    None => drop(plan.add_oldest(self)),
+                }
+            }
+        }
+        if has_too_many(self, plan) && plan.visitors.is_empty() {
+            return Err(Refusal::Overloaded(StateLimit::Sessions));
+        }
+        // One large session can exceed the limit by the bytes of many visitors.
+        while self.sessions_fill_their_room(plan.session_bytes) {
+            let may_add = old_tombstone(self).is_none()
+                && plan.visitors.len() < VISITORS_DROPPED_PER_WRITE_MAX;
+            if !(may_add && plan.add_oldest(self)) {
+                return Err(Refusal::Overloaded(StateLimit::SessionBytes));
+            }
+        }
+        Ok(())
+    }
+
+    fn carry_out(&mut self, entry: Entry, plan: &RoomPlan) {
+        for visitor in &plan.visitors {
+            self.drop_visitor(entry, visitor);
+        }
+    }
+}
