@@ -55,6 +55,7 @@ pub use table::SessionRow;
 
 use activity::Activity;
 use apply::Replaced;
+use apply::sessions::ending::GatheredRevocations;
 use curfew_core::command::{Event, Outcome};
 use curfew_core::domain::{Keyring, LogIndex, Moment, PolicyInForce, Stamp};
 use index::Indexes;
@@ -72,6 +73,8 @@ pub struct State {
     unformed: Unformed,
     replaced: Replaced,
     activity: Activity,
+    /// Only inside [`State::gather_revocations`].
+    gathered: Option<GatheredRevocations>,
 }
 
 /// The values that apply before the first command of the cluster.

@@ -119,6 +119,7 @@ impl Loader {
         }
         let indexes = Indexes::rebuilt(&tables, sessions)?;
         Ok(State {
+            gathered: None,
             activity: Activity::since(tables.time.only().map(|time| time.last_at)),
             tables,
             indexes,

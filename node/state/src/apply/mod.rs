@@ -263,7 +263,9 @@ impl State {
             Command::SetFields(set) => {
                 self.once(entry, drawn, |state| state.set_fields(entry, set))
             }
-            Command::Reread(reread) => here(self.reread(entry, reread)),
+            Command::Reread(reread) => {
+                here(self.gather_revocations(entry, |state| state.reread(entry, reread)))
+            }
             Command::OpenImport(open) => {
                 self.once(entry, drawn, |state| state.open_import(entry, &open))
             }

@@ -135,13 +135,22 @@ impl State {
         };
         let logins = revocations.iter();
         let logins = logins.filter(|it| it.scope.ends_logins() && !is_of_console(&it.scope));
+        let logins: Vec<Revocation> = logins.cloned().collect();
+        let has_row = self.tables.outbox.get(entry.index).is_some();
+        match &mut self.gathered {
+            Some(gathered) if has_row => gathered.posted.extend(logins),
+            _ => self.append_to_outbox(entry, logins),
+        }
+    }
+
+    pub(super) fn append_to_outbox(&mut self, entry: Entry, logins: Vec<Revocation>) {
         let earlier = self.tables.outbox.get(entry.index).cloned();
         let all = earlier.iter().flat_map(|it| &it.0.revocations);
         let row = OutboxEntry(RevocationEntry {
             index: entry.index,
             at: entry.at,
             until: entry.at.plus_ms(self.revocation_retention_ms(entry.at)),
-            revocations: all.chain(logins).cloned().collect(),
+            revocations: all.cloned().chain(logins).collect(),
         });
         if row.0.revocations.is_empty() || !self.webhooks().any(|it| it.hears(&row.0)) {
             return;

@@ -15,6 +15,13 @@ use curfew_core::domain::{
 };
 use std::sync::Arc;
 
+/// Revocations that are still to be appended to the rows of the current entry.
+#[derive(Clone, Default)]
+pub(crate) struct GatheredRevocations {
+    retained: Vec<Revocation>,
+    pub(crate) posted: Vec<Revocation>,
+}
+
 impl State {
     /// The session, if it exists and is active at the entry's time; otherwise the reason why it
     /// cannot be changed.
@@ -150,6 +157,35 @@ impl State {
             }
         }
         self.post(entry, &revocations);
+        let has_row = self.tables.revocations.get(entry.index).is_some();
+        match &mut self.gathered {
+            Some(gathered) if has_row => gathered.retained.extend(revocations),
+            _ => self.retain_revocations(entry, revocations),
+        }
+    }
+
+    /// Runs work that may revoke many times. An entry has one row with all its revocations, and writing
+    /// it each time would take quadratic time. The first revocation still writes the row at once,
+    /// because the limits count it. So the state is the same as without this function (G9).
+    pub(crate) fn gather_revocations<T>(
+        &mut self,
+        entry: Entry,
+        work: impl FnOnce(&mut Self) -> T,
+    ) -> T {
+        let outer = self.gathered.replace(GatheredRevocations::default());
+        assert!(outer.is_none(), "revocations are gathered twice");
+        let result = work(self);
+        let gathered = self.gathered.take().expect("it was set above");
+        if !gathered.posted.is_empty() {
+            self.append_to_outbox(entry, gathered.posted);
+        }
+        if !gathered.retained.is_empty() {
+            self.retain_revocations(entry, gathered.retained);
+        }
+        result
+    }
+
+    fn retain_revocations(&mut self, entry: Entry, revocations: Vec<Revocation>) {
         let until = entry.at.plus_ms(self.revocation_retention_ms(entry.at));
         let earlier = self.tables.revocations.get(entry.index);
         let until = earlier.map_or(until, |told| told.until.max(until));

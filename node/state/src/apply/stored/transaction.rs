@@ -24,8 +24,16 @@ impl State {
                 self.must_have_current_fields(put)?;
             }
         }
-        let (all, mut done) = (transaction.writes.len(), 0);
-        for write in transaction.writes {
+        self.gather_revocations(entry, |state| state.write_all(entry, transaction.writes))
+    }
+
+    fn write_all(
+        &mut self,
+        entry: Entry,
+        writes: Vec<StoredWrite>,
+    ) -> Result<CommandResult, Refusal> {
+        let (all, mut done) = (writes.len(), 0);
+        for write in writes {
             let result = match write {
                 // The index of the entry is the start index of a session, so only one can start.
                 StoredWrite::Store(put) => self.store(entry, put, done + 1 == all).map(drop),

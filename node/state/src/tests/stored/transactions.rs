@@ -143,3 +143,28 @@ fn g7_repetition_revives_no_deleted_visitor() {
     assert_eq!(world.apply_request(request).outcome, Outcome::Count(1));
     assert_eq!(world.version_of(1).1, None);
 }
+
+#[test]
+fn g8_deleted_logins_are_not_written_again_and_again() {
+    const LOGINS: u8 = 250;
+    let mut world = World::newest();
+    world.run(crate::tests::webhooks::add("crm", None));
+    for key in 0..LOGINS {
+        world.run(world.write_of(key, &format!("user-{key}")).into());
+    }
+    let (read, writes) = (Vec::new(), (0..LOGINS).map(end).collect());
+    let applied = world.apply(Command::Transaction(Transaction { read, writes }));
+
+    let revocations = told(&applied);
+    let webhook = world.state.webhook("crm").expect("it was added");
+    let message = world.state.next_message(webhook, 0).expect("a message");
+    let retained = world.state.last_revocation_upto(world.index);
+    assert_eq!(revocations.len(), usize::from(LOGINS));
+    assert_eq!(message.revocations, revocations);
+    assert_eq!(retained.expect("a row").revocations, revocations);
+    world.state.assert_consistent();
+
+    let values = applied.rows.iter().filter_map(|row| row.value.as_ref());
+    let bytes: usize = values.map(|value| value.len()).sum();
+    assert!(bytes < 1_000 * usize::from(LOGINS), "{bytes} bytes");
+}
