@@ -48,7 +48,8 @@ pub(super) fn run(console: &mut Console<'_>, args: ConfigArgs) -> Result<(), Cli
             ));
         }
     }
-    for warning in config.field_warnings().chain(config.issuer_warning_here()) {
+    let warnings = config.field_warnings().chain(config.issuer_warning_here());
+    for warning in warnings.chain(config.disabled_tasks().warning()) {
         console.note(&format!("warning: {warning}"));
     }
     if let Err(why) = check_backup_directory(&config.backup) {

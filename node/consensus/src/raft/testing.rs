@@ -290,6 +290,7 @@ impl TestNode {
                 snapshot_min_entries: 1_000_000,
                 snapshot_state_share_percent: 0,
                 log_keep_entries: 0,
+                disabled_tasks: curfew_core::command::DisabledTasks::NONE,
                 recorded_protocols: BTreeMap::new(),
             },
             hub: Hub::new(recovered.view.clone(), clock.clone(), feed),

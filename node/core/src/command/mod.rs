@@ -5,9 +5,11 @@
 //! is never reused. A new variant gets a new tag.
 
 mod stored;
+mod task;
 mod webhook;
 
 pub use stored::*;
+pub use task::*;
 pub use webhook::*;
 
 use crate::codec::{Since, TextSince};

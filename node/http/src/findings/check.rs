@@ -103,6 +103,7 @@ checks! {
     CertificateExpires "certificate_expires" Warning;
     BackupFailed "backup_failed" Warning;
     BackupLate "backup_late" Warning;
+    TasksDisabled "tasks_disabled" Warning;
     UpgradeUnfinished "upgrade_unfinished" Warning;
     LeaderChangeTooSlow "leader_change_too_slow" Warning;
     // What production needs.

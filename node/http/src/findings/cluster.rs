@@ -230,6 +230,11 @@ impl CheckedCluster<'_> {
                     "is not reached at its address",
                     "Fewer nodes may fail.",
                 ),
+                "tasks" => (
+                    Check::TasksDisabled,
+                    "does not run some periodic tasks",
+                    "Logins go on, but the work of these tasks is not done.",
+                ),
                 "disk" if self.are_all_disks_full() => return None,
                 "disk" => (
                     Check::DiskFull,

@@ -224,6 +224,7 @@ fn conditions_of_another_member_count() {
         ("peers", "refused", "node_not_reached"),
         ("address", "loopback", "node_not_reached"),
         ("disk", "free some space", "disk_full"),
+        ("tasks", "remove the setting", "tasks_disabled"),
     ] {
         let found = verdict(|it| fail(it, 2, condition, why));
         assert_eq!(names(&found), [name]);

@@ -177,7 +177,7 @@ fn conditions(shared: &ApiContext) -> Vec<Condition> {
     let waiting = cluster
         .waiting_for()
         .unwrap_or_else(|| "this node belongs to no cluster yet".to_owned());
-    vec![
+    let mut conditions = vec![
         Condition::needed(
             "formed",
             cluster
@@ -248,7 +248,10 @@ fn conditions(shared: &ApiContext) -> Vec<Condition> {
                 "the disk is full: free some space; until then another node must lead",
             ),
         ),
-    ]
+    ];
+    let disabled = shared.actors.disabled_tasks().warning();
+    conditions.extend(disabled.map(|why| Condition::wanted("tasks", Err(why))));
+    conditions
 }
 
 /// Whether the wall clock is followed. A clock behind cluster time is reported first, because

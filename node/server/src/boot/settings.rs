@@ -118,6 +118,7 @@ pub(super) fn actors_settings(config: &Config) -> actors::ActorSettings {
         live_max: count(from.live_max),
         dormant_after: Duration::from_secs(from.dormant_after_seconds),
         mailbox_max: count(from.mailbox_max),
+        disabled_tasks: config.disabled_tasks(),
     }
 }
 
@@ -169,6 +170,7 @@ pub(super) fn raft_settings(
         snapshot_min_entries: from.snapshot_min_entries,
         snapshot_state_share_percent: from.snapshot_state_share_percent,
         log_keep_entries: from.purge_keep_entries,
+        disabled_tasks: config.disabled_tasks(),
         recorded_protocols: Formed::read(&config.node.data_dir)
             .map_or_else(BTreeMap::new, |formed| formed.member_protocols),
     })

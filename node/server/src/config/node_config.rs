@@ -8,6 +8,7 @@ use super::parts::{
 };
 use super::policy::PolicySettings;
 use curfew_base::telemetry::LogSettings;
+use curfew_core::command::DisabledTasks;
 use curfew_core::domain::NodeTiming;
 use serde::{Deserialize, Serialize};
 
@@ -186,6 +187,12 @@ impl Config {
                 "redis.user_fields: {path:?} is not likely to find a user: {error}"
             ))
         })
+    }
+
+    /// The periodic tasks that this node does not run.
+    #[must_use]
+    pub fn disabled_tasks(&self) -> DisabledTasks {
+        DisabledTasks::new(&self.node.disabled_tasks)
     }
 
     /// The timing of this node, which limits the policies that it can follow.

@@ -6,6 +6,7 @@ use super::interval::Interval;
 use super::{Listen, NodeAddress};
 use crate::bucket::S3Settings;
 use curfew_base::open_files::default_workers;
+use curfew_core::command::PeriodicTask;
 use curfew_core::domain::NodeId;
 use curfew_service::outbound::network::IpNetwork;
 use serde::{Deserialize, Serialize};
@@ -218,6 +219,8 @@ pub struct NodeSettings {
     pub tls: bool,
     /// How long the node still answers requests after the signal to stop, while `/readyz` fails.
     pub shutdown_delay_seconds: u64,
+    /// The periodic tasks that this node does not run.
+    pub disabled_tasks: Vec<PeriodicTask>,
 }
 
 impl Default for NodeSettings {
@@ -229,6 +232,7 @@ impl Default for NodeSettings {
             redis: false,
             tls: false,
             shutdown_delay_seconds: 0,
+            disabled_tasks: Vec::new(),
         }
     }
 }

@@ -218,7 +218,7 @@ impl WaitingCalls {
     }
 }
 
-fn dropped() {
+pub(super) fn dropped() {
     metrics::counter!(names::AUDIT_DROPPED_TOTAL).increment(1);
 }
 

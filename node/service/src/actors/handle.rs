@@ -1,6 +1,6 @@
 //! What the session service asks of the actors: JWTs, changes in turn, and last-seen times.
 
-use super::audit::{AuditQueue, Audited};
+use super::audit::{self, AuditQueue, Audited};
 use super::error::ActError;
 use super::job::{PostedJob, SessionJob};
 use super::keeper::{self, Maintenance, NoteSeen};
@@ -20,7 +20,7 @@ use arc_swap::ArcSwapOption;
 use curfew_base::secret::SecretRing;
 use curfew_base::tokens::{HeldJwt, Minted, SigningKeys};
 use curfew_consensus::propose::{Done, NotDone, ProposeError};
-use curfew_core::command::{Event, Patch};
+use curfew_core::command::{DisabledTasks, Event, Patch, PeriodicTask};
 use curfew_core::domain::{
     Alg, ApiKey, AuditRecord, Idempotency, LogIndex, Moment, RevocationScope, Session,
     SessionStatus,
@@ -94,6 +94,16 @@ impl Actors {
             registries,
             keeper: Arc::new(keeper),
         }
+    }
+
+    /// The periodic tasks that this node does not run.
+    #[must_use]
+    pub fn disabled_tasks(&self) -> DisabledTasks {
+        self.shared.settings.disabled_tasks
+    }
+
+    pub(crate) fn runs(&self, task: PeriodicTask) -> bool {
+        !self.disabled_tasks().contains(task)
     }
 
     /// Changes a session. On this node, changes of one session run one after the other. `wish`
@@ -238,7 +248,7 @@ impl Actors {
         now: Moment,
     ) -> Result<Arc<Session>, ActError> {
         let interval_ms = session.touch_interval_ms();
-        if now.ms_since(session.last_seen_at) < interval_ms {
+        if now.ms_since(session.last_seen_at) < interval_ms || !self.runs(PeriodicTask::Touch) {
             return Ok(session.clone());
         }
         let near_ms = interval_ms.saturating_mul(2).max(NOTED_WITHIN_MS);
@@ -265,14 +275,16 @@ impl Actors {
     /// Notes that an API key was used at `now`, unless its record has a recent time already. Never
     /// waits.
     pub(crate) fn key_used(&self, key: &ApiKey, now: Moment) {
-        if uses::is_news(key.last_used_at, now) {
+        if uses::is_news(key.last_used_at, now) && self.runs(PeriodicTask::NoteApiKeys) {
             self.shared.uses.note(key.id, now);
         }
     }
 
     /// Notes a call for the audit log. Never waits.
     pub fn audit(&self, kind: Audited, record: AuditRecord) {
-        if self.shared.audit.add(kind, record) {
+        if !self.runs(PeriodicTask::Audit) {
+            audit::dropped();
+        } else if self.shared.audit.add(kind, record) {
             let _ = self.keeper.try_send(keeper::WriteAudit);
         }
     }

@@ -9,6 +9,7 @@ use super::uses::Uses;
 use arc_swap::ArcSwapOption;
 use curfew_base::secret::SecretRing;
 use curfew_base::tokens::SigningKeys;
+use curfew_core::command::DisabledTasks;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -25,6 +26,8 @@ pub struct ActorSettings {
     pub dormant_after: Duration,
     /// The most messages that may wait in one mailbox.
     pub mailbox_max: usize,
+    /// The periodic tasks that this node does not run.
+    pub disabled_tasks: DisabledTasks,
 }
 
 /// What all actors share.

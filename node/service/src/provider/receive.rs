@@ -16,7 +16,7 @@ use curfew_base::clock::wait::{self, Deadline};
 use curfew_base::telemetry::names;
 use curfew_base::tokens::ForeignJwt;
 use curfew_consensus::propose::NotDone;
-use curfew_core::command::{Command, NoteProvider, Refusal};
+use curfew_core::command::{Command, NoteProvider, PeriodicTask, Refusal};
 use curfew_core::domain::{
     Attempts, AuditRecord, ID_TOKEN_AGE_MAX_MS, Moment, PROVIDER_LEEWAY_MS, ProviderLogout,
     UnlinkedSessions,
@@ -282,7 +282,8 @@ impl Service {
         };
         let is_known =
             same_at.is_some_and(|at| self.cluster.now().ms_since(at) < SAME_NOTE_INTERVAL_MS);
-        if !is_known && self.may_tell(added, true) {
+        if !is_known && self.actors.runs(PeriodicTask::NoteProviders) && self.may_tell(added, true)
+        {
             let provider = added.index;
             let note = Command::NoteProvider(NoteProvider { provider, error });
             if let Err(error) = propose_as_node(&self.cluster, note).await {

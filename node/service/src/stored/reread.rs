@@ -9,7 +9,7 @@ use crate::error::Problem;
 use crate::node::Service;
 use crate::write::propose_as_node;
 use curfew_base::clock::wait;
-use curfew_core::command::{Command, LISTED_MAX, Outcome, Reread};
+use curfew_core::command::{Command, LISTED_MAX, Outcome, PeriodicTask, Reread};
 use curfew_core::domain::{LogIndex, Session, TokenHash};
 use curfew_state::{SessionData, Walk};
 use std::sync::{Arc, Weak};
@@ -26,7 +26,8 @@ const STEP_MAX: usize = 1_000;
 pub async fn walk_while_leading(service: Weak<Service>) {
     while let Some(service) = service.upgrade() {
         let walk = service.cluster.view().read().walk();
-        let has_advanced = match walk.filter(|_| service.cluster.is_leader()) {
+        let may_walk = service.cluster.is_leader() && service.actors.runs(PeriodicTask::Walk);
+        let has_advanced = match walk.filter(|_| may_walk) {
             Some(walk) => step(service, walk).await,
             None => {
                 drop(service);

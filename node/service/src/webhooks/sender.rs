@@ -8,7 +8,7 @@ use crate::node::Service;
 use crate::outbound::CallError;
 use crate::write::propose_as_node;
 use curfew_base::clock::wait::{self, Deadline};
-use curfew_core::command::{Command, NoteDelivery, SWEEP_ENTRY_MAX};
+use curfew_core::command::{Command, NoteDelivery, PeriodicTask, SWEEP_ENTRY_MAX};
 use curfew_core::domain::{LogIndex, Webhook};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -50,7 +50,9 @@ pub async fn send_while_leading(node: Weak<Service>) {
 }
 
 fn may_send(service: &Service) -> bool {
-    service.cluster.is_leader() && service.cluster.freshness().fresh
+    service.actors.runs(PeriodicTask::SendWebhooks)
+        && service.cluster.is_leader()
+        && service.cluster.freshness().fresh
 }
 
 /// The wait after a failure: a quarter of the time that the receiver has failed, from 1 s to 5 minutes.

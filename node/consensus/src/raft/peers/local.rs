@@ -20,6 +20,7 @@ use curfew_base::clock::{BootTime, Clock, ClusterClock};
 use curfew_base::faults;
 use curfew_base::secret::SecretRing;
 use curfew_core::codec::LAST_UNRECORDED_LEVEL;
+use curfew_core::command::DisabledTasks;
 use curfew_core::domain::{ClusterId, DiskFacts, NodeId, StoreUuid};
 use curfew_state::View;
 use curfew_store::{Opened, Vote};
@@ -76,6 +77,8 @@ pub struct ConsensusSettings {
     /// [`Cluster::member_protocols`](crate::raft::Cluster::member_protocols) of an earlier process
     /// of this node.
     pub recorded_protocols: BTreeMap<NodeId, u32>,
+    /// The periodic tasks that this node does not run.
+    pub disabled_tasks: DisabledTasks,
 }
 
 impl ConsensusSettings {

@@ -10,8 +10,8 @@ use curfew_base::secret::SecretRing;
 use curfew_base::telemetry::names;
 use curfew_consensus::propose::ProposeError;
 use curfew_core::command::{
-    Command, DeleteExpired, Expire, FinalizeEndings, Outcome, Refusal, RetireSigningKeys,
-    RewrapSigningKeys, RotateSigningKey, SWEEP_ENTRY_MAX,
+    Command, DeleteExpired, DisabledTasks, Expire, FinalizeEndings, Outcome, PeriodicTask, Refusal,
+    RetireSigningKeys, RewrapSigningKeys, RotateSigningKey, SWEEP_ENTRY_MAX,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,13 +26,25 @@ const PER_ROUND_MAX: usize = 20;
 type Next = fn(&dyn Proposer, u64) -> Option<Command>;
 
 /// The kinds of work, in the order in which they are done, and what it means if a round leaves some.
-const KINDS: [(Next, DutyBacklog); 6] = [
-    (continue_logout, DutyBacklog::CanWait),
-    (expire, DutyBacklog::Grows),
-    (reap, DutyBacklog::CanWait),
-    (trim, DutyBacklog::Grows),
-    (retire, DutyBacklog::CanWait),
-    (delete_private, DutyBacklog::CanWait),
+const KINDS: [(PeriodicTask, Next, DutyBacklog); 6] = [
+    (
+        PeriodicTask::ContinueLogouts,
+        continue_logout,
+        DutyBacklog::CanWait,
+    ),
+    (PeriodicTask::Expire, expire, DutyBacklog::Grows),
+    (PeriodicTask::FinalizeEndings, reap, DutyBacklog::CanWait),
+    (PeriodicTask::DeleteExpired, trim, DutyBacklog::Grows),
+    (
+        PeriodicTask::RetireSigningKeys,
+        retire,
+        DutyBacklog::CanWait,
+    ),
+    (
+        PeriodicTask::DeletePrivateKeys,
+        delete_private,
+        DutyBacklog::CanWait,
+    ),
 ];
 
 /// The work that a round has left.
@@ -71,9 +83,13 @@ pub(crate) async fn round(
     proposer: &dyn Proposer,
     ring: &Arc<SecretRing>,
     before: DutyBacklog,
+    disabled: DisabledTasks,
 ) -> Result<DutyBacklog, DutyError> {
     let mut backlog = DutyBacklog::CanWait;
-    for (next, rest) in KINDS {
+    for (task, next, rest) in KINDS {
+        if disabled.contains(task) {
+            continue;
+        }
         // Under load every command is slow, because it waits behind the starts. Small commands would
         // then end fewer sessions than start meanwhile.
         let least = match before.min(rest) {
@@ -108,7 +124,10 @@ pub(crate) async fn round(
             }
         }
     }
-    if proposer.is_leader() && proposer.view().read().rotation_due(proposer.now()) {
+    if !disabled.contains(PeriodicTask::RotateSigningKeys)
+        && proposer.is_leader()
+        && proposer.view().read().rotation_due(proposer.now())
+    {
         rotate(proposer, ring).await?;
     }
     Ok(backlog)

@@ -206,7 +206,9 @@ impl Maintenance {
     fn go_on_duty(&mut self, before: DutyBacklog, ctx: &mut Context<Self>) {
         self.on_duty = true;
         let shared = self.shared.clone();
-        let duty = async move { duties::round(&*shared.proposer, &shared.ring, before).await };
+        let disabled = shared.settings.disabled_tasks;
+        let duty =
+            async move { duties::round(&*shared.proposer, &shared.ring, before, disabled).await };
         let then =
             |ending: Result<DutyBacklog, DutyError>, keeper: &mut Self, ctx: &mut Context<Self>| {
                 keeper.on_duty = false;

@@ -21,6 +21,7 @@ impl House {
             &Shortcut(self.proposer.clone()),
             &self.ring,
             duties::DutyBacklog::CanWait,
+            SETTINGS.disabled_tasks,
         )
         .await
         .unwrap();

@@ -31,6 +31,7 @@ const SETTINGS: ActorSettings = ActorSettings {
     live_max: 1_000,
     dormant_after: Duration::from_secs(60),
     mailbox_max: 512,
+    disabled_tasks: curfew_core::command::DisabledTasks::NONE,
 };
 /// For tests in which sessions must share a thread.
 const ONE_THREAD: ActorSettings = ActorSettings {

@@ -12,7 +12,7 @@ use crate::raft::peers::local::Local;
 use curfew_base::clock::{BootTime, wait};
 use curfew_base::dice;
 use curfew_core::codec;
-use curfew_core::command::{Command, Init, Outcome};
+use curfew_core::command::{Command, Init, Outcome, PeriodicTask};
 use curfew_store::Stats;
 use openraft::async_runtime::WatchReceiver;
 use purge::{clean_from, purge_log};
@@ -68,13 +68,22 @@ pub(crate) async fn run(core: Arc<ClusterCore>, init: MakeInit) {
 /// disk, and [`run`] must notice such a disk.
 pub(crate) async fn record_when_due(core: Arc<ClusterCore>) {
     let mut is_upgraded = false;
+    let runs = |task| !core.local.settings.disabled_tasks.contains(task);
     while !core.local.is_draining() {
         wait::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
-        core.changes.membership.raise_level().await;
+        if runs(PeriodicTask::RaiseLevel) {
+            core.changes.membership.raise_level().await;
+        }
         is_upgraded = is_upgraded || upgrade_format(&core.local).await;
-        bound_session_bytes(&core).await;
-        share_audit_log(&core).await;
-        record_time(&core).await;
+        if runs(PeriodicTask::BoundSessionBytes) {
+            bound_session_bytes(&core).await;
+        }
+        if runs(PeriodicTask::ShareAuditLog) {
+            share_audit_log(&core).await;
+        }
+        if runs(PeriodicTask::RecordTime) {
+            record_time(&core).await;
+        }
     }
 }
 
