@@ -19,10 +19,29 @@ pub struct Faults {
     pub peer_addresses: BTreeMap<u64, String>,
     /// Limits the peer protocol to this version, as in an older release.
     pub protocol: Option<u32>,
+    /// The kinds of commands that panic when they are applied.
+    panicking: Vec<String>,
+    /// The kinds of commands that cannot be decoded from the log.
+    undecodable: Vec<String>,
+}
+
+impl Faults {
+    /// Whether a command of this kind panics when it is applied.
+    #[must_use]
+    pub fn panics_in(&self, kind: &str) -> bool {
+        self.panicking.iter().any(|it| it == kind)
+    }
+
+    /// Whether a log entry with a command of this kind cannot be decoded.
+    #[must_use]
+    pub fn cannot_decode(&self, kind: &str) -> bool {
+        self.undecodable.iter().any(|it| it == kind)
+    }
 }
 
 /// Reads the faults from the environment variables `CURFEW_FAULT_WALL_OFFSET_FILE`,
-/// `CURFEW_FAULT_PEERS` (`2=127.0.0.1:9001,3=127.0.0.1:9002`) and `CURFEW_FAULT_PROTOCOL`.
+/// `CURFEW_FAULT_PEERS` (`2=127.0.0.1:9001,3=127.0.0.1:9002`), `CURFEW_FAULT_PROTOCOL`,
+/// `CURFEW_FAULT_PANIC` (`Expire,Revoke`) and `CURFEW_FAULT_UNDECODABLE`.
 ///
 /// # Errors
 /// When a value is malformed, or the faults are enabled already.
@@ -38,6 +57,8 @@ pub fn enable() -> Result<(), String> {
         wall_offset_file: std::env::var_os("CURFEW_FAULT_WALL_OFFSET_FILE").map(PathBuf::from),
         peer_addresses: addresses(&std::env::var("CURFEW_FAULT_PEERS").unwrap_or_default())?,
         protocol,
+        panicking: kinds("CURFEW_FAULT_PANIC"),
+        undecodable: kinds("CURFEW_FAULT_UNDECODABLE"),
     };
     FAULTS
         .set(faults)
@@ -52,12 +73,19 @@ pub fn use_relays(ports: impl Iterator<Item = (u64, u16)>) {
             .map(|(id, port)| (id, format!("127.0.0.1:{port}")))
             .collect(),
         protocol: None,
+        panicking: Vec::new(),
+        undecodable: Vec::new(),
     });
 }
 
 /// The faults of this process; `None` if they are not enabled.
 pub fn enabled() -> Option<&'static Faults> {
     FAULTS.get()
+}
+
+fn kinds(variable: &str) -> Vec<String> {
+    let text = std::env::var(variable).unwrap_or_default();
+    text.split_terminator(',').map(str::to_owned).collect()
 }
 
 fn addresses(text: &str) -> Result<BTreeMap<u64, String>, String> {

@@ -1,14 +1,17 @@
 //! `curfew recover clock` lets an operator correct the time of a cluster. `curfew recover quorum`
-//! goes on with one node after the loss of a majority.
+//! goes on with one node after the loss of a majority, or before an entry that ends every node.
 
 use super::Console;
 use super::args::{RecoverArgs, RecoverClockArgs, RecoverQuorumArgs, RecoverVerb};
 use super::error::CliError;
 use super::restore::{next_start, root_key_is, tell_of_paused, warn_of_unreadable};
-use super::terminal::ask;
+use super::terminal::{ask, show};
 use curfew_base::clock::{Clock, WALL_FLOOR_MS, wait};
-use curfew_core::domain::Moment;
-use curfew_server::boot::{self, BootError, ClockRequest, RecoverClockRequest, Remains, examine};
+use curfew_core::domain::{LogIndex, Moment, NodeId};
+use curfew_server::boot::{
+    self, BootError, ClockRequest, DroppedEntries, RecoverClockRequest, RecoveryPlan, Remains,
+    examine,
+};
 use curfew_server::config::Config;
 use std::path::Path;
 use std::time::Duration;
@@ -87,28 +90,27 @@ fn recover_clock(
 
 fn recover_quorum(console: &mut Console<'_>, args: &RecoverQuorumArgs) -> Result<(), CliError> {
     let config = Config::load(&args.serve.flags())?;
-    let remains = examine(&config)?;
+    let plan = RecoveryPlan {
+        before: args.before,
+        accepts_resurrection: args.accept_resurrection,
+    };
+    let remains = examine(&config, plan)?;
     let node = remains.node_id;
     console.print(&describe(&remains))?;
-    if !args.yes {
-        let ends = if args.accept_resurrection {
-            "Sessions that only they had revoked are active again."
-        } else {
-            "Revocations may be among them, so EVERY session ends: all users must log in again."
-        };
-        let what = format!(
-            "This makes node {node} the only member of a new cluster. Writes that only the lost members had are lost.\n{ends}\n\
-             If another member has survived, first run this command there and do not confirm it. Then continue on the node\n\
-             whose last entry has the higher term, or the higher number in the same term."
-        );
-        ask::confirm(console, &what)?;
+    if let Some(dropped) = &remains.dropped {
+        console.print(&describe_dropped(dropped, remains.last.index))?;
     }
-    let (restored, old) = boot::recover_quorum(&config, &remains, args.accept_resurrection)?;
+    if !args.yes {
+        ask::confirm(console, &question(node, plan))?;
+    }
+    let (restored, old) = boot::recover_quorum(&config, &remains)?;
     console.print(&format!(
         "node {node} is the only member of the new cluster {}",
         restored.cluster
     ))?;
-    if !args.accept_resurrection {
+    if let Some(dropped) = &remains.dropped {
+        tell_of_dropped(console, dropped, &config);
+    } else if !args.accept_resurrection {
         console.note("every session has ended: all users must log in again");
     }
     warn_of_unreadable(console, &restored.encrypted, &restored.ca);
@@ -122,6 +124,59 @@ fn recover_quorum(console: &mut Console<'_>, args: &RecoverQuorumArgs) -> Result
         next_start(&flags)
     ));
     Ok(())
+}
+
+fn question(node: NodeId, plan: RecoveryPlan) -> String {
+    if let Some(index) = plan.before {
+        let unchecked = match plan.accepts_resurrection {
+            true => {
+                "\nThis disk may also lack earlier revocations. Their sessions are then active again."
+            }
+            false => "",
+        };
+        return format!(
+            "This makes node {node} the only member of a new cluster, without entry {index} and all later ones. The sessions stay.\n\
+             Confirm that NO member has applied entry {index}. If one has, acknowledged writes are lost, and revoked sessions\n\
+             are active again.{unchecked}"
+        );
+    }
+    let ends = if plan.accepts_resurrection {
+        "Sessions that only they had revoked are active again."
+    } else {
+        "Revocations may be among them, so EVERY session ends: all users must log in again."
+    };
+    format!(
+        "This makes node {node} the only member of a new cluster. Writes that only the lost members had are lost.\n{ends}\n\
+         If another member has survived, first run this command there and do not confirm it. Then continue on the node\n\
+         whose last entry has the higher term, or the higher number in the same term."
+    )
+}
+
+fn describe_dropped(dropped: &DroppedEntries, last: LogIndex) -> String {
+    let (first, count) = (dropped.first, dropped.revocations.len());
+    let mut lines = vec![format!(
+        "dropped entries: {first} to {last}\ndropped revocations: {count}"
+    )];
+    for (index, text) in &dropped.revocations {
+        lines.push(format!("  entry {index}: {}", show::clean(text)));
+    }
+    lines.join("\n")
+}
+
+fn tell_of_dropped(console: &mut Console<'_>, dropped: &DroppedEntries, config: &Config) {
+    console.note(match dropped.revocations.is_empty() {
+        true => "the sessions stay active",
+        false => "the sessions stay active; repeat the dropped revocations after the start",
+    });
+    if let Some(task) = dropped
+        .task
+        .filter(|it| !config.disabled_tasks().contains(*it))
+    {
+        console.note(&format!(
+            "a periodic task may write the entry again: before the start, add \"{}\" to node.disabled_tasks on every node",
+            task.name()
+        ));
+    }
 }
 
 fn describe(remains: &Remains) -> String {
@@ -140,7 +195,11 @@ fn describe(remains: &Remains) -> String {
         "node {node_id}: last entry {} of term {}, active sessions {sessions}\nother members: {}",
         last.index,
         last.term,
-        others.join(", ")
+        if others.is_empty() {
+            "none".to_owned()
+        } else {
+            others.join(", ")
+        }
     )
 }
 

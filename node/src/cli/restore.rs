@@ -55,7 +55,7 @@ pub(super) fn run(console: &mut Console<'_>, args: &RestoreArgs) -> Result<(), C
              backup are valid again: revoke them again"
         ),
         KeptState::Sessions(until) => format!("sessions and API keys that ended until {until} stay ended; revoke again what you have revoked later"),
-        KeptState::Everything => format!(
+        KeptState::Everything | KeptState::Applied(_) => format!(
             "the sessions of the backup stay active ({sessions}{visitors}); sessions, API keys and signing keys that were revoked after the backup are valid \
              again: revoke them again"
         ),

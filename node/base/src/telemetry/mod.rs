@@ -11,7 +11,7 @@ mod output;
 mod process;
 
 pub use logs::{LogFormat, LogSettings, WRITES, check_level, silence_accepting, silence_raft};
-pub use process::{FlushOnDrop, fatal, fatal_line, log_format, print};
+pub use process::{FlushOnDrop, fatal, fatal_and_last, fatal_line, log_format, print};
 
 use crate::clock::wait;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};

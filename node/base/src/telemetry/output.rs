@@ -7,7 +7,7 @@
 use crate::clock::wait;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -31,6 +31,8 @@ struct OutputState {
     filled: Condvar,
     /// Number of lines dropped since the start of the process.
     dropped: AtomicU64,
+    /// Whether the last line is queued. It is read and changed under the lock of the queue.
+    is_closed: AtomicBool,
 }
 
 #[derive(Default)]
@@ -62,6 +64,7 @@ impl Output {
             queue: Mutex::default(),
             filled: Condvar::new(),
             dropped: AtomicU64::new(0),
+            is_closed: AtomicBool::new(false),
         });
         let writer = OutputWriter {
             shared: shared.clone(),
@@ -79,6 +82,9 @@ impl Output {
     /// Queues complete lines, or drops them if the queue is full.
     pub(super) fn push(&self, lines: &[u8]) {
         let mut queue = self.0.lock();
+        if self.0.is_closed.load(Ordering::Relaxed) {
+            return;
+        }
         let was_empty = queue.is_empty();
         // After a dropped line, drop all later ones until the thread takes the queue. So the report
         // appears where the lines are missing.
@@ -93,6 +99,18 @@ impl Output {
         if was_empty {
             self.0.filled.notify_one();
         }
+    }
+
+    /// Queues a line even if the queue is full, and ignores all later lines.
+    pub(super) fn close_with(&self, line: &[u8]) {
+        let mut queue = self.0.lock();
+        if !self.0.is_closed.swap(true, Ordering::Relaxed) {
+            // A report of dropped lines would follow the line.
+            queue.dropped = 0;
+            queue.lines.extend_from_slice(line);
+        }
+        drop(queue);
+        self.0.filled.notify_one();
     }
 
     /// Waits until everything in the queue is written, for at most `time`.
@@ -299,6 +317,20 @@ mod tests {
         );
         output.push(b"later\n");
         assert_eq!(lines.next().as_deref(), Some("later"));
+    }
+
+    #[test]
+    fn no_line_follows_the_last_one() {
+        let (reader, mut writer) = io::pipe().unwrap();
+        let output = start(Unlocked(writer.try_clone().unwrap()));
+        output.push(b"first\n");
+        output.close_with(b"last\n");
+        output.push(b"later\n");
+        output.close_with(b"another\n");
+        output.flush(Duration::from_secs(30));
+        writer.write_all(b"end\n").unwrap();
+        let lines = BufReader::new(reader).lines().take(3).map(Result::unwrap);
+        assert_eq!(lines.collect::<Vec<_>>(), ["first", "last", "end"]);
     }
 
     #[test]

@@ -85,6 +85,16 @@ pub fn fatal(why: &dyn Display) {
     write(&fatal_line(log_format(), &why.to_string()));
 }
 
+/// As [`fatal`], but no line follows it. For a failure that makes other threads fail too, whose lines
+/// would hide the cause.
+pub fn fatal_and_last(why: &dyn Display) {
+    let line = fatal_line(log_format(), &why.to_string());
+    match STREAMS.get() {
+        Some(streams) => streams.stderr.close_with(line.as_bytes()),
+        None => write(&line),
+    }
+}
+
 /// Number of log lines dropped since the start of the process.
 pub(super) fn dropped_log_lines() -> u64 {
     STREAMS.get().map_or(0, |streams| streams.stderr.dropped())

@@ -34,8 +34,10 @@ pub use cluster::reads::{BarrierError, CatchUpError, Freshness, Lease, Question}
 pub use cluster::rewrap::{Holders, Rewrap, RewrapError};
 pub use cluster::start::Parts;
 pub use cluster::status::{ClusterStatus, MemberStatus, NodeStatus, Role};
+pub use engine::dropped::{DroppedEntry, RecoveryRefusal};
+pub use engine::failed_entry::FailedEntry;
 pub use engine::member_history::MemberHistory;
-pub use engine::recovered::{Recovered, Survivor, recover, recover_with_log};
+pub use engine::recovered::{Recovered, Survivor, recover, recover_before, recover_with_log};
 pub use engine::state_machine::Listener;
 pub use engine::types::Member;
 pub use peers::addresses::{address_towards, is_loopback};

@@ -7,9 +7,10 @@
 
 use curfew_base::clock::wait;
 use curfew_base::secret::SecretRing;
+use curfew_base::telemetry;
 use curfew_base::tokens::SigningKeys;
 use curfew_consensus::feed::{HeartbeatFacts, Hub};
-use curfew_consensus::raft::{Cluster, Listener};
+use curfew_consensus::raft::{Cluster, FailedEntry, Listener};
 use curfew_core::command::Event;
 use curfew_core::domain::LogIndex;
 use curfew_service::actors::Actors;
@@ -62,6 +63,12 @@ impl Listener for EventListener {
         if let Some(actors) = self.actors.get() {
             actors.installed();
         }
+    }
+
+    /// Every thread that reads the state may panic from now on, so the line cannot wait until the
+    /// process ends.
+    fn failed(&self, entry: &FailedEntry) {
+        telemetry::fatal_and_last(entry);
     }
 }
 

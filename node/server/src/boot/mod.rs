@@ -33,7 +33,9 @@ pub use error::BootError;
 pub use join::address_for_members;
 pub use ports::ListenAddresses;
 pub use recovery::recover_clock::{ClockRequest, RECOVER_CLOCK_FILE, RecoverClockRequest};
-pub use recovery::recover_quorum::{Remains, examine, recover_quorum};
+pub use recovery::recover_quorum::{
+    DroppedEntries, RecoveryPlan, Remains, examine, recover_quorum,
+};
 pub use recovery::reset_root::ResetRootRequest;
 pub use recovery::restore::{
     Exported, KeptState, Restored, RestoredCa, can_restore, count_encrypted, end_exported,
@@ -56,7 +58,7 @@ use curfew_http::{ApiDeps, ListenerDeps, Listeners, TlsOfListeners};
 use curfew_service::actors::Actors;
 use curfew_service::node::SigningKeySource;
 use curfew_state::View;
-use curfew_store::Health;
+use curfew_store::{Health, Log};
 use data_dir::{DataDir, recover};
 use listener::{EventListener, SigningKeyWatch, beat};
 use ports::Ports;
@@ -78,6 +80,8 @@ const DRAIN_NOTICE_MS: u64 = 300;
 const AUDIT_SECONDS: u64 = 2;
 /// How long Raft and the store may take to stop, seconds.
 const STOP_SECONDS: u64 = 3;
+/// How often a failed node looks whether its disk has the committed position, milliseconds.
+const COMMIT_MARK_CHECK_MS: u64 = 20;
 
 /// A running node.
 pub struct Node {
@@ -105,7 +109,8 @@ impl Node {
         let addresses = ports.addresses()?;
         let shares = Shares::now(workers(&config));
         let redis = redis_listener(&config, (ports.redis, ports.sentinel), tls.redis.take());
-        for warning in config.field_warnings() {
+        let disabled = config.disabled_tasks().warning();
+        for warning in config.field_warnings().chain(disabled) {
             tracing::warn!(target: LOG_TARGET, "{warning}");
         }
         let (settings, clock, metrics) =
@@ -156,7 +161,7 @@ impl Node {
         progress.set("opening the store");
         config.keeps_its_cluster()?;
         let (data_dir, opened) = DataDir::open(&config).await?;
-        let (resumed, disk) = (opened.resumed, opened.health.clone());
+        let (resumed, disk, log) = (opened.resumed, opened.health.clone(), opened.log.clone());
         #[cfg(target_os = "linux")]
         tokio::spawn(huge_pages::allow_while_large(disk.clone()));
         progress.set(disk.load_progress());
@@ -204,7 +209,7 @@ impl Node {
         }
         start_tasks(&raft, &cluster, &hub, &config, &data_dir).await;
         let shutdown_delay = Duration::from_secs(config.node.shutdown_delay_seconds);
-        let died = watch_failures(&raft, &cluster, disk);
+        let died = watch_failures(&raft, &cluster, disk, log);
         listeners.open(ApiDeps {
             cluster: cluster.clone(),
             actors: actors.clone(),
@@ -355,17 +360,34 @@ fn watch_failures(
     runtime: &OwnRuntime,
     cluster: &Cluster,
     disk: Health,
+    log: Log,
 ) -> oneshot::Receiver<String> {
     let (tell, died) = oneshot::channel();
     let cluster = cluster.clone();
     runtime.spawn(async move {
+        let raft_died = async {
+            let why = cluster.died().await;
+            wait_for_commit_mark(&log).await;
+            why
+        };
         let why = tokio::select! {
-            why = cluster.died() => why,
+            why = raft_died => why,
             error = disk.fatal() => error.to_string(),
         };
         let _ = tell.send(why);
     });
     died
+}
+
+/// Waits until the disk says which entries are committed. The store writes that twice a second, and
+/// `recover quorum --before` needs it for an entry that has ended the node.
+async fn wait_for_commit_mark(log: &Log) {
+    let written = async {
+        while log.promised() < log.committed() {
+            wait::sleep(Duration::from_millis(COMMIT_MARK_CHECK_MS)).await;
+        }
+    };
+    let _ = wait::timeout(Duration::from_secs(STOP_SECONDS), written).await;
 }
 
 /// Makes the function that creates the first command of a cluster.

@@ -1089,12 +1089,16 @@ pub(super) enum RecoverVerb {
     Clock(RecoverClockArgs),
     /// Continue with this node alone when a majority is lost for good; ends EVERY session. Run it
     /// on the machine of the surviving node while that node is stopped. It first shows what is
-    /// there, and asks
+    /// there, and asks. With --before, get past a log entry that ends every node, and keep the sessions
     Quorum(RecoverQuorumArgs),
 }
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct RecoverQuorumArgs {
+    /// Drop this log entry and all later ones, and keep the sessions. Only for an entry that NO member
+    /// has applied; the last log line of a node that failed at it names the index
+    #[arg(long, value_name = "INDEX")]
+    pub(super) before: Option<u64>,
     /// Do not ask for confirmation
     #[arg(long)]
     pub(super) yes: bool,

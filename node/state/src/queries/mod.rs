@@ -1,6 +1,7 @@
 //! What readers ask of the state.
 
 mod applications;
+mod dropped;
 pub(crate) mod encrypted;
 pub(crate) mod exclusions;
 mod export;

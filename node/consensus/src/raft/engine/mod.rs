@@ -1,6 +1,8 @@
 //! Connects openraft to the log and the state of this node.
 
 pub(crate) mod contradiction;
+pub(crate) mod dropped;
+pub(crate) mod failed_entry;
 pub(crate) mod log_storage;
 pub(crate) mod member_history;
 pub(crate) mod open_writes;

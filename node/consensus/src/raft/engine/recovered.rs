@@ -1,9 +1,10 @@
 //! Reads the state of this node from its disk.
 
-use super::state_machine::decode;
+use super::dropped::{self, DroppedEntry, RecoveryRefusal};
+use super::failed_entry::try_apply;
 use super::types::{BATCH_BYTES_MAX, Member, Proposal, decode_membership};
 use bytes::Bytes;
-use curfew_core::domain::NodeId;
+use curfew_core::domain::{LogIndex, NodeId};
 use curfew_state::{Loader, Row, State, StateWriter, View};
 use curfew_store::{LogEntry, LogPos, Opened, Payload, StoreError};
 
@@ -23,11 +24,11 @@ pub struct Recovered {
 /// Blocking.
 ///
 /// # Errors
-/// A sentence for the operator, when the store is damaged.
+/// A sentence for the operator, when the store is damaged or an entry cannot be applied.
 pub fn recover(opened: &Opened) -> Result<Recovered, String> {
     let mut replay = Replay::from_tables(opened)?;
     if let Some(committed) = opened.log.committed().max(opened.log.promised()) {
-        replay.apply_log(opened, committed, |at, membership, rows| {
+        replay.apply_log(opened, committed.index, |at, membership, rows| {
             opened.tables.queue(at, membership, rows)
         })?;
     }
@@ -45,12 +46,14 @@ pub fn recover(opened: &Opened) -> Result<Recovered, String> {
 
 /// Everything that a node has on its disk. Used when no other member can say what was committed.
 pub struct Survivor {
-    /// The state after the last entry of the log.
+    /// The state after the last entry that is not dropped.
     pub state: State,
     /// The last entry of the log.
     pub last: LogPos,
-    /// The members according to the log.
+    /// The members according to that state.
     pub members: Vec<(NodeId, Member)>,
+    /// The entries at the end of the log that the state lacks.
+    pub dropped: Vec<DroppedEntry>,
 }
 
 /// Reads the tables, and applies every entry of the log that follows them. The node cannot know
@@ -68,16 +71,44 @@ pub fn recover_with_log(opened: &Opened) -> Result<Survivor, String> {
         .last
         .max(replay.last)
         .ok_or("the log is empty")?;
-    replay.apply_log(opened, last, |_, _, _| Ok(()))?;
-    let members = decode_membership(&replay.membership.1)?
-        .nodes()
-        .map(|(id, member)| (*id, member.clone()))
-        .collect();
-    Ok(Survivor {
-        state: replay.state,
-        last,
-        members,
-    })
+    replay.apply_log(opened, last.index, |_, _, _| Ok(()))?;
+    replay.into_survivor(last, Vec::new())
+}
+
+/// Reads the tables, and applies the entries of the log before `index`. Blocking.
+///
+/// Unless the node knows that the entry is committed, another leader may have replaced the entries
+/// before it by acknowledged writes. `may_be_uncommitted` accepts that.
+///
+/// # Errors
+/// See [`RecoveryRefusal`].
+pub fn recover_before(
+    opened: &Opened,
+    index: LogIndex,
+    may_be_uncommitted: bool,
+) -> Result<Survivor, RecoveryRefusal> {
+    opened.tables.stop_compacting();
+    let mut replay = Replay::from_tables(opened)?;
+    let snapshot = opened.snapshots.newest().and_then(|it| it.meta().last);
+    let applied = [replay.last, snapshot].into_iter().flatten();
+    let applied = applied.map(|at| at.index).max();
+    if let Some(applied) = applied.filter(|applied| *applied >= index) {
+        return Err(RecoveryRefusal::Applied { index, applied });
+    }
+    let end = opened.log.state().last;
+    let Some(last) = end.filter(|last| last.index >= index) else {
+        let last = end.map(|last| last.index).max(applied).unwrap_or(0);
+        return Err(RecoveryRefusal::NotInLog { index, last });
+    };
+    let committed = opened.log.committed().max(opened.log.promised());
+    if !may_be_uncommitted && committed.is_none_or(|committed| committed.index < index) {
+        return Err(RecoveryRefusal::NotCommitted { index });
+    }
+    if let Some(upto) = index.checked_sub(1) {
+        replay.apply_log(opened, upto, |_, _, _| Ok(()))?;
+    }
+    let dropped = dropped::read(&opened.log, index..last.index + 1)?;
+    Ok(replay.into_survivor(last, dropped)?)
 }
 
 /// A state, its last entry, and its last membership with the position.
@@ -106,21 +137,32 @@ impl Replay {
         })
     }
 
+    fn into_survivor(self, last: LogPos, dropped: Vec<DroppedEntry>) -> Result<Survivor, String> {
+        let members = decode_membership(&self.membership.1)?
+            .nodes()
+            .map(|(id, member)| (*id, member.clone()))
+            .collect();
+        Ok(Survivor {
+            state: self.state,
+            last,
+            members,
+            dropped,
+        })
+    }
+
     /// Applies the entries up to `upto`. `changed` gets what each of them has changed.
     fn apply_log(
         &mut self,
         opened: &Opened,
-        upto: LogPos,
+        upto: LogIndex,
         changed: impl Fn(LogPos, Option<(LogPos, Bytes)>, Vec<Row>) -> Result<(), StoreError>,
     ) -> Result<(), String> {
         loop {
             let next = self.last.map_or(0, |last| last.index + 1);
-            if next > upto.index {
+            if next > upto {
                 return Ok(());
             }
-            let read = opened
-                .log
-                .read_blocking(&(next..upto.index + 1), BATCH_BYTES_MAX);
+            let read = opened.log.read_blocking(&(next..upto + 1), BATCH_BYTES_MAX);
             let entries = read.map_err(|error| error.to_string())?;
             if entries.first().is_none_or(|first| first.at.index != next) {
                 return Err(format!("the log has no entry {next}"));
@@ -140,12 +182,8 @@ impl Replay {
             Payload::Blank => {}
             Payload::Membership(bytes) => self.membership = (Some(at), bytes),
             Payload::Command(bytes) => {
-                let (stamp, request) =
-                    decode(&Proposal::from_log(bytes)).map_err(|error| error.to_string())?;
-                return Ok(self
-                    .state
-                    .apply(at.index, self.state.believed(stamp), *request)
-                    .rows);
+                let applied = try_apply(&mut self.state, at.index, &Proposal::from_log(bytes));
+                return Ok(applied.map_err(|failed| failed.to_string())?.rows);
             }
         }
         self.state.skip(at.index);

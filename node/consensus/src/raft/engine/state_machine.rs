@@ -4,16 +4,16 @@
 //! On every node, events are reported only here, as a consequence of applying.
 
 use super::contradiction::Contradiction;
+use super::failed_entry::{self, CommandKind, FailedEntry};
 use super::member_history::MemberHistory;
 use super::open_writes::OpenWrites;
 use super::types::{
-    AppliedOutcome, Engine, Proposal, decode_membership, encode_membership, io_error, member_ids,
-    pos, snapshot_meta, stored_membership,
+    AppliedOutcome, Engine, decode_membership, encode_membership, io_error, member_ids, pos,
+    snapshot_meta, stored_membership,
 };
 use crate::spans;
 use bytes::Bytes;
 use curfew_base::clock::{Clock, ClusterClock};
-use curfew_core::codec;
 use curfew_core::command::{Event, Outcome, Request};
 use curfew_core::domain::{LogIndex, NodeId, Stamp};
 use curfew_state::{Applied, Frozen, Loader, Row, StateWriter};
@@ -24,6 +24,7 @@ use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMe
 use openraft::{EntryPayload, Snapshot};
 use std::collections::BTreeSet;
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
 
@@ -39,6 +40,8 @@ pub trait Listener: Send + Sync + 'static {
     fn applied(&self, applied: LogIndex, events: &[Event]);
     /// A snapshot that ends at `applied` has replaced the whole state.
     fn installed(&self, applied: LogIndex);
+    /// An entry cannot be applied. Raft stops, and the process must end.
+    fn failed(&self, _entry: &FailedEntry) {}
 }
 
 /// The state machine of this node.
@@ -71,19 +74,6 @@ enum Work {
     Request(Stamp, Box<Request>),
 }
 
-/// The time stamp and the request of a log entry.
-pub(super) fn decode(proposal: &Proposal) -> Result<(Stamp, Box<Request>), io::Error> {
-    let (stamp, request) = proposal
-        .open()
-        .ok_or_else(|| io_error("a log entry is too short to be a proposal"))?;
-    let request = codec::decode(request).map_err(|error| {
-        io_error(format!(
-            "a log entry cannot be applied by this release: {error}"
-        ))
-    })?;
-    Ok((stamp, request))
-}
-
 impl StateMachine {
     async fn apply_batch(&mut self, batch: Vec<EntryResponder<Engine>>) -> Result<(), io::Error> {
         let mut work = Vec::with_capacity(batch.len());
@@ -97,7 +87,8 @@ impl StateMachine {
                     Work::Membership(encode_membership(membership), member_ids(membership))
                 }
                 EntryPayload::Normal(proposal) => {
-                    let (stamp, request) = decode(proposal)?;
+                    let (stamp, request) = failed_entry::decode(entry.log_id.index, proposal)
+                        .map_err(|failed| self.fail(&failed))?;
                     commit_spans.extend(spans::commit(entry.log_id.index, &request));
                     Work::Request(stamp, request)
                 }
@@ -105,7 +96,15 @@ impl StateMachine {
             work.push((pos(&entry.log_id), what));
             responders.push(responder);
         }
-        let (answers, rows, events, membership) = self.change(work)?;
+        // The panic must unwind through the lock of the state. That poisons the lock, so no reader sees
+        // half of a command. The earlier entries of the batch stay in the log, for the next start.
+        let mut applying = None;
+        let changed = catch_unwind(AssertUnwindSafe(|| self.change(work, &mut applying)));
+        let (answers, rows, events, membership) = match (changed, applying) {
+            (Ok(changed), _) => changed?,
+            (Err(_), Some((index, kind))) => return Err(self.fail(&kind.panicked_at(index))),
+            (Err(panic), None) => resume_unwind(panic),
+        };
         let Some(last) = self.last else { return Ok(()) };
         self.tables
             .write(last, membership, rows)
@@ -122,10 +121,12 @@ impl StateMachine {
     }
 
     /// Applies a batch while it holds the lock of the state. Slow work is done before or after.
+    /// After a panic, `applying` has the command that caused it, if one did.
     #[allow(clippy::type_complexity)]
     fn change(
         &mut self,
         work: Vec<(LogPos, Work)>,
+        applying: &mut Option<(LogIndex, CommandKind)>,
     ) -> Result<
         (
             Vec<AppliedOutcome>,
@@ -142,13 +143,15 @@ impl StateMachine {
             self.check_next(at.index)?;
             answers.push(match what {
                 Work::Request(stamp, request) => {
-                    let (stamped, ticket) = (state.believed(stamp), request.ticket);
+                    let ticket = request.ticket;
+                    *applying = Some((at.index, CommandKind::new(&request.command)));
                     let Applied {
                         index,
                         outcome,
                         rows: changed,
                         events: told,
-                    } = state.apply(at.index, stamped, *request);
+                    } = failed_entry::apply(&mut state, at.index, stamp, *request);
+                    *applying = None;
                     if let Some(ticket) = ticket {
                         self.open_writes.note_applied(ticket, index, &outcome);
                     }
@@ -191,6 +194,12 @@ impl StateMachine {
                 "expected log entry {expected}, but got {index}"
             )))
         }
+    }
+
+    /// Reports the entry, and returns the error that stops openraft.
+    fn fail(&self, entry: &FailedEntry) -> io::Error {
+        self.listener.failed(entry);
+        io_error(entry)
     }
 
     fn tell(&self, applied: LogIndex, events: &[Event]) {

@@ -3,14 +3,19 @@
 //!
 //! The node cannot know which writes the lost members had. So the new cluster follows the same rule
 //! as a restore: unless the operator decides otherwise, every session ends.
+//!
+//! With `--before`, the new cluster begins before an entry that no member could apply. A write is
+//! acknowledged only after it is applied, so the state has every acknowledged one, and the sessions
+//! stay (G5).
 
 use super::restore::{KeptState, Origin, Restored, begin_cluster};
 use crate::boot::BootError;
 use crate::boot::settings::store_settings;
 use crate::config::Config;
 use curfew_base::dice;
-use curfew_consensus::raft::{self, Survivor};
-use curfew_core::domain::NodeId;
+use curfew_consensus::raft::{self, RecoveryRefusal, Survivor};
+use curfew_core::command::PeriodicTask;
+use curfew_core::domain::{LogIndex, Moment, NodeId};
 use curfew_state::Census;
 use curfew_store::{
     LogPos, OpenError, SetAside, Store, belongs_to_cluster, check_owner, is_in_use,
@@ -18,8 +23,28 @@ use curfew_store::{
 };
 use std::path::PathBuf;
 
+/// What the operator has asked for.
+#[derive(Clone, Copy, Debug)]
+pub struct RecoveryPlan {
+    /// Drops this entry and all later ones.
+    pub before: Option<LogIndex>,
+    /// Keeps the sessions, although this disk may lack acknowledged revocations.
+    pub accepts_resurrection: bool,
+}
+
+/// The entries that the new cluster will lack.
+pub struct DroppedEntries {
+    /// The index of the first, which cannot be applied.
+    pub first: LogIndex,
+    /// The periodic task that would write the first again.
+    pub task: Option<PeriodicTask>,
+    /// What they would have revoked, each with the index of its entry. The texts have user ids.
+    pub revocations: Vec<(LogIndex, String)>,
+}
+
 /// What a surviving node has, and which members it lacks.
 pub struct Remains {
+    plan: RecoveryPlan,
     survivor: Survivor,
     /// The id of the node.
     pub node_id: NodeId,
@@ -29,14 +54,39 @@ pub struct Remains {
     pub sessions: Census,
     /// The other members, with the addresses of their peer listeners.
     pub others: Vec<(NodeId, String)>,
+    /// What `--before` drops.
+    pub dropped: Option<DroppedEntries>,
 }
 
 /// Reads everything that a stopped node has on its disk. Changes nothing that matters: the store is
 /// opened and closed as at a start of the node.
 ///
 /// # Errors
-/// The directory has no store of a cluster, a node uses it, or the store is damaged.
-pub fn examine(config: &Config) -> Result<Remains, BootError> {
+/// The directory has no store of a cluster, a node uses it, or the store is damaged. With
+/// `--before`, see also [`RecoveryRefusal`].
+pub fn examine(config: &Config, plan: RecoveryPlan) -> Result<Remains, BootError> {
+    let mut remains = read_remains(config, plan)?;
+    let Survivor { state, dropped, .. } = &remains.survivor;
+    if let Some(first) = dropped.first() {
+        let failed = first.must_fail(state).map_err(refused)?;
+        let revocations = dropped.iter().flat_map(|entry| {
+            let texts = entry.describe_revocations(state).into_iter();
+            texts.map(|text| (entry.index(), text))
+        });
+        remains.dropped = Some(DroppedEntries {
+            first: failed.index,
+            task: failed.task(),
+            revocations: revocations.collect(),
+        });
+    }
+    Ok(remains)
+}
+
+fn refused(refusal: RecoveryRefusal) -> BootError {
+    BootError::Store(refusal.to_string())
+}
+
+fn read_remains(config: &Config, plan: RecoveryPlan) -> Result<Remains, BootError> {
     let data_dir = &config.node.data_dir;
     let refuse = |why: &str| BootError::Restore(format!("{} {why}", data_dir.display()));
     check_owner(data_dir)?;
@@ -50,7 +100,12 @@ pub fn examine(config: &Config) -> Result<Remains, BootError> {
         ));
     }
     let opened = Store::open(&store_settings(config), dice::store_uuid())?;
-    let survivor = raft::recover_with_log(&opened).map_err(BootError::Store)?;
+    let survivor = match plan.before {
+        Some(index) => {
+            raft::recover_before(&opened, index, plan.accepts_resurrection).map_err(refused)?
+        }
+        None => raft::recover_with_log(&opened).map_err(BootError::Store)?,
+    };
     let own = opened.identity.store_uuid();
     let Some((node_id, _)) = survivor
         .members
@@ -74,12 +129,14 @@ pub fn examine(config: &Config) -> Result<Remains, BootError> {
         .filter(|(id, _)| *id != node_id)
         .map(|(id, member)| (*id, member.peer.clone()))
         .collect();
-    if others.is_empty() {
+    if others.is_empty() && plan.before.is_none() {
         return Err(refuse(
             "is the data of a cluster with a single node, which needs no other: start the node",
         ));
     }
     Ok(Remains {
+        plan,
+        dropped: None,
         node_id,
         last,
         sessions: survivor.state.active_census(),
@@ -96,11 +153,10 @@ pub fn examine(config: &Config) -> Result<Remains, BootError> {
 pub fn recover_quorum(
     config: &Config,
     remains: &Remains,
-    keeps_sessions: bool,
 ) -> Result<(Restored, PathBuf), BootError> {
     let data_dir = &config.node.data_dir;
     // The operator may have taken long to confirm.
-    let remains = match examine(config)? {
+    let remains = match read_remains(config, remains.plan)? {
         now if now.last == remains.last => now,
         _ => {
             return Err(BootError::Restore(format!(
@@ -109,21 +165,29 @@ pub fn recover_quorum(
             )));
         }
     };
-    let state = remains.survivor.state;
-    let made_at = state.last_at().to_string();
-    let kept = if keeps_sessions {
-        KeptState::Everything
-    } else {
-        KeptState::Nothing
+    let Survivor { state, dropped, .. } = remains.survivor;
+    let (node, last) = (remains.node_id, remains.last);
+    let kept = match remains.plan {
+        RecoveryPlan {
+            accepts_resurrection: true,
+            ..
+        } => KeptState::Everything,
+        RecoveryPlan { before: None, .. } => KeptState::Nothing,
+        // If this clock is slow, sessions that have expired must not become active again.
+        RecoveryPlan {
+            before: Some(_), ..
+        } => {
+            let stamps = dropped.iter().filter_map(|entry| entry.time(&state));
+            KeptState::Applied(stamps.fold(state.last_at(), Moment::max))
+        }
     };
-    let command = "curfew recover quorum";
     let origin = Origin {
-        command,
-        from: format!(
-            "node {}, entry {} of term {}",
-            remains.node_id, remains.last.index, remains.last.term
-        ),
-        made_at,
+        command: "curfew recover quorum",
+        from: match remains.plan.before {
+            Some(index) => format!("node {node}, before entry {index}"),
+            None => format!("node {node}, entry {} of term {}", last.index, last.term),
+        },
+        made_at: state.last_at().to_string(),
     };
     let found = config.secrets()?;
     let old = SetAside::begin(data_dir)?;

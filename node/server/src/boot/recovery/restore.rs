@@ -70,6 +70,9 @@ pub enum KeptState {
     Sessions(Moment),
     /// All sessions and the signing keys, also those that were revoked or withdrawn since.
     Everything,
+    /// All sessions and the signing keys. The state lacks only entries that no member has applied. The
+    /// old cluster had reached this time.
+    Applied(Moment),
 }
 
 /// Checks that a store can be created in the data directory of these settings. Changes nothing.
@@ -121,9 +124,7 @@ pub(crate) fn begin_cluster(
     }
     let sessions = state.active_census();
     check_cluster_settings(config, &state)?;
-    if kept == KeptState::Everything {
-        can_sign(&found, &state)?;
-    }
+    can_sign(&found, &state, kept)?;
 
     let (cluster, store_uuid) = (dice::cluster_id(), dice::store_uuid());
     let new = NewStore::begin(&store_settings(config), store_uuid)?;
@@ -137,6 +138,7 @@ pub(crate) fn begin_cluster(
             OldSessions::Keep(keyring(), root_key.for_init().map_err(BootError::Secret)?),
         ),
         KeptState::Everything => (now, OldSessions::Resurrect),
+        KeptState::Applied(reached) => (now.max(reached), OldSessions::Resurrect),
     };
     let unusable =
         |error: LoadError| BootError::Restore(format!("{} cannot be used: {error}", origin.from));
@@ -161,6 +163,7 @@ pub(crate) fn begin_cluster(
         origin,
         keeps_sessions: kept == KeptState::Everything,
         exported_until,
+        drops_entries: matches!(kept, KeptState::Applied(_)),
     };
     note.keep(new.path()).map_err(|error| {
         BootError::Restore(format!(
@@ -223,6 +226,10 @@ fn record(origin: &Origin, kept: KeptState, now: Moment) -> AuditRecord {
         KeptState::Everything => {
             "every session stays, also those that were revoked since".to_owned()
         }
+        KeptState::Applied(_) => {
+            "every session stays; the operator has confirmed that no member applied that entry"
+                .to_owned()
+        }
     };
     AuditRecord {
         at: now,
@@ -240,16 +247,25 @@ fn record(origin: &Origin, kept: KeptState, now: Moment) -> AuditRecord {
     }
 }
 
-/// Checks that the cluster secrets open the signing keys of the state.
-fn can_sign(found: &NodeSecrets, state: &State) -> Result<(), BootError> {
+/// Checks that the cluster secrets open the signing keys of the state, if they stay.
+fn can_sign(found: &NodeSecrets, state: &State, kept: KeptState) -> Result<(), BootError> {
+    let (flag, otherwise) = match kept {
+        KeptState::Nothing | KeptState::Sessions(_) => return Ok(()),
+        KeptState::Everything => (
+            "--accept-resurrection",
+            ", or leave out --accept-resurrection",
+        ),
+        KeptState::Applied(_) => ("--before", ""),
+    };
     if secrets::given(found)?
         .is_some_and(|ring| SigningKeys::open_for(state.keyring(), &ring, state.jwt_typ()).is_ok())
     {
         return Ok(());
     }
-    let why = "--accept-resurrection keeps the signing keys, but the settings do not have the cluster secret that opens them: set \
-               CURFEW_CLUSTER_SECRET or cluster.secret_file to the secret of the old cluster, or leave out --accept-resurrection";
-    Err(BootError::Restore(why.to_owned()))
+    Err(BootError::Restore(format!(
+        "{flag} keeps the signing keys, but the settings do not have the cluster secret that opens them: set \
+         CURFEW_CLUSTER_SECRET or cluster.secret_file to the secret of the old cluster{otherwise}"
+    )))
 }
 
 /// Decrypts a backup with these secrets or the passphrase, and reads all of it. `path` is its file.
@@ -315,6 +331,9 @@ struct RestoreNote {
     keeps_sessions: bool,
     /// The time until which an export lists the ended sessions.
     exported_until: Option<String>,
+    /// Whether the state lacks only entries that no member has applied.
+    #[serde(default)]
+    drops_entries: bool,
 }
 
 impl RestoreNote {
@@ -339,11 +358,14 @@ pub(crate) fn audit(data_dir: &Path, cluster: Option<ClusterId>) {
         origin: Origin { from, made_at, .. },
         keeps_sessions,
         exported_until,
+        drops_entries,
         ..
     }) = note
     {
         let what = if keeps_sessions {
             "audit: the cluster was restored with its sessions; those that were revoked since that state are active again"
+        } else if drops_entries {
+            "audit: the cluster was restored with its sessions, without an entry that could not be applied and all later ones"
         } else if exported_until.is_some() {
             "audit: the cluster was restored with its sessions, except those that an export of the revocations has ended"
         } else {

@@ -3,6 +3,7 @@
 pub(crate) mod acting;
 mod activity;
 pub(crate) mod change;
+mod dropped;
 mod revoke;
 pub(crate) mod search;
 mod session_bytes;

@@ -1,0 +1,126 @@
+//! The end of a log that an operator drops, because its first entry cannot be applied.
+
+use super::failed_entry::{FailedEntry, decode, try_apply};
+use super::types::{BATCH_BYTES_MAX, Proposal};
+use curfew_core::domain::{LogIndex, Moment};
+use curfew_state::State;
+use curfew_store::{Log, LogEntry, Payload};
+use std::ops::Range;
+
+/// Why a new cluster cannot begin before an entry. Each text is for the operator.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoveryRefusal {
+    /// The tables or a snapshot contain the entry.
+    #[error(
+        "this node has applied entry {index}: its tables or its snapshot reach entry {applied}. Acknowledged \
+         writes would be lost; take the index from the last log line of a node that failed"
+    )]
+    Applied {
+        /// The entry.
+        index: LogIndex,
+        /// The last entry that they contain.
+        applied: LogIndex,
+    },
+    /// The log ends before the entry.
+    #[error(
+        "the log of this node has no entry {index}: it ends at entry {last}. Use a node whose last log line names that entry"
+    )]
+    NotInLog {
+        /// The entry.
+        index: LogIndex,
+        /// The last entry of the log.
+        last: LogIndex,
+    },
+    /// The node does not know that the entry is committed.
+    #[error(
+        "this node does not know that entry {index} is committed, so its log may lack acknowledged writes. Use a \
+         node whose last log line names that entry at each start"
+    )]
+    NotCommitted {
+        /// The entry.
+        index: LogIndex,
+    },
+    /// The entry does not fail.
+    #[error(
+        "this release can apply entry {index}, so a member may have acknowledged it. Start the nodes with this \
+         release, or take the index from the last log line of a node that failed"
+    )]
+    Applies {
+        /// The entry.
+        index: LogIndex,
+    },
+    /// The store is damaged, or an earlier entry fails.
+    #[error("{0}")]
+    Unreadable(String),
+}
+
+impl From<String> for RecoveryRefusal {
+    fn from(why: String) -> Self {
+        Self::Unreadable(why)
+    }
+}
+
+/// An entry that the new cluster will lack.
+pub struct DroppedEntry {
+    index: LogIndex,
+    /// `None`: the entry has no command.
+    proposal: Option<Proposal>,
+}
+
+impl DroppedEntry {
+    /// Its index.
+    #[must_use]
+    pub fn index(&self) -> LogIndex {
+        self.index
+    }
+
+    /// Applies the entry to a copy of the state before it. The tables lag behind the applied entries,
+    /// so only this shows that the operator has not named an acknowledged one.
+    ///
+    /// # Errors
+    /// When the entry does not fail.
+    pub fn must_fail(&self, before: &State) -> Result<FailedEntry, RecoveryRefusal> {
+        let (index, proposal) = (self.index, self.proposal.as_ref());
+        let failed = proposal.and_then(|it| try_apply(&mut before.clone(), index, it).err());
+        failed.ok_or(RecoveryRefusal::Applies { index })
+    }
+
+    /// See [`State::describe_revocations`].
+    #[must_use]
+    pub fn describe_revocations(&self, kept: &State) -> Vec<String> {
+        match self.proposal.as_ref().map(|it| decode(self.index, it)) {
+            None => Vec::new(),
+            Some(Ok((_, request))) => kept.describe_revocations(&request.command),
+            Some(Err(_)) => vec!["unknown, because this release cannot decode it".to_owned()],
+        }
+    }
+
+    /// The cluster time at which the leader wrote it.
+    #[must_use]
+    pub fn time(&self, kept: &State) -> Option<Moment> {
+        let (stamp, _) = self.proposal.as_ref()?.open()?;
+        Some(kept.believed(stamp))
+    }
+}
+
+/// Reads all entries of a range. Blocking.
+pub(super) fn read(log: &Log, mut range: Range<LogIndex>) -> Result<Vec<DroppedEntry>, String> {
+    let mut dropped = Vec::new();
+    while !range.is_empty() {
+        let entries = log.read_blocking(&range, BATCH_BYTES_MAX);
+        let entries = entries.map_err(|error| error.to_string())?;
+        if entries.first().is_none_or(|it| it.at.index != range.start) {
+            return Err(format!("the log has no entry {}", range.start));
+        }
+        range.start += entries.len() as u64;
+        dropped.extend(entries.into_iter().map(|LogEntry { at, payload }| {
+            let proposal = match payload {
+                Payload::Command(bytes) => Some(Proposal::from_log(bytes)),
+                Payload::Blank | Payload::Membership(_) => None,
+            };
+            let index = at.index;
+            DroppedEntry { index, proposal }
+        }));
+    }
+    Ok(dropped)
+}

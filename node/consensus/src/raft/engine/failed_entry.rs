@@ -1,0 +1,126 @@
+//! An entry that cannot be decoded, or whose command panics. Every node fails at the same entry, and
+//! again at each start, so the operator must learn which one it is and how to get past it.
+
+use super::types::Proposal;
+use curfew_base::faults;
+use curfew_core::codec;
+use curfew_core::command::{Command, PeriodicTask, Request};
+use curfew_core::domain::{LogIndex, Stamp};
+use curfew_state::{Applied, State};
+use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+/// An entry that this node cannot apply. Its text is the last log line of the node.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct FailedEntry {
+    /// Its index.
+    pub index: LogIndex,
+    cause: FailureCause,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum FailureCause {
+    /// With the error of the decoder.
+    Undecodable(String),
+    Panicked(CommandKind),
+}
+
+/// What the operator learns of a command. Its members may be personal data.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct CommandKind {
+    name: &'static str,
+    task: Option<PeriodicTask>,
+}
+
+impl CommandKind {
+    pub(super) fn new(command: &Command) -> Self {
+        Self {
+            name: command.variant(),
+            task: PeriodicTask::that_writes(command),
+        }
+    }
+
+    pub(super) fn panicked_at(self, index: LogIndex) -> FailedEntry {
+        let cause = FailureCause::Panicked(self);
+        FailedEntry { index, cause }
+    }
+}
+
+impl FailedEntry {
+    /// The periodic task that would write such an entry again.
+    #[must_use]
+    pub fn task(&self) -> Option<PeriodicTask> {
+        match self.cause {
+            FailureCause::Panicked(kind) => kind.task,
+            FailureCause::Undecodable(_) => None,
+        }
+    }
+}
+
+impl fmt::Display for FailedEntry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let index = self.index;
+        match &self.cause {
+            FailureCause::Undecodable(error) => write!(
+                f,
+                "log entry {index} cannot be applied by this release: {error}. Start the release that wrote it. \
+                 If no member can apply it"
+            )?,
+            FailureCause::Panicked(CommandKind { name, .. }) => write!(
+                f,
+                "log entry {index} ({name}) cannot be applied because of a bug. If no member can apply it"
+            )?,
+        }
+        write!(f, ", run `curfew recover quorum --before {index}`")?;
+        if let Some(task) = self.task() {
+            write!(f, ", and set node.disabled_tasks = [\"{}\"]", task.name())?;
+        }
+        write!(f, "; read docs/run/failed-entry.md first")
+    }
+}
+
+/// The time stamp and the request of a log entry.
+pub(super) fn decode(
+    index: LogIndex,
+    proposal: &Proposal,
+) -> Result<(Stamp, Box<Request>), FailedEntry> {
+    let undecodable = |error: &dyn fmt::Display| FailedEntry {
+        index,
+        cause: FailureCause::Undecodable(error.to_string()),
+    };
+    let (stamp, bytes) = proposal
+        .open()
+        .ok_or_else(|| undecodable(&"it is too short to be a proposal"))?;
+    let request: Box<Request> = codec::decode(bytes).map_err(|error| undecodable(&error))?;
+    if faults::enabled().is_some_and(|it| it.cannot_decode(request.command.variant())) {
+        return Err(undecodable(&"an injected fault"));
+    }
+    Ok((stamp, request))
+}
+
+/// Applies a request.
+///
+/// # Panics
+/// As [`State::apply`].
+pub(super) fn apply(state: &mut State, index: LogIndex, stamp: Stamp, request: Request) -> Applied {
+    let kind = request.command.variant();
+    let applied = state.apply(index, state.believed(stamp), request);
+    assert!(
+        !faults::enabled().is_some_and(|it| it.panics_in(kind)),
+        "an injected fault"
+    );
+    applied
+}
+
+/// Decodes and applies an entry. After an error, the caller must not use the state: the command may
+/// have changed a part of it.
+pub(super) fn try_apply(
+    state: &mut State,
+    index: LogIndex,
+    proposal: &Proposal,
+) -> Result<Applied, FailedEntry> {
+    let (stamp, request) = decode(index, proposal)?;
+    let kind = CommandKind::new(&request.command);
+    catch_unwind(AssertUnwindSafe(|| apply(state, index, stamp, *request)))
+        .map_err(|_| kind.panicked_at(index))
+}

@@ -1,0 +1,202 @@
+//! What a command would have revoked, for an operator who drops it from the log. The texts have ids
+//! and names, but no credential and no hash of one.
+
+use crate::State;
+use curfew_core::command::{
+    Command, Exclude, Excluded, Selector, StoreSession, StoredWrite, UserSelector, WebhookChange,
+};
+use curfew_core::domain::{
+    ApiKeyId, CaChange, LogIndex, ProviderLogout, Session, SessionId, TokenHash,
+};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+impl State {
+    /// Describes each thing that the command would end or make invalid in this state. It leaves out
+    /// sessions that the state does not have, or whose record has an ending.
+    #[must_use]
+    pub fn describe_revocations(&self, command: &Command) -> Vec<String> {
+        let one = |text: String| vec![text];
+        match command {
+            Command::Revoke(revoke) => self.describe_selected(&revoke.selector),
+            Command::Start(start) => (start.earlier.iter())
+                .flat_map(|it| describe("end of the replaced", self.session_by_token(&it.token)))
+                .collect(),
+            Command::Patch(patch) => {
+                let what = match (patch.token.is_some(), patch.at_once) {
+                    (true, true) => "new token and change at once of",
+                    (true, false) => "new token for",
+                    (false, true) => "change at once of",
+                    (false, false) => return Vec::new(),
+                };
+                describe(what, self.session(&patch.session_id))
+            }
+            Command::StoreSession(put) => self.describe_save(put),
+            Command::EndStoredSession(end) => self.describe_deletion(&end.token),
+            Command::Transaction(transaction) => (transaction.writes.iter())
+                .flat_map(|write| match write {
+                    StoredWrite::Store(put) => self.describe_save(put),
+                    StoredWrite::End(end) => self.describe_deletion(&end.token),
+                    StoredWrite::Renew(_) => Vec::new(),
+                })
+                .collect(),
+            Command::DropVisitors(revs) => describe("end of", self.sessions_at(revs)),
+            Command::Exclude(exclude) => self.describe_exclusions(exclude),
+            Command::LogOut(logout) => self.describe_logout(logout),
+            Command::RevokeApiKey(revoke) => one(format!("end of {}", self.name_key(revoke.id))),
+            Command::RotateApiKey(rotate) => {
+                one(format!("new secret for {}", self.name_key(rotate.id)))
+            }
+            Command::ResetRoot(_) => one("reset of the root API key".to_owned()),
+            Command::WithdrawSigningKey(withdraw) => {
+                one(format!("withdrawal of the signing key {}", withdraw.kid))
+            }
+            Command::EndStolen(_) => {
+                one("end of what a thief can use (`curfew secret replace`)".to_owned())
+            }
+            Command::RecoverClock(_) => {
+                one("end of all sessions and signing keys (`curfew recover clock`)".to_owned())
+            }
+            Command::RemoveApplication(name) => one(format!("removal of the application {name}")),
+            Command::RemoveProvider(name) => one(format!("removal of the provider {name}")),
+            Command::SetPolicy(_) | Command::SetSettings(_) => {
+                one("change of the policy, which may shorten sessions".to_owned())
+            }
+            Command::ChangeCa(change) => match change {
+                CaChange::Retire(_) => one("end of the earlier CA (`curfew ca retire`)".to_owned()),
+                CaChange::Reset(_) => one("end of all CAs (`curfew ca reset`)".to_owned()),
+                CaChange::Create(_) | CaChange::Add(_) | CaChange::Activate(_) => Vec::new(),
+            },
+            Command::ChangeWebhook(it) => match it.change {
+                WebhookChange::Rotate(_) => one(format!("new secret for the webhook {}", it.name)),
+                WebhookChange::Remove(()) => one(format!("removal of the webhook {}", it.name)),
+                WebhookChange::Add(_) | WebhookChange::Resume(()) => Vec::new(),
+            },
+            // A new cluster has no invitations and no other members.
+            Command::RevokeInvitation(_) | Command::RetireNode(_) => Vec::new(),
+            // The state has the cause of these endings, so the new leader writes them again.
+            Command::Expire(_)
+            | Command::FinalizeEndings(_)
+            | Command::ContinueLogout(())
+            | Command::Reread(_)
+            | Command::RetireSigningKeys(_) => Vec::new(),
+            Command::Init(_)
+            | Command::Extend(_)
+            | Command::Touch(_)
+            | Command::DeleteExpired(_)
+            | Command::RotateSigningKey(_)
+            | Command::RewrapSigningKeys(_)
+            | Command::CreateApiKey(_)
+            | Command::NoteApiKeys(_)
+            | Command::Note(_)
+            | Command::NoteAccepting(_)
+            | Command::CreateInvitation(_)
+            | Command::UseInvitation(_)
+            | Command::SetIssuer(_)
+            | Command::SetJwtTyp(_)
+            | Command::Audit(_)
+            | Command::SetAuditEntriesMax(_)
+            | Command::BoundSessionBytes(_)
+            | Command::ShareAuditLog(())
+            | Command::RaiseLevel(_)
+            | Command::RenewStoredSession(_)
+            | Command::NoteSessionRead(_)
+            | Command::PutData(_)
+            | Command::KeepReceipt(_)
+            | Command::AddApplication(_)
+            | Command::NoteApplicationRead(_)
+            | Command::SetFields(_)
+            | Command::OpenImport(_)
+            | Command::Reseal(_)
+            | Command::AddProvider(_)
+            | Command::NoteProvider(_)
+            | Command::NoteDelivery(_) => Vec::new(),
+        }
+    }
+
+    fn describe_selected(&self, selector: &Selector) -> Vec<String> {
+        let by_id = |id: &SessionId| describe("end of", self.session(id));
+        match selector {
+            Selector::SessionId(id) => by_id(id),
+            Selector::Version(version) => by_id(&version.session_id),
+            Selector::Token(token) => describe("end of", self.session_by_token(token)),
+            Selector::Listed(revs) => describe("end of", self.sessions_at(revs)),
+            Selector::User(UserSelector {
+                user_id,
+                except_session_id,
+            }) => {
+                let except = except_session_id.map(|id| format!(", except {id}"));
+                let except = except.unwrap_or_default();
+                vec![format!("end of all sessions of user {user_id}{except}")]
+            }
+            Selector::IssuedBefore(moment) => {
+                vec![format!("end of all sessions issued before {moment}")]
+            }
+        }
+    }
+
+    /// A framework logs out by saving a value with another user, or with none.
+    fn describe_save(&self, put: &StoreSession) -> Vec<String> {
+        let present = self.session_by_token(&put.token);
+        let ends = |it: &Arc<Session>| {
+            it.user_id.is_some() && it.user_id != put.user_id && !put.facts.is_unreadable
+        };
+        describe("end of the stored", present.filter(ends))
+    }
+
+    fn describe_deletion(&self, token: &TokenHash) -> Vec<String> {
+        describe("end of the stored", self.session_by_token(token))
+    }
+
+    fn describe_exclusions(&self, exclude: &Exclude) -> Vec<String> {
+        let applications = exclude.applications.join(", ");
+        let before = exclude.before.map(|it| format!(" issued before {it}"));
+        let before = before.unwrap_or_default();
+        let describe = |subject: &Excluded| {
+            let whose = match subject {
+                Excluded::User(user) => format!("the sessions of user {user}"),
+                Excluded::Key(_) => "the session under one key".to_owned(),
+                Excluded::All(()) => "all sessions".to_owned(),
+            };
+            format!("end of {whose}{before} in {applications}, for an import or a walk")
+        };
+        exclude.subjects.iter().map(describe).collect()
+    }
+
+    fn describe_logout(&self, logout: &ProviderLogout) -> Vec<String> {
+        let provider = self.tables.providers.get(logout.provider);
+        let name = provider.map_or("(unknown)", |it| &it.provider.name);
+        let what = format!("logout at the provider {name}");
+        let linked: BTreeSet<LogIndex> = self.indexes.providers.linked(logout).collect();
+        let mut lines = describe(&format!("{what} of"), self.sessions_at(&linked));
+        lines.extend((logout.unlinked.iter()).map(|it| {
+            let (user, application) = (&it.user_id, &it.application);
+            format!("{what} of user {user} in {application}")
+        }));
+        if lines.is_empty() {
+            lines.push(format!("{what} of a login without an active session"));
+        }
+        lines
+    }
+
+    fn sessions_at<'a>(&self, revs: impl IntoIterator<Item = &'a LogIndex>) -> Vec<Arc<Session>> {
+        let found = revs.into_iter().filter_map(|rev| self.session_by_rev(*rev));
+        found.collect()
+    }
+
+    fn name_key(&self, id: ApiKeyId) -> String {
+        match self.api_key(id) {
+            Some(key) => format!("the API key {id} ({})", key.name),
+            None => format!("the API key {id}"),
+        }
+    }
+}
+
+fn describe(what: &str, sessions: impl IntoIterator<Item = Arc<Session>>) -> Vec<String> {
+    let live = sessions.into_iter().filter(|it| it.ended.is_none());
+    let lines = live.map(|session| match &session.user_id {
+        Some(user) => format!("{what} session {} of user {user}", session.id),
+        None => format!("{what} session {} of a visitor", session.id),
+    });
+    lines.collect()
+}
