@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+use curfew_core::command::PeriodicTask;
 use curfew_core::domain::{SETTINGS, SETTINGS_BESIDE};
 use curfew_server::config::{Config, Flags};
 use std::collections::{BTreeMap, BTreeSet};
@@ -226,5 +227,17 @@ fn every_policy_setting_is_described_with_its_bounds() {
                 "{row} does not say {named:?}"
             );
         }
+    }
+}
+
+#[test]
+fn references_name_every_periodic_task() {
+    let read = |path| std::fs::read_to_string(configs().join(path)).unwrap();
+    let page = read("../docs/reference/command-line.md");
+    let settings = entries(&read("reference.toml"));
+    let setting = settings.iter().find(|it| it.key == "node.disabled_tasks");
+    for name in PeriodicTask::ALL.iter().map(|task| task.name()) {
+        assert!(page.contains(&format!("| `{name}` |")), "{name}");
+        assert!(setting.unwrap().prose.contains(name), "{name}");
     }
 }

@@ -4,6 +4,7 @@ mod all_killed;
 mod backup_under_load;
 mod damaged_directory;
 mod disk_copies;
+mod failed_entry;
 mod join_by_snapshot;
 mod lost_majority;
 mod sync_is_real;

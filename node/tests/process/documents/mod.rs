@@ -77,6 +77,16 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "it needs machines with new addresses; cluster-tests/tests/stories/members/renumbered_machines.rs has them",
     ),
     (
+        "docs/run/failed-entry.md",
+        "4711",
+        "it needs an injected fault; cluster-tests/tests/stories/disks/failed_entry.rs has one",
+    ),
+    (
+        "docs/run/failed-entry.md",
+        "disabled_tasks",
+        "it needs an injected fault; cluster-tests/tests/stories/disks/failed_entry.rs has one",
+    ),
+    (
         "docs/run/monitoring.md",
         "scrape_configs:",
         "it needs Prometheus",

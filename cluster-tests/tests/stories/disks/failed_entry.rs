@@ -1,0 +1,325 @@
+//! G1, G5: an operator gets past an entry that ends every node, by docs/run/failed-entry.md.
+//!
+//! A periodic task writes the entry:
+//! 1. A session expires, and the entry `Expire` panics. The nodes end with the line of the page, also
+//!    at the next start.
+//! 2. The command of the page refuses wrong indexes, and changes nothing without a confirmation.
+//! 3. Confirmed, and with the setting of the page, the node goes on. Sessions and JWTs stay; the
+//!    revoked and the expired session stay ended. Two empty nodes join, and the findings name the task.
+//!
+//! A request writes it:
+//! 1. While the followers are paused, the leader appends a revocation, the failing entry, and another
+//!    revocation. So it applies them together.
+//! 2. The new cluster has the first revocation. The command lists the others.
+//!
+//! A single node cannot decode the entry, and goes on in the same way. A leader that has lost its
+//! followers before the commit is refused, because another leader may have replaced its entries.
+
+use cluster_tests::binary;
+use cluster_tests::client::{ReadLevel, StartedSession};
+use cluster_tests::cluster::{ClusterPlan, PATIENCE, PATIENT_SETTINGS, TestCluster};
+use cluster_tests::facts::{self, wait_for};
+use serde_json::json;
+use std::io::Write as _;
+use std::process::Stdio;
+
+const PAGE: &str = include_str!("../../../../docs/run/failed-entry.md");
+/// The index in the examples of the page.
+const PAGE_INDEX: &str = "4711";
+const PANIC: &str = "CURFEW_FAULT_PANIC";
+
+/// The line of the page that begins like this.
+fn page_line(start: &str) -> &'static str {
+    let mut lines = PAGE.lines().map(str::trim);
+    let line = lines.find(|line| line.starts_with(start));
+    line.unwrap_or_else(|| panic!("the page has no line with {start:?}"))
+}
+
+/// A cluster whose program has a bug.
+struct Story {
+    cluster: TestCluster,
+    /// The variable of the fault, and the kind of command.
+    fault: (&'static str, &'static str),
+}
+
+impl Story {
+    fn new(plan: ClusterPlan, nodes: u64, fault: (&'static str, &'static str)) -> Self {
+        let cluster = TestCluster::planned(plan);
+        (1..=nodes).for_each(|node| cluster.sets(node, fault.0, fault.1));
+        Self { cluster, fault }
+    }
+
+    /// Disables the tasks that a young cluster runs, so that the story knows each new entry.
+    fn write_only_on_request(&self) {
+        let tasks = "[audit, touch, note_api_keys, raise_level, share_audit_log]";
+        for node in 1..=3 {
+            self.cluster
+                .sets(node, "CURFEW__NODE__DISABLED_TASKS", tasks);
+        }
+    }
+
+    fn form(&self) -> u64 {
+        self.cluster.start_all();
+        self.cluster.all_fresh()
+    }
+
+    /// Waits until the node has ended. Returns its last log line, and the index in it.
+    #[track_caller]
+    fn last_line(&self, node: u64, exit_code: i32) -> (String, u64) {
+        let status = self.cluster.exit(node, PATIENCE);
+        let log = self.cluster.log(node);
+        assert_eq!(status.code(), Some(exit_code), "{log}");
+        let line = log.lines().last().expect("it has logged");
+        let rest = line.strip_prefix("curfew: log entry ");
+        let index = rest.and_then(|rest| rest.split(' ').next()?.parse().ok());
+        (line.to_owned(), index.unwrap_or_else(|| panic!("{log}")))
+    }
+
+    /// Runs the command of the page on the machine of a node, and types the answer. Returns whether it
+    /// succeeded, and what it printed.
+    fn recover(&self, node: u64, index: u64, answer: &str, more: &[&str]) -> (bool, String) {
+        let (index, data_dir) = (index.to_string(), self.cluster.data_dir(node));
+        let words = page_line("curfew recover quorum").split(' ').skip(1);
+        let words = words.map(|word| match word {
+            PAGE_INDEX => &index,
+            "/var/lib/curfew" => data_dir.to_str().expect("the path is text"),
+            word => word,
+        });
+        let mut command = self.cluster.command(&words.collect::<Vec<_>>());
+        command
+            .args(more)
+            .env("CURFEW_CONFIG", self.cluster.config_file(node))
+            .env(self.fault.0, self.fault.1)
+            .stdin(Stdio::piped());
+        let mut child = binary::start(&mut command).expect("the command can be run");
+        // A command that refuses does not read.
+        let _ = (child.stdin.take().expect("a pipe")).write_all(answer.as_bytes());
+        let output = child.wait_with_output().expect("it is our child");
+        let said = [output.stdout, output.stderr].concat();
+        let said = String::from_utf8_lossy(&said).into_owned();
+        (output.status.success(), said)
+    }
+
+    #[track_caller]
+    fn must_refuse(&self, node: u64, index: u64, answer: &str, why: &str) {
+        let (done, said) = self.recover(node, index, answer, &[]);
+        assert!(!done && said.contains(why), "{said}");
+        assert!(!self.cluster.data_dir(node).join("before-recovery").exists());
+    }
+
+    /// Whether the node accepts the token and the first JWT of the session.
+    fn accepts(&self, node: u64, session: &StartedSession) -> [bool; 2] {
+        let client = self.cluster.client("reader");
+        [
+            client.authenticate(node, session, ReadLevel::Strict),
+            client.authenticate_jwt(node, session, ReadLevel::Strict),
+        ]
+        .map(|outcome| outcome.is_active())
+    }
+
+    /// Creates an API key. Returns its id and its secret.
+    fn create_key(&self, node: u64) -> (String, String) {
+        let body = json!({"name": "billing", "scopes": ["sessions:read"]});
+        let client = self.cluster.client("keys");
+        let made = client.admin(node, "POST", "/admin/v1/api-keys", Some(&body));
+        let made = made.done("a new API key").body;
+        let text = |value: &serde_json::Value| value.as_str().expect("a text").to_owned();
+        (text(&made["api_key"]["id"]), text(&made["key"]))
+    }
+}
+
+#[test]
+fn cluster_goes_on_without_a_failing_task() {
+    let plan = ClusterPlan::new("failed_task", 3).spares(2);
+    let story = Story::new(plan, 5, (PANIC, "Expire"));
+    let (node, cluster) = (story.form(), &story.cluster);
+    let client = cluster.client("story");
+    let [kept, revoked] = ["ada", "bob"].map(|user| client.start_surely(node, user));
+    let acknowledged = client.revoke_surely(node, &revoked).index;
+    let expiring = client.start_with(node, "eve", json!({"ttl_seconds": 1}));
+    let expiring = expiring.done("a short session");
+
+    // The leader commits the entry, so it is the first to end. The others may not learn of the commit.
+    let (line, index) = story.last_line(node, 1);
+    let expected = page_line("curfew: log entry").replace(PAGE_INDEX, &index.to_string());
+    assert_eq!(line, expected);
+    wait_for("a majority has ended", PATIENCE, || {
+        (cluster.running().len() <= 1).then_some(())
+    });
+    (1..=3).for_each(|node| cluster.kill(node));
+    cluster.start(node);
+    assert_eq!(story.last_line(node, 2), (expected, index));
+
+    story.must_refuse(node, index + 1_000, "yes\n", "has no entry");
+    let (done, said) = story.recover(node, acknowledged, "yes\n", &[]);
+    let causes = ["has applied entry", "this release can apply entry"];
+    assert!(!done && causes.iter().any(|it| said.contains(it)), "{said}");
+    story.must_refuse(node, index, "no\n", "NO member has applied");
+    story.must_refuse(node, index, "", "--yes");
+    let (done, said) = story.recover(node, index, "yes\n", &[]);
+    assert!(done && said.contains("dropped revocations: 0"), "{said}");
+    assert!(
+        said.contains("add \"expire\" to node.disabled_tasks"),
+        "{said}"
+    );
+
+    for node in [node, 4, 5] {
+        let file = cluster.config_file(node);
+        let settings = std::fs::read_to_string(file).expect("the settings");
+        let section = format!("[node]\n{}\n", page_line("disabled_tasks ="));
+        std::fs::write(file, settings.replace("[node]\n", &section)).expect("they can be written");
+    }
+    cluster.start(node);
+    cluster.fresh(&[node]);
+    for spare in [4, 5] {
+        cluster.start(spare);
+        crate::add_member(cluster, node, spare);
+    }
+    cluster.fresh(&[node, 4, 5]);
+    for node in [node, 4, 5] {
+        assert_eq!(story.accepts(node, &kept), [true; 2]);
+        assert_eq!(story.accepts(node, &revoked), [false; 2]);
+        assert_eq!(story.accepts(node, &expiring), [false; 2]);
+    }
+    // The leader writes these endings after those of the expired sessions, in the same round.
+    client.start_surely(4, "joe");
+    let ended = client.revoke_user(4, "joe", None).done("a revocation");
+    cluster.applied(node, ended.index);
+    wait_for("the leader has done a round of its tasks", PATIENCE, || {
+        (cluster.metric(node, "curfew_sessions_tombstones") >= 2.0).then_some(())
+    });
+    facts::equal_digests(cluster);
+
+    let log = cluster.log(node);
+    assert!(
+        log.contains("without an entry that could not be applied"),
+        "{log}"
+    );
+    assert!(
+        log.contains("node.disabled_tasks turns off expire"),
+        "{log}"
+    );
+    let status = client.ask_admin(4, "GET", "/admin/v1/cluster", None);
+    let status = status.expect("an answer").text;
+    assert!(status.contains("tasks_disabled"), "{status}");
+}
+
+#[test]
+fn g5_entries_before_the_failing_one_stay() {
+    let plan = ClusterPlan::new("failed_request", 3).settings(PATIENT_SETTINGS);
+    let story = Story::new(plan, 3, (PANIC, "RevokeApiKey"));
+    let cluster = &story.cluster;
+    story.write_only_on_request();
+    let leader = story.form();
+    let client = cluster.client("story");
+    let [before, after] = ["ada", "ann"].map(|user| client.start_surely(leader, user));
+    let (key_id, secret) = story.create_key(leader);
+    let path = format!("/admin/v1/api-keys/{key_id}");
+
+    let followers: Vec<u64> = (1..=3).filter(|node| *node != leader).collect();
+    let log_end = || cluster.metric(leader, "curfew_raft_last_log_index");
+    followers.iter().for_each(|node| cluster.pause(*node));
+    std::thread::scope(|scope| {
+        let writes: [Box<dyn Fn() -> bool + Send>; 3] = [
+            Box::new(|| client.revoke(leader, &before).ok().is_some()),
+            Box::new(|| client.admin(leader, "DELETE", &path, None).ok().is_some()),
+            Box::new(|| client.revoke_user(leader, "ann", None).ok().is_some()),
+        ];
+        let [_, failing, later] = writes.map(|write| {
+            let end = log_end();
+            let sent = scope.spawn(write);
+            wait_for("the leader has appended the write", PATIENCE, || {
+                (log_end() > end).then_some(())
+            });
+            sent
+        });
+        followers.iter().for_each(|node| cluster.resume(*node));
+        for write in [failing, later] {
+            assert!(!write.join().expect("it ends"), "it is acknowledged");
+        }
+    });
+    let (line, index) = story.last_line(leader, 1);
+    assert!(
+        line.contains("(RevokeApiKey)") && !line.contains("disabled_tasks"),
+        "{line}"
+    );
+    followers.iter().for_each(|node| cluster.kill(*node));
+
+    let (done, said) = story.recover(leader, index + 1, "yes\n", &["--accept-resurrection"]);
+    assert!(
+        !done && said.contains(&format!("log entry {index} ")),
+        "{said}"
+    );
+    let (done, said) = story.recover(leader, index, "", &["--yes"]);
+    let listed = format!(
+        "dropped revocations: 2\n  entry {index}: end of the API key {key_id} (billing)\n  entry {}: end of all sessions of user ann\n",
+        index + 1
+    );
+    assert!(
+        done && said.contains(&listed) && !said.contains(&secret),
+        "{said}"
+    );
+    cluster.start(leader);
+    cluster.fresh(&[leader]);
+    assert_eq!(story.accepts(leader, &before), [false; 2]);
+    assert_eq!(story.accepts(leader, &after), [true; 2]);
+    client
+        .revoke_user(leader, "ann", None)
+        .done("the repeated revocation");
+    assert_eq!(story.accepts(leader, &after), [false; 2]);
+}
+
+#[test]
+fn single_node_gets_past_an_undecodable_entry() {
+    let fault = ("CURFEW_FAULT_UNDECODABLE", "RevokeApiKey");
+    let plan = ClusterPlan::new("undecodable_entry", 1).settings(crate::SHORT_LOG);
+    let story = Story::new(plan, 1, fault);
+    let (node, cluster) = (story.form(), &story.cluster);
+    let client = cluster.client("story");
+    let session = client.start_surely(node, "ada");
+    crate::snapshot_and_purge(cluster, &[node]);
+    let path = format!("/admin/v1/api-keys/{}", story.create_key(node).0);
+    assert!(client.admin(node, "DELETE", &path, None).ok().is_none());
+
+    let (line, index) = story.last_line(node, 1);
+    assert!(line.contains("Start the release that wrote it"), "{line}");
+    cluster.start(node);
+    assert_eq!(story.last_line(node, 2), (line, index));
+
+    story.must_refuse(node, session.index, "yes\n", "has applied entry");
+    let (done, said) = story.recover(node, index, "yes\n", &[]);
+    assert!(
+        done && said.contains(&format!("entry {index}: unknown")),
+        "{said}"
+    );
+    cluster.start(node);
+    cluster.fresh(&[node]);
+    assert_eq!(story.accepts(node, &session), [true; 2]);
+}
+
+#[test]
+fn g5_uncommitted_log_is_refused() {
+    let plan = ClusterPlan::new("uncommitted_entry", 3).settings(PATIENT_SETTINGS);
+    let story = Story::new(plan, 3, (PANIC, "Start"));
+    let cluster = &story.cluster;
+    story.write_only_on_request();
+    let leader = story.form();
+    let log_end = || cluster.metric(leader, "curfew_raft_last_log_index") as u64;
+    let index = log_end() + 1;
+    (1..=3)
+        .filter(|node| *node != leader)
+        .for_each(|node| cluster.kill(node));
+    std::thread::scope(|scope| {
+        scope.spawn(|| cluster.client("story").start(leader, "ada"));
+        wait_for("the leader has appended the login", PATIENCE, || {
+            (log_end() >= index).then_some(())
+        });
+        cluster.terminate(leader, PATIENCE);
+    });
+    story.must_refuse(leader, index, "yes\n", "is committed");
+    let (done, said) = story.recover(leader, index, "yes\n", &["--accept-resurrection"]);
+    assert!(
+        done && said.contains("may also lack earlier revocations"),
+        "{said}"
+    );
+}
