@@ -119,7 +119,6 @@ impl Loader {
         }
         let indexes = Indexes::rebuilt(&tables, sessions)?;
         Ok(State {
-            gathered: None,
             activity: Activity::since(tables.time.only().map(|time| time.last_at)),
             tables,
             indexes,
@@ -127,6 +126,7 @@ impl Loader {
             last_applied,
             unformed: Unformed::default(),
             replaced: Replaced::after(last_applied),
+            gathered: None,
         })
     }
 }

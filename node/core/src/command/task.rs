@@ -1,7 +1,6 @@
 //! The tasks that write commands without a caller. An operator can disable each by its name, so that
 //! it does not write an entry again that has ended the nodes.
 
-use super::Command;
 use serde::{Deserialize, Serialize};
 
 macro_rules! tasks {
@@ -60,33 +59,6 @@ tasks! {
     ShareAuditLog "share_audit_log",
     /// Records the time once a day in an idle cluster.
     RecordTime "record_time",
-}
-
-impl PeriodicTask {
-    /// The task that writes such commands, if one does. Some of them have callers too.
-    #[must_use]
-    pub fn that_writes(command: &Command) -> Option<Self> {
-        Some(match command {
-            Command::Touch(_) => Self::Touch,
-            Command::NoteApiKeys(_) => Self::NoteApiKeys,
-            Command::NoteProvider(_) => Self::NoteProviders,
-            Command::Audit(_) => Self::Audit,
-            Command::Expire(_) => Self::Expire,
-            Command::FinalizeEndings(_) => Self::FinalizeEndings,
-            Command::DeleteExpired(delete) if delete.max == 0 => Self::RecordTime,
-            Command::DeleteExpired(_) => Self::DeleteExpired,
-            Command::ContinueLogout(()) => Self::ContinueLogouts,
-            Command::Reread(_) => Self::Walk,
-            Command::NoteDelivery(_) => Self::SendWebhooks,
-            Command::RotateSigningKey(_) => Self::RotateSigningKeys,
-            Command::RetireSigningKeys(_) => Self::RetireSigningKeys,
-            Command::RewrapSigningKeys(_) => Self::DeletePrivateKeys,
-            Command::RaiseLevel(_) => Self::RaiseLevel,
-            Command::BoundSessionBytes(_) => Self::BoundSessionBytes,
-            Command::ShareAuditLog(()) => Self::ShareAuditLog,
-            _ => return None,
-        })
-    }
 }
 
 /// The periodic tasks that a node does not run.
