@@ -68,7 +68,7 @@ pub const PUT_AGE_MAX_MS: u64 = 1_500;
 pub(crate) const DATA_WRITES_REMEMBERED: usize = 4;
 /// How many sessions of visitors one write deletes to get below the limit of the data.
 pub(crate) const VISITORS_DROPPED_PER_ENTRY: usize = 64;
-/// How many it may delete if it needs their bytes itself. If they free too little, it is refused.
+/// How many it may delete if it needs their bytes itself. That many admit it, whatever they free.
 pub(crate) const VISITORS_DROPPED_PER_WRITE_MAX: usize = 1_000;
 /// How many sessions of visitors one new visitor may replace. More than one, so that a lowered limit
 /// is reached.

@@ -43,6 +43,12 @@ impl RoomPlan {
         self.visitors.len() as u64
     }
 
+    /// A full plan admits its write, whatever it frees. Otherwise many small visitors at the head of
+    /// the index would have every write refused until they expire.
+    fn is_full(&self) -> bool {
+        self.visitors.len() >= VISITORS_DROPPED_PER_WRITE_MAX
+    }
+
     fn add(&mut self, state: &State, rev: LogIndex) {
         let session = state.session_by_rev(rev);
         self.visitors
@@ -118,7 +124,7 @@ impl State {
             }
             plan.add(self, rev);
         }
-        match is_enough(&plan) {
+        match is_enough(&plan) || plan.is_full() {
             true => Ok(plan),
             false => Err(Refusal::Overloaded(StateLimit::DataBytes)),
         }
@@ -157,10 +163,8 @@ impl State {
             return Err(Refusal::Overloaded(StateLimit::Sessions));
         }
         // One large session can exceed the limit by the bytes of many visitors.
-        while self.sessions_fill_their_room(plan.session_bytes) {
-            let may_add = old_tombstone(self).is_none()
-                && plan.visitors.len() < VISITORS_DROPPED_PER_WRITE_MAX;
-            if !(may_add && plan.add_oldest(self)) {
+        while self.sessions_fill_their_room(plan.session_bytes) && !plan.is_full() {
+            if old_tombstone(self).is_some() || !plan.add_oldest(self) {
                 return Err(Refusal::Overloaded(StateLimit::SessionBytes));
             }
         }

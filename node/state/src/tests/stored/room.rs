@@ -143,3 +143,23 @@ fn large_value_replaces_many_small_visitors() {
     assert_eq!(world.state.visitors(), 100);
     world.state.assert_consistent();
 }
+
+#[test]
+fn many_small_visitors_do_not_block_a_large_value() {
+    let mut world = world_at(TICKETS_LEVEL, |_| ());
+    for n in 0..1_100_u16 {
+        let mut visitor = Start {
+            user_id: None,
+            data: Some(Blob(vec![0; 1].into())),
+            ..start("ann", 1)
+        };
+        visitor.token.0[30..].copy_from_slice(&n.to_be_bytes());
+        visitor.session_id.0[14..].copy_from_slice(&n.to_be_bytes());
+        world.run(Command::Start(visitor));
+    }
+    let full = world.state.data_bytes();
+    world.lower(|policy| policy.data_total_max_bytes = full);
+    assert_eq!(world.save_bytes(2, "ann", full as usize), Outcome::Count(1));
+    assert_eq!(world.state.visitors(), 100);
+    world.state.assert_consistent();
+}
