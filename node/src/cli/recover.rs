@@ -137,7 +137,7 @@ fn question(node: NodeId, plan: RecoveryPlan) -> String {
         return format!(
             "This makes node {node} the only member of a new cluster, without entry {index} and all later ones. The sessions stay.\n\
              Confirm that NO member has applied entry {index}. If one has, acknowledged writes are lost, and revoked sessions\n\
-             are active again.{unchecked}"
+             are active again. If the entry has failed only since an upgrade, start the earlier release instead.{unchecked}"
         );
     }
     let ends = if plan.accepts_resurrection {
