@@ -93,13 +93,14 @@ impl Space {
         };
         health.set_free_space(free);
         let ballast = self.dir.join("ballast");
-        if self.ballast_bytes == 0 {
-            return;
-        }
-        // A process that was killed while it created the ballast has left a shorter file. It is
-        // created again.
+        // The file is shorter if a process was killed while it created it, and has any other size if
+        // the setting has changed.
         let held_bytes = fs::metadata(&ballast).ok().map(|file| file.len());
-        if held_bytes.is_some() && free < self.ballast_bytes {
+        if held_bytes.is_some_and(|held| held > self.ballast_bytes) {
+            if let Err(error) = fs::remove_file(&ballast) {
+                warn!(target: LOG_TARGET, %error, "the node cannot delete a ballast file that is larger than store.ballast_bytes");
+            }
+        } else if held_bytes.is_some() && free < self.ballast_bytes {
             match fs::remove_file(&ballast) {
                 Ok(()) => warn!(
                     target: LOG_TARGET,
@@ -189,6 +190,18 @@ mod tests {
         fs::write(&ballast, "short").unwrap();
         Space::new(dir.path(), 1 << 20, 0).look(&Health::new(0));
         assert_eq!(fs::metadata(&ballast).unwrap().len(), 1 << 20);
+    }
+
+    #[test]
+    fn ballast_follows_a_smaller_setting() {
+        let dir = tempfile::tempdir().unwrap();
+        for (setting, size) in [(1 << 20, Some(1 << 20)), (4096, Some(4096)), (0, None)] {
+            let (space, health) = (Space::new(dir.path(), setting, 0), Health::new(0));
+            space.look(&health);
+            space.look(&health);
+            let file = fs::metadata(dir.path().join("ballast"));
+            assert_eq!(file.ok().map(|it| it.len()), size);
+        }
     }
 
     #[test]
