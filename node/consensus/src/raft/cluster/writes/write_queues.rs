@@ -1,6 +1,7 @@
 //! The writes that wait to be proposed or forwarded. Each queue has a task that empties it in
 //! batches.
 
+use super::write_lease::wait_for_write_lease;
 use crate::raft::cluster::gather::{BatchUnderWay, Pickup, ResultsPending};
 use crate::raft::engine::types::{BATCH_BYTES_MAX, Engine, Proposal};
 use crate::raft::peers::calls::{Calls, PeerCallError};
@@ -203,6 +204,7 @@ async fn propose_waiting(local: Arc<Local>, mut queue: WaitingWrites) {
     let mut batch = Vec::with_capacity(BATCH_MAX);
     while queue.take(&mut batch).await {
         let Some(raft) = local.raft() else { continue };
+        wait_for_write_lease(&local, raft).await;
         if !local.time.can_stamp() || !local.disks.has_served() {
             // The first stamp sets the time of the whole cluster, so the leader must know the time.
             // Before that, the leader must also record that it was up to date. Until then, the

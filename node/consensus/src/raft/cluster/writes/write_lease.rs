@@ -1,0 +1,32 @@
+//! Lets a far leader wait until openraft takes writes again.
+//!
+//! openraft takes writes for one lease after it has sent a message that a majority answered. It sends a
+//! voter one heartbeat at a time, so above a round trip of about 200 ms the lease ends between two responses.
+//! A forwarded write that is refused then comes back after a round trip, just in time for the next gap.
+
+use crate::raft::engine::Raft;
+use crate::raft::peers::local::Local;
+use curfew_base::clock::wait::timeout;
+use openraft::Instant as _;
+use openraft::async_runtime::WatchReceiver as _;
+use std::time::Duration;
+
+/// How much of the lease must be left for the way of a write to openraft, milliseconds.
+const MARGIN_MS: u64 = 10;
+
+/// Waits at most as long as the responses to two heartbeats need. Within one LAN, that is no time.
+pub(super) async fn wait_for_write_lease(local: &Local, raft: &Raft) {
+    let lease_ms = raft.config().election_timeout_max.saturating_sub(MARGIN_MS);
+    let metrics = raft.metrics();
+    let has_ended = || {
+        let acked = metrics.borrow_watched().last_quorum_acked;
+        acked.is_some_and(|at| at.elapsed() >= Duration::from_millis(lease_ms))
+    };
+    if !has_ended() {
+        return;
+    }
+    let patience = Duration::from_millis(2 * local.farthest_voter_ms());
+    let mut changes = raft.metrics();
+    let renewed = async { while has_ended() && changes.changed().await.is_ok() {} };
+    let _ = timeout(patience, renewed).await;
+}
