@@ -6,7 +6,7 @@ use crate::cluster::{PATIENCE, TestCluster};
 use crate::facts::{wait_for, wait_until};
 use crate::http::{HttpAnswer, answer_of, http_client};
 use crate::secrets::SeenSecrets;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::Value;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -154,9 +154,7 @@ impl ServiceProcess {
     }
 
     fn signal(&self, signal: Signal) {
-        let pid = Pid::from_raw(i32::try_from(self.process.id()).expect("a process id"))
-            .expect("a process id is not zero");
-        kill_process(pid, signal).expect("it can be signalled");
+        crate::binary::signal(self.process.id(), signal).expect("it can be signalled");
     }
 
     /// The output of the program so far.

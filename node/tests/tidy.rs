@@ -173,6 +173,18 @@ fn core_is_pure() {
     }
 }
 
+/// The simulator replaces the module `machine`. It could not repeat what a real socket or thread does.
+#[test]
+fn consensus_reaches_its_machine_through_one_module() {
+    for real in ["tokio::net", "tokio::task::spawn_blocking", "rustix"] {
+        let files = FILES["consensus/src"].iter();
+        let uses = |file: &&File| file.product.iter().any(|it| it.path.starts_with(real));
+        let modules: Vec<_> = files.filter(uses).map(|it| it.module.join("::")).collect();
+        let is_allowed = |module: &String| ["machine", "raft::testing"].contains(&module.as_str());
+        assert!(modules.iter().all(is_allowed), "{modules:?} use {real}");
+    }
+}
+
 #[test]
 fn service_knows_no_protocol() {
     for protocol in ["actix_web", "actix_http"] {

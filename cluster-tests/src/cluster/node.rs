@@ -2,7 +2,7 @@
 
 use super::files::Seat;
 use crate::binary::without_settings;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use std::fs::OpenOptions;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -138,9 +138,7 @@ impl NodeProcess {
     }
 
     fn signal(&mut self, signal: Signal) {
-        let pid = Pid::from_raw(i32::try_from(self.pid()).expect("a process id"))
-            .expect("a process id is not zero");
-        kill_process(pid, signal)
+        crate::binary::signal(self.pid(), signal)
             .unwrap_or_else(|e| panic!("node {} cannot be signalled: {e}", self.seat.id));
     }
 }

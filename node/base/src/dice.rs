@@ -3,11 +3,15 @@
 //! It knows the form of its results, but not what they are used for. All bytes come from aws-lc's
 //! generator, which the operating system seeds. So all of them are good enough for secrets.
 
+#[cfg(not(curfew_simulation))]
 use aws_lc_rs::rand;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use curfew_core::domain::{ApiKeyId, ClusterId, CommandId, InvitationId, SessionId, StoreUuid};
 use std::cell::RefCell;
+
+#[cfg(curfew_simulation)]
+pub use rand::seed;
 
 /// `N` random bytes.
 ///
@@ -105,6 +109,39 @@ impl Ahead {
         self.left -= 1;
         let (pieces, _) = self.bytes.as_chunks();
         pieces[self.left]
+    }
+}
+
+/// The simulator's generator (SplitMix64). One seed gives the same bytes on every machine, so none of
+/// them is secret.
+#[cfg(curfew_simulation)]
+mod rand {
+    use std::cell::Cell;
+    use std::convert::Infallible;
+
+    thread_local! {
+        static STATE: Cell<u64> = const { Cell::new(0) };
+    }
+
+    /// Sets which bytes this thread draws.
+    pub fn seed(seed: u64) {
+        STATE.set(seed);
+        STATE.set(next());
+    }
+
+    pub(super) fn fill(bytes: &mut [u8]) -> Result<(), Infallible> {
+        for piece in bytes.chunks_mut(8) {
+            piece.copy_from_slice(&next().to_le_bytes()[..piece.len()]);
+        }
+        Ok(())
+    }
+
+    fn next() -> u64 {
+        STATE.set(STATE.get().wrapping_add(0x9e37_79b9_7f4a_7c15));
+        let mut bits = STATE.get();
+        bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        bits ^ (bits >> 31)
     }
 }
 

@@ -6,7 +6,14 @@
 
 #![forbid(unsafe_code)]
 
+#[cfg(curfew_simulation)]
+extern crate simulated_machine as curfew_store;
+#[cfg(curfew_simulation)]
+use simulated_machine::process as machine;
+
 pub mod feed;
+#[cfg(not(curfew_simulation))]
+mod machine;
 pub mod propose;
 pub mod raft;
 mod spans;

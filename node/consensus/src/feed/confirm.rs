@@ -18,6 +18,10 @@ impl Hub {
         asked: BootTime,
         until: BootTime,
     ) -> Report {
+        debug_assert!(
+            self.told() >= index,
+            "entry {index} is confirmed before it is published (G4)"
+        );
         let needed = self
             .view()
             .read()

@@ -241,6 +241,10 @@ impl Hub {
                 inner.keys_changed = inner.keys_changed.max(applied);
             }
             if let RingItem::Revocation(index, _) | RingItem::Change(index, _) = item {
+                assert!(
+                    index <= applied,
+                    "entry {index} is published before it is applied (G8)"
+                );
                 self.0.counts.events.fetch_add(1, Ordering::Relaxed);
                 crate::spans::feed(index);
             }

@@ -128,6 +128,10 @@ impl Stream {
             self.push_entry(entry);
         }
         if page.len() < PAGE_ENTRIES {
+            assert!(
+                upto >= self.course.position,
+                "a backlog ends before its stream (G8)"
+            );
             self.course.position = upto;
             self.course.backlog = None;
             self.tell_confirm();
@@ -135,6 +139,10 @@ impl Stream {
     }
 
     fn push_entry(&mut self, entry: &RevocationEntry) {
+        assert!(
+            entry.index > self.course.position,
+            "a stream goes back, or repeats an entry (G8)"
+        );
         self.course.position = entry.index;
         let seen = self.me.users.map(|users| entry.seen_by(users));
         let frame = frame::revocation(self.course.cluster, seen.as_ref().unwrap_or(entry));

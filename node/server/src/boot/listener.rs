@@ -1,23 +1,20 @@
-//! Tells the other parts of the node what happens in the cluster: the events of applied entries,
-//! and how fresh this node is.
+//! Tells the other parts of the node the events of applied entries.
 //!
 //! The events go in a fixed order: first to the signing keys, then to the subscribers, then to the
 //! actors. A subscriber that receives the event `keys` fetches the keys at once, and must get the
 //! new ones. Opening a keyring takes less than a millisecond, and is rare.
 
-use curfew_base::clock::wait;
 use curfew_base::secret::SecretRing;
 use curfew_base::telemetry;
 use curfew_base::tokens::SigningKeys;
-use curfew_consensus::feed::{HeartbeatFacts, Hub};
-use curfew_consensus::raft::{Cluster, FailedEntry, Listener};
+use curfew_consensus::feed::Hub;
+use curfew_consensus::raft::{FailedEntry, Listener};
 use curfew_core::command::Event;
 use curfew_core::domain::LogIndex;
 use curfew_service::actors::Actors;
 use curfew_service::node::SigningKeySource;
 use curfew_state::View;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 const LOG_TARGET: &str = "curfew_node::boot::listener";
 
@@ -105,41 +102,5 @@ impl SigningKeyWatch {
                 self.keys.store(None);
             }
         }
-    }
-}
-
-/// Milliseconds between two checks whether the node has become fresh.
-const FRESH_CHECK_INTERVAL_MS: u64 = 20;
-
-/// Reports the freshness of this node to the feed: with every heartbeat, and at once when the node
-/// becomes fresh.
-pub(super) async fn beat(cluster: Cluster, hub: Hub, heartbeat_ms: u64) {
-    let mut tick = wait::ticks(Duration::from_millis(heartbeat_ms));
-    let mut facts = heartbeat(&cluster);
-    loop {
-        let became_fresh = async {
-            while !cluster.freshness().fresh {
-                wait::sleep(Duration::from_millis(FRESH_CHECK_INTERVAL_MS)).await;
-            }
-        };
-        tokio::select! {
-            () = tick.next() => {}
-            () = became_fresh, if !facts.fresh => {}
-        }
-        facts = heartbeat(&cluster);
-        hub.beat(facts);
-    }
-}
-
-/// Reads the clock before the freshness, because the feed relies on this order.
-fn heartbeat(cluster: &Cluster) -> HeartbeatFacts {
-    let reading = cluster.clock().reading();
-    let freshness = cluster.freshness_at(reading);
-    HeartbeatFacts {
-        reading,
-        fresh: freshness.fresh,
-        staleness_ms: freshness.staleness_ms,
-        max_staleness_ms: freshness.max_staleness_ms,
-        now: cluster.now(),
     }
 }

@@ -60,7 +60,7 @@ use curfew_service::node::SigningKeySource;
 use curfew_state::View;
 use curfew_store::{Health, Log};
 use data_dir::{DataDir, recover};
-use listener::{EventListener, SigningKeyWatch, beat};
+use listener::{EventListener, SigningKeyWatch};
 use ports::Ports;
 use runtimes::{OwnRuntime, aside};
 use settings::{
@@ -338,7 +338,7 @@ async fn start_tasks(
     config: &Config,
     data_dir: &DataDir,
 ) {
-    runtime.spawn(beat(cluster.clone(), hub.clone(), config.feed.heartbeat_ms));
+    runtime.spawn(cluster.clone().beat(hub.clone()));
     let (ring, path) = (data_dir.ring.clone(), data_dir.path.clone());
     recovery::recover_clock::start(runtime, cluster.clone(), ring, path.clone()).await;
     runtime.spawn(recovery::reset_root::watch(cluster.clone(), path.clone()));

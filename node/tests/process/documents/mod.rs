@@ -77,6 +77,11 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "it needs machines with new addresses; cluster-tests/tests/stories/members/renumbered_machines.rs has them",
     ),
     (
+        "docs/contribute/simulator.md",
+        "scripts/simulate",
+        "it needs a build of its own; scripts/interop runs the simulator",
+    ),
+    (
         "docs/run/failed-entry.md",
         "4711",
         "it needs an injected fault; cluster-tests/tests/stories/disks/failed_entry.rs has one",

@@ -5,6 +5,7 @@ pub(crate) mod client_endpoints;
 pub(crate) mod clock_recovery;
 pub(crate) mod confirm;
 pub(crate) mod core;
+mod feed_heartbeats;
 pub(crate) mod followers;
 mod gather;
 pub(crate) mod handle;

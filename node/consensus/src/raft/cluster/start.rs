@@ -8,6 +8,7 @@ use super::members::forming::form_or_wait;
 use super::upkeep::{self, keep_disk_history};
 use super::{pings, timers};
 use crate::feed::Hub;
+use crate::machine::{self, BoundListener};
 use crate::raft::engine::Raft;
 use crate::raft::engine::log_storage::LogStorage;
 use crate::raft::engine::member_history::MemberHistory;
@@ -25,7 +26,6 @@ use curfew_base::secret::SecretRing;
 use curfew_store::Opened;
 use futures::future::BoxFuture;
 use openraft::{Config, SnapshotPolicy};
-use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -56,7 +56,7 @@ pub struct Parts {
     /// Makes the first command if this node leads a cluster that has none.
     pub init: MakeInit,
     /// The bound peer listener.
-    pub peer_listener: TcpListener,
+    pub peer_listener: BoundListener,
     /// The runtime for the handshakes of peers. Any machine can open a connection, and Raft must
     /// not wait for that work.
     pub handshakes: Handle,
@@ -187,9 +187,8 @@ async fn start_engine(
     };
     let log = LogStorage::new(local.store.log.clone(), local.contradiction.clone());
     let starting = local.clone();
-    let begun = tokio::task::spawn_blocking(move || {
-        starting.disks.begin(u64::from_le_bytes(dice::bytes()))
-    });
+    let begun =
+        machine::spawn_blocking(move || starting.disks.begin(u64::from_le_bytes(dice::bytes())));
     begun.await.map_err(|error| error.to_string())?;
     let raft = Raft::new(local.node_id(), config, network, log, machine)
         .await
@@ -250,7 +249,7 @@ async fn check_seat(local: &Local, raft: &Raft) -> Result<(), String> {
 
 fn serve_peers(
     core: &Arc<ClusterCore>,
-    listener: TcpListener,
+    listener: BoundListener,
     handshakes: &Handle,
 ) -> Result<(), String> {
     listener

@@ -116,6 +116,13 @@ impl RaftLogStorage<Engine> for LogStorage {
     }
 
     async fn save_vote(&mut self, vote: &VoteOf<Engine>) -> Result<(), io::Error> {
+        debug_assert!(
+            self.log
+                .vote()
+                .map(from_vote)
+                .is_none_or(|last| last <= *vote),
+            "the vote {vote} goes back, or is a second one in its term (G1)"
+        );
         self.log.save_vote(to_vote(vote)).await.map_err(io_error)
     }
 
@@ -136,7 +143,17 @@ impl RaftLogStorage<Engine> for LogStorage {
         I: IntoIterator<Item = EntryOf<Engine>> + Send,
         I::IntoIter: Send,
     {
-        let entries = entries.into_iter().map(to_entry).collect();
+        let entries: Vec<_> = entries.into_iter().map(to_entry).collect();
+        debug_assert!(
+            (self
+                .log
+                .state()
+                .last
+                .iter()
+                .chain(entries.iter().map(|entry| &entry.at)))
+            .is_sorted(),
+            "the terms of the log go back"
+        );
         self.log
             .append(entries, move |done| {
                 callback.io_completed(done.map_err(io_error))

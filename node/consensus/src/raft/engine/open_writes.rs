@@ -62,6 +62,10 @@ impl OpenWrites {
         } else if ticket.proposer == self.proposer
             && let Some(seen) = self.numbers().open.get_mut(&ticket.number)
         {
+            debug_assert!(
+                !matches!(seen, SeenOutcome::Decided(_, first) if *first != Outcome::Refused(Refusal::WrongPhase(()))),
+                "entry {index} decides a write a second time (G7)"
+            );
             *seen = SeenOutcome::Decided(index, outcome.clone());
         }
     }

@@ -11,6 +11,7 @@ use super::types::{
     AppliedOutcome, Engine, decode_membership, encode_membership, io_error, member_ids, pos,
     snapshot_meta, stored_membership,
 };
+use crate::machine;
 use crate::spans;
 use bytes::Bytes;
 use curfew_base::clock::{Clock, ClusterClock};
@@ -280,7 +281,7 @@ impl RaftStateMachine<Engine> for StateMachine {
         let members = member_ids(&decode_membership(&meta.membership).map_err(io_error)?);
         let file = snapshot.clone();
         let earlier = self.state.view().read().frozen();
-        let loaded = tokio::task::spawn_blocking(move || {
+        let loaded = machine::spawn_blocking(move || {
             let mut loader = Loader::sharing(earlier);
             for row in file.rows() {
                 let (key, value) = row.map_err(io_error)?;
@@ -299,7 +300,7 @@ impl RaftStateMachine<Engine> for StateMachine {
             self.time.applied(last_at, recoveries);
             std::mem::replace(&mut *shown, state)
         };
-        tokio::task::spawn_blocking(move || drop(old));
+        machine::spawn_blocking(move || drop(old));
         self.last = Some(last);
         self.membership = (meta.membership_at, meta.membership);
         self.member_history
@@ -368,7 +369,7 @@ impl RaftSnapshotBuilder<Engine> for SnapshotWriting {
             io_error("this snapshot builder has no state: each one builds a single snapshot")
         })?;
         let (snapshots, meta) = (self.snapshots.clone(), self.meta.clone());
-        let built = tokio::task::spawn_blocking(move || snapshots.create(meta, state.rows()));
+        let built = machine::spawn_blocking(move || snapshots.create(meta, state.rows()));
         let file = match (built.await.map_err(io_error)?, self.snapshots.newest()) {
             (Ok(file), _) => file,
             // openraft would stop on this error, although no acknowledged write depends on a

@@ -3,12 +3,16 @@
 //!
 //! Only the store's types are persisted or sent: openraft promises no stable format.
 
+#[cfg(curfew_simulation)]
+use crate::machine::RaftRuntime;
 use bytes::{BufMut, Bytes, BytesMut};
 use curfew_core::codec::{self, DecodeError};
 use curfew_core::command::Outcome;
 use curfew_core::domain::{LogIndex, NodeId, NodeKeyHash, Stamp, StoreUuid};
 use curfew_core::tagged;
 use curfew_store::{LogEntry, LogPos, Payload, Vote};
+#[cfg(not(curfew_simulation))]
+use openraft::TokioRuntime as RaftRuntime;
 use openraft::impls::leader_id_std::LeaderId;
 use openraft::type_config::alias::{
     CommittedLeaderIdOf, EntryOf, LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf,
@@ -28,6 +32,7 @@ openraft::declare_raft_types!(
         Node = Member,
         Term = u64,
         LeaderId = LeaderId<u64, NodeId>,
+        AsyncRuntime = RaftRuntime,
 );
 
 /// What the membership says about a node.

@@ -9,7 +9,7 @@ use curfew_base::clock::wait::{Deadline, timeout, timeout_at};
 use curfew_core::codec;
 use curfew_core::domain::NodeId;
 use futures::{Stream, StreamExt};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -33,7 +33,7 @@ pub(crate) enum PeerCallError {
     NoAnswer(NodeId),
 }
 
-type PendingCalls = Arc<Mutex<HashMap<u64, oneshot::Sender<Answered>>>>;
+type PendingCalls = Arc<Mutex<BTreeMap<u64, oneshot::Sender<Answered>>>>;
 
 struct PeerConnection {
     outbox: mpsc::Sender<Bytes>,

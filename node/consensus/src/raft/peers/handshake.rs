@@ -11,15 +11,15 @@ use super::local::Local;
 use super::tls::Secured;
 use super::wire::{
     ConnectionKind, DISKS_SINCE, DiskReport, FRAME_MAX_BYTES, Frames, Hello, Needs, PeerVerdict,
-    Proof, WireError, frames, prepare, receive, send, within,
+    Proof, WireError, frames, receive, send, within,
 };
+use crate::machine::{self, TcpStream, lookup_host, prepare};
 use curfew_base::dice;
 use curfew_base::secret::{PeerKey, SECRETS_MAX, SecretRing, hex};
 use curfew_core::codec;
 use curfew_core::domain::{ClusterId, NodeId, NodeKeyHash, StoreUuid};
 use futures::FutureExt as _;
 use futures::future::select_ok;
-use tokio::net::{TcpStream, lookup_host};
 
 /// How long connecting may take within one LAN, milliseconds.
 const LAN_CONNECT_MS: u64 = 500;
@@ -573,7 +573,7 @@ async fn adopt(local: &Local, other: &Hello) -> Result<(), WireError> {
         return Ok(());
     }
     let identity = local.store.identity.clone();
-    let written = tokio::task::spawn_blocking(move || identity.set_cluster_id(cluster)).await;
+    let written = machine::spawn_blocking(move || identity.set_cluster_id(cluster)).await;
     written.map_err(|error| WireError::Refused(error.to_string()))??;
     tracing::info!(%cluster, from = other.node_id, "adopted the cluster");
     Ok(())

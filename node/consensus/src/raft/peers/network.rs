@@ -9,13 +9,14 @@ use super::wire::{
     SnapshotAnswer, SnapshotChunk, SnapshotOffer, Transfer, VoteAnswer, VoteCall, WireError,
     receive, send, within,
 };
+use crate::machine;
 use crate::raft::engine::types::{
     BATCH_BYTES_MAX, Engine, Member, from_vote, log_id, pos, to_entry, to_vote,
 };
 use bytes::Bytes;
 use curfew_base::clock::wait::{Deadline, timeout_at};
 use curfew_core::domain::{LogIndex, NodeId};
-use curfew_store::SnapshotFile;
+use curfew_store::{LogPos, SnapshotFile};
 use futures::stream::{BoxStream, unfold};
 use futures::{FutureExt, SinkExt, Stream, StreamExt};
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -110,6 +111,8 @@ type AppendStep = Result<StreamAppendResult<Engine>, RPCError<Engine>>;
 /// An append that waits for its response.
 struct SentAppend {
     has_entries: bool,
+    /// Its last entry, or else the one before it.
+    last: Option<LogPos>,
     bytes: usize,
 }
 
@@ -154,7 +157,10 @@ impl<S: Stream<Item = AppendEntriesRequest<Engine>> + Unpin + Send> AppendRun<'_
             tokio::select! {
                 biased;
                 answer = timeout_at(self.answer_due, receive::<Appended>(frames)), if !self.under_way.is_empty() => {
-                    self.under_way.pop_front();
+                    let sent = self.under_way.pop_front();
+                    if let (Some(sent), Ok(Ok(Appended::Upto(last)))) = (sent, &answer) {
+                        debug_assert_eq!(*last, sent.last, "a response belongs to another append (G2)");
+                    }
                     self.answer_due = self.client.due_in(APPEND_TIMEOUT_MS);
                     return Some(match answer {
                         Ok(Ok(Appended::Upto(_))) if self.next_is_empty() => continue,
@@ -192,6 +198,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Engine>> + Unpin + Send> AppendRun<'_
         };
         let sent = SentAppend {
             has_entries: !append.entries.is_empty(),
+            last: append.entries.last().map(|entry| entry.at).or(append.prev),
             bytes: append.entries.iter().map(|entry| entry.payload.len()).sum(),
         };
         if self.under_way.is_empty() {
@@ -494,7 +501,7 @@ impl PeerClient {
                 SnapshotAnswer::Failed(why) => return Err(WireError::Refused(why)),
                 SnapshotAnswer::More(()) => {
                     let source = file.clone();
-                    let read = tokio::task::spawn_blocking(move || {
+                    let read = machine::spawn_blocking(move || {
                         source.read_chunk(offset, SNAPSHOT_CHUNK_BYTES)
                     })
                     .await;

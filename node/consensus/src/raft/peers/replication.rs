@@ -6,6 +6,7 @@ use super::wire::{
     Append, Appended, Frames, SnapshotAnswer, SnapshotChunk, SnapshotOffer, WireError, receive,
     send, within,
 };
+use crate::machine;
 use crate::raft::engine::types::{
     Engine, from_entry, from_vote, log_id, pos, snapshot_meta, to_vote,
 };
@@ -103,7 +104,7 @@ async fn take_snapshot(
         // behind for ever.
         let chunk: SnapshotChunk = within(SNAPSHOT_STEP_TIMEOUT_MS, receive(frames)).await?;
         let last = chunk.last;
-        let written = tokio::task::spawn_blocking(move || {
+        let written = machine::spawn_blocking(move || {
             receiving
                 .write_at(chunk.offset, &chunk.bytes)
                 .map(|()| receiving)
@@ -116,7 +117,7 @@ async fn take_snapshot(
             break;
         }
     }
-    let finished = tokio::task::spawn_blocking(move || receiving.finish()).await;
+    let finished = machine::spawn_blocking(move || receiving.finish()).await;
     let file = finished
         .map_err(|error| refused(&error))?
         .map_err(|error| refused(&error))?;

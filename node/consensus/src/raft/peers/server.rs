@@ -7,17 +7,14 @@ use super::handshake::{Dialler, HANDSHAKE_TIMEOUT_MS, ProvenPeer, answer};
 use super::local::Local;
 use super::requests::{self, Handler, in_same_cluster};
 use super::tls::Secured;
-use super::wire::{ConnectionKind, Frames, WireError, within};
+use super::wire::{ConnectionKind, WireError, within};
 use super::{join, replication};
+use crate::machine::{self, BoundListener, TcpListener, TcpStream};
 use curfew_base::clock::wait::sleep;
-use curfew_base::open_files::{self, Shares, Workers};
 use curfew_base::telemetry::names;
 use std::collections::VecDeque;
-use std::io;
 use std::ops::RangeInclusive;
-use std::os::fd::AsFd as _;
 use std::sync::Arc;
-use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
@@ -35,12 +32,12 @@ pub(crate) struct PeerServer<H> {
 }
 
 /// Accepts connections until the task is dropped.
-pub(crate) async fn serve<H: Handler>(server: Arc<PeerServer<H>>, listener: std::net::TcpListener) {
+pub(crate) async fn serve<H: Handler>(server: Arc<PeerServer<H>>, listener: BoundListener) {
     let listener = match TcpListener::from_std(listener) {
         Ok(listener) => listener,
         Err(error) => return tracing::error!(%error, "the peer listener cannot be used"),
     };
-    let share = Shares::divide(open_files::limit(), Workers::default()).peer;
+    let share = machine::peer_connections_max();
     let mut handshakes = Handshakes {
         max: (share / 4).clamp(*HANDSHAKES.start(), *HANDSHAKES.end()),
         running: VecDeque::new(),
@@ -159,7 +156,7 @@ async fn connection<H: Handler>(
     ProvenPeer { mut frames, hello }: ProvenPeer,
 ) {
     let (local, from) = (&server.local, hello.node_id);
-    if let Err(error) = move_here(&mut frames) {
+    if let Err(error) = machine::move_here(frames.get_mut().get_mut().0) {
         return local.warn_of_peer(
             "",
             &format!("node {from}: {error}"),
@@ -181,14 +178,6 @@ async fn connection<H: Handler>(
     if let Err(error) = served {
         tracing::debug!(from, %error, "a peer connection ended");
     }
-}
-
-/// Registers the connection with the current runtime. Otherwise each message would first wake the
-/// runtime that has accepted the connection.
-fn move_here(frames: &mut Frames) -> io::Result<()> {
-    let (socket, _) = frames.get_mut().get_mut();
-    *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
-    Ok(())
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 //! secret over [`Secured::binding`], so that a relay that terminates TLS on both sides is refused.
 
 use super::wire::WireError;
+use crate::machine::TcpStream;
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::signature::Ed25519KeyPair;
 use base64::Engine as _;
@@ -27,7 +28,6 @@ use rustls::{
 };
 use std::fmt;
 use std::sync::Arc;
-use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 /// The exporter label for the channel binding of a connection (RFC 9266).

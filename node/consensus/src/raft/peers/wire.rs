@@ -1,6 +1,7 @@
 //! The messages between nodes: length-prefixed frames with encoded messages. As in the log, the
 //! tags are part of the format.
 
+use crate::machine::TcpStream;
 use bytes::Bytes;
 use curfew_base::clock::wait::timeout;
 use curfew_core::codec::{self, DecodeError};
@@ -11,13 +12,11 @@ use curfew_core::domain::{
 use curfew_core::tagged;
 use curfew_store::{LogEntry, LogPos, SnapshotMeta, Vote};
 use futures::{Sink, SinkExt, StreamExt};
-use rustix::net::sockopt;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio_rustls::TlsStream;
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
@@ -45,13 +44,6 @@ pub(crate) const DISTANCE_SINCE: u32 = 21;
 pub(crate) const FRAME_MAX_BYTES: usize = 12 * 1024 * 1024;
 /// The longest frame before the peer has proven itself, bytes.
 pub(crate) const HELLO_MAX_BYTES: usize = 64 * 1024;
-
-/// How long a connection may be silent before TCP probes it.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The time between two probes.
-const PROBE_INTERVAL: Duration = Duration::from_secs(10);
-/// How many probes may fail before the connection counts as dead.
-const PROBES_MAX: u32 = 3;
 
 /// A connection that carries frames.
 pub(crate) type Frames = Framed<TlsStream<TcpStream>, LengthDelimitedCodec>;
@@ -89,27 +81,11 @@ impl WireError {
     }
 }
 
-/// Sets the TCP options of a new connection.
-pub(crate) fn prepare(stream: TcpStream) -> TcpStream {
-    let _ = stream.set_nodelay(true);
-    let _ = keep_alive(&stream);
-    stream
-}
-
 /// Splits a stream into frames, with the size limit for a peer that has not proven itself yet.
 pub(crate) fn frames(stream: TlsStream<TcpStream>) -> Frames {
     LengthDelimitedCodec::builder()
         .max_frame_length(HELLO_MAX_BYTES)
         .new_framed(stream)
-}
-
-/// Enables TCP keepalive. A peer that loses power, or is cut off for long, does not close its
-/// connections. Without probes, they would stay open for ever, and their number is limited.
-fn keep_alive(stream: &TcpStream) -> rustix::io::Result<()> {
-    sockopt::set_socket_keepalive(stream, true)?;
-    sockopt::set_tcp_keepidle(stream, SILENCE_MAX)?;
-    sockopt::set_tcp_keepintvl(stream, PROBE_INTERVAL)?;
-    sockopt::set_tcp_keepcnt(stream, PROBES_MAX)
 }
 
 /// Sends one message.
@@ -787,25 +763,5 @@ tagged! {
         2 => Installed(Vote),
         /// The snapshot was not installed, and why.
         3 => Failed(String),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_silent_connection_is_probed() {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
-            .await
-            .expect("a port");
-        let stream = TcpStream::connect(listener.local_addr().expect("bound"))
-            .await
-            .expect("connected");
-        keep_alive(&stream).expect("this system can");
-        assert!(
-            sockopt::socket_keepalive(&stream).expect("asked")
-                && sockopt::tcp_keepidle(&stream).expect("asked") == SILENCE_MAX
-        );
     }
 }

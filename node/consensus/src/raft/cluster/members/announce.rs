@@ -6,6 +6,7 @@
 //! also looks for members that have moved.
 
 use super::membership::{Membership, check_addresses};
+use crate::machine;
 use crate::raft::cluster::leadership::leading;
 use crate::raft::cluster::membership_error::{Changed, MembershipError};
 use crate::raft::cluster::reads::Reads;
@@ -214,7 +215,7 @@ impl Announcer {
             },
         );
         // `advice` may look up a host name, which blocks the thread.
-        let advice = tokio::task::spawn_blocking(move || advice(&peer, &member, setting))
+        let advice = machine::spawn_blocking(move || advice(&peer, &member, setting))
             .await
             .unwrap_or_default();
         Err(format!("{why}; {advice}"))

@@ -11,6 +11,7 @@
 //! connecting to the address of a member.
 
 use super::rejoin::{advice, ask_to_join};
+use crate::machine;
 use crate::raft::engine::types::{Member, Promotion};
 use crate::raft::peers::former_cluster::ForeignMember;
 use crate::raft::peers::handshake::dial;
@@ -356,8 +357,7 @@ async fn form(local: &Local, members: BTreeMap<NodeId, Member>) -> Result<(), In
         None => {
             let cluster = dice::cluster_id();
             let identity = local.store.identity.clone();
-            let written =
-                tokio::task::spawn_blocking(move || identity.set_cluster_id(cluster)).await;
+            let written = machine::spawn_blocking(move || identity.set_cluster_id(cluster)).await;
             written
                 .map_err(|error| failed(&error))?
                 .map_err(|error| failed(&error))?;

@@ -45,6 +45,7 @@ impl Barriers {
 
     /// Releases the reads that came before the round began, and no others (G2).
     pub(crate) fn round_succeeded(&mut self, round: u64, index: LogIndex) -> Pickups {
+        assert!(round < self.next_round, "a round ends before it begins");
         let (pickups, pickup) = Pickups::new();
         while let Some((_, waiter)) = self.waiting.pop_front_if(|(first, _)| *first <= round) {
             let _ = waiter.send((index, pickup.clone()));

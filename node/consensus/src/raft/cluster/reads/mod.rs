@@ -189,6 +189,7 @@ async fn refresh(reads: Arc<Reads>, mut waiters: mpsc::Receiver<Waiter>) {
         tokio::select! {
             Some((round, question, index)) = rounds.next() => {
                 if let Some(index) = index {
+                    assert!(reads.applied.get() >= index, "a round ends before its index is applied (G2)");
                     if leased < Some(round) {
                         let lease = Question::answered(question, index, reads.applied.get());
                         reads.lease.store(lease.map(Arc::new));

@@ -6,6 +6,7 @@
 //! Otherwise openraft is asked, only with the policy `ReadIndex`. Its lease reads are not safe after
 //! a restart.
 
+use crate::machine;
 use crate::raft::cluster::monitor::OFFSET_AGE_MAX_MS;
 use crate::raft::peers::wire::{
     Answered, AskReadIndex, CallRefusal, DISKS_SINCE, DISTANCE_SINCE, Hello, LeaderState,
@@ -270,7 +271,7 @@ impl ReadIndexRounds {
     async fn note_served(&self) {
         if !self.local.disks.has_served() {
             let local = self.local.clone();
-            let _ = tokio::task::spawn_blocking(move || local.disks.keep()).await;
+            let _ = machine::spawn_blocking(move || local.disks.keep()).await;
         }
     }
 

@@ -8,6 +8,7 @@ use super::leadership::disk_pace::DiskPace;
 use super::members::admission::InvitedLearners;
 use super::reads::Reads;
 use super::status::tolerance::ToleranceLog;
+use crate::machine;
 use crate::raft::peers::local::Local;
 use curfew_base::clock::{BootTime, wait};
 use curfew_base::dice;
@@ -115,7 +116,7 @@ async fn first_command(
     }
     let (make, now) = (init.clone(), core.local.time.now());
     // Generating RSA keys takes long, and this thread must send heartbeats.
-    let made = tokio::task::spawn_blocking(move || make(cluster, now)).await;
+    let made = machine::spawn_blocking(move || make(cluster, now)).await;
     let init = match made.unwrap_or_else(|error| Err(error.to_string())) {
         Ok(init) => Init {
             format_level: core.local.common_protocol(),
@@ -271,7 +272,7 @@ pub(crate) async fn keep_disk_history(local: Arc<Local>, reads: Arc<Reads>) {
         if is_due && reads.freshness_at(local.clock.reading()).fresh {
             last = now;
             let local = local.clone();
-            let _ = tokio::task::spawn_blocking(move || local.disks.keep()).await;
+            let _ = machine::spawn_blocking(move || local.disks.keep()).await;
         }
     }
 }

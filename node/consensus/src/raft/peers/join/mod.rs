@@ -10,8 +10,9 @@ use super::handshake::{CONNECT_TIMEOUT_MS, HANDSHAKE_TIMEOUT_MS, connect};
 use super::local::{Local, RELEASE};
 use super::tls::{NodeKey, Secured, Tls};
 use super::wire::{
-    FRAME_MAX_BYTES, Frames, Inherited, Newcomer, WireError, frames, prepare, receive, send, within,
+    FRAME_MAX_BYTES, Frames, Inherited, Newcomer, WireError, frames, receive, send, within,
 };
+use crate::machine::{BoundListener, TcpListener, TcpStream, prepare};
 use aws_lc_rs::hmac;
 use bytes::Bytes;
 use curfew_base::clock::wait::{Deadline, sleep};
@@ -23,7 +24,6 @@ use invitation_code::{InvitationCode, hash_of};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
 
 /// How long a member may take to admit a new node, milliseconds. This includes a change of the
 /// membership, and a check that the new node can be reached.
@@ -273,7 +273,7 @@ pub struct JoinError(String);
 pub async fn join(
     code: &InvitationCode,
     node: &NewNode,
-    peer_listener: std::net::TcpListener,
+    peer_listener: BoundListener,
 ) -> Result<Admitted, JoinError> {
     let tls = Arc::new(Tls::new(&node.key).map_err(JoinError)?);
     peer_listener

@@ -1,0 +1,110 @@
+//! The snapshots. The disk keeps the newest one.
+
+use super::{Disk, index};
+use crate::chance;
+use curfew_core::codec;
+use curfew_core::domain::Blob;
+use curfew_store::{SnapshotMeta, StoreError};
+use std::sync::Arc;
+
+type KeyAndValue = (Vec<u8>, Vec<u8>);
+type Content = (SnapshotMeta, Vec<(Blob, Blob)>);
+
+/// A whole snapshot.
+#[derive(Clone, Debug)]
+pub struct SnapshotFile {
+    content: Arc<Content>,
+    bytes: Arc<[u8]>,
+}
+
+#[expect(missing_docs, reason = "`curfew-store` describes them")]
+impl SnapshotFile {
+    pub fn meta(&self) -> &SnapshotMeta {
+        &self.content.0
+    }
+
+    #[expect(clippy::len_without_is_empty, reason = "only its size matters")]
+    pub fn len(&self) -> u64 {
+        self.bytes.len() as u64
+    }
+
+    pub fn is_oversized(&self, _: u64) -> bool {
+        false
+    }
+
+    /// Sometimes returns a part, so that a transfer has several steps, as that of a large state.
+    pub fn read_chunk(&self, offset: u64, max: usize) -> Result<Vec<u8>, StoreError> {
+        let rest = &self.bytes[offset as usize..];
+        let max = max.min(1 + self.bytes.len() / chance::within(1..=3) as usize);
+        Ok(rest[..rest.len().min(max)].to_vec())
+    }
+
+    pub fn rows(&self) -> impl Iterator<Item = Result<KeyAndValue, StoreError>> {
+        let rows = self.content.1.iter();
+        rows.map(|(key, value)| Ok((key.0.to_vec(), value.0.to_vec())))
+    }
+}
+
+/// The snapshots of a process.
+#[derive(Clone)]
+pub struct Snapshots(pub(super) Disk);
+
+#[expect(missing_docs, reason = "`curfew-store` describes them")]
+impl Snapshots {
+    pub fn newest(&self) -> Option<SnapshotFile> {
+        self.0.content().snapshot.clone()
+    }
+
+    pub fn create(
+        &self,
+        mut meta: SnapshotMeta,
+        rows: impl Iterator<Item = KeyAndValue>,
+    ) -> Result<SnapshotFile, StoreError> {
+        let blobs = |(key, value): KeyAndValue| (Blob(key.into()), Blob(value.into()));
+        let rows: Vec<_> = rows.map(blobs).collect();
+        meta.rows = rows.len() as u64;
+        let content = (meta, rows);
+        Ok(self.keep(codec::encode(&content), content))
+    }
+
+    pub fn receive(&self, _: &str) -> Result<Receiving, StoreError> {
+        Ok(Receiving {
+            bytes: Vec::new(),
+            snapshots: self.clone(),
+        })
+    }
+
+    pub fn remove_before(&self, _: u64) {}
+
+    fn keep(&self, bytes: Vec<u8>, content: Content) -> SnapshotFile {
+        let file = SnapshotFile {
+            content: Arc::new(content),
+            bytes: bytes.into(),
+        };
+        let last = |file: &SnapshotFile| index(file.meta().last);
+        let newest = &mut self.0.content().snapshot;
+        if newest.as_ref().and_then(last) <= last(&file) {
+            *newest = Some(file.clone());
+        }
+        file
+    }
+}
+
+/// A snapshot that is being received.
+pub struct Receiving {
+    bytes: Vec<u8>,
+    snapshots: Snapshots,
+}
+
+impl Receiving {
+    pub fn write_at(&mut self, offset: u64, chunk: &[u8]) -> Result<(), StoreError> {
+        assert_eq!(offset, self.bytes.len() as u64, "a chunk is missing");
+        self.bytes.extend(chunk);
+        Ok(())
+    }
+
+    pub fn finish(self) -> Result<SnapshotFile, StoreError> {
+        let content = codec::decode(&self.bytes).expect("the bytes are a snapshot");
+        Ok(self.snapshots.keep(self.bytes, content))
+    }
+}

@@ -1,0 +1,261 @@
+//! The network between the hosts, and true time.
+//!
+//! A connection behaves as one of TCP does: its bytes arrive in order or never. So a fault can delay them,
+//! or end the connection. What a host has sent still arrives after it has closed the connection.
+
+use crate::chance;
+use bytes::Bytes;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::task::Waker;
+
+/// A machine. Its address is `127.0.0.HOST`.
+pub type Host = u8;
+
+/// After this time, TCP's probes end a connection whose other end is gone, milliseconds.
+const KEEPALIVE_MS: u64 = 60_000;
+/// TCP waits at least this long before it sends a packet again, milliseconds.
+const RETRANSMISSION_MS: u64 = 200;
+
+thread_local! {
+    static NETWORK: RefCell<Network> = RefCell::default();
+}
+
+/// Uses the network of this thread.
+pub fn with<T>(work: impl FnOnce(&mut Network) -> T) -> T {
+    NETWORK.with_borrow_mut(work)
+}
+
+/// True time since the start of the simulation, milliseconds.
+#[must_use]
+pub fn now_ms() -> u64 {
+    with(|network| network.now_ms)
+}
+
+/// The address of a port of a host.
+#[must_use]
+pub fn address(host: Host, port: u16) -> SocketAddr {
+    (Ipv4Addr::new(127, 0, 0, host), port).into()
+}
+
+/// All hosts and their connections.
+#[derive(Default)]
+pub struct Network {
+    now_ms: u64,
+    /// The host whose code runs now.
+    pub current: Host,
+    /// One in so many packets is lost, and sent again; 0: none.
+    pub loses_one_in: u64,
+    links: BTreeMap<(Host, Host), Link>,
+    powered_off: BTreeSet<Host>,
+    pub(crate) listeners: BTreeMap<SocketAddr, Backlog>,
+    /// The two ends of a connection have the numbers `n` and `n ^ 1`.
+    ends: BTreeMap<u64, End>,
+    /// The ends that wait for a packet or a reset.
+    awaiting: BTreeSet<u64>,
+    next_end: u64,
+    trace: DefaultHasher,
+}
+
+/// The way from one host to another.
+#[derive(Default, Clone, Copy)]
+struct Link {
+    delay_ms: u64,
+    /// How many faults cut it at present.
+    cuts: u32,
+}
+
+/// The connections that a listener has not accepted yet.
+#[derive(Default)]
+pub(crate) struct Backlog {
+    pub(crate) ends: VecDeque<u64>,
+    pub(crate) waker: Option<Waker>,
+}
+
+/// One end of a connection, with all that is on its way there.
+#[derive(Default)]
+pub(crate) struct End {
+    host: Host,
+    pub(crate) peer: Host,
+    /// Each with the earliest time of its arrival. An empty packet closes the connection.
+    under_way: VecDeque<(u64, Bytes)>,
+    stalled_until_ms: u64,
+    reset_at_ms: Option<u64>,
+    /// Whether all packets to this end get lost.
+    is_lost: bool,
+    /// Whether its process has closed it, or has ended.
+    is_closed: bool,
+    pub(crate) received: VecDeque<Bytes>,
+    pub(crate) is_reset: bool,
+    pub(crate) waker: Option<Waker>,
+}
+
+impl Network {
+    /// Lets a millisecond pass, and delivers what has arrived.
+    pub fn tick(&mut self) {
+        self.now_ms += 1;
+        for number in std::mem::take(&mut self.awaiting) {
+            self.deliver(number);
+        }
+    }
+
+    /// A hash of when which packet has arrived.
+    #[must_use]
+    pub fn trace(&self) -> u64 {
+        self.trace.finish()
+    }
+
+    /// Sets how long a packet needs between two hosts.
+    pub fn set_distance(&mut self, one: Host, other: Host, one_way_ms: u64) {
+        for way in [(one, other), (other, one)] {
+            self.links.entry(way).or_default().delay_ms = one_way_ms;
+        }
+    }
+
+    /// Lets no packet pass in this direction.
+    pub fn cut(&mut self, from: Host, to: Host) {
+        self.links.entry((from, to)).or_default().cuts += 1;
+    }
+
+    /// Ends one [`Self::cut`].
+    pub fn mend(&mut self, from: Host, to: Host) {
+        self.links.entry((from, to)).or_default().cuts -= 1;
+    }
+
+    /// The open ends of the connections that a host has, and their other ends.
+    #[must_use]
+    pub fn ends_around(&self, host: Host) -> Vec<u64> {
+        let open = self.ends.iter().filter(|(_, end)| !end.is_closed);
+        let around = open.filter(|(_, end)| end.host == host || end.peer == host);
+        around.map(|(number, _)| *number).collect()
+    }
+
+    /// Holds back all packets to this end for some time.
+    pub fn stall(&mut self, end: u64, ms: u64) {
+        self.end(end).stalled_until_ms = self.now_ms + ms;
+    }
+
+    /// Drops all packets to this end without a word, as a firewall does that has forgotten the connection.
+    pub fn lose(&mut self, end: u64) {
+        let lost = self.end(end);
+        lost.is_lost = true;
+        lost.under_way.clear();
+        self.reset(end, KEEPALIVE_MS);
+        self.reset(end ^ 1, KEEPALIVE_MS);
+    }
+
+    /// Tells this end after some time that its connection is gone.
+    pub fn reset(&mut self, number: u64, after_ms: u64) {
+        let at_ms = self.now_ms + after_ms;
+        if let Some(end) = self.ends.get_mut(&number) {
+            end.reset_at_ms = Some(end.reset_at_ms.map_or(at_ms, |it| it.min(at_ms)));
+            self.awaiting.insert(number);
+        }
+    }
+
+    /// Switches a host off. Its peers learn nothing of that.
+    pub fn power_off(&mut self, host: Host) {
+        self.powered_off.insert(host);
+    }
+
+    /// Switches a host on.
+    pub fn power_on(&mut self, host: Host) {
+        self.powered_off.remove(&host);
+    }
+
+    /// The round trip of a new connection, and whether its packets get through now.
+    pub(crate) fn reach(&self, from: Host, to: Host) -> (u64, bool) {
+        let (there, back) = (self.link(from, to), self.link(to, from));
+        let is_open = there.cuts + back.cuts == 0 && !self.powered_off.contains(&to);
+        (there.delay_ms + back.delay_ms, is_open)
+    }
+
+    /// Connects the current host to a listener. Returns its end; `None` if no process listens there.
+    pub(crate) fn connect(&mut self, to: Host, port: u16) -> Option<u64> {
+        let (number, backlog) = (self.next_end, self.listeners.get_mut(&address(to, port))?);
+        backlog.ends.push_back(number ^ 1);
+        backlog.waker.take().into_iter().for_each(Waker::wake);
+        for (number, host, peer) in [(number, self.current, to), (number ^ 1, to, self.current)] {
+            let end = End {
+                host,
+                peer,
+                ..End::default()
+            };
+            self.ends.insert(number, end);
+        }
+        self.next_end += 2;
+        Some(number)
+    }
+
+    /// Sends a packet from this end.
+    pub(crate) fn send(&mut self, from: u64, packet: Bytes) {
+        let (host, peer) = (self.end(from).host, self.end(from).peer);
+        let mut at_ms = self.now_ms + self.link(host, peer).delay_ms;
+        if self.loses_one_in > 0 && chance::one_in(self.loses_one_in) {
+            at_ms += RETRANSMISSION_MS;
+        }
+        let end = self.end(from ^ 1);
+        if !end.is_lost {
+            end.under_way.push_back((at_ms, packet));
+            self.awaiting.insert(from ^ 1);
+        }
+    }
+
+    /// Closes this end.
+    pub(crate) fn close(&mut self, number: u64) {
+        let end = self.end(number);
+        (end.is_closed, end.waker) = (true, None);
+        let host = end.host;
+        if self.end(number ^ 1).is_closed {
+            self.ends.remove(&number);
+            self.ends.remove(&(number ^ 1));
+        } else if self.powered_off.contains(&host) {
+            self.reset(number ^ 1, KEEPALIVE_MS);
+        } else {
+            self.send(number, Bytes::new());
+        }
+    }
+
+    pub(crate) fn end(&mut self, number: u64) -> &mut End {
+        let end = self.ends.get_mut(&number);
+        end.expect("a connection exists until both ends are closed")
+    }
+
+    fn link(&self, from: Host, to: Host) -> Link {
+        self.links.get(&(from, to)).copied().unwrap_or_default()
+    }
+
+    fn deliver(&mut self, number: u64) {
+        let Some((host, peer)) = self.ends.get(&number).map(|end| (end.host, end.peer)) else {
+            return;
+        };
+        let (now_ms, link) = (self.now_ms, self.link(peer, host));
+        let is_open = link.cuts == 0 && !self.powered_off.contains(&host);
+        let end = self.end(number);
+        let before = end.received.len();
+        while is_open
+            && end.stalled_until_ms <= now_ms
+            && let Some((_, packet)) = end.under_way.pop_front_if(|(at_ms, _)| *at_ms <= now_ms)
+        {
+            end.received.push_back(packet);
+        }
+        let is_reset = end.reset_at_ms.take_if(|at_ms| *at_ms <= now_ms).is_some();
+        end.is_reset |= is_reset;
+        let (has_news, is_closed) = (is_reset || end.received.len() > before, end.is_closed);
+        if has_news && let Some(waker) = end.waker.take() {
+            waker.wake();
+        }
+        if !end.under_way.is_empty() || end.reset_at_ms.is_some() {
+            self.awaiting.insert(number);
+        }
+        if has_news {
+            (now_ms, number).hash(&mut self.trace);
+        }
+        if has_news && is_closed {
+            self.end(number).received.clear();
+            self.reset(number ^ 1, link.delay_ms);
+        }
+    }
+}

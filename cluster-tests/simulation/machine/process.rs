@@ -1,0 +1,37 @@
+//! Has the same names as the module `machine` of `curfew-consensus`.
+
+use crate::chance;
+use curfew_base::clock::wait::sleep;
+use std::io;
+use std::time::Duration;
+use tokio::task::JoinHandle;
+
+pub use crate::raft_runtime::RaftRuntime;
+pub use crate::socket::{TcpListener, TcpListener as BoundListener, TcpStream, lookup_host};
+
+/// Does the work in a task, after a time that a thread might need for it.
+pub fn spawn_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> JoinHandle<T> {
+    tokio::spawn(async {
+        sleep(Duration::from_millis(chance::magnitude(1..=30))).await;
+        work()
+    })
+}
+
+/// How many connections of peers may be open at once.
+#[must_use]
+pub fn peer_connections_max() -> usize {
+    256
+}
+
+/// Returns the connection: it has no options.
+#[must_use]
+pub fn prepare(stream: TcpStream) -> TcpStream {
+    stream
+}
+
+/// Does nothing: the connection works with every runtime.
+pub fn move_here(_: &mut TcpStream) -> io::Result<()> {
+    Ok(())
+}

@@ -1,0 +1,171 @@
+//! Sockets on the simulated network, with the methods of tokio's that a node uses.
+
+use crate::network::{self, Backlog, Host};
+use bytes::{Buf as _, Bytes};
+use curfew_base::clock::wait::sleep;
+use std::future::poll_fn;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// How long TCP waits before it asks for a connection again.
+const CONNECT_AGAIN: Duration = Duration::from_secs(1);
+
+/// Reads an address. The simulated network has no names.
+pub async fn lookup_host(address: &str) -> io::Result<impl Iterator<Item = SocketAddr>> {
+    let address = address.parse().map_err(io::Error::other)?;
+    Ok(std::iter::once(address))
+}
+
+/// A port of the current host that accepts connections.
+pub struct TcpListener(SocketAddr);
+
+impl TcpListener {
+    /// Listens on a port.
+    #[must_use]
+    pub fn bind(port: u16) -> Self {
+        network::with(|network| {
+            let address = network::address(network.current, port);
+            let earlier = network.listeners.insert(address, Backlog::default());
+            assert!(earlier.is_none(), "{address} is in use");
+            Self(address)
+        })
+    }
+
+    /// Does nothing: no simulated socket blocks.
+    pub fn set_nonblocking(&self, _: bool) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Returns the listener: it works with every runtime.
+    pub fn from_std(listener: Self) -> io::Result<Self> {
+        Ok(listener)
+    }
+
+    /// Waits for the next connection.
+    pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
+        let next = poll_fn(|task| {
+            network::with(|network| {
+                let backlog = network.listeners.entry(self.0).or_default();
+                backlog.waker = Some(task.waker().clone());
+                backlog.ends.pop_front().map_or(Poll::Pending, Poll::Ready)
+            })
+        });
+        let stream = TcpStream(next.await);
+        stream.peer_addr().map(|peer| (stream, peer))
+    }
+}
+
+impl Drop for TcpListener {
+    fn drop(&mut self) {
+        network::with(|network| {
+            let backlog = network.listeners.remove(&self.0).unwrap_or_default();
+            backlog.ends.into_iter().for_each(|end| network.close(end));
+        });
+    }
+}
+
+/// One end of a connection.
+pub struct TcpStream(u64);
+
+impl TcpStream {
+    /// Connects the current host to a listener, in one round trip.
+    pub async fn connect(address: SocketAddr) -> io::Result<Self> {
+        let to: Host = match address.ip() {
+            IpAddr::V4(ip) => ip.octets()[3],
+            IpAddr::V6(_) => return Err(io::ErrorKind::HostUnreachable.into()),
+        };
+        let reach = || network::with(|network| network.reach(network.current, to));
+        loop {
+            sleep(Duration::from_millis(reach().0)).await;
+            if reach().1 {
+                let end = network::with(|network| network.connect(to, address.port()));
+                return end.map(Self).ok_or(io::ErrorKind::ConnectionRefused.into());
+            }
+            sleep(CONNECT_AGAIN).await;
+        }
+    }
+
+    /// The host at the other end.
+    pub fn peer_addr(&self) -> io::Result<SocketAddr> {
+        let peer = network::with(|network| network.end(self.0).peer);
+        Ok(network::address(peer, 0))
+    }
+
+    /// Reads bytes, and leaves them for the next read.
+    pub async fn peek(&self, bytes: &mut [u8]) -> io::Result<usize> {
+        let mut bytes = ReadBuf::new(bytes);
+        poll_fn(|task| self.poll_peek(task, &mut bytes)).await
+    }
+
+    fn poll_peek(&self, task: &Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<usize>> {
+        network::with(|network| {
+            let end = network.end(self.0);
+            let Some(packet) = end.received.front() else {
+                if end.is_reset {
+                    return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+                }
+                end.waker = Some(task.waker().clone());
+                return Poll::Pending;
+            };
+            let count = packet.len().min(into.remaining());
+            into.put_slice(&packet[..count]);
+            Poll::Ready(Ok(count))
+        })
+    }
+}
+
+impl AsyncRead for TcpStream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        task: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let count = ready!(self.poll_peek(task, into))?;
+        // The empty packet that has closed the connection stays.
+        if count > 0 {
+            network::with(|network| {
+                let received = &mut network.end(self.0).received;
+                received[0].advance(count);
+                received.pop_front_if(|packet| packet.is_empty());
+            });
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for TcpStream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Poll::Ready(network::with(|network| {
+            if network.end(self.0).is_reset {
+                return Err(io::ErrorKind::BrokenPipe.into());
+            }
+            if !bytes.is_empty() {
+                network.send(self.0, Bytes::copy_from_slice(bytes));
+            }
+            Ok(bytes.len())
+        }))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        network::with(|network| network.send(self.0, Bytes::new()));
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl Drop for TcpStream {
+    fn drop(&mut self) {
+        network::with(|network| network.close(self.0));
+    }
+}

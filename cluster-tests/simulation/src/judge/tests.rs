@@ -1,0 +1,183 @@
+//! Each rule finds a history that breaks it, and passes the nearest one that does not.
+
+use super::check;
+use crate::history::Verdict::{Active, Expired, Invalid, KeyWithdrawn, NotFound, Revoked};
+use crate::history::{
+    History, JwtFacts, NewSession, Place, Reach, Request, Response, SeenSession, ShownDigest,
+    StoredKey, Stretch, Verdict,
+};
+
+type Step = (u64, Request, Response);
+
+const SEEN: SeenSession = SeenSession {
+    rev: 10,
+    started_at: 0,
+    version: 1,
+    change: None,
+};
+const KEY: StoredKey = StoredKey { number: 0, user: 1 };
+const REVOKE: Request = Request::Revoke(Reach::User(1, None));
+const VERIFY: Request = Request::Verify(JwtFacts {
+    session: 0,
+    version: 1,
+    key: 0,
+    is_young: true,
+});
+
+/// Each call ends before the next one begins, and goes to another node.
+fn history(steps: &[Step]) -> History {
+    let mut history = History::default();
+    history.max_staleness_ms = 2_000;
+    for (node, (ms, request, response)) in (0..).zip(steps) {
+        let call = history.begin(*ms, Place::Node(node), *request);
+        history.end(*ms, call, *response);
+    }
+    history
+}
+
+/// The guarantee that the history breaks; empty if it breaks none.
+fn broken(history: &History) -> &'static str {
+    check(history).map_or_else(|it| it.rule.split(':').next().unwrap(), |()| "")
+}
+
+fn after_a_start(steps: &[Step]) -> &'static str {
+    let start = (0, start(NewSession::default()), done(10));
+    broken(&history(&[&[start], steps].concat()))
+}
+
+fn start(new: NewSession) -> Request {
+    let user = new.user.or(Some(1));
+    Request::Start(NewSession { user, ..new })
+}
+
+fn done(index: u64) -> Response {
+    Response::Done {
+        index,
+        count: 1,
+        session: Some(SeenSession { rev: index, ..SEEN }),
+    }
+}
+
+fn read(ms: u64, session: usize, is_strict: bool, verdict: Verdict) -> Step {
+    let response = Response::Judged(verdict, (verdict != NotFound).then_some(SEEN));
+    (ms, Request::Read { session, is_strict }, response)
+}
+
+#[test]
+fn revocation_must_show_in_time() {
+    let revoke = (5, REVOKE, done(11));
+    let confirm = (6, Request::Confirm(1), Response::Confirmed);
+    assert_eq!(after_a_start(&[revoke, read(5, 0, true, Active)]), "G2");
+    assert_eq!(after_a_start(&[revoke, read(2_005, 0, false, Active)]), "");
+    assert_eq!(
+        after_a_start(&[revoke, read(2_006, 0, false, Active)]),
+        "G3"
+    );
+    let accept = read(7, 0, false, Active);
+    assert_eq!(after_a_start(&[revoke, confirm, accept]), "G4");
+}
+
+#[test]
+fn unknown_revocation_counts_once_it_shows() {
+    let (revoke, accept) = ((5, REVOKE, Response::Unknown), read(9, 0, true, Active));
+    assert_eq!(after_a_start(&[revoke, accept]), "");
+    let refusal = read(8, 0, false, Revoked);
+    assert_eq!(after_a_start(&[revoke, refusal, accept]), "G2");
+}
+
+#[test]
+fn acting_session_ends_with_its_actor() {
+    let acting = start(NewSession {
+        user: Some(2),
+        actor: Some(0),
+        ..NewSession::default()
+    });
+    let steps = [(1, acting, done(11)), (2, REVOKE, done(12))];
+    let then = |verdict| after_a_start(&[&steps[..], &[read(3, 1, true, verdict)]].concat());
+    assert_eq!((then(Revoked), then(Active)), ("", "G2"));
+}
+
+#[test]
+fn refused_write_must_never_show() {
+    let login = start(NewSession::default());
+    for (response, expected) in [(Response::Unknown, ""), (Response::Refused, "G7")] {
+        let (revoked, loaded) = (read(9, 0, true, Revoked), Response::Value(Some(1)));
+        for steps in [
+            [(5, login, response), read(9, 1, true, Active)],
+            [(5, REVOKE, response), revoked],
+            [
+                (5, Request::Save(KEY), response),
+                (9, Request::Load(KEY), loaded),
+            ],
+        ] {
+            assert_eq!(after_a_start(&steps), expected, "{steps:?}");
+        }
+    }
+}
+
+#[test]
+fn retry_starts_no_second_session() {
+    let keyed = start(NewSession {
+        retries: Some(1),
+        ..NewSession::default()
+    });
+    let retried = |response| after_a_start(&[(1, keyed, done(11)), (2, keyed, response)]);
+    assert_eq!(
+        (retried(Response::Replayed(1)), retried(done(12))),
+        ("", "G7")
+    );
+}
+
+#[test]
+fn acknowledged_write_must_stay() {
+    assert_eq!(after_a_start(&[read(5, 0, false, NotFound)]), "G1, G10");
+    assert_eq!(after_a_start(&[read(5, 0, false, Expired)]), "G5");
+    assert_eq!(after_a_start(&[(5, REVOKE, done(10))]), "G1");
+    assert_eq!(after_a_start(&[(5, REVOKE, done(9))]), "G1");
+    let save = |index| (index, Request::Save(KEY), done(index));
+    let load = |value| (20, Request::Load(KEY), Response::Value(value));
+    let then = |value| after_a_start(&[save(11), save(12), load(value)]);
+    assert_eq!([then(Some(2)), then(Some(1)), then(None)], ["", "G2", "G1"]);
+}
+
+#[test]
+fn only_a_withdrawal_ends_a_key() {
+    let withdraw = (5, Request::Revoke(Reach::SigningKey(0)), done(11));
+    let verify = |verdict| (3_000, VERIFY, Response::Judged(verdict, None));
+    assert_eq!(after_a_start(&[verify(Invalid)]), "G6");
+    assert_eq!(after_a_start(&[verify(KeyWithdrawn)]), "G6");
+    assert_eq!(after_a_start(&[withdraw, verify(KeyWithdrawn)]), "");
+    assert_eq!(after_a_start(&[withdraw, verify(Active)]), "G3");
+}
+
+#[test]
+fn stream_must_have_each_revocation_once() {
+    let with = |revocations: &[u64]| {
+        let mut history = history(&[(1, REVOKE, done(11)), (2, REVOKE, done(12))]);
+        history.stretches.push(Stretch {
+            after: 10,
+            upto: 12,
+            revocations: revocations.to_vec(),
+        });
+        broken(&history)
+    };
+    assert_eq!(with(&[11, 12]), "");
+    assert_eq!(
+        [with(&[12]), with(&[12, 11]), with(&[11, 11, 12])],
+        ["G8"; 3]
+    );
+}
+
+#[test]
+fn digests_of_one_entry_must_agree() {
+    let mut history = History::default();
+    for (node, index, byte, expected) in [(1, 7, 0, ""), (2, 8, 1, ""), (3, 7, 1, "G9")] {
+        let digest = [byte; 32];
+        history.digests.push(ShownDigest {
+            node,
+            index,
+            digest,
+        });
+        assert_eq!(broken(&history), expected);
+    }
+}

@@ -1,0 +1,75 @@
+//! Runs seeds on all cores until one fails, and says how to repeat that one.
+
+use crate::world::{self, Summary};
+use curfew_base::clock::Clock;
+use std::ops::Range;
+use std::process::ExitCode;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread;
+
+/// The stack of a simulation: openraft's futures are large without optimisation.
+const STACK_BYTES: usize = 16 << 20;
+
+/// Takes the first seed, the seed after the last one, and the most seconds to run.
+#[must_use]
+pub fn run(arguments: &[String]) -> ExitCode {
+    let numbers: Result<Vec<u64>, _> = arguments.iter().map(|it| it.parse()).collect();
+    let Ok(&[first, end, seconds]) = numbers.as_deref() else {
+        eprintln!("usage: simulate FIRST_SEED END_SEED SECONDS");
+        return ExitCode::from(2);
+    };
+    if let Ok(filter) = std::env::var("CURFEW_SIMULATION_LOG") {
+        let Ok(filter) = filter.parse() else {
+            eprintln!("CURFEW_SIMULATION_LOG must be like info,openraft=debug");
+            return ExitCode::from(2);
+        };
+        world::print_logs(filter);
+    }
+    if search(first..end, seconds) {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
+}
+
+/// Returns whether all seeds have passed.
+fn search(seeds: Range<u64>, seconds: u64) -> bool {
+    let (next, has_failed) = (AtomicU64::new(seeds.start), AtomicBool::new(false));
+    let (clock, total) = (Clock::system(), Mutex::new(Summary::default()));
+    let began = clock.boot();
+    let work = || {
+        while !has_failed.load(Ordering::Relaxed)
+            && clock.boot().ms_since(began) / 1000 < seconds
+            && let seed = next.fetch_add(1, Ordering::Relaxed)
+            && seed < seeds.end
+        {
+            match simulate(seed) {
+                Ok(summary) => total.lock().expect("no panic").add(&summary),
+                Err(why) => {
+                    has_failed.store(true, Ordering::Relaxed);
+                    println!("seed {seed} FAILED: {why}\nrepeat it with: scripts/simulate {seed}");
+                }
+            }
+        }
+    };
+    thread::scope(|scope| {
+        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(work);
+        }
+    });
+    print!("{}", total.into_inner().expect("no panic"));
+    !has_failed.into_inner()
+}
+
+/// Each seed has a new thread, and so a new network and new dice.
+fn simulate(seed: u64) -> Result<Summary, String> {
+    let thread = thread::Builder::new().name(format!("seed {seed}"));
+    let running = thread
+        .stack_size(STACK_BYTES)
+        .spawn(move || world::run(seed));
+    match running.map_err(|error| error.to_string())?.join() {
+        Ok(result) => result.map_err(|violation| violation.to_string()),
+        Err(_) => Err("an assertion has failed; its message is above".to_owned()),
+    }
+}

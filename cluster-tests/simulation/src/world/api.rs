@@ -1,0 +1,123 @@
+//! What a verifier asks of a node, in place of HTTP: one request on each connection. The bodies are those of
+//! the real routes.
+
+use bytes::Bytes;
+use curfew_base::tokens::SigningKeys;
+use curfew_consensus::feed::{Hub, StaleMode, Subscription};
+use curfew_consensus::raft::Cluster;
+use curfew_core::domain::{ROOT_KEY_NAME, SecretHash};
+use futures::{SinkExt as _, StreamExt as _};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use simulated_machine::network::{self, Host};
+use simulated_machine::process::{TcpListener, TcpStream};
+use std::sync::{Arc, Mutex};
+use std::task::Poll;
+use tokio_util::codec::{Framed, LengthDelimitedCodec};
+
+pub(super) const PORT: u16 = 7400;
+pub(super) const ROOT_KEY: SecretHash = SecretHash([1; 32]);
+/// How many revocations a page of the list has.
+const PAGE_LIMIT: usize = 200;
+
+pub(super) type Connection = Framed<TcpStream, LengthDelimitedCodec>;
+/// The opened signing keys of a node, once it has some.
+pub(super) type OpenKeys = Arc<Mutex<Option<Arc<SigningKeys>>>>;
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum ApiRequest {
+    Keys,
+    List {
+        nonce: String,
+        after: Option<u64>,
+    },
+    Stream {
+        nonce: String,
+        after: Option<String>,
+    },
+    Ack {
+        nonce: String,
+        subscriber: String,
+        index: u64,
+    },
+}
+
+/// Sends a request. A node that refuses it closes the connection.
+pub(super) async fn send(node: Host, request: &ApiRequest) -> Option<Connection> {
+    let stream = TcpStream::connect(network::address(node, PORT)).await;
+    let mut connection = Framed::new(stream.ok()?, LengthDelimitedCodec::new());
+    let request = serde_json::to_vec(request).expect("it has only texts and numbers");
+    connection.send(Bytes::from(request)).await.ok()?;
+    Some(connection)
+}
+
+pub(super) async fn serve(cluster: Cluster, hub: Hub, keys: OpenKeys) {
+    let listener = TcpListener::bind(PORT);
+    while let Ok((stream, _)) = listener.accept().await {
+        let connection = Framed::new(stream, LengthDelimitedCodec::new());
+        tokio::spawn(respond(
+            cluster.clone(),
+            hub.clone(),
+            keys.clone(),
+            connection,
+        ));
+    }
+}
+
+async fn respond(cluster: Cluster, hub: Hub, keys: OpenKeys, mut to: Connection) -> Option<()> {
+    let request = serde_json::from_slice(&to.next().await?.ok()?);
+    let body = match request.expect("the verifier has written it") {
+        ApiRequest::Keys if !cluster.freshness().fresh => return None,
+        ApiRequest::Keys => keys.lock().ok()?.as_ref()?.jwks_of_all().to_owned(),
+        ApiRequest::List { nonce, after } => {
+            let page = hub.list(after, PAGE_LIMIT, true, None)?;
+            let members = json!({
+                "nonce": nonce,
+                "revocations": page.revocations,
+                "position": page.position.to_string(),
+                "next_cursor": page.next_after.map(|after| after.to_string()),
+            });
+            merged(members, json!(page.pulse))
+        }
+        ApiRequest::Ack {
+            nonce,
+            subscriber,
+            index,
+        } => {
+            let pulse = cluster.ack(subscriber, ROOT_KEY_NAME.to_owned(), index, 0);
+            merged(json!({"nonce": nonce}), json!(pulse.await.ok()?))
+        }
+        ApiRequest::Stream { nonce, after } => return stream(&hub, nonce, after, to).await,
+    };
+    to.send(Bytes::from(body)).await.ok()
+}
+
+async fn stream(hub: &Hub, nonce: String, after: Option<String>, mut to: Connection) -> Option<()> {
+    let mut signals = hub.signals();
+    let subscription = Subscription {
+        after: after.map(|after| after.parse().expect("a node has named it")),
+        key_name: ROOT_KEY_NAME.to_owned(),
+        key: ROOT_KEY,
+        verifier: Some(StaleMode::FailClosed),
+        knows_changes: true,
+        users: None,
+        nonce: Some(nonce),
+    };
+    let mut events = hub.subscribe(subscription).ok()?;
+    loop {
+        match events.try_next() {
+            Poll::Ready(event) => to.send(event?).await.ok()?,
+            Poll::Pending => tokio::select! {
+                signal = signals.next() => drop(signal?),
+                _ = to.next() => return None,
+            },
+        }
+    }
+}
+
+fn merged(mut members: Value, pulse: Value) -> String {
+    for (name, value) in pulse.as_object().into_iter().flatten() {
+        members[name] = value.clone();
+    }
+    members.to_string()
+}

@@ -1,0 +1,156 @@
+//! The commands that end no session before its time: those of the leader's periodic tasks, and those of an
+//! operator. They come late and in small pieces, so that their work overlaps with that of the callers.
+
+use super::node::Node;
+use super::writes::{BY, SHOP, WEB, next_key, propose_other, provider};
+use curfew_base::clock::wait::sleep;
+use curfew_base::dice;
+use curfew_core::command::{
+    AddApplication, ChangeWebhook, Command, CreateApiKey, DeleteExpired, Expire, FinalizeEndings,
+    NewWebhook, NoteDelivery, Reread, RereadSession, RetireSigningKeys, RotateSigningKey,
+    SetFields, SetPolicy, Touch, WebhookChange,
+};
+use curfew_core::domain::{Moment, Owner, Policy, SecretHash};
+use curfew_state::State;
+use simulated_machine::chance::{below, magnitude, one_in, within};
+use std::sync::Arc;
+use std::time::Duration;
+
+const WEBHOOK: &str = "audit";
+
+/// Returns the next command of one periodic task, if it has work. The number limits its size.
+type Duty = fn(&State, Moment, u64) -> Option<Command>;
+
+const DUTIES: [Duty; 7] = [
+    |state, now, max| {
+        let due = state.due(now, max as usize);
+        (!due.is_empty()).then_some(Command::Expire(Expire { due }))
+    },
+    |state, _, max| {
+        let finalize = Command::FinalizeEndings(FinalizeEndings { max });
+        (state.endings_to_finalize() > 0).then_some(finalize)
+    },
+    |state, now, max| {
+        let delete = Command::DeleteExpired(DeleteExpired { max });
+        state.has_expired_records(now).then_some(delete)
+    },
+    |state, now, _| {
+        let generation = state.keyring().generation;
+        let retire = Command::RetireSigningKeys(RetireSigningKeys { generation });
+        state.retirement_due(now).then_some(retire)
+    },
+    |state, _, _| (state.has_unfinished_logouts()).then_some(Command::ContinueLogout(())),
+    walk,
+    deliver,
+];
+
+pub(super) async fn run(node: Arc<Node>) {
+    loop {
+        sleep(Duration::from_millis(within(200..=2_000))).await;
+        for duty in DUTIES {
+            let (now, max) = (node.cluster.now(), magnitude(1..=200));
+            let command = duty(&node.cluster.view().read(), now, max);
+            if let Some(command) = command.filter(|_| node.cluster.is_leader()) {
+                propose_other(&node, command).await;
+            }
+        }
+    }
+}
+
+/// Finds in each stored session the user that it has already.
+fn walk(state: &State, now: Moment, max: u64) -> Option<Command> {
+    let walk = state.walk()?;
+    let (revs, next) = state.sessions_of_application(WEB, now, walk.next..walk.index, max as usize);
+    let stored = revs.into_iter().filter_map(|rev| {
+        let (session, data) = (state.session_by_rev(rev)?, state.data(rev)?);
+        Some(RereadSession {
+            rev,
+            versions: (session.version, data.version),
+            user_id: session.user_id.clone(),
+            is_unreadable: false,
+            attributes: session.attributes.clone(),
+            link: None,
+        })
+    });
+    Some(Command::Reread(Reread {
+        walk: walk.index,
+        sessions: stored.collect(),
+        next: next.or(Some(walk.index)),
+    }))
+}
+
+fn deliver(state: &State, _: Moment, max: u64) -> Option<Command> {
+    let webhook = state.webhook(WEBHOOK)?;
+    let message = state.next_message(webhook, webhook.cursor)?;
+    Some(Command::NoteDelivery(NoteDelivery {
+        webhook: webhook.index,
+        cursor: message.index + max,
+        ..NoteDelivery::default()
+    }))
+}
+
+/// Proposes one command of an operator, or the times at which sessions were seen.
+pub(super) async fn administer(node: Arc<Node>) {
+    let command = any_command(&node, &node.cluster.view().read());
+    propose_other(&node, command).await;
+}
+
+fn any_command(node: &Node, state: &State) -> Command {
+    match below(8) {
+        0 => Command::AddApplication(AddApplication {
+            api_key: CreateApiKey {
+                id: dice::api_key_id(),
+                name: SHOP.to_owned(),
+                application: SHOP.to_owned(),
+                scopes: 1,
+                hash: SecretHash(dice::bytes()),
+                expires_at: None,
+                by: BY.to_owned(),
+            },
+            audience: SHOP.to_owned(),
+            shares_users_with: None,
+        }),
+        1 | 2 if state.providers().next().is_none() => Command::AddProvider(Box::new(provider())),
+        1 => Command::SetFields(SetFields {
+            application: WEB.to_owned(),
+            user: Some(vec![format!("field{}", below(10))]),
+            browser: None,
+            address: None,
+        }),
+        3 => Command::ChangeWebhook(ChangeWebhook {
+            name: WEBHOOK.to_owned(),
+            change: webhook_change(node),
+        }),
+        4 => Command::RotateSigningKey(RotateSigningKey {
+            generation: state.keyring().generation,
+            force: false,
+            next: next_key(node),
+        }),
+        5 => Command::SetPolicy(SetPolicy {
+            expected_version: state.policy_in_force().version,
+            policy: Policy {
+                max_staleness_ms: within(node.plan.max_staleness_ms.clone()),
+                ..node.plan.policy.clone()
+            },
+            next: None,
+        }),
+        _ => {
+            let seen = |_| (within(0..=state.last_applied()), node.cluster.now());
+            let seen = (0..20).map(seen).collect();
+            Command::Touch(Touch { seen })
+        }
+    }
+}
+
+fn webhook_change(node: &Node) -> WebhookChange {
+    if one_in(5) {
+        return WebhookChange::Remove(());
+    }
+    let owner = Owner::WebhookSecret(WEBHOOK.to_owned());
+    WebhookChange::Add(NewWebhook {
+        url: "https://receiver.test".to_owned(),
+        application: None,
+        secret: node.ring.encrypt(&owner, b"secret", dice::bytes()),
+        by: BY.to_owned(),
+    })
+}

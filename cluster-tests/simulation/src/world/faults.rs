@@ -1,0 +1,267 @@
+//! The faults, and the work of an operator that comes in between.
+
+use super::hosts::{Hosts, NODES};
+use super::node::{Node, NodeHost, peer_address};
+use super::plan::Plan;
+use super::verifier::VerifierHost;
+use super::{api, notes};
+use curfew_base::clock::wait::sleep;
+use curfew_consensus::raft::NewMember;
+use simulated_machine::chance::{below, magnitude, one_in, pick, within};
+use simulated_machine::network::{self, Host, now_ms};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often the operator tries to add or to promote a node.
+const JOIN_TRIES: u32 = 20;
+/// A shorter pause of a virtual machine shows on no clock, so no guarantee covers it.
+const FREEZE_MIN_MS: u64 = 200;
+
+macro_rules! faults {
+    ($( $(#[$doc:meta])* $fault:ident $counted:literal, )+) => {
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+        pub(super) enum Fault {
+            $( $(#[$doc])* $fault, )+
+        }
+
+        impl Fault {
+            pub(super) const ALL: &[Self] = &[$( Self::$fault ),+];
+
+            fn counted_as(self) -> &'static str {
+                match self {
+                    $( Self::$fault => $counted ),+
+                }
+            }
+        }
+    };
+}
+
+faults! {
+    /// One host does not reach another one.
+    CutLink "faults: cut links",
+    /// Some nodes are cut off from the others, in one direction or both. Verifiers reach all.
+    Partition "faults: partitions",
+    /// Some connections of a host deliver late in one direction.
+    Late "faults: late messages",
+    /// Some connections of a host deliver nothing any more.
+    Lost "faults: lost connections",
+    Reset "faults: reset connections",
+    Pause "faults: pauses",
+    /// A virtual machine stands still with its boot clock.
+    Freeze "faults: frozen machines",
+    /// A process is killed, or its machine loses the power.
+    Crash "faults: crashes",
+    PowerCut "faults: power cuts of all nodes",
+    SlowDisk "faults: slow disks",
+    FullDisk "faults: full disks",
+    /// One wall clock is wrong.
+    ClockStep "faults: wrong clocks",
+    Transfer "operator: transfers asked",
+    Snapshot "operator: snapshots asked",
+    /// A node joins, or one is removed.
+    Members "operator: changes of members asked",
+}
+
+type Repair = Box<dyn FnOnce(&mut Hosts)>;
+
+pub(super) struct Faults<'a> {
+    plan: &'a Plan,
+    /// What ends each fault, by its time.
+    repairs: BTreeMap<u64, Vec<Repair>>,
+    /// The leader of the last millisecond, and when the next fault is to follow a new one.
+    leader: Option<Host>,
+    follow_up_ms: u64,
+}
+
+impl<'a> Faults<'a> {
+    pub(super) fn new(plan: &'a Plan) -> Self {
+        Self {
+            plan,
+            repairs: BTreeMap::new(),
+            leader: None,
+            follow_up_ms: 0,
+        }
+    }
+
+    pub(super) fn tick(&mut self, hosts: &mut Hosts) {
+        let due = self.repairs.remove(&now_ms()).unwrap_or_default();
+        due.into_iter().for_each(|repair| repair(hosts));
+        // Most mistakes in consensus show only in the first moments of a leader.
+        let leader = hosts.leader().map(|leader| leader.id).or(self.leader);
+        if std::mem::replace(&mut self.leader, leader) != leader {
+            notes::reach("new leaders");
+            self.follow_up_ms = now_ms() + magnitude(1..=500) * below(2);
+        }
+        let is_due = one_in(self.plan.fault_every_ms) || now_ms() + 1 == self.follow_up_ms;
+        if let Some(fault) = pick(&self.plan.faults).filter(|_| is_due) {
+            self.begin(*fault, hosts);
+        }
+    }
+
+    /// Ends all faults. Late messages still come, and lost connections stay lost.
+    pub(super) fn end(self, hosts: &mut Hosts) {
+        tracing::info!("the faults end");
+        let repairs = self.repairs.into_values().flatten();
+        repairs.for_each(|repair| repair(hosts));
+    }
+
+    fn begin(&mut self, fault: Fault, hosts: &mut Hosts) {
+        let any_node = within(1..=hosts.nodes.len() as u64) as Host;
+        let node = self.leader.filter(|_| one_in(2)).unwrap_or(any_node);
+        let verifier = pick(&hosts.verifiers).expect("there are verifiers");
+        let host = if one_in(6) {
+            verifier.machine.host
+        } else {
+            node
+        };
+        let ms = magnitude(if one_in(3) { 10 } else { 500 }..=self.plan.fault_max_ms);
+        tracing::info!(?fault, node, host, ms);
+        notes::reach(fault.counted_as());
+        match fault {
+            Fault::CutLink if one_in(2) => self.cut(vec![(host, any_node)], ms),
+            Fault::CutLink => self.cut(vec![(any_node, host)], ms),
+            Fault::Partition => self.cut(partition(node, any_node), ms),
+            Fault::Late | Fault::Lost | Fault::Reset => disturb_connections(fault, host, ms),
+            Fault::Pause => {
+                hosts.machine(host).pauses += 1;
+                self.after(ms, move |hosts| hosts.machine(host).pauses -= 1);
+            }
+            // A step back of the wall clock could hide the pause.
+            Fault::Freeze if hosts.machine(host).wall_offset_ms != 0 => {}
+            Fault::Freeze => {
+                hosts.machine(host).freezes += 1;
+                let ms = ms.max(FREEZE_MIN_MS);
+                self.after(ms, move |hosts| hosts.machine(host).freezes -= 1);
+            }
+            Fault::Crash if host != node => restart_verifier(hosts, host),
+            Fault::Crash => self.crash(hosts, node, ms),
+            Fault::PowerCut => {
+                for node in 1..=hosts.nodes.len() as Host {
+                    self.crash(hosts, node, within(1..=ms.min(2_000)));
+                }
+            }
+            Fault::SlowDisk => {
+                hosts.node(node).disk.set_sync_ms(magnitude(5..=3_000));
+                self.after(ms, move |hosts| hosts.node(node).disk.set_sync_ms(1));
+            }
+            Fault::FullDisk => {
+                hosts.node(node).disk.set_free_bytes(below(2) * (40 << 20));
+                self.after(ms, move |hosts| {
+                    hosts.node(node).disk.set_free_bytes(u64::MAX)
+                });
+            }
+            Fault::ClockStep => self.step_clock(hosts, host, ms),
+            Fault::Transfer => hosts.node(node).call(async move |node| {
+                let _ = node.cluster.transfer(Some(any_node.into())).await;
+            }),
+            Fault::Snapshot => hosts.node(node).call(async |node| {
+                let _ = node.cluster.new_snapshot(Duration::from_secs(5)).await;
+            }),
+            Fault::Members => self.change_members(hosts, node, any_node),
+        }
+    }
+
+    fn after(&mut self, ms: u64, repair: impl FnOnce(&mut Hosts) + 'static) {
+        let repairs = self.repairs.entry(now_ms() + ms).or_default();
+        repairs.push(Box::new(repair));
+    }
+
+    fn cut(&mut self, links: Vec<(Host, Host)>, ms: u64) {
+        tracing::info!(?links, "cut");
+        for (from, to) in links {
+            network::with(|network| network.cut(from, to));
+            self.after(ms, move |_| network::with(|network| network.mend(from, to)));
+        }
+    }
+
+    fn crash(&mut self, hosts: &mut Hosts, node: Host, ms: u64) {
+        if hosts.machine(node).has_process() {
+            if one_in(2) {
+                network::with(|network| network.power_off(node));
+            }
+            hosts.node(node).kill();
+            self.after(ms, move |hosts| hosts.node(node).start_process());
+        }
+    }
+
+    /// The guarantees hold for one wrong clock at a time.
+    fn step_clock(&mut self, hosts: &mut Hosts, host: Host, ms: u64) {
+        if hosts.machines().all(|it| it.wall_offset_ms == 0) && hosts.machine(host).freezes == 0 {
+            let step_ms = magnitude(10..=1 << 28) as i64 * if one_in(2) { 1 } else { -1 };
+            tracing::info!(step_ms, "a wall clock steps");
+            hosts.machine(host).wall_offset_ms = step_ms;
+            self.after(ms, move |hosts| hosts.machine(host).wall_offset_ms = 0);
+        }
+    }
+
+    fn change_members(&self, hosts: &mut Hosts, asked: Host, other: Host) {
+        let new = hosts.nodes.len() as Host + 1;
+        let Some(voters) = hosts.leader().map(|leader| leader.cluster.voters().0) else {
+            return;
+        };
+        if voters > 3 && one_in(2) {
+            hosts.node(asked).call(async move |node| {
+                if node.cluster.remove(other.into()).await.is_ok() {
+                    notes::reach("nodes removed");
+                }
+            });
+        } else if voters < 5 && NODES.contains(&new) {
+            hosts.nodes.push(NodeHost::start(new, self.plan));
+            let node = hosts.node(asked).started();
+            let joining = async move { add_voter(node.await, new).await };
+            hosts.machine(asked).spawn(joining);
+        }
+    }
+}
+
+/// The links to cut, so that one node or two are apart from the others.
+fn partition(node: Host, other: Host) -> Vec<(Host, Host)> {
+    let apart = [node, if one_in(3) { other } else { node }];
+    let rest = || NODES.filter(|it| !apart.contains(it));
+    let outward = apart.iter().flat_map(|from| rest().map(|to| (*from, to)));
+    let inward = outward.clone().map(|(from, to)| (to, from));
+    match below(4) {
+        0 => outward.collect(),
+        1 => inward.collect(),
+        _ => outward.chain(inward).collect(),
+    }
+}
+
+fn disturb_connections(fault: Fault, host: Host, ms: u64) {
+    let share = within(1..=5);
+    network::with(|network| {
+        for end in network.ends_around(host) {
+            match fault {
+                _ if !one_in(share) => {}
+                Fault::Late => network.stall(end, ms),
+                Fault::Lost => network.lose(end),
+                _ => network.reset(end, 0),
+            }
+        }
+    });
+}
+
+fn restart_verifier(hosts: &mut Hosts, host: Host) {
+    let mut verifiers = hosts.verifiers.iter_mut();
+    let verifier = verifiers.find(|it| it.machine.host == host);
+    verifier
+        .map(VerifierHost::restart)
+        .expect("the host exists");
+}
+
+async fn add_voter(node: Arc<Node>, id: Host) {
+    for _ in 0..JOIN_TRIES {
+        let new = NewMember {
+            node_id: id.into(),
+            peer: peer_address(id),
+            api: network::address(id, api::PORT).to_string(),
+            store_uuid: None,
+        };
+        let _ = node.cluster.add_learner(new).await;
+        if node.cluster.promote(id.into()).await.is_ok() {
+            return notes::reach("nodes added");
+        }
+        sleep(Duration::from_millis(500)).await;
+    }
+}

@@ -1,0 +1,116 @@
+//! One simulation: forms a cluster, lets callers use it under faults, ends the faults, and checks that the
+//! cluster recovers.
+
+mod api;
+mod callers;
+mod duties;
+mod faults;
+mod hosts;
+mod machine;
+mod node;
+mod notes;
+mod own_build;
+mod plan;
+mod reads;
+mod summary;
+mod verifier;
+mod writes;
+
+pub(crate) use summary::Summary;
+
+use crate::history::{Call, Response};
+use crate::judge::{self, Violation};
+use faults::Faults;
+use hosts::Hosts;
+use plan::Plan;
+use simulated_machine::network::{self, now_ms};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
+
+/// How long a new cluster may need until all nodes and verifiers are fresh, milliseconds.
+const FORMING_MAX_MS: u64 = 60_000;
+/// How long after the last fault each member must have done a write, milliseconds.
+const RECOVERY_MAX_MS: u64 = 30_000;
+/// What a write may take beside its round trips in a cluster without faults, milliseconds.
+const CALM_WORK_MAX_MS: u64 = 60;
+/// openraft takes writes for this long after it sent a heartbeat that a majority has answered.
+const WRITE_LEASE_MS: u64 = 450;
+
+/// Runs the simulation of a seed on this thread, which must have run no other.
+pub(crate) fn run(seed: u64) -> Result<Summary, Violation> {
+    own_build::seed(seed);
+    let plan = Plan::draw();
+    tracing::info!(?plan);
+    notes::begin(&plan);
+    let mut hosts = Hosts::start(&plan);
+    let lived = live(&plan, &mut hosts);
+    drop(hosts);
+    let (history, reached) = notes::take();
+    // A wrong response says more than the standstill that may follow it.
+    judge::check(&history)?;
+    lived?;
+    Ok(Summary::new(&history, reached))
+}
+
+/// Prints the log lines of all hosts, each with true time and its host.
+pub(crate) fn print_logs(filter: Targets) {
+    let time: fn(&mut Writer<'_>) -> std::fmt::Result = |out| {
+        let host = network::with(|network| network.current);
+        write!(out, "{:>6} ms, host {host:>2}", now_ms())
+    };
+    let lines = tracing_subscriber::fmt::layer().with_timer(time);
+    let lines = lines.with_ansi(false);
+    tracing_subscriber::registry()
+        .with(lines)
+        .with(filter)
+        .init();
+}
+
+fn live(plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
+    hosts.run_until("the cluster forms", FORMING_MAX_MS, Hosts::are_ready)?;
+    let mut faults = Faults::new(plan);
+    let began_ms = now_ms();
+    while now_ms() < began_ms + plan.duration_ms {
+        faults.tick(hosts);
+        callers::tick(plan, hosts);
+        hosts.tick()?;
+    }
+    faults.end(hosts);
+    callers::write_everywhere(hosts);
+    hosts.run_until(
+        "each member does a write after the last fault",
+        RECOVERY_MAX_MS,
+        callers::have_written_everywhere,
+    )?;
+    callers::read_everything(plan, hosts);
+    hosts.run_until("all calls end", RECOVERY_MAX_MS, Hosts::are_idle)?;
+    hosts.assert_consistent();
+    if plan.faults.is_empty() {
+        check_calm(plan, began_ms)?;
+    }
+    Ok(())
+}
+
+/// Without faults, a write needs the round trip to the leader, and that of the leader to a majority. A far
+/// leader may also wait for the responses to two heartbeats.
+fn check_calm(plan: &Plan, began_ms: u64) -> Result<(), Violation> {
+    let round_trip_ms = 2 * plan.one_way_ms.end() + 2;
+    let is_far = 2 * round_trip_ms + plan::HEARTBEAT_MS > WRITE_LEASE_MS;
+    let bound_ms = if is_far { 4 } else { 2 } * round_trip_ms + CALM_WORK_MAX_MS;
+    // The periodic tasks never stop, so the end of the simulation may cut their last calls.
+    let judged_ms = began_ms..now_ms() - bound_ms;
+    let is_late = |call: &&Call| {
+        let has_failed = matches!(call.response, Response::Unknown | Response::Unavailable);
+        let is_slow = call.ended.ms - call.began.ms > bound_ms;
+        judged_ms.contains(&call.began.ms) && call.request.is_write() && (has_failed || is_slow)
+    };
+    match notes::with(|notes| notes.history.calls.iter().find(is_late).copied()) {
+        None => Ok(()),
+        Some(call) => Err(Violation {
+            rule: "a write is refused or slow in a cluster without faults",
+            evidence: vec![call.to_string(), format!("it may take {bound_ms} ms")],
+        }),
+    }
+}

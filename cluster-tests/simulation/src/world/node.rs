@@ -1,0 +1,313 @@
+//! A node: the real consensus, state and feed on a simulated machine, wired as `curfew-server` wires them.
+
+use super::hosts::NODES;
+use super::machine::Machine;
+use super::own_build::for_consensus;
+use super::plan::{HEARTBEAT_MS, Plan};
+use super::{api, duties, notes};
+use crate::history::ShownDigest;
+use crate::judge::Violation;
+use curfew_base::clock::{Clock, ClusterClock, wait};
+use curfew_base::dice;
+use curfew_base::secret::{ClusterSecret, SecretRing};
+use curfew_base::tokens::{self, SigningKeys};
+use curfew_consensus::feed::{FeedLimits, Hub};
+use curfew_consensus::raft::{
+    Advertised, ClientEndpoints, Cluster, ConsensusSettings, Encryption, Endpoint, Inherited,
+    Listener, NodeKey, Parts, Peer, recover,
+};
+use curfew_core::codec::NEWEST_LEVEL;
+use curfew_core::command::{DisabledTasks, Event, Init};
+use curfew_core::domain::LogIndex;
+use curfew_state::View;
+use simulated_machine::Disk;
+use simulated_machine::network::{self, Host};
+use simulated_machine::process::TcpListener;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::SetOnce;
+
+pub(super) const ISSUER: &str = "https://curfew.test";
+const PEER_PORT: u16 = 7402;
+const FEED_HEARTBEAT_MS: u64 = 250;
+/// How often a node looks whether its data contradicts the cluster.
+const CONTRADICTION_CHECK: Duration = Duration::from_millis(100);
+
+pub(super) fn peer_address(id: Host) -> String {
+    network::address(id, PEER_PORT).to_string()
+}
+
+/// The machine of a node, with what outlasts its processes.
+pub(super) struct NodeHost {
+    pub(super) machine: Machine,
+    pub(super) disk: Disk,
+    key: NodeKey,
+    plan: Plan,
+    node: Arc<SetOnce<Arc<Node>>>,
+    /// Each call under way has a clone.
+    calls: Arc<()>,
+}
+
+/// A node that has finished its start.
+pub(super) struct Node {
+    pub(super) id: Host,
+    pub(super) cluster: Cluster,
+    pub(super) hub: Hub,
+    pub(super) ring: Arc<SecretRing>,
+    pub(super) plan: Plan,
+    events: Arc<EventListener>,
+}
+
+impl NodeHost {
+    pub(super) fn start(id: Host, plan: &Plan) -> Self {
+        let mut host = Self {
+            machine: Machine::new(id),
+            disk: Disk::empty(),
+            key: NodeKey::generate(),
+            plan: plan.clone(),
+            node: Arc::default(),
+            calls: Arc::default(),
+        };
+        host.start_process();
+        host
+    }
+
+    pub(super) fn start_process(&mut self) {
+        let (id, clock, slot) = (self.machine.host, self.machine.start(), self.node.clone());
+        let (plan, disk, key) = (self.plan.clone(), self.disk.clone(), self.key.clone());
+        self.machine.spawn(async move {
+            let node = Arc::new(Node::start(id, plan, &disk, key, clock).await);
+            tokio::spawn(node.cluster.clone().beat(node.hub.clone()));
+            tokio::spawn(api::serve(
+                node.cluster.clone(),
+                node.hub.clone(),
+                node.events.keys.clone(),
+            ));
+            tokio::spawn(duties::run(node.clone()));
+            assert!(slot.set(node.clone()).is_ok(), "a process starts once");
+            node.watch_for_its_end().await;
+        });
+    }
+
+    pub(super) fn kill(&mut self) {
+        self.machine.kill();
+        self.node = Arc::default();
+    }
+
+    pub(super) fn serving(&self) -> Option<Arc<Node>> {
+        self.node.get().cloned()
+    }
+
+    /// Waits until the present process has finished its start.
+    pub(super) fn started(&self) -> impl Future<Output = Arc<Node>> + use<> {
+        let slot = self.node.clone();
+        async move { slot.wait().await.clone() }
+    }
+
+    /// Runs a call in the process of the node, if that serves.
+    pub(super) fn call<F>(&self, call: impl FnOnce(Arc<Node>) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        if let Some(call) = self.serving().map(call) {
+            let under_way = self.calls.clone();
+            self.machine.spawn(async move {
+                call.await;
+                drop(under_way);
+            });
+        }
+    }
+
+    pub(super) fn calls_under_way(&self) -> usize {
+        Arc::strong_count(&self.calls) - 1
+    }
+}
+
+impl Node {
+    async fn start(id: Host, plan: Plan, disk: &Disk, node_key: NodeKey, clock: Clock) -> Self {
+        let opened = for_consensus(disk.open());
+        let recovered = recover(&opened).expect("a crash damages no data");
+        let secret = ClusterSecret::from_bytes(b"the-cluster-secret-of-all-simulations");
+        let ring = SecretRing::new(vec![secret.expect("it is long enough")]);
+        let ring = Arc::new(ring.expect("it has one secret"));
+        let limits = FeedLimits {
+            node_id: id.into(),
+            heartbeat_ms: FEED_HEARTBEAT_MS,
+            subscriber_queue_max: plan.feed_ring_len,
+            subscribers_max: 100,
+            streams_per_key_max: 100,
+        };
+        let hub = Hub::new(recovered.view.clone(), clock.clone(), limits);
+        let events = Arc::new(EventListener {
+            id,
+            view: recovered.view.clone(),
+            hub: hub.clone(),
+            ring: ring.clone(),
+            keys: Arc::default(),
+        });
+        events.open_keys();
+        events.show_digest();
+        let (policy, init_ring) = (plan.policy.clone(), ring.clone());
+        let parts = Parts {
+            settings: settings(id, &plan),
+            opened,
+            recovered,
+            secret: ring.clone(),
+            node_key,
+            time: ClusterClock::new(clock.clone()),
+            clock,
+            listener: events.clone(),
+            hub: hub.clone(),
+            init: Arc::new(move |cluster_id, now| {
+                let nonces = [dice::bytes(), dice::bytes()];
+                Ok(Init {
+                    cluster_id,
+                    issuer: ISSUER.to_owned(),
+                    default_audience: "curfew".to_owned(),
+                    format_level: NEWEST_LEVEL,
+                    keyring: tokens::first_keyring(&init_ring, now, &policy, nonces),
+                    policy: policy.clone(),
+                    root_key: api::ROOT_KEY,
+                })
+            }),
+            peer_listener: for_consensus(TcpListener::bind(PEER_PORT)),
+            handshakes: tokio::runtime::Handle::current(),
+        };
+        let cluster = Cluster::start(parts).await.expect("the node starts");
+        Self {
+            id,
+            cluster,
+            hub,
+            ring,
+            plan,
+            events,
+        }
+    }
+
+    pub(super) fn keys(&self) -> Option<Arc<SigningKeys>> {
+        self.events.keys.lock().expect("no panic").clone()
+    }
+
+    pub(super) fn describe(&self) -> String {
+        let cluster = &self.cluster;
+        format!(
+            "node {}: term {}, leader {:?}, applied {}, members {:?}, voters {:?}, clock {:?}, refusals {:?}",
+            self.id,
+            cluster.term(),
+            cluster.leader_heard(),
+            cluster.applied(),
+            cluster.member_addresses().keys(),
+            cluster.voters(),
+            cluster.clock_disbelief(),
+            cluster.refusals(),
+        )
+    }
+
+    /// No simulated fault may end a node for good.
+    async fn watch_for_its_end(&self) {
+        let why = loop {
+            if let Some(why) = self.cluster.contradiction() {
+                break why.to_owned();
+            }
+            if let Ok(why) = wait::timeout(CONTRADICTION_CHECK, self.cluster.died()).await {
+                break why;
+            }
+        };
+        notes::with(|notes| {
+            notes.violation = Some(Violation {
+                rule: "a node has stopped serving",
+                evidence: vec![format!("node {}: {why}", self.id)],
+            });
+        });
+    }
+}
+
+/// The timers are the defaults.
+fn settings(id: Host, plan: &Plan) -> ConsensusSettings {
+    let api = |id| network::address(id, api::PORT).to_string();
+    let founders = (1..=plan.founders).map(|id| Peer {
+        node_id: id.into(),
+        peer: peer_address(id),
+        api: api(id),
+    });
+    let (peers, join) = match id <= plan.founders {
+        true => (founders.collect(), Vec::new()),
+        false => (Vec::new(), (1..id).map(peer_address).collect()),
+    };
+    ConsensusSettings {
+        node_id: id.into(),
+        commit: "simulated",
+        advertised: Advertised {
+            peer: peer_address(id),
+            api: api(id),
+        },
+        endpoints: ClientEndpoints {
+            api: Endpoint {
+                address: api(id),
+                encryption: Encryption::Plain(()),
+            },
+            redis: None,
+            sentinel: None,
+        },
+        inherited: Inherited::default(),
+        peers,
+        join,
+        listening_ms: 0,
+        heartbeat_ms: HEARTBEAT_MS,
+        election_min_ms: 150,
+        election_max_ms: 300,
+        elections_follow_distance: true,
+        leader_priority: 0,
+        refresh_interval_ms: 100,
+        snapshot_min_entries: plan.snapshot_min_entries,
+        snapshot_state_share_percent: 0,
+        log_keep_entries: plan.log_keep_entries,
+        disabled_tasks: DisabledTasks::NONE,
+        recorded_protocols: NODES.map(|id| (id.into(), NEWEST_LEVEL)).collect(),
+    }
+}
+
+struct EventListener {
+    id: Host,
+    view: View,
+    hub: Hub,
+    ring: Arc<SecretRing>,
+    keys: api::OpenKeys,
+}
+
+impl EventListener {
+    fn open_keys(&self) {
+        let keyring = self.view.read().keyring().clone();
+        if !keyring.keys.is_empty() {
+            let keys = SigningKeys::open(&keyring, &self.ring).expect("the secret is the same");
+            *self.keys.lock().expect("no panic") = Some(Arc::new(keys));
+        }
+    }
+
+    fn show_digest(&self) {
+        let state = self.view.read();
+        let shown = ShownDigest {
+            node: self.id,
+            index: state.last_applied(),
+            digest: state.digest(),
+        };
+        notes::with(|notes| notes.history.digests.push(shown));
+    }
+}
+
+impl Listener for EventListener {
+    fn applied(&self, applied: LogIndex, events: &[Event]) {
+        if events.contains(&Event::SigningKeys) {
+            self.open_keys();
+        }
+        self.hub.publish(applied, events);
+        self.show_digest();
+    }
+
+    fn installed(&self, applied: LogIndex) {
+        self.open_keys();
+        self.hub.installed(applied);
+        self.show_digest();
+        notes::reach("snapshots installed");
+    }
+}

@@ -1,0 +1,49 @@
+//! The few calls that compile only with the flags of `scripts/simulate`. Every other build compiles and
+//! lints the rest of the simulator, but cannot run it.
+
+#[cfg(curfew_simulation)]
+pub(super) use with_flags::*;
+#[cfg(not(curfew_simulation))]
+pub(super) use without_flags::*;
+
+#[cfg(curfew_simulation)]
+mod with_flags {
+    use tokio::runtime::{Builder, RngSeed, Runtime, UnhandledPanic};
+
+    pub(crate) use curfew_base::dice::seed;
+    pub(crate) use std::convert::identity as for_consensus;
+    pub(crate) use tokio::time::advance;
+
+    /// A panic in one of its tasks ends the simulation.
+    pub(crate) fn paused_runtime() -> Runtime {
+        let runtime = Builder::new_current_thread()
+            .enable_time()
+            .start_paused(true)
+            .rng_seed(RngSeed::from_bytes(&curfew_base::dice::bytes::<8>()))
+            .unhandled_panic(UnhandledPanic::ShutdownRuntime)
+            .build();
+        runtime.expect("a runtime without I/O needs nothing")
+    }
+}
+
+#[cfg(not(curfew_simulation))]
+mod without_flags {
+    const WHY: &str = "main refuses to run in this build";
+
+    pub(crate) fn seed(_: u64) {
+        unreachable!("{WHY}")
+    }
+
+    /// In this build, consensus wants a real disk and a real socket.
+    pub(crate) fn for_consensus<Simulated, Real>(_: Simulated) -> Real {
+        unreachable!("{WHY}")
+    }
+
+    pub(crate) async fn advance(_: std::time::Duration) {
+        unreachable!("{WHY}")
+    }
+
+    pub(crate) fn paused_runtime() -> tokio::runtime::Runtime {
+        unreachable!("{WHY}")
+    }
+}

@@ -1,0 +1,110 @@
+//! Reads at a node, in the steps of the session service: first the lease or a barrier, then the state.
+
+use super::node::{ISSUER, Node};
+use super::notes::{self, HeldJwt, session_id};
+use crate::history::{
+    CallNumber, JwtFacts, Place, Request, Response, SeenSession, StoredKey, Verdict,
+};
+use curfew_base::dice;
+use curfew_base::tokens::Mint;
+use curfew_core::domain::{Cause, Ending, Session, SessionStatus, TokenHash};
+use std::sync::Arc;
+
+pub(super) fn key_hash(key: StoredKey) -> TokenHash {
+    let mut hash = [0xff; 32];
+    hash[..8].copy_from_slice(&key.number.to_le_bytes());
+    TokenHash(hash)
+}
+
+pub(super) fn seen(session: &Session) -> SeenSession {
+    let change = session.claims.trim_matches(|it: char| !it.is_ascii_digit());
+    SeenSession {
+        rev: session.rev,
+        started_at: session.started_at.0,
+        version: session.version,
+        change: change.parse().ok(),
+    }
+}
+
+pub(super) async fn read(node: Arc<Node>, session: CallNumber, is_strict: bool) {
+    let call = notes::begin_call(Place::Node(node.id), Request::Read { session, is_strict });
+    let mut response = Response::Unavailable;
+    let mut needs_barrier = is_strict;
+    if !is_strict && node.cluster.freshness().fresh {
+        response = look_up(&node, session);
+        needs_barrier = matches!(response, Response::Judged(Verdict::NotFound, _));
+    }
+    if needs_barrier {
+        let barrier = node.cluster.barrier().await;
+        response = barrier.map_or(Response::Unavailable, |_| look_up(&node, session));
+    }
+    notes::end_call(call, response);
+}
+
+pub(super) async fn load(node: Arc<Node>, key: StoredKey) {
+    let call = notes::begin_call(Place::Node(node.id), Request::Load(key));
+    let value = |_| {
+        let (now, state) = (node.cluster.now(), node.cluster.view().read());
+        let session = state.active_by_token(&key_hash(key), now);
+        let data = session.map(|it| state.data(it.rev).expect("a stored session has data").data);
+        let number = data.map(|data| (*data.0).try_into().expect("a save has written it"));
+        Response::Value(number.map(CallNumber::from_le_bytes))
+    };
+    let barrier = node.cluster.barrier().await;
+    notes::end_call(call, barrier.map_or(Response::Unavailable, value));
+}
+
+fn look_up(node: &Node, number: CallNumber) -> Response {
+    let (now, state) = (node.cluster.now(), node.cluster.view().read());
+    let Some(session) = state.session(&session_id(number)) else {
+        return Response::Judged(Verdict::NotFound, None);
+    };
+    let verdict = match state.session_status(&session, now) {
+        SessionStatus::Active => Verdict::Active,
+        SessionStatus::Expired(_)
+        | SessionStatus::Ended(Ending {
+            cause: Cause::Expired(_),
+            ..
+        }) => Verdict::Expired,
+        SessionStatus::Ended(_) => Verdict::Revoked,
+    };
+    drop(state);
+    if verdict == Verdict::Active {
+        mint_if_due(node, number, &session);
+    }
+    Response::Judged(verdict, Some(seen(&session)))
+}
+
+/// Makes a JWT if the callers hold none of this version and this signing key. A session that expires gets
+/// none: its JWT may outlast it by some seconds, and the end of an expired session is in no feed.
+pub(super) fn mint_if_due(node: &Node, number: CallNumber, session: &Session) {
+    let Some(keys) = node.keys() else { return };
+    notes::with(|notes| {
+        let Request::Start(new) = notes.history.calls[number].request else {
+            return;
+        };
+        let facts = JwtFacts {
+            session: number,
+            version: session.version,
+            key: notes.key_number(keys.signing_kid().expect("a key signs")),
+            is_young: true,
+        };
+        let held = notes.jwts.entry(number).or_default();
+        if new.user.is_none() || new.ttl_ms.is_some() || held.iter().any(|it| it.facts == facts) {
+            return;
+        }
+        let minted = keys.mint(Mint {
+            issuer: ISSUER,
+            session,
+            policy: &node.plan.policy,
+            now: node.cluster.now(),
+            jti: dice::public_id(),
+        });
+        let minted = minted.expect("an active session of a user gets a JWT");
+        held.push(HeldJwt {
+            text: minted.jwt,
+            facts,
+            expires_at_ms: minted.expires_at.0,
+        });
+    });
+}

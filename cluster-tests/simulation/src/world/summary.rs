@@ -1,0 +1,70 @@
+//! The figures of simulations that have passed.
+
+use super::notes::Reached;
+use crate::history::{History, Response};
+use simulated_machine::network;
+use std::fmt;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
+#[derive(Default)]
+pub(crate) struct Summary {
+    seeds: u64,
+    simulated_ms: u64,
+    calls: u64,
+    /// Stands for all packets and all calls, with their times. That of several seeds is the sum.
+    trace: u64,
+    reached: Reached,
+}
+
+impl Summary {
+    pub(super) fn new(history: &History, mut reached: Reached) -> Self {
+        for call in &history.calls {
+            let what = match call.response {
+                Response::Done { .. } => "writes done",
+                Response::Refused => "writes refused",
+                Response::Replayed(_) => "writes replayed",
+                Response::Unknown => "calls with an unknown outcome",
+                Response::Unavailable => "calls while unavailable",
+                Response::Confirmed => "confirmations",
+                Response::Judged(..) | Response::Value(_) => "reads and verifications",
+            };
+            *reached.entry(what).or_default() += 1;
+        }
+        let mut trace = DefaultHasher::new();
+        let packets = network::with(|network| network.trace());
+        (packets, &history.calls, &history.stretches).hash(&mut trace);
+        Self {
+            seeds: 1,
+            simulated_ms: network::now_ms(),
+            calls: history.calls.len() as u64,
+            trace: trace.finish(),
+            reached,
+        }
+    }
+
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.seeds += other.seeds;
+        self.simulated_ms += other.simulated_ms;
+        self.calls += other.calls;
+        self.trace = self.trace.wrapping_add(other.trace);
+        for (what, count) in &other.reached {
+            *self.reached.entry(what).or_default() += count;
+        }
+    }
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (what, count) in &self.reached {
+            writeln!(f, "{count:>10} {what}")?;
+        }
+        writeln!(
+            f,
+            "{} seeds passed: {} calls in {:.2} simulated hours, trace {:016x}",
+            self.seeds,
+            self.calls,
+            self.simulated_ms as f64 / 3_600_000.0,
+            self.trace
+        )
+    }
+}

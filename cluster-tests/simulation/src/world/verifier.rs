@@ -1,0 +1,234 @@
+//! A verifier: the real core and tracker, with a plain loop in place of the HTTP client. The loop stays with
+//! a bad node for longer than the real one, so that leases run out.
+
+use super::api::{self, ApiRequest};
+use super::hosts::NODES;
+use super::machine::{Machine, WALL_MS_AT_START};
+use super::node::ISSUER;
+use super::notes::{self, HeldJwt};
+use crate::history::{JwtFacts, Place, Request, Response, Stretch, Verdict};
+use bytes::BytesMut;
+use curfew_base::clock::Clock;
+use curfew_base::clock::wait::{Deadline, sleep, timeout, timeout_at};
+use curfew_base::dice;
+use curfew_verifier::Keys;
+use curfew_verifier::Refused;
+use curfew_verifier::Settings;
+use curfew_verifier::core::Core;
+use curfew_verifier::feed::{AckDue, Tracker};
+use futures::StreamExt as _;
+use simulated_machine::chance::{magnitude, one_in, within};
+use simulated_machine::network::{Host, now_ms};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY: Duration = Duration::from_millis(20);
+/// A JWT with less life than this may have expired by the clock of a node, milliseconds.
+const YOUNG_MS: u64 = 15_000;
+
+pub(super) struct VerifierHost {
+    pub(super) machine: Machine,
+    core: Arc<Core>,
+}
+
+struct HostClock(Clock);
+
+impl curfew_verifier::clock::Clock for HostClock {
+    fn boot_us(&self) -> u64 {
+        self.0.boot().0
+    }
+
+    fn wall_ms(&self) -> u64 {
+        self.0.wall_ms()
+    }
+}
+
+impl VerifierHost {
+    pub(super) fn start(host: Host) -> Self {
+        let mut machine = Machine::new(host);
+        let core = Self::start_process(&mut machine);
+        Self { machine, core }
+    }
+
+    pub(super) fn restart(&mut self) {
+        self.machine.kill();
+        self.core = Self::start_process(&mut self.machine);
+    }
+
+    fn start_process(machine: &mut Machine) -> Arc<Core> {
+        let settings = Settings {
+            issuer: Some(ISSUER.to_owned()),
+            audience: None,
+            ..Settings::default()
+        };
+        let core = Arc::new(Core::new(settings, Arc::new(HostClock(machine.start()))));
+        let followed = Arc::new(Mutex::new(any_node()));
+        machine.spawn(follow(core.clone(), followed.clone()));
+        machine.spawn(keep_keys(core.clone(), followed));
+        core
+    }
+
+    pub(super) fn is_ready(&self) -> bool {
+        self.core.lease().is_some() && !self.core.keys().is_empty()
+    }
+
+    pub(super) fn verify(&self, jwt: HeldJwt) {
+        let (place, core) = (Place::Verifier(self.machine.host), self.core.clone());
+        self.machine.spawn(async move {
+            let is_young = WALL_MS_AT_START + now_ms() + YOUNG_MS < jwt.expires_at_ms;
+            let facts = JwtFacts {
+                is_young,
+                ..jwt.facts
+            };
+            let call = notes::begin_call(place, Request::Verify(facts));
+            let verdict = match core.verify(&jwt.text) {
+                Ok(_) => Verdict::Active,
+                Err(Refused::Stale { .. }) => return notes::end_call(call, Response::Unavailable),
+                Err(Refused::Revoked) => Verdict::Revoked,
+                Err(Refused::Expired) => Verdict::Expired,
+                Err(Refused::KeyWithdrawn) => Verdict::KeyWithdrawn,
+                Err(refused) if refused.code() == Refused::SESSION_CHANGED => Verdict::Changed,
+                Err(refused) => {
+                    tracing::info!(%refused, "a JWT is called invalid");
+                    Verdict::Invalid
+                }
+            };
+            notes::end_call(call, Response::Judged(verdict, None));
+        });
+    }
+}
+
+fn any_node() -> Host {
+    within((*NODES.start()).into()..=(*NODES.end()).into()) as Host
+}
+
+async fn ask(node: Host, request: &ApiRequest) -> Option<BytesMut> {
+    let response = async { api::send(node, request).await?.next().await?.ok() };
+    timeout(REQUEST_TIMEOUT, response).await.ok()?
+}
+
+/// Asks the node that is followed, because only that is known to have the keys that it has reported.
+async fn keep_keys(core: Arc<Core>, followed: Arc<Mutex<Host>>) {
+    let mut is_due = true;
+    loop {
+        is_due |= core.keys_wanted();
+        let changes = core.key_changes();
+        let node = *followed.lock().expect("no holder panics");
+        if is_due
+            && let Some(body) = ask(node, &ApiRequest::Keys).await
+            && changes == core.key_changes()
+        {
+            core.set_keys(Keys::from_jwks(&body).expect("a node has written it"));
+            is_due = false;
+        }
+        sleep(RETRY).await;
+    }
+}
+
+async fn follow(core: Arc<Core>, followed: Arc<Mutex<Host>>) {
+    let mut tracker = Tracker::new(core);
+    loop {
+        let node = any_node();
+        *followed.lock().expect("no holder panics") = node;
+        attend(&mut tracker, node).await;
+        tracker.closed();
+        sleep(RETRY).await;
+    }
+}
+
+/// Follows one node until it fails, or has renewed nothing for some time.
+async fn attend(tracker: &mut Tracker, node: Host) -> Option<()> {
+    list_if_owed(tracker, node).await?;
+    let position = tracker.position()?.clone();
+    let request = ApiRequest::Stream {
+        nonce: new_nonce(tracker),
+        after: Some(position.to_string()),
+    };
+    let mut events = timeout(REQUEST_TIMEOUT, api::send(node, &request))
+        .await
+        .ok()??;
+    tracker.opened();
+    let mut stretch = begin_stretch(position.index);
+    let patience = Duration::from_millis(magnitude(1_000..=8_000));
+    let mut renewal_due = Deadline::after(patience);
+    loop {
+        let event = timeout_at(renewal_due, events.next()).await.ok()??.ok()?;
+        note_event(&mut stretch, &event);
+        let due = tracker.stream(&event).expect("a node has written it");
+        if due.renewed {
+            renewal_due = Deadline::after(patience);
+        }
+        list_if_owed(tracker, node).await?;
+        if due.ack == AckDue::Now || one_in(50) {
+            acknowledge(tracker, if one_in(4) { any_node() } else { node }).await;
+        }
+    }
+}
+
+async fn list_if_owed(tracker: &mut Tracker, node: Host) -> Option<()> {
+    let mut after = None;
+    while tracker.owes_list() {
+        let nonce = new_nonce(tracker);
+        let body = ask(node, &ApiRequest::List { nonce, after }).await?;
+        let cursor = tracker.list(&body).ok()?.next_cursor;
+        after = cursor.map(|cursor| cursor.parse().expect("a node has written it"));
+    }
+    Some(())
+}
+
+async fn acknowledge(tracker: &mut Tracker, node: Host) {
+    let Some(ack) = tracker.acknowledge() else {
+        return;
+    };
+    let request = ApiRequest::Ack {
+        nonce: new_nonce(tracker),
+        subscriber: ack.subscriber.to_string(),
+        index: ack.index,
+    };
+    let body = ask(node, &request).await;
+    if body.is_none_or(|body| tracker.acknowledged(&body).is_err()) {
+        tracker.not_acknowledged();
+    }
+}
+
+fn new_nonce(tracker: &mut Tracker) -> String {
+    let nonce = dice::nonce();
+    tracker.asked(&nonce);
+    nonce
+}
+
+/// Returns the place of the new stretch in the history.
+fn begin_stretch(after: u64) -> usize {
+    notes::with(|notes| {
+        notes.history.stretches.push(Stretch {
+            after,
+            upto: after,
+            revocations: Vec::new(),
+        });
+        notes.history.stretches.len() - 1
+    })
+}
+
+/// Reads the event without the verifier's parser, as a plain subscriber would.
+fn note_event(stretch: &mut usize, event: &[u8]) {
+    let event = std::str::from_utf8(event).expect("an event is text");
+    let field = |name| event.lines().find_map(|line| line.strip_prefix(name));
+    let index = |position: &str| {
+        let (_, index) = position.rsplit_once('.').expect("a position has a dot");
+        let index = index.trim_end_matches(['"', '}']).parse::<u64>();
+        index.expect("a position ends with a log index")
+    };
+    if field("event: ") == Some("resync") {
+        notes::reach("resyncs");
+        *stretch = begin_stretch(index(field("data: ").expect("it names a position")));
+    } else if let Some(index) = field("id: ").map(index) {
+        notes::with(|notes| {
+            let stretch = &mut notes.history.stretches[*stretch];
+            stretch.upto = index;
+            if field("event: ") == Some("revocation") {
+                stretch.revocations.push(index);
+            }
+        });
+    }
+}

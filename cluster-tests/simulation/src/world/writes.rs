@@ -1,0 +1,285 @@
+//! Turns the requests of callers into the commands that the session service would propose.
+
+use super::machine::WALL_MS_AT_START;
+use super::node::Node;
+use super::notes::{self, session_id, session_number};
+use super::reads::{key_hash, mint_if_due, seen};
+use crate::history::{CallNumber, NewSession, Place, Reach, Request, Response, StoredKey};
+use curfew_base::{dice, tokens};
+use curfew_consensus::propose::{Done, ProposeError};
+use curfew_consensus::raft::Confirmable;
+use curfew_core::command::{
+    AskedLifetime, Command, EarlierLogin, EndStoredSession, Outcome, Patch, PutCondition,
+    RemoveCondition, Revoke, Selector, Start, StartActor, StoreSession, StoredVersion, StoredWrite,
+    Transaction, UserSelector, WithdrawSigningKey, WriteFacts,
+};
+use curfew_core::domain::{
+    Blob, Idempotency, Moment, Provider, ProviderLogout, SessionWriter, SigningKeyRecord,
+    SigningKeyState, TokenHash,
+};
+use curfew_state::State;
+use simulated_machine::chance::one_in;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// The application with the stored sessions and the provider.
+pub(super) const WEB: &str = "web";
+/// An application with users of its own, once the operator has added it.
+pub(super) const SHOP: &str = "shop";
+pub(super) const BY: &str = "simulator";
+
+pub(super) fn provider() -> Provider {
+    Provider {
+        name: "login".to_owned(),
+        issuer: "https://login.test".to_owned(),
+        client_id: WEB.to_owned(),
+        application: WEB.to_owned(),
+        sub_is_user: false,
+        id_token_fields: Vec::new(),
+        signals: None,
+        created_by: BY.to_owned(),
+    }
+}
+
+pub(super) fn next_key(node: &Node) -> SigningKeyRecord {
+    let (now, state) = (node.cluster.now(), SigningKeyState::Next(()));
+    tokens::make_key(
+        &node.ring,
+        now,
+        state,
+        dice::bytes(),
+        node.plan.policy.jwt_alg,
+    )
+}
+
+/// Proposes a command that the judge need not understand. Returns whether it was done.
+pub(super) async fn propose_other(node: &Node, command: Command) -> bool {
+    let call = notes::begin_call(Place::Node(node.id), Request::Other(command.variant()));
+    let response = response(&node.cluster.propose(dice::command_id(), command).await);
+    notes::end_call(call, response);
+    matches!(response, Response::Done { .. })
+}
+
+/// Proposes the command for a request, and sometimes waits until it holds everywhere.
+pub(super) async fn write(node: Arc<Node>, request: Request) {
+    let place = Place::Node(node.id);
+    let call = notes::begin_call(place, request);
+    let mut idempotency = None;
+    if let Request::Start(new) = request {
+        let new = NewSession {
+            retries: new.retries.map(|first| first.min(call)),
+            ..new
+        };
+        notes::with(|notes| {
+            notes.history.calls[call].request = Request::Start(new);
+            notes.starts.push((call, new));
+        });
+        idempotency = new.retries.map(|first| Idempotency {
+            scope: token_hash(first).0,
+            body: [0; 32],
+            sealed: None,
+        });
+    }
+    let Some(command) = command(&node, call, request) else {
+        return notes::end_call(call, Response::Refused);
+    };
+    let proposed = node
+        .cluster
+        .propose_keyed(dice::command_id(), command, idempotency);
+    let result = proposed.await;
+    notes::end_call(call, response(&result));
+    let Ok(done) = result else { return };
+    match (request, &done.outcome) {
+        (Request::Start(_), Outcome::Session(session)) => mint_if_due(&node, call, session),
+        (_, Outcome::Refused(_)) => {}
+        (Request::Revoke(_) | Request::Change(_), _) if one_in(3) => {
+            confirm(&node, call, &done).await;
+        }
+        _ => {}
+    }
+}
+
+async fn confirm(node: &Node, write: CallNumber, done: &Done) -> Option<()> {
+    let call = notes::begin_call(Place::Node(node.id), Request::Confirm(write));
+    let (what, place) = (
+        Confirmable::from_done(done),
+        node.cluster.admit_confirm().await?,
+    );
+    let confirmed = node.cluster.confirm(what, place, watch::Sender::default());
+    if confirmed.await?.early {
+        notes::reach("early confirmations");
+    }
+    notes::end_call(call, Response::Confirmed);
+    Some(())
+}
+
+fn response(result: &Result<Done, ProposeError>) -> Response {
+    let Done { index, outcome, .. } = match result {
+        Ok(done) => done,
+        Err(ProposeError::NotDone(_)) => return Response::Unavailable,
+        Err(ProposeError::Unknown) => return Response::Unknown,
+    };
+    let (count, session) = match outcome {
+        Outcome::Refused(_) => return Response::Refused,
+        Outcome::Replayed(first) => {
+            let session = first.session.as_ref().map(|it| session_number(it.id));
+            return session.map_or(Response::Refused, Response::Replayed);
+        }
+        Outcome::Done(()) => (0, None),
+        Outcome::Count(count) => (*count, None),
+        Outcome::Session(session) => (0, Some(seen(session))),
+    };
+    Response::Done {
+        index: *index,
+        count,
+        session,
+    }
+}
+
+/// `None` if the node lacks something that the command must name.
+fn command(node: &Node, call: CallNumber, request: Request) -> Option<Command> {
+    let (now, state) = (node.cluster.now(), node.cluster.view().read());
+    Some(match request {
+        Request::Start(new) => Command::Start(start(call, new)),
+        Request::Change(session) => Command::Patch(Patch {
+            session_id: session_id(session),
+            expected_version: state.session(&session_id(session))?.version,
+            attributes: None,
+            claims: Some(format!(r#"{{"change":{call}}}"#)),
+            add_factor: None,
+            token: None,
+            at_once: true,
+        }),
+        Request::Revoke(reach) => revocation(node, &state, reach)?,
+        Request::Save(key) => Command::StoreSession(save(&state, call, key)),
+        Request::Remove(key) => Command::EndStoredSession(removal(key)),
+        Request::Move(from, to) => {
+            let present = state.active_by_token(&key_hash(from), now);
+            let version =
+                present.and_then(|it| Some(StoredVersion::new(&it, state.data(it.rev)?.version)));
+            Command::Transaction(Transaction {
+                read: vec![(key_hash(from), version)],
+                writes: vec![
+                    StoredWrite::End(removal(from)),
+                    StoredWrite::Store(save(&state, call, to)),
+                ],
+            })
+        }
+        _ => unreachable!("{request:?} has no command of its own"),
+    })
+}
+
+fn start(call: CallNumber, new: NewSession) -> Start {
+    let user_id = new.user.map(user_id);
+    let link = (user_id.as_deref().zip(new.linked_at))
+        .map(|(sub, second)| provider().link(sub, None, moment(second)));
+    Start {
+        session_id: session_id(call),
+        token: token_hash(call),
+        user_id,
+        client_id: if link.is_none() && one_in(4) {
+            SHOP
+        } else {
+            WEB
+        }
+        .to_owned(),
+        ttl_ms: new.ttl_ms,
+        idle_timeout_ms: None,
+        attributes: "{}".to_owned(),
+        claims: "{}".to_owned(),
+        factors: Vec::new(),
+        audience: vec!["curfew".to_owned()],
+        own_token: false,
+        visitor: None,
+        data: None,
+        actor: new.actor.map(|actor| StartActor {
+            session_id: session_id(actor),
+            reason: "support".to_owned(),
+        }),
+        earlier: new.earlier.map(|earlier| EarlierLogin {
+            token: token_hash(earlier),
+            is_of_any_application: true,
+        }),
+        link,
+    }
+}
+
+fn revocation(node: &Node, state: &State, reach: Reach) -> Option<Command> {
+    let selector = match reach {
+        Reach::Session(session) if one_in(2) => Selector::Token(token_hash(session)),
+        Reach::Session(session) => Selector::SessionId(session_id(session)),
+        Reach::User(user, except) => Selector::User(UserSelector {
+            user_id: user_id(user),
+            except_session_id: except.map(session_id),
+        }),
+        Reach::Before(ms) => Selector::IssuedBefore(Moment(ms)),
+        Reach::Linked(user, second) => {
+            return Some(Command::LogOut(ProviderLogout {
+                provider: state.provider(&provider().name)?.index,
+                subjects: provider().logged_out(Some(&user_id(user)), None),
+                issued_at: moment(second),
+                unlinked: None,
+                reason: "logout".to_owned(),
+            }));
+        }
+        Reach::SigningKey(key) => {
+            return Some(Command::WithdrawSigningKey(WithdrawSigningKey {
+                generation: state.keyring().generation,
+                kid: notes::with(|notes| notes.kids.get(key).cloned())?,
+                next: next_key(node),
+                reason: None,
+            }));
+        }
+    };
+    Some(Command::Revoke(Revoke {
+        selector,
+        reason: None,
+        by: BY.to_owned(),
+    }))
+}
+
+/// The caller has read the key from the state of this node, which may be outdated.
+fn save(state: &State, call: CallNumber, key: StoredKey) -> StoreSession {
+    let newest = state.session_by_token(&key_hash(key));
+    let read = newest.filter(|it| it.ended.is_none()).map(|it| it.rev);
+    StoreSession {
+        session_id: session_id(call),
+        token: key_hash(key),
+        user_id: Some(user_id(key.user)),
+        client_id: WEB.to_owned(),
+        lifetime: AskedLifetime::Any(()),
+        data: Blob(call.to_le_bytes().into()),
+        name: None,
+        condition: PutCondition::Always(()),
+        writer: SessionWriter::ReadsOnItsConnection(()),
+        read: read.unwrap_or(state.last_applied() + 1),
+        facts: WriteFacts {
+            fields_version: state.fields_version(WEB),
+            ..WriteFacts::default()
+        },
+    }
+}
+
+fn removal(key: StoredKey) -> EndStoredSession {
+    EndStoredSession {
+        token: key_hash(key),
+        condition: RemoveCondition::Always(()),
+        client_id: WEB.to_owned(),
+        by: BY.to_owned(),
+    }
+}
+
+fn user_id(user: u64) -> String {
+    format!("user-{user}")
+}
+
+fn token_hash(session: CallNumber) -> TokenHash {
+    let mut hash = [0; 32];
+    hash[..16].copy_from_slice(&session_id(session).0);
+    TokenHash(hash)
+}
+
+/// The provider's clock is right.
+fn moment(second: u64) -> Moment {
+    Moment(WALL_MS_AT_START + second * 1000)
+}

@@ -1,0 +1,67 @@
+//! What this crate uses of its machine, besides the clocks, the dice and the store.
+//!
+//! The simulator builds the crate with `--cfg curfew_simulation`, and then has its own module with
+//! these names. So no other module may open a socket or use a thread.
+
+use curfew_base::open_files::{self, Shares, Workers};
+use rustix::net::sockopt;
+use std::io;
+use std::os::fd::AsFd as _;
+use std::time::Duration;
+
+pub(crate) use std::net::TcpListener as BoundListener;
+pub(crate) use tokio::net::{TcpListener, TcpStream, lookup_host};
+pub(crate) use tokio::task::spawn_blocking;
+
+/// How long a connection may be silent before TCP probes it.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// The time between two probes.
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
+/// How many probes may fail before the connection counts as dead.
+const PROBES_MAX: u32 = 3;
+
+/// How many connections of peers may be open at once.
+pub(crate) fn peer_connections_max() -> usize {
+    Shares::divide(open_files::limit(), Workers::default()).peer
+}
+
+/// Sets the TCP options of a new connection.
+pub(crate) fn prepare(stream: TcpStream) -> TcpStream {
+    let _ = stream.set_nodelay(true);
+    let _ = keep_alive(&stream);
+    stream
+}
+
+/// Enables TCP keepalive. A peer that loses power, or is cut off for long, does not close its
+/// connections. Without probes, they would stay open for ever, and their number is limited.
+fn keep_alive(stream: &TcpStream) -> rustix::io::Result<()> {
+    sockopt::set_socket_keepalive(stream, true)?;
+    sockopt::set_tcp_keepidle(stream, SILENCE_MAX)?;
+    sockopt::set_tcp_keepintvl(stream, PROBE_INTERVAL)?;
+    sockopt::set_tcp_keepcnt(stream, PROBES_MAX)
+}
+
+/// Registers the connection with the current runtime. Otherwise each message would first wake the
+/// runtime that has accepted the connection.
+pub(crate) fn move_here(socket: &mut TcpStream) -> io::Result<()> {
+    *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_silent_connection_is_probed() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let stream = TcpStream::connect(listener.local_addr().expect("bound"))
+            .await
+            .expect("connected");
+        keep_alive(&stream).expect("this system can");
+        assert!(
+            sockopt::socket_keepalive(&stream).expect("asked")
+                && sockopt::tcp_keepidle(&stream).expect("asked") == SILENCE_MAX
+        );
+    }
+}

@@ -1,0 +1,44 @@
+//! Tells the feed how fresh this node is.
+
+use super::handle::Cluster;
+use crate::feed::{HeartbeatFacts, Hub};
+use curfew_base::clock::wait;
+use std::time::Duration;
+
+/// Milliseconds between two checks whether the node has become fresh.
+const FRESH_CHECK_INTERVAL_MS: u64 = 20;
+
+impl Cluster {
+    /// Reports the freshness of this node to the feed, for ever: with every heartbeat, and at once when
+    /// the node becomes fresh.
+    pub async fn beat(self, hub: Hub) {
+        let mut tick = wait::ticks(Duration::from_millis(hub.heartbeat_ms()));
+        let mut facts = self.heartbeat_facts();
+        loop {
+            let became_fresh = async {
+                while !self.freshness().fresh {
+                    wait::sleep(Duration::from_millis(FRESH_CHECK_INTERVAL_MS)).await;
+                }
+            };
+            tokio::select! {
+                () = tick.next() => {}
+                () = became_fresh, if !facts.fresh => {}
+            }
+            facts = self.heartbeat_facts();
+            hub.beat(facts);
+        }
+    }
+
+    /// Reads the clock before the freshness, because the feed relies on this order.
+    fn heartbeat_facts(&self) -> HeartbeatFacts {
+        let reading = self.clock().reading();
+        let freshness = self.freshness_at(reading);
+        HeartbeatFacts {
+            reading,
+            fresh: freshness.fresh,
+            staleness_ms: freshness.staleness_ms,
+            max_staleness_ms: freshness.max_staleness_ms,
+            now: self.now(),
+        }
+    }
+}
