@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import socket
 import subprocess
 import sys
 from contextlib import contextmanager
@@ -12,8 +13,6 @@ from typing import TYPE_CHECKING
 
 import httpx
 from cluster import wait_until
-
-from curfew.testing.node import free_ports
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -46,7 +45,7 @@ class Server:
 @contextmanager
 def serve(folder: Path, nodes: Iterable[str], key: str, *command: str, **environment: str) -> Iterator[Server]:
     """Runs ``python -m COMMAND`` in the folder; ``{port}`` in it stands for a free port."""
-    port = free_ports(1)[0]
+    port = _reserve_port()
     log = folder / f"log-{port}"
     settings = {
         "DJANGO_SETTINGS_MODULE": "settings",
@@ -80,6 +79,13 @@ def serve_shop(folder: Path, cluster: Cluster) -> AbstractContextManager[Server]
     """Runs apps/shop.py with uvicorn."""
     command = ("uvicorn", "--port={port}", f"--app-dir={APPS}", "shop:app")
     return serve(folder, cluster.urls, cluster.key, *command)
+
+
+def _reserve_port() -> int:
+    """Leaves a port in TIME_WAIT. For a minute, only a server that names it gets it, and no node of another test."""
+    with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()):
+        listener.accept()[0].close()
+        return int(listener.getsockname()[1])
 
 
 def _answers(server: Server) -> bool:
