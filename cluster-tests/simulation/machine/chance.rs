@@ -29,7 +29,7 @@ pub fn one_in(count: u64) -> bool {
     below(count) == 0
 }
 
-/// One of the items; `None` if there is none.
+/// Returns a random item, or `None` if the slice is empty.
 #[must_use]
 pub fn pick<T>(items: &[T]) -> Option<&T> {
     items.get(below(items.len().max(1) as u64) as usize)
