@@ -83,6 +83,18 @@ impl<T> Default for Set<T> {
     }
 }
 
+/// To drop a slot, `arc_swap` visits each thread of the process. An empty slot owns nothing, so it is
+/// forgotten instead.
+impl<T> Drop for Seen<T> {
+    fn drop(&mut self) {
+        let sets = std::mem::take(&mut self.sets).into_vec();
+        let places = sets.into_iter().flat_map(|set| set.places);
+        places
+            .filter(|place| place.load().is_none())
+            .for_each(std::mem::forget);
+    }
+}
+
 impl<T> fmt::Debug for Seen<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Seen").finish_non_exhaustive()
@@ -261,6 +273,14 @@ mod tests {
         assert!(found(&seen, "jwt-40").is_some());
         seen.clear();
         assert_eq!((found(&seen, "jwt-60"), seen.len()), (None, 0));
+    }
+
+    #[test]
+    fn dropped_cache_frees_its_entries() {
+        let (seen, entry) = (Seen::new(64), known("jwt", 10));
+        seen.put(entry.clone());
+        drop(seen);
+        assert_eq!(Arc::strong_count(&entry), 1);
     }
 
     #[test]

@@ -13,6 +13,7 @@ use curfew_verifier::seen::Seen;
 use jsonwebtoken::jwk::{Jwk, JwkSet};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 /// Why a keyring cannot be opened.
@@ -55,8 +56,18 @@ struct OpenKeyring {
     jwks_of_all: String,
     /// The PEM of each published key, by kid.
     pems: BTreeMap<String, String>,
-    /// JWTs that were verified under these keys. Created when the first one is remembered.
+    remembered: Arc<RememberedJwts>,
+    /// Tells this keyring from the others that share `remembered`.
+    epoch: u64,
+}
+
+/// The verified JWTs of a keyring and its successors. The keys change on Raft's thread, and dropping a
+/// full cache there would stop it: for each entry, `arc_swap` visits each thread of the process.
+#[derive(Default)]
+struct RememberedJwts {
+    /// Created when the first JWT is remembered.
     seen: OnceLock<Seen<KnownJwt>>,
+    next_epoch: AtomicU64,
 }
 
 /// How many verified JWTs are remembered. A remembered JWT need not be verified again. Each takes
@@ -101,6 +112,29 @@ impl SigningKeys {
         ring: &SecretRing,
         typ: JwtTyp,
     ) -> Result<Self, SigningKeyError> {
+        Self::open_with(keyring, ring, typ, Arc::default())
+    }
+
+    /// Opens the keyring that replaces this one. It takes over the memory for verified JWTs, but trusts
+    /// none of them.
+    ///
+    /// # Errors
+    /// See [`SigningKeyError`].
+    pub fn open_successor(
+        &self,
+        keyring: &Keyring,
+        ring: &SecretRing,
+        typ: JwtTyp,
+    ) -> Result<Self, SigningKeyError> {
+        Self::open_with(keyring, ring, typ, self.0.remembered.clone())
+    }
+
+    fn open_with(
+        keyring: &Keyring,
+        ring: &SecretRing,
+        typ: JwtTyp,
+        remembered: Arc<RememberedJwts>,
+    ) -> Result<Self, SigningKeyError> {
         let mut known = BTreeMap::new();
         let mut signer = None;
         for record in &keyring.keys {
@@ -137,7 +171,8 @@ impl SigningKeys {
             jwks,
             jwks_of_all,
             pems,
-            seen: OnceLock::new(),
+            epoch: remembered.next_epoch.fetch_add(1, Ordering::Relaxed),
+            remembered,
         })))
     }
 
@@ -192,12 +227,17 @@ impl SigningKeys {
 
     /// The remembered JWTs; `None` if there are none yet.
     pub(super) fn seen(&self) -> Option<&Seen<KnownJwt>> {
-        self.0.seen.get()
+        self.0.remembered.seen.get()
     }
 
     /// The remembered JWTs. Creates the memory for them if it does not exist yet.
     pub(super) fn seen_or_new(&self) -> &Seen<KnownJwt> {
-        self.0.seen.get_or_init(|| Seen::new(SEEN_MAX))
+        self.0.remembered.seen.get_or_init(|| Seen::new(SEEN_MAX))
+    }
+
+    /// A remembered JWT counts only if it has this epoch.
+    pub(super) fn epoch(&self) -> u64 {
+        self.0.epoch
     }
 
     pub(super) fn known(&self, kid: &str) -> Option<&KidStatus> {

@@ -123,7 +123,9 @@ impl SigningKeys {
         is_issuer: impl FnOnce(&str) -> bool,
     ) -> Option<Result<VerifiedJwt, VerifyError>> {
         let found = self.seen()?.find(jwt)?;
-        let proven = found.as_ref().filter(|proven| is_issuer(&proven.issuer))?;
+        let proven = found
+            .as_ref()
+            .filter(|it| it.epoch == self.epoch() && is_issuer(&it.issuer))?;
         let is_for = |asker: &str| proven.claims.audience.iter().any(|name| *name == *asker);
         let verdict = if expect.audience.is_none_or(is_for) {
             expect.check_times(&proven.claims)
@@ -141,6 +143,7 @@ impl SigningKeys {
     pub fn remember(&self, jwt: Arc<str>, issuer: &str, verified: &VerifiedJwt) {
         let proven = KnownJwt {
             jwt,
+            epoch: self.epoch(),
             issuer: issuer.into(),
             claims: verified.claims.clone(),
         };
@@ -187,6 +190,8 @@ impl SigningKeys {
 /// A verified JWT that is remembered. Nothing in here can change while the keys stay the same.
 pub(super) struct KnownJwt {
     jwt: Arc<str>,
+    /// Of the keys under which it was verified.
+    epoch: u64,
     issuer: Box<str>,
     claims: Arc<Claims>,
 }
@@ -251,9 +256,10 @@ pub fn claimed_session(jwt: &str) -> Option<SessionId> {
 mod tests {
     use super::*;
     use crate::tokens::fixtures::{
-        NOW, NOW_SECONDS, claims, expect, header, keys, mint, object, session, sign, with,
+        NOW, NOW_SECONDS, claims, expect, header, keyring, keys, mint, object, ring, session, sign,
+        with,
     };
-    use curfew_core::domain::{Factor, Moment, Policy, Session, TokenHash};
+    use curfew_core::domain::{Factor, JwtTyp, Moment, Policy, Session, TokenHash};
     use curfew_verifier::jwt::AllClaims;
     use curfew_verifier::jwt::INTEGER_MAX;
     use curfew_verifier::jwt::JwsError;
@@ -447,6 +453,24 @@ mod tests {
             VerifyError::Jwt(JwtError::Expired)
         );
         assert_eq!(format!("{:?}", inspect(&minted.jwt)), "Unproven(..)");
+    }
+
+    #[test]
+    fn successor_trusts_no_remembered_jwt() {
+        let old = keys();
+        let jwt = old.mint(mint(&session(), &Policy::default())).unwrap().jwt;
+        let verified = old.verify(&jwt, expect()).unwrap();
+        let typ = JwtTyp::AccessToken(());
+        let new = old.open_successor(&keyring(), &ring(), typ).unwrap();
+        // A request that still has the old keys may do this after the change.
+        old.remember(jwt.clone(), expect().issuer, &verified);
+        assert!(std::ptr::eq(old.seen_or_new(), new.seen_or_new()));
+        assert_eq!(new.verify_again(&jwt, expect(), |_| true), None);
+        new.remember(jwt.clone(), expect().issuer, &verified);
+        assert_eq!(
+            new.verify_again(&jwt, expect(), |_| true),
+            Some(Ok(verified))
+        );
     }
 
     #[test]

@@ -91,7 +91,11 @@ impl SigningKeyWatch {
         if keyring.keys.is_empty() {
             return;
         }
-        match SigningKeys::open_for(&keyring, &self.ring, typ) {
+        let opened = match self.keys.load_full() {
+            Some(earlier) => earlier.open_successor(&keyring, &self.ring, typ),
+            None => SigningKeys::open_for(&keyring, &self.ring, typ),
+        };
+        match opened {
             Ok(keys) => self.keys.store(Some(Arc::new(keys))),
             Err(error) => {
                 tracing::error!(
