@@ -37,7 +37,7 @@ tests:
       - {series: 'curfew_revocation_confirms_total{job="curfew", instance="node-1", path="timer"}', values: "0x100 1x19"}
       - {series: 'curfew_keys_signer_age_seconds{job="curfew", instance="node-1"}', values: "2700000x120"}
       - {series: 'curfew_jwt_rejected_total{job="curfew", instance="node-1", reason="withdrawn_key"}', values: "1x100 2x19"}
-      - {series: 'curfew_sessions_active{job="curfew", instance="node-1"}', values: "4600000x120"}
+      - {series: 'curfew_sessions_almost_full{job="curfew", instance="node-1"}', values: "1x120"}
       - {series: 'curfew_stored_sessions{job="curfew", instance="node-1", application="shop"}', values: "4100x120"}
       - {series: 'curfew_stored_sessions_with_user{job="curfew", instance="node-1", application="shop"}', values: "0x120"}
       - {series: 'curfew_provider_failing{job="curfew", instance="node-1", provider="keycloak"}', values: "1x120"}
@@ -209,7 +209,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: curfew}
             exp_annotations:
-              summary: "curfew has 4.6M active sessions, and will soon refuse new ones."
+              summary: "curfew has less than a tenth of sessions_max left for logins."
               description: "Raise the limit with `curfew policy set sessions_max=N`, or end sessions."
               runbook: docs/reference/policy.md#sessions
       - alertname: CurfewUsersNotSeen
@@ -308,7 +308,7 @@ tests:
       - {series: 'curfew_keys_signer_age_seconds{job="curfew", instance="node-2"}', values: "2700000x120"}
       - {series: 'curfew_jwt_rejected_total{job="curfew", instance="node-1", reason="expired"}', values: "0+1x120"}
       - {series: 'curfew_jwt_rejected_total{job="curfew", instance="node-1", reason="withdrawn_key"}', values: "7x120"}
-      - {series: 'curfew_sessions_active{job="curfew", instance="node-1"}', values: "4000000x120"}
+      - {series: 'curfew_sessions_almost_full{job="curfew", instance="node-1"}', values: "0x120"}
       - {series: 'curfew_stored_sessions{job="curfew", instance="node-1", application="shop"}', values: "4100x120"}
       - {series: 'curfew_stored_sessions_with_user{job="curfew", instance="node-1", application="shop"}', values: "1x120"}
       - {series: 'curfew_provider_failing{job="curfew", instance="node-1", provider="keycloak"}', values: "0x120"}

@@ -194,13 +194,12 @@ groups:
           description: "Find the client: it may be an attacker. `curfew keys list` shows when the key was withdrawn."
           runbook: docs/run/secrets.md#a-signing-key-has-leaked
 
-      # 90 % of the default of the policy's sessions_max. Change both together.
       - alert: CurfewSessionsAlmostFull
-        expr: max by (job) (curfew_sessions_active) > 0.9 * 5000000
+        expr: max by (job) (curfew_sessions_almost_full) == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} has {{ $value | humanize }} active sessions, and will soon refuse new ones."
+          summary: "{{ $labels.job }} has less than a tenth of sessions_max left for logins."
           description: "Raise the limit with `curfew policy set sessions_max=N`, or end sessions."
           runbook: docs/reference/policy.md#sessions
 

@@ -166,6 +166,8 @@ names! {
 
     Gauge Count SESSIONS_ACTIVE = "curfew_sessions_active":
         "Active sessions in the replicated state.";
+    Gauge Count SESSIONS_ALMOST_FULL = "curfew_sessions_almost_full":
+        "1 if less than a tenth of `sessions_max` is left for logins, else 0.";
     Gauge Count SESSIONS_TOMBSTONES = "curfew_sessions_tombstones":
         "Ended sessions whose records are still kept.";
     Gauge Count SESSIONS_VISITORS = "curfew_sessions_visitors":

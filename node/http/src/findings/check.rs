@@ -90,6 +90,7 @@ checks! {
     NoLeader "no_leader" Failure;
     NodeNotReady "node_not_ready" Failure;
     AllDisksFull "all_disks_full" Failure;
+    SessionsFull "sessions_full" Failure;
     CertificateMissing "certificate_missing" Failure;
     CertificateExpired "certificate_expired" Failure;
     CertificateNotYetValid "certificate_not_yet_valid" Failure;
@@ -99,6 +100,7 @@ checks! {
     NodeNotReached "node_not_reached" Warning;
     DiskFull "disk_full" Warning;
     DiskFilling "disk_filling" Warning;
+    SessionsAlmostFull "sessions_almost_full" Warning;
     ClockWrong "clock_wrong" Warning;
     CertificateExpires "certificate_expires" Warning;
     BackupFailed "backup_failed" Warning;

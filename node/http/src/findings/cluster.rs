@@ -21,6 +21,8 @@ pub(crate) struct CheckedCluster<'a> {
     pub(crate) has_details: bool,
     /// Whether an application keeps sessions by the Redis protocol.
     pub(crate) has_stored_sessions: bool,
+    /// How many more logins fit below `sessions_max`, if they are few.
+    pub(crate) last_places_for_logins: Option<u64>,
 }
 
 impl CheckedCluster<'_> {
@@ -31,6 +33,7 @@ impl CheckedCluster<'_> {
         }
         let mut findings: Vec<_> = self.availability().into_iter().flatten().collect();
         findings.extend(self.all_disks_full());
+        findings.extend(self.last_places_for_logins.map(few_places));
         for member in &self.status.members {
             if let Some(health) = &member.health {
                 let id = member.node_id;
@@ -351,4 +354,24 @@ fn disk_filling(id: NodeId, seconds: u64) -> Finding {
         .found(title, "Logins stop if the disks of the other nodes fill too.")
         .in_short("Disk is filling")
         .step("Find what grows on the file system of its data directory, with `du`. Free some space, or enlarge the disk.")
+}
+
+fn few_places(places: u64) -> Finding {
+    let finding = match usize::try_from(places).unwrap_or(usize::MAX) {
+        0 => Check::SessionsFull.found(
+            "The sessions have reached `sessions_max`",
+            "New logins fail. Existing sessions and logouts still work.",
+        ),
+        places => Check::SessionsAlmostFull.found(
+            format!(
+                "`sessions_max` leaves room for only {}",
+                count(places, "more login")
+            ),
+            "When that room is used up, new logins fail.",
+        ),
+    };
+    finding.in_short("Too many sessions").step(
+        "Raise the limit: `curfew policy set sessions_max=N`. An ended session counts for another \
+         minute, and one from the Redis address for an hour.",
+    )
 }

@@ -80,6 +80,7 @@ fn checked_cluster(status: &ClusterStatus) -> CheckedCluster<'_> {
         now: Moment(NOW),
         has_details: true,
         has_stored_sessions: true,
+        last_places_for_logins: None,
     }
 }
 

@@ -120,12 +120,15 @@ pub(crate) fn checked_cluster<'a>(
     has_details: bool,
 ) -> CheckedCluster<'a> {
     let cluster = &shared.cluster;
+    let (now, cluster_now) = (earliest_now(cluster), cluster.now());
+    let state = cluster.view().read();
     CheckedCluster {
         status,
         timing: shared.settings.timing,
-        now: earliest_now(cluster),
+        now,
         has_details,
-        has_stored_sessions: !cluster.view().read().stored_counts().is_empty(),
+        has_stored_sessions: !state.stored_counts().is_empty(),
+        last_places_for_logins: state.last_places_for_logins(cluster_now),
     }
 }
 

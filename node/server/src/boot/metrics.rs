@@ -194,7 +194,10 @@ fn raft_and_state(cluster: &Cluster) {
     gauge!(names::RAFT_CLOCK_OFFSET_SECONDS).set(offset);
     gauge!(names::RAFT_CLOCK_STEPPED).set(flag(cluster.clock_disbelief().is_some()));
     counter!(names::RAFT_LEADER_CHANGES_TOTAL).absolute(cluster.leader_changes());
+    let now = cluster.now();
     let state = cluster.view().read();
+    let is_almost_full = state.last_places_for_logins(now).is_some();
+    gauge!(names::SESSIONS_ALMOST_FULL).set(flag(is_almost_full));
     gauge!(names::SESSIONS_ACTIVE).set(float(state.active_sessions()));
     gauge!(names::SESSIONS_VISITORS).set(float(state.visitors()));
     gauge!(names::SESSION_DATA_BYTES).set(float(state.data_bytes()));
@@ -202,7 +205,7 @@ fn raft_and_state(cluster: &Cluster) {
     gauge!(names::SESSIONS_TOMBSTONES).set(float(state.tombstones()));
     let ca_expiry = state.cas().map(|cas| cas.signing.expires_at.unix_seconds());
     gauge!(names::CA_EXPIRATION_TIMESTAMP_SECONDS).set(ca_expiry.map_or(f64::INFINITY, float));
-    keys(state.keyring(), cluster.now());
+    keys(state.keyring(), now);
 }
 
 fn keys(keyring: &Keyring, now: Moment) {

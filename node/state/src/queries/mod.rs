@@ -7,5 +7,6 @@ pub(crate) mod exclusions;
 mod export;
 pub(crate) mod keys_read;
 mod read;
+mod room;
 pub(crate) mod search;
 pub(crate) mod stores;

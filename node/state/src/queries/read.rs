@@ -1,6 +1,6 @@
 //! The queries that readers use.
 
-use crate::bounds::{KEY_TOMBSTONE_LIFE_MIN_MS, REMEMBERED_MAX_MS};
+use crate::bounds::REMEMBERED_MAX_MS;
 use crate::index::live::UserHash;
 use crate::rows::{AuditChain, ClusterFacts, Floor, Stolen, StolenEnded};
 use crate::table::SessionRow;
@@ -604,17 +604,6 @@ impl State {
         };
         old.or_else(|| from_the_future(&self.indexes.ends))
             .or_else(|| from_the_future(&self.indexes.key_ends))
-    }
-
-    /// The oldest tombstone, if it was kept for more than `ms`. One that tells late writes is kept
-    /// for at least [`KEY_TOMBSTONE_LIFE_MIN_MS`].
-    pub(crate) fn tombstone_older_than(&self, ms: u64, now: Moment) -> Option<LogIndex> {
-        let older = |ends: &BTreeSet<(Moment, LogIndex)>, ms| {
-            let first = ends.first().filter(|(at, _)| now.ms_since(*at) > ms);
-            first.map(|(_, rev)| *rev)
-        };
-        older(&self.indexes.ends, ms)
-            .or_else(|| older(&self.indexes.key_ends, ms.max(KEY_TOMBSTONE_LIFE_MIN_MS)))
     }
 
     /// The oldest revocation that is no longer needed. It is kept for an additional

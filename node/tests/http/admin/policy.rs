@@ -6,6 +6,33 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
 
 #[test]
+fn status_says_when_few_logins_fit() {
+    let (node, _stopper) = start_in("http-few-logins");
+    node.ask(
+        "PATCH",
+        "/admin/v1/policy",
+        Some(&json!({"sessions_max": 11})),
+    )
+    .expect(200, "");
+    let verdict = || node.get("/admin/v1/cluster").text_of("/findings/0/name");
+    for user in 1..=9 {
+        node.start(&format!("user-{user}"));
+    }
+    assert_eq!(verdict(), "healthy");
+    node.start("user-10");
+    assert_eq!(verdict(), "sessions_almost_full");
+    wait_until("the metric says so too", || {
+        node.get("/metrics")
+            .text
+            .contains("curfew_sessions_almost_full 1")
+    });
+    node.start("user-11");
+    assert_eq!(verdict(), "sessions_full");
+    node.post("/v1/sessions", &json!({"user_id": "user-12"}))
+        .expect(503, "overloaded");
+}
+
+#[test]
 fn policy_can_be_read_tried_and_changed() {
     let (node, stopper) = start_in("http-policy");
     let policy = |body: &Value| node.ask("PUT", "/admin/v1/policy", Some(body));

@@ -313,6 +313,30 @@ fn visitors_give_way_in_order() {
 }
 
 #[test]
+fn ended_logins_take_places_until_they_give_way() {
+    let mut world = World::with(|policy| policy.sessions_max = 20);
+    let places = |world: &World| world.state.last_places_for_logins(world.now);
+    for key in 1..=18 {
+        world.put(EXPRESS, Read(0), key, "ann", "login");
+        world.revoke_key(key);
+    }
+    world.put(EXPRESS, Read(0), 19, "", "visit");
+    assert_eq!(places(&world), None, "a visitor gives way");
+    world.start("ann", 20);
+    assert_eq!(places(&world), Some(1));
+    world.start("ann", 21);
+    world.wait(HOUR);
+    assert_eq!(places(&world), Some(0));
+    assert_eq!(
+        refused(world.run(Command::Start(start("ann", 22)))),
+        Refusal::Overloaded(StateLimit::Sessions)
+    );
+    world.wait(1);
+    assert_eq!(places(&world), None);
+    world.start("ann", 22);
+}
+
+#[test]
 fn visitors_give_way_to_users_in_a_full_state() {
     let mut world = World::with(|policy| policy.sessions_max = 2);
     world.put(EXPRESS, Read(0), 1, "", "visit");

@@ -1,0 +1,49 @@
+//! How many more logins fit below `sessions_max`.
+
+use crate::bounds::KEY_TOMBSTONE_LIFE_MIN_MS;
+use crate::{State, TOMBSTONE_LIFE_MIN_MS};
+use curfew_core::domain::{LogIndex, Moment};
+use std::collections::BTreeSet;
+
+impl State {
+    /// How many more logins fit; `None` while that is at least a tenth of `sessions_max`. The places
+    /// of visitors and of old tombstones count as free, because they give way to a login.
+    #[must_use]
+    pub fn last_places_for_logins(&self, now: Moment) -> Option<u64> {
+        let max = self.policy().sessions_max;
+        let plenty = max.div_ceil(10);
+        let taken = self.tables.sessions.len() as u64 - self.visitors();
+        // Count only as many tombstones as the result needs: most clusters have none to count.
+        let wanted = (taken + plenty).saturating_sub(max);
+        let old = older_than(&self.indexes.ends, TOMBSTONE_LIFE_MIN_MS, now)
+            .chain(older_than(
+                &self.indexes.key_ends,
+                KEY_TOMBSTONE_LIFE_MIN_MS,
+                now,
+            ))
+            .take(usize::try_from(wanted).unwrap_or(usize::MAX));
+        let places = (max + old.count() as u64).saturating_sub(taken);
+        // Also above a lowered limit, a login takes the place of a visitor.
+        Some(places.max(self.visitors())).filter(|places| *places < plenty)
+    }
+
+    /// The oldest tombstone, if it was kept for more than `ms`. One that tells late writes is kept
+    /// for at least [`KEY_TOMBSTONE_LIFE_MIN_MS`].
+    pub(crate) fn tombstone_older_than(&self, ms: u64, now: Moment) -> Option<LogIndex> {
+        let key_ms = ms.max(KEY_TOMBSTONE_LIFE_MIN_MS);
+        older_than(&self.indexes.ends, ms, now)
+            .chain(older_than(&self.indexes.key_ends, key_ms, now))
+            .next()
+    }
+}
+
+fn older_than(
+    ends: &BTreeSet<(Moment, LogIndex)>,
+    ms: u64,
+    now: Moment,
+) -> impl Iterator<Item = LogIndex> {
+    let old = ends
+        .iter()
+        .take_while(move |(at, _)| now.ms_since(*at) > ms);
+    old.map(|(_, rev)| *rev)
+}
