@@ -3,6 +3,9 @@
 
 has() { command -v "$1" >/dev/null 2>&1; }
 
+# Prints the comment at the top of a script.
+print_help() { sed -n '2,/^set /s/^# \{0,1\}//p' "$1"; }
+
 # The one way for a script to say that a check cannot run on this machine. It fails with CURFEW_FORBID_SKIPS=1, as in CI.
 skip() {
     printf 'SKIPPED %s: %s\n' "${0##*/}" "$1" >&2
@@ -14,7 +17,7 @@ skip() {
 
 # Tells the tests where scripts/install-tools has put what they need.
 find_tools() {
-    local axe="$PWD/cluster-tests/pages/node_modules/axe-core/axe.min.js"
+    local axe="$PWD/cluster-tests/page-linters/node_modules/axe-core/axe.min.js"
     [[ ! -f "$axe" ]] || export AXE_CORE="${AXE_CORE:-$axe}"
     [[ ! -x target/moto/bin/moto_server ]] || export MOTO_SERVER="${MOTO_SERVER:-$PWD/target/moto/bin/moto_server}"
     [[ ! -f target/python/installed ]] || export CURFEW_PYTHON="${CURFEW_PYTHON:-$PWD/target/python/bin/python}"
