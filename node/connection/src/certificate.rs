@@ -79,13 +79,13 @@ impl Certificate {
     /// When the certificate expires, if that can be read.
     #[must_use]
     pub fn expires_at(&self) -> Option<Moment> {
-        self.expires_at.map(at)
+        self.expires_at.map(moment_of)
     }
 
     /// When clients accept the certificate.
     pub(crate) fn validity(&self) -> Validity {
         Validity {
-            from: self.valid_from.map(at),
+            from: self.valid_from.map(moment_of),
             until: self.expires_at(),
         }
     }
@@ -93,7 +93,10 @@ impl Certificate {
     /// Why clients refuse the certificate at `now`, or will soon; and what to do.
     #[must_use]
     pub fn doubt(&self, now: Moment) -> Option<String> {
-        let (from, end) = (self.valid_from.map(at), self.expires_at.map(at));
+        let (from, end) = (
+            self.valid_from.map(moment_of),
+            self.expires_at.map(moment_of),
+        );
         if let Some(from) = from.filter(|from| now < *from) {
             return Some(format!(
                 "is not valid before {from}: set the clock of this machine right, or replace the certificate"
@@ -136,7 +139,7 @@ fn refusal(error: &Error) -> CertificateError {
     }
 }
 
-fn at(unix_seconds: u64) -> Moment {
+fn moment_of(unix_seconds: u64) -> Moment {
     Moment(unix_seconds.saturating_mul(1_000))
 }
 
@@ -208,7 +211,7 @@ mod tests {
         const DAY: u64 = 86_400;
         let (certificate, key) = made(|params| params.not_before = date_time_ymd(2030, 1, 1));
         let certificate = Certificate::from_pem(&certificate, &key).unwrap();
-        let doubt = |seconds: u64| certificate.doubt(at(seconds)).unwrap_or_default();
+        let doubt = |seconds: u64| certificate.doubt(moment_of(seconds)).unwrap_or_default();
         assert!(
             doubt(END - 400 * DAY).starts_with("is not valid before 2030-01-01T00:00:00.000Z"),
             "{}",

@@ -31,7 +31,7 @@ impl ShownCertificates {
                 read_again,
             } => {
                 let last = Arc::new(ArcSwap::from_pointee(certificate.validity()));
-                let read_again = noting(read_again, last.clone());
+                let read_again = storing_validity(read_again, last.clone());
                 (
                     ValiditySource::Files(last),
                     ListenerTls::Files {
@@ -57,7 +57,7 @@ impl ShownCertificates {
     }
 }
 
-fn noting(mut read_again: ReadAgain, last: Arc<ArcSwap<Validity>>) -> ReadAgain {
+fn storing_validity(mut read_again: ReadAgain, last: Arc<ArcSwap<Validity>>) -> ReadAgain {
     Box::new(move || {
         let next = read_again();
         if let Some(Ok(certificate)) = &next {

@@ -222,7 +222,7 @@ fn renew(tls: &Weak<TlsServer>, mut renewal: Renewal) {
     loop {
         wait::sleep_thread(CHECK_INTERVAL);
         let Some(tls) = tls.upgrade() else { return };
-        match renewal.look() {
+        match renewal.try_renewal() {
             RenewalResult::Nothing => {}
             RenewalResult::Certificate(certificate) => {
                 tracing::info!(target: LOG_TARGET, listener = tls.listener, "a new certificate is in use");
@@ -256,7 +256,7 @@ enum RenewalResult {
 }
 
 impl Renewal {
-    fn look(&mut self) -> RenewalResult {
+    fn try_renewal(&mut self) -> RenewalResult {
         match (self.read_again)() {
             None => self
                 .unusable
@@ -299,7 +299,7 @@ mod tests {
             read_again: Box::new(move || looks.next().flatten()),
             unusable: None,
         };
-        let found = [0; 8].map(|_| match renewal.look() {
+        let found = [0; 8].map(|_| match renewal.try_renewal() {
             RenewalResult::Nothing => "-",
             RenewalResult::Certificate(_) => "new",
             RenewalResult::Unusable(_) => "wrong",

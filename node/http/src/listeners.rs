@@ -269,7 +269,7 @@ fn without_issuer(shared: &ApiContext, uri: &Uri) -> Option<Uri> {
         .issuer()
         .into_iter()
         .chain(state.earlier_issuers())
-        .find_map(|issuer| without(path_of(issuer)?, uri.path()))?;
+        .find_map(|issuer| strip_issuer_path(path_of(issuer)?, uri.path()))?;
     let query = uri
         .query()
         .map(|query| format!("?{query}"))
@@ -284,7 +284,7 @@ fn path_of(issuer: &str) -> Option<&str> {
     Some(path).filter(|path| !path.is_empty())
 }
 
-fn without<'a>(issuer_path: &str, path: &'a str) -> Option<&'a str> {
+fn strip_issuer_path<'a>(issuer_path: &str, path: &'a str) -> Option<&'a str> {
     let metadata = METADATA.into_iter().find(|known| {
         path.strip_prefix(known)
             .is_some_and(|end| end.trim_end_matches('/') == issuer_path)
@@ -325,7 +325,7 @@ mod tests {
             ("/identity/.well-known/jwks.json", None),
             ("/id", None),
         ] {
-            assert_eq!(without("/id", path), meant, "{path}");
+            assert_eq!(strip_issuer_path("/id", path), meant, "{path}");
         }
     }
 }

@@ -310,7 +310,7 @@ pub(crate) fn must_satisfy(
         if reached < required {
             return Err(Problem::reauthenticate(
                 format!("the factors reach {reached}, but not {required}; verify another factor"),
-                &wanted(step_up),
+                &describe_step_up(step_up),
             ));
         }
     }
@@ -320,14 +320,14 @@ pub(crate) fn must_satisfy(
         if !recent {
             return Err(Problem::reauthenticate(
                 format!("no factor was verified within the last {max_age} s; verify one again"),
-                &wanted(step_up),
+                &describe_step_up(step_up),
             ));
         }
     }
     Ok(())
 }
 
-fn wanted(step_up: &StepUp) -> String {
+fn describe_step_up(step_up: &StepUp) -> String {
     let acr = step_up
         .required_acr
         .map(|acr| format!(", acr_values=\"{acr}\""))
@@ -538,6 +538,9 @@ mod tests {
                 .kind(),
             Kind::Reauthenticate
         );
-        assert_eq!(wanted(&step_up), ", acr_values=\"aal2\", max_age=\"60\"");
+        assert_eq!(
+            describe_step_up(&step_up),
+            ", acr_values=\"aal2\", max_age=\"60\""
+        );
     }
 }

@@ -223,7 +223,7 @@ impl ApiKeyLookup {
             });
         }
         match self.api_key {
-            Some(key) => good(key, hash, now),
+            Some(key) => caller_if_valid(key, hash, now),
             None if self.cluster_root.is_none() => Err(Problem::new(
                 Kind::NotFormed,
                 "this node belongs to no cluster yet; until then it accepts only the root API key of its settings",
@@ -244,7 +244,7 @@ impl ApiKeyLookup {
     }
 }
 
-fn good(key: Arc<ApiKey>, hash: &SecretHash, now: Moment) -> Result<Caller, Problem> {
+fn caller_if_valid(key: Arc<ApiKey>, hash: &SecretHash, now: Moment) -> Result<Caller, Problem> {
     let detail = match key.status(hash, now) {
         ApiKeyStatus::Good => {
             return Ok(Caller {

@@ -18,7 +18,7 @@ pub(super) fn run(console: &mut Console<'_>, args: &HealthArgs) -> Result<(), Cl
     }
     .admin(args.admin_url.as_ref())?;
     let client = NodeClient::without_key(ANSWER_TIMEOUT, server.clone());
-    let (status, text) = client.look("/readyz?verbose")?;
+    let (status, text) = client.get_text("/readyz?verbose")?;
     if status == 200 {
         return console.print("the node is ready");
     }

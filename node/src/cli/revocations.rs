@@ -318,7 +318,7 @@ fn export(
                     // The next attempt, with another backup, begins a new file.
                     let _ = std::fs::remove_file(&args.out);
                 }
-                return Err(stopped(&args.out, error));
+                return Err(report_end_of_file(&args.out, error));
             }
             Err(error) => return Err(error),
         };
@@ -337,7 +337,7 @@ fn export(
 }
 
 /// Says that the file ends here.
-fn stopped(out: &Path, error: CliError) -> CliError {
+fn report_end_of_file(out: &Path, error: CliError) -> CliError {
     match error {
         CliError::Problem { said, document } => CliError::Problem {
             said: format!(

@@ -34,7 +34,7 @@ pub(super) fn settings(args: &VerifierArgs) -> Result<(SidecarSettings, LogSetti
         issuers: issuers(args, sources)?,
         audience: audience(args)?,
         leeway: Duration::from_secs(args.leeway_seconds),
-        stale: stale(args)?,
+        stale: stale_mode(args)?,
         carrier: carrier(args)?,
     };
     let format = if args.log_format == "json" {
@@ -77,7 +77,7 @@ fn audience(args: &VerifierArgs) -> Result<String, CliError> {
     Ok(given_text("CURFEW_AUDIENCE")?.unwrap_or_else(default))
 }
 
-fn stale(args: &VerifierArgs) -> Result<StaleMode, CliError> {
+fn stale_mode(args: &VerifierArgs) -> Result<StaleMode, CliError> {
     match (args.stale.as_str(), args.accept_seconds) {
         ("accept", Some(seconds)) => Ok(StaleMode::AcceptUntil(Duration::from_secs(seconds))),
         ("accept", None) => Err(CliError::Usage(

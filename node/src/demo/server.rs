@@ -51,7 +51,7 @@ pub(super) fn serve(
                 .app_data(story.clone())
                 .wrap(headers)
                 .service(routes)
-                .default_service(web::to(elsewhere))
+                .default_service(web::to(redirect_to_own_host))
         };
         let server = HttpServer::new(app)
             .workers(1)
@@ -74,7 +74,7 @@ fn is_own_page(request: &GuardContext<'_>) -> bool {
 }
 
 /// Sends a browser that uses another name of this machine to the right address.
-async fn elsewhere(shop: web::Data<Shop>, request: HttpRequest) -> HttpResponse {
+async fn redirect_to_own_host(shop: web::Data<Shop>, request: HttpRequest) -> HttpResponse {
     if request.path() == "/" {
         HttpResponse::Found()
             .insert_header((LOCATION, shop.device.address()))

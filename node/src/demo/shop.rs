@@ -94,7 +94,7 @@ pub(super) fn routes(config: &mut web::ServiceConfig, shop: &Shop) {
         .service(
             web::resource("/who")
                 .wrap(verify.clone().optional())
-                .get(who),
+                .get(show_user),
         )
         .service(web::resource("/watch").wrap(verify.clone()).get(watch))
         .service(
@@ -187,7 +187,7 @@ async fn end(shop: web::Data<Shop>, request: HttpRequest) -> HttpResponse {
 }
 
 /// Who is logged in. This asks no node.
-async fn who(shop: web::Data<Shop>, verified: Option<Verified>) -> HttpResponse {
+async fn show_user(shop: web::Data<Shop>, verified: Option<Verified>) -> HttpResponse {
     let (user, other) = (
         verified.map(|verified| verified.claims().user_id.to_string()),
         shop.other,

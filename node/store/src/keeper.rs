@@ -36,7 +36,7 @@ impl Keeper {
         let thread = health.spawn("store-keeper", move || {
             let mut forecast = DiskForecast::default();
             while wait::receive(&stopped, PERIOD) == Err(RecvTimeoutError::Timeout) {
-                space.look(&own);
+                space.measure(&own);
                 forecast.note(own.spare_bytes(log_bytes()), PERIOD_MS);
                 Stats::set(
                     &own.stats().full_in_seconds,
@@ -83,7 +83,7 @@ impl Space {
 
     /// Measures the free space, reports it to `health`, and creates or deletes the ballast. Called
     /// before the databases are opened, and then twice a second.
-    pub(crate) fn look(&self, health: &Health) {
+    pub(crate) fn measure(&self, health: &Health) {
         let free = match free_bytes(&self.dir) {
             Ok(free) => free,
             Err(error) => {
@@ -172,14 +172,14 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let ballast = dir.path().join("ballast");
         let health = Health::new(0);
-        Space::new(dir.path(), 1 << 20, 0).look(&health);
+        Space::new(dir.path(), 1 << 20, 0).measure(&health);
         assert_eq!(fs::metadata(&ballast).unwrap().len(), 1 << 20);
         let free = health.free_space();
         assert!(free > 0 && free < u64::MAX);
         // The same disk, with a ballast that is larger than the free space.
-        Space::new(dir.path(), u64::MAX, 0).look(&health);
+        Space::new(dir.path(), u64::MAX, 0).measure(&health);
         assert!(!ballast.exists());
-        Space::new(dir.path(), 1 << 20, u64::MAX).look(&health);
+        Space::new(dir.path(), 1 << 20, u64::MAX).measure(&health);
         assert!(!ballast.exists(), "ballast was taken below the floor");
     }
 
@@ -188,7 +188,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let ballast = dir.path().join("ballast");
         fs::write(&ballast, "short").unwrap();
-        Space::new(dir.path(), 1 << 20, 0).look(&Health::new(0));
+        Space::new(dir.path(), 1 << 20, 0).measure(&Health::new(0));
         assert_eq!(fs::metadata(&ballast).unwrap().len(), 1 << 20);
     }
 
@@ -197,8 +197,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         for (setting, size) in [(1 << 20, Some(1 << 20)), (4096, Some(4096)), (0, None)] {
             let (space, health) = (Space::new(dir.path(), setting, 0), Health::new(0));
-            space.look(&health);
-            space.look(&health);
+            space.measure(&health);
+            space.measure(&health);
             let file = fs::metadata(dir.path().join("ballast"));
             assert_eq!(file.ok().map(|it| it.len()), size);
         }

@@ -154,7 +154,7 @@ impl Store {
         disk::settle_dir(&tables_dir)
             .map_err(|error| OpenError::failed("clean up", &tables_dir, error))?;
         // sled cannot open on a full disk. This call deletes the ballast if the disk is full.
-        space.look(&health);
+        space.measure(&health);
 
         let identity = Identity::open(directory.clone(), store)?;
         let history = HistoryFile::open(directory.clone(), store)?;
@@ -222,7 +222,7 @@ fn read_both(
     snapshots: &Path,
 ) -> Result<(RecoveredLog, snapshots::FoundSnapshots), OpenError> {
     let (recovered, found) = thread::scope(|scope| {
-        let found = scope.spawn(|| snapshots::FoundSnapshots::look(snapshots));
+        let found = scope.spawn(|| snapshots::FoundSnapshots::find_and_verify(snapshots));
         (RecoveredLog::read(log, marker), found.join())
     });
     let found =

@@ -250,14 +250,14 @@ impl<R: BufRead> ExportLines<R> {
         let line = std::str::from_utf8(&bytes).map_err(|_| damaged())?;
         let (text, hash) = line.rsplit_once(HASH_MEMBER).ok_or_else(damaged)?;
         let value = serde_json::from_str(line).map_err(|_| damaged())?;
-        let right = linked(self.hash, text);
+        let right = hash_of_line(self.hash, text);
         self.hash = right;
         self.bytes += bytes.len() as u64;
         Ok(Some((value, hash.trim_end() == format!("{right}\"}}"))))
     }
 }
 
-fn linked(before: AuditHash, text: &str) -> AuditHash {
+fn hash_of_line(before: AuditHash, text: &str) -> AuditHash {
     AuditHash::from_text(&format!("{before}{text}"))
 }
 
@@ -265,6 +265,6 @@ fn linked(before: AuditHash, text: &str) -> AuditHash {
 pub(super) fn line_of(before: AuditHash, object: &impl serde::Serialize) -> (String, AuditHash) {
     let json = serde_json::to_string(object).expect("texts and numbers always serialise");
     let text = json.strip_suffix('}').expect("it is an object");
-    let hash = linked(before, text);
+    let hash = hash_of_line(before, text);
     (format!("{text}{HASH_MEMBER}{hash}\"}}\n"), hash)
 }

@@ -207,11 +207,11 @@ impl ClusterClock {
         if recoveries > face.recoveries {
             face.recoveries = recoveries;
             if !face.known.is_nothing() {
-                say(face.set_back(last_at, boot), "recovered");
+                log_change(face.set_back(last_at, boot), "recovered");
             }
         }
         face.known.raise(last_at, boot);
-        say(face.fence.hear_committed(last_at.0), "committed");
+        log_change(face.fence.hear_committed(last_at.0), "committed");
     }
 
     /// Takes the leader's time from a read-index response. Ignores a time that is more than 5 s
@@ -332,7 +332,7 @@ impl ClusterClock {
         };
         let change = face.fence.ask(&heard.offsets_at(now));
         face.heard = Some(heard);
-        say(change, "members");
+        log_change(change, "members");
     }
 
     /// Replaces [`Self::members`] on a node that is the only member. A step of the wall clock is
@@ -346,7 +346,7 @@ impl ClusterClock {
             offsets_ms: vec![0],
         });
         let synchronised = face.fence.stepped() && self.clock.synchronised();
-        say(face.fence.ask_kernel(synchronised), "kernel");
+        log_change(face.fence.ask_kernel(synchronised), "kernel");
     }
 
     /// How far the members' wall clocks are ahead of this node's raw wall clock now, milliseconds.
@@ -373,7 +373,7 @@ impl ClusterClock {
         }
         let moved_ms = signed_diff(face.fence.real_ms(), face.fence.wall_ms());
         let stepped = face.fence.stepped();
-        say(face.fence.accept(), "operator");
+        log_change(face.fence.accept(), "operator");
         stepped.then_some(moved_ms)
     }
 
@@ -401,7 +401,7 @@ impl ClusterClock {
             .lock()
             .expect("nothing panics while it holds the clock's face");
         let reading = self.clock.reading();
-        say(
+        log_change(
             face.fence.read(reading.boot, reading.wall_ms),
             "it agrees again",
         );
@@ -563,12 +563,12 @@ impl Face {
                  if the clock is right, run the command"
             );
         } else {
-            say(change, "start");
+            log_change(change, "start");
         }
     }
 }
 
-fn say(change: FenceChange, because: &'static str) {
+fn log_change(change: FenceChange, because: &'static str) {
     match change {
         FenceChange::None => {}
         FenceChange::Stepped(step_ms) => warn!(

@@ -101,20 +101,20 @@ impl WallOffset {
     /// The current offset, milliseconds. If the file is missing or unreadable, the last offset
     /// stays.
     pub(super) fn ms(&self, now: BootTime) -> i64 {
-        self.look(now);
+        self.read_if_due(now);
         self.ms.load(Ordering::Relaxed)
     }
 
     /// What the kernel should report about its clock; `None`: its real report.
     pub(super) fn synchronised(&self, now: BootTime) -> Option<bool> {
-        self.look(now);
+        self.read_if_due(now);
         match self.synchronised.load(Ordering::Relaxed) {
             AS_IT_IS => None,
             word => Some(word == SYNCHRONISED),
         }
     }
 
-    fn look(&self, now: BootTime) {
+    fn read_if_due(&self, now: BootTime) {
         let read_at = BootTime(self.read_at_us.load(Ordering::Relaxed));
         if now.us_since(read_at) < OFFSET_LIFE_US {
             return;

@@ -102,13 +102,13 @@ impl Clock {
     #[must_use]
     pub fn reading(&self) -> ClockReading {
         let (boot, wall_ms) = self.0.source.both();
-        let ahead_us = signed(wall_ms.saturating_mul(1000)) - signed(boot.0);
+        let ahead_us = to_signed_us(wall_ms.saturating_mul(1000)) - to_signed_us(boot.0);
         // Count the jump before storing the new difference; then no lock is needed. A second thread
         // that reads at the same time either sees the jump itself, or finds the new difference, and
         // then also the raised count. Both threads may count the same jump, but no thread misses
         // it.
         let before = self.0.ahead_us.load(Ordering::SeqCst);
-        if before != NEVER_READ && ahead_us.saturating_sub(before) > signed(JUMP_MS * 1000) {
+        if before != NEVER_READ && ahead_us.saturating_sub(before) > to_signed_us(JUMP_MS * 1000) {
             self.0.jumps.fetch_add(1, Ordering::SeqCst);
         }
         self.0.ahead_us.store(ahead_us, Ordering::SeqCst);
@@ -166,7 +166,7 @@ impl ClockSource {
 
 /// Converts microseconds. Values that do not fit become `i64::MAX - 1`, because `i64::MAX` is
 /// `NEVER_READ`. No real clock gets there.
-fn signed(us: u64) -> i64 {
+fn to_signed_us(us: u64) -> i64 {
     i64::try_from(us).unwrap_or(i64::MAX - 1)
 }
 

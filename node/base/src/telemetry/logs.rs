@@ -132,11 +132,11 @@ pub fn silence_accepting() {
 fn silence(target: &str) {
     if let Some(filter) = FILTER.get() {
         // An error only means that the process has another subscriber, for example in a test.
-        let _ = filter.modify(|filter| *filter = silenced(std::mem::take(filter), target));
+        let _ = filter.modify(|filter| *filter = without_target(std::mem::take(filter), target));
     }
 }
 
-fn silenced(filter: Targets, target: &str) -> Targets {
+fn without_target(filter: Targets, target: &str) -> Targets {
     filter.with_target(target, LevelFilter::OFF)
 }
 
@@ -226,7 +226,7 @@ mod tests {
                 .would_enable("openraft::core", &Level::DEBUG)
         );
         assert!(quiet.would_enable("openraft::core", &Level::ERROR));
-        let silenced = silenced(quiet, RAFT_LIBRARY);
+        let silenced = without_target(quiet, RAFT_LIBRARY);
         assert!(
             !silenced.would_enable("openraft::core", &Level::ERROR)
                 && silenced.would_enable("curfew_consensus::raft", &Level::DEBUG)

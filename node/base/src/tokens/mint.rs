@@ -153,21 +153,21 @@ impl SigningKeys {
     /// See [`MintError`].
     pub fn mint(&self, mint: Mint<'_>) -> Result<Minted, MintError> {
         let signer = self.signer().ok_or(MintError::NoSigningKey)?;
-        let (iat, exp) = life(&mint)?;
+        let (iat, exp) = iat_and_exp(&mint)?;
         let payload = payload(&mint, iat, exp)?;
         let others = signer.header.len() + 1 + signer.signature_chars();
         let mut jwt = String::with_capacity(others + base64_len(payload.len()));
         jwt.push_str(&signer.header);
         URL_SAFE_NO_PAD.encode_string(payload, &mut jwt);
-        within(jwt.len(), signer.signature_chars())?;
+        check_length(jwt.len(), signer.signature_chars())?;
         let signature = signer.sign(&jwt).ok_or(MintError::Signing)?;
         jwt.push('.');
         jwt.push_str(&signature);
         let (kid, version) = (signer.kid.clone(), mint.session.version);
         Ok(Minted {
             jwt: jwt.into(),
-            issued_at: at(iat),
-            expires_at: at(exp),
+            issued_at: moment_of(iat),
+            expires_at: moment_of(exp),
             kid,
             version,
         })
@@ -185,17 +185,17 @@ impl SigningKeys {
             .ok()?;
         let minted_at = says.issued_at.saturating_add(backdate_seconds(&mint));
         let mint = Mint {
-            now: at(minted_at),
+            now: moment_of(minted_at),
             jti,
             ..mint
         };
-        let (iat, exp) = life(&mint).ok()?;
+        let (iat, exp) = iat_and_exp(&mint).ok()?;
         let said = URL_SAFE_NO_PAD.decode(jwt.split('.').nth(1)?).ok()?;
         let same = said == payload(&mint, iat, exp).ok()?;
         same.then(|| Minted {
             jwt: jwt.into(),
-            issued_at: at(iat),
-            expires_at: at(exp),
+            issued_at: moment_of(iat),
+            expires_at: moment_of(exp),
             kid: says.kid.as_str().into(),
             version: mint.session.version,
         })
@@ -210,13 +210,13 @@ impl SigningKeys {
     /// The errors of [`mint`](Self::mint).
     pub fn fits(&self, mint: Mint<'_>) -> Result<(), MintError> {
         let signer = self.signer().ok_or(MintError::NoSigningKey)?;
-        let (iat, exp) = life(&mint)?;
+        let (iat, exp) = iat_and_exp(&mint)?;
         let fits = |payload_bytes| {
             let message_bytes = signer
                 .header
                 .len()
                 .saturating_add(base64_len(payload_bytes));
-            within(message_bytes, LONGEST_SIGNATURE)
+            check_length(message_bytes, LONGEST_SIGNATURE)
         };
         match payload_bytes_max(&mint).map(fits) {
             Some(Ok(())) => Ok(()),
@@ -269,7 +269,7 @@ pub fn said_of(mint: &Mint<'_>) -> Result<Map<String, Value>, MintError> {
 /// The length of the longest signature. The header has the same length for every algorithm.
 const LONGEST_SIGNATURE: usize = signature_chars(Alg::Rs256(()));
 
-fn within(message_bytes: usize, signature_chars: usize) -> Result<(), MintError> {
+fn check_length(message_bytes: usize, signature_chars: usize) -> Result<(), MintError> {
     let jwt_bytes = message_bytes
         .saturating_add(1)
         .saturating_add(signature_chars);
@@ -282,7 +282,7 @@ fn within(message_bytes: usize, signature_chars: usize) -> Result<(), MintError>
 
 /// `iat` and `exp`, whole seconds. The lifetime counts from the backdated `iat`, because nodes and
 /// verifiers refuse a JWT that claims a longer lifetime than the policy allows.
-fn life(mint: &Mint<'_>) -> Result<(u64, u64), MintError> {
+fn iat_and_exp(mint: &Mint<'_>) -> Result<(u64, u64), MintError> {
     if mint.session.expires_at <= mint.now {
         return Err(MintError::Expired);
     }
@@ -316,7 +316,7 @@ fn backdate_seconds(mint: &Mint<'_>) -> u64 {
     mint.policy.leeway_seconds.min(ttl_seconds(mint) / 4)
 }
 
-fn at(seconds: u64) -> Moment {
+fn moment_of(seconds: u64) -> Moment {
     Moment(0).plus_ms(seconds.saturating_mul(1000))
 }
 

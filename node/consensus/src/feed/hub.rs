@@ -626,7 +626,7 @@ impl Hub {
 
     /// Returns at most `max` items from `place` on. It takes no lock if there is nothing new, which
     /// is the usual case: each delivery is followed by such a call.
-    pub(super) fn look(&self, place: Place, max: usize) -> Look {
+    pub(super) fn items_from(&self, place: Place, max: usize) -> Look {
         if self.0.head.is_at(place) {
             return Look::Items(Vec::new());
         }

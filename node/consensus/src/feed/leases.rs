@@ -258,7 +258,7 @@ impl Leases {
         if self.lowest() < needed {
             return AckStatus::Acks;
         }
-        let lacking = after(&self.gone, now)
+        let lacking = ending_after(&self.gone, now)
             .rfind(|(_, holder)| holder.acked < needed)
             .map(|(ends, _)| ends.0);
         let known_from = self.known_from(max_staleness_ms);
@@ -286,8 +286,8 @@ impl Leases {
                 Why::Expired
             }
         };
-        let gone = after(&self.gone, asked).map(|(ends, holder)| (why(ends), holder));
-        let accepting = after(&self.accepting, now).map(|(_, holder)| (Why::Gone, holder));
+        let gone = ending_after(&self.gone, asked).map(|(ends, holder)| (why(ends), holder));
+        let accepting = ending_after(&self.accepting, now).map(|(_, holder)| (Why::Gone, holder));
         let mut report = Report {
             complete: self.ack_status(needed, now, max_staleness_ms) == AckStatus::Complete,
             ..Report::default()
@@ -353,7 +353,7 @@ impl Leases {
 }
 
 /// The entries that end after `moment`.
-fn after(
+fn ending_after(
     gone: &BTreeMap<LeaseEnd, LeaseHolder>,
     moment: BootTime,
 ) -> impl DoubleEndedIterator<Item = (&LeaseEnd, &LeaseHolder)> {

@@ -150,7 +150,7 @@ impl Stream {
     }
 
     fn read_ring(&mut self) -> Refill {
-        match self.hub.look(self.course.place, LOOK_ITEMS) {
+        match self.hub.items_from(self.course.place, LOOK_ITEMS) {
             Look::Items(items) if items.is_empty() => return Refill::Nothing,
             Look::Items(items) => self.take(items),
             Look::Overtaken(told, head) => self.catch_up(told, head),

@@ -55,7 +55,7 @@ impl Drop for AuditGuard<'_> {
             return;
         };
         let full_path = || {
-            filled(
+            path_with_ids(
                 route.pattern,
                 self.request.uri().path(),
                 &self.shared.cluster.view().read(),
@@ -77,7 +77,7 @@ impl Drop for AuditGuard<'_> {
 
 /// The pattern with the values of its parameters. A value that is not an id of the expected kind
 /// may be a credential that the caller has pasted there, so the parameter stays in braces.
-fn filled(pattern: &str, path: &str, state: &State) -> String {
+fn path_with_ids(pattern: &str, path: &str, state: &State) -> String {
     let parts = pattern
         .split('/')
         .zip(path.split('/'))
@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn path_shows_ids_and_nothing_else() {
         let state = State::default();
-        let path = |pattern: &str, path: &str| filled(pattern, path, &state);
+        let path = |pattern: &str, path: &str| path_with_ids(pattern, path, &state);
         let (session, key) = (SessionId([1; 16]), ApiKeyId([2; 12]));
         assert_eq!(
             path(

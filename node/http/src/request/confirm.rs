@@ -311,7 +311,7 @@ pub struct Unbounded {
 impl Confirmation {
     /// Counts this many verifiers as ones that may still accept: they acknowledge everything up to
     /// an index, but do not know what it brought.
-    pub(crate) fn without(mut self, older: u64) -> Self {
+    pub(crate) fn with_older_verifiers(mut self, older: u64) -> Self {
         let older = older.min(self.verifiers.acked);
         self.verifiers.acked -= older;
         self.verifiers.unbounded += older;

@@ -48,12 +48,12 @@ pub(super) async fn key_of(
         }
         (Some(header), None) => in_header(header)?,
         (None, Some(secret)) => vec![(form.get("client_id").map(str::to_owned), secret.to_owned())],
-        (None, None) => return Err(missing()),
+        (None, None) => return Err(missing_credentials()),
     };
     Ok(known_one(shown, &form, is_known))
 }
 
-fn missing() -> Problem {
+fn missing_credentials() -> Problem {
     Problem::new(
         Kind::ApiKeyMissing,
         "send an API key as Authorization: Bearer, as Authorization: Basic with its name, or as client_id and client_secret in the form",
@@ -63,13 +63,13 @@ fn missing() -> Problem {
 /// The possible readings of an `Authorization` header. By the standard, a client form-encodes name
 /// and key before it puts them into Basic. Some clients do this, others do not.
 fn in_header(header: &str) -> Result<Vec<(Option<String>, String)>, Problem> {
-    let (scheme, sent) = header.split_once(' ').ok_or_else(missing)?;
+    let (scheme, sent) = header.split_once(' ').ok_or_else(missing_credentials)?;
     let sent = sent.trim_start_matches(' ');
     if scheme.eq_ignore_ascii_case("bearer") {
         return Ok(vec![(None, sent.to_owned())]);
     }
     if !scheme.eq_ignore_ascii_case("basic") {
-        return Err(missing());
+        return Err(missing_credentials());
     }
     let malformed = || {
         Problem::new(

@@ -70,7 +70,7 @@ pub struct KeyFacts {
 /// `GET /v1/findings`
 pub(crate) async fn for_key(call: Call) -> HandlerResult {
     let is_operator = call.caller.scopes.has(ApiScope::AdminRead);
-    let (mut checkup, provisions) = look(&call, is_operator).await;
+    let (mut checkup, provisions) = run_checks(&call, is_operator).await;
     call.service().check_caller()?;
     checkup.findings.extend(provisions);
     let state = call.shared.cluster.view().read();
@@ -89,7 +89,7 @@ pub(crate) async fn without_key(call: Call) -> HandlerResult {
         let detail = "send an API key with the scope admin:read as Authorization: Bearer <key>";
         return Err(Problem::new(Kind::ApiKeyMissing, detail));
     }
-    let (mut checkup, provisions) = look(&call, has_details).await;
+    let (mut checkup, provisions) = run_checks(&call, has_details).await;
     if !has_details {
         checkup.nodes.clear();
     } else if call.shared.cluster.freshness().fresh {
@@ -99,7 +99,7 @@ pub(crate) async fn without_key(call: Call) -> HandlerResult {
 }
 
 /// The verdict, and apart from it the findings about what production needs.
-async fn look(call: &Call, has_details: bool) -> (Checkup, Vec<Finding>) {
+async fn run_checks(call: &Call, has_details: bool) -> (Checkup, Vec<Finding>) {
     let cluster = &call.shared.cluster;
     let (status, members) = futures::join!(cluster.status(), cluster.client_endpoints());
     let facts = health::checked_cluster(&call.shared, &status, has_details);

@@ -190,7 +190,7 @@ fn conditions(shared: &ApiContext) -> Vec<Condition> {
         ),
         Condition::needed(
             "keys",
-            held(
+            condition_text(
                 shared.keys.load().is_some(),
                 "this node has the signing keys",
                 jwt::why_without_keys(shared),
@@ -203,10 +203,13 @@ fn conditions(shared: &ApiContext) -> Vec<Condition> {
                 |why| Err(why.to_owned()),
             ),
         ),
-        Condition::needed("fresh", held(freshness.fresh, &staleness, &staleness)),
+        Condition::needed(
+            "fresh",
+            condition_text(freshness.fresh, &staleness, &staleness),
+        ),
         Condition::needed(
             "serving",
-            held(
+            condition_text(
                 !shared.draining(),
                 "this node accepts requests",
                 "this node is shutting down",
@@ -245,7 +248,7 @@ fn conditions(shared: &ApiContext) -> Vec<Condition> {
         ),
         Condition::wanted(
             "disk",
-            held(
+            condition_text(
                 cluster.writable(),
                 "the disk has enough space",
                 "the disk is full: free some space; until then another node must lead",
@@ -270,7 +273,7 @@ fn clock(cluster: &Cluster) -> Result<String, String> {
     }
     cluster.clock_disbelief().map_or_else(
         || Ok("this node follows its wall clock".to_owned()),
-        |why| Err(disbelieved(why)),
+        |why| Err(clock_advice(why)),
     )
 }
 
@@ -284,7 +287,7 @@ fn unconfirmed(LongOutage { last_at, wall }: LongOutage) -> String {
 }
 
 /// A text for the operator: what is wrong with the clock, then what to do.
-fn disbelieved(why: ClockRejection) -> String {
+fn clock_advice(why: ClockRejection) -> String {
     let what = match why {
         ClockRejection::Stepped => "the wall clock jumped, and this node does not follow it",
         ClockRejection::LongOutage => {
@@ -308,7 +311,7 @@ fn staleness(freshness: Freshness) -> String {
     format!("staleness {staleness_ms} ms of at most {max_staleness_ms} ms")
 }
 
-fn held(ok: bool, yes: &str, no: &str) -> Result<String, String> {
+fn condition_text(ok: bool, yes: &str, no: &str) -> Result<String, String> {
     if ok {
         Ok(yes.to_owned())
     } else {

@@ -55,7 +55,7 @@ pub(crate) async fn get_and_delete(call: CommandCall<'_>) -> CommandReply {
 pub(crate) async fn get_and_expire(call: CommandCall<'_>) -> CommandReply {
     let (mut expiry, mut rest) = (None, call.words.from(2));
     while let Some(option) = rest.next() {
-        repeatable(&mut expiry, read_expiry(option, &mut rest, "PERSIST")?)?;
+        set_exclusive_option(&mut expiry, read_expiry(option, &mut rest, "PERSIST")?)?;
     }
     let renewed = call.store.atomically(async |store| {
         let found = store.get(call.key()).await?;
@@ -165,13 +165,13 @@ impl SetOptions {
         let mut rest = words.from(3);
         while let Some(option) = rest.next() {
             if is_option(option, "NX") {
-                repeatable(&mut condition, (Condition::IfAbsent, ()))?;
+                set_exclusive_option(&mut condition, (Condition::IfAbsent, ()))?;
             } else if is_option(option, "XX") {
-                repeatable(&mut condition, (Condition::IfPresent, ()))?;
+                set_exclusive_option(&mut condition, (Condition::IfPresent, ()))?;
             } else if is_option(option, "GET") {
                 answers_earlier = true;
             } else {
-                repeatable(&mut expiry, read_expiry(option, &mut rest, "KEEPTTL")?)?;
+                set_exclusive_option(&mut expiry, read_expiry(option, &mut rest, "KEEPTTL")?)?;
             }
         }
         Ok(Self {
@@ -200,7 +200,7 @@ fn read_expiry<'a>(
 }
 
 /// Sets one of several options that exclude each other. The same one may come again.
-fn repeatable<Kind: Copy + PartialEq, T>(
+fn set_exclusive_option<Kind: Copy + PartialEq, T>(
     option: &mut Option<(Kind, T)>,
     new: (Kind, T),
 ) -> CommandResult<()> {

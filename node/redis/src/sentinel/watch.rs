@@ -47,7 +47,7 @@ pub(crate) async fn watch(sentinel: Weak<Sentinel>, cluster: Cluster) {
                 asked.remove(&removed);
             }
             None => {
-                own.look(&sentinel, &cluster);
+                own.publish_availability(&sentinel, &cluster);
                 let new = members.into_keys().filter(|id| asked.insert(*id));
                 questions.extend(new.map(|id| ask(id, Duration::ZERO)));
             }
@@ -63,7 +63,7 @@ struct OwnNode {
 }
 
 impl OwnNode {
-    fn look(&mut self, sentinel: &Sentinel, cluster: &Cluster) {
+    fn publish_availability(&mut self, sentinel: &Sentinel, cluster: &Cluster) {
         let (availability, node) = (&sentinel.redis.availability, sentinel.redis.node.get());
         let has_leader = node.is_some_and(|node| availability.has_leader(node));
         let is_serving = sentinel.check().is_ok();

@@ -81,7 +81,7 @@ pub(super) async fn run(cluster: Cluster, ring: Arc<SecretRing>, settings: Backu
         let (looked_at, now) = (directory.clone(), wall_seconds(cluster.clock()));
         let newest = async {
             check_backup_directory(&settings)?;
-            aside(move || looked_at.newest(now)).await
+            run_blocking(move || looked_at.newest(now)).await
         };
         let newest = newest.await;
         if let Ok(Some(written)) = &newest {
@@ -128,7 +128,7 @@ fn wall_seconds(clock: &Clock) -> u64 {
 }
 
 /// Does work that waits for a disk or a network.
-async fn aside<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, String> {
     tokio::task::spawn_blocking(work)
@@ -145,7 +145,7 @@ async fn make(
 ) -> Result<(), String> {
     let (snapshot, header, is_current) = begin_backup(cluster, Protection::by_secret(ring)).await?;
     let (position, ring, members) = (header.position(), ring.clone(), cluster.clone());
-    let cleaned = aside(move || {
+    let cleaned = run_blocking(move || {
         let key = BackupKey::derive(&header, Some(&ring), None).map_err(io::Error::other)?;
         let has_left = |node| members.view().read().retired(node).is_some();
         let former = Former {

@@ -93,7 +93,7 @@ impl Issuer {
                 // A node that catches up passes through older CAs than that of its last certificate.
                 Some(_) if !cluster.freshness().fresh && self.can_wait(now) => None,
                 Some(cas) => self.renew(cas, now).await.err(),
-                None => self.ask_for_ca(&cluster).await.err(),
+                None => self.propose_new_ca(&cluster).await.err(),
             };
             if let Some(error) = failure.as_ref().filter(|_| failure != reported) {
                 tracing::error!(
@@ -114,7 +114,7 @@ impl Issuer {
         current.is_some_and(|certificate| certificate.doubt(now).is_none())
     }
 
-    async fn ask_for_ca(&self, cluster: &Cluster) -> Result<(), String> {
+    async fn propose_new_ca(&self, cluster: &Cluster) -> Result<(), String> {
         let secret_id = cluster.view().read().common_secret_id();
         let Some(secret_id) = secret_id.filter(|_| cluster.freshness().fresh) else {
             return Ok(());

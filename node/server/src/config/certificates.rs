@@ -214,7 +214,7 @@ pub fn certificates_in(bytes: &[u8]) -> Result<String, String> {
     if labels(&text).any(|label| label == CERTIFICATE) {
         Ok(text)
     } else {
-        Err(lacks("certificate", CERTIFICATE, &text))
+        Err(missing_pem_message("certificate", CERTIFICATE, &text))
     }
 }
 
@@ -231,7 +231,7 @@ fn private_key_in(bytes: &[u8]) -> Result<String, String> {
     if labels(&text).any(|label| PRIVATE_KEYS.contains(&label)) {
         Ok(text)
     } else {
-        Err(lacks("private key", PRIVATE_KEYS[0], &text))
+        Err(missing_pem_message("private key", PRIVATE_KEYS[0], &text))
     }
 }
 
@@ -245,7 +245,7 @@ fn text(bytes: &[u8], conversion: &str) -> Result<String, String> {
     decode(bytes).map_err(|why| why.to_string())
 }
 
-fn lacks(what: &str, label: &str, text: &str) -> String {
+fn missing_pem_message(what: &str, label: &str, text: &str) -> String {
     match labels(text).next() {
         Some(other) => format!(
             "holds no {what}, but a section {other:?}: choose the file with the line -----BEGIN {label}-----"

@@ -64,7 +64,7 @@ fn names(dict: &Dict) -> Vec<&str> {
 pub(super) fn describe(name: &str, allowed: &[&str]) -> String {
     let meant = nearest(name, allowed)
         .map(str::to_owned)
-        .or_else(|| elsewhere(name));
+        .or_else(|| in_other_sections(name));
     let hint = meant
         .map(|meant| format!("Did you mean {meant}? "))
         .unwrap_or_default();
@@ -75,9 +75,9 @@ pub(super) fn describe(name: &str, allowed: &[&str]) -> String {
 }
 
 /// The settings with this name in other sections.
-fn elsewhere(name: &str) -> Option<String> {
+fn in_other_sections(name: &str) -> Option<String> {
     let known = values(&Figment::from(Serialized::defaults(Config::default())));
-    let name = normal(name);
+    let name = normalize(name);
     let has_it = |value: &Value| {
         value
             .as_dict()
@@ -95,12 +95,12 @@ fn nearest<'a>(name: &str, allowed: &[&'a str]) -> Option<&'a str> {
     if name.len() > NAME_MAX_BYTES {
         return None;
     }
-    let name = normal(name);
+    let name = normalize(name);
     let near = allowed.iter().map(|one| (edits(&name, one), *one)).min()?;
     (near.0 <= 1 + name.len() / 5).then_some(near.1)
 }
 
-fn normal(name: &str) -> String {
+fn normalize(name: &str) -> String {
     name.trim().to_ascii_lowercase().replace('-', "_")
 }
 

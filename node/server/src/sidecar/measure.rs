@@ -28,18 +28,18 @@ pub(super) fn register(telemetry: &Telemetry, verifier: &Verifier) {
         let mut followed = followed.lock().expect("nothing panics while it is held");
         if *followed != status.node {
             if let Some(former) = followed.take() {
-                follows(&former, 0.0);
+                set_following_gauge(&former, 0.0);
             }
             followed.clone_from(&status.node);
         }
         if let Some(node) = followed.as_deref() {
-            follows(node, 1.0);
+            set_following_gauge(node, 1.0);
         }
     });
 }
 
 /// Sets the gauge of a node. The label stays small, because only nodes from the settings appear.
-fn follows(node: &str, yes: f64) {
+fn set_following_gauge(node: &str, yes: f64) {
     gauge!(names::VERIFIER_FOLLOWS, "node" => node.to_owned()).set(yes);
 }
 

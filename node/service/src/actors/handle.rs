@@ -85,10 +85,10 @@ impl Actors {
         });
         let registries = (0..settings.workers.max(1))
             .map(|_| shared.clone())
-            .map(|shared| started(settings.mailbox_max, move || Registry::new(shared)))
+            .map(|shared| start_actor(settings.mailbox_max, move || Registry::new(shared)))
             .collect();
         let of_keeper = shared.clone();
-        let keeper = started(settings.mailbox_max, move || Maintenance::new(of_keeper));
+        let keeper = start_actor(settings.mailbox_max, move || Maintenance::new(of_keeper));
         Self {
             shared,
             registries,
@@ -458,7 +458,7 @@ fn post_to(live: &Live, now: Moment, act: PostedJob) -> Result<Option<PostedJob>
 }
 
 /// Starts an actor on its own arbiter. The mailbox is bounded from the first message on.
-fn started<A: Actor<Context = Context<A>>>(
+fn start_actor<A: Actor<Context = Context<A>>>(
     mailbox_max: usize,
     make: impl FnOnce() -> A + Send + 'static,
 ) -> Addr<A> {

@@ -18,7 +18,7 @@ pub(super) fn mint(
     now: Moment,
 ) -> Result<Minted, ActError> {
     let keys = shared.keys.load_full().ok_or(ActError::NoSigningKeys)?;
-    let (issuer, policy) = terms(shared, &keys).ok_or(ActError::NoSigningKeys)?;
+    let (issuer, policy) = issuer_and_policy(shared, &keys).ok_or(ActError::NoSigningKeys)?;
     let minted = keys.mint(Mint {
         issuer: &issuer,
         session,
@@ -42,7 +42,7 @@ pub(super) fn kept(
     now: Moment,
 ) -> Option<Minted> {
     let keys = shared.keys.load_full()?;
-    let (issuer, policy) = terms(shared, &keys)?;
+    let (issuer, policy) = issuer_and_policy(shared, &keys)?;
     let minted = keys.recognise(
         held,
         Mint {
@@ -59,7 +59,7 @@ pub(super) fn kept(
 }
 
 /// The issuer and the policy; `None` before the cluster has formed.
-fn terms(shared: &ActorContext, keys: &SigningKeys) -> Option<(String, Arc<Policy>)> {
+fn issuer_and_policy(shared: &ActorContext, keys: &SigningKeys) -> Option<(String, Arc<Policy>)> {
     let state = shared.proposer.view().read();
     let signer = keys.signing_kid().and_then(|kid| state.keyring().get(kid));
     Some((

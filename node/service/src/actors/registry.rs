@@ -155,7 +155,7 @@ impl Handler<Wake> for Registry {
         _: &mut Self::Context,
     ) {
         let Some(live) = self.wake(rev, now) else {
-            return alone(job, &self.shared);
+            return run_without_actor(job, &self.shared);
         };
         // If the mailbox is full, the job is dropped, and its sender learns that from the closed
         // reply channel.
@@ -172,7 +172,7 @@ impl Handler<RegistryRound> for Registry {
 }
 
 /// Does a job without an actor. A change runs as its own task on this thread's runtime.
-fn alone(job: SessionJob, shared: &ActorContext) {
+fn run_without_actor(job: SessionJob, shared: &ActorContext) {
     count(&shared.counters.alone);
     match job {
         SessionJob::Mint {

@@ -317,7 +317,7 @@ pub fn refused(refusal: Refusal) -> Problem {
     };
     Problem {
         refused,
-        ..described(refusal)
+        ..problem_of_refusal(refusal)
     }
 }
 
@@ -328,7 +328,7 @@ fn too_old() -> Problem {
     )
 }
 
-fn described(refusal: Refusal) -> Problem {
+fn problem_of_refusal(refusal: Refusal) -> Problem {
     match refusal {
         Refusal::SessionNotFound(()) => Problem::new(
             Kind::UnknownSession,

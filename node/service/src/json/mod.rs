@@ -128,7 +128,7 @@ impl JsonObject {
 
     /// Takes out the error for a rounded integer, so that the caller can report the errors of its
     /// own checks first.
-    pub fn take_rounded(&mut self) -> Option<Problem> {
+    pub fn take_rounding_error(&mut self) -> Option<Problem> {
         self.rounded.take()
     }
 

@@ -45,7 +45,7 @@ pub(super) fn logouts(
         let at = claims::past(event, "event_timestamp", now)?.unwrap_or(issued_at);
         let issuers = [&*provider.issuer, &stream.issuer];
         let subjects = claims.get("sub_id").into_iter().chain(event.get("subject"));
-        let mut named = subjects.map(|it| named(it, &issuers, name == SESSION_REVOKED));
+        let mut named = subjects.map(|it| subs_and_sids(it, &issuers, name == SESSION_REVOKED));
         let named = named.find(|it| !it.is_empty()).ok_or_else(|| {
             invalid(
                 "its subject names no user or session of this issuer by an id; an email address is not enough. Choose the format iss_sub at the provider, with the iss of its ID tokens",
@@ -63,7 +63,7 @@ pub(super) fn logouts(
 }
 
 /// The `sub` and the `sid` of what a subject names.
-fn named(
+fn subs_and_sids(
     subject: &Value,
     issuers: &[&str],
     is_of_session: bool,

@@ -168,7 +168,7 @@ async fn serve(
     if session.user_id.is_none() {
         return Ok((session, None));
     }
-    let held = held(credential, presented);
+    let held = held_jwt(credential, presented);
     let rotates = || {
         service
             .cluster
@@ -194,7 +194,7 @@ async fn serve(
 }
 
 /// The JWT that the caller sent. It is returned unchanged if enough of its lifetime is left.
-fn held<'a>(
+fn held_jwt<'a>(
     credential: &'a SessionCredential,
     presented: &'a VerifiedCredential,
 ) -> Option<HeldJwt<'a>> {

@@ -107,7 +107,7 @@ impl ValueReader {
     }
 
     fn complete(&self, key: &[u8], value: &[u8], found: Inspected) -> Result<ReadValue, Problem> {
-        let mut found = checked(found)?;
+        let mut found = check_inspected(found)?;
         let providers = self.providers.as_ref();
         let login = providers.and_then(|(all, now)| stored_login(all, (key, value), *now));
         let (link, sub) = login.map(|it| (it.link, it.user_id)).unzip();
@@ -185,7 +185,7 @@ impl ValueReader {
 }
 
 /// Refuses a value that was too large to read. An id that Curfew does not allow makes it unreadable.
-fn checked(mut found: Inspected) -> Result<Inspected, Problem> {
+fn check_inspected(mut found: Inspected) -> Result<Inspected, Problem> {
     if found.reading == Reading::TooLarge {
         return Err(Problem::field(
             "the content of the compressed value has more than 16 MiB or two million parts, so Curfew cannot find its user; store less in the session",

@@ -231,14 +231,14 @@ fn verify_cluster(
             "entry {} was altered: the head of the cluster has another hash",
             last.index
         ))),
-        (Some(last), _) => intact(console, json, first, &last),
+        (Some(last), _) => report_intact(console, json, first, &last),
         (None, _) => Err(CliError::Failed(
             "the cluster sent no page of the audit log".to_owned(),
         )),
     }
 }
 
-fn intact(
+fn report_intact(
     console: &mut Console<'_>,
     json: bool,
     first: Option<u64>,
@@ -283,7 +283,7 @@ fn verify_file(
             "the file was not compared with the cluster: {error}"
         )),
     }
-    intact(console, target.json, Some(first.index), last)
+    report_intact(console, target.json, Some(first.index), last)
 }
 
 fn open(file: &Path) -> Result<File, CliError> {

@@ -62,13 +62,13 @@ fn settings(console: &mut Console<'_>, client: &NodeClient, json: bool) -> Resul
         &[
             ("setting", |it| word(&it.name)),
             ("what it does", |it| word(&it.help)),
-            ("allowed", allowed),
+            ("allowed", describe_bounds),
         ],
     ))
 }
 
 /// The bounds and the unit of a setting, as far as it has them.
-fn allowed(setting: &SettingShape) -> String {
+fn describe_bounds(setting: &SettingShape) -> String {
     let mut text = match (setting.minimum, setting.maximum) {
         (Some(least), Some(most)) => format!("{least} to {most} {}", word(&setting.unit)),
         _ => setting.unit.as_deref().map(clean).unwrap_or_default(),
@@ -167,7 +167,7 @@ fn body(console: &mut Console<'_>, change: &ChangeArgs) -> Result<Map<String, Va
         if !named.insert(name) {
             return Err(CliError::Usage(format!("{name} is set twice")));
         }
-        body.insert(name.to_owned(), typed(value));
+        body.insert(name.to_owned(), parse_setting(value));
     }
     if body.is_empty() {
         Err(CliError::Usage(
@@ -209,7 +209,7 @@ fn from_table(text: &str) -> Option<Map<String, Value>> {
     let settings = || {
         rows.iter()
             .skip(HEAD.len())
-            .map(|(name, value)| ((*name).to_owned(), typed(value.trim())))
+            .map(|(name, value)| ((*name).to_owned(), parse_setting(value.trim())))
     };
     names
         .take(HEAD.len())
@@ -218,7 +218,7 @@ fn from_table(text: &str) -> Option<Map<String, Value>> {
 }
 
 /// Reads the value of a setting. A value that is not JSON is a string, so `RS256` needs no quotes.
-fn typed(value: &str) -> Value {
+fn parse_setting(value: &str) -> Value {
     serde_json::from_str(value).unwrap_or_else(|_| Value::from(value))
 }
 

@@ -68,7 +68,7 @@ impl<S: Subject> Driver<'_, S> {
             }
             let Some(session) = ready.pop() else { break };
             self.round(&session, due, &mut measured)?;
-            due = BootTime(due.0 + about(share_us)).max(self.clock.boot());
+            due = BootTime(due.0 + jittered_us(share_us)).max(self.clock.boot());
             meter.at(
                 self.clock.boot().ms_since(began) / 1_000,
                 format!("p99 {:.2} ms", measured.last.summary().p99_ms),
@@ -142,7 +142,7 @@ pub(super) fn end_all(client: &NodeClient, left: &[BenchSession]) {
 
 /// Returns a random time between half and one and a half of `us`. With equal intervals the rounds
 /// would stay in step with the heartbeats of the nodes, and coincide with them always or never.
-fn about(us: u64) -> u64 {
+fn jittered_us(us: u64) -> u64 {
     us / 2 + u64::from_ne_bytes(dice::bytes()) % us.max(1)
 }
 
@@ -152,9 +152,9 @@ mod tests {
 
     #[test]
     fn rounds_keep_their_rate_with_random_intervals() {
-        let all: Vec<u64> = (0..1_000).map(|_| about(1_000)).collect();
+        let all: Vec<u64> = (0..1_000).map(|_| jittered_us(1_000)).collect();
         assert!(all.iter().all(|us| (500..1_500).contains(us)));
         assert!((900_000..1_100_000).contains(&all.iter().sum::<u64>()));
-        assert_eq!(about(0), 0);
+        assert_eq!(jittered_us(0), 0);
     }
 }

@@ -20,11 +20,11 @@ pub(super) fn make_room(verifiers: u32, others: u32) -> Result<(), CliError> {
     limit.current = limit.maximum;
     // Ignore a failure, because the current limit may suffice.
     let _ = setrlimit(Resource::Nofile, limit);
-    enough(needed, getrlimit(Resource::Nofile).current)
+    check_limit(needed, getrlimit(Resource::Nofile).current)
 }
 
 /// A `limit` of `None` means unlimited.
-fn enough(needed: u64, limit: Option<u64>) -> Result<(), CliError> {
+fn check_limit(needed: u64, limit: Option<u64>) -> Result<(), CliError> {
     match limit {
         Some(limit) if limit < needed => {
             let advice = format!(
@@ -70,9 +70,9 @@ mod tests {
 
     #[test]
     fn too_low_limit_names_the_needed_number() {
-        assert!(enough(1_000, None).is_ok());
-        assert!(enough(1_000, Some(1_000)).is_ok());
-        let told = enough(1_000, Some(999)).unwrap_err().to_string();
+        assert!(check_limit(1_000, None).is_ok());
+        assert!(check_limit(1_000, Some(1_000)).is_ok());
+        let told = check_limit(1_000, Some(999)).unwrap_err().to_string();
         assert!(
             told.contains("1000") && told.contains("999") && told.contains("ulimit"),
             "{told}"

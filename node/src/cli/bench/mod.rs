@@ -55,7 +55,7 @@ fn revocation(console: &mut Console<'_>, args: &RevocationArgs) -> Result<(), Cl
     let (json, svg) = (create(&args.json)?, create(&args.svg)?);
     let (clock, supply) = (Clock::system(), Supply::new(&nodes, &api_key));
     let client = NodeClient::new(first(&nodes)?.clone(), api_key.clone());
-    let feed = Feed::look(&client)?;
+    let feed = Feed::fetch(&client)?;
     let stalled = stall(&nodes, &api_key, &feed, args.stalled)?;
     let first_session = supply.batch(1)?;
     let terms = first_session
@@ -92,11 +92,11 @@ fn revocation(console: &mut Console<'_>, args: &RevocationArgs) -> Result<(), Cl
         args.json.display(),
         args.svg.display()
     ));
-    judged(console, &measured)
+    check_measurements(console, &measured)
 }
 
 /// Fails if a verifier accepted a revoked JWT, or if nothing was measured.
-fn judged(console: &mut Console<'_>, measured: &Measurements) -> Result<(), CliError> {
+fn check_measurements(console: &mut Console<'_>, measured: &Measurements) -> Result<(), CliError> {
     measured.told.iter().for_each(|what| console.note(what));
     if measured.accepted > 0 {
         return Err(CliError::Failed(format!(
@@ -144,7 +144,7 @@ struct Feed {
 }
 
 impl Feed {
-    fn look(client: &NodeClient) -> Result<Self, CliError> {
+    fn fetch(client: &NodeClient) -> Result<Self, CliError> {
         let list: RevocationList<RevocationShape<'_>> =
             client.get("/v1/revocations?limit=1")?.read()?;
         let oldest = list.revocations.first().zip(list.position.split_once('.'));

@@ -162,12 +162,12 @@ impl NodeClient {
     }
 
     /// Sends a GET request. Returns the status, whatever it is, and the text of the body.
-    pub(crate) fn look(&self, path: &str) -> Result<(u16, String), CliError> {
+    pub(crate) fn get_text(&self, path: &str) -> Result<(u16, String), CliError> {
         let answer = self.send(Method::GET, path, &[], None)?;
         Ok((answer.status().as_u16(), self.text(answer)?))
     }
 
-    /// Like [`Self::look`], for a caller that explains a failure itself. Reads at most
+    /// Like [`Self::get_text`], for a caller that explains a failure itself. Reads at most
     /// `EXAMINED_MAX_BYTES` of the body.
     pub(crate) fn examine(&self, path: &str) -> Result<(u16, String), NoResponse> {
         let client = self.client.as_ref().map_err(NoResponse::new)?;

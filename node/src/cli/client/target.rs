@@ -111,7 +111,7 @@ impl Sources<'_> {
     /// The issuer of the node on this machine, if that has a certificate of the cluster's CA: the
     /// default issuer does not fit such a cluster. `None` if `urls` or the environment name other nodes.
     pub(crate) fn local_issuer(self, urls: &[String]) -> Result<Option<String>, CliError> {
-        let is_local = urls.is_empty() && given(URL_VARIABLE).is_none();
+        let is_local = urls.is_empty() && non_empty_variable(URL_VARIABLE).is_none();
         let node = is_local.then(|| self.node()).transpose()?;
         let Some(node) = node.filter(|node| node.api.ca_file.is_some()) else {
             return Ok(None);
@@ -156,7 +156,7 @@ impl Sources<'_> {
                 .collect::<Result<_, _>>()
                 .map(Some);
         }
-        let Some(value) = given(variable) else {
+        let Some(value) = non_empty_variable(variable) else {
             return Ok(None);
         };
         let (text, trust) = (text_of(value.as_bytes(), variable)?, self.cas()?);
@@ -173,7 +173,7 @@ impl Sources<'_> {
 
     /// The trusted CAs.
     pub(crate) fn cas(self) -> Result<ServerTrust, CliError> {
-        match (self.ca_file, given(CA_FILE_VARIABLE)) {
+        match (self.ca_file, non_empty_variable(CA_FILE_VARIABLE)) {
             (None, Some(file)) => ServerTrust::in_cas(CA_FILE_VARIABLE, Some(Path::new(&file))),
             (file, _) => ServerTrust::in_cas("--ca-file", file),
         }
@@ -221,7 +221,7 @@ impl Sources<'_> {
     pub(crate) fn api_key(self, key_file: Option<&Path>) -> Result<String, CliError> {
         let variable = [API_KEY_VARIABLE, ROOT_KEY_VARIABLE]
             .into_iter()
-            .find_map(|name| Some((name, given(name)?)));
+            .find_map(|name| Some((name, non_empty_variable(name)?)));
         api_key_with(key_file, variable, || {
             Ok([self.node()?.root_key_file, PathBuf::from(DEFAULT_KEY_FILE)])
         })
@@ -263,13 +263,13 @@ impl TargetArgs {
 
 /// The text of an environment variable that is not empty.
 pub(crate) fn given_text(variable: &str) -> Result<Option<String>, CliError> {
-    given(variable)
+    non_empty_variable(variable)
         .map(|value| text_of(value.as_bytes(), variable))
         .transpose()
 }
 
 /// The value of an environment variable that is not empty.
-fn given(variable: &str) -> Option<OsString> {
+fn non_empty_variable(variable: &str) -> Option<OsString> {
     std::env::var_os(variable).filter(|value| !value.is_empty())
 }
 

@@ -66,8 +66,9 @@ fn is_spelling(before: &str, character: char, after: &str) -> bool {
     let next = after.chars().next();
     let is_letter = |it| is_in(GeneralCategoryGroup::Letter, it);
     let joins_letters = || {
-        has_joiners(previous)
-            && (is_in(GeneralCategoryGroup::Mark, previous) || next.is_some_and(has_joiners))
+        is_in_joining_script(previous)
+            && (is_in(GeneralCategoryGroup::Mark, previous)
+                || next.is_some_and(is_in_joining_script))
     };
     match character {
         '\u{200c}' => joins_letters(),
@@ -91,7 +92,7 @@ fn is_spelling(before: &str, character: char, after: &str) -> bool {
 
 /// Whether this is a letter or a mark of a script that is spelled with joiners: Arabic and its
 /// neighbours, and the scripts of South Asia.
-fn has_joiners(character: char) -> bool {
+fn is_in_joining_script(character: char) -> bool {
     matches!(character, '\u{620}'..='\u{dff}')
         && (is_in(GeneralCategoryGroup::Letter, character)
             || is_in(GeneralCategoryGroup::Mark, character))

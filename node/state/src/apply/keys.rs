@@ -185,7 +185,7 @@ impl State {
 /// those of the entry.
 pub(super) fn begun(entry: Entry, policy: &Policy, keyring: Keyring) -> Keyring {
     let begin = |key: SigningKeyRecord| match key.state {
-        SigningKeyState::Signing(()) => signing(entry, policy, made(entry, key)),
+        SigningKeyState::Signing(()) => as_signer(entry, policy, made(entry, key)),
         SigningKeyState::Next(()) => made(entry, key),
         _ => key,
     };
@@ -228,7 +228,7 @@ pub(super) fn made(entry: Entry, key: SigningKeyRecord) -> SigningKeyRecord {
 }
 
 /// The key, changed so that it signs from this entry on.
-fn signing(entry: Entry, policy: &Policy, key: SigningKeyRecord) -> SigningKeyRecord {
+fn as_signer(entry: Entry, policy: &Policy, key: SigningKeyRecord) -> SigningKeyRecord {
     SigningKeyRecord {
         state: SigningKeyState::Signing(()),
         signs_from: Some(entry.at),
@@ -259,7 +259,7 @@ fn make_room_for_a_key(entry: Entry, keyring: &mut Keyring) -> Result<(), Refusa
 
 fn promote(entry: Entry, policy: &Policy, keyring: &mut Keyring) {
     if let Some(next) = in_state(keyring, SigningKeyState::Next(())) {
-        *next = signing(entry, policy, next.clone());
+        *next = as_signer(entry, policy, next.clone());
     }
 }
 

@@ -99,7 +99,7 @@ impl State {
         self.activity = Activity::default();
         self.step_activity(to);
         self.end_everything(entry, REASON, until);
-        self.begin_keys_again(entry, keyring, |key| moved(back, key));
+        self.begin_keys_again(entry, keyring, |key| with_corrected_times(back, key));
         self.move_policy(back);
         self.move_api_keys(back);
         self.revoke_every_invitation();
@@ -167,7 +167,7 @@ impl State {
 }
 
 /// Corrects the times of a key that is withdrawn or retired.
-fn moved(back: Back, key: SigningKeyRecord) -> SigningKeyRecord {
+fn with_corrected_times(back: Back, key: SigningKeyRecord) -> SigningKeyRecord {
     let past = |moment: Option<Moment>| moment.map(|moment| back.past(moment));
     assert!(matches!(
         key.state,

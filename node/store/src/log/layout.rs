@@ -267,13 +267,13 @@ pub(super) fn remove_last(db: &Database, from: u64, max: usize) -> Result<Batch,
             return Ok(batch);
         }
     }
-    cut(db, from, &mut batch)?;
+    cut_run(db, from, &mut batch)?;
     Ok(batch)
 }
 
 /// Removes the entries from the index `from` on out of the run that begins before `from`, if it
 /// goes that far.
-fn cut(db: &Database, from: u64, batch: &mut Batch) -> Result<(), StoreError> {
+fn cut_run(db: &Database, from: u64, batch: &mut Batch) -> Result<(), StoreError> {
     let Some(before) = from.checked_sub(1) else {
         return Ok(());
     };

@@ -162,7 +162,7 @@ impl LogWriter {
             } else {
                 block_on(self.next(&mut jobs))
             };
-            let waiting = waiting(first, &mut jobs);
+            let waiting = jobs_of_next_round(first, &mut jobs);
             let closing = waiting.iter().any(|job| matches!(job, LogJob::Close))
                 || jobs.is_closed() && jobs.is_empty();
             let appended = (!waiting.is_empty()).then(|| self.round(waiting));
@@ -365,7 +365,7 @@ fn committed_to_write(shared: &LogState, last: Option<LogPos>) -> Option<Option<
 
 /// The jobs for the next round. Their callers wait for each other, so there are no more after
 /// [`BATCH_BYTES_MAX`].
-fn waiting(first: Option<LogJob>, jobs: &mut UnboundedReceiver<LogJob>) -> Vec<LogJob> {
+fn jobs_of_next_round(first: Option<LogJob>, jobs: &mut UnboundedReceiver<LogJob>) -> Vec<LogJob> {
     let mut waiting: Vec<_> = first.into_iter().collect();
     let mut bytes: usize = waiting.iter().map(LogJob::bytes).sum();
     while bytes < BATCH_BYTES_MAX

@@ -255,7 +255,7 @@ impl FoundSnapshots {
     }
 
     /// Verifies the snapshots in `dir`, renames damaged ones, and removes unfinished ones.
-    pub fn look(dir: &Path) -> Result<Self, OpenError> {
+    pub fn find_and_verify(dir: &Path) -> Result<Self, OpenError> {
         let (mut files, mut damaged) = (Vec::new(), Vec::new());
         for path in paths(dir)? {
             match path.extension().and_then(|ending| ending.to_str()) {

@@ -16,7 +16,7 @@ const REPLAY_BYTES_MIN: u64 = 256 << 20;
 /// At this multiple, further changes wait for the disk. So the replay after a kill is bounded.
 const OVERDUE_FACTOR: u64 = 4;
 /// A row that waits for the sync of the log counts as one more for each of these bytes that it has.
-const ROW_SHARE_BYTES: usize = 1_024;
+const ROW_WEIGHT_BYTES: usize = 1_024;
 
 /// The changes of log entries that were applied together.
 pub(super) struct AppliedRows {
@@ -26,9 +26,9 @@ pub(super) struct AppliedRows {
 }
 
 impl AppliedRows {
-    fn share(&self) -> usize {
+    fn weight(&self) -> usize {
         let values = self.rows.iter().filter_map(|row| row.value.as_deref());
-        self.rows.len().max(1) + values.map(<[u8]>::len).sum::<usize>() / ROW_SHARE_BYTES
+        self.rows.len().max(1) + values.map(<[u8]>::len).sum::<usize>() / ROW_WEIGHT_BYTES
     }
 }
 
@@ -106,9 +106,9 @@ pub(super) struct PendingChanges {
     pub(super) rows_bytes: Option<u64>,
     /// The changes that may be written.
     pub(super) ready: Checkpoint,
-    /// The changes whose entries the log has not yet synced, and the sum of their shares.
+    /// The changes whose entries the log has not yet synced, and the sum of their weights.
     unsynced: VecDeque<AppliedRows>,
-    unsynced_share: usize,
+    unsynced_weight: usize,
 }
 
 impl PendingChanges {
@@ -130,7 +130,7 @@ impl PendingChanges {
             }
         }
         self.last = Some(changes.applied);
-        self.unsynced_share += changes.share();
+        self.unsynced_weight += changes.weight();
         self.unsynced.push_back(changes);
     }
 
@@ -138,7 +138,7 @@ impl PendingChanges {
     pub(super) fn advance(&mut self, synced: LogPos) {
         let is_synced = |changes: &mut AppliedRows| changes.applied.index <= synced.index;
         while let Some(changes) = self.unsynced.pop_front_if(is_synced) {
-            self.unsynced_share -= changes.share();
+            self.unsynced_weight -= changes.weight();
             self.ready.add(changes);
         }
     }
@@ -174,7 +174,7 @@ impl PendingChanges {
 
     /// Whether further changes must wait, for the log or for the table writer.
     pub(super) fn is_full(&self, unsynced_rows_max: usize) -> bool {
-        self.unsynced_share >= unsynced_rows_max
+        self.unsynced_weight >= unsynced_rows_max
             || self.ready.replay_bytes >= OVERDUE_FACTOR * self.due_bytes()
     }
 

@@ -79,9 +79,9 @@ fn own_row(
     each: &mut EachRow<'_>,
 ) -> Result<(), StoreError> {
     if head.len() < PART_BYTES {
-        each(key, checked(db, key, head)?)
+        each(key, checked_record(db, key, head)?)
     } else {
-        each(key, checked(db, key, &whole(db, key, head)?)?)
+        each(key, checked_record(db, key, &whole(db, key, head)?)?)
     }
 }
 
@@ -96,7 +96,7 @@ fn whole(db: &Database, key: &[u8], head: &[u8]) -> Result<Vec<u8>, StoreError> 
     Ok(record)
 }
 
-fn checked<'a>(db: &Database, key: &[u8], record: &'a [u8]) -> Result<&'a [u8], StoreError> {
+fn checked_record<'a>(db: &Database, key: &[u8], record: &'a [u8]) -> Result<&'a [u8], StoreError> {
     row::decode_row(key, record).ok_or_else(|| {
         let key: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
         db.damaged(format!("row {key} has a wrong checksum"))

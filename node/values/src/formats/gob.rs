@@ -32,11 +32,12 @@ pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields
     } else if session.is_scs() {
         // Each field has its distance from the last one before it, and a zero ends the struct.
         parts.reader.expect(&[1])?;
-        counted(&mut parts.reader)?;
+        read_counted_bytes(&mut parts.reader)?;
         fields.keep(ROOT, Value::Text(b"Values"), Value::Group(SCS_VALUES));
         fields.enter("Values")?;
         if parts.reader.expect(&[1]).is_some() {
-            let read_name = |parts: &mut GobParts<'a>| counted(&mut parts.reader).map(Value::Text);
+            let read_name =
+                |parts: &mut GobParts<'a>| read_counted_bytes(&mut parts.reader).map(Value::Text);
             read_map(&mut parts, &mut fields, SCS_VALUES, read_name)?;
         }
         parts.reader.expect(&[0])?;
@@ -133,7 +134,7 @@ fn read_name<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
     while let distance @ 1.. = unsigned(reader)? {
         field = field.checked_add(distance)?;
         match field {
-            1 => name = counted(reader)?,
+            1 => name = read_counted_bytes(reader)?,
             2 => {
                 integer(reader)?;
             }
@@ -160,7 +161,7 @@ fn read_map<'a>(
 
 /// Reads a value of any type: the name of the type, definitions, its id, and the content.
 fn read_any<'a>(parts: &mut GobParts<'a>) -> Option<Value<'a>> {
-    if counted(&mut parts.reader)?.is_empty() {
+    if read_counted_bytes(&mut parts.reader)?.is_empty() {
         return Some(Value::Null);
     }
     let mut kind = integer(&mut parts.reader)?;
@@ -169,14 +170,14 @@ fn read_any<'a>(parts: &mut GobParts<'a>) -> Option<Value<'a>> {
         parts.next()?;
         kind = integer(&mut parts.reader)?;
     }
-    let mut content = Reader::new(counted(&mut parts.reader)?);
+    let mut content = Reader::new(read_counted_bytes(&mut parts.reader)?);
     let value = match kind {
         INT | UINT | STRING => {
             content.expect(&[0])?;
             match kind {
                 INT => Value::Integer(integer(&mut content)?),
                 UINT => Value::Unsigned(unsigned(&mut content)?),
-                _ => Value::Text(counted(&mut content)?),
+                _ => Value::Text(read_counted_bytes(&mut content)?),
             }
         }
         BOOL if content.rest() == [0, 0] => return Some(Value::Null),
@@ -185,7 +186,7 @@ fn read_any<'a>(parts: &mut GobParts<'a>) -> Option<Value<'a>> {
     content.is_empty().then_some(value)
 }
 
-fn counted<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
+fn read_counted_bytes<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
     let length = unsigned(reader)?;
     reader.take(usize::try_from(length).ok()?)
 }

@@ -12,11 +12,11 @@ const LAYERS_MAX: usize = 3;
 
 /// Reads a session, and tells whether it is inside a text. An encrypted one is incomplete.
 pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<(bool, Fields<'a, 'n>)> {
-    let (mut root, mut fields) = read_layer(value, scan)?;
+    let (mut root, mut fields) = read_by_serializer(value, scan)?;
     let is_in_text = matches!(root, Value::Text(_));
     for _ in 0..LAYERS_MAX {
         let Value::Text(text) = root else { break };
-        let Some(inner) = read_layer(text, scan) else {
+        let Some(inner) = read_by_serializer(text, scan) else {
             break;
         };
         (root, fields) = inner;
@@ -41,7 +41,10 @@ pub(crate) fn has_known_start(value: &[u8]) -> bool {
     }
 }
 
-fn read_layer<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<(Value<'a>, Fields<'a, 'n>)> {
+fn read_by_serializer<'a, 'n>(
+    value: &'a [u8],
+    scan: &'n Scan<'n>,
+) -> Option<(Value<'a>, Fields<'a, 'n>)> {
     match value {
         // PHP stores a session without data like this.
         [] => Some((Value::Other, Fields::new(scan))),

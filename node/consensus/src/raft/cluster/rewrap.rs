@@ -109,7 +109,7 @@ async fn holders(
     let secret_id = local.secret.first_id();
     let membership = local.effective_membership().ok_or(RewrapError::NoLeader)?;
     let voters: Vec<_> = membership.voter_ids().collect();
-    let lacking = lacking(&facts, &voters, &secret_id);
+    let lacking = members_without_secret(&facts, &voters, &secret_id);
     if !lacking.is_empty() {
         return Err(RewrapError::Lacking {
             secret: hex(&secret_id),
@@ -193,7 +193,11 @@ pub(crate) async fn rewrap(
 
 /// The members that lack a secret: each voter that has not announced it, and each other member that
 /// has announced only other secrets.
-fn lacking(facts: &[MemberFacts], voters: &[NodeId], secret_id: &[u8; 8]) -> Vec<NodeId> {
+fn members_without_secret(
+    facts: &[MemberFacts],
+    voters: &[NodeId],
+    secret_id: &[u8; 8],
+) -> Vec<NodeId> {
     let announced = |id: NodeId| {
         facts
             .iter()
@@ -240,7 +244,7 @@ mod tests {
     fn every_voter_must_have_announced_the_secret() {
         let voters = [1, 2, 3];
         let of = |two: Option<&[[u8; 8]]>, four: Option<&[[u8; 8]]>| {
-            lacking(
+            members_without_secret(
                 &[
                     member(1, Some(&[NEW, OLD])),
                     member(2, two),
@@ -263,7 +267,7 @@ mod tests {
             "a voter that was never heard may lack it"
         );
         assert_eq!(of(None, Some(&[OLD])), [2, 4]);
-        assert_eq!(lacking(&[], &voters, &NEW), [1, 2, 3]);
+        assert_eq!(members_without_secret(&[], &voters, &NEW), [1, 2, 3]);
     }
 
     #[test]

@@ -317,7 +317,7 @@ impl RaftStateMachine<Engine> for StateMachine {
     async fn get_current_snapshot(
         &mut self,
     ) -> Result<Option<SnapshotOf<Engine, SnapshotFile>>, io::Error> {
-        self.snapshots.newest().map(opened).transpose()
+        self.snapshots.newest().map(open_snapshot).transpose()
     }
 }
 
@@ -343,7 +343,7 @@ async fn next_batch(
     Ok(batch)
 }
 
-fn opened(file: SnapshotFile) -> Result<SnapshotOf<Engine, SnapshotFile>, io::Error> {
+fn open_snapshot(file: SnapshotFile) -> Result<SnapshotOf<Engine, SnapshotFile>, io::Error> {
     Ok(Snapshot {
         meta: snapshot_meta(file.meta()).map_err(io_error)?,
         snapshot: file,
@@ -376,7 +376,7 @@ impl RaftSnapshotBuilder<Engine> for SnapshotWriting {
             // snapshot. So return the older snapshot, which means that there is no new one.
             (Err(error), Some(older)) => {
                 tracing::error!(%error, "the node could not build a snapshot, so the log grows");
-                return opened(older);
+                return open_snapshot(older);
             }
             (Err(error), None) => return Err(io_error(error)),
         };
@@ -385,7 +385,7 @@ impl RaftSnapshotBuilder<Engine> for SnapshotWriting {
             bytes = file.len(),
             "built a snapshot"
         );
-        opened(file)
+        open_snapshot(file)
     }
 }
 

@@ -182,7 +182,7 @@ async fn initiate(
     }
     local.round_trips.note_first(theirs.node_id, round_trip_us);
     local.former_cluster.note_answer(&theirs);
-    let needs = needs(local);
+    let needs = needed_secrets(local);
     let tag = key.prove(&transcript.and(DIALS, &needs));
     send(
         &mut frames,
@@ -231,7 +231,7 @@ async fn respond(local: &Local, secured: Secured) -> Result<ProvenPeer, WireErro
     let key = common_key(&local.secret, &mine, &theirs)?;
     check_key(&theirs, shown)?;
     let mut transcript = Transcript::new(&binding, &theirs, &mine);
-    let needs = needs(local);
+    let needs = needed_secrets(local);
     let tag = key.prove(&transcript.and(ANSWERS, &needs));
     send(
         &mut frames,
@@ -247,7 +247,7 @@ async fn respond(local: &Local, secured: Secured) -> Result<ProvenPeer, WireErro
     }
     compare_disks(local, &mut frames, &mine, &theirs).await?;
     let facts = own_facts(local, needs);
-    match admitted(local, &facts, &theirs, &proof.needs).await {
+    match check_peer(local, &facts, &theirs, &proof.needs).await {
         Ok(()) => send(&mut frames, &PeerVerdict::Welcome(())).await?,
         Err(why) => {
             send(&mut frames, &PeerVerdict::Refused(why.clone())).await?;
@@ -258,7 +258,12 @@ async fn respond(local: &Local, secured: Secured) -> Result<ProvenPeer, WireErro
 }
 
 /// Checks whether this node and the peer may work together.
-async fn admitted(local: &Local, me: &Facts, theirs: &Hello, needs: &Needs) -> Result<(), String> {
+async fn check_peer(
+    local: &Local,
+    me: &Facts,
+    theirs: &Hello,
+    needs: &Needs,
+) -> Result<(), String> {
     if let Some(why) = local.contradiction.why() {
         return Err(why.to_owned());
     }
@@ -323,7 +328,7 @@ async fn conclude(
     theirs: Hello,
     needs: &Needs,
 ) -> Result<ProvenPeer, WireError> {
-    admitted(local, me, &theirs, needs)
+    check_peer(local, me, &theirs, needs)
         .await
         .map_err(WireError::Refused)?;
     adopt(local, &theirs).await?;
@@ -369,7 +374,7 @@ fn introduce(local: &Local, connection_kind: ConnectionKind) -> Hello {
 }
 
 /// The cluster secrets that the current keyring needs, as far as this node knows the keyring.
-fn needs(local: &Local) -> Needs {
+fn needed_secrets(local: &Local) -> Needs {
     let state = local.view.read();
     let mut secret_ids: Vec<_> = state
         .keyring()

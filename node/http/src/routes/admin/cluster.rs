@@ -47,7 +47,7 @@ impl WriteRequest for FormCluster {
         // Wait so that the response shows the working cluster. The cluster is formed even if this
         // wait fails.
         let _ = cluster.barrier().await;
-        Ok(noted(call, cluster.applied()).await)
+        Ok(record_for_retries(call, cluster.applied()).await)
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
@@ -75,11 +75,11 @@ impl WriteRequest for AddMember {
             .add_learner(self.0.clone())
             .await
             .map_err(Problem::from)?;
-        Ok(noted(call, index).await)
+        Ok(record_for_retries(call, index).await)
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        changed(
+        respond_with_member(
             HttpResponse::Accepted(),
             call,
             &written,
@@ -105,11 +105,11 @@ impl WriteRequest for PromoteMember {
             .promote(self.0)
             .await
             .map_err(Problem::from)?;
-        Ok(noted(call, index).await)
+        Ok(record_for_retries(call, index).await)
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        changed(HttpResponse::Ok(), call, &written, Some(self.0)).await
+        respond_with_member(HttpResponse::Ok(), call, &written, Some(self.0)).await
     }
 }
 
@@ -129,11 +129,11 @@ impl WriteRequest for DemoteMember {
             .demote(self.0)
             .await
             .map_err(Problem::from)?;
-        Ok(noted(call, index).await)
+        Ok(record_for_retries(call, index).await)
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        changed(HttpResponse::Ok(), call, &written, Some(self.0)).await
+        respond_with_member(HttpResponse::Ok(), call, &written, Some(self.0)).await
     }
 }
 
@@ -152,11 +152,11 @@ impl WriteRequest for RemoveMember {
             .remove(self.0)
             .await
             .map_err(Problem::from)?;
-        Ok(noted(call, index).await)
+        Ok(record_for_retries(call, index).await)
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        changed(HttpResponse::Ok(), call, &written, None).await
+        respond_with_member(HttpResponse::Ok(), call, &written, None).await
     }
 }
 
@@ -181,11 +181,11 @@ impl WriteRequest for ReplaceMember {
             .replace(self.old, self.new)
             .await
             .map_err(Problem::from)?;
-        Ok(noted(call, index).await)
+        Ok(record_for_retries(call, index).await)
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        changed(HttpResponse::Ok(), call, &written, Some(self.new)).await
+        respond_with_member(HttpResponse::Ok(), call, &written, Some(self.new)).await
     }
 }
 
@@ -210,11 +210,11 @@ impl WriteRequest for AdmitNode {
             .await
             .map_err(Problem::from)?;
         self.new = Some(new);
-        Ok(noted(call, index).await)
+        Ok(record_for_retries(call, index).await)
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        changed(HttpResponse::Ok(), call, &written, self.new).await
+        respond_with_member(HttpResponse::Ok(), call, &written, self.new).await
     }
 }
 
@@ -233,11 +233,11 @@ impl WriteRequest for TransferLead {
             .transfer(self.0.node_id)
             .await
             .map_err(Problem::from)?;
-        Ok(noted(call, index).await)
+        Ok(record_for_retries(call, index).await)
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        changed(HttpResponse::Ok(), call, &written, None).await
+        respond_with_member(HttpResponse::Ok(), call, &written, None).await
     }
 }
 
@@ -256,7 +256,7 @@ impl WriteRequest for BuildSnapshot {
             .snapshot()
             .await
             .map_err(|reason| problems::no_snapshot(&reason))?;
-        Ok(noted(call, index).await)
+        Ok(record_for_retries(call, index).await)
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
@@ -269,7 +269,7 @@ impl WriteRequest for BuildSnapshot {
 
 /// Records a change outside the replicated state, so that a retry with the same `Idempotency-Key`
 /// finds it.
-async fn noted(call: &Call, index: LogIndex) -> AppliedWrite {
+async fn record_for_retries(call: &Call, index: LogIndex) -> AppliedWrite {
     call.service().note(index).await;
     AppliedWrite::at(index)
 }
@@ -311,7 +311,7 @@ pub struct MembershipChanged {
 }
 
 /// The response to a membership change: its position in the log, and the member that it changed.
-async fn changed(
+async fn respond_with_member(
     mut answer: HttpResponseBuilder,
     call: &Call,
     written: &AppliedWrite,

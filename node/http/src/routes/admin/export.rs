@@ -58,7 +58,7 @@ pub(crate) async fn export(call: Call) -> HandlerResult {
                 state
                     .changed_sessions()
                     .take(CHANGED_MAX + 1)
-                    .map(|session| changed(&session))
+                    .map(|session| changed_session(&session))
                     .collect::<Vec<_>>()
             })
             .await;
@@ -152,7 +152,12 @@ impl EndedSince {
             changed: known.map_or_else(
                 || ChangedSessions::Unknown(Box::new(state.frozen())),
                 |known| {
-                    ChangedSessions::Known(known.iter().map(|session| changed(session)).collect())
+                    ChangedSessions::Known(
+                        known
+                            .iter()
+                            .map(|session| changed_session(session))
+                            .collect(),
+                    )
                 },
             ),
             stored_below: state
@@ -163,7 +168,7 @@ impl EndedSince {
             api_keys: state
                 .api_keys_after(None, usize::MAX)
                 .iter()
-                .map(|key| existing(key))
+                .map(|key| existing_api_key(key))
                 .collect(),
             policy: ExportedPolicy {
                 version: state.policy_in_force().version,
@@ -204,14 +209,14 @@ fn gap(why: &str) -> Problem {
     )
 }
 
-fn changed(session: &Session) -> ChangedSession {
+fn changed_session(session: &Session) -> ChangedSession {
     ChangedSession {
         session_id: AsText(session.id),
         fingerprint: AsText(Fingerprint::of_session(session)),
     }
 }
 
-fn existing(key: &curfew_core::domain::ApiKey) -> ExistingApiKey {
+fn existing_api_key(key: &curfew_core::domain::ApiKey) -> ExistingApiKey {
     ExistingApiKey {
         key_id: AsText(key.id),
         fingerprint: AsText(Fingerprint::of_api_key(key)),

@@ -122,13 +122,13 @@ impl WriteRequest for ImportSessions {
         }
         let sessions = request.sessions.into_iter().map(|one| {
             Ok::<_, Problem>(ImportedValue {
-                key: decoded("key", &one.key)?,
-                value: decoded("value", &one.value)?,
+                key: decode_member("key", &one.key)?,
+                value: decode_member("value", &one.value)?,
                 ttl_ms: one.ttl_ms,
             })
         });
         let removed = request.removed.iter().map(|hash| {
-            let hash = decoded("removed", hash)?.try_into();
+            let hash = decode_member("removed", hash)?.try_into();
             hash.map(TokenHash)
                 .map_err(|_| Problem::field("removed must have SHA-256 hashes of keys, in Base64"))
         });
@@ -269,7 +269,7 @@ fn read_after(call: &Call, position: Option<&str>) -> Result<Option<LogIndex>, P
     }
 }
 
-fn decoded(member: &str, text: &str) -> Result<Vec<u8>, Problem> {
+fn decode_member(member: &str, text: &str) -> Result<Vec<u8>, Problem> {
     STANDARD
         .decode(text)
         .map_err(|_| Problem::field(format!("{member} must be Base64 with padding")))

@@ -54,8 +54,8 @@ impl WriteRequest for NewInvitation {
             uses.unwrap_or(1),
             expires_in_seconds.unwrap_or(EXPIRES_IN_SECONDS),
         );
-        within("uses", uses, INVITATION_USES_MAX)?;
-        within(
+        check_range("uses", uses, INVITATION_USES_MAX)?;
+        check_range(
             "expires_in_seconds",
             seconds,
             INVITATION_LIFE_MAX_MS / 1_000,
@@ -92,7 +92,11 @@ impl WriteRequest for NewInvitation {
                 .propose(Command::CreateInvitation(command.clone()), Some(&secret))
                 .await?,
         )?;
-        self.made = Some(made(command, written.index, call.shared.cluster.now()));
+        self.made = Some(invitation_from(
+            command,
+            written.index,
+            call.shared.cluster.now(),
+        ));
         Ok(written.showing(Some(secret)))
     }
 
@@ -187,7 +191,7 @@ impl WriteRequest for RevokeInvitation {
     }
 }
 
-fn within(member: &str, value: u64, max: u64) -> Result<(), Problem> {
+fn check_range(member: &str, value: u64, max: u64) -> Result<(), Problem> {
     if (1..=max).contains(&value) {
         Ok(())
     } else {
@@ -202,7 +206,7 @@ fn code(call: &Call, id: InvitationId, secret: [u8; 32]) -> Result<InvitationCod
         .ok_or_else(problems::not_formed)
 }
 
-fn made(command: command::CreateInvitation, index: LogIndex, now: Moment) -> Invitation {
+fn invitation_from(command: command::CreateInvitation, index: LogIndex, now: Moment) -> Invitation {
     let command::CreateInvitation {
         id,
         hash,

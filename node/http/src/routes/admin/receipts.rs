@@ -43,7 +43,8 @@ pub(crate) async fn show(call: Call) -> HandlerResult {
     };
     let receipt = match find().await {
         Err(problem)
-            if problem.kind() == Kind::UnknownReceipt && arrives(&call, position).await =>
+            if problem.kind() == Kind::UnknownReceipt
+                && wait_for_receipt(&call, position).await =>
         {
             find().await?
         }
@@ -56,7 +57,7 @@ pub(crate) async fn show(call: Call) -> HandlerResult {
 }
 
 /// Waits for the receipt of a recent revocation. Returns whether it has arrived.
-async fn arrives(call: &Call, position: Position) -> bool {
+async fn wait_for_receipt(call: &Call, position: Position) -> bool {
     let cluster = &call.shared.cluster;
     let (now, deadline) = (cluster.now(), Deadline::after(WAIT_MAX));
     let is_recent = cluster.cluster_id() == Some(position.cluster) && {

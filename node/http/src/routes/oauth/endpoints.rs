@@ -82,7 +82,8 @@ pub(crate) async fn introspect(mut call: Call) -> HandlerResult {
         Err(problem) if problem.kind().status() == 401 => return Ok(inactive()),
         Err(problem) => return Err(problem),
     };
-    let mut response = HttpResponse::Ok().json(described(&call.shared, &accepted, &presented)?);
+    let mut response =
+        HttpResponse::Ok().json(introspect_session(&call.shared, &accepted, &presented)?);
     about(&mut response, &accepted.session.id.0);
     Ok(response)
 }
@@ -100,7 +101,7 @@ pub(crate) struct Introspected {
 
 /// The claims that a JWT of the session has. Custom claims that are named like a member of the
 /// response are removed.
-fn described(
+fn introspect_session(
     shared: &ApiContext,
     accepted: &AcceptedSession,
     presented: &VerifiedCredential,

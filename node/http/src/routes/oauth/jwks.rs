@@ -39,7 +39,7 @@ pub(crate) async fn jwks(call: Call) -> HandlerResult {
     } else {
         JSON
     };
-    Ok(published(&call, fresh, document, media_type))
+    Ok(cacheable_response(&call, fresh, document, media_type))
 }
 
 fn document<'a>(keys: &'a SigningKeys, alg: Option<&str>) -> Result<&'a str, Problem> {
@@ -66,11 +66,11 @@ pub(crate) async fn pem(call: Call) -> HandlerResult {
         )
     };
     let pem = keys.pem(&call.part("kid")?).ok_or_else(unknown)?;
-    Ok(published(&call, fresh, pem, PEM))
+    Ok(cacheable_response(&call, fresh, pem, PEM))
 }
 
 /// The response with the headers for caches. It has no body if the client already has this version.
-fn published(call: &Call, fresh: bool, body: &str, media_type: &str) -> HttpResponse {
+fn cacheable_response(call: &Call, fresh: bool, body: &str, media_type: &str) -> HttpResponse {
     let etag = format!(
         "\"{}\"",
         URL_SAFE_NO_PAD.encode(digest(&SHA256, body.as_bytes()))

@@ -125,8 +125,9 @@ pub(crate) async fn stream(call: Call) -> HandlerResult {
         Some(after.cluster) == call.shared.cluster.cluster_id()
             && after.index > call.shared.hub.told()
     });
-    let invented =
-        ahead.map(|after| invented(call.shared.cluster.clone(), after.index).boxed_local());
+    let invented = ahead.map(|after| {
+        wait_until_index_is_disproved(call.shared.cluster.clone(), after.index).boxed_local()
+    });
     let noted = note_accepting(
         call.shared.cluster.clone(),
         subscription.key_name.clone(),
@@ -151,7 +152,7 @@ pub(crate) async fn stream(call: Call) -> HandlerResult {
 /// Returns when no log of this cluster has reached an index that is ahead of this node. Then the
 /// client invented the index, or got it before the nodes were restored from a copy. Otherwise this
 /// function never returns.
-async fn invented(cluster: Cluster, index: LogIndex) {
+async fn wait_until_index_is_disproved(cluster: Cluster, index: LogIndex) {
     if cluster.caught_up(index, INVENTED_WAIT_MAX).await != Err(CatchUpError::Ahead) {
         std::future::pending().await
     }

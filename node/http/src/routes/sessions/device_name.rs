@@ -63,13 +63,13 @@ pub(super) fn device_name(user_agent: &str) -> Option<String> {
 
 /// The operating system, such as "macOS".
 pub(super) fn system(user_agent: &str) -> Option<&'static str> {
-    named(SYSTEMS, user_agent)
+    first_name_in(SYSTEMS, user_agent)
 }
 
 /// The browser or app, such as "Chrome".
 pub(super) fn browser(user_agent: &str) -> Option<String> {
     if user_agent.starts_with("Mozilla/") {
-        named(BROWSERS, user_agent).map(|browser| match (browser, system(user_agent)) {
+        first_name_in(BROWSERS, user_agent).map(|browser| match (browser, system(user_agent)) {
             // Small browsers of other systems name Safari too.
             ("Safari", Some("Android" | "Linux" | "Windows")) => "Browser".to_owned(),
             _ => browser.to_owned(),
@@ -94,7 +94,7 @@ pub(super) fn model(user_agent: &str) -> Option<&str> {
     (is_model && model.chars().count() <= APP_CHARS_MAX).then_some(model)
 }
 
-fn named(names: &[(&str, &'static str)], user_agent: &str) -> Option<&'static str> {
+fn first_name_in(names: &[(&str, &'static str)], user_agent: &str) -> Option<&'static str> {
     let found = names.iter().find(|(part, _)| user_agent.contains(part));
     found.map(|(_, name)| *name)
 }

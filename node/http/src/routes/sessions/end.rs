@@ -79,7 +79,7 @@ impl WriteRequest for EndSession {
                 "confirm has different values in the body and in the query string; send one of them",
             ));
         }
-        let reason = checked(reason)?;
+        let reason = checked_reason(reason)?;
         call.selects(None, reason.as_ref());
         Ok(Self(CheckedRevoke {
             target,
@@ -251,7 +251,7 @@ impl CheckedRevoke {
     fn read(body: JsonObject) -> Result<Self, Problem> {
         let mut body: RevokeRequest = body.read()?;
         let (reason, confirm, dry_run) = (
-            checked(body.reason.take())?,
+            checked_reason(body.reason.take())?,
             body.confirm.unwrap_or_default(),
             body.dry_run.unwrap_or(false),
         );
@@ -269,7 +269,7 @@ impl CheckedRevoke {
     }
 }
 
-fn checked(reason: Option<String>) -> Result<Option<String>, Problem> {
+fn checked_reason(reason: Option<String>) -> Result<Option<String>, Problem> {
     // An empty form field is sent as an empty text.
     let reason = reason.filter(|reason| !reason.is_empty());
     reason
@@ -304,7 +304,7 @@ fn target(body: RevokeRequest) -> Result<RevokeTarget, Problem> {
         issued_before,
     ) {
         (Some(id), None, None, None, None, None) => {
-            there("session_id", id).map(|id| RevokeTarget::Id(find::id_or_nobodys(&id)))
+            not_empty("session_id", id).map(|id| RevokeTarget::Id(find::id_or_nobodys(&id)))
         }
         (None, Some(token), None, None, None, None) if is_jwt(&token) => {
             Err(Problem::field(JWT_AS_TOKEN))
@@ -312,12 +312,12 @@ fn target(body: RevokeRequest) -> Result<RevokeTarget, Problem> {
         (None, None, Some(jwt), None, None, None) if jwt.starts_with(SESSION_TOKEN_PREFIX) => {
             Err(Problem::field(TOKEN_AS_JWT))
         }
-        (None, Some(token), None, None, None, None) => there("session_token", token)
+        (None, Some(token), None, None, None, None) => not_empty("session_token", token)
             .map(|token| RevokeTarget::Token(hash_of_presented(&token))),
         (None, None, Some(jwt), None, None, None) => Ok(RevokeTarget::Jwt(jwt)),
         (None, None, None, Some(user_id), application, before) => {
             let user = user_selector(user_id, except_session_id.as_deref())?;
-            let application = application.map(|name| there("application", name));
+            let application = application.map(|name| not_empty("application", name));
             let only = UserFilter {
                 before: before.map(|DateTime(moment)| moment),
                 application: application.transpose()?,
@@ -325,7 +325,7 @@ fn target(body: RevokeRequest) -> Result<RevokeTarget, Problem> {
             Ok(RevokeTarget::User(user, only))
         }
         (None, None, None, None, Some(application), None) => {
-            there("application", application).map(RevokeTarget::Application)
+            not_empty("application", application).map(RevokeTarget::Application)
         }
         (None, None, None, None, None, Some(DateTime(moment))) => {
             Ok(RevokeTarget::IssuedBefore(moment))
@@ -340,7 +340,7 @@ fn target(body: RevokeRequest) -> Result<RevokeTarget, Problem> {
 
 /// Refuses an empty name. An unknown name is no error, because there is nothing to revoke. But an
 /// empty name is a mistake of the caller.
-fn there(member: &str, text: String) -> Result<String, Problem> {
+fn not_empty(member: &str, text: String) -> Result<String, Problem> {
     if text.is_empty() {
         Err(Problem::field(format!("{member} must not be empty")))
     } else {

@@ -136,7 +136,7 @@ pub(super) async fn ended(
             let draft = subject.and_then(|subject| ReceiptDraft::new(call, &written, subject));
             if asks_for_events(call.headers()) {
                 let (sender, received) = watch::channel(Reports::default());
-                watched(
+                stream_progress(
                     call,
                     revoked,
                     at,
@@ -231,7 +231,7 @@ struct WatchedConfirmation {
 
 /// Events `progress` while the confirmation runs. The last event is `ended`, with the JSON response,
 /// or `problem`.
-fn watched(
+fn stream_progress(
     call: &Call,
     revoked: EndedSessions,
     at: Position,

@@ -179,7 +179,7 @@ impl StartRequest {
     /// # Errors
     /// Names the member that is unknown or has another type.
     pub(crate) fn read(mut body: JsonObject) -> Result<Self, Problem> {
-        let rounded = body.take_rounded();
+        let rounded = body.take_rounding_error();
         Ok(Self {
             rounded,
             ..body.read()?

@@ -41,7 +41,8 @@ impl ChangeReceipt {
         Ok(Self {
             index,
             position: position::at(&call.shared, index)?.to_string(),
-            confirmed: confirmed?.map(|confirmed| confirmed.without(older_verifiers.unwrap_or(0))),
+            confirmed: confirmed?
+                .map(|confirmed| confirmed.with_older_verifiers(older_verifiers.unwrap_or(0))),
             older_verifiers,
             elapsed_ms: call.shared.clock.boot().ms_since(call.started),
         })

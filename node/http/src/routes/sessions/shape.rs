@@ -208,9 +208,9 @@ impl<'a> SessionShape<'a> {
             last_seen_at: AsText(session.last_seen_at),
             expires_at: AsText(session.expires_at),
             idle_expires_at: session.idle_expires_at().map(AsText),
-            attributes: Cow::Borrowed(raw(&session.attributes)?),
+            attributes: Cow::Borrowed(raw_json(&session.attributes)?),
             factors: session.factors.iter().map(FactorShape::new).collect(),
-            claims: Cow::Borrowed(raw(&session.claims)?),
+            claims: Cow::Borrowed(raw_json(&session.claims)?),
             audience: Cow::Borrowed(&session.audience),
             actor: session.actor.as_ref().map(ActorShape::new),
             version: session.version,
@@ -291,7 +291,7 @@ pub(crate) fn revoked_by(Ending { at, index, cause }: &Ending) -> Option<Revoked
     })
 }
 
-fn raw(text: &str) -> Result<&RawValue, Problem> {
+fn raw_json(text: &str) -> Result<&RawValue, Problem> {
     serde_json::from_str(text)
         .map_err(|_| Problem::new(Kind::Internal, "the record of the session cannot be read"))
 }

@@ -55,7 +55,7 @@ impl StoreReport {
             summary: format!(
                 "{application}: {}, {} with a user",
                 sessions(counts.sessions),
-                grouped(counts.with_user)
+                with_commas(counts.with_user)
             ),
             warnings: Vec::new(),
         };
@@ -108,15 +108,15 @@ impl StoreReport {
 fn sessions(count: u64) -> String {
     match count {
         1 => "1 session".to_owned(),
-        _ => format!("{} sessions", grouped(count)),
+        _ => format!("{} sessions", with_commas(count)),
     }
 }
 
 /// A number with a comma between its thousands.
-fn grouped(number: u64) -> String {
+fn with_commas(number: u64) -> String {
     match number {
         ..1000 => number.to_string(),
-        _ => format!("{},{:03}", grouped(number / 1000), number % 1000),
+        _ => format!("{},{:03}", with_commas(number / 1000), number % 1000),
     }
 }
 
@@ -127,7 +127,7 @@ mod tests {
     #[test]
     fn thousands_are_grouped() {
         assert_eq!(
-            [0, 999, 4_100, 1_000_020].map(grouped),
+            [0, 999, 4_100, 1_000_020].map(with_commas),
             ["0", "999", "4,100", "1,000,020"]
         );
     }

@@ -26,7 +26,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<ClusterSecrets, String> {
     let (mut secrets, warning) = match (read_bare(bytes), read_as_released(bytes)) {
         (Ok(bare), None) => (bare.secrets, bare.warning),
         (Ok(bare), Some(released)) if bare.secrets == released => (released, bare.warning),
-        (Ok(bare), Some(released)) => both(bare, released),
+        (Ok(bare), Some(released)) => combine_versions(bare, released),
         (Err(why), Some(released)) => (
             released,
             Some(format!(
@@ -44,7 +44,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<ClusterSecrets, String> {
 /// Combines both versions. The bare secrets come first and encrypt. The secrets as earlier releases
 /// read them are still needed: they decrypt existing data, and nodes with earlier releases use
 /// them.
-fn both(bare: BareSecrets, released: Vec<String>) -> (Vec<String>, Option<String>) {
+fn combine_versions(bare: BareSecrets, released: Vec<String>) -> (Vec<String>, Option<String>) {
     let more: Vec<_> = released
         .iter()
         .filter(|secret| !bare.secrets.contains(secret))

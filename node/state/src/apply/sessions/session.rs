@@ -19,7 +19,7 @@ use std::sync::Arc;
 impl State {
     pub(crate) fn start(&mut self, entry: Entry, start: Start) -> Result<Arc<Session>, Refusal> {
         if let Some(known) = self.session(&start.session_id) {
-            return repeated(known, &start);
+            return session_of_repeated_start(known, &start);
         }
         let link = start.link;
         if link.is_some_and(|link| self.logout_of(&link).is_some()) {
@@ -348,7 +348,7 @@ pub(crate) fn of_change(session: &Session) -> Revocation {
 }
 
 /// A repeated start returns its session. A session that has changed since may have another token.
-fn repeated(known: Arc<Session>, start: &Start) -> Result<Arc<Session>, Refusal> {
+fn session_of_repeated_start(known: Arc<Session>, start: &Start) -> Result<Arc<Session>, Refusal> {
     let same_token = known.token == start.token || known.version > 1;
     if same_token && known.user_id == start.user_id && known.client_id == start.client_id {
         Ok(known)

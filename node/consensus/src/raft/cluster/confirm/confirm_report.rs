@@ -221,7 +221,7 @@ impl UnboundedVerifiers {
         let of_node = |node: &NodeConfirmed| {
             let node = node.clone();
             keys.clone().filter_map(move |key| {
-                let why = why(&node, key)?;
+                let why = why_unvouched(&node, key)?;
                 Some(UnvouchedGroup {
                     node_id: node.node_id,
                     key: Some(key.clone()),
@@ -239,7 +239,7 @@ impl UnboundedVerifiers {
 }
 
 /// Why a node cannot account for the verifiers of a key; `None` when it has counted them all.
-fn why(node: &NodeConfirmed, key: &Accepting) -> Option<WhyUnvouched> {
+fn why_unvouched(node: &NodeConfirmed, key: &Accepting) -> Option<WhyUnvouched> {
     let report = match (&node.verifiers, node.reply) {
         (Some(report), NodeReply::Applied) => report,
         (_, reply) => return Some(WhyUnvouched::Node(reply)),

@@ -365,7 +365,7 @@ impl Confirmations {
             };
             // The loop reads the clock again: how long a wait was meant to last is not a
             // measurement.
-            if let Ok(report) = timeout(span(now, wake_at), next).await {
+            if let Ok(report) = timeout(time_until_past(now, wake_at), next).await {
                 received.send_modify(|all| note_report(all, report, clock.boot()));
             }
         }
@@ -441,7 +441,7 @@ impl Confirmations {
             if now >= until {
                 return false;
             }
-            let _ = timeout(span(now, until), self.applied.at_least(index)).await;
+            let _ = timeout(time_until_past(now, until), self.applied.at_least(index)).await;
         }
         true
     }
@@ -488,6 +488,6 @@ impl Confirmations {
 
 /// The time from one moment to another, plus a microsecond, so that the later moment has certainly
 /// passed.
-fn span(from: BootTime, until: BootTime) -> Duration {
+fn time_until_past(from: BootTime, until: BootTime) -> Duration {
     Duration::from_micros(until.us_since(from).saturating_add(1))
 }

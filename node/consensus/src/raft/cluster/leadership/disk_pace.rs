@@ -23,7 +23,7 @@ pub(crate) struct DiskPace {
 impl DiskPace {
     /// Compares the committed with the applied index. Returns for how many checks the disk has been
     /// slow.
-    pub(crate) fn look(&mut self, committed: LogIndex, applied: LogIndex) -> u32 {
+    pub(crate) fn count_slow_checks(&mut self, committed: LogIndex, applied: LogIndex) -> u32 {
         let Some((index, looks)) = self.waiting else {
             self.waiting = (committed > applied).then_some((committed, 1));
             return self.slow_looks;
@@ -49,10 +49,10 @@ mod tests {
     /// The result after `waits` entries that waited for `looks` checks each.
     fn after(pace: &mut DiskPace, waits: u64, looks: u32) -> u32 {
         for _ in 0..waits {
-            (0..looks).for_each(|_| _ = pace.look(2, 1));
-            pace.look(2, 2);
+            (0..looks).for_each(|_| _ = pace.count_slow_checks(2, 1));
+            pace.count_slow_checks(2, 2);
         }
-        pace.look(2, 2)
+        pace.count_slow_checks(2, 2)
     }
 
     #[test]
@@ -70,14 +70,17 @@ mod tests {
     #[test]
     fn hanging_disk_is_slow_before_it_answers() {
         let mut pace = DiskPace::default();
-        (0..20).for_each(|_| _ = pace.look(2, 1));
-        assert_eq!(pace.look(2, 1), 20);
+        (0..20).for_each(|_| _ = pace.count_slow_checks(2, 1));
+        assert_eq!(pace.count_slow_checks(2, 1), 20);
     }
 
     #[test]
     fn idle_disk_keeps_its_judgement() {
         let mut pace = DiskPace::default();
         assert_eq!(after(&mut pace, 1, 20), 20);
-        assert_eq!((0..1_000).map(|_| pace.look(2, 2)).last(), Some(20));
+        assert_eq!(
+            (0..1_000).map(|_| pace.count_slow_checks(2, 2)).last(),
+            Some(20)
+        );
     }
 }

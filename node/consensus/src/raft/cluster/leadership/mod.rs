@@ -167,7 +167,7 @@ impl Leadership {
             .filter(|(id, _)| local.is_leader() && voters.contains(id))
             .filter_map(|(id, lag)| Some((id, local.known_peers.place(id)?, lag)));
         let mut better = (self.better_place.lock()).unwrap_or_else(PoisonError::into_inner);
-        better.look(local.place(), others, local.clock.boot())
+        better.choose_leader(local.place(), others, local.clock.boot())
     }
 
     /// Transfers the leadership to a voter; without `to`, to the fittest one.
@@ -229,8 +229,10 @@ impl Leadership {
                 metrics.last_applied.map_or(0, |at| at.index()),
             )
         };
-        self.disk_slow_looks
-            .store(pace.look(committed, applied), Ordering::Relaxed);
+        self.disk_slow_looks.store(
+            pace.count_slow_checks(committed, applied),
+            Ordering::Relaxed,
+        );
     }
 
     /// Whether this node may start an election. It stands back while its disk is bad, unless it has
@@ -280,7 +282,7 @@ impl Leadership {
         let judged = voters.map(async |one| {
             let wrong_clock = one
                 .clock_offset_ms
-                .is_none_or(|offset| disagrees(offset, &clocks))
+                .is_none_or(|offset| is_far_from_median(offset, &clocks))
                 .then_some(Unfit::WrongClock);
             let answered = self
                 .calls
@@ -324,7 +326,7 @@ impl Leadership {
             .iter()
             .filter_map(|one| one.clock_offset_ms)
             .collect();
-        disagrees(0, &clocks).then_some(Unfit::WrongClock)
+        is_far_from_median(0, &clocks).then_some(Unfit::WrongClock)
     }
 }
 
@@ -368,7 +370,7 @@ pub(crate) async fn watch_leader(leadership: Arc<Leadership>) {
 
 /// Whether a wall clock is more than 5 s away from the lower median of all wall clocks. Offsets are
 /// relative to the clock of this node, milliseconds.
-fn disagrees(offset_ms: i64, all_ms: &[i64]) -> bool {
+fn is_far_from_median(offset_ms: i64, all_ms: &[i64]) -> bool {
     lower_median(all_ms).is_some_and(|median| offset_ms.abs_diff(median) > STEP_MS)
 }
 
@@ -395,25 +397,31 @@ mod tests {
     #[test]
     fn g5_clocks_are_judged_by_their_median() {
         let decade = 315_360_000_000;
-        assert!(disagrees(0, &[0, -decade, 12 - decade]), "a decade ahead");
-        assert!(disagrees(0, &[0, decade, 12 + decade]), "a decade behind");
         assert!(
-            disagrees(
+            is_far_from_median(0, &[0, -decade, 12 - decade]),
+            "a decade ahead"
+        );
+        assert!(
+            is_far_from_median(0, &[0, decade, 12 + decade]),
+            "a decade behind"
+        );
+        assert!(
+            is_far_from_median(
                 -decade - 60_000,
                 &[0, -decade - 60_000, -decade, 9 - decade, 5 - decade]
             ),
             "another fault"
         );
-        assert!(!disagrees(
+        assert!(!is_far_from_median(
             -decade,
             &[0, -decade - 60_000, -decade, 9 - decade, 5 - decade]
         ));
-        assert!(!disagrees(0, &[0, -4_000, 40]));
+        assert!(!is_far_from_median(0, &[0, -4_000, 40]));
         assert!(
-            disagrees(0, &[0, -11_000]) && !disagrees(0, &[0, 11_000]),
+            is_far_from_median(0, &[0, -11_000]) && !is_far_from_median(0, &[0, 11_000]),
             "of two, the lower clock is the median"
         );
-        assert!(!disagrees(0, &[0]));
+        assert!(!is_far_from_median(0, &[0]));
     }
 
     #[test]

@@ -19,7 +19,7 @@ pub(crate) struct BetterPlace(Option<(NodeId, BootTime)>);
 impl BetterPlace {
     /// Looks at the places of the other voters that answer, and at how many entries each lacks. Returns
     /// one when it should lead. A transfer to one that lags would fail, and stop the writes until an election.
-    pub(crate) fn look(
+    pub(crate) fn choose_leader(
         &mut self,
         own: Place,
         others: impl Iterator<Item = (NodeId, Place, LogIndex)>,
@@ -72,7 +72,7 @@ mod tests {
     fn better_place_must_last() {
         let mut better = BetterPlace::default();
         let mut look = |others: &[(NodeId, Place, LogIndex)], ms: u64| {
-            better.look(place(0, 290), others.iter().copied(), BootTime(ms * 1000))
+            better.choose_leader(place(0, 290), others.iter().copied(), BootTime(ms * 1000))
         };
         let both = [(2, place(0, 200), 0), (3, place(0, 170), 0)];
         assert_eq!((look(&both, 0), look(&[], 9_000)), (None, None));

@@ -70,7 +70,7 @@ struct AnnounceProgress {
 pub(crate) async fn run(announcer: Arc<Announcer>) {
     wait::sleep(FIRST_PAUSE).await;
     while !announcer.local.is_draining() {
-        announcer.look().await;
+        announcer.announce_if_due().await;
         let is_refused = announcer.progress().problem.is_some();
         wait::sleep(if is_refused { REFUSED_PAUSE } else { PAUSE }).await;
     }
@@ -124,7 +124,7 @@ impl Announcer {
     }
 
     /// Announces the addresses if that is due.
-    async fn look(&self) {
+    async fn announce_if_due(&self) {
         let Some(known) = self.local.member(self.local.node_id()) else {
             return;
         };

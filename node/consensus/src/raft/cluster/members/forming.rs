@@ -292,7 +292,7 @@ async fn check_peers(local: &Local) -> Result<BTreeMap<NodeId, Hello>, InitError
         if !hello.empty {
             return Err(InitError::NotYet(format!(
                 "node {id} is not empty{}",
-                belongs(local, &hello)
+                advice_for_other_cluster(local, &hello)
             )));
         }
         let first = local.secret.first_id();
@@ -312,7 +312,7 @@ async fn check_peers(local: &Local) -> Result<BTreeMap<NodeId, Hello>, InitError
 }
 
 /// Says what to do about a peer that has a cluster without this node, for example after a restore.
-fn belongs(local: &Local, hello: &Hello) -> String {
+fn advice_for_other_cluster(local: &Local, hello: &Hello) -> String {
     match hello.cluster {
         Some(cluster) if !hello.members.is_empty() => {
             format!(

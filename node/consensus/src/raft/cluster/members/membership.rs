@@ -447,7 +447,7 @@ impl Membership {
             drop(turn);
             written
         });
-        concluded(timeout(CHANGE, writing).await)
+        result_of_change(timeout(CHANGE, writing).await)
     }
 
     /// Raises the format level of the cluster to the newest one that all members know, if this node
@@ -515,7 +515,7 @@ fn is_joint(membership: &openraft::type_config::alias::StoredMembershipOf<Engine
 type MembershipWritten =
     Result<ClientWriteResponse<Engine>, RaftError<Engine, ClientWriteError<Engine>>>;
 
-fn concluded(written: Result<Result<MembershipWritten, JoinError>, TimedOut>) -> Changed {
+fn result_of_change(written: Result<Result<MembershipWritten, JoinError>, TimedOut>) -> Changed {
     match written {
         Ok(Ok(Ok(response))) => Ok(response.log_id.index()),
         Ok(Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))))) => {

@@ -39,7 +39,7 @@ pub(crate) struct ToleranceLog {
 }
 
 impl ToleranceLog {
-    pub(crate) fn look(&mut self, local: &Local, monitor: &MemberMonitor) {
+    pub(crate) fn log_changes(&mut self, local: &Local, monitor: &MemberMonitor) {
         let Some(membership) = local.effective_membership().filter(|_| local.is_leader()) else {
             return *self = Self::default();
         };

@@ -59,7 +59,7 @@ pub(crate) async fn run(core: Arc<ClusterCore>, init: MakeInit) {
         purge_log(&core.local, &core.monitor).await;
         core.changes.membership.finish_change().await;
         learners.look_after().await;
-        tolerance.look(&core.local, &core.monitor);
+        tolerance.log_changes(&core.local, &core.monitor);
         core.changes.leadership.look_at_disk(&mut pace);
         core.changes.transfer_if_unfit(&mut last_transfer).await;
     }

@@ -154,7 +154,7 @@ impl WaitingWrites {
         let (under_way, pickup, results) = BatchUnderWay::new();
         self.under_way = Some(under_way);
         let (bodies, replies) = writes
-            .drain(..fitting(writes))
+            .drain(..batch_length(writes))
             .map(|one| {
                 let pickup = Some(pickup.clone());
                 (
@@ -252,7 +252,7 @@ fn refuse(writes: impl Iterator<Item = Submission>, code: u8) {
 }
 
 /// How many of the first writes go into one batch: until they have [`BATCH_BYTES_MAX`].
-fn fitting(writes: &[Submission]) -> usize {
+fn batch_length(writes: &[Submission]) -> usize {
     let mut bytes = 0;
     let last = writes.iter().position(|one| {
         bytes += one.body.len();
@@ -271,7 +271,7 @@ async fn send_endings(
     for reply in batch.replies {
         let ending = match results.next().await {
             Some(Ok(Ok(written))) => ProposalResult::Done((written.response.0, written.response.1)),
-            Some(Ok(Err(error))) => refused(&error),
+            Some(Ok(Err(error))) => result_of_error(&error),
             Some(Err(_)) | None => ProposalResult::Unknown(()),
         };
         reply.send(ending);
@@ -279,7 +279,7 @@ async fn send_endings(
 }
 
 /// A discarded entry is not the same as `ForwardToLeader`: the entry may have been committed.
-fn refused(error: &ClientWriteError<Engine>) -> ProposalResult {
+fn result_of_error(error: &ClientWriteError<Engine>) -> ProposalResult {
     match error {
         ClientWriteError::LogEntryDiscarded(_) => ProposalResult::Unknown(()),
         ClientWriteError::ForwardToLeader(_) => ProposalResult::NotDone(NOT_DONE_NO_LEADER),
@@ -375,9 +375,9 @@ mod tests {
             assert!(queue.push(Bytes::from(vec![0; bytes])).is_some());
         }
         let mut writes: Vec<_> = std::iter::from_fn(|| waiting.waiting.try_recv().ok()).collect();
-        assert_eq!(fitting(&writes), 3);
+        assert_eq!(batch_length(&writes), 3);
         writes.drain(..3);
-        assert_eq!(fitting(&writes), 2);
+        assert_eq!(batch_length(&writes), 2);
     }
 
     #[test]

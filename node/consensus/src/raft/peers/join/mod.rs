@@ -441,7 +441,7 @@ async fn ask(
     Ok(
         match within(ADMISSION_TIMEOUT_MS, receive::<Decision>(&mut frames)).await? {
             Decision::Admitted(admitted) => InvitationReply::Admitted(Admitted {
-                inherited: inherited(&mut frames).await?,
+                inherited: receive_inherited(&mut frames).await?,
                 ..admitted
             }),
             Decision::Refused(why) => InvitationReply::Refused(why),
@@ -451,7 +451,7 @@ async fn ask(
 }
 
 /// A member of an earlier release closes the connection, and passes nothing on.
-async fn inherited(frames: &mut Frames) -> Result<Inherited, WireError> {
+async fn receive_inherited(frames: &mut Frames) -> Result<Inherited, WireError> {
     match within(HANDSHAKE_TIMEOUT_MS, receive(frames)).await {
         Err(WireError::Closed | WireError::Io(_)) => Ok(Inherited::default()),
         received => received,

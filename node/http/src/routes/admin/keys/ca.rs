@@ -124,7 +124,7 @@ pub(crate) struct ActivateCa;
 
 impl CaStep for ActivateCa {
     async fn change(_: &Call, ring: &CaRing) -> Result<(CaChange, String), Problem> {
-        let next = other(ring, |other| other.is_next)?;
+        let next = name_of_other_ca(ring, |other| other.is_next)?;
         Ok((CaChange::Activate(ring.signing.fingerprint), next))
     }
 }
@@ -135,7 +135,7 @@ pub(crate) struct RetireCa;
 
 impl CaStep for RetireCa {
     async fn change(_: &Call, ring: &CaRing) -> Result<(CaChange, String), Problem> {
-        let previous = other(ring, |other| !other.is_next)?;
+        let previous = name_of_other_ca(ring, |other| !other.is_next)?;
         Ok((CaChange::Retire(ring.signing.fingerprint), previous))
     }
 }
@@ -185,7 +185,7 @@ impl<Step: CaStep> WriteRequest for Step {
 }
 
 /// The name of the CA that does not sign, if it fits the step.
-fn other(ring: &CaRing, fits: impl Fn(&OtherCa) -> bool) -> Result<String, Problem> {
+fn name_of_other_ca(ring: &CaRing, fits: impl Fn(&OtherCa) -> bool) -> Result<String, Problem> {
     let other = ring.other.as_ref().filter(|other| fits(other));
     other
         .map(|other| other.ca.name.clone())

@@ -106,7 +106,7 @@ impl WriteRequest for SigningKeyRotation {
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        changed(call, written.index, None)
+        respond_with_keyring(call, written.index, None)
     }
 }
 
@@ -171,7 +171,7 @@ impl WriteRequest for SigningKeyWithdrawal {
                 .caught_up(written.index, SHOWN_WAIT_MAX)
                 .await;
         }
-        changed(call, written.index, confirmed)
+        respond_with_keyring(call, written.index, confirmed)
     }
 }
 
@@ -238,7 +238,7 @@ fn kid_of(call: &Call) -> Result<String, Problem> {
 }
 
 /// The response to a write: the keyring as this node has it now.
-fn changed(
+fn respond_with_keyring(
     call: &Call,
     index: LogIndex,
     confirmed: Option<confirm::Confirmation>,

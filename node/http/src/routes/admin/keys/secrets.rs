@@ -179,13 +179,15 @@ impl WriteRequest for KeyRewrap {
             Ok(())
         };
         rest.await
-            .map_err(|problem| stopped(&problem).mark_final())?;
+            .map_err(|problem| partly_done(&problem).mark_final())?;
         Ok(written)
     }
 
     /// Counts the values again, so that a replay is as true as the first response.
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        let not_first = not_first(call).await.map_err(|problem| stopped(&problem))?;
+        let not_first = not_first(call)
+            .await
+            .map_err(|problem| partly_done(&problem))?;
         let encrypted = walk(call, |ring, read| rewrap::count(Some(ring), read)).await?;
         let obstacles = self.obstacles(not_first, &encrypted);
         let keyring = call.shared.cluster.view().read().keyring().clone();
@@ -246,7 +248,7 @@ async fn walk<T: Send + 'static>(
 }
 
 /// The error of a rewrap that has done a part of its work.
-fn stopped(problem: &Problem) -> Problem {
+fn partly_done(problem: &Problem) -> Problem {
     let cause = problems::cause_in(problem).trim_start_matches("nothing was done: ");
     Problem::new(
         Kind::OutcomeUnknown,
