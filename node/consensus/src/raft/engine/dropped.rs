@@ -12,8 +12,9 @@ use std::ops::Range;
 pub enum RecoveryRefusal {
     /// The tables or a snapshot contain the entry.
     #[error(
-        "this node has applied entry {index}: its tables or its snapshot reach entry {applied}. Acknowledged \
-         writes would be lost; take the index from the last log line of a node that failed"
+        "this node has applied entry {index}: its tables or its snapshot reach entry {applied}. If this \
+         command has finished here before, start the node. Otherwise acknowledged writes would be lost: take \
+         the index from the last log line of a node that failed"
     )]
     Applied {
         /// The entry.
