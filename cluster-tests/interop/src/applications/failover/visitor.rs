@@ -5,7 +5,6 @@ use crate::ExampleResult;
 use crate::applications::Route;
 use crate::applications::browser::CookieBrowser;
 use crate::applications::journey::{count, curfew, reads};
-use crate::applications::programs::Runtime;
 use crate::applications::server::{ApplicationServer, ApplicationStart};
 use cluster_tests::clock;
 use std::collections::BTreeMap;
@@ -16,8 +15,6 @@ use std::time::Duration;
 const RELOAD: Duration = Duration::from_millis(100);
 /// A client with seeds picks a node by chance for each page. Among so many pages, each node has one.
 const PAGES_TO_MEET_SEED: usize = 40;
-/// redis-rb 4 has one read time-out for a node and its Sentinel. If both hang, that takes 3 seconds.
-const RUBY_PAUSE_EXTRA: Duration = Duration::from_millis(500);
 const NOT_LOGGED_IN: &str = "the user is not logged in";
 
 pub(super) struct Visitor<'a> {
@@ -125,11 +122,7 @@ impl<'a> Visitor<'a> {
         }
         // Any number of pages in a row can pick the seed that hangs.
         let is_by_chance = (self.start.application.route, fault) == (Route::Seeds, Fault::Pause);
-        let extra = match (&self.start.application.runtime, fault) {
-            (Runtime::Ruby(_), Fault::Pause) => RUBY_PAUSE_EXTRA,
-            _ => Duration::ZERO,
-        };
-        if !is_by_chance && gap_max.is_some_and(|max| gap > max + extra) {
+        if !is_by_chance && gap_max.is_some_and(|max| gap > max) {
             problems.push(format!("no good page for {gap:.1?}"));
         }
         let named = problems
