@@ -164,13 +164,15 @@ impl ClusterClock {
         }
     }
 
-    /// Whether this node can stamp entries: it has compared its wall clock with the others, or the
-    /// log holds a time. The first entry of a new cluster sets the time for all members, so the
-    /// wall clock of one machine must not decide it.
+    /// Whether this node can stamp entries: it has compared its wall clock with the others. Before that,
+    /// its time is that of the last entry, so a session would start in the past. In a new cluster, the wall
+    /// clock of one machine would decide the time for all members.
+    ///
+    /// After a long outage, the comparison may wait for an operator. Meanwhile entries get the old time.
     #[must_use]
     pub fn can_stamp(&self) -> bool {
-        let (face, _) = self.read();
-        face.settled || !face.known.is_nothing()
+        let (face, now) = self.read();
+        face.settled || face.outage(now).is_some() && !face.known.is_nothing()
     }
 
     /// The time that a leader writes into an entry. It may be far ahead of cluster time. Then the
@@ -720,6 +722,7 @@ mod tests {
                 (Moment(right.0 - 7_200_000), false),
                 "the wall counts for nothing yet"
             );
+            assert!(!clock.can_stamp(), "an entry would be two hours old");
             clock.adopt(told(right));
             hands.advance_ms(2_000);
             assert_eq!(

@@ -206,9 +206,8 @@ async fn propose_waiting(local: Arc<Local>, mut queue: WaitingWrites) {
         let Some(raft) = local.raft() else { continue };
         wait_for_write_lease(&local, raft).await;
         if !local.time.can_stamp() || !local.disks.has_served() {
-            // The first stamp sets the time of the whole cluster, so the leader must know the time.
-            // Before that, the leader must also record that it was up to date. Until then, the
-            // proposer tries again.
+            // The leader must know the time, and must have recorded that it was up to date. Until then,
+            // the proposer tries again.
             refuse(batch.drain(..), NOT_DONE_NO_LEADER);
             continue;
         }
