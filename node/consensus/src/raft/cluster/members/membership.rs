@@ -19,6 +19,7 @@ use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::raft::ClientWriteResponse;
+use openraft::type_config::alias::StoredMembershipOf;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -178,12 +179,9 @@ impl Membership {
     }
 
     pub(crate) async fn promote(&self, id: NodeId) -> Changed {
-        let (_, membership) = leading(&self.local)?;
+        let membership = self.uniform_membership()?;
         if membership.get_node(&id).is_none() {
             return Err(not_a_member(id));
-        }
-        if is_joint(&membership) {
-            return Err(MembershipError::UnderWay);
         }
         if membership.voter_ids().any(|voter| voter == id) {
             return Ok(self.applied.get());
@@ -250,7 +248,7 @@ impl Membership {
     }
 
     pub(crate) async fn demote(&self, id: NodeId) -> Changed {
-        let (_, membership) = leading(&self.local)?;
+        let membership = self.uniform_membership()?;
         let member = membership
             .get_node(&id)
             .cloned()
@@ -285,7 +283,7 @@ impl Membership {
     /// Replaces a member in one change of the voters, so that there are never fewer voters than
     /// before.
     pub(crate) async fn replace(&self, Replacement { old, new }: Replacement) -> Changed {
-        let (_, membership) = leading(&self.local)?;
+        let membership = self.uniform_membership()?;
         let leaving = membership
             .get_node(&old)
             .cloned()
@@ -300,9 +298,6 @@ impl Membership {
             return Err(MembershipError::NotAMember(format!(
                 "node {new} is not a member: {how}"
             )));
-        }
-        if is_joint(&membership) {
-            return Err(MembershipError::UnderWay);
         }
         if old == self.local.node_id() {
             return Err(MembershipError::IsLeader);
@@ -330,7 +325,7 @@ impl Membership {
     /// Peers still talk to the node until the membership drops it, so that its vote for its own
     /// removal counts.
     pub(crate) async fn remove(&self, id: NodeId) -> Changed {
-        let (_, membership) = leading(&self.local)?;
+        let membership = self.uniform_membership()?;
         let member = membership
             .get_node(&id)
             .cloned()
@@ -412,7 +407,7 @@ impl Membership {
             return;
         };
         match self
-            .write(ChangeMembers::ReplaceAllVoters(voters.clone()), false)
+            .write_step(ChangeMembers::ReplaceAllVoters(voters.clone()), false)
             .await
         {
             Ok(index) => {
@@ -424,14 +419,30 @@ impl Membership {
         }
     }
 
-    /// Writes a membership, and waits a limited time for the result. The write runs in its own
-    /// task: a change of the voters has two steps, and a caller that stops waiting must not end the
-    /// change between them.
+    /// The membership of this leader, unless a change is between its two steps. Another change would start
+    /// from the new voters of that one, and could drop the leader itself.
+    fn uniform_membership(&self) -> Result<Arc<StoredMembershipOf<Engine>>, MembershipError> {
+        let (_, membership) = leading(&self.local)?;
+        match is_joint(&membership) {
+            true => Err(MembershipError::UnderWay),
+            false => Ok(membership),
+        }
+    }
+
+    /// Begins a change, and waits a limited time for the result.
     pub(crate) async fn write(
         &self,
         change: ChangeMembers<NodeId, Member>,
         retain: bool,
     ) -> Changed {
+        self.uniform_membership()?;
+        self.write_step(change, retain).await
+    }
+
+    /// Writes a membership, and waits a limited time for the result. The write runs in its own
+    /// task: a change of the voters has two steps, and a caller that stops waiting must not end the
+    /// change between them.
+    async fn write_step(&self, change: ChangeMembers<NodeId, Member>, retain: bool) -> Changed {
         let raft = self
             .local
             .raft()
@@ -508,7 +519,7 @@ impl Membership {
 const CHANGE: Duration = Duration::from_millis(CHANGE_TIMEOUT_MS);
 
 /// Whether a change of the voters is between its two steps (joint consensus).
-fn is_joint(membership: &openraft::type_config::alias::StoredMembershipOf<Engine>) -> bool {
+fn is_joint(membership: &StoredMembershipOf<Engine>) -> bool {
     membership.membership().get_joint_config().len() > 1
 }
 
@@ -672,6 +683,31 @@ mod tests {
             .await
             .expect("the silent node can go");
         nodes[0].start_session().await.expect("the cluster goes on");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn no_removal_begins_between_two_steps() {
+        let nodes = cluster_of(1..=3).await;
+        let (cluster, changes) = (&nodes[0].cluster, &nodes[0].cluster.0.changes.membership);
+        nodes[0].start_session().await.expect("the leader writes");
+        // While the test has the turn, the leader cannot finish the change.
+        let turn = changes.turn.lock().await;
+        let (raft, present) = leading(&changes.local).expect("it leads");
+        let members = present.nodes().map(|(id, member)| (*id, member.clone()));
+        let members: std::collections::BTreeMap<_, _> = members.collect();
+        let joint = openraft::Membership::new(vec![[1, 2, 3].into(), [1, 2].into()], members);
+        let blank = openraft::EntryPayload::Blank;
+        let appended = raft.append_membership(joint.expect("it is valid"), blank, []);
+        appended.await.expect("it is committed");
+
+        let refused = cluster.remove(2).await;
+        assert!(
+            matches!(refused, Err(MembershipError::UnderWay)),
+            "{refused:?}"
+        );
+        assert_eq!(changes.local.view.read().retired(2), None);
+        drop(turn);
+        wait_for("the leader finishes the change", || cluster.voters().0 == 2).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
