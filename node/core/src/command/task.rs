@@ -57,7 +57,7 @@ tasks! {
     BoundSessionBytes "bound_session_bytes",
     /// Gives each kind of call its share of the audit log.
     ShareAuditLog "share_audit_log",
-    /// Records the time once a day in an idle cluster.
+    /// Records the time in an idle cluster: once a day, or as often as a far leader needs an entry.
     RecordTime "record_time",
 }
 

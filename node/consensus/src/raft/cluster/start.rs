@@ -6,6 +6,7 @@ use super::leadership::watch_leader;
 use super::members::announce;
 use super::members::forming::form_or_wait;
 use super::upkeep::{self, keep_disk_history};
+use super::writes::write_lease::keep_write_lease;
 use super::{pings, timers};
 use crate::feed::Hub;
 use crate::machine::{self, BoundListener};
@@ -118,6 +119,7 @@ impl Cluster {
         tokio::spawn(keep_disk_history(local.clone(), core.reads.clone()));
         tokio::spawn(watch_leader(core.changes.leadership.clone()));
         tokio::spawn(timers::run(local.clone(), core.changes.leadership.clone()));
+        tokio::spawn(keep_write_lease(local.clone(), core.writes.clone()));
         tokio::spawn(pings::run(local, calls));
         tokio::spawn(announce::run(core.changes.announcer.clone()));
         tokio::spawn(upkeep::record_when_due(core.clone()));

@@ -73,10 +73,15 @@ pub(crate) const fn slack_ms(round_trip_ms: u64) -> u64 {
 
 /// What the network adds to a write at an average voter, under a leader with these round trips to the
 /// other voters: the way to the leader, and the leader's way to a majority.
-pub(crate) fn write_us(mut trips_us: Vec<u64>) -> u64 {
-    trips_us.push(0);
-    trips_us.sort_unstable();
-    trips_us.iter().sum::<u64>() / trips_us.len() as u64 + trips_us[trips_us.len() / 2]
+pub(crate) fn write_us(trips_us: Vec<u64>) -> u64 {
+    trips_us.iter().sum::<u64>() / (trips_us.len() as u64 + 1) + majority_trip(trips_us)
+}
+
+/// The round trip in which a leader reaches a majority, from those to the other voters.
+pub(crate) fn majority_trip(mut trips: Vec<u64>) -> u64 {
+    trips.push(0);
+    trips.sort_unstable();
+    trips[trips.len() / 2]
 }
 
 #[cfg(test)]

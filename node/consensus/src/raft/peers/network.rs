@@ -2,6 +2,7 @@
 //! single requests, and snapshots are sent in chunks of limited size.
 
 use super::calls::{Calls, PeerCallError};
+use super::commit_notices::CommitNotices;
 use super::handshake::{dial, dial_member};
 use super::local::Local;
 use super::wire::{
@@ -17,6 +18,7 @@ use bytes::Bytes;
 use curfew_base::clock::wait::{Deadline, timeout_at};
 use curfew_core::domain::{LogIndex, NodeId};
 use curfew_store::{LogPos, SnapshotFile};
+use futures::future::OptionFuture;
 use futures::stream::{BoxStream, unfold};
 use futures::{FutureExt, SinkExt, Stream, StreamExt};
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -111,6 +113,8 @@ type AppendStep = Result<StreamAppendResult<Engine>, RPCError<Engine>>;
 /// An append that waits for its response.
 struct SentAppend {
     has_entries: bool,
+    /// Whether it is from [`CommitNotices`], so that openraft waits for no response.
+    is_notice: bool,
     /// Its last entry, or else the one before it.
     last: Option<LogPos>,
     bytes: usize,
@@ -125,6 +129,7 @@ struct AppendRun<'a, S> {
     under_way: VecDeque<SentAppend>,
     /// When the response to the oldest one is due.
     answer_due: Deadline,
+    notices: Option<CommitNotices>,
 }
 
 impl<S: Stream<Item = AppendEntriesRequest<Engine>> + Unpin + Send> AppendRun<'_, S> {
@@ -145,7 +150,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Engine>> + Unpin + Send> AppendRun<'_
                     self.input_ended = true;
                     return Some(Ok(Ok(request.prev_log_id)));
                 }
-                if let Err(error) = self.post(request).await {
+                if let Err(error) = self.post(&to_append(request), false).await {
                     return Some(Err(self.broken(&error)));
                 }
                 continue;
@@ -153,52 +158,56 @@ impl<S: Stream<Item = AppendEntriesRequest<Engine>> + Unpin + Send> AppendRun<'_
             let room = !self.input_ended
                 && self.under_way.len() < PIPELINE_MAX
                 && self.under_way.iter().map(|it| it.bytes).sum::<usize>() < PIPELINE_BYTES_MAX;
+            let notices = self.notices.as_mut().filter(|notices| {
+                self.under_way.iter().any(|it| it.has_entries) && notices.has_sent_all()
+            });
+            let takes_requests = room && notices.is_none();
             let frames = self.client.appends.as_mut()?;
-            tokio::select! {
+            let (append, is_notice) = tokio::select! {
                 biased;
                 answer = timeout_at(self.answer_due, receive::<Appended>(frames)), if !self.under_way.is_empty() => {
                     let sent = self.under_way.pop_front();
-                    if let (Some(sent), Ok(Ok(Appended::Upto(last)))) = (sent, &answer) {
+                    if let (Some(sent), Ok(Ok(Appended::Upto(last)))) = (&sent, &answer) {
                         debug_assert_eq!(*last, sent.last, "a response belongs to another append (G2)");
                     }
+                    let is_notice = sent.is_some_and(|sent| sent.is_notice);
                     self.answer_due = self.client.due_in(APPEND_TIMEOUT_MS);
                     return Some(match answer {
-                        Ok(Ok(Appended::Upto(_))) if self.next_is_empty() => continue,
+                        Ok(Ok(Appended::Upto(_))) if is_notice || self.next_is_empty() => continue,
                         Ok(Ok(appended)) => Ok(self.concluded(appended)),
                         Ok(Err(error)) => Err(self.broken(&error)),
                         Err(_) => Err(self.broken(&WireError::TimedOut(APPEND_TIMEOUT_MS))),
                     });
                 }
-                request = self.input.next(), if room => match request {
-                    None => self.input_ended = true,
-                    Some(request) => {
-                        if let Err(error) = self.post(request).await {
-                            return Some(Err(self.broken(&error)));
-                        }
-                    }
-                },
+                Some(notice) = OptionFuture::from(notices.map(CommitNotices::next)), if room => (notice, true),
+                request = self.input.next(), if takes_requests => {
+                    self.input_ended = request.is_none();
+                    (request.map(to_append), false)
+                }
+            };
+            if let Some(append) = append
+                && let Err(error) = self.post(&append, is_notice).await
+            {
+                return Some(Err(self.broken(&error)));
             }
         }
     }
 
-    /// Whether the oldest append in flight has no entries, and so ends at the same log id as the one
-    /// before it. openraft takes a success as the response to each append up to that id, and as proof
+    /// Whether openraft's oldest append in flight has no entries, and so ends at the same log id as the
+    /// one before it. openraft takes a success as the response to each append up to that id, and as proof
     /// that it still led when it sent the last of them. The follower may have a new leader by then
     /// (G2, G3), so openraft gets only the last of these responses.
     fn next_is_empty(&self) -> bool {
-        self.under_way.front().is_some_and(|next| !next.has_entries)
+        let next = self.under_way.iter().find(|it| !it.is_notice);
+        next.is_some_and(|next| !next.has_entries)
     }
 
-    async fn post(&mut self, request: AppendEntriesRequest<Engine>) -> Result<(), WireError> {
-        let append = Append {
-            vote: to_vote(&request.vote),
-            prev: request.prev_log_id.as_ref().map(pos),
-            entries: request.entries.into_iter().map(to_entry).collect(),
-            committed: request.leader_commit.as_ref().map(pos),
-        };
+    async fn post(&mut self, append: &Append, is_notice: bool) -> Result<(), WireError> {
+        self.notices = CommitNotices::after(append, &self.client.local, self.client.target);
         let sent = SentAppend {
             has_entries: !append.entries.is_empty(),
-            last: append.entries.last().map(|entry| entry.at).or(append.prev),
+            is_notice,
+            last: append.last(),
             bytes: append.entries.iter().map(|entry| entry.payload.len()).sum(),
         };
         if self.under_way.is_empty() {
@@ -208,7 +217,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Engine>> + Unpin + Send> AppendRun<'_
         self.under_way.push_back(sent);
         let due = self.client.due_in(APPEND_TIMEOUT_MS);
         let frames = self.client.appends.as_mut().ok_or(WireError::Closed)?;
-        let sent = timeout_at(due, send(frames, &append)).await;
+        let sent = timeout_at(due, send(frames, append)).await;
         sent.unwrap_or(Err(WireError::TimedOut(APPEND_TIMEOUT_MS)))
     }
 
@@ -234,6 +243,15 @@ impl<S: Stream<Item = AppendEntriesRequest<Engine>> + Unpin + Send> AppendRun<'_
         self.client.appends = None;
         self.under_way.clear();
         self.input_ended = true;
+    }
+}
+
+fn to_append(request: AppendEntriesRequest<Engine>) -> Append {
+    Append {
+        vote: to_vote(&request.vote),
+        prev: request.prev_log_id.as_ref().map(pos),
+        entries: request.entries.into_iter().map(to_entry).collect(),
+        committed: request.leader_commit.as_ref().map(pos),
     }
 }
 
@@ -304,6 +322,7 @@ impl RaftNetworkV2<Engine> for PeerClient {
                 input_ended: false,
                 has_begun: false,
                 under_way: VecDeque::new(),
+                notices: None,
             };
             let answers = unfold(run, |mut run| async move {
                 run.step().await.map(|answer| (answer, run))

@@ -214,6 +214,13 @@ pub(crate) struct Append {
     pub(crate) committed: Option<LogPos>,
 }
 
+impl Append {
+    /// Its last entry, or else the one before it.
+    pub(crate) fn last(&self) -> Option<LogPos> {
+        self.entries.last().map(|entry| entry.at).or(self.prev)
+    }
+}
+
 tagged! {
     /// The response to an append.
     #[derive(Clone, PartialEq, Eq, Debug)]
