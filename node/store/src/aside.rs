@@ -86,6 +86,8 @@ impl SetAside {
     pub fn begin(data_dir: &Path) -> Result<Self, OpenError> {
         let lock = lock(data_dir)?;
         let aside = data_dir.join(ASIDE);
+        // A recovery that was killed before it wrote its mark has left an empty directory.
+        let _ = fs::remove_dir(&aside);
         DirBuilder::new().mode(0o700).create(&aside).map_err(|error| match error.kind() {
             io::ErrorKind::AlreadyExists => {
                 let why = "it has the data from before an earlier recovery; move it elsewhere, or delete it";
@@ -170,6 +172,8 @@ mod tests {
         drop(opened);
         fs::write(data_dir.join("cluster.secret"), "secret").unwrap();
 
+        // A process has ended before it wrote its mark.
+        fs::create_dir(data_dir.join(ASIDE)).unwrap();
         let set_aside = SetAside::begin(&data_dir).unwrap();
         assert!(!data_dir.join("FORMAT").exists() && data_dir.join("cluster.secret").exists());
         drop(set_aside);

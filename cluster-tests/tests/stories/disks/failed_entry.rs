@@ -13,17 +13,20 @@
 //! 2. The new cluster has the first revocation. The command lists the others.
 //!
 //! A single node cannot decode the entry, and goes on in the same way. A leader that has lost its
-//! followers before the commit is refused, because another leader may have replaced its entries.
+//! followers before the commit is refused, because another leader may have replaced its entries. A command
+//! that is killed loses nothing, and no disabled task writes its entry.
 
 use cluster_tests::binary;
 use cluster_tests::client::{ReadLevel, StartedSession};
 use cluster_tests::cluster::{ClusterPlan, PATIENCE, PATIENT_SETTINGS, TestCluster};
-use cluster_tests::facts::{self, wait_for};
+use cluster_tests::facts::{self, holds_for, wait_for};
 use serde_json::json;
 use std::io::Write as _;
-use std::process::Stdio;
+use std::process::{Child, Stdio};
+use std::time::Duration;
 
 const PAGE: &str = include_str!("../../../../docs/run/failed-entry.md");
+const REFERENCE: &str = include_str!("../../../../docs/reference/command-line.md");
 /// The index in the examples of the page.
 const PAGE_INDEX: &str = "4711";
 const PANIC: &str = "CURFEW_FAULT_PANIC";
@@ -75,9 +78,8 @@ impl Story {
         (line.to_owned(), index.unwrap_or_else(|| panic!("{log}")))
     }
 
-    /// Runs the command of the page on the machine of a node, and types the answer. Returns whether it
-    /// succeeded, and what it printed.
-    fn recover(&self, node: u64, index: u64, answer: &str, more: &[&str]) -> (bool, String) {
+    /// Starts the command of the page on the machine of a node, and types the answer.
+    fn start_recovery(&self, node: u64, index: u64, answer: &str, more: &[&str]) -> Child {
         let (index, data_dir) = (index.to_string(), self.cluster.data_dir(node));
         let words = page_line("curfew recover quorum").split(' ').skip(1);
         let words = words.map(|word| match word {
@@ -94,6 +96,12 @@ impl Story {
         let mut child = binary::start(&mut command).expect("the command can be run");
         // A command that refuses does not read.
         let _ = (child.stdin.take().expect("a pipe")).write_all(answer.as_bytes());
+        child
+    }
+
+    /// Returns whether the command succeeded, and what it printed.
+    fn recover(&self, node: u64, index: u64, answer: &str, more: &[&str]) -> (bool, String) {
+        let child = self.start_recovery(node, index, answer, more);
         let output = child.wait_with_output().expect("it is our child");
         let said = [output.stdout, output.stderr].concat();
         let said = String::from_utf8_lossy(&said).into_owned();
@@ -322,4 +330,68 @@ fn g5_uncommitted_log_is_refused() {
         done && said.contains("may also lack earlier revocations"),
         "{said}"
     );
+}
+
+#[test]
+fn killed_recovery_loses_nothing() {
+    let plan = ClusterPlan::new("killed_recovery", 1);
+    let story = Story::new(plan, 1, (PANIC, "RevokeApiKey"));
+    let (node, cluster) = (story.form(), &story.cluster);
+    let client = cluster.client("story");
+    let [kept, revoked] = ["ada", "bob"].map(|user| client.start_surely(node, user));
+    client.revoke_surely(node, &revoked);
+    let path = format!("/admin/v1/api-keys/{}", story.create_key(node).0);
+    assert!(client.admin(node, "DELETE", &path, None).ok().is_none());
+    let (_, index) = story.last_line(node, 1);
+
+    // These appear one after the other while the old store moves aside. A kill that comes too late
+    // finds the new cluster, so the next command is refused.
+    let aside = cluster.data_dir(node).join("before-recovery");
+    for step in [aside.clone(), aside.join("FORMAT")] {
+        let mut child = story.start_recovery(node, index, "", &["--yes"]);
+        while !step.exists() && child.try_wait().expect("it is our child").is_none() {
+            std::thread::yield_now();
+        }
+        child.kill().expect("it is our child");
+        child.wait().expect("it is our child");
+    }
+    let (done, said) = story.recover(node, index, "", &["--yes"]);
+    assert!(done || said.contains("has applied entry"), "{said}");
+    cluster.start(node);
+    cluster.fresh(&[node]);
+    assert_eq!(story.accepts(node, &kept), [true; 2]);
+    assert_eq!(story.accepts(node, &revoked), [false; 2]);
+}
+
+#[test]
+fn disabled_tasks_write_nothing() {
+    let rows = REFERENCE
+        .lines()
+        .skip_while(|it| !it.starts_with("| task |"));
+    let rows = rows.skip(2).map_while(|row| {
+        let mut names = row.split('`').skip(1).step_by(2);
+        names.next().zip(names.next())
+    });
+    let (tasks, commands): (Vec<_>, Vec<_>) = rows.unzip();
+    assert!(tasks.contains(&"expire"), "{tasks:?}");
+    let cluster = TestCluster::planned(ClusterPlan::new("disabled_tasks", 1));
+    let tasks = format!("[{}]", tasks.join(", "));
+    cluster.sets(1, "CURFEW__NODE__DISABLED_TASKS", &tasks);
+    cluster.sets(1, PANIC, &commands.join(","));
+    cluster.start_all();
+    cluster.all_fresh();
+
+    // Work for the tasks: a used API key and session, an expiry, a wide revocation, and its audit record.
+    let client = cluster.client("story");
+    let idle = client.start_with(1, "ada", json!({"idle_timeout_seconds": 2}));
+    let idle = idle.done("a login");
+    client.start_surely(1, "bob");
+    let index = client.revoke_user(1, "bob", None).done("a logout").index;
+    wait_for("the used session reaches its time-out", PATIENCE, || {
+        let outcome = client.authenticate(1, &idle, ReadLevel::Local);
+        outcome.is_no("session_expired").then_some(())
+    });
+    holds_for("the log has no new entry", Duration::from_secs(3), || {
+        cluster.metric(1, "curfew_raft_last_log_index") as u64 == index
+    });
 }
