@@ -421,6 +421,31 @@ impl RecordingClient {
         Ok(active)
     }
 
+    /// Reads all sessions of a user with `strict`, and records their ids.
+    ///
+    /// # Errors
+    /// When the node does not answer, or cannot answer now.
+    pub fn list(&self, node: u64, user: &str) -> Result<(), String> {
+        let (t0, mut sessions, mut cursor) = (now_us(), Vec::new(), String::new());
+        loop {
+            let path = format!("/v1/users/{user}/sessions?status=all&consistency=strict{cursor}");
+            let page = self.ask(node, "GET", &path, None);
+            let page = page.map_err(|error| error.to_string())?;
+            let Some(listed) = page.body["sessions"].as_array() else {
+                return Err(format!("{page:?}"));
+            };
+            sessions.extend(listed.iter().map(|it| text(&it["session_id"])));
+            match page.body["next_cursor"].as_str() {
+                Some(next) => cursor = format!("&cursor={next}"),
+                None => break,
+            }
+        }
+        let user = user.to_owned();
+        let list = Operation::List { user, sessions };
+        self.note(node, list, t0, OperationOutcome::Accepted);
+        Ok(())
+    }
+
     /// Ends one session.
     pub fn revoke(&self, node: u64, session: &StartedSession) -> WriteOutcome<AckedRevocation> {
         let operation = Operation::RevokeSession {

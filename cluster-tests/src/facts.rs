@@ -3,7 +3,7 @@
 
 use crate::client::ReadLevel;
 use crate::cluster::{PATIENCE, TestCluster};
-use crate::history::Operation;
+use crate::history::{Operation, OperationOutcome};
 use crate::{check, clock};
 use std::collections::BTreeSet;
 use std::thread;
@@ -79,6 +79,7 @@ fn deadline(within: Duration) -> u64 {
 pub fn happy_end(cluster: &TestCluster) {
     cluster.all_fresh();
     look_again(cluster);
+    list_refused_users(cluster);
     check::none_of(&check::history(
         &cluster.recorder().lines(),
         MAX_STALENESS_MS,
@@ -127,11 +128,33 @@ fn look_again(cluster: &TestCluster) {
     });
 }
 
+/// Lists the sessions of each user whose start was refused. A client has no id by which it could look
+/// for such a session.
+#[track_caller]
+fn list_refused_users(cluster: &TestCluster) {
+    let lines = cluster.recorder().lines().into_iter();
+    let users = lines.filter_map(|line| match (line.operation, line.ending) {
+        (Operation::Start { user, .. }, OperationOutcome::Refused { .. }) => Some(user),
+        _ => None,
+    });
+    let (client, nodes) = (cluster.client("last look"), cluster.running());
+    for (user, node) in users
+        .collect::<BTreeSet<_>>()
+        .iter()
+        .zip(nodes.iter().cycle())
+    {
+        wait_until(&format!("the sessions of {user}"), PATIENCE, || {
+            client.list(*node, user)
+        });
+    }
+}
+
 fn session_of(operation: Operation) -> Option<String> {
     match operation {
         Operation::Start { session, .. } => session,
         Operation::Read { session, .. } | Operation::RevokeSession { session } => Some(session),
-        Operation::Save { .. }
+        Operation::List { .. }
+        | Operation::Save { .. }
         | Operation::Load { .. }
         | Operation::RevokeUser { .. }
         | Operation::RevokeBefore { .. } => None,

@@ -48,6 +48,13 @@ pub enum Operation {
         /// Whether the read level was `strict`.
         strict: bool,
     },
+    /// A strict read of all sessions of a user, the ended ones too.
+    List {
+        /// The user.
+        user: String,
+        /// The ids of the sessions.
+        sessions: Vec<String>,
+    },
     /// Replace the value of a stored session.
     Save {
         /// The id of the session.

@@ -65,29 +65,35 @@ impl<'a> StoredClient<'a> {
         let (token, save, t0) = (new_key(), unique(), now_us());
         self.cluster.recorder().secrets.learn(&token);
         let value = login_value(user, save).to_string();
-        self.command(node, &["SET", &token, &value]).ok()?;
+        let ending = written(self.command(node, &["SET", &token, &value]));
+        let started = (ending == OperationOutcome::Acknowledged)
+            .then(|| self.exchange(node, user, token))
+            .flatten();
+        let session = started.as_ref().map(|it| it.session.clone());
+        let start = Operation::Start {
+            user: user.to_owned(),
+            session: session.clone(),
+        };
+        let save = session.map(|session| Operation::Save { session, save });
+        for operation in [start].into_iter().chain(save) {
+            self.http.note(node, operation, t0, ending.clone());
+        }
+        started
+    }
+
+    fn exchange(&self, node: u64, user: &str, token: String) -> Option<StartedSession> {
         let body = json!({"session_token": token});
         let path = "/v1/sessions/authenticate";
         let answer = self.http.ask(node, "POST", path, Some(&body)).ok()?;
         assert_ne!(answer.status, 401, "a stored session is lost: {answer:?}");
-        let started = StartedSession {
+        Some(StartedSession {
             session: answer.body["session"]["session_id"].as_str()?.to_owned(),
             user: user.to_owned(),
             token,
             jwt: answer.body["session_jwt"].as_str()?.to_owned(),
             index: 0,
             position: String::new(),
-        };
-        let session = started.session.clone();
-        let start = Operation::Start {
-            user: user.to_owned(),
-            session: Some(session.clone()),
-        };
-        for operation in [start, Operation::Save { session, save }] {
-            self.http
-                .note(node, operation, t0, OperationOutcome::Acknowledged);
-        }
-        Some(started)
+        })
     }
 
     /// Saves a new value with `SET`.

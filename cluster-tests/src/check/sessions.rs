@@ -5,7 +5,7 @@
 use super::values::values;
 use super::{Violation, broken};
 use crate::history::{HistoryLine, Operation, OperationOutcome};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// Checks a history, in any order. `max_staleness_ms` is the value of the policy. A verifier must
 /// keep the same rules as a node that reads with `local`.
@@ -22,10 +22,12 @@ use std::collections::{BTreeMap, HashMap};
 /// - Rule 12: a session that was shown as ended never becomes active again.
 /// - Rule 13: a read sees only a value that a client has saved, and none whose save was refused.
 /// - Rule 14: no strict read sees a value that a newer save has replaced.
+/// - Rule 15: each session of a user comes from a start that was not refused.
 #[must_use]
 pub fn history(lines: &[HistoryLine], max_staleness_ms: u64) -> Vec<Violation> {
     let mut told = indexes(lines);
     told.extend(values(lines));
+    told.extend(listed_sessions(lines));
     for life in lives(lines).values() {
         told.extend(life.check(max_staleness_ms * 1_000));
     }
@@ -67,6 +69,32 @@ fn indexes(lines: &[HistoryLine]) -> Vec<Violation> {
     told
 }
 
+/// Rule 15. A start with an unknown outcome explains one session that no acknowledgement has named.
+fn listed_sessions(lines: &[HistoryLine]) -> Vec<Violation> {
+    let mut starts_of: HashMap<&str, Vec<(&HistoryLine, Option<&String>)>> = HashMap::new();
+    for line in lines {
+        if let Operation::Start { user, session } = &line.operation {
+            let starts = starts_of.entry(user).or_default();
+            starts.push((line, session.as_ref()));
+        }
+    }
+    let check = |list: &HistoryLine| {
+        let Operation::List { user, sessions } = &list.operation else {
+            return None;
+        };
+        let starts = starts_of.get(user.as_str()).into_iter().flatten();
+        let starts = starts.filter(|(start, _)| start.t0 < list.t1);
+        let named: HashSet<_> = starts.clone().filter_map(|it| it.1).collect();
+        let unnamed = starts.filter(|it| it.1.is_none()).map(|it| it.0);
+        let (possible, mut refused): (Vec<_>, Vec<_>) = unnamed.partition(|it| may_be_done(it));
+        let unexplained = sessions.iter().filter(|it| !named.contains(it)).count();
+        refused.push(list);
+        let what = "a user has more sessions than starts that may have been done";
+        (unexplained > possible.len()).then(|| broken(15, what, &refused))
+    };
+    lines.iter().filter_map(check).collect()
+}
+
 fn index(line: &HistoryLine) -> Option<u64> {
     match line.ending {
         OperationOutcome::Done { index } | OperationOutcome::Everywhere { index } => Some(index),
@@ -103,6 +131,7 @@ fn lives(lines: &[HistoryLine]) -> BTreeMap<&str, Life<'_>> {
                 lives.entry(session).or_default().endings.push(line)
             }
             Operation::Start { .. }
+            | Operation::List { .. }
             | Operation::Save { .. }
             | Operation::Load { .. }
             | Operation::RevokeSession { .. }

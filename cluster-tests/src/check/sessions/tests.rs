@@ -434,3 +434,28 @@ fn lies(good: &[HistoryLine]) -> Vec<Vec<HistoryLine>> {
     }
     bad
 }
+
+#[test]
+fn session_of_a_refused_start_is_found() {
+    let rules = |ending: OperationOutcome, sessions: &[&str]| {
+        let (user, session) = ("u".to_owned(), None);
+        let start = Operation::Start { user, session };
+        let list = Operation::List {
+            user: "u".to_owned(),
+            sessions: sessions.iter().map(ToString::to_string).collect(),
+        };
+        let lines = [
+            started(1, 0, 10),
+            line(1, start, 20, 30, ending),
+            line(2, list, 40, 50, OperationOutcome::Accepted),
+        ];
+        let violations = history(&lines, STALENESS_MS);
+        violations.iter().map(|it| it.rule).collect::<Vec<_>>()
+    };
+    let code = "no_leader".to_owned();
+    let refused = OperationOutcome::Refused { code };
+    assert!(rules(refused.clone(), &["s"]).is_empty());
+    assert_eq!(rules(refused, &["s", "late"]), [15]);
+    assert!(rules(OperationOutcome::Unknown, &["s", "late"]).is_empty());
+    assert_eq!(rules(OperationOutcome::Unknown, &["s", "a", "b"]), [15]);
+}
