@@ -119,9 +119,15 @@ impl Network {
         self.links.entry((from, to)).or_default().cuts += 1;
     }
 
-    /// Ends one [`Self::cut`].
+    /// Ends one [`Self::cut`]. Each connection sends its lost packets again when its own timer is due.
     pub fn mend(&mut self, from: Host, to: Host) {
         self.links.entry((from, to)).or_default().cuts -= 1;
+        for end in self.ends.values_mut() {
+            if (end.peer, end.host) == (from, to) && !end.under_way.is_empty() {
+                let due_ms = self.now_ms + chance::below(RETRANSMISSION_MS);
+                end.stalled_until_ms = end.stalled_until_ms.max(due_ms);
+            }
+        }
     }
 
     /// The open ends of the connections that a host has, and their other ends.
@@ -166,7 +172,8 @@ impl Network {
     }
 
     /// The round trip of a new connection, and whether its packets get through now.
-    pub(crate) fn reach(&self, from: Host, to: Host) -> (u64, bool) {
+    #[must_use]
+    pub fn reach(&self, from: Host, to: Host) -> (u64, bool) {
         let (there, back) = (self.link(from, to), self.link(to, from));
         let is_open = there.cuts + back.cuts == 0 && !self.powered_off.contains(&to);
         (there.delay_ms + back.delay_ms, is_open)

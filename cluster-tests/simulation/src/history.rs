@@ -262,6 +262,9 @@ pub struct History {
     pub max_staleness_ms: u64,
     /// Whether the policy lets a new session end older ones of its user.
     pub evicts: bool,
+    /// How long the machines of nodes have stood still, added up. A node takes such a pause for a step of its
+    /// wall clock, and does not follow it at once.
+    pub frozen_ms: u64,
     /// The calls, in the order in which they began.
     pub calls: Vec<Call>,
     /// The streams of all verifiers.

@@ -1,7 +1,9 @@
 //! Runs seeds on all cores until one fails, and says how to repeat that one.
 
+use crate::judge::Violation;
 use crate::world::{self, Summary};
 use curfew_base::clock::Clock;
+use std::fmt::Display;
 use std::ops::Range;
 use std::process::ExitCode;
 use std::sync::Mutex;
@@ -26,11 +28,31 @@ pub fn run(arguments: &[String]) -> ExitCode {
         };
         world::print_logs(filter);
     }
+    end_at_a_panic();
     if search(first..end, seconds) {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
     }
+}
+
+fn print_failure(seed: impl Display, why: impl Display) {
+    println!("seed {seed} FAILED: {why}\nrepeat it with: scripts/simulate {seed}");
+}
+
+/// Unwinding through several runtimes can panic again, which would abort the process without the seed.
+fn end_at_a_panic() {
+    let print_panic = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        print_panic(panic);
+        if let Some(seed) = thread::current()
+            .name()
+            .and_then(|it| it.strip_prefix("seed "))
+        {
+            print_failure(seed, "an assertion has failed; its message is above");
+        }
+        std::process::exit(1);
+    }));
 }
 
 /// Returns whether all seeds have passed.
@@ -48,7 +70,7 @@ fn search(seeds: Range<u64>, seconds: u64) -> bool {
                 Ok(summary) => total.lock().expect("no panic").add(&summary),
                 Err(why) => {
                     has_failed.store(true, Ordering::Relaxed);
-                    println!("seed {seed} FAILED: {why}\nrepeat it with: scripts/simulate {seed}");
+                    print_failure(seed, &why);
                 }
             }
         }
@@ -63,13 +85,11 @@ fn search(seeds: Range<u64>, seconds: u64) -> bool {
 }
 
 /// Each seed has a new thread, and so a new network and new dice.
-fn simulate(seed: u64) -> Result<Summary, String> {
+fn simulate(seed: u64) -> Result<Summary, Violation> {
     let thread = thread::Builder::new().name(format!("seed {seed}"));
     let running = thread
         .stack_size(STACK_BYTES)
         .spawn(move || world::run(seed));
-    match running.map_err(|error| error.to_string())?.join() {
-        Ok(result) => result.map_err(|violation| violation.to_string()),
-        Err(_) => Err("an assertion has failed; its message is above".to_owned()),
-    }
+    let result = running.expect("there is room for a thread").join();
+    result.expect("a panic ends the process")
 }

@@ -73,9 +73,9 @@ impl LogFile {
         self.durable.purged
     }
 
-    /// Some of the changes that waited for a sync have reached the disk all the same.
+    /// Some of the changes that waited for a sync may have reached the disk all the same.
     pub(super) fn crash(&mut self) {
-        let kept = chance::within(0..=self.unsynced.len() as u64);
+        let kept = chance::below(2) * chance::within(0..=self.unsynced.len() as u64);
         self.write(kept as usize, None);
         self.unsynced.clear();
     }

@@ -9,6 +9,8 @@ mod sessions;
 mod tests;
 mod values;
 
+pub(crate) use sessions::CLOCK_ERROR_MS;
+
 use crate::history::{Call, History};
 use std::fmt;
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 /// How far the cluster time of a node may be from true time, milliseconds: a node follows a step of its
 /// clock of up to 5 s, and an entry may have passed on the step of another.
-const CLOCK_ERROR_MS: u64 = 11_000;
+pub(crate) const CLOCK_ERROR_MS: u64 = 11_000;
 /// A node keeps the record of an ended session at least this long, by true time.
 const RECORD_LIFE_MS: u64 = 60_000 - CLOCK_ERROR_MS;
 
@@ -91,7 +91,8 @@ impl SessionJudge<'_> {
             (_, Request::Verify(_)) => Ok(()),
             (_, _) => {
                 let rule = "G5: a session has expired before its time";
-                require(may_have_expired(life, call.ended.ms), rule, &evidence)
+                let at_ms = call.ended.ms + self.history.frozen_ms;
+                require(may_have_expired(life, at_ms), rule, &evidence)
             }
         }
     }

@@ -125,6 +125,7 @@ pub(super) fn write_everywhere(hosts: &Hosts) {
 }
 
 async fn write_once(node: Arc<Node>) {
+    write(node.clone(), Request::Start(NewSession::default())).await;
     while !propose_other(&node, Command::DeleteExpired(DeleteExpired { max: 0 })).await
         || node.cluster.barrier().await.is_err()
     {

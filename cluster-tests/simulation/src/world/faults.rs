@@ -59,7 +59,7 @@ faults! {
     ClockStep "faults: wrong clocks",
     Transfer "operator: transfers asked",
     Snapshot "operator: snapshots asked",
-    /// A node joins, or one is removed.
+    /// A node joins, replaces another one, or is removed.
     Members "operator: changes of members asked",
 }
 
@@ -72,6 +72,8 @@ pub(super) struct Faults<'a> {
     /// The leader of the last millisecond, and when the next fault is to follow a new one.
     leader: Option<Host>,
     follow_up_ms: u64,
+    /// The log index before a replacement that is to be split, and its new node.
+    split_after: Option<(u64, Host)>,
 }
 
 impl<'a> Faults<'a> {
@@ -81,6 +83,7 @@ impl<'a> Faults<'a> {
             repairs: BTreeMap::new(),
             leader: None,
             follow_up_ms: 0,
+            split_after: None,
         }
     }
 
@@ -93,9 +96,24 @@ impl<'a> Faults<'a> {
             notes::reach("new leaders");
             self.follow_up_ms = now_ms() + magnitude(1..=500) * below(2);
         }
+        self.split_replacement(hosts);
         let is_due = one_in(self.plan.fault_every_ms) || now_ms() + 1 == self.follow_up_ms;
         if let Some(fault) = pick(&self.plan.faults).filter(|_| is_due) {
             self.begin(*fault, hosts);
+        }
+    }
+
+    /// A replacement changes two voters at once, so an old and a new majority need not meet. Cuts the leader
+    /// and the new node off, in the millisecond in which the leader has applied the first step.
+    fn split_replacement(&mut self, hosts: &Hosts) {
+        let Some(leader) = hosts.leader() else { return };
+        let applied = leader.cluster.applied();
+        if let Some(new) = notes::with(|notes| notes.replacement.take()) {
+            self.split_after = Some((applied, new)).filter(|_| one_in(2));
+        }
+        if let Some((_, new)) = self.split_after.take_if(|(index, _)| applied > *index) {
+            notes::reach("faults: split replacements");
+            self.cut(links_around([leader.id, new]), magnitude(500..=8_000));
         }
     }
 
@@ -121,7 +139,7 @@ impl<'a> Faults<'a> {
         match fault {
             Fault::CutLink if one_in(2) => self.cut(vec![(host, any_node)], ms),
             Fault::CutLink => self.cut(vec![(any_node, host)], ms),
-            Fault::Partition => self.cut(partition(node, any_node), ms),
+            Fault::Partition => self.cut(partition(node, hosts.nodes.len()), ms),
             Fault::Late | Fault::Lost | Fault::Reset => disturb_connections(fault, host, ms),
             Fault::Pause => {
                 hosts.machine(host).pauses += 1;
@@ -132,18 +150,23 @@ impl<'a> Faults<'a> {
             Fault::Freeze => {
                 hosts.machine(host).freezes += 1;
                 let ms = ms.max(FREEZE_MIN_MS);
+                notes::with(|notes| notes.history.frozen_ms += ms * u64::from(host == node));
                 self.after(ms, move |hosts| hosts.machine(host).freezes -= 1);
             }
             Fault::Crash if host != node => restart_verifier(hosts, host),
+            // A leader that is back before an election still has its followers.
+            Fault::Crash if one_in(3) => self.crash(hosts, node, magnitude(1..=200)),
             Fault::Crash => self.crash(hosts, node, ms),
             Fault::PowerCut => {
+                let off_ms = if one_in(4) { within(0..=30_000) } else { 0 };
                 for node in 1..=hosts.nodes.len() as Host {
-                    self.crash(hosts, node, within(1..=ms.min(2_000)));
+                    self.crash(hosts, node, off_ms + within(1..=ms.min(2_000)));
                 }
             }
             Fault::SlowDisk => {
                 hosts.node(node).disk.set_sync_ms(magnitude(5..=3_000));
-                self.after(ms, move |hosts| hosts.node(node).disk.set_sync_ms(1));
+                let usual_ms = self.plan.sync_ms;
+                self.after(ms, move |hosts| hosts.node(node).disk.set_sync_ms(usual_ms));
             }
             Fault::FullDisk => {
                 hosts.node(node).disk.set_free_bytes(below(2) * (40 << 20));
@@ -169,8 +192,12 @@ impl<'a> Faults<'a> {
 
     fn cut(&mut self, links: Vec<(Host, Host)>, ms: u64) {
         tracing::info!(?links, "cut");
+        // The hosts behind a partition may come back one by one.
+        let later_ms = below(2) * within(1..=1_000);
+        let late = pick(&links).expect("a cut has a link").1;
         for (from, to) in links {
             network::with(|network| network.cut(from, to));
+            let ms = ms + later_ms * u64::from([from, to].contains(&late));
             self.after(ms, move |_| network::with(|network| network.mend(from, to)));
         }
     }
@@ -209,15 +236,22 @@ impl<'a> Faults<'a> {
         } else if voters < 5 && NODES.contains(&new) {
             hosts.nodes.push(NodeHost::start(new, self.plan));
             let node = hosts.node(asked).started();
-            let joining = async move { add_voter(node.await, new).await };
+            let replaced = Some(other).filter(|_| one_in(2));
+            let joining = async move { add_voter(node.await, new, replaced).await };
             hosts.machine(asked).spawn(joining);
         }
     }
 }
 
 /// The links to cut, so that one node or two are apart from the others.
-fn partition(node: Host, other: Host) -> Vec<(Host, Host)> {
-    let apart = [node, if one_in(3) { other } else { node }];
+fn partition(node: Host, nodes: usize) -> Vec<(Host, Host)> {
+    let other = node % nodes as Host + 1;
+    let is_pair = if nodes < 5 { one_in(3) } else { !one_in(3) };
+    links_around([node, if is_pair { other } else { node }])
+}
+
+/// The links between these nodes and the others, in one direction or both.
+fn links_around(apart: [Host; 2]) -> Vec<(Host, Host)> {
     let rest = || NODES.filter(|it| !apart.contains(it));
     let outward = apart.iter().flat_map(|from| rest().map(|to| (*from, to)));
     let inward = outward.clone().map(|(from, to)| (to, from));
@@ -250,7 +284,7 @@ fn restart_verifier(hosts: &mut Hosts, host: Host) {
         .expect("the host exists");
 }
 
-async fn add_voter(node: Arc<Node>, id: Host) {
+async fn add_voter(node: Arc<Node>, id: Host, replaced: Option<Host>) {
     for _ in 0..JOIN_TRIES {
         let new = NewMember {
             node_id: id.into(),
@@ -259,9 +293,14 @@ async fn add_voter(node: Arc<Node>, id: Host) {
             store_uuid: None,
         };
         let _ = node.cluster.add_learner(new).await;
-        if node.cluster.promote(id.into()).await.is_ok() {
+        sleep(Duration::from_millis(500)).await;
+        if let Some(old) = replaced {
+            notes::with(|notes| notes.replacement = Some(id));
+            if node.cluster.replace(old.into(), id.into()).await.is_ok() {
+                return notes::reach("nodes replaced");
+            }
+        } else if node.cluster.promote(id.into()).await.is_ok() {
             return notes::reach("nodes added");
         }
-        sleep(Duration::from_millis(500)).await;
     }
 }

@@ -1,5 +1,6 @@
 //! All machines of a simulation. They take turns, in a new order each millisecond.
 
+use super::invariants::check_lease;
 use super::machine::Machine;
 use super::node::{Node, NodeHost};
 use super::notes;
@@ -72,6 +73,8 @@ impl Hosts {
             let next = below(machines.len() as u64) as usize;
             machines.swap_remove(next).tick();
         }
+        let running = self.nodes.iter().filter(|it| it.machine.is_running());
+        (running.filter_map(NodeHost::serving)).for_each(|node| check_lease(&node));
         notes::with(|notes| notes.violation.take()).map_or(Ok(()), Err)
     }
 

@@ -6,6 +6,7 @@ mod callers;
 mod duties;
 mod faults;
 mod hosts;
+mod invariants;
 mod machine;
 mod node;
 mod notes;
@@ -35,8 +36,6 @@ const FORMING_MAX_MS: u64 = 60_000;
 const RECOVERY_MAX_MS: u64 = 30_000;
 /// What a write may take beside its round trips in a cluster without faults, milliseconds.
 const CALM_WORK_MAX_MS: u64 = 60;
-/// openraft takes writes for this long after it sent a heartbeat that a majority has answered.
-const WRITE_LEASE_MS: u64 = 450;
 
 /// Runs the simulation of a seed on this thread, which must have run no other.
 pub(crate) fn run(seed: u64) -> Result<Summary, Violation> {
@@ -93,12 +92,10 @@ fn live(plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Without faults, a write needs the round trip to the leader, and that of the leader to a majority. A far
-/// leader may also wait for the responses to two heartbeats.
+/// Without faults, a write needs the round trip to the leader, and that of the leader to a majority.
 fn check_calm(plan: &Plan, began_ms: u64) -> Result<(), Violation> {
     let round_trip_ms = 2 * plan.one_way_ms.end() + 2;
-    let is_far = 2 * round_trip_ms + plan::HEARTBEAT_MS > WRITE_LEASE_MS;
-    let bound_ms = if is_far { 4 } else { 2 } * round_trip_ms + CALM_WORK_MAX_MS;
+    let bound_ms = 2 * round_trip_ms + CALM_WORK_MAX_MS;
     // The periodic tasks never stop, so the end of the simulation may cut their last calls.
     let judged_ms = began_ms..now_ms() - bound_ms;
     let is_late = |call: &&Call| {

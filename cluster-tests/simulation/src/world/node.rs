@@ -68,6 +68,7 @@ impl NodeHost {
             node: Arc::default(),
             calls: Arc::default(),
         };
+        host.disk.set_sync_ms(plan.sync_ms);
         host.start_process();
         host
     }
@@ -291,7 +292,10 @@ impl EventListener {
             index: state.last_applied(),
             digest: state.digest(),
         };
-        notes::with(|notes| notes.history.digests.push(shown));
+        notes::with(|notes| {
+            notes.applied.note(shown.index);
+            notes.history.digests.push(shown);
+        });
     }
 }
 

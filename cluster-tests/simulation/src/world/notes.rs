@@ -1,5 +1,6 @@
 //! What the callers of a simulation share: the history, and what they need to name sessions and JWTs.
 
+use super::invariants::AppliedTimes;
 use super::plan::Plan;
 use crate::history::{CallNumber, History, JwtFacts, NewSession, Place, Request, Response};
 use crate::judge::Violation;
@@ -30,6 +31,9 @@ pub(super) struct Notes {
     pub(super) kids: Vec<String>,
     /// The nodes that have done a write since the last fault.
     pub(super) have_written: BTreeSet<Host>,
+    /// The node that has just been asked to replace a voter.
+    pub(super) replacement: Option<Host>,
+    pub(super) applied: AppliedTimes,
     /// What has ended the simulation before its time.
     pub(super) violation: Option<Violation>,
     reached: Reached,

@@ -16,6 +16,8 @@ pub(super) struct Plan {
     /// Each pair of hosts gets a distance from this range.
     pub(super) one_way_ms: RangeInclusive<u64>,
     pub(super) loses_one_in: u64,
+    /// How long a healthy disk needs for a sync.
+    pub(super) sync_ms: u64,
     /// The kinds of faults that this seed has.
     pub(super) faults: Vec<Fault>,
     pub(super) fault_every_ms: u64,
@@ -33,27 +35,38 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn draw() -> Self {
-        let is_calm = one_in(16);
+        let is_calm = one_in(12);
         let farthest_ms = match below(4) {
             0 => within(100..=MAX_ONE_WAY_MS),
+            1 if is_calm => MAX_ONE_WAY_MS,
             _ if is_calm => within(1..=MAX_ONE_WAY_MS),
             1 => magnitude(2..=100),
             _ => 1,
         };
-        let share = within(2..=4);
+        let share = magnitude(2..=16);
         let mut faults: Vec<_> = (Fault::ALL.iter().copied().filter(|_| one_in(share))).collect();
         faults.extend(pick(Fault::ALL));
+        // Most rules of consensus exist for these.
+        let hard = [Fault::Partition, Fault::Members, Fault::PowerCut];
+        faults.extend(pick(&hard).filter(|_| !one_in(4)));
         faults.retain(|_| !is_calm);
         // A far node is fresh only if a lease outlasts a few round trips.
         let least_staleness_ms = 1_100 + 8 * farthest_ms;
         let max_staleness_ms = least_staleness_ms..=least_staleness_ms + below(2) * 1_000;
         Self {
-            founders: *pick(&[3, 3, 3, 4, 5]).expect("there are sizes"),
-            one_way_ms: if is_calm { farthest_ms } else { below(2) }..=farthest_ms,
+            founders: *pick(&[3, 3, 3, 4, 5, 5]).expect("there are sizes"),
+            one_way_ms: match is_calm || one_in(3) {
+                true => farthest_ms,
+                false => below(2),
+            }..=farthest_ms,
             loses_one_in: if !is_calm && one_in(4) {
                 magnitude(50..=2_000)
             } else {
                 0
+            },
+            sync_ms: match is_calm || one_in(2) {
+                true => 1,
+                false => magnitude(2..=40),
             },
             faults,
             fault_every_ms: magnitude(200..=3_000),

@@ -1,5 +1,6 @@
 //! Reads at a node, in the steps of the session service: first the lease or a barrier, then the state.
 
+use super::invariants::checked_barrier;
 use super::node::{ISSUER, Node};
 use super::notes::{self, HeldJwt, session_id};
 use crate::history::{
@@ -35,22 +36,22 @@ pub(super) async fn read(node: Arc<Node>, session: CallNumber, is_strict: bool) 
         needs_barrier = matches!(response, Response::Judged(Verdict::NotFound, _));
     }
     if needs_barrier {
-        let barrier = node.cluster.barrier().await;
-        response = barrier.map_or(Response::Unavailable, |_| look_up(&node, session));
+        let barrier = checked_barrier(&node).await;
+        response = barrier.map_or(Response::Unavailable, |()| look_up(&node, session));
     }
     notes::end_call(call, response);
 }
 
 pub(super) async fn load(node: Arc<Node>, key: StoredKey) {
     let call = notes::begin_call(Place::Node(node.id), Request::Load(key));
-    let value = |_| {
+    let value = |()| {
         let (now, state) = (node.cluster.now(), node.cluster.view().read());
         let session = state.active_by_token(&key_hash(key), now);
         let data = session.map(|it| state.data(it.rev).expect("a stored session has data").data);
         let number = data.map(|data| (*data.0).try_into().expect("a save has written it"));
         Response::Value(number.map(CallNumber::from_le_bytes))
     };
-    let barrier = node.cluster.barrier().await;
+    let barrier = checked_barrier(&node).await;
     notes::end_call(call, barrier.map_or(Response::Unavailable, value));
 }
 

@@ -1,5 +1,6 @@
 //! Turns the requests of callers into the commands that the session service would propose.
 
+use super::invariants::check_start;
 use super::machine::WALL_MS_AT_START;
 use super::node::Node;
 use super::notes::{self, session_id, session_number};
@@ -19,6 +20,7 @@ use curfew_core::domain::{
 };
 use curfew_state::State;
 use simulated_machine::chance::one_in;
+use simulated_machine::network::now_ms;
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -62,7 +64,7 @@ pub(super) async fn propose_other(node: &Node, command: Command) -> bool {
 
 /// Proposes the command for a request, and sometimes waits until it holds everywhere.
 pub(super) async fn write(node: Arc<Node>, request: Request) {
-    let place = Place::Node(node.id);
+    let (place, began_ms) = (Place::Node(node.id), now_ms());
     let call = notes::begin_call(place, request);
     let mut idempotency = None;
     if let Request::Start(new) = request {
@@ -90,7 +92,10 @@ pub(super) async fn write(node: Arc<Node>, request: Request) {
     notes::end_call(call, response(&result));
     let Ok(done) = result else { return };
     match (request, &done.outcome) {
-        (Request::Start(_), Outcome::Session(session)) => mint_if_due(&node, call, session),
+        (Request::Start(_), Outcome::Session(session)) => {
+            check_start(&node, began_ms, session);
+            mint_if_due(&node, call, session);
+        }
         (_, Outcome::Refused(_)) => {}
         (Request::Revoke(_) | Request::Change(_), _) if one_in(3) => {
             confirm(&node, call, &done).await;

@@ -1,0 +1,94 @@
+//! Rules that need a view of all hosts. They end a simulation at the wrong step, also if no caller happens to
+//! ask about a session that would show it.
+
+use super::machine::WALL_MS_AT_START;
+use super::node::Node;
+use super::notes;
+use crate::judge::{CLOCK_ERROR_MS, Violation};
+use curfew_consensus::raft::BarrierError;
+use curfew_core::domain::Session;
+use simulated_machine::network::{self, Host, now_ms};
+
+/// When the cluster first applied its entries, on whichever node.
+#[derive(Default)]
+pub(super) struct AppliedTimes {
+    /// Times and indexes, both rising.
+    firsts: Vec<(u64, u64)>,
+}
+
+impl AppliedTimes {
+    pub(super) fn note(&mut self, index: u64) {
+        if index > self.before(u64::MAX) {
+            self.firsts.push((now_ms(), index));
+        }
+    }
+
+    /// The highest index that a node applied before this millisecond.
+    fn before(&self, ms: u64) -> u64 {
+        let count = self.firsts.partition_point(|(at_ms, _)| *at_ms < ms);
+        self.firsts[..count].last().map_or(0, |(_, index)| *index)
+    }
+}
+
+/// A fresh node has applied all that any node had applied at the moment from which its lease counts.
+pub(super) fn check_lease(node: &Node) {
+    let freshness = node.cluster.freshness();
+    if freshness.fresh {
+        let as_of_ms = now_ms().saturating_sub(freshness.staleness_ms + 1);
+        let needed = notes::with(|notes| notes.applied.before(as_of_ms));
+        let applied = node.cluster.applied();
+        let rule = "G3: a node is fresh as of a moment whose entries it lacks";
+        require(applied >= needed, rule, node, || {
+            format!("it has entry {applied}; entry {needed} was applied before {as_of_ms} ms")
+        });
+    }
+}
+
+/// Waits for a barrier. That must cover all that any node had applied, and must have asked another node.
+pub(super) async fn checked_barrier(node: &Node) -> Result<(), BarrierError> {
+    let (began_ms, least_ms) = (now_ms(), least_round_trip_ms(node));
+    let needed = notes::with(|notes| notes.applied.before(u64::MAX));
+    let index = node.cluster.barrier().await?;
+    let rule = "G2: a barrier misses an entry that was applied before it began";
+    require(index >= needed, rule, node, || {
+        format!("it began at {began_ms} ms after entry {needed}, and has index {index}")
+    });
+    let least_ms = least_ms.min(least_round_trip_ms(node));
+    let rule = "G2: a barrier has ended before another node could respond";
+    require(now_ms() - began_ms >= least_ms, rule, node, || {
+        format!("it began at {began_ms} ms, and a round trip takes {least_ms} ms")
+    });
+    Ok(())
+}
+
+/// A new session has about the true time, also if all nodes were off.
+pub(super) fn check_start(node: &Node, began_ms: u64, session: &Session) {
+    let behind_ms = (WALL_MS_AT_START + began_ms).saturating_sub(session.started_at.0);
+    let error_ms = CLOCK_ERROR_MS + notes::with(|notes| notes.history.frozen_ms);
+    let rule = "G5: a session has started in the past";
+    require(behind_ms <= error_ms, rule, node, || {
+        format!(
+            "entry {} is {behind_ms} ms older than its call",
+            session.rev
+        )
+    });
+}
+
+/// The round trip to the nearest other member; 0 for a single voter, which asks no other node.
+fn least_round_trip_ms(node: &Node) -> u64 {
+    let members = node.cluster.member_addresses().into_keys();
+    let others = members.map(|id| id as Host).filter(|id| *id != node.id);
+    let trips = others.map(|id| network::with(|network| network.reach(node.id, id).0));
+    let is_single = node.cluster.voters().0 <= 1;
+    trips.min().filter(|_| !is_single).unwrap_or(0)
+}
+
+fn require(holds: bool, rule: &'static str, node: &Node, facts: impl FnOnce() -> String) {
+    if !holds {
+        let found = format!("at {} ms on node {}: {}", now_ms(), node.id, facts());
+        let evidence = vec![found, node.describe()];
+        notes::with(|notes| {
+            notes.violation.get_or_insert(Violation { rule, evidence });
+        });
+    }
+}
