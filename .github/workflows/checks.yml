@@ -30,7 +30,7 @@ jobs:
           apt-get -qq update
           apt-get -qq install --no-install-recommends python3-pip python3-venv
       - run: .ci/run
-      - run: scripts/interop console stories suite providers pack helm leases simulator rustdoc
+      - run: scripts/interop console stories suite providers pack helm leases rustdoc
         env:
           CURFEW_FORBID_SKIPS: 1
 

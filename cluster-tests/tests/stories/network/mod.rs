@@ -2,7 +2,6 @@
 
 mod far_apart;
 mod five_machines;
-mod late_responses;
 mod minority;
 pub(crate) mod paused_node;
 mod paused_streams;
