@@ -56,8 +56,9 @@ impl Drop for SetOnDrop<'_> {
 }
 
 fn go_on(cluster: &TestCluster, number: u64, mut chance: Chance, nodes: &[u64], over: &AtomicBool) {
-    let (name, user) = (format!("load-{number}"), format!("user-{number}"));
-    let (client, mut redis) = (cluster.client(&name), StoredClient::new(cluster, &name));
+    // No story logs this user in, so the history has all of its starts.
+    let user = format!("load-{number}");
+    let (client, mut redis) = (cluster.client(&user), StoredClient::new(cluster, &user));
     let mut mine: Vec<StartedSession> = Vec::new();
     while !over.load(Ordering::SeqCst) {
         let node = *chance.pick(nodes);

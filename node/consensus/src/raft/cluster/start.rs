@@ -6,7 +6,7 @@ use super::leadership::watch_leader;
 use super::members::announce;
 use super::members::forming::form_or_wait;
 use super::upkeep::{self, keep_disk_history};
-use super::writes::write_lease::keep_write_lease;
+use super::writes::lease_renewal::keep_write_lease;
 use super::{pings, timers};
 use crate::feed::Hub;
 use crate::machine::{self, BoundListener};

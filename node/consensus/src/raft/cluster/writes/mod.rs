@@ -1,7 +1,8 @@
 //! Proposes writes: to openraft if this node leads, else to the leader. Repeats the attempt under
 //! the same ticket until the result is certain or the time is up (G7).
 
-pub(crate) mod write_lease;
+pub(crate) mod lease_renewal;
+mod write_lease;
 pub(crate) mod write_queues;
 
 use crate::feed::Hub;

@@ -1,65 +1,21 @@
-//! Keeps a far leader able to write.
+//! Lets a far leader wait until openraft takes writes again.
 //!
 //! openraft takes writes for one lease after it has sent a message that a majority answered. It sends a
 //! voter one heartbeat at a time, so above a round trip of about 200 ms the lease ends between two responses.
-//! Appends do not wait for each other, so an idle leader closes those gaps with entries that change nothing.
 
-use super::Writes;
 use crate::raft::engine::Raft;
-use crate::raft::peers::distance::majority_trip;
 use crate::raft::peers::local::Local;
-use curfew_base::clock::wait::{sleep, timeout};
-use curfew_core::command::PeriodicTask;
+use curfew_base::clock::wait::timeout;
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// How much of the lease must be left for the way of a write to openraft, milliseconds.
 const MARGIN_MS: u64 = 10;
-/// How much longer than a ping an append may take, because the voters sync it, milliseconds.
-const SYNC_MS: u64 = 20;
-/// A leader renews its lease no more often than this, milliseconds.
-const RENEWAL_MIN_MS: u64 = 40;
-/// How often a node looks whether it has become a far leader.
-const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-fn lease_ms(raft: &Raft) -> u64 {
+/// How long a response lets the leader write, from the moment of its request, milliseconds.
+pub(super) fn lease_ms(raft: &Raft) -> u64 {
     raft.config().election_timeout_max.saturating_sub(MARGIN_MS)
-}
-
-/// The longest time between two entries that leaves no gap in the lease. `None` if heartbeats are enough, or
-/// if the majority is too far even for entries.
-fn renewal_ms(lease_ms: u64, heartbeat_ms: u64, round_trip_ms: u64) -> Option<u64> {
-    let has_gaps = round_trip_ms > 0 && 2 * round_trip_ms + heartbeat_ms > lease_ms;
-    let left_ms = lease_ms.saturating_sub(round_trip_ms + SYNC_MS);
-    (has_gaps && left_ms >= RENEWAL_MIN_MS).then_some(left_ms)
-}
-
-/// Runs until openraft stops.
-pub(crate) async fn keep_write_lease(local: Arc<Local>, writes: Arc<Writes>) {
-    let settings = &local.settings;
-    while let Some(raft) = local.running_raft()
-        && !settings.disabled_tasks.contains(PeriodicTask::RecordTime)
-    {
-        let voters = local.other_voters().into_iter();
-        let trips_ms = voters.map(|id| local.round_trips.ms_to(id).unwrap_or(u64::from(u32::MAX)));
-        let round_trip_ms = majority_trip(trips_ms.collect());
-        let renewal_ms = renewal_ms(lease_ms(raft), settings.heartbeat_ms, round_trip_ms);
-        let is_serving = || local.is_leader() && local.view.read().cluster().is_some();
-        let Some(renewal_ms) = renewal_ms.filter(|_| is_serving()) else {
-            sleep(CHECK_INTERVAL).await;
-            continue;
-        };
-        // Half of the time, because an entry may have come at the very start of the half before.
-        let last = || raft.metrics().borrow_watched().last_log_index;
-        let before = last();
-        sleep(Duration::from_millis(renewal_ms / 2)).await;
-        if last() == before && is_serving() && !local.is_draining() {
-            let writes = writes.clone();
-            tokio::spawn(async move { writes.carry_time().await });
-        }
-    }
 }
 
 /// Waits at most as long as the responses to two heartbeats need. Within one LAN, that is no time.
@@ -78,17 +34,4 @@ pub(super) async fn wait_for_write_lease(local: &Local, raft: &Raft) {
     let mut changes = raft.metrics();
     let renewed = async { while has_ended() && changes.changed().await.is_ok() {} };
     let _ = timeout(patience, renewed).await;
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_far_leaders_write_to_keep_the_lease() {
-        let at = |round_trip_ms| renewal_ms(440, 50, round_trip_ms);
-        assert_eq!([0, 1, 195].map(at), [None; 3]);
-        assert_eq!([196, 300, 350].map(at), [224, 120, 70].map(Some));
-        assert_eq!([381, u64::from(u32::MAX)].map(at), [None; 2]);
-    }
 }
