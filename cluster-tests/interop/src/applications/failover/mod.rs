@@ -184,7 +184,7 @@ impl Drop for StopOnDrop<'_> {
 /// Runs the file as it is, and returns the address for applications.
 fn start_haproxy(cluster: &TestCluster) -> Result<(Running, SocketAddr), ExampleResult> {
     let (mut command, listen) = (Command::new(installed("haproxy")?), free_address());
-    let key = api_key(cluster, "haproxy", "haproxy", &["sessions:read"]);
+    let key = api_key(cluster, "haproxy-redis", "haproxy", &["sessions:read"]);
     command
         .args(["-f", HAPROXY_FILE])
         .env("LISTEN", listen.to_string())
