@@ -15,7 +15,7 @@ from servers import expect_blocks_from, run
 from tried import blog, install, manual
 from tried.blog import CLIENT_SECRET, Instances, path_of
 from tried.journey import Browser
-from tried.site import Site
+from tried.site import Site, Store
 from wire import Response, until
 
 VERSION = "26.7.3"
@@ -112,10 +112,10 @@ class Page:
             self.blog = blog.start(self.site, self.store, self.keycloak.issuer, self.ports, more_settings)
             self._more_settings = more_settings
 
-    def start_shop(self) -> Instances:
-        spring.build(self.site.folder)
+    def start_shop(self, *options: str, store: Store | None = None, count: int = 2) -> Instances:
         own = {"SHOP_ISSUER": self.keycloak.issuer, "SHOP_CLIENT_SECRET": CLIENT_SECRET, "SHOP_WAREHOUSE": ""}
-        servers = [spring.launch(self.site, "curfew,provider", own) for _ in range(2)]
+        own.update(store or {})
+        servers = [spring.launch(self.site, "curfew,provider", own, *options) for _ in range(count)]
         for server in servers:
             server.wait_for("/login", 200)
         return Instances(servers, spring.PROVIDER_LOGIN)
@@ -183,6 +183,45 @@ def get_each_step_wrong(page: Page) -> None:
         page.change_django('SESSION_ENGINE = "django.contrib.sessions.backends.cached_db"')
 
 
+def get_the_step_for_spring_wrong(page: Page) -> None:
+    site, keycloak = page.site, page.keycloak
+
+    def try_shop(what: str, finding: str, *options: str, store: Store | None = None) -> None:
+        with site.check(f"{what}: doctor says {finding}"):
+            for name in re.findall(r"^provider +(\S+)", site.operate("providers", "list"), re.MULTILINE):
+                site.operate("providers", "remove", name)
+            for application in CLIENTS:
+                site.operate("session", "revoke", "--application", application, "--yes")
+            keycloak.set_up_client("shop", {URL: blog.add_provider(site, keycloak, page.proxy, "shop")})
+            assert not blog.findings(site)
+            shop, browser = page.start_shop(*options, store=store, count=1), Browser(keycloak.server)
+            try:
+                cookies = shop.log_in(keycloak, browser, "ada")
+                keycloak.log_out(browser)
+                assert shop.admit(cookies) == {True}
+                until("doctor names it", lambda: finding in blog.findings(site))
+                assert re.search(rf"\| `{finding}` \|.*\b5\b", manual.page("keycloak.md"))
+            finally:
+                shop.stop()
+
+    in_memory = "--spring.autoconfigure.exclude=org.springframework.boot.autoconfigure.session.SessionAutoConfiguration"
+    try_shop("Spring keeps its sessions in its memory", "logins_missing", in_memory)
+    redis = f"--spring.data.redis.url={site.redis['REDIS_URL']}"
+    try_shop("Spring keeps its sessions in another Redis", "logins_missing", redis, "--spring.profiles.active=provider")
+    try_shop("Spring has the variables of the blog", "id_token_unlinked", store=page.store)
+    without_id_token = "--spring.security.oauth2.client.registration.company.scope=profile"
+    with site.check("Spring does not ask for the scope openid: the login fails"):
+        shop = page.start_shop(without_id_token, count=1)
+        try:
+            browser = Browser(shop.servers[0])
+            start = browser.send(f"GET {spring.PROVIDER_LOGIN}").expect(302).headers["location"]
+            browser.send(f"GET {path_of(keycloak.authorize(Browser(keycloak.server), start, 'ada'))}").expect(302)
+            assert shop.admit(browser.cookies) == {False}
+        finally:
+            shop.stop()
+    site.operate("session", "revoke", "--application", "shop", "--yes")
+
+
 def try_what_keycloak_reports(page: Page) -> None:
     site, keycloak = page.site, page.keycloak
 
@@ -210,10 +249,12 @@ def try_out(site: Site) -> None:
         properties = spring.EXAMPLE / "src/main/resources/application-provider.properties"
         expect_blocks_from("docs/use/keycloak.md", "```properties\n", [properties])
     page = Page(site)
+    spring.build(site.folder)
     shop = page.start_shop()
     blog.log_out_with_each_node_down(site, page.keycloak, [shop, page.blog])
     shop.stop()
     site.operate("session", "revoke", "--application", "shop", "--yes")
     site.add_application("another")
+    get_the_step_for_spring_wrong(page)
     get_each_step_wrong(page)
     try_what_keycloak_reports(page)

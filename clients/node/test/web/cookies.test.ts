@@ -65,7 +65,7 @@ test("wrong cookie settings are refused", () => {
 });
 
 test("requests from other sites are recognised", () => {
-  const trusted = new CrossSitePolicy({ trustedOrigins: ["https://admin.example/"] });
+  const trusted = new CrossSitePolicy({ trustedOrigins: ["https://admin.example/", "capacitor://localhost"] });
   const post = (headers: Record<string, string>, facts: Partial<WebRequest> = {}): boolean => trusted.isForged(request(headers, { method: "POST", ...facts }));
   assert.equal(post({ "sec-fetch-site": "same-origin" }), false);
   assert.equal(post({ "sec-fetch-site": "none" }), false);
@@ -75,6 +75,9 @@ test("requests from other sites are recognised", () => {
   assert.equal(post({}), false, "no browser");
   assert.equal(post({ origin: "https://shop.example" }), false);
   assert.equal(post({ origin: "https://shop.example" }, { host: "shop.example:443" }), false);
+  assert.equal(post({ origin: "https://shop.example" }, { host: "shop.example:443", secure: false }), false, "a proxy ends TLS");
+  assert.equal(post({ origin: "https://shop.example" }, { host: "shop.example:80", secure: false }), true);
+  assert.equal(post({ "sec-fetch-site": "cross-site", origin: "capacitor://localhost" }), false);
   assert.equal(post({ origin: "https://shop.example:8443" }), true);
   assert.equal(post({ origin: "https://evil.example" }), true);
   assert.equal(post({ origin: "null" }), true);

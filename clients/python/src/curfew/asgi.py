@@ -69,7 +69,7 @@ class CurfewMiddleware:
         except CurfewError as error:  # A setting is wrong. The server then says so, and ends.
             await receive()
             await send({"type": "lifespan.startup.failed", "message": str(error)})
-            return
+            raise  # Starlette's test client waits for this.
         web.verifier.start()
         await self._app(scope, receive, send)
         await web.close_connections()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import runpy
 from typing import Any
 
@@ -48,5 +49,6 @@ def start(app: Any) -> Any:
     async def send(message: Any) -> None:
         sent.append(message)
 
-    asyncio.run(app({"type": "lifespan"}, receive, send))
+    with contextlib.suppress(SettingsError):
+        asyncio.run(app({"type": "lifespan"}, receive, send))
     return sent[0]

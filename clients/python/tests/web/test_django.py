@@ -43,6 +43,7 @@ from rest_framework.viewsets import ViewSet
 
 from curfew import SettingsError
 from curfew.django import login_required
+from curfew.flask import login_required as of_flask
 from curfew.rest_framework import DjangoUserAuthentication, require
 
 if TYPE_CHECKING:
@@ -239,6 +240,8 @@ def test_guard_above_a_ninja_route_fails(curfew: StandIn) -> None:
     for view in (Router().get("/")(lambda request: None), cache_page(60)(Router().get("/")(later))):
         with pytest.raises(SettingsError, match="below the route"):
             login_required(view)
+        with pytest.raises(SettingsError, match=r"from curfew\.django"):
+            of_flask(view)
     assert Client().get("/ninja/below").status_code == 401
     assert Client().get("/ninja/below", headers=curfew.login("ada").headers).json() == "secret"
 

@@ -197,8 +197,11 @@ def test_visitor_cannot_choose_the_user(view: Any, place: str) -> None:
 
     events: asyncio.Queue[Any] = asyncio.Queue()
     events.put_nowait({"type": "lifespan.startup"})
-    asyncio.run(asyncio.wait_for(app({"type": "lifespan"}, events.get, events.put), 10))
+    with pytest.raises(SettingsError):
+        asyncio.run(asyncio.wait_for(app({"type": "lifespan"}, events.get, events.put), 10))
     assert events.get_nowait()["type"] == "lifespan.startup.failed"
+    with pytest.raises(SettingsError, match="a visitor can choose"), TestClient(app):
+        pass
 
 
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
@@ -292,3 +295,12 @@ def shop(dependency: Any) -> FastAPI:
     app = FastAPI()
     app.get("/", dependencies=[dependency])(lambda: "secret")
     return app
+
+
+def test_session_as_a_condition_gets_a_warning(curfew: StandIn) -> None:
+    async def view(request: Request) -> PlainTextResponse:
+        return PlainTextResponse("in" if request.state.curfew else "out")
+
+    app = Starlette(routes=[Route("/", view)], middleware=[Middleware(asgi.CurfewMiddleware)])
+    with pytest.warns(UserWarning, match="nobody is logged in"):
+        TestClient(app).get("/")

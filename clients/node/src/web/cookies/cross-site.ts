@@ -46,7 +46,7 @@ export class CrossSitePolicy {
     const site = request.header("sec-fetch-site");
     if (site !== null) return site !== "same-origin" && site !== "none";
     if (origin === null) return false;
-    return !URL.canParse(origin) || new URL(origin).host !== hostOf(request);
+    return !URL.canParse(origin) || !isAt(new URL(origin), request.host);
   }
 
   isExempt(request: WebRequest): boolean {
@@ -74,10 +74,10 @@ export class CrossSitePolicy {
   }
 }
 
-/** The host without the port that its scheme has by default, as `URL` writes it. */
-function hostOf(request: WebRequest): string {
-  const url = `${request.secure ? "https" : "http"}://${request.host}`;
-  return URL.canParse(url) ? new URL(url).host : request.host;
+/** A proxy may end TLS and still name the port 443. So the origin says which port is the default. */
+function isAt(origin: URL, host: string): boolean {
+  const url = `${origin.protocol}//${host}`;
+  return URL.canParse(url) && new URL(url).host === origin.host;
 }
 
 /** Behind a proxy that passes on no `Host`, other headers may name the site. */
@@ -99,6 +99,9 @@ function readList(name: string, list: unknown): string[] {
 
 function readOrigin(text: string): string {
   const origin = URL.canParse(text) && !text.includes("*") ? new URL(text).origin : "null";
+  if (origin.includes(",")) process.emitWarning(`trustedOrigins: ${JSON.stringify(text)} matches no page; give each origin a text of its own`);
   if (origin !== "null") return origin;
+  // `URL` has no origin for the scheme of an app or an extension, such as `capacitor://localhost`.
+  if (/^[a-z][a-z\d+.-]*:\/\/[\w.-]+(?::\d+)?\/?$/i.test(text)) return text.toLowerCase().replace(/\/$/, "");
   throw new SettingsError(`trustedOrigins: ${JSON.stringify(text)} is no origin; write one like https://shop.example.com`);
 }

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import time
+import warnings
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NoReturn
 
@@ -146,6 +147,12 @@ class Visitor:
 
     def __init__(self, state: LoginState) -> None:
         self.state = state
+
+    def __bool__(self) -> bool:
+        """Always true, so it is no guard. A visitor brings a warning."""
+        if self.user_id is None:
+            warnings.warn("this session counts as true, but nobody is logged in; test its user_id", stacklevel=2)
+        return True
 
     @property
     def user_id(self) -> str | None:
