@@ -39,15 +39,23 @@ impl StoredSessions<'_> {
             return self.plain_value(plain);
         }
         self.reread_if_due(key, &token).await?;
-        self.note_read(token).await?;
+        // Most keys have had only their active session. Then there is nothing to note, and it is decoded once.
+        let present = self
+            .draft
+            .map_or_else(|| self.present(&token), |_| Ok(None))?;
+        let only = present.filter(|_| self.call.state().has_one_record(&token));
+        if only.is_none() {
+            self.note_read(token).await?;
+        }
         // Before the state is read: a login that starts in between has not been read.
         let next_index = self.call.service.cluster.applied() + 1;
-        let (session, value) = match self.drafted(token, |key| {
+        let drafted = self.drafted(token, |key| {
             (key.kept().map(|it| it.session.clone()), key.value())
-        })? {
+        })?;
+        let (session, value) = match drafted {
             Some(drafted) => drafted,
-            None => self
-                .present(&token)?
+            None => only
+                .map_or_else(|| self.present(&token), |it| Ok(Some(it)))?
                 .map_or((None, None), |it| (Some(it.session), it.value)),
         };
         if let Some(read) = self.read {

@@ -129,6 +129,12 @@ impl State {
             && self.has_level(PLAIN_KEYS_LEVEL)
     }
 
+    /// Whether the state has one session under a key, and certainly no other. Decodes nothing.
+    #[must_use]
+    pub fn has_one_record(&self, token: &TokenHash) -> bool {
+        self.indexes.by_token.candidates(&token.0).take(2).count() == 1
+    }
+
     /// Whether a read of this key must be recorded before it is answered. It then decides whether a
     /// later write under the key is late.
     #[must_use]
