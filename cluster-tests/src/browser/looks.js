@@ -32,6 +32,21 @@ function lines(element) {
     .length;
 }
 
+/** A short word, name or address of the element's own text that takes two lines. */
+function brokenWord(element) {
+  const isName = element.closest('bdi, code');
+  const range = document.createRange();
+  for (const text of [...element.childNodes].filter((it) => it.nodeType === Node.TEXT_NODE)) {
+    for (const { 0: word, index } of text.data.matchAll(isName ? /[^\s/]+/g : /[\w.:]+/g)) {
+      range.setStart(text, index);
+      range.setEnd(text, index + word.length);
+      const tops = new Set([...range.getClientRects()].filter((it) => it.width > 0).map((it) => Math.round(it.top)));
+      if (/^[!-~]{2,20}$/.test(word) && tops.size > 1) return word;
+    }
+  }
+  return null;
+}
+
 function measure() {
   const page = document.documentElement;
   if (page.scrollWidth > page.clientWidth) found.push(`the page is ${page.scrollWidth} pixels wide`);
@@ -47,6 +62,8 @@ function measure() {
     const isTooHigh = element.scrollHeight > element.clientHeight + 1 && !isField;
     if (isTooHigh && overflowX !== 'visible' && !element.matches('dialog, nav, pre')) note('cut below', element);
     if (element.matches('button, .button, .badge') && lines(element) > 1) note('breaks in two', element);
+    const word = !element.closest('pre') && brokenWord(element);
+    if (word) note(`"${word}" breaks in the middle`, element);
     const lettersOnLine = element.matches('code:not(pre *)') && element.textContent.length / lines(element);
     if (lettersOnLine && lines(element) > 2 && lettersOnLine < 12) note('runs down the page', element);
   }

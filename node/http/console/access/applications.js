@@ -9,7 +9,7 @@ import { secret } from '../parts/dialog.js';
 import { h } from '../parts/dom.js';
 import { count, number } from '../parts/format.js';
 import { icon } from '../parts/icons.js';
-import { badge, check, choice, empty, facts, field, named, opens, table } from '../parts/parts.js';
+import { badge, check, choice, code, empty, facts, field, named, opens, table } from '../parts/parts.js';
 
 const PATH = '/admin/v1/applications';
 /** A list shows so many names, and counts the rest. */
@@ -32,7 +32,7 @@ export function firstSteps(all) {
   if (all.some((one) => one.sessions_with_user > 0)) return null;
   const newest = all.at(-1)?.name;
   const picture = h('span', { class: 'avatar' }, icon('code'));
-  const add = addButton() || h('code', {}, 'curfew applications add shop');
+  const add = addButton() || code('curfew applications add shop');
   return h(
     'div',
     { class: 'card row invitation', 'data-key': 'first steps' },
@@ -111,7 +111,7 @@ export async function addApplication() {
         new_key_at_login: form.has('new_key_at_login'),
       });
       added = application.name;
-      const file = h('code', {}, environmentFile(added));
+      const file = code(environmentFile(added));
       return secret(
         ['You see its API key only once. Store these lines as ', file, '. The next page has the code.'],
         environmentLines(connection),

@@ -6,7 +6,7 @@ import { h } from '../parts/dom.js';
 import { ago, amount, count, number, prose, sentence, when } from '../parts/format.js';
 import { firstCheck, health } from '../requests/health.js';
 import { sign } from '../parts/icons.js';
-import { badge, facts, folded, heading, named, opens, quiet, section, shortId, table } from '../parts/parts.js';
+import { badge, code, facts, folded, heading, named, opens, quiet, section, shortId, table } from '../parts/parts.js';
 import { isLeading, memberState, verdictCard } from '../frame/status.js';
 import { CONDITIONS } from '../frame/verdict.js';
 
@@ -50,7 +50,7 @@ function members(all) {
           member.reachable === false &&
           h('small', {}, 'does not answer', since && ['; last heard ', ago(since)]),
       ],
-      [shortId(member.api), answers && member.version && h('small', {}, `Release ${member.version}`)],
+      [code(member.api), answers && member.version && h('small', {}, `Release ${member.version}`)],
       answers ? replication(member, head) : '–',
       answers && member.backups ? backup(member.backups) : '–',
       may && opens('Manage …', 'manage', { node: id }, { class: 'small', 'aria-label': `Manage node ${id}` }),
@@ -133,7 +133,7 @@ function invited(all) {
 
 const consensus = ({ cluster_id: id, term, node, recent_leaders: leaders }) =>
   facts([
-    ['Cluster id', h('code', {}, id)],
+    ['Cluster id', code(id)],
     ['Term', number(term)],
     ['Log entries applied here', number(node.applied_index)],
     [

@@ -6,7 +6,7 @@ import { line } from '../sessions/device.js';
 import { secret } from '../parts/dialog.js';
 import { h } from '../parts/dom.js';
 import { amount } from '../parts/format.js';
-import { choice, facts, field, opens } from '../parts/parts.js';
+import { choice, code, facts, field, opens } from '../parts/parts.js';
 
 const PATH = '/admin/v1/cluster';
 
@@ -91,7 +91,7 @@ export async function replaceMember({ node }) {
         'ol',
         {},
         h('li', {}, 'Choose ', h('strong', {}, 'Invite nodes …'), ' on this page, and copy the code.'),
-        h('li', {}, 'On the new machine, run ', h('code', {}, 'curfew join'), ', and enter the code.'),
+        h('li', {}, 'On the new machine, run ', code('curfew join'), ', and enter the code.'),
         h('li', {}, 'Come back here, and choose the new node.'),
         h('li', {}, `Stop node ${id}, and delete its data directory. Its id can never be used again.`),
       ),
@@ -105,7 +105,7 @@ export async function replaceMember({ node }) {
 
 export const takeBack = ({ id }) => ({
   title: 'Take the invitation back?',
-  content: ['No further node can join with the invitation ', h('code', {}, id), '. Nodes that have joined stay.'],
+  content: ['No further node can join with the invitation ', code(id), '. Nodes that have joined stay.'],
   button: 'Take back',
   danger: true,
   act: async () => void (await change('DELETE', `${PATH}/invitations/${encodeURIComponent(id)}`)),
@@ -121,15 +121,11 @@ export const invite = () => ({
   async act(form) {
     const seconds = Number(form.get('minutes')) * 60;
     const body = { uses: Number(form.get('uses')), expires_in_seconds: seconds };
-    const { code, addresses } = await change('POST', `${PATH}/invitations`, body);
-    const about = [
-      'Run ',
-      h('code', {}, 'curfew join'),
-      ' on the new machine, and enter this code. You see it only once.',
-    ];
+    const { code: invitation, addresses } = await change('POST', `${PATH}/invitations`, body);
+    const about = ['Run ', code('curfew join'), ' on the new machine, and enter this code. You see it only once.'];
     return secret(
       about,
-      code,
+      invitation,
       facts([
         ['Valid for', amount(seconds, 'seconds')],
         ['Leads to', addresses.join(', ')],

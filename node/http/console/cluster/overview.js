@@ -8,7 +8,7 @@ import { h } from '../parts/dom.js';
 import { ago, clock, number } from '../parts/format.js';
 import { firstCheck, health } from '../requests/health.js';
 import { icon } from '../parts/icons.js';
-import { empty, heading, named, quiet, section, sessionCount, tile, userLink } from '../parts/parts.js';
+import { code, empty, heading, named, quiet, section, sessionCount, tile, userLink } from '../parts/parts.js';
 import { counts, levels } from '../parts/plot.js';
 import { loadReceipt, receiptLink } from '../sessions/receipt.js';
 import { verdictCard } from '../frame/status.js';
@@ -100,14 +100,14 @@ function lastBackup(known) {
       'p',
       { class: 'quiet state' },
       h('i', { class: `dot ${state}` }),
-      h('span', {}, text, !newest && [' Run ', h('code', {}, 'curfew backup --out FILE'), '.']),
+      h('span', {}, text, !newest && [' Run ', code('curfew backup --out FILE'), '.']),
     ),
   );
 }
 
 const list = (items) => h('ul', { class: 'card list' }, items);
 
-export function newestLogins({ newest_logins: logins }) {
+export function newestLogins({ newest_logins: logins, since }) {
   const login = (device) =>
     h(
       'li',
@@ -124,11 +124,11 @@ export function newestLogins({ newest_logins: logins }) {
     {},
     logins.length > 0
       ? list(logins.slice(0, NEWEST_MAX).map(login))
-      : empty('No login yet', 'A login appears here as soon as an application starts a session.'),
+      : empty(`No login since ${clock(since)}`, 'This node lists the logins that it has seen since it started.'),
   );
 }
 
-function newestLogouts({ newest_logouts: logouts }) {
+function newestLogouts({ newest_logouts: logouts, since }) {
   const logout = ({ at, scope, sessions, user_id: user, device, by, reason, kept }) =>
     h(
       'li',
@@ -153,6 +153,6 @@ function newestLogouts({ newest_logouts: logouts }) {
     {},
     logouts.length > 0
       ? list(logouts.map(logout))
-      : empty('No logout yet', 'A logout appears here as soon as a session is revoked.'),
+      : empty(`No logout since ${clock(since)}`, 'This node lists the logouts that it has seen since it started.'),
   );
 }

@@ -5,7 +5,7 @@ import { can } from '../requests/caller.js';
 import { openDialog } from '../parts/dialog.js';
 import { h } from '../parts/dom.js';
 import { UNITS, ago, count, sentence } from '../parts/format.js';
-import { heading, problem, quiet, section } from '../parts/parts.js';
+import { code, heading, problem, quiet, section } from '../parts/parts.js';
 import { redraw } from '../frame/router.js';
 import { grouped } from './settings.js';
 import { entryOf, hasUnits, inWords, refusals, valueOf } from './values.js';
@@ -68,7 +68,7 @@ function row(setting) {
       {},
       h(may ? 'label' : 'div', { for: may && id, class: 'title' }, label),
       h('div', { class: 'quiet', id: `${id}-about` }, about),
-      h('small', {}, h('code', {}, name)),
+      h('small', {}, code(name)),
     ),
     h(
       'div',

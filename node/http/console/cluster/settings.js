@@ -44,7 +44,7 @@ const GROUPS = [
     {
       max_staleness_ms: {
         label: 'Longest delay during a fault',
-        about: 'After this time, every node and every verifier refuses an ended session, whatever is broken.',
+        about: 'After this time, every node and every verifier refuses an ended session, also if nodes or the network fail.',
         effect:
           'Applies to all nodes and verifiers. With less, they refuse good sessions sooner when the network is slow.',
       },
@@ -180,6 +180,12 @@ const GROUPS = [
         label: 'Entries of the audit log',
         about: 'The cluster keeps the newest ones.',
         effect: 'The cluster deletes older entries above the limit within seconds, for good.',
+      },
+      audit_retention_seconds: {
+        label: 'Keep entries of the audit log for',
+        about: 'Entries have user ids and IP addresses.',
+        none: 'No limit',
+        effect: 'The cluster deletes older entries within seconds, for good.',
       },
     },
   ],

@@ -5,7 +5,7 @@ import { h } from '../parts/dom.js';
 import { prose } from '../parts/format.js';
 import { health } from '../requests/health.js';
 import { sign } from '../parts/icons.js';
-import { quiet } from '../parts/parts.js';
+import { code, quiet } from '../parts/parts.js';
 import { verdict } from './verdict.js';
 
 export const present = () => verdict(health);
@@ -15,7 +15,7 @@ const step = (text) =>
   h(
     'li',
     {},
-    text.split('`').map((part, at) => (at % 2 ? h('code', {}, part) : prose(part))),
+    text.split('`').map((part, at) => (at % 2 ? code(part) : prose(part))),
   );
 
 /** The dot and the words for the header. */
@@ -78,7 +78,7 @@ export function verdictCard(hasMembers) {
       'div',
       {},
       h('div', { role: 'status' }, h('h2', {}, title), h('p', {}, effect)),
-      steps.length > 0 && h('div', { class: 'steps' }, h('h3', {}, 'What to do'), h('ol', {}, steps.map(step))),
+      steps.length > 0 && h('div', { class: 'steps' }, h('h3', {}, 'What to do'), h('ul', {}, steps.map(step))),
       hasMembers && health.cluster && h('ul', { class: 'chips' }, health.cluster.members.map(chip)),
     ),
   );

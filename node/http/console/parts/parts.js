@@ -43,8 +43,25 @@ export const problem = (failure) => h('p', { class: 'problem', role: 'alert' }, 
 /** A long id on one line. If it does not fit, it ends with "…", and shows in full on hover. */
 export const shortId = (text) => h('code', { class: 'cut', title: text }, text);
 
+/** A longer word may break anywhere, or it would widen its table too much. */
+const WORD_MAX = 24;
+
+/** Lets a line break between the words of a text, and after a slash, but not inside a name or an address. */
+const wholeWords = (text) =>
+  text
+    .split(/( +)|(?<=[^/]\/)(?!\/)/)
+    .filter(Boolean)
+    .map((part) => (part.trim() && part.length <= WORD_MAX ? h('span', { class: 'word' }, part) : part));
+
+/** In other scripts, boxes around the words could change their order. */
+const isPlain = (text) => /^[!-~]([ -~]*[!-~])?$/.test(text);
+
+/** A command, a name or an address. */
+export const code = (text) => h('code', {}, isPlain(text) ? wholeWords(text) : text);
+
 /** A text from outside. Its writing direction does not change the words around it. */
-export const named = (text) => h('bdi', {}, typeof text === 'string' ? visible(text, true) : text);
+export const named = (text) =>
+  h('bdi', {}, typeof text !== 'string' ? text : isPlain(text) ? wholeWords(text) : visible(text, true));
 
 export const userLink = (id) => (id === null ? 'a visitor' : h('a', { href: href('sessions', id) }, named(id)));
 
@@ -55,7 +72,7 @@ export const dotted = (...parts) => parts.filter(Boolean).map((part, at) => [at 
 export const withCode = (text) =>
   sentence(text)
     .split('`')
-    .map((part, at) => (at % 2 ? h('code', {}, part) : part));
+    .map((part, at) => (at % 2 ? code(part) : part));
 
 /** A button that opens the dialog `name`. */
 export const opens = (text, name, parameters = {}, attributes = {}) =>

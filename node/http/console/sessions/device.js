@@ -4,7 +4,7 @@ import { href } from '../frame/address.js';
 import { h } from '../parts/dom.js';
 import { ago, plain, utc } from '../parts/format.js';
 import { icon } from '../parts/icons.js';
-import { dotted, named, quiet } from '../parts/parts.js';
+import { code, dotted, named, quiet } from '../parts/parts.js';
 
 const MACHINES = { macOS: 'Mac', Windows: 'Windows PC', Linux: 'Linux PC', ChromeOS: 'Chromebook' };
 
@@ -54,4 +54,4 @@ export const moment = (at, relative = ago) => [utc(at), ' ', quiet('(', relative
 
 /** The members of a JSON object, as pairs for `facts`. */
 export const members = (object) =>
-  Object.entries(object).map(([name, value]) => [h('code', {}, name), named(plain(value))]);
+  Object.entries(object).map(([name, value]) => [code(name), named(plain(value))]);
