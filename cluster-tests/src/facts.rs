@@ -5,6 +5,7 @@ use crate::client::{ReadLevel, RecordingClient, WriteOutcome};
 use crate::cluster::{PATIENCE, TestCluster};
 use crate::history::{Operation, OperationOutcome};
 use crate::{check, clock};
+use serde_json::Value;
 use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
@@ -209,4 +210,43 @@ pub fn remove_member(client: &RecordingClient, node: u64, member: u64) {
             }
         },
     );
+}
+
+/// The findings of a node about its cluster, or why it gives none.
+fn findings(cluster: &TestCluster, node: u64) -> Result<Vec<Value>, String> {
+    let answer = cluster
+        .client("operator")
+        .ask_admin(node, "GET", "/verdict", None);
+    let answer = answer.map_err(|error| error.to_string())?;
+    answer.body["findings"]
+        .as_array()
+        .cloned()
+        .ok_or(answer.text)
+}
+
+/// Whether a node answers, and has the finding with this name.
+#[must_use]
+pub fn has_finding(cluster: &TestCluster, node: u64, name: &str) -> bool {
+    findings(cluster, node).is_ok_and(|all| all.iter().any(|it| it["name"] == name))
+}
+
+/// Waits until a node has the finding with this name.
+#[track_caller]
+pub fn finding_begins(cluster: &TestCluster, node: u64, name: &str) -> Value {
+    wait_until(&format!("node {node} finds {name}"), PATIENCE, || {
+        let all = findings(cluster, node)?;
+        let found = all.iter().find(|it| it["name"] == name).cloned();
+        found.ok_or_else(|| Value::from(all).to_string())
+    })
+}
+
+/// Waits until a node answers without the finding with this name.
+#[track_caller]
+pub fn finding_ends(cluster: &TestCluster, node: u64, name: &str) {
+    wait_until(&format!("{name} ends on node {node}"), PATIENCE, || {
+        let found = findings(cluster, node)?
+            .into_iter()
+            .find(|it| it["name"] == name);
+        found.map_or(Ok(()), |it| Err(it.to_string()))
+    });
 }

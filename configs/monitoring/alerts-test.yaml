@@ -24,6 +24,8 @@ tests:
       - {series: 'curfew_raft_clock_offset_seconds{job="curfew", instance="node-2"}', values: "-2x120"}
       - {series: 'curfew_store_free_bytes{job="curfew", instance="node-1"}', values: "104857600x120"}
       - {series: 'curfew_store_full_in_seconds{job="curfew", instance="node-1"}', values: "7200x120"}
+      - {series: 'curfew_backup_lag_seconds{job="curfew", instance="node-1"}', values: "60x120"}
+      - {series: 'curfew_backup_gap{job="curfew", instance="node-1"}', values: "1x120"}
       # The time 0 is the start of a test, so the last backup was 27 hours before.
       - {series: 'curfew_backup_last_success_timestamp_seconds{job="curfew", instance="node-1"}', values: "-97200x120"}
       - {series: 'curfew_connections_closed_total{job="curfew", instance="node-1", listener="api", reason="full"}', values: "0x100 1x19"}
@@ -131,7 +133,23 @@ tests:
             exp_annotations:
               summary: "No node of curfew has made a backup for 25 hours."
               description: "Run `curfew backup --out FILE` now. If the nodes make backups by themselves, `journalctl -u curfew` says why one failed."
-              runbook: docs/run/backup.md#make-one-every-day
+              runbook: docs/run/backup.md#watch-it
+      - alertname: CurfewBackupLags
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: curfew, instance: node-1}
+            exp_annotations:
+              summary: "node-1 has not stored the logouts with its backups for more than 30 seconds."
+              description: "After a restore, later logouts would be undone. `curfew doctor` says why the node cannot write to its backup directory or bucket."
+              runbook: docs/run/backup.md#watch-it
+      - alertname: CurfewBackupHasGap
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: curfew, instance: node-1}
+            exp_annotations:
+              summary: "Logouts since the newest backup are missing where node-1 stores it."
+              description: "A restore could not keep the sessions. The node makes a new backup by itself; `journalctl -u curfew` says why that fails."
+              runbook: docs/run/backup.md#watch-it
       - alertname: CurfewConnectionsFull
         eval_time: 10m
         exp_alerts:

@@ -106,7 +106,25 @@ groups:
         annotations:
           summary: "No node of {{ $labels.job }} has made a backup for 25 hours."
           description: "Run `curfew backup --out FILE` now. If the nodes make backups by themselves, `journalctl -u curfew` says why one failed."
-          runbook: docs/run/backup.md#make-one-every-day
+          runbook: docs/run/backup.md#watch-it
+
+      - alert: CurfewBackupLags
+        expr: curfew_backup_lag_seconds > 30
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has not stored the logouts with its backups for more than 30 seconds."
+          description: "After a restore, later logouts would be undone. `curfew doctor` says why the node cannot write to its backup directory or bucket."
+          runbook: docs/run/backup.md#watch-it
+
+      - alert: CurfewBackupHasGap
+        expr: curfew_backup_gap == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Logouts since the newest backup are missing where {{ $labels.instance }} stores it."
+          description: "A restore could not keep the sessions. The node makes a new backup by itself; `journalctl -u curfew` says why that fails."
+          runbook: docs/run/backup.md#watch-it
 
       - alert: CurfewConnectionsFull
         expr: increase(curfew_connections_closed_total{reason="full"}[5m]) > 0

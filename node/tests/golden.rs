@@ -464,6 +464,7 @@ fn commands() -> Vec<Command> {
             issuer: Some("https://id.example".to_owned()),
             jwt_typ: Some(JwtTyp::Plain(())),
             audit_entries_max: Some(5_000),
+            audit_retention_seconds: None,
         }),
         Command::ShareAuditLog(()),
         Command::RaiseLevel(15),

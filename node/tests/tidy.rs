@@ -48,6 +48,7 @@ const PACKAGES: &[(&str, &str, &[&str])] = &[
     ("server/src", "md5", &["bucket"]),
     ("server/src", "nix", &["boot"]),
     ("server/src", "object_store", &["bucket"]),
+    ("server/src", "toml_edit", &["config"]),
     ("src", "rustls", &["cli"]),
     ("../verifier/src", "actix_web", &["middleware"]),
     ("../verifier/src", "jsonwebtoken", &["jwt", "keys"]),

@@ -1,20 +1,23 @@
 //! `curfew backup` and `curfew backup check`.
 
 use super::Console;
-use super::args::{BackupArgs, BackupVerb, PassphraseArgs, ServeArgs};
+use super::args::{BackupArgs, BackupVerb, PassphraseArgs};
 use super::client::http::NodeClient;
 use super::client::target::read_text;
 use super::error::CliError;
+use super::newest_backup::{OpenedBackup, open_newest, progress};
 use super::terminal::ask;
-use super::terminal::meter::Meter;
 use super::terminal::show;
-use curfew_base::backup::{self, Backup, BackupError, BackupHeader, Protection};
+use curfew_base::backup::{self, BackupError, BackupHeader, Protection};
+use curfew_base::clock::Clock;
 use curfew_base::rewrap::EncryptedCount;
 use curfew_base::secret::hex;
+use curfew_core::domain::Moment;
 use curfew_http::types::{BackupRequest, StoredRequest};
-use curfew_server::boot::{BackupFiles, BootError, count_encrypted, read_backup};
-use curfew_server::bucket::is_s3;
-use curfew_server::config::Config;
+use curfew_server::boot::{
+    BackupFiles, BootError, Exported, count_encrypted, end_by_parts, read_backup,
+};
+use curfew_server::config::{CLUSTER_SECRET_VARIABLE, Config};
 use curfew_state::State;
 use serde_json::{Map, Value, json};
 use std::fs;
@@ -26,10 +29,28 @@ pub(super) fn run(console: &mut Console<'_>, args: BackupArgs) -> Result<(), Cli
     match &args.verb {
         Some(BackupVerb::Check {
             file,
+            secret_file,
             serve,
             passphrase,
-        }) => check(console, file, serve, passphrase, is_json),
+        }) => {
+            let mut config = serve.load_local()?;
+            if let Some(file) = secret_file {
+                refuse_secret_in_variable()?;
+                config.cluster.secret_file = Some(file.clone());
+            }
+            check(console, file, &config, passphrase, is_json)
+        }
         None => make(console, &args),
+    }
+}
+
+/// The variable would win over `--secret-file`.
+pub(super) fn refuse_secret_in_variable() -> Result<(), CliError> {
+    match std::env::var_os(CLUSTER_SECRET_VARIABLE) {
+        None => Ok(()),
+        Some(_) => Err(CliError::Usage(format!(
+            "{CLUSTER_SECRET_VARIABLE} has a cluster secret too: remove that variable, or leave out --secret-file"
+        ))),
     }
 }
 
@@ -86,17 +107,8 @@ fn make(console: &mut Console<'_>, args: &BackupArgs) -> Result<(), CliError> {
             console.note(&format!("warning: the backup is stored, but the node does not count it, so an alert may say that there is none: {error}"));
         }
     }
-    show(console, &files, out, &header, None, args.target.json)
-}
-
-/// Shows the progress on a terminal. The bar disappears when the returned function is dropped.
-pub(super) fn progress() -> impl FnMut(u64, u64) {
-    let mut meter = None;
-    move |done, all| {
-        meter
-            .get_or_insert_with(|| Meter::new("backup, MiB", all))
-            .at(done, String::new())
-    }
+    let is_json = args.target.json;
+    show(console, facts(&files, out, &header, None, is_json), is_json)
 }
 
 fn new_passphrase(
@@ -154,17 +166,53 @@ impl PassphraseArgs {
 fn check(
     console: &mut Console<'_>,
     path: &Path,
-    serve: &ServeArgs,
+    config: &Config,
     passphrase: &PassphraseArgs,
     is_json: bool,
 ) -> Result<(), CliError> {
-    let files = files(path, serve)?;
-    let backup = open(&files, path)?;
+    let files = BackupFiles::new(config.backup.s3());
+    let OpenedBackup {
+        backup,
+        file,
+        place,
+    } = open_newest(console, &files, path, passphrase)?;
     let header = backup.header().clone();
-    let state = content(console, path, backup, serve, passphrase);
+    let read = passphrase
+        .for_backup(console, &header)
+        .and_then(|passphrase| {
+            let secrets = config.secrets()?;
+            Ok((
+                read_backup(&secrets, &file, backup, passphrase.as_deref())?,
+                secrets,
+            ))
+        });
+    let mut facts = facts(
+        &files,
+        &file,
+        &header,
+        read.as_ref().ok().map(|it| &it.0),
+        is_json,
+    );
+    let checked = read.and_then(|(mut state, secrets)| {
+        let encrypted = count_encrypted(&secrets, &state)?;
+        if let Some(place) = &place {
+            let now = Moment(Clock::system().wall_ms());
+            let ended = end_by_parts(&mut state, &header, (&files, place), &secrets, now)?;
+            facts.push((
+                "logouts_until",
+                json!(ended.as_ref().map(|it| it.until.to_string())),
+            ));
+            facts.push((
+                "sessions_that_stay",
+                json!(ended.as_ref().map_or(0, |it| it.kept)),
+            ));
+            tell_of_unread(console, ended.as_ref());
+        }
+        Ok(encrypted)
+    });
     // The header is useful even if the rest cannot be decrypted.
-    show(console, &files, path, &header, state.as_ref().ok(), is_json)?;
-    let encrypted = count_encrypted(&Config::load(&serve.flags())?.secrets()?, &state?)?;
+    show(console, facts, is_json)?;
+    let encrypted = checked?;
     let unreadable: Vec<_> = encrypted
         .iter()
         .filter_map(EncryptedCount::unreadable_text)
@@ -180,34 +228,12 @@ fn check(
     Ok(())
 }
 
-/// How to read a backup. The settings are needed only for S3-compatible storage.
-pub(super) fn files(path: &Path, serve: &ServeArgs) -> Result<BackupFiles, CliError> {
-    if is_s3(path) {
-        Ok(BackupFiles {
-            s3: Config::load(&serve.flags())?.backup.s3(),
-        })
-    } else {
-        Ok(BackupFiles::default())
+pub(super) fn tell_of_unread(console: &mut Console<'_>, ended: Option<&Exported>) {
+    for why in ended.iter().flat_map(|it| &it.unread_parts) {
+        console.note(&format!(
+            "warning: {why}. The backup or other parts have its logouts"
+        ));
     }
-}
-
-/// Checks that the file is a complete backup.
-pub(super) fn open(files: &BackupFiles, path: &Path) -> Result<Backup, CliError> {
-    files
-        .open(path, progress())
-        .map_err(|error| CliError::Failed(format!("{} {error}", path.display())))
-}
-
-fn content(
-    console: &mut Console<'_>,
-    path: &Path,
-    backup: Backup,
-    serve: &ServeArgs,
-    passphrase: &PassphraseArgs,
-) -> Result<State, CliError> {
-    let passphrase = passphrase.for_backup(console, backup.header())?;
-    let secrets = Config::load(&serve.flags())?.secrets()?;
-    Ok(read_backup(&secrets, path, backup, passphrase.as_deref())?)
 }
 
 impl From<BootError> for CliError {
@@ -219,14 +245,13 @@ impl From<BootError> for CliError {
     }
 }
 
-fn show(
-    console: &mut Console<'_>,
+fn facts(
     files: &BackupFiles,
     path: &Path,
     header: &BackupHeader,
     state: Option<&State>,
     is_json: bool,
-) -> Result<(), CliError> {
+) -> Vec<(&'static str, Value)> {
     let protection = match header.protection {
         Protection::ClusterSecret(id) => format!("cluster secret {}", hex(&id)),
         Protection::Passphrase { .. } => "passphrase".to_owned(),
@@ -256,6 +281,14 @@ fn show(
             ("digest", json!(hex(&state.digest()))),
         ]);
     }
+    facts
+}
+
+fn show(
+    console: &mut Console<'_>,
+    facts: Vec<(&str, Value)>,
+    is_json: bool,
+) -> Result<(), CliError> {
     if is_json {
         let members: Map<String, Value> = facts
             .into_iter()

@@ -13,7 +13,7 @@ use curfew_server::config::{Config, NodeSecrets};
 
 pub(super) fn run(console: &mut Console<'_>, args: ConfigArgs) -> Result<(), CliError> {
     let ConfigVerb::Check { serve, json } = args.verb;
-    let mut config = Config::load(&serve.flags())?;
+    let mut config = serve.load_local()?;
     config.fits_data_dir()?;
     config.keeps_its_cluster()?;
     let secrets = config.secrets()?;

@@ -14,13 +14,16 @@ pub(crate) mod client;
 mod demo;
 mod doctor;
 mod error;
+mod files;
 mod health;
 mod help_files;
 mod import;
 mod join;
+mod newest_backup;
 mod recover;
 mod restore;
 mod revocations;
+mod service;
 mod session;
 pub(crate) mod terminal;
 mod verifier;
@@ -91,6 +94,7 @@ fn run_on(
         }
         Some(CurfewCommand::Demo(args)) => demo::run(console, &args),
         Some(CurfewCommand::Verifier(args)) => return serve_verifier(console, &args, errors),
+        Some(CurfewCommand::Service(verb)) => service::run(console, &verb),
         Some(CurfewCommand::Config(args)) => check::run(console, args),
         Some(CurfewCommand::Health(args)) => health::run(console, &args),
         Some(CurfewCommand::Doctor(args)) => doctor::run(console, &args),

@@ -25,7 +25,7 @@ pub(super) fn run(console: &mut Console<'_>, args: RecoverArgs) -> Result<(), Cl
         RecoverVerb::Clock(args) => args,
         RecoverVerb::Quorum(args) => return recover_quorum(console, &args),
     };
-    let config = Config::load(&args.serve.flags())?;
+    let config = args.serve.load_local()?;
     recover_clock(
         console,
         &args,
@@ -89,7 +89,7 @@ fn recover_clock(
 }
 
 fn recover_quorum(console: &mut Console<'_>, args: &RecoverQuorumArgs) -> Result<(), CliError> {
-    let config = Config::load(&args.serve.flags())?;
+    let config = args.serve.load_local()?;
     let plan = RecoveryPlan {
         before: args.before,
         accepts_resurrection: args.accept_resurrection,
@@ -116,7 +116,7 @@ fn recover_quorum(console: &mut Console<'_>, args: &RecoverQuorumArgs) -> Result
     warn_of_unreadable(console, &restored.encrypted, &restored.ca);
     tell_of_paused(console, &restored.webhooks);
     tell_of_plain(console, restored.plain_values);
-    let flags = args.serve.typed();
+    let flags = args.serve.of_local_node()?.typed();
     console.note(&root_key_is(restored.root_key, &flags));
     console.note(&format!(
         "the old data is in {}; delete it when the new cluster works\n{}\n\

@@ -1,35 +1,102 @@
 //! `curfew restore`: creates the data directory of a new cluster from a backup.
 
 use super::Console;
-use super::args::RestoreArgs;
-use super::backup;
+use super::args::{RestoreArgs, ServeArgs};
+use super::backup::{refuse_secret_in_variable, tell_of_unread};
 use super::error::CliError;
+use super::files;
+use super::newest_backup::{OpenedBackup, open_newest};
 use super::terminal::ask;
-use curfew_base::backup::BackupHeader;
+use super::terminal::show::clean;
 use curfew_base::clock::Clock;
 use curfew_base::rewrap::EncryptedCount;
 use curfew_core::domain::Moment;
 use curfew_server::boot::restore;
 use curfew_server::boot::{
-    Exported, KeptState, Restored, RestoredCa, can_restore, end_exported, read_backup,
+    BackupFiles, Exported, KeptState, Restored, RestoredCa, can_restore, end_by_parts,
+    end_exported, read_backup,
 };
-use curfew_server::config::{CLUSTER_SECRET_VARIABLE, Config};
-use curfew_state::State;
+use curfew_server::config::{
+    CLUSTER_SECRET_FILE, CLUSTER_SECRET_VARIABLE, Config, NodeSecrets, SYSTEM_FILE,
+};
+use curfew_store::check_vacant;
+use std::fs;
 use std::path::Path;
 
 pub(super) fn run(console: &mut Console<'_>, args: &RestoreArgs) -> Result<(), CliError> {
-    let config = Config::load(&args.serve.flags())?;
+    let serve = args.serve.of_local_node()?;
+    let config = Config::load(&serve.flags())?;
+    let data_dir = &config.node.data_dir;
+    // Only root can read both the operator's copy of the secret and the directory of the service.
+    let owner = files::owner_of(data_dir)
+        .ok()
+        .filter(|it| files::is_root() && it.0 != 0);
+    let Some(owner) = owner.filter(|_| check_vacant(data_dir).is_ok()) else {
+        return run_as_owner(console, args, &serve, &config);
+    };
+    let give = |owner| {
+        let given = files::give(data_dir, owner);
+        given.map_err(|error| {
+            CliError::Failed(format!(
+                "the owner of {} cannot be set: {error}",
+                data_dir.display()
+            ))
+        })
+    };
+    let done = give((0, 0)).and_then(|()| run_as_owner(console, args, &serve, &config));
+    give(owner).and(done)
+}
+
+fn run_as_owner(
+    console: &mut Console<'_>,
+    args: &RestoreArgs,
+    serve: &ServeArgs,
+    config: &Config,
+) -> Result<(), CliError> {
     // Check this before the user types a passphrase.
-    can_restore(&config)?;
-    let backup = backup::open(&backup::files(&args.file, &args.serve)?, &args.file)?;
+    can_restore(config)?;
+    let found = secrets(config, args.secret_file.as_deref())?;
+    let files = BackupFiles::new(config.backup.s3());
+    let OpenedBackup {
+        backup,
+        file,
+        place,
+    } = open_newest(console, &files, &args.file, &args.passphrase)?;
     let header = backup.header().clone();
+    if place.is_some() {
+        console.note(&clean(&format!(
+            "the newest whole backup is {}, of the cluster {}, made at {}",
+            file.display(),
+            header.cluster,
+            header.at
+        )));
+    }
     let passphrase = args.passphrase.for_backup(console, &header)?;
-    let found = config.secrets()?;
-    let mut state = read_backup(&found, &args.file, backup, passphrase.as_deref())?;
-    let kept = match &args.revocations {
-        Some(export) => KeptState::Sessions(keep(console, &mut state, &header, export, args.yes)?),
-        None if args.accept_resurrection => KeptState::Everything,
+    let mut state = read_backup(&found, &file, backup, passphrase.as_deref())?;
+    let now = Moment(Clock::system().wall_ms());
+    let kept = match args.revocations.as_ref().or(place.as_ref()) {
+        _ if args.accept_resurrection => KeptState::Everything,
         None => KeptState::Nothing,
+        Some(path) if files.is_place(path) => {
+            let ended = end_by_parts(&mut state, &header, (&files, path), &found, now)?;
+            confirm(console, ended, args.yes)?
+        }
+        Some(export) => confirm(
+            console,
+            Some(end_exported(&mut state, &header, export, now)?),
+            args.yes,
+        )?,
+    };
+    let prepare = |data_dir: &Path| {
+        if let Some(file) = &args.secret_file {
+            files::replace(
+                &data_dir.join(CLUSTER_SECRET_FILE),
+                &fs::read(file)?,
+                0o600,
+                None,
+            )?;
+        }
+        serve.flags().kept().keep_all(data_dir)
     };
     let Restored {
         cluster,
@@ -39,7 +106,7 @@ pub(super) fn run(console: &mut Console<'_>, args: &RestoreArgs) -> Result<(), C
         ca,
         webhooks,
         plain_values,
-    } = restore(&config, found, &header, state, kept)?;
+    } = restore(config, found, &header, state, kept, &prepare)?;
     let data_dir = config.node.data_dir.display();
     console.print(&format!(
         "{data_dir} has the new cluster {cluster}, with the state of {}",
@@ -61,6 +128,10 @@ pub(super) fn run(console: &mut Console<'_>, args: &RestoreArgs) -> Result<(), C
              again: revoke them again"
         ),
     });
+    if place.is_some() {
+        let old = header.cluster;
+        console.note(&format!("no node deletes the files of the old cluster {old}: delete them when the new one has its own backups"));
+    }
     warn_of_unreadable(console, &encrypted, &ca);
     tell_of_paused(console, &webhooks);
     tell_of_plain(console, plain_values);
@@ -69,13 +140,35 @@ pub(super) fn run(console: &mut Console<'_>, args: &RestoreArgs) -> Result<(), C
             "the CA is that of the backup, {name}; if you have replaced it since, replace it again"
         ));
     }
-    let flags = args.serve.typed();
+    let flags = serve.typed();
     console.note(&root_key_is(root_key, &flags));
     console.note(&format!(
         "{}\nthen other machines can join: `curfew cluster invite`",
         next_start(&flags)
     ));
     Ok(())
+}
+
+/// The secrets of the settings, or with the cluster secret of `--secret-file`.
+fn secrets(config: &Config, file: Option<&Path>) -> Result<NodeSecrets, CliError> {
+    let Some(file) = file else {
+        return Ok(config.secrets()?);
+    };
+    refuse_secret_in_variable()?;
+    let own = config.node.data_dir.join(CLUSTER_SECRET_FILE);
+    let other = match &config.cluster.secret_file {
+        Some(named) => Some(named.display().to_string()),
+        None => (own.exists() && fs::read(&own).ok() != fs::read(file).ok())
+            .then(|| own.display().to_string()),
+    };
+    if let Some(other) = other {
+        return Err(CliError::Usage(format!(
+            "the node reads its cluster secret from {other}: put the secret there, and leave out --secret-file"
+        )));
+    }
+    let mut config = config.clone();
+    config.cluster.secret_file = Some(file.to_owned());
+    Ok(config.secrets()?)
 }
 
 /// Says what the new cluster cannot decrypt.
@@ -134,38 +227,51 @@ pub(super) fn next_start(flags: &str) -> String {
     } else {
         String::new()
     };
+    if flags.starts_with(&format!(" --config {SYSTEM_FILE}")) {
+        return format!(
+            "next{variable}: start the service (`sudo systemctl start curfew`), or\n  curfew serve{flags}"
+        );
+    }
+    if files::caller_of_sudo().is_some() {
+        return format!(
+            "next{variable}: `sudo curfew service install --backup PLACE` in this directory, or\n  sudo curfew serve{flags}"
+        );
+    }
     format!("next{variable}:\n  curfew serve{flags}")
 }
 
-/// Ends in the state what has ended according to the export, and lets the operator confirm. Returns
-/// the time until which the export reaches.
-fn keep(
+/// Says what has ended since the backup, and lets the operator confirm. `None`: nothing says that.
+fn confirm(
     console: &mut Console<'_>,
-    state: &mut State,
-    header: &BackupHeader,
-    export: &Path,
+    ended: Option<Exported>,
     is_confirmed: bool,
-) -> Result<Moment, CliError> {
-    let Exported {
-        has_all_policies,
-        until,
-        kept,
-        ended,
-        api_keys_revoked,
-    } = end_exported(state, header, export, Moment(Clock::system().wall_ms()))?;
-    let found = format!(
-        "the revocations reach until {until}\nsessions of the backup that stay active: {kept}\nsessions that have ended since, or may have: {ended}\nAPI keys \
-         that were revoked or replaced since: {api_keys_revoked}"
-    );
-    console.note(&found);
-    if !has_all_policies {
-        console.note("the export does not show every policy since the backup, and one may have shortened sessions: so all of them end");
-    }
+) -> Result<KeptState, CliError> {
+    tell_of_unread(console, ended.as_ref());
+    let (kept, risk) = if let Some(ended) = ended {
+        let Exported {
+            until,
+            kept,
+            ended: count,
+            api_keys_revoked,
+            ..
+        } = ended;
+        console.note(&format!(
+            "the revocations reach until {until}\nsessions of the backup that stay active: {kept}\nsessions that have ended since, or may have: {count}\nAPI keys \
+             that were revoked or replaced since: {api_keys_revoked}"
+        ));
+        if !ended.has_all_policies {
+            console.note("not every policy since the backup is known, and one may have shortened sessions: so all of them end");
+        }
+        (
+            KeptState::Sessions(until),
+            format!("What was revoked after {until} is not known, and would be valid again."),
+        )
+    } else {
+        console.note("warning: the place has no logouts of that cluster. If you have copied it, also copy its folder `revocations`");
+        (KeptState::Nothing, "Every session would end.".to_owned())
+    };
     if !is_confirmed {
-        ask::confirm(
-            console,
-            &format!("What was revoked after {until} is not known, and would be valid again."),
-        )?;
+        ask::confirm(console, &risk)?;
     }
-    Ok(until)
+    Ok(kept)
 }

@@ -1795,6 +1795,8 @@ fn export_from_a_backup_asks_for_all_changes() {
     let protection = Protection::by_passphrase();
     let (cluster, at) = (ClusterId(0x7f3a_c210), Moment(1_767_261_600_000));
     let header = BackupHeader {
+        after: None,
+        made_with: None,
         cluster,
         index: 5,
         at,

@@ -32,6 +32,8 @@ pub(crate) const KEYED_MAX: usize = if cfg!(test) { 20 } else { 2_000_000 };
 /// How long every keyed write is remembered at least, milliseconds. Callers may rely on this,
 /// whatever the policy says and however many writes there are.
 pub const KEYED_LIFE_MIN_MS: u64 = 600_000;
+/// How much older than the moment of its commit the time of an entry is assumed to be, milliseconds.
+pub const STAMP_AGE_MAX_MS: u64 = 15_000;
 /// How long the record of an ended session is kept at least, milliseconds, however full the state
 /// is.
 pub const TOMBSTONE_LIFE_MIN_MS: u64 = 60_000;
@@ -232,6 +234,17 @@ impl State {
             .unwrap_or(0);
         self.bound()
             .is_some_and(|max| live.strict_sub(freed) >= max / 100 * APPLICATION_SHARE_PERCENT)
+    }
+
+    /// How many bytes the sessions would have at this `sessions_max`. A session counts with the
+    /// present average, and with 1 KiB at least.
+    #[must_use]
+    pub fn session_bytes_when_full(&self, sessions_max: u64) -> u64 {
+        let average = self.session_bytes() / (self.tables.sessions.len() as u64).max(1);
+        let allowed = self.tables.bytes_bound.only();
+        let allowed = allowed.map_or(SESSION_BYTES_AVERAGE_MAX, |bound| bound.average);
+        let bytes = |each: u64| sessions_max.saturating_mul(each);
+        bytes(average.max(SESSION_BYTES_AVERAGE_MAX)).min(bytes(allowed).max(SESSION_BYTES_GRANTED))
     }
 
     fn bound(&self) -> Option<u64> {

@@ -15,6 +15,7 @@ mod import;
 mod json_logs;
 mod kept_sessions;
 mod node;
+mod operator;
 mod secrets;
 mod spans;
 mod start;

@@ -42,9 +42,13 @@ impl TestAuthority {
     /// Issues another certificate, and replaces the files as ACME clients do: each new file is
     /// renamed to the name of the old one.
     pub(crate) fn issue(&self, name: &str, until_year: i32) {
-        let key = KeyPair::generate().expect("a key");
         let mut params = CertificateParams::new([name.to_owned()]).expect("a name");
         params.not_after = date_time_ymd(until_year, 1, 1);
+        self.issue_with(&params);
+    }
+
+    pub(crate) fn issue_with(&self, params: &CertificateParams) {
+        let key = KeyPair::generate().expect("a key");
         let certificate = params.signed_by(&key, &self.ca).expect("signed");
         self.replace("server.pem", &certificate.pem());
         self.replace("server.key", &key.serialize_pem());

@@ -7,5 +7,6 @@ mod disk_copies;
 mod failed_entry;
 mod join_by_snapshot;
 mod lost_majority;
+mod stored_logouts;
 mod sync_is_real;
 mod wiped_disk;

@@ -56,6 +56,7 @@ const NO_WAY_IN: &[&str] = &[
     "RouteAccess::Metrics",
     "RouteAccess::AnyKey",
     "findings/logouts.rs",
+    "findings/production.rs",
     "routes/checkup.rs",
     "routes/health.rs",
     "routes/openapi/",

@@ -15,7 +15,7 @@ use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
 use cluster_tests::facts::{self, holds_for, wait_for};
 use cluster_tests::proxy::LinkState;
 use cluster_tests::redis_client::{RedisAnswer, RedisClient};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::time::Duration;
 
 /// Two nodes, and the round trip between them, milliseconds.
@@ -38,11 +38,7 @@ fn far_nodes_keep_their_leader() {
         answer.expect("an answer").body
     };
 
-    let finding = wait_for("the finding about the distance", PATIENCE, || {
-        let findings = status()["findings"].as_array()?.clone();
-        let is_wanted = |it: &Value| it["name"] == "leader_change_too_slow";
-        findings.into_iter().find(is_wanted)
-    });
+    let finding = facts::finding_begins(&cluster, 1, "leader_change_too_slow");
     assert!(
         finding.to_string().contains("max_staleness_ms="),
         "{finding}"
@@ -83,6 +79,8 @@ fn far_nodes_keep_their_leader() {
     assert!(!read.is_active(), "{read:?}");
     move_apart();
     facts::happy_end(&cluster);
+    cluster.heal();
+    facts::finding_ends(&cluster, 1, "leader_change_too_slow");
 }
 
 #[test]

@@ -109,6 +109,7 @@ fn operator_accepts_the_clock_after_long_outage() {
     cluster.start_all();
     for node in 1..=3 {
         refuses_sessions(&cluster, node, &old);
+        facts::finding_begins(&cluster, node, "node_not_ready");
         wait_until("the log names the command", PATIENCE, || {
             cluster
                 .log(node)
@@ -137,6 +138,7 @@ fn operator_accepts_the_clock_after_long_outage() {
         wait_until(&format!("node {node} follows its wall"), PATIENCE, || {
             clock_condition(&cluster, node).map_or(Ok(()), Err)
         });
+        facts::finding_ends(&cluster, node, "node_not_ready");
         wait_until(
             &format!("node {node} can say that thirty days are over"),
             PATIENCE,

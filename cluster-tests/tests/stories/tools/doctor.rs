@@ -5,19 +5,19 @@
 //! 2. The backup of node 2 fails, and the clock of node 3 jumps. Node 1 reports both.
 //! 3. Two nodes die. The leader that is left names them, and no leader. It tells a stranger the
 //!    same, but without addresses.
-//! 4. In another cluster, node 3 has a full disk. Node 1 reports it.
+//! 4. In another cluster, the peer port of node 3 is closed for a while.
 
 use cluster_tests::binary::{self, without_settings};
 use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
 use cluster_tests::facts::wait_until;
 use cluster_tests::machines::said_by;
+use cluster_tests::proxy::LinkState;
 use serde_json::{Value, json};
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt as _;
+use std::fs;
 use std::process::{Command, Output, Stdio};
 
 /// An election that the story has not caused would be a finding too.
-const STEADY: &str = "[raft]\nheartbeat_ms = 250\nelection_min_ms = 1200\nelection_max_ms = 1700\n[policy]\nmax_staleness_ms = 6000";
+const STEADY: &str = "[raft]\nheartbeat_ms = 250\nelection_min_ms = 1200\nelection_max_ms = 1700\n[policy]\nmax_staleness_ms = 6000\nsessions_max = 10000";
 
 type Environment = Vec<(&'static str, String)>;
 
@@ -79,6 +79,7 @@ fn one_node_reports_on_all() {
     let backups = cluster.config_file(2).with_file_name("doctor-backups");
     fs::create_dir(&backups).expect("a folder");
     cluster.sets(2, "CURFEW__BACKUP__DIRECTORY", &backups.to_string_lossy());
+    cluster.sets(2, "CURFEW__BACKUP__REVOCATIONS", "false");
     cluster.start_all();
     cluster.all_fresh();
     let client = cluster.client("story");
@@ -112,8 +113,9 @@ fn one_node_reports_on_all() {
     };
     let all = shop(&[1, 2, 3], &[1, 2, 3]);
 
-    for environment in [&all, &beside(&cluster, 3)] {
-        let report = finds(DOCTOR, environment, 0, &[]).to_string();
+    let for_operators = ["service_missing", "backup_ends_sessions"];
+    for (environment, lacks) in [(&all, &[][..]), (&beside(&cluster, 3), &for_operators)] {
+        let report = finds(DOCTOR, environment, 0, lacks).to_string();
         assert_eq!(report.matches("address_works").count(), 9, "{report}");
     }
     // The cluster notes the first use of a key, and other entries may still be on their way.
@@ -157,6 +159,11 @@ fn one_node_reports_on_all() {
         "{of_shop}"
     );
     cluster.step_wall_clock(3, 0);
+    finds(STATUS, &operator(&cluster, 1), 0, &["backup_failed"]);
+    fs::create_dir(&backups).expect("a folder");
+    cluster.kill(2);
+    cluster.start(2);
+    finds(STATUS, &operator(&cluster, 1), 0, &[]);
 
     let left = cluster.all_fresh();
     let dead: Vec<u64> = (1..=3).filter(|id| *id != left).collect();
@@ -205,30 +212,33 @@ fn one_node_reports_on_all() {
             said_by(&output)
         );
     }
+    dead.iter().for_each(|id| cluster.start(*id));
+    finds(STATUS, &operator(&cluster, left), 0, &[]);
 }
 
 #[test]
-fn full_disk_of_another_member_is_found() {
-    const ALONE: &str = "unshare --user --map-root-user --mount";
-    let can_mount = format!("{ALONE} mount -t tmpfs tmpfs /mnt");
-    let tried =
-        binary::start(Command::new("sh").args(["-c", &can_mount])).and_then(|mut it| it.wait());
-    if !tried.is_ok_and(|status| status.success()) {
-        return test_support::skip("this user may not mount a tmpfs in a namespace");
-    }
-    let cluster = TestCluster::planned(ClusterPlan::new("doctor-disk", 3).settings(STEADY));
-    // The disk is smaller than the least free space of a leader. The last argument is the data directory.
-    let on_small_disk = format!(
-        "#!/bin/sh\nmkdir -p \"$5\"\nexec {ALONE} sh -c 'mount -t tmpfs -o size=60m,mode=700 tmpfs \"$5\" && exec \"$0\" \"$@\"' '{}' \"$@\"\n",
-        binary::with_faults().display()
+fn closed_port_is_found_until_it_opens() {
+    let cluster = TestCluster::formed_as(
+        ClusterPlan::new("doctor-port", 3)
+            .released(&binary::plain())
+            .behind_relays(),
     );
-    let script = cluster.config_file(3).with_file_name("on-small-disk");
-    fs::write(&script, on_small_disk).expect("written");
-    fs::set_permissions(&script, Permissions::from_mode(0o700)).expect("a program");
-    cluster.runs(3, &script);
-    cluster.start_all();
-    cluster.all_fresh();
-    let status = finds(STATUS, &operator(&cluster, 1), 0, &["disk_full"]);
-    assert_eq!(status["findings"][0]["title"], "Node 3 has a full disk");
-    assert_eq!(status["members"][2]["failing"], json!(["disk"]));
+    let closed = cluster.a_follower();
+    wait_until("the cluster has recorded the address", PATIENCE, || {
+        let log = cluster.log(closed);
+        log.contains("the cluster reaches this node at its address")
+            .then_some(())
+            .ok_or(log)
+    });
+    cluster.kill(closed);
+    cluster.set_relay(closed, LinkState::Reset);
+    cluster.start(closed);
+    wait_until("the node says that it is not reached", PATIENCE, || {
+        let said = said_by(&curfew(DOCTOR, &beside(&cluster, closed)));
+        (said.contains("is not reached at its address") && said.contains("node_not_reached"))
+            .then_some(())
+            .ok_or(said)
+    });
+    cluster.set_relay(closed, LinkState::Pass);
+    finds(STATUS, &operator(&cluster, closed), 0, &[]);
 }

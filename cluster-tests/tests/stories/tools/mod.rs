@@ -2,5 +2,6 @@
 
 mod bench;
 mod doctor;
+mod findings;
 mod no_faults_in_a_release;
 mod soak;

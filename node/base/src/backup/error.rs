@@ -24,7 +24,7 @@ pub enum BackupError {
     /// of that secret.
     #[error(
         "is encrypted with the cluster secret {0}, which the settings do not have: set CURFEW_CLUSTER_SECRET or cluster.secret_file to that secret, \
-         or put it into the file cluster.secret of the data directory"
+         or put it into the file cluster.secret of the data directory, or name it with --secret-file. A file can have several secrets, one in each line"
     )]
     UnknownSecret(String),
     /// The backup is encrypted under a passphrase, but none was given.

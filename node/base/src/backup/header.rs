@@ -26,8 +26,13 @@ pub struct BackupHeader {
     pub cluster: ClusterId,
     /// The index of the last log entry that it contains.
     pub index: LogIndex,
-    /// When it was made, by cluster time.
+    /// Only in a part: it has what ended after this index, up to `index`.
+    pub after: Option<LogIndex>,
+    /// When it was made, by cluster time. In a part: all that was acknowledged before this time has
+    /// an index up to `index`.
     pub at: Moment,
+    /// Only in a scheduled backup: names the CA and the cluster secret of its time. It is only compared.
+    pub made_with: Option<String>,
     /// The release that made it.
     pub release: String,
     /// The length of the snapshot in it, bytes.
@@ -55,7 +60,11 @@ pub enum Protection {
 struct Object {
     cluster: String,
     index: LogIndex,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    after: Option<LogIndex>,
     at_ms: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    made_with: Option<String>,
     release: String,
     content_bytes: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -88,7 +97,9 @@ impl BackupHeader {
         let object = Object {
             cluster: self.cluster.to_string(),
             index: self.index,
+            after: self.after,
             at_ms: self.at.0,
+            made_with: self.made_with.clone(),
             release: self.release.clone(),
             content_bytes: self.content_bytes,
             secret_id,
@@ -169,7 +180,9 @@ impl Object {
         Some(BackupHeader {
             cluster: self.cluster.parse().ok()?,
             index: self.index,
+            after: self.after,
             at: Moment(self.at_ms),
+            made_with: self.made_with,
             release: self.release,
             content_bytes: self.content_bytes,
             protection,

@@ -19,6 +19,7 @@ mod export;
 mod export_file;
 mod header;
 mod key;
+mod part;
 mod read;
 mod write;
 
@@ -32,6 +33,7 @@ pub use export::{ChangedSession, ExistingApiKey, ExportPart, ExportedPolicy, Exp
 pub use export_file::{ExportError, ExportFile, ExportLines};
 pub use header::{BackupHeader, Protection};
 pub use key::{BackupKey, PASSPHRASE_MIN_CHARS};
+pub use part::EndedStep;
 pub use read::{Backup, Content, copy};
 pub use write::{NewBackupFile, write};
 

@@ -5,6 +5,7 @@ use super::key::ChunkPlace;
 use super::{
     BackupError, BackupHeader, BackupKey, CHUNK_BYTES, HASH_BYTES, Protection, SEALED_BYTES_MAX,
 };
+use crate::secret::SecretRing;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{Context, SHA256};
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
@@ -83,6 +84,21 @@ pub struct Content<R> {
 }
 
 impl<R: Read> Content<R> {
+    /// Begins to read a backup that a cluster secret encrypts, without a first pass over it.
+    ///
+    /// # Errors
+    /// Its beginning cannot be read or decrypted.
+    pub fn decrypt(from: R, ring: Option<&SecretRing>) -> Result<Self, BackupError> {
+        let chunks = EncryptedChunks::begin(from)?;
+        let key = BackupKey::derive(&chunks.header, ring, None)?;
+        Self::begin(chunks, key)
+    }
+
+    /// The header, which the key has shown to be authentic.
+    pub fn header(&self) -> &BackupHeader {
+        &self.chunks.header
+    }
+
     pub(super) fn begin(
         mut chunks: EncryptedChunks<R>,
         key: BackupKey,

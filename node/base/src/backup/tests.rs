@@ -10,6 +10,8 @@ fn ring(byte: u8) -> SecretRing {
 
 fn header(protection: Protection) -> BackupHeader {
     BackupHeader {
+        after: None,
+        made_with: None,
         cluster: ClusterId(0x7f3a_c210),
         index: 4711,
         at: Moment(1_767_261_600_000),

@@ -147,6 +147,10 @@ names! {
 
     Gauge Seconds BACKUP_LAST_SUCCESS_TIMESTAMP_SECONDS = "curfew_backup_last_success_timestamp_seconds":
         "Time of the last complete and stored backup from this node, in seconds since the Unix epoch; 0 if there was none since its start.";
+    Gauge Seconds BACKUP_LAG_SECONDS = "curfew_backup_lag_seconds":
+        "For how long this node has not stored the logouts beside its backups; 0 if it stores none.";
+    Gauge Count BACKUP_GAP = "curfew_backup_gap":
+        "1 if logouts since the newest backup are missing in the backup directory or bucket of this node.";
 
     Gauge Count FEED_SUBSCRIBERS = "curfew_feed_subscribers":
         "Streams of the revocation feed that are open on this node.";

@@ -48,7 +48,8 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
     (
         TICKETS_LEVEL,
         "tickets of writes, the forecast for the disk of a member, refused writes that end no visitor, \
-         plain values, hashes, logins that return, URLs of providers, headers of webhooks",
+         plain values, hashes, logins that return, URLs of providers, headers of webhooks, the age of \
+         audit entries, what a member has for production",
     ),
 ];
 

@@ -601,6 +601,9 @@ pub struct SetSettings {
     pub jwt_typ: Option<JwtTyp>,
     /// The most entries of the audit log to keep, if that changes.
     pub audit_entries_max: Option<u64>,
+    /// For how long the audit log keeps an entry, if that changes; 0 is no limit.
+    #[serde(with = "Since::<22>")]
+    pub audit_retention_seconds: Option<u64>,
 }
 
 /// Creates an API key.

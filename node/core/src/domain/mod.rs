@@ -68,7 +68,8 @@ pub use rules::policy::{
 };
 pub use rules::policy_rules::{ACR_SETS_MAX, BrokenRule, METHOD_MAX_CHARS, NodeTiming, is_method};
 pub use rules::settings::{
-    NumberSetting, SETTINGS, SETTINGS_BESIDE, Setting, SettingUnit, setting,
+    AUDIT_RETENTION_SECONDS, NumberSetting, SETTINGS, SETTINGS_BESIDE, Setting, SettingUnit,
+    setting,
 };
 pub use session::{
     CONSOLE_CLIENT_ID, Cause, Ending, Evicted, Expired, Factor, Revoked, Session, SessionDeadline,

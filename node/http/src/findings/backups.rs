@@ -1,7 +1,7 @@
 //! Findings about the backups of all members that answer.
 
 use super::check::{Check, Finding};
-use super::words::SEE_STATUS;
+use super::words::{SEE_STATUS, SET_BACKUP};
 use curfew_consensus::raft::{BackupStatus, MemberStatus};
 use curfew_core::domain::Moment;
 
@@ -9,6 +9,8 @@ use curfew_core::domain::Moment;
 const AGE_MAX_MS: u64 = 25 * 3_600_000;
 /// A backup on a longer schedule may be 5 % late: the milliseconds for each second of the schedule.
 const PATIENCE_MS: u64 = 1_050;
+/// A node writes a part every 4 seconds, milliseconds.
+const LAG_MAX_MS: u64 = 15_000;
 const MAKE_ONE: &str =
     "Check the place where the backups go. `curfew backup --out FILE` makes one now.";
 
@@ -40,7 +42,51 @@ impl Backups<'_> {
                 .in_short("Backup is late")
                 .step(MAKE_ONE)
         });
-        failed.chain(late).collect()
+        let parts = self.members.iter();
+        let parts = parts.flat_map(|member| self.parts(member, has_details));
+        failed.chain(late).chain(parts).collect()
+    }
+
+    /// The parts of a member that is not fresh must lag, and another finding names the cause.
+    fn parts(&self, member: &MemberStatus, has_details: bool) -> Vec<Finding> {
+        let provision = member.health.as_ref().and_then(|it| it.provision.as_ref());
+        let Some(parts) = provision.and_then(|it| it.parts.as_ref()) else {
+            return Vec::new();
+        };
+        let id = member.node_id;
+        let lags = member.fresh == Some(true) && self.now.ms_since(parts.until) > LAG_MAX_MS;
+        let lag = lags.then(|| {
+            let title = format!(
+                "The backup of node {id} lacks the logouts since {}",
+                parts.until
+            );
+            let why = match &parts.failure {
+                Some(_) if !has_details => SEE_STATUS.to_owned(),
+                Some(why) => format!("Node {id} says: {why}."),
+                None => "Its backup directory or bucket answers slowly, or not at all.".to_owned(),
+            };
+            Check::BackupLags
+                .found(
+                    title,
+                    "Logins go on. After a restore, later logouts would be undone.",
+                )
+                .in_short("Backup lags")
+                .step(format!(
+                    "{why} Repair that place. The node then catches up by itself."
+                ))
+        });
+        let gap = parts.has_gap.then(|| {
+            let title =
+                format!("Logouts since the newest backup are missing where node {id} stores it");
+            Check::BackupGap
+                .found(
+                    title,
+                    "Logins go on. A restore could not keep the sessions.",
+                )
+                .in_short("Backup has a gap")
+                .step("Wait: the node makes a new backup by itself. Its log says why that fails.")
+        });
+        lag.into_iter().chain(gap).collect()
     }
 
     /// Whether the cluster has backups at all.
@@ -53,9 +99,7 @@ impl Backups<'_> {
                 "No node that answers has a schedule for backups, or has made one in the last day";
             let effect =
                 "If all disks are lost, so are the API keys, the applications and the policy.";
-            Check::BackupMissing.found(title, effect).step(
-                "Set `backup.directory` on a node, or run `curfew backup --out FILE` every day.",
-            )
+            Check::BackupMissing.found(title, effect).step(SET_BACKUP)
         })
     }
 

@@ -105,6 +105,8 @@ checks! {
     CertificateExpires "certificate_expires" Warning;
     BackupFailed "backup_failed" Warning;
     BackupLate "backup_late" Warning;
+    BackupLags "backup_lags" Warning;
+    BackupGap "backup_gap" Warning;
     TasksDisabled "tasks_disabled" Warning;
     UpgradeUnfinished "upgrade_unfinished" Warning;
     LeaderChangeTooSlow "leader_change_too_slow" Warning;
@@ -120,8 +122,15 @@ checks! {
     WebhookFailing "webhook_failing" Warning;
     // What production needs.
     FewVoters "few_voters" Warning;
+    ServiceMissing "service_missing" Warning;
     BackupMade "backup_made" Ok;
     BackupMissing "backup_missing" Warning;
+    BackupEndsSessions "backup_ends_sessions" Warning;
+    BackupOnOwnDisk "backup_on_own_disk" Warning;
+    BackupOnOneNode "backup_on_one_node" Warning;
+    MemoryShort "memory_short" Warning;
+    RootKeyInData "root_key_in_data" Warning;
+    ProductionReady "production_ready" Ok;
     UsersSeen "users_seen" Ok;
     UsersNotSeen "users_not_seen" Warning;
     StoredSessionsDoubtful "stored_sessions_doubtful" Warning;

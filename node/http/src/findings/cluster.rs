@@ -127,7 +127,7 @@ impl CheckedCluster<'_> {
         let own = self.status.members.iter().find(|it| it.node_id == id)?;
         let why = own.health.as_ref()?.failing.get("peers")?;
         Some(format!(
-            "First mend why it cannot work with nodes that run. {}",
+            "First repair its connection to the nodes that run. {}",
             self.says(id, why)
         ))
     }

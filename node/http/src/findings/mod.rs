@@ -8,6 +8,7 @@ pub(crate) mod certificates;
 pub(crate) mod check;
 pub(crate) mod cluster;
 pub(crate) mod logouts;
+pub(crate) mod production;
 pub(crate) mod refusals;
 #[cfg(test)]
 mod tests;

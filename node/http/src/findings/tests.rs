@@ -1,8 +1,10 @@
 use super::certificates::why_unusable;
 use super::check::{Finding, Level};
 use super::cluster::CheckedCluster;
+use super::production::Production;
 use curfew_consensus::raft::{
-    BackupStatus, ClusterStatus, Freshness, MemberHealth, MemberStatus, NodeStatus, Role, Validity,
+    BackupStatus, ClusterStatus, Freshness, MemberHealth, MemberStatus, NodeStatus, PartsStatus,
+    Provision, Role, Validity,
 };
 use curfew_core::domain::{ClusterId, Moment, NodeTiming};
 
@@ -387,4 +389,71 @@ fn far_voters_get_the_staleness_that_they_need() {
         ) = (1_600, 3_000);
     });
     assert_eq!(names(&widened), ["healthy"]);
+}
+
+fn provided(change: impl FnOnce(&mut Provision)) -> ClusterStatus {
+    let mut provision = Provision {
+        is_supervised: true,
+        memory_bytes: Some(4_000_000_000),
+        parts: Some(PartsStatus {
+            until: Moment(NOW),
+            ..PartsStatus::default()
+        }),
+        ..Provision::default()
+    };
+    three(|status| {
+        health(status, 1).provision = Some(provision.clone());
+        change(&mut provision);
+        health(status, 2).provision = Some(provision);
+    })
+}
+
+#[test]
+fn lag_and_gap_of_any_member_are_found() {
+    let status = provided(|it| {
+        let failure = Some("/mnt/backups is gone".to_owned());
+        it.parts = Some(PartsStatus {
+            until: Moment(NOW - 16_000),
+            has_gap: true,
+            failure,
+        });
+    });
+    let mut checked = checked_cluster(&status);
+    assert_eq!(names(&checked.verdict()), ["backup_lags", "backup_gap"]);
+    checked.has_details = false;
+    assert!(!format!("{:?}", checked.verdict()).contains("/mnt"));
+    assert_eq!(
+        names(&checked_cluster(&provided(|_| {})).verdict()),
+        ["healthy"]
+    );
+}
+
+#[test]
+fn two_good_backups_are_enough_for_production() {
+    let lacks = |status: &ClusterStatus, sessions_max| {
+        let production = Production {
+            members: &status.members,
+            sessions_max,
+            session_bytes: &|limit| limit * 1_024,
+        };
+        assert_eq!(production.ready(), None, "node 3 has not said what it has");
+        production.lacks()
+    };
+    let mut status = provided(|it| it.backs_up_to_own_disk = true);
+    assert_eq!(lacks(&provided(|_| {}), 1_000_000), []);
+    assert_eq!(names(&lacks(&status, 1_000_000)), ["backup_on_one_node"]);
+    health(&mut status, 1).provision = None;
+    assert_eq!(names(&lacks(&status, 1_000_000)), ["backup_on_own_disk"]);
+
+    let small = provided(|it| it.memory_bytes = Some(1_000_000_000));
+    let found = lacks(&small, 1_000_000);
+    assert_eq!(
+        found[0].title,
+        "Node 2 has 1.0 GB of memory, but `sessions_max` = 1000000 needs 2.7 GB"
+    );
+    assert!(
+        found[0].remedy[0].contains("sessions_max=180000`"),
+        "{found:?}"
+    );
+    assert_eq!(lacks(&small, 180_000), []);
 }

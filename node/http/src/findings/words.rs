@@ -7,6 +7,9 @@ use std::fmt::Display;
 pub(super) const SEE_STATUS: &str =
     "For the reason, run `curfew cluster status` on a node's machine.";
 
+pub(super) const SET_BACKUP: &str = "On the machine of each node, run `sudo curfew service install --backup PLACE`. \
+    PLACE is a directory on another disk or machine, or `s3://bucket/prefix`. Without systemd, set `backup.directory`.";
+
 /// "2, 3 and 5".
 pub(super) fn listed(parts: &[impl Display]) -> String {
     let parts: Vec<_> = parts.iter().map(ToString::to_string).collect();

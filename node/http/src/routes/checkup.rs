@@ -4,7 +4,8 @@
 use super::admin::applications::SCOPES;
 use super::health::{self, may_see_details};
 use super::sessions::store_report::StoreReport;
-use crate::findings::check::Finding;
+use crate::findings::check::{Check, Finding, Level};
+use crate::findings::production::Production;
 use crate::findings::{logouts, refusals};
 use crate::request::call::{Call, HandlerResult};
 use actix_web::HttpResponse;
@@ -141,7 +142,25 @@ async fn run_checks(
             .collect(),
         key: None,
     };
-    (checkup, facts.provisions())
+    let mut provisions = facts.provisions();
+    if has_details && status.cluster_id.is_some() {
+        let state = cluster.view().read();
+        let production = Production {
+            members: &status.members,
+            sessions_max: state.policy().sessions_max,
+            session_bytes: &|limit| state.session_bytes_when_full(limit),
+        };
+        provisions.extend(production.lacks());
+        let mut all = checkup.findings.iter().chain(&provisions);
+        if all.all(|it| it.level == Level::Ok)
+            && provisions
+                .iter()
+                .any(|it| it.name == Check::BackupMade.name())
+        {
+            provisions.extend(production.ready());
+        }
+    }
+    (checkup, provisions)
 }
 
 impl NodeListeners {

@@ -108,6 +108,7 @@ pub(crate) fn tell_members(shared: &Arc<ApiContext>) {
         let failing = conditions(&shared).into_iter().filter(|it| !it.ok);
         Some(MemberHealth {
             disk_full_in_seconds: None,
+            provision: None,
             refused: shared.refusals.recent(&shared.cluster),
             handshakes: shared.shown.api_failures.get(),
             failing: failing.map(|it| (it.name, it.detail)).collect(),

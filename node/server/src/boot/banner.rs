@@ -83,11 +83,7 @@ pub(super) async fn when_ready(
     } else {
         telemetry::print(&started(&cluster, addresses, schemes, &data_dir, resumed));
     }
-    // The state shows a new cluster a moment before its signing keys are open. A barrier waits for both.
-    while cluster.view().read().cluster().is_none()
-        || !cluster.freshness().fresh
-        || cluster.barrier().await.is_err()
-    {
+    while !is_serving(&cluster).await {
         wait::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
     }
     while schemes.uses_ca && !is_published(&cluster, &data_dir) {
@@ -100,6 +96,20 @@ pub(super) async fn when_ready(
     } else {
         telemetry::print(&ready(&cluster, addresses, schemes, &root_key, resumed));
     }
+}
+
+/// The state shows a new cluster a moment before its signing keys are open. The entry counts as applied
+/// only after both, and the barrier of a single node does not wait for that.
+async fn is_serving(cluster: &Cluster) -> bool {
+    let shown = {
+        let state = cluster.view().read();
+        state.cluster().map(|_| state.last_applied())
+    };
+    let Some(index) = shown.filter(|_| cluster.freshness().fresh) else {
+        return false;
+    };
+    let patience = Duration::from_millis(CHECK_INTERVAL_MS);
+    cluster.barrier().await.is_ok() && cluster.caught_up(index, patience).await.is_ok()
 }
 
 fn started(

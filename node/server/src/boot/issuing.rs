@@ -136,16 +136,21 @@ impl Issuer {
         if current.is_none_or(|(certificate, from)| certificate.is_due(now) || *from != cas) {
             let issued = ca::issue(&self.secrets, &cas, self.node_id, &self.hosts, now)
                 .map_err(|error| error.to_string())?;
-            // The listeners come first: the new chain fits the old `ca.pem` too, and a full disk
-            // must not stop a renewal.
-            self.listeners.show(&parse(&issued.pem)?);
+            let certificate = parse(&issued.pem)?;
+            let name = cas.signing.name.clone();
+            (self.current, self.is_kept) = (Some((issued, cas)), false);
+            // With its first certificate the node is ready, and commands then need `ca.pem`. Later, the
+            // listeners come first: the new chain fits the old `ca.pem` too. A failure shows below.
+            if self.listeners.current().is_none() {
+                let _ = self.keep().await;
+            }
+            self.listeners.show(&certificate);
             tracing::info!(
                 target: LOG_TARGET,
-                ca = cas.signing.name,
+                ca = name,
                 hosts = self.hosts.join(" "),
                 "the node has issued its certificate"
             );
-            (self.current, self.is_kept) = (Some((issued, cas)), false);
         }
         self.keep().await
     }

@@ -195,6 +195,10 @@ fn raft_and_state(cluster: &Cluster) {
     gauge!(names::RAFT_CLOCK_STEPPED).set(flag(cluster.clock_disbelief().is_some()));
     counter!(names::RAFT_LEADER_CHANGES_TOTAL).absolute(cluster.leader_changes());
     let now = cluster.now();
+    let parts = cluster.with_provision(|it| it.parts.clone());
+    let lag_ms = parts.as_ref().map_or(0, |it| now.ms_since(it.until));
+    gauge!(names::BACKUP_LAG_SECONDS).set(float(lag_ms) / 1000.0);
+    gauge!(names::BACKUP_GAP).set(flag(parts.is_some_and(|it| it.has_gap)));
     let state = cluster.view().read();
     let is_almost_full = state.last_places_for_logins(now).is_some();
     gauge!(names::SESSIONS_ALMOST_FULL).set(flag(is_almost_full));

@@ -8,7 +8,6 @@
 //! each such step would wake a thread, and the batches would be smaller. Long work must run
 //! elsewhere, or heartbeats stop.
 
-mod backup_files;
 mod backups;
 mod banner;
 mod data_dir;
@@ -20,6 +19,7 @@ mod join;
 mod listener;
 mod metrics;
 mod ports;
+mod provision;
 pub(crate) mod recovery;
 mod rejoin;
 mod runtimes;
@@ -27,19 +27,20 @@ mod secrets;
 pub mod serve;
 mod settings;
 
-pub use backup_files::{BackupFiles, NewBackup};
-pub use backups::check_backup_directory;
+pub use backups::directory::check_backup_directory;
+pub use backups::files::{BackupFiles, NewBackup};
 pub use error::BootError;
 pub use join::address_for_members;
 pub use ports::ListenAddresses;
+pub use recovery::ended::{Exported, end_by_parts, end_exported};
+pub use recovery::newest::{NewestBackups, newest_backups};
 pub use recovery::recover_clock::{ClockRequest, RECOVER_CLOCK_FILE, RecoverClockRequest};
 pub use recovery::recover_quorum::{
     DroppedEntries, RecoveryPlan, Remains, examine, recover_quorum,
 };
 pub use recovery::reset_root::ResetRootRequest;
 pub use recovery::restore::{
-    Exported, KeptState, Restored, RestoredCa, can_restore, count_encrypted, end_exported,
-    read_backup, restore,
+    KeptState, Restored, RestoredCa, can_restore, count_encrypted, read_backup, restore,
 };
 
 use crate::config::Config;
@@ -105,7 +106,13 @@ impl Node {
     pub async fn start(config: Config, telemetry: Telemetry) -> Result<Self, BootError> {
         let issued = IssuedCertificate::default();
         let mut tls = read_certificates(config.clone(), issued.clone()).await?;
-        let ports = Ports::bind(&config)?;
+        // A service that has taken over this node also has its ports.
+        let ports = Ports::bind(&config).or_else(|error| {
+            config
+                .keeps_its_cluster()
+                .map_err(BootError::from)
+                .and(Err(error))
+        })?;
         let addresses = ports.addresses()?;
         let shares = Shares::now(workers(&config));
         let redis = redis_listener(&config, (ports.redis, ports.sentinel), tls.redis.take());
@@ -342,10 +349,11 @@ async fn start_tasks(
     let (ring, path) = (data_dir.ring.clone(), data_dir.path.clone());
     recovery::recover_clock::start(runtime, cluster.clone(), ring, path.clone()).await;
     runtime.spawn(recovery::reset_root::watch(cluster.clone(), path.clone()));
-    runtime.spawn(backups::run(
+    runtime.spawn(provision::watch(cluster.clone(), config));
+    runtime.spawn(backups::schedule::run(
         cluster.clone(),
         data_dir.ring.clone(),
-        config.backup.clone(),
+        config.clone(),
     ));
     runtime.spawn(note_formed(cluster.clone(), path));
     runtime.spawn(watch_identity(

@@ -23,6 +23,9 @@ pub(super) fn failed(address: &S3Address, error: &Error) -> BucketError {
         (_, error) if is_denied(error, &text) => {
             format!("the credentials do not give access to {address}: check them{in_brackets}")
         }
+        _ if let Some(cause) = network_failure(error) => {
+            format!("{address} cannot be reached: {cause}")
+        }
         // After the status, the text has the body of the response, which may repeat what was
         // signed.
         _ => {
@@ -34,6 +37,12 @@ pub(super) fn failed(address: &S3Address, error: &Error) -> BucketError {
             format!("{address} cannot be used: {text}{in_brackets}")
         }
     })
+}
+
+/// The error of the system, which the text of the library leaves out.
+fn network_failure(error: &Error) -> Option<&std::io::Error> {
+    std::iter::successors(std::error::Error::source(error), |it| it.source())
+        .find_map(|it| it.downcast_ref())
 }
 
 /// Whether the provider has refused the request, and may say why in the body of its response.

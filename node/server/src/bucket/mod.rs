@@ -11,6 +11,7 @@ mod credentials;
 mod error;
 mod failure;
 mod requests;
+mod runtime;
 mod settings;
 mod store;
 mod upload;

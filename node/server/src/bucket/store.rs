@@ -1,6 +1,7 @@
 //! A bucket: lists, reads and deletes objects.
 
 use super::failure::{failed, is_refusal};
+use super::runtime::BucketRuntime;
 use super::upload::Upload;
 use super::{BucketError, S3Address, S3Settings};
 use bytes::{Buf as _, Bytes};
@@ -11,7 +12,6 @@ use object_store::path::Path;
 use object_store::{Error::NotFound, ObjectStore as _, ObjectStoreExt as _};
 use std::io::{self, Read};
 use std::sync::Arc;
-use tokio::runtime::Runtime;
 
 /// An object in a bucket.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,7 +26,7 @@ pub struct BucketObject {
 #[derive(Clone)]
 pub struct Bucket {
     pub(super) store: Arc<AmazonS3>,
-    pub(super) runtime: Arc<Runtime>,
+    pub(super) runtime: Arc<BucketRuntime>,
 }
 
 impl Bucket {
@@ -40,16 +40,9 @@ impl Bucket {
             .with_bucket_name(&address.bucket)
             .build()
             .map_err(|error| failed(address, &error))?;
-        let mut runtime = tokio::runtime::Builder::new_multi_thread();
-        let runtime = runtime
-            .worker_threads(1)
-            .thread_name("bucket")
-            .enable_all()
-            .build()
-            .map_err(|error| BucketError::new(error.to_string()))?;
         Ok(Self {
             store: Arc::new(store),
-            runtime: Arc::new(runtime),
+            runtime: Arc::new(BucketRuntime::start()?),
         })
     }
 
@@ -121,6 +114,16 @@ impl Bucket {
         })
     }
 
+    /// Writes a small object with one request. An existing one is replaced.
+    ///
+    /// # Errors
+    /// As [`Bucket::size`].
+    pub fn put(&self, address: &S3Address, bytes: Vec<u8>) -> Result<(), BucketError> {
+        let key = key(address)?;
+        let put = self.runtime.block_on(self.store.put(&key, bytes.into()));
+        put.map(drop).map_err(|error| failed(address, &error))
+    }
+
     /// Begins to write an object. It becomes visible when [`Upload::finish`] returns.
     ///
     /// # Errors
@@ -140,7 +143,7 @@ fn key(address: &S3Address) -> Result<Path, BucketError> {
 }
 
 struct Download {
-    runtime: Arc<Runtime>,
+    runtime: Arc<BucketRuntime>,
     parts: BoxStream<'static, object_store::Result<Bytes>>,
     part: Bytes,
 }

@@ -1,11 +1,11 @@
 //! Writes an object in parts. It becomes visible only when it is complete.
 
 use super::failure::failed;
+use super::runtime::BucketRuntime;
 use super::{BucketError, S3Address};
 use object_store::{MultipartUpload, WriteMultipart};
 use std::io::{self, Write};
 use std::sync::Arc;
-use tokio::runtime::Runtime;
 
 /// The length of a part, bytes. An object can have 10,000 parts.
 const PART_BYTES: usize = 8 << 20;
@@ -15,14 +15,14 @@ const PARTS_AT_ONCE: usize = 2;
 /// An object that is being written. If this value is dropped before [`Upload::finish`], the
 /// provider deletes the parts.
 pub struct Upload {
-    runtime: Arc<Runtime>,
+    runtime: Arc<BucketRuntime>,
     address: S3Address,
     parts: Option<WriteMultipart>,
 }
 
 impl Upload {
     pub(super) fn new(
-        runtime: Arc<Runtime>,
+        runtime: Arc<BucketRuntime>,
         address: S3Address,
         upload: Box<dyn MultipartUpload>,
     ) -> Self {

@@ -94,7 +94,7 @@ impl NodeAddress {
 
     /// The same host with another port.
     #[must_use]
-    pub(super) fn with_port(&self, port: u16) -> Self {
+    pub fn with_port(&self, port: u16) -> Self {
         Self(format!("{}:{port}", self.parts().0))
     }
 

@@ -1,8 +1,9 @@
 //! Loads the settings in four layers: defaults, file, environment, flags.
 
 use super::error::{ConfigError, SettingProblem};
+use super::kept::formed;
 use super::settings_file::{refuse_file, text_of};
-use super::{Config, KeptFlags, MemberAddresses, NodeSettings, check, formed, unknown};
+use super::{Config, KeptFlags, MemberAddresses, NodeSettings, check, unknown};
 use figment::error::Kind;
 use figment::providers::Format as _;
 use figment::providers::{Serialized, Toml};
@@ -61,7 +62,10 @@ impl Config {
     }
 
     /// Like [`Config::load`], with the given environment.
-    pub(super) fn load_with(
+    ///
+    /// # Errors
+    /// As [`Config::load`].
+    pub fn load_with(
         flags: &Flags,
         environment: impl Iterator<Item = (OsString, OsString)>,
     ) -> Result<Self, ConfigError> {
@@ -123,30 +127,8 @@ pub(super) fn layers_of(
         }
         layers = layers.merge(file(&path)?);
     }
-    for variable in variables(environment.iter().cloned())? {
-        layers = layers.merge(variable);
-    }
-    if let Some(path) = &flags.data_dir {
-        layers = layers.merge(GivenSetting::data_dir(path)?);
-    }
-    if let Some(address) = &flags.advertise {
-        layers = layers.merge(GivenSetting::flag(
-            "advertise",
-            "node.advertise",
-            address.as_str(),
-        ));
-    }
-    if !flags.members.is_empty() {
-        layers = layers.merge(GivenSetting::flag(
-            "members",
-            "cluster.join",
-            flags.members.clone(),
-        ));
-    }
-    for (name, value) in [("tls", flags.tls), ("redis", flags.redis)] {
-        if let Some(is_on) = value {
-            layers = layers.merge(GivenSetting::flag(name, &format!("node.{name}"), is_on));
-        }
+    for given in given_settings(flags, environment)? {
+        layers = layers.merge(given);
     }
     let data_dir = layers
         .extract_inner("node.data_dir")
@@ -157,6 +139,34 @@ pub(super) fn layers_of(
         layers = layers.join(FileLayer { path, toml });
     }
     Ok(layers.join(Serialized::defaults(Config::default())))
+}
+
+/// The settings of the environment, then those of the flags.
+pub(super) fn given_settings(
+    flags: &Flags,
+    environment: &[(OsString, OsString)],
+) -> Result<Vec<GivenSetting>, ConfigError> {
+    let mut given = variables(environment.iter().cloned())?;
+    given.extend(
+        flags
+            .data_dir
+            .as_deref()
+            .map(GivenSetting::data_dir)
+            .transpose()?,
+    );
+    let advertise = flags.advertise.as_deref();
+    given.extend(advertise.map(|it| GivenSetting::flag("advertise", "node.advertise", it)));
+    if !flags.members.is_empty() {
+        given.push(GivenSetting::flag(
+            "members",
+            "cluster.join",
+            flags.members.clone(),
+        ));
+    }
+    for (name, value) in [("tls", flags.tls), ("redis", flags.redis)] {
+        given.extend(value.map(|is_on| GivenSetting::flag(name, &format!("node.{name}"), is_on)));
+    }
+    Ok(given)
 }
 
 /// The errors of values that have the wrong type.
@@ -278,8 +288,8 @@ pub(super) fn variables(
 /// A single setting and its source.
 pub(super) struct GivenSetting {
     source: String,
-    key: String,
-    value: Value,
+    pub(super) key: String,
+    pub(super) value: Value,
 }
 
 impl GivenSetting {

@@ -11,8 +11,8 @@ use std::fs::File;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf, absolute};
 
-/// The settings file of the Debian package and of the Kubernetes manifest.
-const SYSTEM_FILE: &str = "/etc/curfew/curfew.toml";
+/// The settings file of the service and of the Kubernetes manifest.
+pub const SYSTEM_FILE: &str = "/etc/curfew/curfew.toml";
 
 /// How commands reach the node on this machine.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -70,29 +70,12 @@ impl LocalNode {
         system_file: &Path,
         working_dir: &Path,
     ) -> Result<Self, ConfigError> {
-        let settings = |config: Option<&Path>| {
-            settings(
-                &Flags {
-                    config: config.map(Path::to_owned),
-                    ..Flags::default()
-                },
-                environment,
-            )
+        let flags = Flags {
+            config: config.map(Path::to_owned),
+            ..Flags::default()
         };
-        let names_file =
-            config.is_some() || environment.iter().any(|(name, _)| name == CONFIG_VARIABLE);
-        if !names_file && File::open(system_file).is_ok() {
-            let of_system = settings(Some(system_file))?;
-            // If the working directory has the data of another node, the command is for that node.
-            let data_dir_here = working_dir.join(NodeSettings::default().data_dir);
-            if !data_dir_here.exists()
-                || absolute(&data_dir_here).ok()
-                    == absolute(working_dir.join(&of_system.node.data_dir)).ok()
-            {
-                return Ok(Self::from_config(of_system));
-            }
-        }
-        settings(config).map(Self::from_config)
+        let flags = with_system_file(flags, environment, system_file, working_dir)?;
+        settings(&flags, environment).map(Self::from_config)
     }
 
     fn from_config(config: Config) -> Self {
@@ -125,6 +108,45 @@ impl LocalNode {
                 .unwrap_or_else(|| node.data_dir.join(ROOT_KEY_FILE)),
             data_dir: node.data_dir,
         }
+    }
+}
+
+impl Flags {
+    /// The flags of a command for the node on this machine: with [`SYSTEM_FILE`] if [`LocalNode::find`] would read it.
+    ///
+    /// # Errors
+    /// That file has a wrong setting.
+    pub fn for_local_node(self) -> Result<Self, ConfigError> {
+        let environment: Vec<_> = std::env::vars_os().collect();
+        with_system_file(self, &environment, Path::new(SYSTEM_FILE), Path::new("."))
+    }
+}
+
+/// Adds the system's file, unless another is named, or the command is for the data of another node.
+fn with_system_file(
+    flags: Flags,
+    environment: &[(OsString, OsString)],
+    system_file: &Path,
+    working_dir: &Path,
+) -> Result<Flags, ConfigError> {
+    let names_file =
+        flags.config.is_some() || environment.iter().any(|(name, _)| name == CONFIG_VARIABLE);
+    if names_file || File::open(system_file).is_err() {
+        return Ok(flags);
+    }
+    let config = Some(system_file.to_owned());
+    let of_system = settings(
+        &Flags {
+            config: config.clone(),
+            ..Flags::default()
+        },
+        environment,
+    )?;
+    let here = Some(NodeSettings::default().data_dir).filter(|it| working_dir.join(it).exists());
+    let place = |data_dir: &Path| absolute(working_dir.join(data_dir)).ok();
+    match flags.data_dir.clone().or(here) {
+        Some(other) if place(&other) != place(&of_system.node.data_dir) => Ok(flags),
+        _ => Ok(Flags { config, ..flags }),
     }
 }
 

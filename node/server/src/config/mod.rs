@@ -8,15 +8,14 @@
 mod address;
 mod certificates;
 mod check;
+mod document;
 mod error;
-mod formed;
 mod interval;
-mod kept_flags;
+mod kept;
 mod limits;
 mod load;
 mod local_node;
 mod log_format;
-mod member_file;
 mod node_config;
 mod parts;
 mod policy;
@@ -29,14 +28,15 @@ mod unknown;
 pub use address::{Listen, NodeAddress};
 pub use certificates::{certificates_in, read_public_file};
 pub use curfew_base::telemetry::{LogFormat, LogSettings};
+pub use document::SettingsDocument;
 pub use error::{ConfigError, SettingProblem};
-pub use formed::{Formed, Joined};
 pub use interval::Interval;
-pub use kept_flags::KeptFlags;
+pub use kept::flags::KeptFlags;
+pub use kept::formed::{Formed, Joined};
+pub use kept::member_file::MemberFile;
 pub use limits::{CONFIG_FILE_MAX_BYTES, MEMBERS_MAX, ROOT_KEY_MIN_CHARS, SECRET_FILE_MAX_BYTES};
 pub use load::Flags;
-pub use local_node::{LocalListener, LocalNode};
-pub use member_file::MemberFile;
+pub use local_node::{LocalListener, LocalNode, SYSTEM_FILE};
 pub use node_config::Config;
 pub use parts::{
     ActorsSettings, AdminSettings, ApiSettings, BackupSettings, ClusterSettings, FeedSettings,

@@ -164,6 +164,8 @@ pub struct BackupSettings {
     pub every: Interval,
     /// How many of the newest backups to keep.
     pub keep: u64,
+    /// Whether to store what ends beside the backups, so that a restore keeps the other sessions.
+    pub revocations: bool,
     /// The URL of the provider of S3-compatible storage.
     pub s3_endpoint: Option<String>,
     /// The region of the bucket.
@@ -193,6 +195,7 @@ impl Default for BackupSettings {
             directory: None,
             every: Interval::DAY,
             keep: 7,
+            revocations: true,
             s3_endpoint: None,
             s3_region: None,
             s3_allow_http: false,
@@ -219,6 +222,8 @@ pub struct NodeSettings {
     pub tls: bool,
     /// How long the node still answers requests after the signal to stop, while `/readyz` fails.
     pub shutdown_delay_seconds: u64,
+    /// Whether a program that the node does not recognise starts it again after a crash or a reboot.
+    pub supervised: bool,
     /// The periodic tasks that this node does not run.
     pub disabled_tasks: Vec<PeriodicTask>,
 }
@@ -232,6 +237,7 @@ impl Default for NodeSettings {
             redis: false,
             tls: false,
             shutdown_delay_seconds: 0,
+            supervised: false,
             disabled_tasks: Vec::new(),
         }
     }

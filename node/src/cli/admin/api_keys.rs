@@ -18,7 +18,7 @@ use curfew_http::types::{
     ApiKeyShape, ApiKeyShown, KeyPage, NewKeyRequest, RotateKeyRequest, WritePosition,
 };
 use curfew_server::boot::{BootError, ResetRootRequest};
-use curfew_server::config::{Config, ROOT_KEY_FILE, Secret, SecretWriter};
+use curfew_server::config::{ROOT_KEY_FILE, Secret, SecretWriter};
 use curfew_store::check_owner;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -303,7 +303,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Replaces a lost root API key. It needs write access to the data directory of a node.
 fn reset_root(console: &mut Console<'_>, serve: &ServeArgs) -> Result<(), CliError> {
-    let config = Config::load(&serve.flags())?;
+    let config = serve.load_local()?;
     reset_root_in(console, &config.node.data_dir, WAIT)
 }
 

@@ -10,5 +10,6 @@ pub(crate) mod keys;
 pub(crate) mod policy;
 pub(crate) mod providers;
 mod replace_secret;
+mod save_secrets;
 pub(crate) mod secret;
 pub(crate) mod webhooks;

@@ -1,7 +1,7 @@
-//! `curfew secret new|rewrap|replace`.
+//! `curfew secret new|save|rewrap|replace`.
 
-use super::replace_secret;
 use super::replace_secret::{ALL_SESSIONS_TIMEOUT, nodes_with_others};
+use super::{replace_secret, save_secrets};
 use crate::cli::Console;
 use crate::cli::args::{SecretArgs, SecretVerb};
 use crate::cli::client::http::NodeClient;
@@ -17,6 +17,7 @@ use std::path::Path;
 pub(crate) fn run(console: &mut Console<'_>, args: SecretArgs) -> Result<(), CliError> {
     match &args.verb {
         SecretVerb::New(new) => make(console, new.out.as_deref(), args.target.json),
+        SecretVerb::Save { out } => save_secrets::run(console, &args.target, out),
         SecretVerb::Rewrap => rewrap(console, &args),
         SecretVerb::Replace(replace) => replace_secret::run(console, &args.target, replace),
     }
@@ -125,7 +126,7 @@ fn what_next(done: &Rewrapped) -> String {
     }
     format!(
         "remove every other cluster secret from the settings of all nodes, and restart them one by one.\n\
-         Older backups are encrypted with the old secret: make a new backup, and keep the old secret as long as you keep them.\n\
+         Older backups are encrypted with the old secret: keep it as long as you keep them. A node with a schedule makes a new backup after its restart; else make one yourself.\n\
          Nodes that still have other cluster secrets: {}",
         still.join("; ")
     )

@@ -12,7 +12,7 @@ use clap::{Args as ClapArgs, Parser, Subcommand};
 use clap_complete::Shell;
 use curfew_core::domain::Moment;
 use curfew_http::types::ConfirmLevel;
-use curfew_server::config::{Flags, Interval};
+use curfew_server::config::{Config, ConfigError, Flags, Interval};
 use curfew_state::INVITATION_USES_MAX;
 use doctor_args::DoctorArgs;
 use provider_args::{ProvidersVerb, WebhooksVerb};
@@ -40,6 +40,9 @@ pub(super) enum CurfewCommand {
     /// Join a cluster with an invitation, then run the node; a node that has already joined just
     /// runs
     Join(JoinArgs),
+    /// Make the node of this directory a service of systemd, or undo that
+    #[command(subcommand)]
+    Service(ServiceVerb),
     /// Run a verifier beside a service: it verifies JWTs over HTTP without asking a node about each
     /// one
     Verifier(VerifierArgs),
@@ -63,9 +66,9 @@ pub(super) enum CurfewCommand {
     Revocations(RevocationsArgs),
     /// Save an encrypted backup of the cluster's state, from any node, while it serves
     Backup(BackupArgs),
-    /// Create the data directory of a new cluster from a backup; contacts no node. Every session in
-    /// the backup ends, since it may have been revoked after the backup. With --revocations, only
-    /// those end that were revoked
+    /// Create the data directory of a new cluster from a backup; contacts no node. With the directory
+    /// or bucket of the nodes' backups, the sessions stay, except those that have ended. With one
+    /// file, every session ends, since it may have been revoked after the backup
     Restore(RestoreArgs),
     /// Repair what a cluster cannot repair by itself
     Recover(RecoverArgs),
@@ -73,8 +76,8 @@ pub(super) enum CurfewCommand {
     Keys(KeysArgs),
     /// Show and replace the CA that issues the certificates of the nodes
     Ca(CaArgs),
-    /// Create a cluster secret, re-encrypt the signing keys under a new one, or replace a leaked
-    /// one
+    /// Create or save a cluster secret, re-encrypt the signing keys under a new one, or replace a
+    /// leaked one
     Secret(SecretArgs),
     /// Add an application, with an API key that reaches only its own sessions
     Applications(ApplicationsArgs),
@@ -107,7 +110,7 @@ pub(super) enum CurfewCommand {
 #[derive(Clone, Debug, Default, PartialEq, Eq, ClapArgs)]
 pub(super) struct ServeArgs {
     /// Configuration file (TOML); configs/reference.toml documents every setting. A single node
-    /// needs none [default: CURFEW_CONFIG]
+    /// needs none [default: CURFEW_CONFIG; except for serve and join, else /etc/curfew/curfew.toml]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Data directory of the node; overrides node.data_dir [default: ./curfew-data]
@@ -160,6 +163,19 @@ impl ServeArgs {
         }
     }
 
+    /// These flags for a command that works on the node of this machine, and does not run it.
+    pub(super) fn of_local_node(&self) -> Result<Self, ConfigError> {
+        Ok(Self {
+            config: self.flags().for_local_node()?.config,
+            ..self.clone()
+        })
+    }
+
+    /// The settings of that node.
+    pub(super) fn load_local(&self) -> Result<Config, ConfigError> {
+        Config::load(&self.of_local_node()?.flags())
+    }
+
     /// These flags as a user types them in a shell, each with a space before it.
     pub(super) fn typed(&self) -> String {
         let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
@@ -170,25 +186,24 @@ impl ServeArgs {
             ("--advertise", self.advertise.clone()),
             ("--members", members),
         ];
-        let is_plain = |text: &str| {
-            text.bytes()
-                .all(|byte| byte.is_ascii_alphanumeric() || b"/._-:[],".contains(&byte))
-        };
-        let quoted = |text: String| {
-            if is_plain(&text) {
-                text
-            } else {
-                format!("'{}'", text.replace('\'', r"'\''"))
-            }
-        };
         let switches = [("--tls", self.tls), ("--redis", self.redis)]
             .into_iter()
             .filter_map(|(flag, is_on)| Some(format!(" {flag}={}", is_on?)));
         flags
             .into_iter()
-            .filter_map(|(flag, value)| Some(format!(" {flag} {}", quoted(value?))))
+            .filter_map(|(flag, value)| Some(format!(" {flag} {}", quoted(&value?))))
             .chain(switches)
             .collect()
+    }
+}
+
+/// A text as one word of a shell.
+pub(super) fn quoted(text: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-:[],=".contains(&byte);
+    if text.bytes().all(is_plain) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
     }
 }
 
@@ -221,6 +236,43 @@ pub(super) struct JoinArgs {
     /// Always refused: other users of the machine can read arguments.
     #[arg(hide = true)]
     pub(super) invitation: Option<String>,
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum ServiceVerb {
+    /// Take the node of this directory, with its data and settings, and let systemd run it from each
+    /// boot on. Shows the steps first, and can be repeated. Needs root
+    Install(InstallArgs),
+    /// Stop the service, and put the node's data back where it was. Needs root
+    Uninstall(PlanArgs),
+}
+
+#[derive(Debug, ClapArgs)]
+pub(super) struct InstallArgs {
+    #[command(flatten)]
+    pub(super) serve: ServeArgs,
+    /// Directory on another disk, or s3://bucket/prefix, for backups that keep the sessions; sets
+    /// backup.directory. A bucket needs the usual AWS_ variables
+    #[arg(long, value_name = "PLACE")]
+    pub(super) backup: Option<String>,
+    /// If the service has another node already, move its data to /var/lib/curfew.replaced
+    #[arg(long)]
+    pub(super) replace: bool,
+    /// Take the one node that root or the caller of sudo runs on this machine, if there is one
+    #[arg(long, hide = true)]
+    pub(super) from_package: bool,
+    #[command(flatten)]
+    pub(super) plan: PlanArgs,
+}
+
+#[derive(Debug, ClapArgs)]
+pub(super) struct PlanArgs {
+    /// Only show the steps
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    /// Do not ask for confirmation; without a terminal the command never asks
+    #[arg(long)]
+    pub(super) yes: bool,
 }
 
 /// The address of the cluster, and the credentials for it.
@@ -812,6 +864,13 @@ pub(crate) struct SecretArgs {
 pub(super) enum SecretVerb {
     /// Generate a new cluster secret; contacts no node
     New(NewSecretArgs),
+    /// Copy the cluster secret of the node on this machine to a folder, and move the root API key
+    /// there. A restore needs that secret
+    Save {
+        /// The folder; the command creates it
+        #[arg(long, value_name = "FOLDER")]
+        out: PathBuf,
+    },
     /// Encrypt everything that the cluster secret protects under the first secret of the node that
     /// --admin-url names; refused until every node has that secret
     Rewrap,
@@ -1072,8 +1131,12 @@ pub(super) struct PassphraseArgs {
 pub(super) enum BackupVerb {
     /// Show what a backup contains, and check that all of it can be read; contacts no node
     Check {
-        /// The backup
+        /// The backup, or the directory or bucket of the nodes' backups
+        #[arg(value_name = "BACKUP")]
         file: PathBuf,
+        /// File with the cluster secret [default: the secret of the settings]
+        #[arg(long, value_name = "FILE")]
+        secret_file: Option<PathBuf>,
         /// The settings with the cluster secret
         #[command(flatten)]
         serve: ServeArgs,
@@ -1084,8 +1147,12 @@ pub(super) enum BackupVerb {
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct RestoreArgs {
-    /// The backup
+    /// The directory or bucket of the nodes' backups, or one backup
+    #[arg(value_name = "BACKUP")]
     pub(super) file: PathBuf,
+    /// File with the cluster secret, for the new data directory [default: the secret of the settings]
+    #[arg(long, value_name = "FILE")]
+    pub(super) secret_file: Option<PathBuf>,
     #[command(flatten)]
     pub(super) serve: ServeArgs,
     #[command(flatten)]
@@ -1095,10 +1162,11 @@ pub(super) struct RestoreArgs {
     #[arg(long, conflicts_with = "revocations")]
     pub(super) accept_resurrection: bool,
     /// Keep the sessions, except those that have ended according to this file of
-    /// `curfew revocations export`. The command first shows what the file says, and asks
+    /// `curfew revocations export`, or this directory or bucket of the nodes' backups. The command
+    /// first shows what it has found, and asks
     #[arg(long, value_name = "EXPORT")]
     pub(super) revocations: Option<PathBuf>,
-    /// With --revocations: do not ask for confirmation
+    /// Do not ask for confirmation
     #[arg(long)]
     pub(super) yes: bool,
 }

@@ -5,6 +5,8 @@ use crate::cli::Console;
 use crate::cli::args::TargetArgs;
 use crate::cli::error::CliError;
 use crate::cli::terminal::environment::value_in;
+use curfew_base::clock::wait::{self, Deadline};
+use curfew_consensus::raft::is_loopback;
 use curfew_server::config::{Formed, LocalListener, LocalNode, api_key_in, bare, decode};
 use serde_json::Value;
 use std::ffi::OsString;
@@ -12,6 +14,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// The environment variable with the API key.
 const API_KEY_VARIABLE: &str = "CURFEW_API_KEY";
@@ -23,6 +26,8 @@ const ADMIN_URL_VARIABLE: &str = "CURFEW_ADMIN_URL";
 const CA_FILE_VARIABLE: &str = "CURFEW_CA_FILE";
 /// The file in which a node that runs in this directory keeps its root API key.
 const DEFAULT_KEY_FILE: &str = "./curfew-data/root.key";
+/// How long a command waits for a node that forms its cluster.
+const FIRST_START_MAX: Duration = Duration::from_secs(5);
 /// The file name for standard input.
 const STANDARD_INPUT: &str = "-";
 /// The largest file that is read, bytes: twice the largest output of `curfew session start`.
@@ -223,12 +228,70 @@ impl Sources<'_> {
             .into_iter()
             .find_map(|name| Some((name, non_empty_variable(name)?)));
         api_key_with(key_file, variable, || {
-            Ok([self.node()?.root_key_file, PathBuf::from(DEFAULT_KEY_FILE)])
+            let node = self.node()?;
+            wait_for_first_start(&node)?;
+            Ok([node.root_key_file, PathBuf::from(DEFAULT_KEY_FILE)])
         })
     }
 }
 
+/// A node that starts for the first time writes the root API key, and then forms its cluster.
+fn wait_for_first_start(node: &LocalNode) -> Result<(), CliError> {
+    let is_starting =
+        || node.data_dir.join("LOCK").exists() && Formed::read(&node.data_dir).is_none();
+    let deadline = Deadline::after(FIRST_START_MAX);
+    while node.root_key_file.starts_with(&node.data_dir) && is_starting() && !deadline.has_passed()
+    {
+        wait::sleep_thread(Duration::from_millis(20));
+    }
+    if is_starting() && !node.root_key_file.exists() {
+        return Err(CliError::Usage(format!(
+            "there is no API key yet, because the node of {} belongs to no cluster: `curfew health` says what it waits for",
+            node.data_dir.display()
+        )));
+    }
+    Ok(())
+}
+
+/// Whether a URL leads to a listener of the node on this machine.
+fn is_of_listener(url: &str, listener: &LocalListener, node: &LocalNode) -> bool {
+    let address = url
+        .split_once("://")
+        .map_or(url, |(_, rest)| rest)
+        .trim_end_matches('/');
+    let port = listener.address.port();
+    address == listener.address.to_string()
+        || address == node.api_address.with_port(port).as_str()
+        || is_loopback(address) && address.ends_with(&format!(":{port}"))
+}
+
 impl TargetArgs {
+    /// Refuses to ask the node on this machine in place of the one that the flag for the other listener names.
+    fn check_other_flag(&self, needs_admin: bool) -> Result<(), CliError> {
+        let ((needed, variable, has_needed), (given, urls)) = match needs_admin {
+            true => (
+                ("--admin-url", ADMIN_URL_VARIABLE, self.admin_url.is_some()),
+                ("--url", &self.url[..]),
+            ),
+            false => (
+                ("--url", URL_VARIABLE, !self.url.is_empty()),
+                ("--admin-url", self.admin_url.as_slice()),
+            ),
+        };
+        if urls.is_empty() || has_needed || non_empty_variable(variable).is_some() {
+            return Ok(());
+        }
+        let node = self.sources().node()?;
+        let listener = if needs_admin { &node.api } else { &node.admin };
+        if urls.iter().any(|url| is_of_listener(url, listener, &node)) {
+            return Ok(());
+        }
+        let name = if needs_admin { "admin" } else { "api" };
+        Err(CliError::Usage(format!(
+            "this command uses the {name} listener, and {given} does not name that: set {needed}, or leave out {given} for the node on this machine"
+        )))
+    }
+
     fn sources(&self) -> Sources<'_> {
         Sources {
             config: self.config.as_deref(),
@@ -238,6 +301,7 @@ impl TargetArgs {
 
     /// The `api` listeners in the order of the flags; at least one.
     pub(crate) fn api(&self) -> Result<Vec<ListenerUrl>, CliError> {
+        self.check_other_flag(false)?;
         self.sources().api("--url", &self.url)
     }
 
@@ -252,6 +316,7 @@ impl TargetArgs {
 
     /// The `admin` listener.
     pub(crate) fn admin(&self) -> Result<ListenerUrl, CliError> {
+        self.check_other_flag(true)?;
         self.sources().admin(self.admin_url.as_ref())
     }
 
@@ -299,21 +364,19 @@ fn first_readable(files: [PathBuf; 2]) -> Result<PathBuf, CliError> {
     if let Some(found) = files.iter().find(|file| File::open(file).is_ok()) {
         return Ok(found.clone());
     }
-    let [own, default] = files;
+    let [own, _] = files;
     let message = match File::open(&own) {
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-            format!(
-                "this user may not read {}: run the command as the user of the node, or {remedy}",
-                own.display()
-            )
-        }
-        _ if own.components().eq(default.components()) => {
-            format!(
-                "there is no API key: {remedy}, or run this in the directory with {DEFAULT_KEY_FILE}. Only the first node has that file; if it is lost, run `curfew api-keys reset-root` on a node"
-            )
-        }
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => format!(
+            "this user may not read {}: run the command with sudo, or {remedy}",
+            own.display()
+        ),
+        _ if !own.parent().is_some_and(Path::exists) => format!(
+            "there is no API key, and no node has made {} yet: run this in the directory of a node that has started, or {remedy}",
+            own.display()
+        ),
         _ => format!(
-            "there is no API key: {remedy}. This node has no {}; if the root API key is lost, run `curfew api-keys reset-root`",
+            "there is no API key: {remedy}. This node has no {}: only the first node has it, until `curfew secret save` moves it. \
+             If the root API key is lost, run `curfew api-keys reset-root`",
             own.display()
         ),
     };

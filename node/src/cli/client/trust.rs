@@ -45,7 +45,7 @@ impl ServerTrust {
         }
         pem_in(file).map(Self::Cas).map_err(|why| {
             CliError::Usage(format!(
-                "{why}; run the command as the user of the node, or set --ca-file"
+                "{why}; run the command with sudo, or set --ca-file"
             ))
         })
     }

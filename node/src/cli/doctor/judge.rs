@@ -131,6 +131,18 @@ pub(super) fn node(asked: &Probe, probes: &[Probe], is_ca_given: bool) -> Vec<Fi
     vec![found]
 }
 
+/// `why` says why the command has sent no API key.
+pub(super) fn key_missing(asked: &Probe, why: &str) -> Finding {
+    let title = format!(
+        "The node at {} needs an API key, and none was sent",
+        asked.address
+    );
+    Check::KeyRefused
+        .found(title, "Nothing was checked.")
+        .step("Run `curfew doctor --key-file FILE`, with the root API key or one that has the scope admin:read.")
+        .step(format!("Without that flag, {why}."))
+}
+
 fn not_checked(remedy: &str) -> Finding {
     let title = "No node has given its findings";
     let effect =

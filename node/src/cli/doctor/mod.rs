@@ -11,6 +11,7 @@ mod tests;
 
 use super::Console;
 use super::args::doctor_args::DoctorArgs;
+use super::args::quoted;
 use super::client::http::NodeClient;
 use super::client::target::{ListenerUrl, Sources, read_marked_text};
 use super::client::trust::ServerTrust;
@@ -18,12 +19,13 @@ use super::error::CliError;
 use super::import::address::{Endpoint, Login};
 use super::terminal::findings;
 use curfew_consensus::raft::is_loopback;
-use curfew_http::types::{Finding, KEY_PLACEHOLDER, Level, NodeListeners};
+use curfew_http::types::{Check, Finding, KEY_PLACEHOLDER, Level, NodeListeners};
 use curfew_server::config::certificates_in;
 use environment::{ApplicationEnvironment, Variables};
-use probe::{ProbeTarget, RedisTarget};
+use probe::{ProbeFault, ProbeTarget, RedisTarget};
 use serde::Serialize;
 use std::collections::BTreeSet;
+use std::path::Path;
 
 /// The output with `--json`.
 #[derive(Serialize)]
@@ -42,15 +44,16 @@ pub(super) fn run(console: &mut Console<'_>, args: &DoctorArgs) -> Result<(), Cl
             Some(Variables::from_file(&text))
         }
         None => {
-            Some(Variables::from_process()).filter(|it| it.name_a_server() && args.config.is_none())
+            let names_node = [&args.config, &args.key_file, &args.ca_file]
+                .iter()
+                .any(|it| it.is_some())
+                || args.admin_url.is_some();
+            Some(Variables::from_process()).filter(|it| it.name_a_server() && !names_node)
         }
     };
     found.extend(match variables {
         Some(variables) => of_application(&variables),
-        None => of_node(Sources {
-            config: args.config.as_deref(),
-            ca_file: None,
-        })?,
+        None => of_node(args)?,
     });
     let report = DoctorReport {
         level: findings::worst(&found),
@@ -80,11 +83,22 @@ fn of_application(variables: &Variables) -> Vec<Finding> {
 }
 
 /// Asks the node on this machine, and tries the listeners of all members.
-fn of_node(sources: Sources<'_>) -> Result<Vec<Finding>, CliError> {
-    let (admin, cas) = (sources.admin(None)?, sources.cas()?);
-    // Only the first node has the root API key. The others show their findings to their own machine.
-    let key = sources.api_key(None).ok();
-    let asked = probe::admin(&admin, key.as_deref());
+fn of_node(args: &DoctorArgs) -> Result<Vec<Finding>, CliError> {
+    let sources = Sources {
+        config: args.config.as_deref(),
+        ca_file: args.ca_file.as_deref(),
+    };
+    // On loopback, `admin` shows its findings without an API key.
+    let key = match sources.api_key(args.key_file.as_deref()) {
+        Err(error) if args.key_file.is_some() => return Err(error),
+        key => key,
+    };
+    let (admin, cas) = (sources.admin(args.admin_url.as_ref())?, sources.cas()?);
+    let asked = probe::admin(&admin, key.as_deref().ok());
+    if let (Err(why), Some(ProbeFault::KeyRefused(_))) = (&key, &asked.fault) {
+        return Ok(vec![judge::key_missing(&asked, &why.to_string())]);
+    }
+    let key = key.ok();
     let is_ca_given = cas != ServerTrust::System;
     let mut probes = Vec::new();
     if let Some(timed) = &asked.checkup {
@@ -97,8 +111,25 @@ fn of_node(sources: Sources<'_>) -> Result<Vec<Finding>, CliError> {
         let targets = nodes.flat_map(|node| listeners(node, is_here, &trust, key.as_deref()));
         probes = probe::all(&targets.collect::<Vec<_>>());
     }
-    let found = judge::node(&asked, &probes, is_ca_given);
+    let mut found = judge::node(&asked, &probes, is_ca_given);
+    let without_service = found
+        .iter_mut()
+        .find(|it| it.name == Check::ServiceMissing.name());
+    if let (Some(finding), Some(program)) = (without_service, path_for_sudo()) {
+        finding.remedy.push(format!(
+            "sudo has a search path of its own: on this machine, write `sudo {program}`."
+        ));
+    }
     Ok(without_secrets(found, key.as_slice()))
+}
+
+/// The path of this program, if sudo would not find one of its name.
+fn path_for_sudo() -> Option<String> {
+    let is_found = ["/usr/bin/curfew", "/usr/local/bin/curfew"]
+        .iter()
+        .any(|it| Path::new(it).exists());
+    let program = std::env::current_exe().ok().filter(|_| !is_found)?;
+    Some(quoted(&program.to_string_lossy()))
 }
 
 /// The CA of the cluster if it has one, else the CAs of the system.

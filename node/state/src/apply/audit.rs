@@ -5,7 +5,7 @@ use super::remember::CommandResult;
 use crate::rows::{AuditChain, AuditShares, StoredOutcome};
 use crate::{AUDIT_BATCH_MAX, AUDIT_ENTRIES_MAX, State};
 use curfew_core::command::{Outcome, Refusal, SetAuditEntriesMax};
-use curfew_core::domain::{AuditEntry, AuditRecord, PolicyInForce};
+use curfew_core::domain::{AuditEntry, AuditRecord, Moment, PolicyInForce};
 
 /// The two rows about the audit log, while a command changes the log.
 struct AuditLog {
@@ -64,25 +64,27 @@ impl State {
         if set.max > AUDIT_ENTRIES_MAX {
             return Err(Refusal::AboveCap(AUDIT_ENTRIES_MAX));
         }
-        let chain = self.audit_chain();
-        if chain.entries_max != set.max {
-            self.tables.audit_chain.put(
-                AuditChain {
-                    entries_max: set.max,
-                    ..chain
-                },
-                &mut self.ledger,
-            );
-            self.tables.policy.put(
-                PolicyInForce {
-                    version: policy.version + 1,
-                    since: entry.at,
-                    ..PolicyInForce::clone(&policy)
-                },
-                &mut self.ledger,
-            );
-        }
+        self.limit_audit_log(entry, |chain| chain.entries_max = set.max);
         Ok(CommandResult::once(StoredOutcome::Done(())))
+    }
+
+    /// Changes a limit. That counts as a change of the policy.
+    pub(super) fn limit_audit_log(&mut self, entry: Entry, change: impl FnOnce(&mut AuditChain)) {
+        let mut chain = self.audit_chain();
+        change(&mut chain);
+        if chain == self.audit_chain() {
+            return;
+        }
+        self.tables.audit_chain.put(chain, &mut self.ledger);
+        let policy = self.policy_in_force().clone();
+        self.tables.policy.put(
+            PolicyInForce {
+                version: policy.version + 1,
+                since: entry.at,
+                ..PolicyInForce::clone(&policy)
+            },
+            &mut self.ledger,
+        );
     }
 
     /// From now on, [`Self::forget_audit`] takes the kinds of calls into account. Earlier releases
@@ -99,19 +101,19 @@ impl State {
         Outcome::Done(())
     }
 
-    /// Removes the oldest entries, if there are more than the policy keeps; at most `max`. The
+    /// Removes the oldest entries, if they are too many or too old; at most `max`. The
     /// chain keeps the hash of the last removed entry, so that the rest can still be checked.
     ///
     /// Only the kind of call with the most entries loses any. If the oldest entry has another kind,
     /// it is appended to the chain again. So the chain has no gaps, and still proves every entry
     /// that is kept.
-    pub(super) fn forget_audit(&mut self, max: usize) -> u64 {
-        if self.audit_surplus() == 0 || max == 0 {
+    pub(super) fn forget_audit(&mut self, now: Moment, max: usize) -> u64 {
+        if !self.has_audit_to_forget(now) || max == 0 {
             return 0;
         }
         let (mut log, mut removed) = (self.audit_log(), 0);
         while removed < max
-            && self.audit_surplus() > 0
+            && self.has_audit_to_forget(now)
             && let Some(oldest) = self.tables.audit.first().cloned()
         {
             self.tables.audit.remove(oldest.index, &mut self.ledger);
@@ -124,7 +126,9 @@ impl State {
             let Some(shares) = &mut log.shares else {
                 continue;
             };
-            let gives_way = log.chain.entries_max == 0 || shares.has_the_most(oldest.record.kind());
+            let gives_way = log.chain.entries_max == 0
+                || log.chain.is_too_old(&oldest, now)
+                || shares.has_the_most(oldest.record.kind());
             *shares.entries_of(oldest.record.kind()) -= 1;
             if !gives_way {
                 self.append_entry(&mut log, oldest.record.clone());

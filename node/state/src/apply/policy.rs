@@ -172,6 +172,7 @@ impl State {
             issuer,
             jwt_typ,
             audit_entries_max,
+            audit_retention_seconds,
         } = command;
         // After these two checks nothing is refused, so either everything changes or nothing.
         if audit_entries_max.is_some_and(|max| max > AUDIT_ENTRIES_MAX) {
@@ -205,6 +206,10 @@ impl State {
                     max,
                 },
             )?;
+        }
+        if let Some(seconds) = audit_retention_seconds {
+            let limit = (seconds > 0).then_some(seconds);
+            self.limit_audit_log(entry, |chain| chain.retention_seconds = limit);
         }
         // Each of these steps has raised the version. A caller sees one change.
         let changed = self.policy_in_force().clone();

@@ -256,7 +256,7 @@ impl State {
         forgotten
     }
 
-    fn forget_logout(&mut self, index: LogIndex) {
+    pub(super) fn forget_logout(&mut self, index: LogIndex) {
         if let Some(kept) = self.tables.logouts.remove(index, &mut self.ledger) {
             self.indexes.providers.remove_logout(&kept);
         }

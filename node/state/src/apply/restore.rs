@@ -7,9 +7,12 @@
 use super::Entry;
 use super::sessions::ending::OPERATOR;
 use super::sessions::session::capped;
+use crate::bounds::PROVIDER_LOGOUT_LIFE_MS;
 use crate::index::live::UserHash;
+use crate::providers::KeptLogout;
 use crate::rows::{ClusterFacts, RootKey};
 use crate::{LoadError, State};
+use curfew_core::codec::{self, DecodeError};
 use curfew_core::domain::{
     ApiKey, AuditRecord, Cause, ClusterId, Ending, Fingerprint, Keyring, LogIndex, Moment,
     RevocationScope, Revoked, SecretHash, Session, SessionId, SessionStatus,
@@ -115,6 +118,8 @@ impl State {
 
 /// The reason in the records of the sessions that an export ends.
 const REASON_OF_EXPORT: &str = "the session ended after the backup";
+const REASON_OF_DOUBT: &str =
+    "the cluster was restored, and the session may have ended since the backup";
 const REASON_OF_LINK: &str =
     "the cluster was restored, and the provider may have ended this login since the backup";
 
@@ -167,6 +172,41 @@ impl State {
             .collect();
         revs.into_iter()
             .for_each(|rev| self.end_because(rev, at, REASON_OF_LINK));
+    }
+
+    /// Ends all sessions without a user, because it is not known which of them have ended.
+    pub fn end_all_without_user(&mut self, at: Moment) {
+        let revs: Vec<_> = self.indexes.visitors.iter().map(|(_, rev)| *rev).collect();
+        revs.into_iter()
+            .for_each(|rev| self.end_because(rev, at, REASON_OF_DOUBT));
+    }
+
+    /// Ends one session.
+    pub fn end_session(&mut self, id: &SessionId, at: Moment) {
+        if let Some(session) = self.session(id) {
+            self.end_later(session.rev, at);
+        }
+    }
+
+    /// Keeps a logout at a provider from [`State::provider_logouts_after`]. So an ID token from
+    /// before that logout starts no session in the new cluster either.
+    ///
+    /// # Errors
+    /// The bytes are no logout.
+    pub fn keep_provider_logout(&mut self, bytes: &[u8]) -> Result<(), DecodeError> {
+        let kept: KeptLogout = codec::decode(bytes)?;
+        if self.tables.logouts.get(kept.index).is_none() {
+            while let Some(oldest) = self.tables.logouts.first().cloned()
+                && oldest.next.is_none()
+                && kept.at.ms_since(oldest.at) > PROVIDER_LOGOUT_LIFE_MS
+            {
+                self.forget_logout(oldest.index);
+            }
+            self.indexes.providers.put_logout(&kept);
+            self.tables.logouts.put(kept, &mut self.ledger);
+            self.ledger.take();
+        }
+        Ok(())
     }
 
     /// Ends a session if its token or its claims were replaced after the backup.

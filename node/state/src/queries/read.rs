@@ -579,7 +579,7 @@ impl State {
             || of_callers
             || is_stolen
             || self.old_invitation(now).is_some()
-            || self.audit_surplus() > 0
+            || self.has_audit_to_forget(now)
             || self.idle_import(now).is_some()
             || self.expired_plain(now).next().is_some()
             || self.old_logout(now).is_some()
@@ -587,9 +587,11 @@ impl State {
             || self.tables.exclusions.len() > 0 && !self.needs_exclusions()
     }
 
-    /// How many entries the audit log has above its limit.
-    pub(crate) fn audit_surplus(&self) -> u64 {
-        (self.tables.audit.len() as u64).saturating_sub(self.audit_chain().entries_max)
+    /// Whether the audit log has too many entries, or its first one is too old.
+    pub(crate) fn has_audit_to_forget(&self, now: Moment) -> bool {
+        let (chain, entries) = (self.audit_chain(), &self.tables.audit);
+        entries.len() as u64 > chain.entries_max
+            || entries.first().is_some_and(|it| chain.is_too_old(it, now))
     }
 
     pub(crate) fn old_tombstone(&self, now: Moment) -> Option<LogIndex> {

@@ -126,6 +126,18 @@ pub struct AuditChain {
     pub deleted_hash: AuditHash,
     /// The most entries to keep.
     pub entries_max: u64,
+    /// For how long to keep an entry.
+    #[serde(with = "Since::<22>")]
+    pub retention_seconds: Option<u64>,
+}
+
+impl AuditChain {
+    /// An entry that is as far in the future is from a time that was set back. It counts too, or it
+    /// would keep all later entries.
+    pub(crate) fn is_too_old(&self, entry: &AuditEntry, now: Moment) -> bool {
+        let seconds = now.0.abs_diff(entry.record.at.0) / 1_000;
+        self.retention_seconds.is_some_and(|max| seconds >= max)
+    }
 }
 
 impl Default for AuditChain {
@@ -137,6 +149,7 @@ impl Default for AuditChain {
             deleted: 0,
             deleted_hash: hash,
             entries_max: AUDIT_ENTRIES_DEFAULT,
+            retention_seconds: None,
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{AUDIT_BATCH_MAX, AUDIT_ENTRIES_MAX, LoadError, Loader};
-use curfew_core::command::SetAuditEntriesMax;
+use curfew_core::command::{SetAuditEntriesMax, SetPolicy, SetSettings};
 use curfew_core::domain::{AuditHash, AuditRecord};
 use proptest::prelude::*;
 
@@ -201,5 +201,43 @@ fn loading_finds_a_missing_audit_entry() {
             reloaded(rest, world.index).map(|_| ()),
             Err(LoadError::Contradiction("the audit log lacks an entry"))
         ));
+    }
+}
+
+#[test]
+fn old_entries_go_and_the_rest_stays_provable() {
+    let mut world = World::newest();
+    world.run(Command::ShareAuditLog(()));
+    world.run(Command::SetSettings(SetSettings {
+        policy: SetPolicy {
+            expected_version: world.state.policy_in_force().version,
+            policy: Policy::clone(world.state.policy()),
+            next: None,
+        },
+        issuer: None,
+        jwt_typ: None,
+        audit_entries_max: None,
+        audit_retention_seconds: Some(60),
+    }));
+    // The first entry is of the kind that a full log would keep. The second has a time that was set back.
+    let (now, path) = (world.now, "/admin/v1/policy".to_owned());
+    let change = AuditRecord {
+        at: now,
+        path,
+        ..record(0)
+    };
+    let later = [DAY, 30_000, 30_000].map(|ms| AuditRecord {
+        at: now.plus_ms(ms),
+        ..record(1)
+    });
+    world.run(Command::Audit([change].into_iter().chain(later).collect()));
+    for (ms, left) in [(59_000, 4), (2_000, 2), (30_000, 0)] {
+        world.wait(ms);
+        world.reload();
+        while world.state.has_expired_records(world.now) {
+            world.trim();
+        }
+        assert_eq!(world.state.audit_after(0).count(), left);
+        assert_provable(&world.state);
     }
 }

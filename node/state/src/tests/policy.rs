@@ -493,6 +493,7 @@ fn several_settings_are_one_change() {
             issuer: Some("https://id.example".to_owned()),
             jwt_typ: Some(JwtTyp::Plain(())),
             audit_entries_max: Some(audit_entries_max),
+            audit_retention_seconds: None,
         })
     };
     let before = world.state.digest();

@@ -274,6 +274,24 @@ fn audit_log_is_paged_and_limited() {
         entries(&kept).last().map(|entry| &entry["hash"]),
         Some(&kept.body["head"]["hash"])
     );
+
+    let keep = |seconds: Value| {
+        let body = json!({"audit_retention_seconds": seconds});
+        node.ask("PATCH", "/admin/v1/policy", Some(&body))
+    };
+    keep(json!(0)).expect(400, "invalid_field");
+    assert_eq!(
+        keep(json!(1)).expect(200, "").body["policy"]["audit_retention_seconds"],
+        1
+    );
+    let head = kept.body["head"]["index"].as_u64();
+    wait_until("entries of a second ago are deleted", || {
+        log(node).body["deleted"]["index"].as_u64() >= head
+    });
+    assert_eq!(
+        keep(Value::Null).expect(200, "").body["changed"],
+        json!([{"name": "audit_retention_seconds", "from": 1, "to": null}])
+    );
     assert_eq!(stopper.stop(), Ok(()));
 }
 

@@ -30,6 +30,13 @@ fn status_says_when_few_logins_fit() {
     assert_eq!(verdict(), "sessions_full");
     node.post("/v1/sessions", &json!({"user_id": "user-12"}))
         .expect(503, "overloaded");
+    node.ask(
+        "PATCH",
+        "/admin/v1/policy",
+        Some(&json!({"sessions_max": 100})),
+    )
+    .expect(200, "");
+    assert_eq!(verdict(), "healthy");
 }
 
 #[test]

@@ -94,6 +94,21 @@ fn field_without_a_match_is_a_finding() {
 }
 
 #[test]
+fn findings_about_stored_sessions_end() {
+    let mut shop = Shop::new("doubtful");
+    shop.store(&json!({"member": 7}));
+    assert_eq!(shop.findings("users_not_seen").len(), 1);
+    shop.set_fields(&json!({"user": ["member"]}));
+    assert_eq!(shop.findings("users_seen").len(), 1);
+
+    let key = new_key();
+    shop.expect(&[(&format!("SET {key} Zm9vYmFy EX 600"), OK)]);
+    assert_eq!(shop.findings("stored_sessions_doubtful").len(), 1);
+    shop.expect(&[(&format!("DEL {key}"), ":1")]);
+    assert_eq!(shop.findings("users_seen").len(), 1);
+}
+
+#[test]
 fn info_has_the_figures_of_a_monitor() {
     let mut shop = Shop::with_plain("monitored", &["p"]);
     let key = shop.store(&json!({}));

@@ -1,6 +1,7 @@
 //! Backups by the built program: one that is made while the node serves, and the cluster that is
 //! restored from it.
 
+mod parts;
 mod s3;
 
 use crate::node::{PATIENCE, ServeProcess};
@@ -558,6 +559,7 @@ fn node_makes_the_first_scheduled_backup_at_once() {
     let backups: Vec<_> = fs::read_dir(&directory)
         .expect("the folder")
         .map(|entry| entry.expect("an entry").path())
+        .filter(|path| !path.ends_with("revocations"))
         .collect();
     assert_eq!(backups.len(), 1, "{backups:?}");
     let root_key = fs::read_to_string(data_dir.join("root.key")).expect("the root key");

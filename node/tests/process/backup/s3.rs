@@ -1,9 +1,10 @@
 //! Backups in S3-compatible storage, against a server on this machine: `moto_server`, from the
 //! Python package `moto[server]`. Without it, the tests that need it are skipped.
 
-use crate::backup::{TestFolders, text};
-use crate::node::{KeptConnection, ServeProcess};
+use crate::backup::{ApiClient, TestFolders, text};
+use crate::node::{KeptConnection, ServeProcess, wait_until};
 use curfew_server::bucket::{Bucket, S3Address, S3Settings};
+use serde_json::json;
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::SocketAddr;
@@ -129,7 +130,55 @@ fn backup_in_a_bucket_is_restored() {
     assert!(storage.curfew(&make, true).contains("position"));
     assert!(storage.curfew(&make, false).contains("add --force"));
     storage.curfew(&[&make[..], &["--force"]].concat(), true);
+    let root = ApiClient::new(
+        node.api,
+        &fs::read_to_string(&root_key).expect("the root key"),
+    );
+    let [kept, ended] = ["ada", "bob"].map(|user| root.start(user));
+    let mut later = make;
+    later[2] = "s3://backups/daily/later.backup";
+    storage.curfew(&later, true);
+    assert_eq!(
+        root.post("/v1/sessions/revoke", &json!({"user_id": "bob"}))
+            .0,
+        200
+    );
+    wait_until("the bucket has the logout", || {
+        let said = storage.curfew(
+            &[
+                "backup",
+                "check",
+                "s3://backups/daily/",
+                "--data-dir",
+                text(&old),
+                "--json",
+            ],
+            true,
+        );
+        said.contains("\"sessions_that_stay\":1").then_some(())
+    });
     assert!(node.terminate().success());
+    let (with_sessions, secret) = (home.path("with-sessions"), old.join("cluster.secret"));
+    let restore = [
+        "restore",
+        "s3://backups/daily",
+        "--yes",
+        "--data-dir",
+        text(&with_sessions),
+        "--secret-file",
+        text(&secret),
+    ];
+    storage.curfew(&restore, true);
+    let mut node = ServeProcess::start(&with_sessions);
+    node.wait_for("is ready");
+    let root = ApiClient::new(
+        node.api,
+        &fs::read_to_string(with_sessions.join("root.key")).expect("the root key"),
+    );
+    assert_eq!(
+        [root.accepts(&kept[0]), root.accepts(&ended[0])],
+        [[true; 3], [false; 3]]
+    );
     assert!(
         storage
             .curfew(&["backup", "check", backup, "--data-dir", text(&old)], true)
@@ -165,7 +214,7 @@ fn backup_in_a_bucket_is_restored() {
         .and_then(|bucket| bucket.list(&daily))
         .expect("a list");
     assert!(
-        matches!(&listed[..], [only] if only.name.starts_with("curfew-1-") && only.written > 0),
+        matches!(&listed[..], [own, _] if own.name.starts_with("curfew-1-") && own.written > 0),
         "{listed:?}"
     );
 }

@@ -72,6 +72,21 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ("docs/run/install.md", "sudo ", "it changes the machine"),
     ("docs/run/cluster.md", "sudo ", "it changes the machine"),
     (
+        "docs/run/backup.md",
+        "sudo ",
+        "it changes the machine; scripts/check-service runs it",
+    ),
+    (
+        "docs/run/backup.md",
+        "AWS_ACCESS_KEY_ID",
+        "the environment of the next command",
+    ),
+    (
+        "docs/run/cluster.md",
+        "# Ctrl-C when the cluster is ready",
+        "scripts/check-service runs it",
+    ),
+    (
         "docs/run/cluster.md",
         "10.0.1.",
         "it needs machines with new addresses; cluster-tests/tests/stories/members/renumbered_machines.rs has them",
@@ -246,7 +261,7 @@ const BEFORE: &[(&str, &str, &str)] = &[
     ),
     (
         "docs/run/backup.md",
-        "Restore",
+        "Restore one file",
         "rm -rf curfew-data  # machines 1, 2 and 3",
     ),
     (

@@ -4,7 +4,7 @@
 use super::handle::Cluster;
 use crate::raft::engine::types::{Member, Promotion, encode_membership};
 use crate::raft::peers::local::Advertised;
-use crate::raft::peers::wire::BackupStatus;
+use crate::raft::peers::wire::{BackupStatus, Provision};
 use bytes::Bytes;
 use curfew_base::clock::wait::{self, Deadline};
 use curfew_core::domain::{NodeId, StoreUuid};
@@ -28,6 +28,12 @@ impl Cluster {
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner),
         );
+    }
+
+    /// Reads or updates what this node has for production. Other members can ask for that.
+    pub fn with_provision<T>(&self, visit: impl FnOnce(&mut Provision) -> T) -> T {
+        let provision = &self.0.status.provision;
+        visit(&mut provision.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Builds a snapshot of everything that this node has applied, unless such a snapshot exists.

@@ -122,6 +122,7 @@ impl ClusterCore {
             leadership: changes.leadership.clone(),
             announcer,
             followers,
+            provision: Mutex::default(),
             backups: Mutex::default(),
             health: std::sync::OnceLock::new(),
         };

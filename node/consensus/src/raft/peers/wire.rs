@@ -364,6 +364,35 @@ pub struct MemberHealth {
     /// The handshakes that have failed at its `api` listener.
     #[serde(with = "codec::Since::<22>")]
     pub handshakes: Option<FailedHandshakes>,
+    /// What it has of the things that production needs.
+    #[serde(with = "codec::Since::<22>")]
+    pub provision: Option<Provision>,
+}
+
+/// What a node has of the things that production needs.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Provision {
+    /// Whether a program starts the node again after a crash or a reboot.
+    pub is_supervised: bool,
+    /// Whether its data directory has the root API key.
+    pub has_root_key_file: bool,
+    /// How much memory it may use, if it knows that.
+    pub memory_bytes: Option<u64>,
+    /// Whether its scheduled backups are on the file system of its data.
+    pub backs_up_to_own_disk: bool,
+    /// `None` if it writes no parts beside its backups.
+    pub parts: Option<PartsStatus>,
+}
+
+/// The parts in which a node notes what has ended since its backups.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct PartsStatus {
+    /// The time up to which the stored parts reach. Before the first one: when the node began.
+    pub until: Moment,
+    /// Whether parts are missing after the newest backup.
+    pub has_gap: bool,
+    /// Why the last attempt to write a part has failed.
+    pub failure: Option<String>,
 }
 
 /// When clients accept a certificate. `None` if the time cannot be read.

@@ -162,6 +162,9 @@ pub static SETTINGS: &[Setting] = &[
     other("acr", "The combinations of factors that reach each assurance level"),
 ];
 
+/// The values of `audit_retention_seconds`.
+pub const AUDIT_RETENTION_SECONDS: RangeInclusive<u64> = 1..=TEN_YEARS_SECONDS;
+
 /// The settings that the cluster stores beside the policy. They are changed in the same way.
 pub static SETTINGS_BESIDE: &[Setting] = &[
     other("issuer", "Issuer of the JWTs"),
@@ -170,6 +173,18 @@ pub static SETTINGS_BESIDE: &[Setting] = &[
         "audit_entries_max",
         "Entries of the audit log that are kept, at most 1000000",
     ),
+    Setting {
+        name: "audit_retention_seconds",
+        help: "Time for which the audit log keeps an entry; null for no limit",
+        number: Some(NumberSetting {
+            unit: SettingUnit::Seconds,
+            range: AUDIT_RETENTION_SECONDS,
+            can_be_absent: true,
+            // The policy itself does not have the value.
+            of: |_| None,
+            put: |_, _| {},
+        }),
+    },
 ];
 
 /// The setting with this name.

@@ -156,6 +156,8 @@ pub async fn begin_backup(
     let is_current = cluster.barrier().await.is_ok();
     let snapshot = cluster.new_snapshot(SNAPSHOT_MAX).await?;
     let header = BackupHeader {
+        after: None,
+        made_with: None,
         cluster: cluster
             .cluster_id()
             .ok_or("this node belongs to no cluster yet")?,

@@ -708,6 +708,7 @@ mod tests {
             health: Some(MemberHealth {
                 refused: Vec::new(),
                 handshakes: None,
+                provision: None,
                 disk_full_in_seconds: None,
                 failing: [("disk".to_owned(), "the disk is full".to_owned())].into(),
                 certificates: [(

@@ -1,5 +1,7 @@
 //! What an operator does at the data directory when the cluster cannot help itself.
 
+pub(crate) mod ended;
+pub(crate) mod newest;
 pub(crate) mod recover_clock;
 pub(crate) mod recover_quorum;
 pub(crate) mod reset_root;

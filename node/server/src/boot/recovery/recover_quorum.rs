@@ -191,6 +191,6 @@ pub fn recover_quorum(
     };
     let found = config.secrets()?;
     let old = SetAside::begin(data_dir)?;
-    let restored = begin_cluster(config, found, state, origin, kept)?;
+    let restored = begin_cluster(config, found, state, origin, kept, &|_| Ok(()))?;
     Ok((restored, old.keep()))
 }

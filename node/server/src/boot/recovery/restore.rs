@@ -4,26 +4,20 @@
 use crate::boot::settings::{check_cluster_settings, store_settings};
 use crate::boot::{BootError, secrets};
 use crate::config::{Config, NodeSecrets, Secret, keep_secret_again};
-use curfew_base::backup::{
-    Backup, BackupHeader, BackupKey, ExportError, ExportLines, ExportPart, ExportedPolicy,
-};
+use curfew_base::backup::{Backup, BackupHeader, BackupKey};
 use curfew_base::clock::{Clock, WALL_FLOOR_MS};
 use curfew_base::dice;
 use curfew_base::rewrap::{self, EncryptedCount};
 use curfew_base::secret::SecretRing;
 use curfew_base::tokens::{SigningKeys, first_keyring};
 use curfew_consensus::raft::{self, Advertised};
-use curfew_core::domain::{
-    AllScope, ApiKeyId, AuditRecord, Ca, ClusterId, Fingerprint, Moment, Owner, RevocationScope,
-};
+use curfew_core::domain::{AuditRecord, Ca, ClusterId, Moment, Owner};
 use curfew_state::{Census, LoadError, Loader, NewCluster, OldSessions, State};
 use curfew_store::{
     LogPos, NewStore, SnapshotMeta, StoreError, check_owner, check_vacant, read_snapshot,
 };
 use serde::{Deserialize, Serialize};
-use std::collections::HashMap;
-use std::fs::File;
-use std::io::{self, BufReader};
+use std::io;
 use std::path::{Path, PathBuf};
 
 const LOG_TARGET: &str = "curfew_node::boot::restore";
@@ -90,7 +84,7 @@ pub fn can_restore(config: &Config) -> Result<(), BootError> {
 /// content of the backup.
 ///
 /// The backup does not say which sessions were revoked after it was made. So only the caller can
-/// know what may be kept.
+/// know what may be kept. `prepare` puts files into the directory, so that no store lacks them.
 ///
 /// # Errors
 /// The data directory cannot be written. Then there is no store.
@@ -100,13 +94,14 @@ pub fn restore(
     header: &BackupHeader,
     state: State,
     kept: KeptState,
+    prepare: &dyn Fn(&Path) -> io::Result<()>,
 ) -> Result<Restored, BootError> {
     let origin = Origin {
         command: "curfew restore",
         from: format!("the backup {}", header.position()),
         made_at: header.at.to_string(),
     };
-    begin_cluster(config, found, state, origin, kept)
+    begin_cluster(config, found, state, origin, kept, prepare)
 }
 
 /// Creates the data directory of a new cluster that begins with an earlier state, with this node as
@@ -117,6 +112,7 @@ pub(crate) fn begin_cluster(
     mut state: State,
     origin: Origin,
     kept: KeptState,
+    prepare: &dyn Fn(&Path) -> io::Result<()>,
 ) -> Result<Restored, BootError> {
     let now = Moment(Clock::system().wall_ms());
     if now < Moment(WALL_FLOOR_MS) {
@@ -130,6 +126,13 @@ pub(crate) fn begin_cluster(
 
     let (cluster, store_uuid) = (dice::cluster_id(), dice::store_uuid());
     let new = NewStore::begin(&store_settings(config), store_uuid)?;
+    let unwritable = |error| {
+        BootError::Restore(format!(
+            "{} cannot be written: {error}",
+            new.path().display()
+        ))
+    };
+    prepare(new.path()).map_err(unwritable)?;
     let (ring, root_key) = secrets::open(config, found, new.path(), false)?;
     let keyring = || first_keyring(&ring, now, state.policy(), [dice::bytes(), dice::bytes()]);
     let (now, old_sessions) = match kept {
@@ -167,12 +170,7 @@ pub(crate) fn begin_cluster(
         exported_until,
         drops_entries: matches!(kept, KeptState::Applied(_)),
     };
-    note.keep(new.path()).map_err(|error| {
-        BootError::Restore(format!(
-            "{} cannot be written: {error}",
-            new.path().display()
-        ))
-    })?;
+    note.keep(new.path()).map_err(unwritable)?;
 
     let advertised = Advertised {
         peer: config.peer_address().to_string(),
@@ -283,6 +281,11 @@ pub fn read_backup(
 ) -> Result<State, BootError> {
     let refuse =
         |error: &dyn std::fmt::Display| BootError::Restore(format!("{} {error}", path.display()));
+    if backup.header().after.is_some() {
+        return Err(refuse(
+            &"is a part with logouts, not a backup: name the place with the backups",
+        ));
+    }
     let key = BackupKey::derive(backup.header(), secrets::given(found)?.as_ref(), passphrase)
         .map_err(|error| refuse(&error))?;
     let content = backup.content(key).map_err(|error| refuse(&error))?;
@@ -378,272 +381,5 @@ pub(crate) fn audit(data_dir: &Path, cluster: Option<ClusterId>) {
     }
     if let Err(error) = std::fs::remove_file(&path) {
         tracing::warn!(target: LOG_TARGET, %error, path = %path.display(), "cannot remove the note of the restore");
-    }
-}
-
-/// The changes since a backup, according to an export.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Exported {
-    /// Whether the limits of all policies since the backup are known. If not, every session ends.
-    pub has_all_policies: bool,
-    /// The export contains what was acknowledged before this time.
-    pub until: Moment,
-    /// How many sessions of the backup stay active.
-    pub kept: u64,
-    /// How many sessions of the backup have ended since.
-    pub ended: u64,
-    /// How many API keys of the backup were revoked or replaced since.
-    pub api_keys_revoked: u64,
-}
-
-/// Ends what has ended since the backup. `now` is the time of this machine.
-///
-/// # Errors
-/// The export is of another cluster, begins after the backup or ends before it, or a line is
-/// missing or damaged.
-pub fn end_exported(
-    state: &mut State,
-    backup: &BackupHeader,
-    path: &Path,
-    now: Moment,
-) -> Result<Exported, BootError> {
-    let refuse = |why: String| BootError::Restore(format!("{} {why}", path.display()));
-    let unusable = |error: ExportError| refuse(error.to_string());
-    let file = File::open(path).map_err(|error| unusable(error.into()))?;
-    let mut lines = ExportLines::begin(BufReader::new(file)).map_err(unusable)?;
-    let (start, taken) = (lines.start, backup.position());
-    if start.cluster != taken.cluster {
-        return Err(refuse(format!(
-            "is an export of the cluster {}, but the backup is of the cluster {}",
-            start.cluster, taken.cluster
-        )));
-    }
-    if start.index > taken.index {
-        return Err(refuse(format!(
-            "begins at {start}, after the backup, which was made at {taken}: name an export that began before the backup"
-        )));
-    }
-    let before = state.count_active_at(now);
-    let (mut limits, mut api_keys) = (Limits::from_state(state), HashMap::new());
-    while let Some(part) = lines.next_part().map_err(unusable)? {
-        if let Some(existing) = &part.api_keys {
-            api_keys = existing
-                .iter()
-                .map(|key| (key.key_id.0, key.fingerprint.0))
-                .collect();
-        }
-        if part.position.0.index > taken.index {
-            limits.take(part.policy);
-            end(state, part);
-        }
-    }
-    let Some(until) = lines.until else {
-        return Err(refuse(
-            "has only its beginning, from before the backup: continue it with `curfew revocations export`, or name another export".to_owned(),
-        ));
-    };
-    if lines.position.index < taken.index {
-        return Err(refuse(format!(
-            "ends at {}, before the backup, which was made at {taken}: name an export that reaches further",
-            lines.position
-        )));
-    }
-    limits.apply(state, until);
-    state.end_linked_without_user(until);
-    let is_same = |id: ApiKeyId, fingerprint: Fingerprint| api_keys.get(&id) == Some(&fingerprint);
-    let api_keys_revoked =
-        state.retain_api_keys(|key| is_same(key.id, Fingerprint::of_api_key(key)));
-    let kept = state.count_active_at(now.max(until));
-    Ok(Exported {
-        has_all_policies: !limits.is_incomplete,
-        until,
-        kept,
-        ended: before.saturating_sub(kept),
-        api_keys_revoked,
-    })
-}
-
-fn end(state: &mut State, part: ExportPart) {
-    for revocation in part.revocations {
-        state.end_revoked(&revocation.into(), part.until.0);
-    }
-    if let Some(rev_below) = part.stored_sessions_below {
-        state.end_stored(rev_below, part.until.0);
-    }
-    for session in part.sessions {
-        state.end_changed(&session.session_id.0, session.fingerprint.0, part.until.0);
-    }
-}
-
-/// The lowest limits of all policies since the backup. An extension since then may have shortened a
-/// session to these limits.
-struct Limits {
-    version: u64,
-    session_ttl_max_ms: u64,
-    idle_timeout_max_ms: Option<u64>,
-    /// The export may lack a policy that was replaced soon after it took effect. Then every session
-    /// ends.
-    is_incomplete: bool,
-}
-
-impl Limits {
-    fn from_state(state: &State) -> Self {
-        let policy = state.policy();
-        let session_ttl_max_ms = policy
-            .session_ttl_max_ms
-            .max(state.longest_jwt_ttl_seconds().saturating_mul(1_000));
-        let version = state.policy_in_force().version;
-        Self {
-            version,
-            session_ttl_max_ms,
-            idle_timeout_max_ms: policy.idle_timeout_max_ms,
-            is_incomplete: false,
-        }
-    }
-
-    fn take(&mut self, policy: ExportedPolicy) {
-        self.is_incomplete |= policy.version > self.version + 1 && !policy.of_all;
-        self.version = policy.version;
-        self.session_ttl_max_ms = self.session_ttl_max_ms.min(policy.session_ttl_max_ms);
-        self.idle_timeout_max_ms = self
-            .idle_timeout_max_ms
-            .into_iter()
-            .chain(policy.idle_timeout_max_ms)
-            .min();
-    }
-
-    fn apply(&self, state: &mut State, until: Moment) {
-        if self.is_incomplete {
-            state.end_revoked(
-                &RevocationScope::All(AllScope {
-                    rev_below: u64::MAX,
-                }),
-                until,
-            );
-        }
-        state.limit_lifetimes(self.session_ttl_max_ms, self.idle_timeout_max_ms);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use curfew_base::as_text::AsText;
-    use curfew_base::backup::{ExportFile, Protection};
-    use curfew_core::domain::Position;
-
-    const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);
-
-    fn backup(index: u64) -> BackupHeader {
-        let (at, release) = (Moment(1_767_261_600_000), "0.1.0".to_owned());
-        BackupHeader {
-            cluster: CLUSTER,
-            index,
-            at,
-            release,
-            content_bytes: 0,
-            protection: Protection::ClusterSecret([0; 8]),
-            salt: [0; 32],
-        }
-    }
-
-    /// Uses an export from index 10 to 20 with a backup of an empty state.
-    fn outcome(cluster: ClusterId, backup_index: u64) -> Result<Exported, String> {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("export");
-        let at = |index| Position { cluster, index };
-        let part = ExportPart {
-            after: AsText(at(10)),
-            position: AsText(at(20)),
-            until: AsText(Moment(1_767_261_700_000)),
-            revocations: Vec::new(),
-            sessions: Vec::new(),
-            stored_sessions_below: None,
-            api_keys: Some(Vec::new()),
-            policy: ExportedPolicy {
-                version: 1,
-                session_ttl_max_ms: 1,
-                idle_timeout_max_ms: None,
-                of_all: true,
-            },
-        };
-        ExportFile::create(&path, at(10))
-            .unwrap()
-            .append(part)
-            .unwrap();
-        end_exported(
-            &mut State::default(),
-            &backup(backup_index),
-            &path,
-            Moment(0),
-        )
-        .map_err(|error| error.to_string())
-    }
-
-    #[test]
-    fn export_must_contain_the_backup() {
-        for index in [10, 15, 20] {
-            assert_eq!(
-                outcome(CLUSTER, index).unwrap().until,
-                Moment(1_767_261_700_000)
-            );
-        }
-        assert!(
-            outcome(CLUSTER, 9)
-                .unwrap_err()
-                .contains("begins at 7f3ac210.10, after the backup")
-        );
-        assert!(
-            outcome(CLUSTER, 21)
-                .unwrap_err()
-                .contains("ends at 7f3ac210.20, before the backup")
-        );
-        assert!(
-            outcome(ClusterId(1), 15)
-                .unwrap_err()
-                .contains("is an export of the cluster 00000001")
-        );
-    }
-
-    #[test]
-    fn lowest_limits_count() {
-        let policy = |version, session_ttl_max_ms, idle_timeout_max_ms| ExportedPolicy {
-            version,
-            session_ttl_max_ms,
-            idle_timeout_max_ms,
-            of_all: false,
-        };
-        let mut limits = Limits {
-            version: 3,
-            session_ttl_max_ms: 50,
-            idle_timeout_max_ms: None,
-            is_incomplete: false,
-        };
-        for later in [
-            policy(3, 50, None),
-            policy(4, 20, Some(9)),
-            policy(5, 70, None),
-        ] {
-            limits.take(later);
-        }
-        assert_eq!(
-            (
-                limits.session_ttl_max_ms,
-                limits.idle_timeout_max_ms,
-                limits.is_incomplete
-            ),
-            (20, Some(9), false)
-        );
-        limits.take(ExportedPolicy {
-            of_all: true,
-            ..policy(7, 15, None)
-        });
-        assert_eq!(
-            (limits.session_ttl_max_ms, limits.is_incomplete),
-            (15, false),
-            "the part knows policy 6 too"
-        );
-        limits.take(policy(9, 70, None));
-        assert!(limits.is_incomplete, "no part shows policy 8");
     }
 }

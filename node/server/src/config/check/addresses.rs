@@ -1,7 +1,7 @@
 //! Checks the addresses: which ones fit together, and which ones need TLS.
 
 use super::{ConfigCheck, MIB};
-use crate::config::formed::is_joined_file;
+use crate::config::kept::formed::is_joined_file;
 use crate::config::limits::MEMBERS_MAX;
 use crate::config::{Config, Listen};
 use curfew_base::open_files::WORKERS_MAX;

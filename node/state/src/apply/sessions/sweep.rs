@@ -69,7 +69,7 @@ impl State {
         let keyed = self.forget_keyed(entry.at, max);
         let keys_and_invitations =
             self.forget_api_keys(entry.at, max) + self.forget_invitations(entry.at, max);
-        let audit = self.forget_audit(max) + self.forget_stolen(entry, max);
+        let audit = self.forget_audit(entry.at, max) + self.forget_stolen(entry, max);
         Outcome::Count(
             audit
                 + outcomes

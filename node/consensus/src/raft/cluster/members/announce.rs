@@ -135,14 +135,15 @@ impl Announcer {
             self.find_members().await;
         }
         // If the node has lost its leader, the other members may have restarted, and must learn the
-        // address again.
-        if self.progress().recorded && is_known && !is_lost {
+        // address again. Only a further round ends a problem.
+        if self.progress().recorded && is_known && !is_lost && self.problem().is_none() {
             return;
         }
         if self.local.members().len() == 1 {
             // There is no other member that could check the address.
             let recorded = is_known || self.record_own(own).await;
-            self.progress().recorded = recorded;
+            let mut progress = self.progress();
+            (progress.recorded, progress.refusals, progress.problem) = (recorded, 0, None);
             return;
         }
         let announced = match loopback_refusal(&self.local, self.local.node_id(), &own.peer) {

@@ -12,7 +12,7 @@ use crate::raft::engine::types::Engine;
 use crate::raft::peers::calls::Calls;
 use crate::raft::peers::local::{Local, RELEASE};
 use crate::raft::peers::wire::{
-    Answered, BackupStatus, MemberFacts, MemberHealth, NodeFacts, PROTOCOL, PeerRequest,
+    Answered, BackupStatus, MemberFacts, MemberHealth, NodeFacts, PROTOCOL, PeerRequest, Provision,
 };
 use curfew_core::codec::TICKETS_LEVEL;
 use curfew_core::domain::{ClusterId, LogIndex, Moment, NodeId, StoreUuid};
@@ -151,6 +151,7 @@ pub(crate) struct StatusReporter {
     pub(crate) announcer: Arc<Announcer>,
     pub(crate) followers: Arc<FollowerCounts>,
     pub(crate) backups: Mutex<BackupStatus>,
+    pub(crate) provision: Mutex<Provision>,
     pub(crate) health: OnceLock<HealthSource>,
 }
 
@@ -267,6 +268,11 @@ impl StatusReporter {
         health.disk_full_in_seconds = (seconds > 0 && protocol >= TICKETS_LEVEL).then_some(seconds);
         health.refused.retain(|_| protocol >= TICKETS_LEVEL);
         health.handshakes.take_if(|_| protocol < TICKETS_LEVEL);
+        let provision = self
+            .provision
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        health.provision = (protocol >= TICKETS_LEVEL).then(|| provision.clone());
         Some(health)
     }
 

@@ -3,7 +3,9 @@
 
 use super::settings::{NamedSettings, schemas};
 use super::values::{LimitName, TypName};
-use curfew_core::domain::{ACR_SETS_MAX, AcrTable, JwtTyp, NodeTiming, Policy, check_issuer};
+use curfew_core::domain::{
+    ACR_SETS_MAX, AUDIT_RETENTION_SECONDS, AcrTable, JwtTyp, NodeTiming, Policy, check_issuer,
+};
 use curfew_service::error::Problem;
 use curfew_service::json::{self, JsonObject};
 use curfew_state::AUDIT_ENTRIES_MAX;
@@ -23,6 +25,8 @@ pub(crate) struct PolicyRequest {
     issuer: Option<String>,
     jwt_typ: Option<TypName>,
     audit_entries_max: Option<u64>,
+    /// 0 stands for `null`.
+    audit_retention_seconds: Option<u64>,
 }
 
 impl<'de> Deserialize<'de> for PolicyRequest {
@@ -43,6 +47,10 @@ impl<'de> Deserialize<'de> for PolicyRequest {
                         "issuer" => request.issuer = Some(map.next_value()?),
                         "jwt_typ" => request.jwt_typ = Some(map.next_value()?),
                         "audit_entries_max" => request.audit_entries_max = Some(map.next_value()?),
+                        "audit_retention_seconds" => {
+                            let RetentionSeconds(seconds) = map.next_value()?;
+                            request.audit_retention_seconds = Some(seconds);
+                        }
                         name => request.settings.read(name, &mut map)?,
                     }
                 }
@@ -50,6 +58,25 @@ impl<'de> Deserialize<'de> for PolicyRequest {
             }
         }
         deserializer.deserialize_map(SettingsVisitor)
+    }
+}
+
+/// A valid `audit_retention_seconds`, with 0 for `null`.
+#[derive(Deserialize)]
+#[serde(try_from = "Option<u64>")]
+struct RetentionSeconds(u64);
+
+impl TryFrom<Option<u64>> for RetentionSeconds {
+    type Error = String;
+
+    fn try_from(seconds: Option<u64>) -> Result<Self, String> {
+        let (least, most) = AUDIT_RETENTION_SECONDS.into_inner();
+        match seconds {
+            Some(it) if it < least || it > most => {
+                Err(format!("must be {least} to {most}, or null"))
+            }
+            _ => Ok(Self(seconds.unwrap_or(0))),
+        }
     }
 }
 
@@ -88,6 +115,14 @@ pub(super) fn besides(generator: &mut SchemaGenerator) -> Map<String, Value> {
             json!({
                 "type": "integer", "format": "uint64", "minimum": 0, "maximum": AUDIT_ENTRIES_MAX,
                 "description": "How many entries of the audit log are kept",
+            }),
+        ),
+        (
+            "audit_retention_seconds",
+            json!({
+                "type": ["integer", "null"], "format": "uint64",
+                "minimum": AUDIT_RETENTION_SECONDS.start(), "maximum": AUDIT_RETENTION_SECONDS.end(),
+                "description": "For how long the audit log keeps an entry",
             }),
         ),
     ];
@@ -129,6 +164,8 @@ pub(super) struct PolicyChange {
     pub(super) jwt_typ: Option<JwtTyp>,
     /// The new number of audit entries to keep, if the request names one.
     pub(super) audit_entries_max: Option<u64>,
+    /// For how long to keep them, if the request names that; 0 is no limit.
+    pub(super) audit_retention_seconds: Option<u64>,
     settings: NamedSettings,
 }
 
@@ -161,6 +198,7 @@ impl PolicyChange {
             issuer,
             jwt_typ,
             audit_entries_max,
+            audit_retention_seconds,
         } = request;
         issuer
             .as_deref()
@@ -181,6 +219,7 @@ impl PolicyChange {
             issuer,
             jwt_typ: jwt_typ.map(JwtTyp::from),
             audit_entries_max,
+            audit_retention_seconds,
             settings,
         })
     }

@@ -29,7 +29,7 @@ pub(crate) use shape::PolicyShape;
 pub use values::{AlgName, Exchange, LimitName};
 
 use change::PolicyChange;
-use shape::{SettingChanged, changed};
+use shape::{AuditLimits, SettingChanged, changed};
 use std::sync::Arc;
 
 const LOG_TARGET: &str = "curfew_api::admin::policy";
@@ -159,7 +159,7 @@ pub(crate) struct CurrentPolicy {
     in_force: Arc<PolicyInForce>,
     issuer: String,
     jwt_typ: JwtTyp,
-    audit_entries_max: u64,
+    audit: AuditLimits,
     applied: LogIndex,
 }
 
@@ -170,11 +170,14 @@ impl CurrentPolicy {
 
     fn from_state(state: &State) -> Result<Self, Problem> {
         let issuer = state.issuer().ok_or_else(problems::not_formed)?.to_owned();
-        let (jwt_typ, audit_entries_max) = (state.jwt_typ(), state.audit_chain().entries_max);
+        let chain = state.audit_chain();
         Ok(Self {
             issuer,
-            jwt_typ,
-            audit_entries_max,
+            jwt_typ: state.jwt_typ(),
+            audit: AuditLimits {
+                entries_max: chain.entries_max,
+                retention_seconds: chain.retention_seconds,
+            },
             in_force: state.policy_in_force().clone(),
             applied: state.last_applied(),
         })
@@ -185,7 +188,7 @@ impl CurrentPolicy {
             &self.in_force,
             &self.issuer,
             self.jwt_typ,
-            self.audit_entries_max,
+            self.audit,
             position,
         )
     }
@@ -212,7 +215,12 @@ impl CurrentPolicy {
             }),
             issuer: change.issuer.clone().unwrap_or_else(|| self.issuer.clone()),
             jwt_typ: change.jwt_typ.unwrap_or(self.jwt_typ),
-            audit_entries_max: change.audit_entries_max.unwrap_or(self.audit_entries_max),
+            audit: AuditLimits {
+                entries_max: change.audit_entries_max.unwrap_or(self.audit.entries_max),
+                retention_seconds: (change.audit_retention_seconds)
+                    .or(self.audit.retention_seconds)
+                    .filter(|seconds| *seconds > 0),
+            },
             applied: self.applied,
         })
     }
@@ -233,12 +241,16 @@ impl CurrentPolicy {
                 wanted.jwt_typ.name(),
             ));
         }
-        if self.audit_entries_max != wanted.audit_entries_max {
+        if self.audit.entries_max != wanted.audit.entries_max {
             changes.push(SettingChanged::new(
                 "audit_entries_max",
-                self.audit_entries_max,
-                wanted.audit_entries_max,
+                self.audit.entries_max,
+                wanted.audit.entries_max,
             ));
+        }
+        let (from, to) = (self.audit.retention_seconds, wanted.audit.retention_seconds);
+        if from != to {
+            changes.push(SettingChanged::new("audit_retention_seconds", from, to));
         }
         changes
     }
@@ -254,30 +266,34 @@ impl CurrentPolicy {
         };
         let issuer = (self.issuer != wanted.issuer).then(|| wanted.issuer.clone());
         let jwt_typ = (self.jwt_typ != wanted.jwt_typ).then_some(wanted.jwt_typ);
-        let audit_entries_max = (self.audit_entries_max != wanted.audit_entries_max)
-            .then_some(wanted.audit_entries_max);
+        let audit_entries_max = (self.audit.entries_max != wanted.audit.entries_max)
+            .then_some(wanted.audit.entries_max);
+        let retention = wanted.audit.retention_seconds;
+        let audit_retention_seconds =
+            (self.audit.retention_seconds != retention).then(|| retention.unwrap_or(0));
         let is_same_policy = self.in_force.policy == wanted.in_force.policy;
-        match (issuer, jwt_typ, audit_entries_max) {
-            (None, None, None) => Command::SetPolicy(policy),
-            (Some(issuer), None, None) if is_same_policy => Command::SetIssuer(SetIssuer {
+        match (issuer, jwt_typ, audit_entries_max, audit_retention_seconds) {
+            (None, None, None, None) => Command::SetPolicy(policy),
+            (Some(issuer), None, None, None) if is_same_policy => Command::SetIssuer(SetIssuer {
                 expected_version,
                 issuer,
             }),
-            (None, Some(typ), None) if is_same_policy => Command::SetJwtTyp(SetJwtTyp {
+            (None, Some(typ), None, None) if is_same_policy => Command::SetJwtTyp(SetJwtTyp {
                 expected_version,
                 typ,
             }),
-            (None, None, Some(max)) if is_same_policy => {
+            (None, None, Some(max), None) if is_same_policy => {
                 Command::SetAuditEntriesMax(SetAuditEntriesMax {
                     expected_version,
                     max,
                 })
             }
-            (issuer, jwt_typ, audit_entries_max) => Command::SetSettings(SetSettings {
+            (issuer, jwt_typ, ..) => Command::SetSettings(SetSettings {
                 policy,
                 issuer,
                 jwt_typ,
                 audit_entries_max,
+                audit_retention_seconds,
             }),
         }
     }

@@ -31,7 +31,7 @@ impl<'a> PolicyAnswer<PolicyShape<'a>> {
         in_force: &'a PolicyInForce,
         issuer: &'a str,
         jwt_typ: JwtTyp,
-        audit_entries_max: u64,
+        audit: AuditLimits,
         position: String,
     ) -> Self {
         let lingering = in_force.lingering.iter().map(LingeringShape::new).collect();
@@ -39,7 +39,7 @@ impl<'a> PolicyAnswer<PolicyShape<'a>> {
             policy: &in_force.policy,
             issuer,
             jwt_typ: jwt_typ.into(),
-            audit_entries_max,
+            audit,
         };
         Self {
             policy,
@@ -116,12 +116,19 @@ impl LingeringShape {
     }
 }
 
+/// How much the audit log keeps.
+#[derive(Clone, Copy)]
+pub(super) struct AuditLimits {
+    pub(super) entries_max: u64,
+    pub(super) retention_seconds: Option<u64>,
+}
+
 /// The settings, with those that are stored beside the policy.
 pub(crate) struct PolicyShape<'a> {
     policy: &'a Policy,
     issuer: &'a str,
     jwt_typ: TypName,
-    audit_entries_max: u64,
+    audit: AuditLimits,
 }
 
 impl Serialize for PolicyShape<'_> {
@@ -130,7 +137,8 @@ impl Serialize for PolicyShape<'_> {
         ShownSettings(self.policy).write_to(&mut members)?;
         members.serialize_entry("issuer", self.issuer)?;
         members.serialize_entry("jwt_typ", &self.jwt_typ)?;
-        members.serialize_entry("audit_entries_max", &self.audit_entries_max)?;
+        members.serialize_entry("audit_entries_max", &self.audit.entries_max)?;
+        members.serialize_entry("audit_retention_seconds", &self.audit.retention_seconds)?;
         members.end()
     }
 }
@@ -159,7 +167,10 @@ mod tests {
             &PolicyInForce::first(Policy::default(), Moment(1_000)),
             "https://id.example",
             JwtTyp::AccessToken(()),
-            100_000,
+            AuditLimits {
+                entries_max: 100_000,
+                retention_seconds: None
+            },
             "7f3ac210.4711".to_owned()
         ));
         assert_eq!(

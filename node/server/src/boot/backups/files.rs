@@ -3,16 +3,19 @@
 
 use crate::bucket::{Bucket, S3Address, S3Settings, Upload, is_s3};
 use curfew_base::backup::{Backup, BackupError, BackupHeader, NewBackupFile};
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, BufReader, Read, Write};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// Reads and writes backups. The functions block.
-#[derive(Clone, Debug, Default)]
+/// Clones share their connections.
+#[derive(Clone, Default)]
 pub struct BackupFiles {
-    /// How to reach the storage.
-    pub s3: S3Settings,
+    s3: S3Settings,
+    buckets: Arc<Mutex<BTreeMap<String, Bucket>>>,
 }
 
 /// A backup that is being written. It becomes visible only when it is complete.
@@ -24,6 +27,52 @@ pub enum NewBackup {
 }
 
 impl BackupFiles {
+    /// `s3` says how to reach S3-compatible storage. The first request reads the credentials.
+    #[must_use]
+    pub fn new(s3: S3Settings) -> Self {
+        Self {
+            s3,
+            buckets: Arc::default(),
+        }
+    }
+
+    /// Writes a small file or object at once, and creates its folder. An existing one is replaced.
+    pub(crate) fn put(&self, path: &Path, bytes: Vec<u8>) -> io::Result<()> {
+        if is_s3(path) {
+            let (bucket, address) = self.object(path)?;
+            return Ok(bucket.put(&address, bytes)?);
+        }
+        if let Some(Err(error)) = path.parent().map(fs::create_dir)
+            && error.kind() != io::ErrorKind::AlreadyExists
+        {
+            return Err(error);
+        }
+        let new = NewBackupFile::create(path)?;
+        new.file().write_all(&bytes)?;
+        new.finish()
+    }
+
+    /// Reads a file or an object from its beginning.
+    pub(crate) fn read(&self, path: &Path) -> Result<Box<dyn Read + Send>, BackupError> {
+        let begin = || -> io::Result<Box<dyn Read + Send>> {
+            if !is_s3(path) {
+                return Ok(Box::new(BufReader::new(fs::File::open(path)?)));
+            }
+            let (bucket, address) = self.object(path)?;
+            Ok(Box::new(BufReader::new(bucket.read(&address)?)))
+        };
+        begin().map_err(BackupError::Io)
+    }
+
+    /// Whether a path names a place with backups, and not one backup.
+    #[must_use]
+    pub fn is_place(&self, path: &Path) -> bool {
+        if !is_s3(path) {
+            return path.is_dir();
+        }
+        !matches!(self.size(path), Ok(Some(_))) && self.list(path).is_ok_and(|it| !it.is_empty())
+    }
+
     /// Begins to write a backup.
     ///
     /// # Errors
@@ -55,15 +104,7 @@ impl BackupFiles {
     /// # Errors
     /// As [`Backup::open`].
     pub fn header(&self, path: &Path) -> Result<BackupHeader, BackupError> {
-        if !is_s3(path) {
-            return BackupHeader::read_from(fs::File::open(path).map_err(BackupError::Io)?);
-        }
-        let (bucket, address) = self.object(path).map_err(BackupError::Io)?;
-        BackupHeader::read_from(
-            bucket
-                .read(&address)
-                .map_err(|error| BackupError::Io(error.into()))?,
-        )
+        BackupHeader::read_from(self.read(path)?)
     }
 
     /// How many bytes a backup has. `None` if it does not exist.
@@ -89,7 +130,7 @@ impl BackupFiles {
     pub fn list(&self, directory: &Path) -> io::Result<Vec<(String, u64)>> {
         if is_s3(directory) {
             let address = directory.to_str().unwrap_or_default().parse()?;
-            let found = Bucket::open(&address, &self.s3)?.list(&address)?;
+            let found = self.bucket(&address)?.list(&address)?;
             return Ok(found
                 .into_iter()
                 .map(|object| (object.name, object.written))
@@ -98,9 +139,12 @@ impl BackupFiles {
         let mut found = Vec::new();
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
-            if let Ok(name) = entry.file_name().into_string() {
-                found.push((name, u64::try_from(entry.metadata()?.mtime()).unwrap_or(0)));
-            }
+            let written = match entry.metadata() {
+                // Another node has just renamed or deleted it.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                found => u64::try_from(found?.mtime()).unwrap_or(0),
+            };
+            found.extend(entry.file_name().into_string().map(|name| (name, written)));
         }
         Ok(found)
     }
@@ -125,7 +169,17 @@ impl BackupFiles {
 
     fn object(&self, path: &Path) -> io::Result<(Bucket, S3Address)> {
         let address = S3Address::of_object(path)?;
-        Ok((Bucket::open(&address, &self.s3)?, address))
+        Ok((self.bucket(&address)?, address))
+    }
+
+    fn bucket(&self, address: &S3Address) -> io::Result<Bucket> {
+        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(bucket) = buckets.get(&address.bucket) {
+            return Ok(bucket.clone());
+        }
+        let bucket = Bucket::open(address, &self.s3)?;
+        buckets.insert(address.bucket.clone(), bucket.clone());
+        Ok(bucket)
     }
 }
 

@@ -3,8 +3,8 @@
 //! file, a node with an empty directory would form a new cluster and report that it is ready. Then
 //! it would get requests for sessions that it does not know.
 
-use super::error::ConfigError;
-use super::{Config, text_file};
+use crate::config::error::ConfigError;
+use crate::config::{Config, text_file};
 use curfew_core::domain::{ClusterId, NodeId};
 use curfew_store::belongs_to_cluster;
 use std::fs::{File, remove_file};
@@ -23,6 +23,12 @@ impl MemberFile {
         let mut name = data_dir.file_name()?.to_owned();
         name.push(".member");
         Some(Self(data_dir.with_file_name(name)))
+    }
+
+    /// Where the file is.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.0
     }
 
     /// Notes the cluster of this machine. `None`: it belongs to no cluster with other nodes.

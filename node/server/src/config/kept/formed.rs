@@ -8,10 +8,10 @@
 //! operator's own settings override them, except for the node id: a data directory belongs to one
 //! id.
 
-use super::address::advertised;
-use super::error::{ConfigError, SettingProblem};
-use super::settings_file::text_of;
-use super::{Config, MEMBERS_MAX, NodeAddress, Secret, keep_secret_again, text_file};
+use crate::config::address::advertised;
+use crate::config::error::{ConfigError, SettingProblem};
+use crate::config::settings_file::text_of;
+use crate::config::{Config, MEMBERS_MAX, NodeAddress, Secret, keep_secret_again, text_file};
 use curfew_consensus::raft::is_loopback;
 use curfew_core::domain::NodeId;
 use curfew_store::belongs_to_cluster;
@@ -259,12 +259,12 @@ impl Joined {
 }
 
 /// Whether a source of settings is the file that `curfew join` wrote.
-pub(super) fn is_joined_file(source: &str) -> bool {
+pub(in crate::config) fn is_joined_file(source: &str) -> bool {
     source.ends_with(&format!("/{JOINED_FILE}"))
 }
 
 /// Reads the settings of a node that has joined; `None` for other nodes.
-pub(super) fn layer(
+pub(in crate::config) fn layer(
     data_dir: &Path,
 ) -> Result<Option<(PathBuf, figment::providers::Data<Toml>)>, ConfigError> {
     let path = data_dir.join(JOINED_FILE);

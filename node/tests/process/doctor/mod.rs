@@ -1,13 +1,17 @@
 //! `curfew doctor` and `curfew health` with a node whose `api` and `redis` speak TLS.
 
+mod production;
+
 use crate::node::{ServeProcess, wait_until};
 use crate::tls::{TestAuthority, curfew, new_ca};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use curfew_base::clock::Clock;
 use serde_json::{Value, json};
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
 use std::process::Output;
+use std::time::Duration;
 use test_support::free_address;
 
 struct Stage {
@@ -19,14 +23,27 @@ struct Stage {
     key: String,
 }
 
+const OF_A_TRIAL: [&str; 5] = [
+    "few_voters",
+    "backup_missing",
+    "service_missing",
+    "memory_short",
+    "root_key_in_data",
+];
+
 /// The exit code, and the names of the warnings and failures that a trial of one node does not have.
 type Found = (i32, Vec<String>);
 
 impl Stage {
     fn new() -> Self {
+        Self::with(&[])
+    }
+
+    fn with(settings: &[(&str, &str)]) -> Self {
         let (home, redis, sentinel) = (TestAuthority::new(), free_address(), free_address());
         let mut command = curfew();
         command
+            .envs(settings.iter().copied())
             .env("CURFEW__REDIS__LISTEN", redis.to_string())
             .env("CURFEW__SENTINEL__LISTEN", sentinel.to_string())
             .env("CURFEW__REDIS__CERTIFICATE_FILE", home.path("server.pem"))
@@ -102,7 +119,7 @@ fn found(output: &Output) -> Found {
     let names = findings
         .filter(|it| it["level"] != "ok")
         .filter_map(|it| it["name"].as_str());
-    let names = names.filter(|name| !["few_voters", "backup_missing"].contains(name));
+    let names = names.filter(|name| !OF_A_TRIAL.contains(name));
     (
         output.status.code().expect("a code"),
         names.map(str::to_owned).collect(),
@@ -127,6 +144,11 @@ fn doctor_names_each_mistake_of_an_application() {
     let reader = stage.post(
         "api-keys",
         &json!({"name": "reader", "scopes": ["revocations:read"]}),
+    );
+    let scopes = ["admin:read", "revocations:read"];
+    let wide = stage.post(
+        "api-keys",
+        &json!({"name": "wide", "scopes": scopes, "expires_in_seconds": 3_600}),
     );
     let (closed, by_name) = (free_address(), format!("localhost:{}", api.port()));
     for (more, code, names) in [
@@ -189,6 +211,11 @@ fn doctor_names_each_mistake_of_an_application() {
             0,
             "key_lacks_scope",
         ),
+        (
+            format!("CURFEW_API_KEY={wide}\nREDIS_URL=\nREDIS_SENTINELS="),
+            0,
+            "key_lacks_scope key_too_wide key_expires",
+        ),
         (format!("CURFEW_URL=http://{admin}"), 1, "not_curfew"),
         ("CURFEW_API_KEY=".to_owned(), 1, "setting_wrong"),
         ("CURFEW_AUDIENCE=".to_owned(), 1, "audience_wrong"),
@@ -207,6 +234,7 @@ fn doctor_names_each_mistake_of_an_application() {
     ] {
         assert_eq!(stage.doctor(&more), expect(code, names), "{more}");
     }
+    assert_eq!(stage.doctor(""), expect(0, ""));
     let said = String::from_utf8(stage.output("CURFEW_AUDIENCE=blog", &[]).stdout).expect("text");
     for line in [
         format!("ok       Redis at {redis} answers\n"),
@@ -252,10 +280,7 @@ fn marks_of_a_windows_file_are_noticed() {
 fn silent_addresses_are_tried_at_once() {
     let stage = Stage::new();
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let (at, clock) = (
-        silent.local_addr().expect("bound"),
-        curfew_base::clock::Clock::system(),
-    );
+    let (at, clock) = (silent.local_addr().expect("bound"), Clock::system());
     let urls = format!(",https://{at}").repeat(8);
     let more = format!(
         "CURFEW_URL=https://{}{urls}\nREDIS_SENTINELS={},{at}",
@@ -322,6 +347,42 @@ fn node_with_expired_certificate_is_not_ready() {
     wait_until("the node is ready again", || {
         stage.beside(&["health"]).status.success().then_some(())
     });
+}
+
+#[test]
+fn findings_end_with_a_better_certificate() {
+    let stage = Stage::new();
+    let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_millis(Clock::system().wall_ms());
+    let day = Duration::from_hours(24);
+    for (from, until, expected) in [
+        (
+            now + day,
+            now + 90 * day,
+            expect(1, "certificate_not_yet_valid"),
+        ),
+        (now - 90 * day, now + day, expect(0, "certificate_expires")),
+        (now - day, now + 90 * day, expect(0, "")),
+    ] {
+        let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).expect("a name");
+        (params.not_before, params.not_after) = (from, until);
+        stage.home.issue_with(&params);
+        wait_until(&format!("the status has {expected:?}"), || {
+            (found(&stage.beside(&["cluster", "status", "--json"])) == expected).then_some(())
+        });
+    }
+}
+
+#[test]
+fn sentinel_that_names_a_closed_port_is_found() {
+    let closed = free_address();
+    let stage = Stage::with(&[("CURFEW__REDIS__ADVERTISE", &closed.to_string())]);
+    assert!(
+        stage
+            .doctor("")
+            .1
+            .contains(&"master_unreachable".to_owned())
+    );
+    assert_eq!(Stage::new().doctor(""), expect(0, ""));
 }
 
 #[test]

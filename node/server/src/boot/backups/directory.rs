@@ -1,39 +1,23 @@
-//! Backups that a node makes by itself, if `backup.directory` is set. They are encrypted under the
-//! cluster secret.
+//! The scheduled backups in a directory or a bucket: their names, their age, and which ones to delete.
 
-use super::BackupFiles;
+use super::files::BackupFiles;
+use super::parts::{self, PartEnds};
 use crate::bucket::is_s3;
 use crate::config::BackupSettings;
-use curfew_base::backup::{self, BackupKey, Protection};
-use curfew_base::clock::{Clock, wait};
-use curfew_base::secret::SecretRing;
-use curfew_consensus::raft::Cluster;
-use curfew_core::domain::{ClusterId, Moment, NodeId};
-use curfew_http::{begin_backup, note_backup};
+use curfew_base::backup::{BackupError, BackupHeader};
+use curfew_core::domain::{ClusterId, LogIndex, Moment, NodeId, Position};
 use rustix::fs::{Access, access};
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_node::boot::backups";
-
-/// How often to check whether a backup is due.
-const CHECK_INTERVAL: Duration = Duration::from_secs(30);
-/// The same for S3-compatible storage, where each check costs a request.
-const BUCKET_CHECK_INTERVAL: Duration = Duration::from_secs(600);
-/// The longest pause after failures. It doubles with each one, because each attempt builds a
-/// snapshot of the whole state.
-const PAUSE_MAX: Duration = Duration::from_secs(1_800);
 /// How far the time of a file may be ahead of the clock. More shows that a clock was wrong. The
 /// clock of a provider of storage may differ by minutes.
 const FUTURE_SECONDS: u64 = 3_600;
-/// How much of the reason of a failure other members can ask for, characters.
-const FAILURE_MAX: usize = 300;
 const ENDING: &str = ".backup";
 /// The ending of a scheduled backup that is not finished.
-const PART_ENDING: &str = ".backup.part";
+const UNFINISHED_ENDING: &str = ".backup.part";
 
 /// Checks that this process can make its scheduled backups in the directory of the settings.
 /// Changes nothing, and does not look at S3-compatible storage.
@@ -55,142 +39,23 @@ fn check_directory(directory: &Path) -> Result<(), String> {
     })
 }
 
-/// Makes a backup whenever the newest one is too old, also across restarts.
-pub(super) async fn run(cluster: Cluster, ring: Arc<SecretRing>, settings: BackupSettings) {
-    let Some(path) = settings.directory.clone() else {
-        return;
-    };
-    let every = settings.every.seconds();
-    let look = if is_s3(&path) {
-        BUCKET_CHECK_INTERVAL.min(Duration::from_secs(every))
-    } else {
-        CHECK_INTERVAL
-    };
-    while cluster.view().read().cluster().is_none() {
-        wait::sleep(Duration::from_millis(100)).await;
-    }
-    let directory = BackupDirectory {
-        files: BackupFiles { s3: settings.s3() },
-        path,
-        node: cluster.node_id(),
-    };
-    let keep = usize::try_from(settings.keep).unwrap_or(usize::MAX);
-    cluster.note_backups(|backups| backups.every_seconds = Some(every));
-    let (mut said, mut pause) = (String::new(), CHECK_INTERVAL);
-    loop {
-        let (looked_at, now) = (directory.clone(), wall_seconds(cluster.clock()));
-        let newest = async {
-            check_backup_directory(&settings)?;
-            run_blocking(move || looked_at.newest(now)).await
-        };
-        let newest = newest.await;
-        if let Ok(Some(written)) = &newest {
-            let written = Moment(written * 1_000);
-            cluster.note_backups(|backups| backups.last_at = backups.last_at.max(Some(written)));
-        }
-        let done = match newest.map(|newest| is_due(newest, now, every)) {
-            Ok(true) => make(&cluster, &ring, directory.clone(), keep).await,
-            Ok(false) => Ok(()),
-            Err(error) => Err(error),
-        };
-        if let Err(why) = &done {
-            let (at, why) = (
-                Moment(cluster.clock().wall_ms()),
-                why.chars().take(FAILURE_MAX).collect(),
-            );
-            cluster.note_backups(|backups| {
-                (backups.failed_at, backups.failure) = (Some(at), Some(why))
-            });
-        }
-        pause = if done.is_ok() {
-            look
-        } else {
-            (pause * 2).clamp(CHECK_INTERVAL, PAUSE_MAX)
-        };
-        match done {
-            Ok(()) => said.clear(),
-            Err(why) if why != said => {
-                tracing::error!(
-                    target: LOG_TARGET,
-                    reason = %why,
-                    "a scheduled backup was not made; the node tries again"
-                );
-                said = why;
-            }
-            Err(_) => {}
-        }
-        wait::sleep(pause).await;
-    }
-}
-
-fn wall_seconds(clock: &Clock) -> u64 {
-    clock.wall_ms() / 1_000
-}
-
-/// Does work that waits for a disk or a network.
-async fn run_blocking<T: Send + 'static>(
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> Result<T, String> {
-    tokio::task::spawn_blocking(work)
-        .await
-        .map_err(|error| error.to_string())?
-        .map_err(|error| error.to_string())
-}
-
-async fn make(
-    cluster: &Cluster,
-    ring: &Arc<SecretRing>,
-    directory: BackupDirectory,
-    keep: usize,
-) -> Result<(), String> {
-    let (snapshot, header, is_current) = begin_backup(cluster, Protection::by_secret(ring)).await?;
-    let (position, ring, members) = (header.position(), ring.clone(), cluster.clone());
-    let cleaned = run_blocking(move || {
-        let key = BackupKey::derive(&header, Some(&ring), None).map_err(io::Error::other)?;
-        let has_left = |node| members.view().read().retired(node).is_some();
-        let former = Former {
-            cluster: header.cluster,
-            has_left: &has_left,
-        };
-        // Delete them before the new backup is made, because they may take much of the disk.
-        let parts_removed = directory.remove_parts(&former);
-        let mut new = directory
-            .files
-            .create(&directory.path.join(name(directory.node, header.at)))?;
-        backup::write(snapshot, &header, &key, &mut new)?;
-        new.finish()?;
-        let old_removed = directory.remove_old(wall_seconds(members.clock()), keep, &former);
-        Ok(parts_removed.and(old_removed))
-    })
-    .await?;
-    note_backup(cluster, "schedule", position, is_current);
-    if let Err(error) = cleaned {
-        tracing::warn!(
-            target: LOG_TARGET,
-            reason = %error,
-            "old backups were not deleted; the node tries again after its next backup"
-        );
-    }
-    Ok(())
-}
-
 /// Whether the newest backup is at least `every` seconds old.
-fn is_due(newest: Option<u64>, now_seconds: u64, every: u64) -> bool {
+pub(super) fn is_due(newest: Option<u64>, now_seconds: u64, every: u64) -> bool {
     newest.is_none_or(|written| now_seconds.saturating_sub(written) >= every)
 }
 
 /// The scheduled backups of a node.
 #[derive(Clone)]
-struct BackupDirectory {
-    files: BackupFiles,
-    path: PathBuf,
-    node: NodeId,
+pub(super) struct BackupDirectory {
+    pub(super) files: BackupFiles,
+    pub(super) path: PathBuf,
+    pub(super) node: NodeId,
 }
 
 /// The nodes that have left the cluster. The remaining nodes delete their old backups.
-struct Former<'a> {
-    cluster: ClusterId,
-    has_left: &'a dyn Fn(NodeId) -> bool,
+pub(super) struct Former<'a> {
+    pub(super) cluster: ClusterId,
+    pub(super) has_left: &'a dyn Fn(NodeId) -> bool,
 }
 
 /// The file of a scheduled backup.
@@ -201,7 +66,7 @@ struct Scheduled {
     written: u64,
 }
 
-fn name(node: NodeId, at: Moment) -> String {
+pub(super) fn name(node: NodeId, at: Moment) -> String {
     let time: String = at
         .to_string()
         .chars()
@@ -246,25 +111,38 @@ impl BackupDirectory {
         Ok(found.into_iter().filter_map(scheduled).collect())
     }
 
-    /// When this node has written its newest backup, seconds. The time is that of the file: the
-    /// name has cluster time, which can be set back. A file with a time in the future does not
-    /// count, because a clock was wrong when it was written.
-    fn newest(&self, now_seconds: u64) -> io::Result<Option<u64>> {
-        let own = self
-            .scheduled(ENDING)?
-            .into_iter()
-            .filter(|it| it.node == self.node);
-        Ok(own
-            .map(|it| age_key(it.written, now_seconds))
-            .max()
-            .filter(|written| *written > 0))
+    /// The newest backup that this node has made of a cluster, and when it was written, seconds. The time is
+    /// that of the file: the name has cluster time, which can be set back. A file with a time in the future
+    /// does not count, because a clock was wrong when it was written.
+    pub(super) fn newest(
+        &self,
+        cluster: ClusterId,
+        now_seconds: u64,
+    ) -> io::Result<Option<(u64, BackupHeader)>> {
+        let mut own = self.scheduled(ENDING)?;
+        own.retain(|it| it.node == self.node && age_key(it.written, now_seconds) > 0);
+        own.sort_by_cached_key(|it| (it.written, it.path.clone()));
+        for backup in own.iter().rev() {
+            if let Some(header) = self.header(backup)?.filter(|it| it.cluster == cluster) {
+                return Ok(Some((backup.written, header)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// `None` if it is damaged.
+    fn header(&self, backup: &Scheduled) -> io::Result<Option<BackupHeader>> {
+        match self.files.header(&backup.path) {
+            Err(BackupError::Io(error)) => Err(error),
+            read => Ok(read.ok()),
+        }
     }
 
     /// Deletes what nodes left when they were killed during a scheduled backup. The next one has
     /// another name.
-    fn remove_parts(&self, former: &Former<'_>) -> io::Result<()> {
+    pub(super) fn remove_unfinished(&self, former: &Former<'_>) -> io::Result<()> {
         self.remove(
-            self.scheduled(PART_ENDING)?
+            self.scheduled(UNFINISHED_ENDING)?
                 .iter()
                 .filter(|it| self.is_ours(it, former)),
         )
@@ -272,7 +150,12 @@ impl BackupDirectory {
 
     /// Deletes the oldest backups above `keep`. Those of nodes that have left the cluster count as
     /// the oldest.
-    fn remove_old(&self, now_seconds: u64, keep: usize, former: &Former<'_>) -> io::Result<()> {
+    pub(super) fn remove_old(
+        &self,
+        now_seconds: u64,
+        keep: usize,
+        former: &Former<'_>,
+    ) -> io::Result<()> {
         let mut found = self.scheduled(ENDING)?;
         found.retain(|it| self.is_ours(it, former));
         found.sort_by_cached_key(|it| {
@@ -285,15 +168,66 @@ impl BackupDirectory {
         self.remove(found.iter().take(found.len().saturating_sub(keep)))
     }
 
-    /// Whether this node may delete a backup: its own, or one that a former member has made of this
-    /// cluster. Another cluster can use the same directory, and has nodes with the same ids.
+    /// Deletes the parts that no backup of this node, or of a former member, needs any more.
+    pub(super) fn remove_old_parts(&self, former: &Former<'_>) -> io::Result<()> {
+        let mut kept = self.scheduled(ENDING)?;
+        kept.retain(|it| self.is_ours(it, former));
+        kept.sort_by_cached_key(|it| (it.node == self.node, it.written, it.path.clone()));
+        let mut oldest = LogIndex::MAX;
+        for backup in kept {
+            if let Some(header) = self.header(&backup)? {
+                oldest = header.index.min(oldest);
+                if backup.node == self.node {
+                    break;
+                }
+            }
+        }
+        let mut old = parts::list(&self.files, &self.path)?;
+        old.retain(|part| {
+            let is_old = || match part.next_after {
+                Some(next) => next <= oldest,
+                None => self
+                    .files
+                    .header(&part.path)
+                    .is_ok_and(|it| it.index < oldest),
+            };
+            part.cluster == former.cluster
+                && (part.node == self.node || (former.has_left)(part.node))
+                && is_old()
+        });
+        let removed = old.iter().map(|part| part.remove(&self.files));
+        removed.fold(Ok(()), io::Result::and)
+    }
+
+    /// The position of the newest backup that any node has made of this cluster here.
+    pub(super) fn newest_of_cluster(&self, cluster: ClusterId) -> io::Result<Option<Position>> {
+        let (mut found, mut nodes) = (self.scheduled(ENDING)?, BTreeSet::new());
+        found.sort_by_cached_key(|it| std::cmp::Reverse((it.written, it.path.clone())));
+        let headers = found.iter().filter_map(|it| {
+            let header = (!nodes.contains(&it.node)).then(|| self.files.header(&it.path))?;
+            header
+                .ok()
+                .filter(|header| header.cluster == cluster && nodes.insert(it.node))
+        });
+        Ok(headers.map(|it| it.position()).max_by_key(|it| it.index))
+    }
+
+    /// Whether parts are missing between a backup and a later part.
+    pub(super) fn has_gap_after(&self, backup: Position, ends: &mut PartEnds) -> io::Result<bool> {
+        let parts = parts::after(parts::list(&self.files, &self.path)?, backup);
+        ends.keep_only(&parts);
+        Ok(parts::join(&parts, backup.index, |part| ends.read(&self.files, part)).is_err())
+    }
+
+    /// Whether this node may delete a backup: one that it or a former member has made of this cluster, or a
+    /// damaged one of its own. Another cluster can use the same directory, and has nodes with the same ids.
     fn is_ours(&self, found: &Scheduled, former: &Former<'_>) -> bool {
+        let is_own = found.node == self.node;
         let is_of_cluster = || {
-            self.files
-                .header(&found.path)
-                .is_ok_and(|header| header.cluster == former.cluster)
+            let header = self.files.header(&found.path);
+            header.map_or(is_own, |header| header.cluster == former.cluster)
         };
-        found.node == self.node || ((former.has_left)(found.node) && is_of_cluster())
+        (is_own || (former.has_left)(found.node)) && is_of_cluster()
     }
 
     /// Deletes all of them, also after a failure. Returns the first failure.
@@ -316,7 +250,8 @@ fn age_key(written: u64, now_seconds: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_base::backup::BackupHeader;
+    use curfew_base::backup::Protection;
+    use std::time::Duration;
 
     const AT: Moment = Moment(1_767_261_600_123);
     const NOW: u64 = 1_800_000_000;
@@ -335,9 +270,25 @@ mod tests {
         }
     }
 
-    /// Writes a file that was last changed at this second.
+    /// Writes a backup that was last changed at this second.
     fn written(path: &Path, seconds: u64) {
-        let file = fs::File::create(path).unwrap();
+        written_by(CLUSTER, path, seconds);
+    }
+
+    fn written_by(cluster: ClusterId, path: &Path, seconds: u64) {
+        let header = BackupHeader {
+            after: None,
+            made_with: None,
+            cluster,
+            index: 1,
+            at: AT,
+            release: String::new(),
+            content_bytes: 0,
+            protection: Protection::Passphrase { rounds: 1 },
+            salt: [0; 32],
+        };
+        fs::write(path, header.encode()).unwrap();
+        let file = fs::File::options().write(true).open(path).unwrap();
         file.set_modified(std::time::UNIX_EPOCH + Duration::from_secs(seconds))
             .unwrap();
     }
@@ -379,29 +330,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let made = |node, hour: u64, cluster| {
             let path = dir.path().join(name(node, AT.plus_ms(hour * 3_600_000)));
-            let protection = Protection::Passphrase { rounds: 1 };
-            let header = BackupHeader {
-                cluster,
-                index: 1,
-                at: AT,
-                release: String::new(),
-                content_bytes: 0,
-                protection,
-                salt: [0; 32],
-            };
-            fs::write(&path, header.encode()).unwrap();
-            fs::File::options()
-                .write(true)
-                .open(&path)
-                .unwrap()
-                .set_modified(std::time::UNIX_EPOCH + Duration::from_secs(NOW - 90 + hour))
-                .unwrap();
+            written_by(cluster, &path, NOW - 90 + hour);
             path
         };
         let other = ClusterId(1);
         let own = [made(1, 0, CLUSTER), made(1, 1, CLUSTER)];
         let former = [made(2, 2, CLUSTER), made(2, 3, CLUSTER)];
-        let foreign = [made(2, 4, other), made(3, 5, CLUSTER), made(3, 6, other)];
+        let foreign = [made(2, 4, other), made(3, 5, CLUSTER), made(1, 6, other)];
         let left = |paths: &[PathBuf]| paths.iter().filter(|path| path.exists()).count();
         directory(dir.path()).remove_old(NOW, 3, &FORMER).unwrap();
         assert!(left(&own) == 2 && !former[0].exists() && former[1].exists());
@@ -459,7 +394,7 @@ mod tests {
             .iter()
             .chain([&part(1)])
             .for_each(|name| written(&dir.path().join(name), NOW));
-        directory(dir.path()).remove_parts(&FORMER).unwrap();
+        directory(dir.path()).remove_unfinished(&FORMER).unwrap();
         assert!(!dir.path().join(part(1)).exists());
         assert!(others.iter().all(|name| dir.path().join(name).exists()));
     }
@@ -467,7 +402,13 @@ mod tests {
     #[test]
     fn backup_is_due_when_the_newest_is_old() {
         let dir = tempfile::tempdir().unwrap();
-        let is_due = || is_due(directory(dir.path()).newest(NOW).unwrap(), NOW, 60);
+        let newest = || directory(dir.path()).newest(CLUSTER, NOW).unwrap();
+        let is_due = || is_due(newest().map(|it| it.0), NOW, 60);
+        written_by(
+            ClusterId(1),
+            &dir.path().join(name(1, AT.plus_ms(5_000))),
+            NOW,
+        );
         assert!(is_due());
         let path = dir.path().join(name(1, AT));
         for (seconds, due) in [
@@ -479,6 +420,10 @@ mod tests {
             written(&path, seconds);
             assert_eq!(is_due(), due, "{seconds}");
         }
-        assert!(directory(&dir.path().join("missing")).newest(NOW).is_err());
+        assert!(
+            directory(&dir.path().join("missing"))
+                .newest(CLUSTER, NOW)
+                .is_err()
+        );
     }
 }

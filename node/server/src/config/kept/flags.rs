@@ -4,8 +4,8 @@
 //!
 //! The flags are not in `joined.toml`, because earlier releases refuse a setting that they do not know.
 
-use super::settings_file::text_of;
-use super::{Secret, keep_secret_again};
+use crate::config::settings_file::text_of;
+use crate::config::{Secret, keep_secret_again};
 use figment::Figment;
 use figment::providers::{Format as _, Toml};
 use serde::Deserialize;
@@ -22,13 +22,14 @@ pub struct KeptFlags {
     pub tls: Option<bool>,
     /// `--redis`.
     pub redis: Option<bool>,
-    /// `--advertise`. It says where the other flags open their listeners, and is kept only with them.
+    /// `--advertise`. It says where the other flags open their listeners, and is kept only with them,
+    /// or after a restore.
     pub advertise: Option<String>,
 }
 
 impl KeptFlags {
     /// The file of a data directory, if it exists.
-    pub(super) fn file_in(data_dir: &Path) -> Option<PathBuf> {
+    pub(in crate::config) fn file_in(data_dir: &Path) -> Option<PathBuf> {
         Some(data_dir.join(FILE)).filter(|path| path.exists())
     }
 
@@ -38,20 +39,33 @@ impl KeptFlags {
     /// The file cannot be read or written.
     pub fn keep(self, data_dir: &Path) -> io::Result<()> {
         let before = Self::read(data_dir)?;
+        let has_address_alone = before.advertise.is_some() && before.tls.or(before.redis).is_none();
+        self.write(&before, has_address_alone, data_dir)
+    }
+
+    /// Like [`Self::keep`], but keeps `--advertise` also without another flag.
+    ///
+    /// # Errors
+    /// The file cannot be read or written.
+    pub fn keep_all(self, data_dir: &Path) -> io::Result<()> {
+        self.write(&Self::read(data_dir)?, true, data_dir)
+    }
+
+    fn write(self, before: &Self, keeps_address: bool, data_dir: &Path) -> io::Result<()> {
         let now = Self {
             tls: self.tls.or(before.tls),
             redis: self.redis.or(before.redis),
             advertise: self.advertise.or_else(|| before.advertise.clone()),
         };
         let path = data_dir.join(FILE);
-        match now.to_text() {
-            text if text == before.to_text() => Ok(()),
+        match now.to_text(keeps_address) {
+            text if text == before.to_text(true) => Ok(()),
             Some(text) => keep_secret_again(&path, &Secret::new(text)),
             None => std::fs::remove_file(path),
         }
     }
 
-    fn read(data_dir: &Path) -> io::Result<Self> {
+    pub(in crate::config) fn read(data_dir: &Path) -> io::Result<Self> {
         let Some(path) = Self::file_in(data_dir) else {
             return Ok(Self::default());
         };
@@ -61,14 +75,14 @@ impl KeptFlags {
     }
 
     /// `None` if there is nothing to keep.
-    fn to_text(&self) -> Option<String> {
+    fn to_text(&self, keeps_address: bool) -> Option<String> {
         let mut lines = String::new();
         for (key, value) in [("tls", self.tls), ("redis", self.redis)] {
             if value == Some(true) {
                 let _ = write!(lines, "\n{key} = true");
             }
         }
-        if lines.is_empty() {
+        if lines.is_empty() && !(keeps_address && self.advertise.is_some()) {
             return None;
         }
         if let Some(address) = &self.advertise {

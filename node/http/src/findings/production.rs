@@ -1,0 +1,150 @@
+//! What the machines of a cluster lack for production. Only operators see these findings.
+
+use super::check::{Check, Finding};
+use super::words::{SET_BACKUP, nodes_with};
+use curfew_consensus::raft::{MemberStatus, Provision};
+use curfew_core::domain::NodeId;
+
+/// The formula of docs/reference/benchmarks.md: what a node needs besides twice its rows, and for each session.
+const BASE_BYTES: u64 = 350_000_000;
+const INDEX_BYTES: u64 = 400;
+/// The share of the memory that a proposed limit uses. The rest is for the system, and for larger sessions.
+const PROPOSED_PERCENT: u64 = 80;
+
+pub(crate) struct Production<'a> {
+    pub(crate) members: &'a [MemberStatus],
+    pub(crate) sessions_max: u64,
+    /// How many bytes the sessions would have at a limit.
+    pub(crate) session_bytes: &'a dyn Fn(u64) -> u64,
+}
+
+impl Production<'_> {
+    /// In the order in which to mend them: after the last one, commands need `--key-file`.
+    pub(crate) fn lacks(&self) -> Vec<Finding> {
+        let found = [
+            self.service(),
+            self.backup(),
+            self.memory(),
+            self.root_key(),
+        ];
+        found.into_iter().flatten().collect()
+    }
+
+    /// The finding for a cluster that lacks nothing, if all members have said so.
+    pub(crate) fn ready(&self) -> Option<Finding> {
+        let title = "The cluster has what production needs: three voters, services, memory, and a checked backup that keeps the sessions";
+        (self.provisions().count() == self.members.len())
+            .then(|| Check::ProductionReady.found(title, ""))
+    }
+
+    fn service(&self) -> Option<Finding> {
+        let ids = self.ids(|it| !it.is_supervised)?;
+        let title = format!("{} not run as a service", nodes_with(&ids, "does", "do"));
+        let backup = match self.ids(|it| !it.is_supervised && it.parts.is_none()) {
+            None => "`.",
+            Some(_) => " --backup PLACE`. That also gives it a backup.",
+        };
+        let finding = Check::ServiceMissing
+            .found(title, "After a crash or a reboot, such a node stays down.")
+            .step(format!(
+                "In the directory of each such node, one after the other, run `sudo curfew service install{backup}"
+            ))
+            .step("If another program starts the node again, set `node.supervised = true` instead.");
+        Some(finding)
+    }
+
+    /// `backup_missing` covers a cluster without any backup.
+    fn backup(&self) -> Option<Finding> {
+        let Some(writers) = self.ids(|it| it.parts.is_some()) else {
+            let mut backups = self.members.iter().filter_map(|it| it.backups.as_ref());
+            let has_backup = backups.any(|it| it.last_at.is_some() || it.every_seconds.is_some());
+            let title = "No node that answers stores the logouts with its backups";
+            let effect = "A restore ends all sessions, unless you run `curfew revocations export`.";
+            return has_backup.then(|| {
+                let finding = Check::BackupEndsSessions.found(title, effect);
+                finding
+                    .step(SET_BACKUP)
+                    .step("Remove `backup.revocations = false`, if the settings have it.")
+            });
+        };
+        let elsewhere = self.ids(|it| it.parts.is_some() && !it.backs_up_to_own_disk);
+        let finding = match elsewhere.as_deref() {
+            None => {
+                let title = format!(
+                    "{} backups on the disk of the data",
+                    nodes_with(&writers, "stores its", "store their")
+                );
+                Check::BackupOnOwnDisk.found(title, "If that disk is lost, so is the backup.")
+            }
+            Some([id]) if self.provisions().count() > 1 => Check::BackupOnOneNode.found(
+                format!("Only node {id} stores the logouts on another disk"),
+                "While it is down, no backup gets the logouts, and a restore would undo them.",
+            ),
+            Some(_) => return None,
+        };
+        Some(finding.step(SET_BACKUP))
+    }
+
+    fn memory(&self) -> Option<Finding> {
+        let known = self
+            .provisions()
+            .filter_map(|(id, it)| Some((it.memory_bytes?, id)));
+        let (memory, id) = known.min()?;
+        let needed = self.memory_for(self.sessions_max);
+        (needed > memory).then(|| {
+            let title = format!(
+                "Node {id} has {} of memory, but `sessions_max` = {} needs {}",
+                gigabytes(memory),
+                self.sessions_max,
+                gigabytes(needed)
+            );
+            let effect = "With many sessions, the system would kill the node before the limit refuses a login.";
+            let remedy = match self.limit_for(memory / 100 * PROPOSED_PERCENT) {
+                Some(limit) => format!("Run `curfew policy set sessions_max={limit}`, or give the machines more memory."),
+                None => "Give the machines more memory.".to_owned(),
+            };
+            Check::MemoryShort.found(title, effect).step(remedy)
+        })
+    }
+
+    fn memory_for(&self, sessions: u64) -> u64 {
+        2 * (self.session_bytes)(sessions) + INDEX_BYTES * sessions + BASE_BYTES
+    }
+
+    /// The highest round limit that fits.
+    fn limit_for(&self, memory: u64) -> Option<u64> {
+        let round =
+            (2..7).flat_map(|zeros| (10..100).map(move |digits| digits * 10_u64.pow(zeros)));
+        round
+            .take_while(|limit| self.memory_for(*limit) <= memory)
+            .last()
+    }
+
+    fn root_key(&self) -> Option<Finding> {
+        let ids = self.ids(|it| it.has_root_key_file)?;
+        let title = format!(
+            "{} the root API key in the data directory",
+            nodes_with(&ids, "has", "have")
+        );
+        let effect = "A thief of that disk has every right. And no backup can be restored without a copy of the cluster secret.";
+        Some(Check::RootKeyInData.found(title, effect).step(
+            "On that machine, run `sudo curfew secret save --out FOLDER`. Keep the folder away from the nodes and the backups.",
+        ))
+    }
+
+    fn provisions(&self) -> impl Iterator<Item = (NodeId, &Provision)> {
+        let members = self.members.iter();
+        members.filter_map(|it| Some((it.node_id, it.health.as_ref()?.provision.as_ref()?)))
+    }
+
+    /// `None` if there is no such member.
+    fn ids(&self, is_meant: impl Fn(&Provision) -> bool) -> Option<Vec<NodeId>> {
+        let meant = self.provisions().filter(|(_, it)| is_meant(it));
+        Some(meant.map(|(id, _)| id).collect::<Vec<_>>()).filter(|ids| !ids.is_empty())
+    }
+}
+
+fn gigabytes(bytes: u64) -> String {
+    let tenths = bytes / 100_000_000;
+    format!("{}.{} GB", tenths / 10, tenths % 10)
+}

@@ -1,0 +1,167 @@
+//! The parts beside the backups. Each has what ended in a range of log indexes, so a restore can keep
+//! the other sessions. The ranges of different nodes overlap.
+//!
+//! A part is `revocations/CLUSTER-NODE-INDEX.ended`, and begins after that index. Its header says
+//! where it ends. A node replaces its newest part until it begins the next one.
+
+use super::files::BackupFiles;
+use curfew_core::domain::{ClusterId, LogIndex, NodeId, Position};
+use std::collections::HashMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+const FOLDER: &str = "revocations";
+const ENDING: &str = ".ended";
+
+/// A part, as its name describes it.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct PartFile {
+    pub(crate) cluster: ClusterId,
+    pub(crate) node: NodeId,
+    pub(crate) after: LogIndex,
+    /// `after` of the node's next part. This part ends there at the latest.
+    pub(crate) next_after: Option<LogIndex>,
+    pub(crate) path: PathBuf,
+}
+
+impl PartFile {
+    /// Also deletes what a killed node has left of a newer version.
+    pub(super) fn remove(&self, files: &BackupFiles) -> io::Result<()> {
+        if !crate::bucket::is_s3(&self.path) {
+            files.remove(&self.path.with_added_extension("part"))?;
+        }
+        files.remove(&self.path)
+    }
+}
+
+pub(super) fn path(place: &Path, node: NodeId, after: Position) -> PathBuf {
+    let Position { cluster, index } = after;
+    place
+        .join(FOLDER)
+        .join(format!("{cluster}-{node}-{index:020}{ENDING}"))
+}
+
+/// The parts of all clusters and nodes.
+pub(crate) fn list(files: &BackupFiles, place: &Path) -> io::Result<Vec<PartFile>> {
+    let folder = place.join(FOLDER);
+    let names = match files.list(&folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        listed => listed?,
+    };
+    let parse = |(name, _): (String, u64)| {
+        let (cluster, rest) = name.strip_suffix(ENDING)?.split_once('-')?;
+        let (node, after) = rest.split_once('-')?;
+        Some(PartFile {
+            cluster: cluster.parse().ok()?,
+            node: node.parse().ok()?,
+            after: after.parse().ok()?,
+            next_after: None,
+            path: folder.join(&name),
+        })
+    };
+    let mut parts: Vec<_> = names.into_iter().filter_map(parse).collect();
+    parts.sort();
+    for at in 1..parts.len() {
+        let (before, next) = (&parts[at - 1], &parts[at]);
+        if (before.cluster, before.node) == (next.cluster, next.node) {
+            parts[at - 1].next_after = Some(next.after);
+        }
+    }
+    Ok(parts)
+}
+
+/// The parts that may reach beyond a backup, by their beginning.
+pub(crate) fn after(mut parts: Vec<PartFile>, backup: Position) -> Vec<PartFile> {
+    parts.retain(|it| {
+        it.cluster == backup.cluster && it.next_after.is_none_or(|next| next > backup.index)
+    });
+    parts.sort_by_key(|it| it.after);
+    parts
+}
+
+/// No part has what ended after the first index, up to the second.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Gap(pub(crate) LogIndex, pub(crate) LogIndex);
+
+/// Returns how far the parts of [`after`] reach from an index. `read` gives the end of a part, or
+/// `None` if it cannot be read.
+pub(crate) fn join(
+    parts: &[PartFile],
+    from: LogIndex,
+    mut read: impl FnMut(&PartFile) -> Option<LogIndex>,
+) -> Result<LogIndex, Gap> {
+    parts
+        .iter()
+        .try_fold(from, |reached, part| match part.after > reached {
+            true => Err(Gap(reached, part.after)),
+            false => Ok(read(part).unwrap_or(0).max(reached)),
+        })
+}
+
+/// Remembers where finished parts end, because each header costs a request.
+#[derive(Default)]
+pub(super) struct PartEnds(HashMap<PathBuf, LogIndex>);
+
+impl PartEnds {
+    pub(super) fn keep_only(&mut self, parts: &[PartFile]) {
+        let known = parts.iter().filter_map(|it| self.0.remove_entry(&it.path));
+        self.0 = known.collect();
+    }
+
+    pub(super) fn read(&mut self, files: &BackupFiles, part: &PartFile) -> Option<LogIndex> {
+        if let Some(end) = self.0.get(&part.path) {
+            return Some(*end);
+        }
+        let end = files.header(&part.path).ok()?.index;
+        self.0
+            .extend(part.next_after.map(|_| (part.path.clone(), end)));
+        Some(end)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use std::fs;
+
+    const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);
+
+    fn at(index: LogIndex) -> Position {
+        Position {
+            cluster: CLUSTER,
+            index,
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 64, rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        /// Each node writes parts one after the other, and is down for a while between some of them.
+        #[test]
+        fn every_missing_index_is_a_gap(
+            nodes in prop::collection::vec(prop::collection::vec((0..3_u64, 1..6_u64), 0..6), 1..4),
+            backup in 0..20_u64,
+        ) {
+            let place = tempfile::tempdir().unwrap();
+            fs::create_dir(place.path().join(FOLDER)).unwrap();
+            let mut ranges = HashMap::new();
+            for (node, lengths) in (1..).zip(nodes) {
+                let mut end = 0;
+                for (pause, length) in lengths {
+                    let file = path(place.path(), node, at(end + pause));
+                    fs::write(&file, "").unwrap();
+                    ranges.insert(file, (end + pause, end + pause + length));
+                    end += pause + length;
+                }
+            }
+            let parts = after(list(&BackupFiles::default(), place.path()).unwrap(), at(backup));
+            let joined = join(&parts, backup, |part| Some(ranges[&part.path].1));
+
+            let last = ranges.values().map(|it| it.1).fold(backup, u64::max);
+            let is_covered = |index| ranges.values().any(|(after, end)| *after < index && index <= *end);
+            let missing = (backup + 1..=last).find(|index| !is_covered(*index));
+            prop_assert_eq!(joined.map_err(|Gap(reached, _)| reached + 1), missing.map_or(Ok(last), Err));
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Finds out what this machine has for production, so that `curfew doctor` can say what it lacks.
+
+use crate::config::{Config, ROOT_KEY_FILE};
+use curfew_base::clock::wait;
+use curfew_consensus::raft::Cluster;
+use std::time::Duration;
+
+/// How often the node looks for the file with the root API key.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Notes the facts now. The future keeps them current.
+pub(super) fn watch(cluster: Cluster, config: &Config) -> impl Future<Output = ()> + use<> {
+    let (is_supervised, memory_bytes) = (
+        config.node.supervised || has_known_supervisor(),
+        memory_bytes(),
+    );
+    cluster
+        .with_provision(|it| (it.is_supervised, it.memory_bytes) = (is_supervised, memory_bytes));
+    let root_key = config.node.data_dir.join(ROOT_KEY_FILE);
+    async move {
+        loop {
+            let exists = root_key.exists();
+            cluster.with_provision(|it| it.has_root_key_file = exists);
+            wait::sleep(CHECK_INTERVAL).await;
+        }
+    }
+}
+
+/// systemd, supervisord, or the runtime of a container. A shell may have inherited their variables.
+fn has_known_supervisor() -> bool {
+    let (pid, parent) = (std::process::id(), std::os::unix::process::parent_id());
+    let variable = |name| std::env::var(name).ok();
+    let by_systemd = match variable("SYSTEMD_EXEC_PID") {
+        Some(started) => started == pid.to_string(),
+        None => parent == 1 && variable("INVOCATION_ID").is_some(),
+    };
+    by_systemd || pid == 1 || variable("SUPERVISOR_ENABLED").is_some()
+}
+
+/// The memory of the machine, or the limit of a control group if that is lower. The service cannot
+/// read /proc/meminfo.
+#[cfg(target_os = "linux")]
+fn memory_bytes() -> Option<u64> {
+    use std::fs::read_to_string;
+    use std::path::Path;
+
+    let system = rustix::system::sysinfo();
+    let groups = read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let own = groups
+        .lines()
+        .find_map(|it| it.strip_prefix("0::/"))
+        .unwrap_or_default();
+    let files = Path::new(own)
+        .ancestors()
+        .map(|group| group.join("memory.max"));
+    let limits = files
+        .chain(["memory/memory.limit_in_bytes".into()])
+        .filter_map(|file| {
+            read_to_string(Path::new("/sys/fs/cgroup").join(file))
+                .ok()?
+                .trim()
+                .parse()
+                .ok()
+        });
+    limits
+        .chain(system.totalram.checked_mul(system.mem_unit.into()))
+        .min()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn memory_bytes() -> Option<u64> {
+    None
+}

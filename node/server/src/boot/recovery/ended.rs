@@ -1,0 +1,430 @@
+//! Ends in the state of a backup what has ended since, according to an export or to the parts.
+
+use crate::boot::backups::files::BackupFiles;
+use crate::boot::backups::parts::{self, Gap, PartFile};
+use crate::boot::{BootError, secrets};
+use crate::config::NodeSecrets;
+use curfew_base::backup::{
+    BackupError, BackupHeader, Content, EndedStep, ExistingApiKey, ExportError, ExportLines,
+    ExportPart, ExportedPolicy,
+};
+use curfew_base::secret::SecretRing;
+use curfew_core::domain::{AllScope, Fingerprint, LogIndex, Moment, RevocationScope};
+use curfew_state::State;
+use std::collections::HashMap;
+use std::fs::File;
+use std::io::{BufReader, Read as _};
+use std::path::Path;
+
+/// The changes since a backup, according to an export or to the parts.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Exported {
+    /// Whether the limits of all policies since the backup are known. If not, every session ends.
+    pub has_all_policies: bool,
+    /// What was acknowledged before this time is known.
+    pub until: Moment,
+    /// How many sessions of the backup stay active.
+    pub kept: u64,
+    /// How many sessions of the backup have ended since.
+    pub ended: u64,
+    /// How many API keys of the backup were revoked or replaced since.
+    pub api_keys_revoked: u64,
+    /// The parts that cannot be read, each with the reason. Other parts have their content.
+    pub unread_parts: Vec<String>,
+}
+
+/// Ends what has ended since the backup. `now` is the time of this machine.
+///
+/// # Errors
+/// The export is of another cluster, begins after the backup or ends before it, or a line is
+/// missing or damaged.
+pub fn end_exported(
+    state: &mut State,
+    backup: &BackupHeader,
+    path: &Path,
+    now: Moment,
+) -> Result<Exported, BootError> {
+    let refuse = |why: String| BootError::Restore(format!("{} {why}", path.display()));
+    let unusable = |error: ExportError| refuse(error.to_string());
+    let file = File::open(path).map_err(|error| unusable(error.into()))?;
+    let mut lines = ExportLines::begin(BufReader::new(file)).map_err(unusable)?;
+    let (start, taken) = (lines.start, backup.position());
+    if start.cluster != taken.cluster {
+        return Err(refuse(format!(
+            "is an export of the cluster {}, but the backup is of the cluster {}",
+            start.cluster, taken.cluster
+        )));
+    }
+    if start.index > taken.index {
+        return Err(refuse(format!(
+            "begins at {start}, after the backup, which was made at {taken}: name an export that began before the backup"
+        )));
+    }
+    let (mut changes, mut api_keys) = (Changes::begin(state, taken.index, now), Vec::new());
+    while let Some(mut part) = lines.next_part().map_err(unusable)? {
+        api_keys = part.api_keys.take().unwrap_or(api_keys);
+        changes.end(part);
+    }
+    let Some(until) = lines.until else {
+        return Err(refuse(
+            "has only its beginning, from before the backup: continue it with `curfew revocations export`, or name another export".to_owned(),
+        ));
+    };
+    if lines.position.index < taken.index {
+        return Err(refuse(format!(
+            "ends at {}, before the backup, which was made at {taken}: name an export that reaches further",
+            lines.position
+        )));
+    }
+    changes.keep_api_keys(&api_keys);
+    changes.state.end_linked_without_user(until);
+    Ok(changes.finish(until, Vec::new()))
+}
+
+/// Like [`end_exported`], with the parts in a place. `None` if it has none of the backup's cluster.
+///
+/// # Errors
+/// The parts have a gap, or one that cannot be read may have what no other has.
+pub fn end_by_parts(
+    state: &mut State,
+    backup: &BackupHeader,
+    (files, place): (&BackupFiles, &Path),
+    found: &NodeSecrets,
+    now: Moment,
+) -> Result<Option<Exported>, BootError> {
+    let refuse = |why: String| {
+        let otherwise = "To restore without the sessions, name the file of one backup";
+        BootError::Restore(format!("{why}. {otherwise}"))
+    };
+    let listed = parts::list(files, place);
+    let listed =
+        listed.map_err(|error| refuse(format!("{} cannot be read: {error}", place.display())))?;
+    let (needed, ring) = (
+        parts::after(listed, backup.position()),
+        secrets::given(found)?,
+    );
+    let (mut changes, mut furthest, mut unread) =
+        (Changes::begin(state, backup.index, now), None, Vec::new());
+    let joined = parts::join(&needed, backup.index, |part| {
+        let read = read_part(files, part, ring.as_ref());
+        match read.and_then(|(header, steps)| changes.take_steps(steps).map(|()| header)) {
+            Ok(header) => {
+                furthest = furthest.max(Some((header.index, header.at)));
+                Some(header.index)
+            }
+            Err(error) => {
+                unread.push((part.clone(), format!("{} {error}", part.path.display())));
+                None
+            }
+        }
+    });
+    let (Ok(reached) | Err(Gap(reached, _))) = joined;
+    let may_have_more = |part: &PartFile| match files.header(&part.path) {
+        Ok(header) => header.index > reached,
+        Err(_) => part.next_after.is_none_or(|next| next > reached),
+    };
+    if let Some((_, why)) = unread
+        .iter()
+        .find(|(part, _)| furthest.is_none() || may_have_more(part))
+    {
+        let without = "If you move it and all later parts away, the logouts in them are undone";
+        return Err(refuse(format!(
+            "{why}. No other part has its logouts. {without}"
+        )));
+    }
+    joined.map_err(|Gap(after, to)| {
+        refuse(format!(
+            "the parts in {} have a gap: none has the logouts after entry {after}, up to entry {to}. If you have another copy of the parts, add it",
+            place.display()
+        ))
+    })?;
+    let unread = unread.into_iter().map(|(_, why)| why).collect();
+    Ok(furthest.map(|(_, until)| changes.finish(until, unread)))
+}
+
+fn read_part(
+    files: &BackupFiles,
+    part: &PartFile,
+    ring: Option<&SecretRing>,
+) -> Result<(BackupHeader, Vec<EndedStep>), BackupError> {
+    let (mut content, mut lines) = (Content::decrypt(files.read(&part.path)?, ring)?, Vec::new());
+    let header = content.header().clone();
+    // Only the header is authentic, so a renamed part must not fill a gap.
+    if (header.cluster, header.after) != (part.cluster, Some(part.after)) {
+        return Err(BackupError::Damaged);
+    }
+    content.read_to_end(&mut lines)?;
+    let steps = serde_json::Deserializer::from_slice(&lines).into_iter();
+    Ok((
+        header,
+        steps
+            .collect::<Result<_, _>>()
+            .map_err(|_| BackupError::Damaged)?,
+    ))
+}
+
+/// The state of a backup, while later changes are applied. A change may come several times.
+struct Changes<'a> {
+    state: &'a mut State,
+    backup: LogIndex,
+    now: Moment,
+    active_before: u64,
+    limits: Limits,
+    api_keys_revoked: u64,
+}
+
+impl<'a> Changes<'a> {
+    fn begin(state: &'a mut State, backup: LogIndex, now: Moment) -> Self {
+        let (active_before, limits) = (state.count_active_at(now), Limits::from_state(state));
+        Self {
+            state,
+            backup,
+            now,
+            active_before,
+            limits,
+            api_keys_revoked: 0,
+        }
+    }
+
+    fn take_steps(&mut self, mut steps: Vec<EndedStep>) -> Result<(), BackupError> {
+        steps.retain(|it| it.export.position.0.index > self.backup);
+        for EndedStep {
+            export,
+            without_user,
+            provider_logouts,
+        } in steps
+        {
+            match without_user {
+                Some(ids) => ids
+                    .iter()
+                    .for_each(|id| self.state.end_session(&id.0, export.until.0)),
+                None => self.state.end_all_without_user(export.until.0),
+            }
+            for logout in provider_logouts {
+                self.state
+                    .keep_provider_logout(&logout)
+                    .map_err(|_| BackupError::Damaged)?;
+            }
+            if let Some(existing) = &export.api_keys {
+                self.keep_api_keys(existing);
+            }
+            self.end(export);
+        }
+        Ok(())
+    }
+
+    fn end(&mut self, part: ExportPart) {
+        if part.position.0.index <= self.backup {
+            return;
+        }
+        self.limits.take(part.policy);
+        for revocation in part.revocations {
+            self.state.end_revoked(&revocation.into(), part.until.0);
+        }
+        if let Some(rev_below) = part.stored_sessions_below.filter(|it| *it > self.backup) {
+            self.state.end_stored(rev_below, part.until.0);
+        }
+        for session in part.sessions {
+            self.state
+                .end_changed(&session.session_id.0, session.fingerprint.0, part.until.0);
+        }
+    }
+
+    fn keep_api_keys(&mut self, existing: &[ExistingApiKey]) {
+        let existing: HashMap<_, _> = existing
+            .iter()
+            .map(|key| (key.key_id.0, key.fingerprint.0))
+            .collect();
+        self.api_keys_revoked += self
+            .state
+            .retain_api_keys(|key| existing.get(&key.id) == Some(&Fingerprint::of_api_key(key)));
+    }
+
+    fn finish(self, until: Moment, unread_parts: Vec<String>) -> Exported {
+        self.limits.apply(self.state, until);
+        let kept = self.state.count_active_at(self.now.max(until));
+        Exported {
+            has_all_policies: !self.limits.is_incomplete,
+            until,
+            kept,
+            ended: self.active_before.saturating_sub(kept),
+            api_keys_revoked: self.api_keys_revoked,
+            unread_parts,
+        }
+    }
+}
+
+/// The lowest limits of all policies since the backup. An extension since then may have shortened a
+/// session to these limits.
+struct Limits {
+    version: u64,
+    session_ttl_max_ms: u64,
+    idle_timeout_max_ms: Option<u64>,
+    /// The export may lack a policy that was replaced soon after it took effect. Then every session
+    /// ends.
+    is_incomplete: bool,
+}
+
+impl Limits {
+    fn from_state(state: &State) -> Self {
+        let policy = state.policy();
+        let session_ttl_max_ms = policy
+            .session_ttl_max_ms
+            .max(state.longest_jwt_ttl_seconds().saturating_mul(1_000));
+        let version = state.policy_in_force().version;
+        Self {
+            version,
+            session_ttl_max_ms,
+            idle_timeout_max_ms: policy.idle_timeout_max_ms,
+            is_incomplete: false,
+        }
+    }
+
+    fn take(&mut self, policy: ExportedPolicy) {
+        self.is_incomplete |= policy.version > self.version + 1 && !policy.of_all;
+        self.version = self.version.max(policy.version);
+        self.session_ttl_max_ms = self.session_ttl_max_ms.min(policy.session_ttl_max_ms);
+        self.idle_timeout_max_ms = self
+            .idle_timeout_max_ms
+            .into_iter()
+            .chain(policy.idle_timeout_max_ms)
+            .min();
+    }
+
+    fn apply(&self, state: &mut State, until: Moment) {
+        if self.is_incomplete {
+            state.end_revoked(
+                &RevocationScope::All(AllScope {
+                    rev_below: u64::MAX,
+                }),
+                until,
+            );
+        }
+        state.limit_lifetimes(self.session_ttl_max_ms, self.idle_timeout_max_ms);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use curfew_base::as_text::AsText;
+    use curfew_base::backup::{ExportFile, Protection};
+    use curfew_core::domain::{ClusterId, Position};
+
+    const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);
+
+    fn backup(index: u64) -> BackupHeader {
+        let (at, release) = (Moment(1_767_261_600_000), "0.1.0".to_owned());
+        BackupHeader {
+            after: None,
+            made_with: None,
+            cluster: CLUSTER,
+            index,
+            at,
+            release,
+            content_bytes: 0,
+            protection: Protection::ClusterSecret([0; 8]),
+            salt: [0; 32],
+        }
+    }
+
+    /// Uses an export from index 10 to 20 with a backup of an empty state.
+    fn outcome(cluster: ClusterId, backup_index: u64) -> Result<Exported, String> {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("export");
+        let at = |index| Position { cluster, index };
+        let part = ExportPart {
+            after: AsText(at(10)),
+            position: AsText(at(20)),
+            until: AsText(Moment(1_767_261_700_000)),
+            revocations: Vec::new(),
+            sessions: Vec::new(),
+            stored_sessions_below: None,
+            api_keys: Some(Vec::new()),
+            policy: ExportedPolicy {
+                version: 1,
+                session_ttl_max_ms: 1,
+                idle_timeout_max_ms: None,
+                of_all: true,
+            },
+        };
+        ExportFile::create(&path, at(10))
+            .unwrap()
+            .append(part)
+            .unwrap();
+        end_exported(
+            &mut State::default(),
+            &backup(backup_index),
+            &path,
+            Moment(0),
+        )
+        .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn export_must_contain_the_backup() {
+        for index in [10, 15, 20] {
+            assert_eq!(
+                outcome(CLUSTER, index).unwrap().until,
+                Moment(1_767_261_700_000)
+            );
+        }
+        assert!(
+            outcome(CLUSTER, 9)
+                .unwrap_err()
+                .contains("begins at 7f3ac210.10, after the backup")
+        );
+        assert!(
+            outcome(CLUSTER, 21)
+                .unwrap_err()
+                .contains("ends at 7f3ac210.20, before the backup")
+        );
+        assert!(
+            outcome(ClusterId(1), 15)
+                .unwrap_err()
+                .contains("is an export of the cluster 00000001")
+        );
+    }
+
+    #[test]
+    fn lowest_limits_count() {
+        let policy = |version, session_ttl_max_ms, idle_timeout_max_ms| ExportedPolicy {
+            version,
+            session_ttl_max_ms,
+            idle_timeout_max_ms,
+            of_all: false,
+        };
+        let mut limits = Limits {
+            version: 3,
+            session_ttl_max_ms: 50,
+            idle_timeout_max_ms: None,
+            is_incomplete: false,
+        };
+        for later in [
+            policy(3, 50, None),
+            policy(4, 20, Some(9)),
+            policy(5, 70, None),
+        ] {
+            limits.take(later);
+        }
+        assert_eq!(
+            (
+                limits.session_ttl_max_ms,
+                limits.idle_timeout_max_ms,
+                limits.is_incomplete
+            ),
+            (20, Some(9), false)
+        );
+        limits.take(ExportedPolicy {
+            of_all: true,
+            ..policy(7, 15, None)
+        });
+        assert_eq!(
+            (limits.session_ttl_max_ms, limits.is_incomplete),
+            (15, false),
+            "the part knows policy 6 too"
+        );
+        limits.take(policy(9, 70, None));
+        assert!(limits.is_incomplete, "no part shows policy 8");
+    }
+}

@@ -1,0 +1,96 @@
+//! Finds the backups in a directory or a bucket that a restore should try.
+
+use crate::boot::BootError;
+use crate::boot::backups::files::BackupFiles;
+use crate::boot::backups::parts;
+use curfew_base::backup::{BackupError, BackupHeader, Protection};
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The backups of the cluster that has last written to a place.
+#[derive(Debug)]
+pub struct NewestBackups {
+    /// The newest first. There is at least one.
+    pub files: Vec<PathBuf>,
+    /// What else the place has, for the operator.
+    pub notes: Vec<String>,
+}
+
+/// Reads the header of each file. Backups with a passphrase count only with `has_passphrase`.
+///
+/// # Errors
+/// The place cannot be read, or has no backup.
+pub fn newest_backups(
+    files: &BackupFiles,
+    place: &Path,
+    has_passphrase: bool,
+) -> Result<NewestBackups, BootError> {
+    let refuse = |why: String| BootError::Restore(format!("{} {why}", place.display()));
+    let unreadable = |error: io::Error| match error.kind() {
+        io::ErrorKind::PermissionDenied => refuse(format!(
+            "cannot be read: {error}; run the command with sudo"
+        )),
+        _ => refuse(format!("cannot be read: {error}")),
+    };
+    let (mut found, mut notes) = (Vec::<(BackupHeader, PathBuf)>::new(), Vec::new());
+    for (name, _) in files.list(place).map_err(unreadable)? {
+        let path = place.join(&name);
+        let is_named_backup = path.extension().is_some_and(|it| it == "backup");
+        if path.extension().is_some_and(|it| it == "part") || path.exists() && !path.is_file() {
+            continue;
+        }
+        match files.header(&path) {
+            Ok(header) if header.after.is_some() => {}
+            Ok(BackupHeader {
+                protection: Protection::Passphrase { .. },
+                ..
+            }) if !has_passphrase => {
+                notes.push(format!(
+                    "{} is left out: it needs --passphrase-file",
+                    path.display()
+                ));
+            }
+            Ok(header) => found.push((header, path)),
+            Err(BackupError::Foreign | BackupError::Io(_)) if !is_named_backup => {}
+            Err(error) => notes.push(format!("warning: {} {error}", path.display())),
+        }
+    }
+    found.sort_by_key(|(header, _)| Reverse((header.index, header.at)));
+
+    let mut last_parts = parts::list(files, place).map_err(unreadable)?;
+    last_parts.retain(|part| part.next_after.is_none());
+    let of_parts = last_parts
+        .iter()
+        .filter_map(|it| files.header(&it.path).ok());
+    let newest = of_parts
+        .chain(found.iter().map(|(it, _)| it.clone()))
+        .max_by_key(|it| it.at);
+    let Some(BackupHeader { cluster, .. }) = newest else {
+        notes.insert(0, "has no backup that can be read".to_owned());
+        return Err(refuse(notes.join("\n")));
+    };
+    let (mut own, mut seen) = (Vec::new(), BTreeSet::new());
+    for (header, path) in found {
+        if header.cluster == cluster {
+            own.push(path);
+        } else if seen.insert(header.cluster) {
+            notes.push(format!(
+                "the cluster {} has written here before, with a backup of {}. For that one, without the logouts of a later cluster, run `curfew restore {} --revocations {}`",
+                header.cluster,
+                header.at,
+                path.display(),
+                place.display()
+            ));
+        }
+    }
+    if own.is_empty() {
+        let why = format!(
+            "has logouts of the cluster {cluster}, which has last written there, but no backup of it"
+        );
+        notes.insert(0, why);
+        return Err(refuse(notes.join("\n")));
+    }
+    Ok(NewestBackups { files: own, notes })
+}

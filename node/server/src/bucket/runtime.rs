@@ -1,0 +1,36 @@
+//! The runtime for the connections of a bucket.
+
+use super::BucketError;
+use tokio::runtime::{Builder, Runtime};
+
+/// A task of another runtime may drop it.
+pub(super) struct BucketRuntime(Option<Runtime>);
+
+impl BucketRuntime {
+    pub(super) fn start() -> Result<Self, BucketError> {
+        let mut builder = Builder::new_multi_thread();
+        let runtime = builder
+            .worker_threads(1)
+            .thread_name("bucket")
+            .enable_all()
+            .build();
+        runtime
+            .map(|it| Self(Some(it)))
+            .map_err(|error| BucketError::new(error.to_string()))
+    }
+
+    pub(super) fn block_on<F: Future>(&self, work: F) -> F::Output {
+        let runtime = self.0.as_ref();
+        runtime
+            .expect("it is taken only when it is dropped")
+            .block_on(work)
+    }
+}
+
+impl Drop for BucketRuntime {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! The settings that an operator has given a node, as one file. The comments of its own file stay.
+
+use super::KeptFlags;
+use super::error::ConfigError;
+use super::load::{Flags, config_file, given_settings};
+use super::settings_file::{refuse_file, text_of};
+use serde::Serialize;
+use std::ffi::OsString;
+use std::fmt;
+use std::path::Path;
+use toml_edit::ser::ValueSerializer;
+use toml_edit::{DocumentMut, Item, TableLike};
+
+/// A configuration file that can be changed. A key is written as `section.name`.
+#[derive(Clone, Debug, Default)]
+pub struct SettingsDocument(DocumentMut);
+
+impl SettingsDocument {
+    /// The file, the environment and the flags of a node. A relative path of the file begins at `directory`.
+    ///
+    /// # Errors
+    /// The file cannot be read, or a variable is no setting.
+    pub fn gather(
+        flags: &Flags,
+        environment: &[(OsString, OsString)],
+        directory: &Path,
+    ) -> Result<Self, ConfigError> {
+        let mut document = Self::default();
+        if let Some(file) = config_file(flags, environment) {
+            let path = directory.join(file);
+            let parsed = text_of(&path)?.parse::<DocumentMut>();
+            document.0 = parsed.map_err(|error| refuse_file(&path, error.to_string()))?;
+        }
+        for given in given_settings(flags, environment)? {
+            document.set(&given.key, &given.value)?;
+        }
+        Ok(document)
+    }
+
+    /// Adds the flags that a data directory keeps, so that they outlast the loss of that directory.
+    ///
+    /// # Errors
+    /// They cannot be read.
+    pub fn add_kept_flags(&mut self, data_dir: &Path) -> Result<(), ConfigError> {
+        let kept =
+            KeptFlags::read(data_dir).map_err(|error| refuse_file(data_dir, error.to_string()))?;
+        self.set_default("node.tls", kept.tls)?;
+        self.set_default("node.redis", kept.redis)?;
+        self.set_default("node.advertise", kept.advertise)
+    }
+
+    fn set_default(&mut self, key: &str, value: Option<impl Serialize>) -> Result<(), ConfigError> {
+        let value = value.filter(|_| self.item(key).is_none());
+        value.map_or(Ok(()), |value| self.set(key, &value))
+    }
+
+    fn item(&self, key: &str) -> Option<&Item> {
+        key.split('.')
+            .try_fold(self.0.as_item(), |item, name| item.get(name))
+    }
+
+    /// The value of a key, if it is a text.
+    #[must_use]
+    pub fn text(&self, key: &str) -> Option<&str> {
+        self.item(key)?.as_str()
+    }
+
+    /// Gives a key a value.
+    ///
+    /// # Errors
+    /// TOML has no such value, or a part of the key is no section.
+    pub fn set(&mut self, key: &str, value: &(impl Serialize + ?Sized)) -> Result<(), ConfigError> {
+        let refuse = |why: String| ConfigError::for_setting(key, "the settings of the node", why);
+        let value = value.serialize(ValueSerializer::new());
+        let value = value.map_err(|error| refuse(error.to_string()))?;
+        if value.as_str().is_some() && value.as_str() == self.text(key) {
+            return Ok(());
+        }
+        let (sections, name) = key.rsplit_once('.').unwrap_or_default();
+        let mut table: &mut dyn TableLike = self.0.as_table_mut();
+        for section in sections.split('.') {
+            let inner = table
+                .entry(section)
+                .or_insert(toml_edit::table())
+                .as_table_like_mut();
+            table = inner.ok_or_else(|| refuse(format!("{section} is not a section")))?;
+        }
+        *table.entry(name).or_insert(Item::None) = Item::Value(value);
+        Ok(())
+    }
+}
+
+impl fmt::Display for SettingsDocument {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+
+    #[test]
+    fn one_file_gives_the_same_settings() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("curfew.toml");
+        let own = "\u{feff}api = { workers = 3 }\r\n[node]\r\n# Ours.\r\nid = 7\r\ntls = false\r\n";
+        std::fs::write(&file, own).unwrap();
+        let environment = [
+            ("CURFEW__NODE__ID", "2"),
+            ("CURFEW__API__BODY_MAX_BYTES", "70000"),
+            (
+                "CURFEW__CLUSTER__PEERS",
+                r#"[{id=2,peer="10.0.0.2:7402",api="10.0.0.2:7400"}]"#,
+            ),
+            ("CURFEW__BACKUP__DIRECTORY", r"/mnt/a b\'c"),
+        ]
+        .map(|(name, value)| (name.into(), value.into()));
+        let flags = Flags {
+            config: Some(file.clone()),
+            tls: Some(true),
+            ..Flags::default()
+        };
+        let before = Config::load_with(&flags, environment.iter().cloned()).unwrap();
+
+        let text = SettingsDocument::gather(&flags, &environment, folder.path())
+            .unwrap()
+            .to_string();
+        std::fs::write(&file, &text).unwrap();
+        let alone = Flags {
+            config: Some(file),
+            ..Flags::default()
+        };
+        assert_eq!(
+            Config::load_with(&alone, std::iter::empty()).unwrap(),
+            before,
+            "{text}"
+        );
+        assert!(text.contains("# Ours."), "{text}");
+    }
+}

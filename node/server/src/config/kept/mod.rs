@@ -1,0 +1,5 @@
+//! The files in which a node keeps settings for its next start.
+
+pub(super) mod flags;
+pub(super) mod formed;
+pub(super) mod member_file;

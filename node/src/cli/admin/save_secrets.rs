@@ -1,0 +1,113 @@
+//! `curfew secret save`: takes the secrets that an operator must keep away from the nodes.
+
+use crate::cli::Console;
+use crate::cli::args::TargetArgs;
+use crate::cli::error::CliError;
+use crate::cli::files;
+use curfew_server::config::{
+    CLUSTER_SECRET_FILE, CLUSTER_SECRET_VARIABLE, Config, Flags, ROOT_KEY_FILE,
+};
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::Path;
+
+pub(super) fn run(
+    console: &mut Console<'_>,
+    target: &TargetArgs,
+    out: &Path,
+) -> Result<(), CliError> {
+    if target.is_named() {
+        let why = "this command reads the files of the node on this machine: of the flags for a node, it takes only --config";
+        return Err(CliError::Usage(why.to_owned()));
+    }
+    let flags = Flags {
+        config: target.config.clone(),
+        ..Flags::default()
+    };
+    let config = Config::load(&flags.for_local_node()?)?;
+    let data_dir = &config.node.data_dir;
+    let secret_file = config
+        .cluster
+        .secret_file
+        .clone()
+        .unwrap_or_else(|| data_dir.join(CLUSTER_SECRET_FILE));
+    let unreadable = |path: &Path, error: io::Error| {
+        let remedy = "run this in the directory of a node, or with sudo if the node is a service";
+        CliError::Usage(format!(
+            "{} cannot be read: {error}; {remedy}",
+            path.display()
+        ))
+    };
+    let secret = match std::env::var_os(CLUSTER_SECRET_VARIABLE) {
+        Some(secret) => secret.into_vec(),
+        None => fs::read(&secret_file).map_err(|error| unreadable(&secret_file, error))?,
+    };
+    let key_file = data_dir.join(ROOT_KEY_FILE);
+    let key = match fs::read(&key_file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        read => Some(read.map_err(|error| unreadable(&key_file, error))?),
+    };
+    create_folder(out, data_dir)?;
+
+    let (saved_secret, saved_key) = (out.join(CLUSTER_SECRET_FILE), out.join(ROOT_KEY_FILE));
+    save(&saved_secret, &secret)?;
+    console.print(&format!(
+        "the cluster secret is copied to {}; a restore needs it",
+        saved_secret.display()
+    ))?;
+    if let Some(key) = key {
+        save(&saved_key, &key)?;
+        let removed = fs::remove_file(&key_file);
+        removed.map_err(|error| {
+            CliError::Failed(format!("{} cannot be deleted: {error}", key_file.display()))
+        })?;
+        console.print(&format!(
+            "the root API key is moved to {0}; give commands --key-file {0}",
+            saved_key.display()
+        ))?;
+    } else {
+        console.note("this node has no root API key in its data directory");
+    }
+    console.note("keep a copy of the folder off this machine, and not with the backups");
+    Ok(())
+}
+
+fn create_folder(out: &Path, data_dir: &Path) -> Result<(), CliError> {
+    let failed =
+        |error: io::Error| CliError::Usage(format!("{} cannot be used: {error}", out.display()));
+    if !out.is_dir() {
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(out)
+            .map_err(failed)?;
+        files::caller_of_sudo()
+            .map_or(Ok(()), |owner| files::give(out, owner))
+            .map_err(failed)?;
+    }
+    let place = out.canonicalize().map_err(failed)?;
+    if data_dir
+        .canonicalize()
+        .is_ok_and(|it| place.starts_with(it))
+    {
+        return Err(CliError::Usage(format!(
+            "{} is in the data directory: choose a folder elsewhere",
+            out.display()
+        )));
+    }
+    Ok(())
+}
+
+/// An earlier secret may be the only one that opens an older backup, so it is not overwritten.
+fn save(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
+    if fs::read(path).map_or(path.exists(), |found| found != bytes) {
+        return Err(CliError::Usage(format!(
+            "{} exists with another content: choose a new folder",
+            path.display()
+        )));
+    }
+    files::replace(path, bytes, 0o600, files::caller_of_sudo())
+        .map_err(|error| CliError::Failed(format!("{} cannot be written: {error}", path.display())))
+}

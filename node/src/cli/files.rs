@@ -1,0 +1,81 @@
+//! Changes of files that root makes for another user. None follows a symbolic link, because that user
+//! may control the directory.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{
+    MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown, lchown,
+};
+use std::path::Path;
+
+/// The ids of a user and of a group.
+pub(super) type OwnerIds = (u32, u32);
+
+pub(super) fn is_root() -> bool {
+    rustix::process::geteuid().is_root()
+}
+
+/// The user who has called `sudo`, if this process runs as root.
+pub(super) fn caller_of_sudo() -> Option<OwnerIds> {
+    let id = |name| std::env::var(name).ok()?.parse().ok();
+    id("SUDO_UID").zip(id("SUDO_GID")).filter(|_| is_root())
+}
+
+pub(super) fn owner_of(path: &Path) -> io::Result<OwnerIds> {
+    fs::metadata(path).map(|it| (it.uid(), it.gid()))
+}
+
+/// Writes a file durably, and replaces an existing one atomically.
+pub(super) fn replace(
+    path: &Path,
+    bytes: &[u8],
+    mode: u32,
+    owner: Option<OwnerIds>,
+) -> io::Result<()> {
+    let part = path.with_added_extension("part");
+    remove(&part)?;
+    let mut file = File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&part)?;
+    let written = file
+        .write_all(bytes)
+        .and_then(|()| fchown(&file, owner.map(|it| it.0), owner.map(|it| it.1)))
+        .and_then(|()| file.set_permissions(Permissions::from_mode(mode)))
+        .and_then(|()| file.sync_all())
+        .and_then(|()| rename(&part, path));
+    written.inspect_err(|_| drop(remove(&part)))
+}
+
+/// Renames a file or a directory durably.
+pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    [from, to]
+        .iter()
+        .try_for_each(|path| File::open(std::path::absolute(path)?.with_file_name("."))?.sync_all())
+}
+
+/// Removes a file, or a directory with all in it. One that does not exist counts as removed.
+pub(super) fn remove(path: &Path) -> io::Result<()> {
+    match fs::symlink_metadata(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Ok(found) if found.is_dir() => fs::remove_dir_all(path),
+        _ => fs::remove_file(path),
+    }
+}
+
+/// Gives a directory and all in it to an owner. The directory comes last, so its owner shows that
+/// the work is done.
+pub(super) fn give(path: &Path, owner: OwnerIds) -> io::Result<()> {
+    if fs::symlink_metadata(path)?.is_dir() {
+        for entry in fs::read_dir(path)? {
+            match give(&entry?.path(), owner) {
+                // A node may be writing there.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                given => given?,
+            }
+        }
+    }
+    lchown(path, Some(owner.0), Some(owner.1))
+}

@@ -1,0 +1,105 @@
+//! `curfew service install|uninstall`: makes a node that was started by hand a service of systemd, and
+//! undoes that.
+//!
+//! `found` finds the node. `install` and `uninstall` plan steps and change nothing. `steps` does each,
+//! and knows how to undo it.
+
+mod found;
+mod install;
+mod layout;
+mod moving;
+mod ready;
+mod record;
+mod settings;
+mod steps;
+mod system;
+mod uninstall;
+
+use super::Console;
+use super::args::{PlanArgs, ServiceVerb, quoted};
+use super::error::CliError;
+use super::files::is_root;
+use super::terminal::ask;
+use super::terminal::show::clean;
+use std::io;
+use std::path::Path;
+use steps::{Plan, Step};
+use tokio::signal::unix::{SignalKind, signal};
+
+pub(super) fn run(console: &mut Console<'_>, verb: &ServiceVerb) -> Result<(), CliError> {
+    if !Path::new("/run/systemd/system").is_dir() {
+        let remedy = "let the service manager of this machine run `curfew serve`, and set node.supervised = true";
+        return Err(CliError::Usage(format!(
+            "systemd does not run here: {remedy}"
+        )));
+    }
+    if !is_root() {
+        // sudo has a PATH of its own.
+        let program = std::env::current_exe().unwrap_or_default().into_os_string();
+        let words = std::iter::once(program).chain(std::env::args_os().skip(1));
+        let words: Vec<_> = words.map(|it| quoted(&it.to_string_lossy())).collect();
+        return Err(CliError::Usage(format!(
+            "this command needs root: run `sudo {}`",
+            words.join(" ")
+        )));
+    }
+    let (plan, args) = match verb {
+        ServiceVerb::Install(args) => match found::find(args)? {
+            Some(node) => (install::plan(&node, args)?, &args.plan),
+            None => return Ok(()),
+        },
+        ServiceVerb::Uninstall(args) => (uninstall::plan()?, args),
+    };
+    carry_out(console, &plan, args)
+}
+
+/// From now on, Ctrl-C or a lost SSH connection does not leave the node stopped.
+fn outlast_the_terminal() -> io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_io()
+        .build()?;
+    let _inside = runtime.enter();
+    // tokio never restores the default action.
+    signal(SignalKind::interrupt()).map(drop)?;
+    signal(SignalKind::hangup()).map(drop)
+}
+
+fn carry_out(console: &mut Console<'_>, plan: &Plan, args: &PlanArgs) -> Result<(), CliError> {
+    if plan.steps.is_empty() {
+        return console.print(&format!("there is nothing to do\n{}", plan.result));
+    }
+    console.print("This command will:")?;
+    for text in plan.steps.iter().filter_map(Step::describe) {
+        console.print(&clean(&format!("- {text}")))?;
+    }
+    plan.warnings
+        .iter()
+        .for_each(|it| console.note(&clean(&format!("warning: {it}"))));
+    if args.dry_run {
+        return Ok(());
+    }
+    if !args.yes && console.input.is_interactive() {
+        ask::confirm(
+            console,
+            "The node is down for some seconds, so the other nodes should be up.",
+        )?;
+    }
+    outlast_the_terminal()
+        .map_err(|error| CliError::Failed(format!("signals cannot be caught: {error}")))?;
+    let mut undo = plan.last_undo.clone();
+    let mut steps = plan.steps.iter();
+    let Err(why) = steps.try_for_each(|step| step.run(console, &mut undo)) else {
+        return console.print(&plan.result);
+    };
+    // After a failure, a further step could delete the settings of data that is still there.
+    let undone = undo
+        .iter()
+        .rev()
+        .try_for_each(|step| step.run(console, &mut Vec::new()));
+    Err(CliError::Failed(match undone {
+        Ok(()) => format!("{why}\nThe steps are undone, and the data of the node is whole."),
+        Err(also) => format!(
+            "{why}\nThe steps cannot all be undone: {also}\nThe data of the node is whole. Remove the cause, and repeat this command."
+        ),
+    }))
+}

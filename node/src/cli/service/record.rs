@@ -1,0 +1,34 @@
+//! Where the node of the service came from. `uninstall` and a repeated `install` read that.
+
+use crate::cli::files::OwnerIds;
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+
+pub(super) const RECORD_FILE: &str = "/etc/curfew/service.json";
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Record {
+    /// The data directory before the installation, and its owner.
+    pub(super) data_dir: PathBuf,
+    pub(super) owner: OwnerIds,
+    /// How to start the node by hand, for people.
+    pub(super) start: String,
+    /// The backup directory that the node had, if its owner was the same.
+    pub(super) backups: Option<PathBuf>,
+    /// The copy of the settings file that the installation has replaced.
+    pub(super) earlier_settings: Option<PathBuf>,
+}
+
+impl Record {
+    pub(super) fn read() -> Result<Option<Self>, String> {
+        let read = match std::fs::read(RECORD_FILE) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+            read => read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
+        };
+        read.map(Some).map_err(|error| {
+            format!(
+                "{RECORD_FILE} cannot be read: {error}; delete it, and the data stays where it is"
+            )
+        })
+    }
+}

@@ -1,0 +1,79 @@
+//! Asks the system: its programs for users and services, and its list of processes.
+
+use super::layout::{UNIT, USER};
+use crate::cli::files::OwnerIds;
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+/// Runs a program, and returns what it printed.
+pub(super) fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
+    let failed = |why: &str| format!("`{program} {}` has failed: {why}", arguments.join(" "));
+    let output = Command::new(program)
+        .args(arguments)
+        // `su` leaves out the folders with the programs of root.
+        .env(
+            "PATH",
+            "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+        )
+        .stdin(Stdio::null())
+        .output()
+        .map_err(|error| failed(&error.to_string()))?;
+    match output.status.success() {
+        true => Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned()),
+        false => Err(failed(String::from_utf8_lossy(&output.stderr).trim())),
+    }
+}
+
+/// A property of the unit; empty if systemd does not say.
+pub(super) fn property(name: &str) -> String {
+    run("systemctl", &["show", "--value", "--property", name, UNIT]).unwrap_or_default()
+}
+
+/// Whether the service runs, or systemd tries to start it.
+pub(super) fn is_started() -> bool {
+    matches!(&*property("ActiveState"), "active" | "activating")
+}
+
+pub(super) fn is_enabled() -> bool {
+    property("UnitFileState") == "enabled"
+}
+
+/// `None` until the user of the service exists.
+pub(super) fn service_user() -> Option<OwnerIds> {
+    let id = |flag| run("id", &[flag, USER]).ok()?.parse().ok();
+    id("-u").zip(id("-g"))
+}
+
+pub(super) fn has_user(uid: u32) -> bool {
+    run("getent", &["passwd", &uid.to_string()]).is_ok()
+}
+
+pub(super) fn process_folder(pid: i32) -> PathBuf {
+    Path::new("/proc").join(pid.to_string())
+}
+
+/// The processes that have the files and the network of this one. That leaves out containers.
+pub(super) fn processes() -> Vec<i32> {
+    let world = |folder: &Path| {
+        ["root/", "ns/net"].map(|it| {
+            fs::metadata(folder.join(it))
+                .map(|it| (it.dev(), it.ino()))
+                .ok()
+        })
+    };
+    let own = world(Path::new("/proc/self"));
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let pids = entries.filter_map(|it| it.file_name().to_str()?.parse().ok());
+    pids.filter(|pid| world(&process_folder(*pid)) == own)
+        .collect()
+}
+
+/// The data directory whose lock a process has open.
+pub(super) fn data_dir_of(pid: i32) -> Option<PathBuf> {
+    let open = fs::read_dir(process_folder(pid).join("fd")).ok()?.flatten();
+    let mut files = open.filter_map(|it| fs::read_link(it.path()).ok());
+    let lock = files.find(|it| it.ends_with("LOCK") && it.with_file_name("marker").exists())?;
+    lock.parent().map(Path::to_owned)
+}

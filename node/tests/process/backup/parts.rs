@@ -1,0 +1,361 @@
+//! A restore from the directory in which a node has stored its backups, and what has ended since.
+
+use crate::backup::{ApiClient, TestFolders, curfew, text};
+use crate::node::wait_until;
+use crate::operator::OperatedNode;
+use curfew_base::backup::BackupHeader;
+use curfew_base::clock::wait;
+use serde_json::{Value, json};
+use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+use test_support::free_address;
+
+struct Place {
+    home: TestFolders,
+    backups: PathBuf,
+    redis: String,
+}
+
+impl Place {
+    fn new() -> Self {
+        let home = TestFolders::new();
+        let backups = home.path("backups");
+        fs::create_dir(&backups).expect("a folder");
+        Self {
+            home,
+            backups,
+            redis: free_address().to_string(),
+        }
+    }
+
+    fn start(&self, name: &str, keep: &str) -> OperatedNode {
+        let settings = [
+            ("CURFEW__BACKUP__DIRECTORY", text(&self.backups)),
+            ("CURFEW__BACKUP__KEEP", keep),
+            ("CURFEW__REDIS__LISTEN", &self.redis),
+        ];
+        let started = OperatedNode::start(&self.home, name, &settings);
+        wait_until("the cluster has a backup", || {
+            started.finding("backup_made")
+        });
+        started
+    }
+
+    fn back_up(&self, node: &OperatedNode) -> PathBuf {
+        let file = self.backups.join("by-hand");
+        node.run(&["backup", "--force", "--out", text(&file)], 0);
+        file
+    }
+
+    /// Waits until a restore would keep so many sessions.
+    fn wait_for(&self, node: &OperatedNode, sessions: u64) {
+        wait_until(&format!("{sessions} sessions would stay"), || {
+            wait::sleep_thread(Duration::from_millis(200));
+            let said = node.run(&["backup", "check", text(&self.backups), "--json"], 0);
+            let facts: Value = serde_json::from_str(said.lines().next()?).expect("JSON");
+            (facts["sessions_that_stay"] == sessions).then_some(())
+        });
+    }
+
+    #[track_caller]
+    fn restore(&self, name: &str, more: &[&str], succeeds: bool) -> String {
+        let (data_dir, secret) = (self.home.path(name), self.home.path("old/cluster.secret"));
+        let args = [
+            "restore",
+            text(&self.backups),
+            "--data-dir",
+            text(&data_dir),
+            "--secret-file",
+            text(&secret),
+        ];
+        let said = curfew(&[&args, more].concat(), succeeds);
+        assert_eq!(data_dir.exists(), succeeds, "{said}");
+        said
+    }
+
+    /// The first line of the answer.
+    fn ask_redis(&self, key: &str, command: &str) -> String {
+        let mut socket = TcpStream::connect(&self.redis).expect("the node listens");
+        write!(socket, "AUTH {key}\r\n{command}\r\n").expect("sent");
+        BufReader::new(socket)
+            .lines()
+            .nth(1)
+            .expect("an answer")
+            .expect("text")
+    }
+
+    fn parts(&self) -> Vec<PathBuf> {
+        files(&self.backups.join("revocations"), "ended")
+    }
+}
+
+fn files(folder: &Path, ending: &str) -> Vec<PathBuf> {
+    let paths = fs::read_dir(folder)
+        .expect("a folder")
+        .map(|it| it.expect("an entry").path());
+    let mut found: Vec<_> = paths
+        .filter(|it| it.extension().is_some_and(|it| it == ending))
+        .collect();
+    found.sort();
+    found
+}
+
+fn revoke(client: &ApiClient, user: &str) {
+    assert_eq!(
+        client
+            .post("/v1/sessions/revoke", &json!({"user_id": user}))
+            .1["revoked"],
+        1
+    );
+}
+
+fn new_key(node: &OperatedNode, name: &str) -> String {
+    let said = node.run(
+        &[
+            "api-keys",
+            "create",
+            name,
+            "--scope",
+            "sessions:read,sessions:write,sessions:revoke",
+        ],
+        0,
+    );
+    said.split_whitespace()
+        .find(|it| it.starts_with("cfk_"))
+        .expect("the key")
+        .to_owned()
+}
+
+#[test]
+fn restore_keeps_only_what_has_not_ended() {
+    let place = Place::new();
+    let old = place.start("old", "7");
+    let (shop, leaked) = (new_key(&old, "shop"), new_key(&old, "leaked"));
+    let [ada, bob, cai] = ["ada", "bob", "cai"].map(|user| old.root().start(user));
+    for key in ["stays", "goes"] {
+        // The node finds no user in such a value, so no revocation names its session.
+        assert_eq!(
+            place.ask_redis(&shop, &format!("SET {key} encrypted EX 3600")),
+            "+OK"
+        );
+    }
+    let backup = place.back_up(&old);
+    old.run(&["api-keys", "revoke", "leaked"], 0);
+    assert_eq!(place.ask_redis(&shop, "DEL goes"), ":1");
+    revoke(&old.root(), "bob");
+    place.wait_for(&old, 3);
+
+    // The node is killed before it has stored this logout, and stores it after its start.
+    revoke(&old.root(), "cai");
+    drop(old);
+    let old = place.start("old", "7");
+    place.wait_for(&old, 2);
+    wait_until("the node has begun another part", || {
+        (place.parts().len() > 1).then_some(())
+    });
+    drop(old);
+    assert_eq!(
+        files(&place.backups, "backup").len(),
+        1,
+        "a restart needs no backup"
+    );
+
+    let parts = place.parts();
+    let (first, last) = (&parts[0], &parts[parts.len() - 1]);
+    let whole = [first, last].map(|it| fs::read(it).expect("a part"));
+    assert!(
+        whole
+            .iter()
+            .all(|it| !String::from_utf8_lossy(it).contains("user_id"))
+    );
+    fs::remove_file(first).expect("deleted");
+    assert!(
+        place
+            .restore("new", &["--yes"], false)
+            .contains("have a gap")
+    );
+    fs::write(first, &whole[1]).expect("written");
+    assert!(
+        place
+            .restore("new", &["--yes"], false)
+            .contains("is damaged")
+    );
+    fs::write(first, &whole[0]).expect("written");
+    fs::write(last, &whole[1][..whole[1].len() - 1]).expect("written");
+    assert!(
+        place
+            .restore("new", &["--yes"], false)
+            .contains("No other part has its logouts")
+    );
+    fs::write(last, &whole[1]).expect("written");
+    let said = place.restore("new", &[], false);
+    assert!(
+        said.contains("the revocations reach until 2") && said.contains("add --yes"),
+        "{said}"
+    );
+
+    let said = place.restore("new", &["--yes", "--advertise", "127.0.0.2"], true);
+    assert!(
+        said.contains("by-hand") && said.contains("replaced since: 1"),
+        "{said}"
+    );
+    let new = place.start("new", "7");
+    assert!(new.run(&["config", "check"], 0).contains("127.0.0.2"));
+    let accepted = [ada, bob, cai].map(|it| new.root().accepts(&it[0]));
+    assert_eq!(accepted, [[true; 3], [false; 3], [false; 3]]);
+    assert_eq!(
+        ["stays", "goes"].map(|it| place.ask_redis(&shop, &format!("EXISTS {it}"))),
+        [":1", ":0"]
+    );
+    assert_eq!(
+        ApiClient::new(new.node.api, &leaked)
+            .post("/v1/sessions", &json!({"user_id": "eve"}))
+            .0,
+        401
+    );
+
+    // The place now has two clusters, and the newest backup of the later one is damaged.
+    new.root().start("dan");
+    let newest = fs::read(place.back_up(&new)).expect("the backup");
+    fs::write(&backup, &newest[..newest.len() - 1]).expect("written");
+    revoke(&new.root(), "ada");
+    place.wait_for(&new, 1);
+    let said = place.restore("third", &["--yes"], true);
+    assert!(
+        said.contains("trying the backup before it") && said.contains("stay active: 1\n"),
+        "{said}"
+    );
+
+    // Without a backup of the later cluster, a restore of the earlier one would undo that logout.
+    drop(new);
+    let backups = files(&place.backups, "backup");
+    assert!(backups.len() > 1 && parts.iter().all(|it| it.exists()));
+    for file in backups[1..].iter().chain([&backup]) {
+        fs::remove_file(file).expect("deleted");
+    }
+    let said = place.restore("fourth", &["--yes"], false);
+    assert!(
+        said.contains("but no backup of it") && said.contains("--revocations"),
+        "{said}"
+    );
+}
+
+#[test]
+fn new_ca_and_new_secret_bring_a_backup() {
+    let place = Place::new();
+    let start = |secrets: &str| {
+        let settings = [
+            ("CURFEW__BACKUP__DIRECTORY", text(&place.backups)),
+            ("CURFEW__NODE__TLS", "true"),
+            ("CURFEW_CLUSTER_SECRET", secrets),
+        ];
+        OperatedNode::start(&place.home, "old", &settings)
+    };
+    let [old, new] =
+        ["old", "new"].map(|it| format!("the-{it}-secret-0123456789-abcdefghijklmnop"));
+    let node = start(&old);
+    let made_with = || {
+        let newest = fs::File::open(files(&place.backups, "backup").pop()?).ok()?;
+        BackupHeader::read_from(newest).ok()?.made_with
+    };
+    let first = wait_until("the cluster has a backup", made_with);
+    node.run(&["ca", "add"], 0);
+    node.run(&["ca", "activate"], 0);
+    wait_until("a backup has the new CA", || {
+        made_with().filter(|it| *it != first)
+    });
+    drop(node);
+    let node = start(&format!("{new} {old}"));
+    node.run(&["secret", "rewrap"], 0);
+    drop(node);
+
+    let (_node, file) = (start(&new), place.home.path("new.secret"));
+    fs::write(&file, new).expect("written");
+    fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).expect("a private file");
+    wait_until("the new secret alone opens the newest backup", || {
+        wait::sleep_thread(Duration::from_millis(200));
+        let mut check = Command::new(env!("CARGO_BIN_EXE_curfew"));
+        check.args([
+            "backup",
+            "check",
+            text(&place.backups),
+            "--secret-file",
+            text(&file),
+        ]);
+        let said = check.output().expect("the program runs").stderr;
+        String::from_utf8_lossy(&said)
+            .contains("all of it can be read")
+            .then_some(())
+    });
+}
+
+#[test]
+fn lag_is_found_and_leaves_no_gap() {
+    let place = Place::new();
+    let old = place.start("old", "7");
+    old.root().start("ada");
+    place.back_up(&old);
+    place.wait_for(&old, 1);
+    let away = place.home.path("away");
+    fs::rename(&place.backups, &away).expect("moved");
+    revoke(&old.root(), "ada");
+    let admin = ApiClient::new(old.node.admin, "");
+    let bearer = format!("Bearer {}", old.root().key);
+    wait_until("the metric shows the lag", || {
+        wait::sleep_thread(Duration::from_millis(500));
+        let (_, metrics) = admin.get("/metrics", &[("Authorization", &bearer)]);
+        let lag = metrics
+            .lines()
+            .find_map(|it| it.strip_prefix("curfew_backup_lag_seconds "));
+        lag?.parse::<f64>().ok().filter(|seconds| *seconds > 10.0)
+    });
+    let lag = wait_until("the lag is found", || {
+        wait::sleep_thread(Duration::from_millis(500));
+        old.finding("backup_lags")
+    });
+    assert!(
+        lag["remedy"].to_string().contains("cannot be written"),
+        "{lag}"
+    );
+
+    fs::rename(&away, &place.backups).expect("moved");
+    old.wait_without("backup_lags");
+    old.wait_without("backup_failed");
+    place.wait_for(&old, 0);
+    assert_eq!(
+        (
+            old.finding("backup_gap"),
+            files(&place.backups, "backup").len()
+        ),
+        (None, 1)
+    );
+}
+
+#[test]
+fn gap_brings_a_backup_and_old_parts_go() {
+    let place = Place::new();
+    for round in 1..=3 {
+        let node = place.start("old", "1");
+        node.root().start("ada");
+        place.back_up(&node);
+        revoke(&node.root(), "ada");
+        place.wait_for(&node, 0);
+        wait_until("the node has begun a part", || {
+            (place.parts().len() == round).then_some(())
+        });
+    }
+    let (parts, before) = (place.parts(), files(&place.backups, "backup"));
+    fs::remove_file(&parts[1]).expect("deleted");
+    let node = place.start("old", "1");
+    wait_until("a new backup replaces the old one and its parts", || {
+        let backups = files(&place.backups, "backup");
+        (backups.len() == 1 && backups != before && !parts[0].exists()).then_some(())
+    });
+    node.wait_without("backup_gap");
+    place.wait_for(&node, 0);
+}

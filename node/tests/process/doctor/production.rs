@@ -1,0 +1,175 @@
+//! What `curfew doctor` says that production lacks, and how commands find their node.
+
+use crate::backup::{TestFolders, text};
+use crate::node::{KeptConnection, wait_until};
+use crate::operator::OperatedNode;
+use std::fs;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+
+#[test]
+fn each_lack_ends_with_its_command() {
+    let home = TestFolders::new();
+    let first = OperatedNode::start(
+        &home,
+        "data",
+        &[("CURFEW__POLICY__SESSIONS_MAX", "50000000")],
+    );
+    assert!(
+        first.finding("service_missing").is_some() && first.finding("backup_missing").is_some()
+    );
+
+    let memory = first
+        .finding("memory_short")
+        .expect("no test machine has 120 GB");
+    let remedy = memory["remedy"][0]
+        .as_str()
+        .and_then(|it| it.split('`').nth(1));
+    first.run(
+        &remedy
+            .expect("a command")
+            .split(' ')
+            .skip(1)
+            .collect::<Vec<_>>(),
+        0,
+    );
+    first.wait_without("memory_short");
+
+    wait_until("the node has seen its key", || {
+        first.finding("root_key_in_data")
+    });
+    let (saved, key) = (home.path("saved"), first.root().key);
+    let inside = first.data_dir.join("saved");
+    assert!(
+        first
+            .run(&["secret", "save", "--out", text(&inside)], 2)
+            .contains("is in the data directory")
+    );
+    for _ in 0..2 {
+        first.run(&["secret", "save", "--out", text(&saved)], 0);
+    }
+    first.wait_without("root_key_in_data");
+    let key_file = saved.join("root.key");
+    assert_eq!(fs::read_to_string(&key_file).expect("the key").trim(), key);
+    assert_eq!(
+        fs::metadata(&key_file)
+            .expect("the key")
+            .permissions()
+            .mode()
+            & 0o777,
+        0o600
+    );
+    let secrets = [&saved, &first.data_dir]
+        .map(|it| fs::read(it.join("cluster.secret")).expect("the secret"));
+    assert_eq!(secrets[0], secrets[1]);
+    assert!(
+        first
+            .run(&["cluster", "status"], 2)
+            .contains("`curfew secret save` moves it")
+    );
+    first.run(&["cluster", "status", "--key-file", text(&key_file)], 0);
+    drop(first);
+
+    let backups = home.path("backups");
+    fs::create_dir(&backups).expect("a folder");
+    let mut settings = vec![
+        ("CURFEW__NODE__SUPERVISED", "true"),
+        ("CURFEW__BACKUP__DIRECTORY", text(&backups)),
+    ];
+    settings.push(("CURFEW__BACKUP__REVOCATIONS", "false"));
+    let second = OperatedNode::start(&home, "data", &settings);
+    wait_until("it has a backup", || second.finding("backup_made"));
+    assert!(
+        second.finding("backup_ends_sessions").is_some() && !backups.join("revocations").exists()
+    );
+    assert_eq!(
+        [
+            second.finding("service_missing"),
+            second.finding("backup_missing")
+        ],
+        [None, None]
+    );
+    drop(second);
+
+    let third = OperatedNode::start(&home, "data", &settings[..2]);
+    wait_until("it has looked at the directory", || {
+        third.finding("backup_on_own_disk")
+    });
+    third.wait_without("backup_ends_sessions");
+    drop(third);
+
+    let device = |path: &&str| fs::metadata(path).map(|it| it.dev()).ok();
+    let places = ["/dev/shm", env!("CARGO_TARGET_TMPDIR")];
+    let other = places
+        .iter()
+        .find(|it| device(it) != device(&text(&backups)));
+    let Some(other) = other.and_then(|it| tempfile::tempdir_in(it).ok()) else {
+        return test_support::skip("this machine has no second file system");
+    };
+    settings[1].1 = text(other.path());
+    let fourth = OperatedNode::start(&home, "data", &settings[..2]);
+    wait_until("it has a backup", || fourth.finding("backup_made"));
+    assert_eq!(fourth.finding("backup_on_own_disk"), None);
+}
+
+#[test]
+fn doctor_says_when_it_has_no_key() {
+    let home = TestFolders::new();
+    let open = OperatedNode::start(
+        &home,
+        "data",
+        &[("CURFEW__ADMIN__BEHIND_TLS_PROXY", "true")],
+    );
+    let key_file = home.path("root.key");
+    fs::rename(open.data_dir.join("root.key"), &key_file).expect("moved");
+    let said = open.run(&["doctor"], 1);
+    assert!(
+        said.contains("needs an API key, and none was sent") && !said.contains("refuses"),
+        "{said}"
+    );
+    assert!(
+        open.run(&["doctor", "--key-file", text(&key_file)], 0)
+            .contains("Healthy")
+    );
+}
+
+#[test]
+fn command_asks_no_other_node_than_named() {
+    let home = TestFolders::new();
+    let here = OperatedNode::start(&home, "data", &[]);
+    let other = format!("http://{}", test_support::free_address());
+    assert!(
+        here.run(&["applications", "add", "shop", "--url", &other], 2)
+            .contains("set --admin-url")
+    );
+    assert!(
+        here.run(&["session", "start", "ada", "--admin-url", &other], 2)
+            .contains("set --url")
+    );
+    let own = format!("http://localhost:{}/", here.node.api.port());
+    assert!(
+        !here
+            .run(&["applications", "list", "--url", &own], 0)
+            .contains("shop")
+    );
+}
+
+#[test]
+fn first_start_is_ready_only_when_commands_work() {
+    let home = TestFolders::new();
+    let early = OperatedNode::launch(&home, "early", &[]);
+    wait_until("the node has its directory", || {
+        early.data_dir.join("LOCK").exists().then_some(())
+    });
+    early.run(&["cluster", "invite"], 0);
+
+    let with_tls = OperatedNode::launch(&home, "tls", &[("CURFEW__NODE__TLS", "true")]);
+    let mut admin = KeptConnection::open(with_tls.node.admin);
+    wait_until("the node is ready", || {
+        admin
+            .ask("GET", "/readyz")
+            .0
+            .contains(" 200 ")
+            .then_some(())
+    });
+    assert!(with_tls.data_dir.join("ca.pem").exists());
+}
