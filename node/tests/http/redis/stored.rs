@@ -76,11 +76,16 @@ impl Shop {
     }
 
     /// The findings with this name that `curfew doctor` gets with the key of the application.
+    ///
+    /// When another test changes its fields, the node reads all sessions again. An answer from
+    /// that time says so, and does not count.
     pub(super) fn findings(&self, name: &str) -> Vec<String> {
-        let checkup = node()
-            .ask_as(&self.key, "GET", "/v1/findings", None)
-            .expect(200, "")
-            .body;
+        let mut checkup = Value::Null;
+        wait_until("the findings are final", || {
+            let answer = node().ask_as(&self.key, "GET", "/v1/findings", None);
+            checkup = answer.expect(200, "").body;
+            !checkup.to_string().contains("reads the sessions again")
+        });
         let all = checkup["findings"].as_array().unwrap().iter();
         all.filter(|it| it["name"] == name)
             .map(Value::to_string)
