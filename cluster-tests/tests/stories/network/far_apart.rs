@@ -147,13 +147,20 @@ fn parallel_pages_are_answered(cluster: &TestCluster) {
     for value in &values {
         far.send(&["SET", KEY, value, "EX", "600"]).expect("sent");
     }
-    (0..2).for_each(|_| drop(far.answer().expect("an answer")));
+    let mut expect_saved = |count| {
+        let answers: Vec<_> = (0..count)
+            .map(|_| far.answer().expect("an answer"))
+            .collect();
+        let saved = RedisAnswer::Word("OK".to_owned());
+        assert!(answers.iter().all(|it| *it == saved), "{answers:?}");
+    };
+    expect_saved(2);
     let stored = near
         .get(KEY)
         .expect("an answer")
         .expect("the first save is done");
     assert_ne!(stored, values[SAVES - 1], "answers wait for the last save");
-    (2..SAVES).for_each(|_| drop(far.answer().expect("an answer")));
+    expect_saved(SAVES - 2);
     assert_eq!(near.get(KEY).expect("an answer").as_ref(), values.last());
 
     // One after the other, the reads would take twice the patience, and so would the renewals.
