@@ -74,6 +74,8 @@ class Redmine(Application):
         browser = Browser(self.server)
         form = {"username": user, "password": PASSWORD, **({"autologin": "1"} if remember else {})}
         browser.submit("/login", {**form, **browser.hidden_field("/login", "authenticity_token")}).expect(302)
+        # The first page puts the token for forms into the session. Parallel first pages would each put their own.
+        assert self.user(browser) == user
         return browser
 
     def log_out(self, browser: Browser) -> None:
