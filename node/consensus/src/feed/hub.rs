@@ -315,6 +315,7 @@ impl Hub {
     /// acknowledgements use the same facts.
     pub fn beat(&self, facts: HeartbeatFacts) {
         let cluster = self.cluster();
+        let facts = facts.within(self.max_staleness_ms());
         let mut inner = self.lock();
         inner.know(facts);
         let facts = inner.facts;
@@ -353,6 +354,7 @@ impl Hub {
         // If revocations are deleted after this read, the stream notices it when it reads the
         // backlog.
         let floor = self.0.view.read().revocations_floor();
+        let max_staleness_ms = self.max_staleness_ms();
         let fresh_from = self.fresh_from(&subscription.key_name, subscription.verifier);
         let mut inner = self.lock();
         if self.is_closed() {
@@ -382,9 +384,8 @@ impl Hub {
         let keys = course
             .resumes_below(inner.keys_changed)
             .then(|| frame::keys().with_id());
-        let mut pulse = inner
-            .facts
-            .at(reading, course.told_to_it(inner.told), &self.0.boot);
+        let facts = inner.facts.within(max_staleness_ms);
+        let mut pulse = facts.at(reading, course.told_to_it(inner.told), &self.0.boot);
         pulse.fresh &= course.is_live() && course.may_hear_fresh(fresh_from, inner.told);
         drop(inner);
         let nonce = subscription.nonce.as_deref();
@@ -570,7 +571,11 @@ impl Hub {
                     .lingering_staleness_ms(inner.facts.now_at(now)),
             )
         };
-        self.0.view.read().policy().max_staleness_ms.max(earlier_ms)
+        self.max_staleness_ms().max(earlier_ms)
+    }
+
+    fn max_staleness_ms(&self) -> u64 {
+        self.0.view.read().policy().max_staleness_ms
     }
 
     fn note_lowest(&self, inner: &HubState) {

@@ -62,6 +62,15 @@ impl HeartbeatFacts {
         }
     }
 
+    /// Lowers the bound to that of the present policy. Facts from before the cluster has formed
+    /// have the default bound, and no confirmation waits for such a lease (G4).
+    pub(super) fn within(self, max_staleness_ms: u64) -> Self {
+        Self {
+            max_staleness_ms: self.max_staleness_ms.min(max_staleness_ms),
+            ..self
+        }
+    }
+
     /// The time on the boot clock up to which the node knows everything, milliseconds, rounded
     /// down.
     fn fresh_as_of_ms(&self) -> u64 {

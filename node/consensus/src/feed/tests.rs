@@ -50,18 +50,27 @@ impl FeedNode {
     }
 
     fn with_policy(settings: FeedLimits, policy: Policy) -> Self {
+        let mut node = Self::unformed(settings);
+        node.form(policy);
+        node
+    }
+
+    fn unformed(settings: FeedLimits) -> Self {
         let state = StateWriter::new(State::default());
         let view = state.view().clone();
         let (clock, hands) = Clock::manual();
         let hub = Hub::new(view.clone(), clock.clone(), settings);
-        let mut node = Self {
+        Self {
             state,
             view,
             hub,
             clock,
             hands,
             at: BEGINNING,
-        };
+        }
+    }
+
+    fn form(&mut self, policy: Policy) {
         let init = Init {
             cluster_id: CLUSTER,
             issuer: "i".into(),
@@ -71,8 +80,7 @@ impl FeedNode {
             keyring: Keyring::default(),
             root_key: ROOT_KEY,
         };
-        node.told(Command::Init(init));
-        node
+        self.told(Command::Init(init));
     }
 
     /// Applies a command without publishing it, as between the two steps of the state machine.

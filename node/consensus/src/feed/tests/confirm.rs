@@ -211,6 +211,25 @@ fn first_bound_counts_after_it_is_lowered() {
     assert_eq!(node.hub.lease_bound_ms(node.clock.boot()), 10_000);
 }
 
+#[test]
+fn first_leases_are_within_the_first_bound() {
+    let mut node = FeedNode::unformed(SETTINGS);
+    node.beat();
+    node.form(Policy {
+        max_staleness_ms: 1_000,
+        ..Policy::default()
+    });
+    let mut reader = node.follow(None);
+    // The facts of this heartbeat were read before the cluster formed, too.
+    node.beat();
+    let frames = reader.now();
+    let bounds: Vec<_> = frames
+        .iter()
+        .filter_map(|it| it.data["max_staleness_ms"].as_u64())
+        .collect();
+    assert_eq!(bounds, [1_000, 1_000]);
+}
+
 #[tokio::test]
 async fn earlier_larger_bound_still_counts() {
     let mut node = FeedNode::settled();
