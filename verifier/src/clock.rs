@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 /// How much further than the boot clock the wall clock may advance between two readings,
-/// milliseconds. Any more is a jump, which shows that a virtual machine was paused.
+/// milliseconds. Any more is a jump, which shows that a virtual machine was paused. A step back by
+/// more is a jump if the wall clock was ahead of cluster time: the end of a pause may set it right.
 #[doc(hidden)]
 pub const JUMP_MS: u64 = 100;
 /// How much the difference between the two clocks may change without being stored, microseconds.
@@ -83,6 +84,9 @@ struct WatchedClock {
     /// The wall clock minus the boot clock, microseconds, at the last reading at which this had
     /// changed.
     ahead_us: AtomicI64,
+    /// Cluster time minus the boot clock, microseconds. Until a node reports a time, every wall
+    /// clock counts as ahead of it.
+    cluster_ahead_us: AtomicI64,
     jumps: AtomicU64,
 }
 
@@ -93,8 +97,15 @@ impl Watched {
         Self(Arc::new(WatchedClock {
             clock,
             ahead_us: AtomicI64::new(NEVER_READ),
+            cluster_ahead_us: AtomicI64::new(i64::MIN),
             jumps: AtomicU64::new(0),
         }))
+    }
+
+    /// Stores the cluster time at a reading.
+    pub(crate) fn set_cluster_time(&self, now_ms: u64, at: Reading) {
+        let ahead_us = ahead_us(at.boot_us, now_ms);
+        self.0.cluster_ahead_us.store(ahead_us, Ordering::SeqCst);
     }
 
     /// Reads both clocks.
@@ -120,9 +131,10 @@ impl Watched {
         // same time then either sees the jump itself, or finds the new difference and with it the
         // raised number.
         let before = self.0.ahead_us.load(Ordering::SeqCst);
-        if before != NEVER_READ
-            && ahead_us.saturating_sub(before) > signed(JUMP_MS * 1000 - IN_STEP_US)
-        {
+        let cluster = self.0.cluster_ahead_us.load(Ordering::SeqCst);
+        let exceeds = |a: i64, b: i64| a.saturating_sub(b) > signed(JUMP_MS * 1000 - IN_STEP_US);
+        let is_corrected = exceeds(before, ahead_us) && exceeds(before, cluster);
+        if before != NEVER_READ && (exceeds(ahead_us, before) || is_corrected) {
             self.0.jumps.fetch_add(1, Ordering::SeqCst);
         }
         self.0.ahead_us.store(ahead_us, Ordering::SeqCst);
@@ -192,6 +204,7 @@ mod tests {
                 before,
                 "the first reading is no jump"
             );
+            watched.set_cluster_time(WALL_MS, watched.reading());
             clock.set_wall_ms(set_to);
             assert_eq!(
                 (watched.reading().jumps, watched.reading().jumps),
@@ -205,12 +218,21 @@ mod tests {
     fn corrected_wall_clock_counts_as_a_jump() {
         let clock = SetClock::new();
         let watched = Watched::new(clock.clone());
-        let mut jumps = Vec::new();
-        for wall_ms in [WALL_MS, WALL_MS - 600_000, WALL_MS, WALL_MS] {
-            clock.set_wall_ms(wall_ms);
-            jumps.push(watched.reading().jumps);
-        }
-        assert_eq!(jumps, [0, 0, 1, 1]);
+        watched.set_cluster_time(WALL_MS, watched.reading());
+        let jumps = [-600_000, 0, 0, 600_000, 599_910, 3_000, 0, -3_000].map(|off_ms| {
+            clock.set_wall_ms(WALL_MS.saturating_add_signed(off_ms));
+            watched.reading().jumps
+        });
+        assert_eq!(jumps, [0, 1, 1, 2, 2, 3, 4, 4]);
+    }
+
+    #[test]
+    fn step_back_without_cluster_time_is_a_jump() {
+        let clock = SetClock::new();
+        let watched = Watched::new(clock.clone());
+        let _ = watched.reading();
+        clock.set_wall_ms(WALL_MS - 101);
+        assert_eq!(watched.reading().jumps, 1);
     }
 
     #[test]

@@ -470,6 +470,7 @@ impl Core {
                 now_ms,
                 boot_us: received.boot_us,
             });
+            self.clock.set_cluster_time(now_ms, received);
             if back_ms > FORGOTTEN_LATE_MS {
                 // By the earlier time, some JWTs had expired and their revocations were deleted. By
                 // the new time, these JWTs are valid again. So accept nothing until a node that

@@ -9,7 +9,7 @@ import jwt as pyjwt
 from cryptography.hazmat.primitives.asymmetric import ec
 from jwt.algorithms import ECAlgorithm
 
-from curfew._verifier.clock import Reading
+from curfew._verifier.clock import Clocks, Reading
 from curfew._verifier.core import Core
 from curfew._verifier.lease import Lease
 
@@ -41,7 +41,7 @@ def sign(issued: int = NOW_SECONDS, **claims: Any) -> str:
 
 def fresh_core(until_us: int = 1 << 62, jumps: int = 0) -> Core:
     """A core that knows the key, and is fresh until this moment."""
-    core = Core(ISSUER, "curfew", 5)
+    core = Core(ISSUER, "curfew", 5, Clocks())
     core.set_keys(JWKS.encode(), core.keys_wanted)
     core.lease = Lease(jumps, until_us, 0, 2000)
     return core

@@ -347,6 +347,7 @@ fn slow_wall_clock_revives_no_revoked_jwt() {
     story
         .core
         .tell_time(NOW_SECONDS * 1000, story.core.reading());
+    story.beat();
     story.remember(Scope::Session(session(1)));
     assert_eq!(story.verdict(&jwt), Err(Refused::Revoked));
     let mut passed = 0;

@@ -8,7 +8,10 @@
  */
 import { readFileSync, uptime } from "../builtins.js";
 
-/** The wall clock has jumped if it advances this much further than the other clock, microseconds. */
+/**
+ * The wall clock has jumped if it advances this much further than the other clock, microseconds. A step back by as much is
+ * a jump if the wall clock was ahead of cluster time: the end of a pause may set it right.
+ */
 const JUMP_US = 100_000;
 /** A difference between the clocks that changes by less is not stored, microseconds. The wall clock counts in milliseconds. */
 const IN_STEP_US = 5_000;
@@ -84,6 +87,8 @@ export class WatchedClock {
   readonly #clock: Clock;
   /** The wall clock minus the other one, microseconds, when this last changed. */
   #aheadUs = Number.NaN;
+  /** Cluster time minus the other clock, microseconds. Until a node reports a time, every wall clock counts as ahead of it. */
+  #clusterAheadUs = Number.NEGATIVE_INFINITY;
   /** The machine had slept for at most this long when that was last looked up, milliseconds. */
   #sleptMaxMs = Infinity;
   #sleepCheckedUs = Number.NEGATIVE_INFINITY;
@@ -105,6 +110,11 @@ export class WatchedClock {
     return { bootUs, wallMs, jumps: this.#jumps };
   }
 
+  /** Stores the cluster time at a reading. */
+  setClusterTime(nowMs: number, at: Reading): void {
+    this.#clusterAheadUs = nowMs * 1000 - at.bootUs;
+  }
+
   /** The process may have been stopped between two readings. Then they do not belong together. */
   #readTogether(): [bootUs: number, wallMs: number] {
     let before = this.#clock.bootUs();
@@ -117,7 +127,9 @@ export class WatchedClock {
   }
 
   #compare(aheadUs: number): void {
-    if (aheadUs - this.#aheadUs > JUMP_US - IN_STEP_US) this.#jumps++;
+    const exceeds = (a: number, b: number): boolean => a - b > JUMP_US - IN_STEP_US;
+    const isCorrected = exceeds(this.#aheadUs, aheadUs) && exceeds(this.#aheadUs, this.#clusterAheadUs);
+    if (exceeds(aheadUs, this.#aheadUs) || isCorrected) this.#jumps++;
     this.#aheadUs = aheadUs;
   }
 

@@ -180,6 +180,7 @@ export class Core {
     this.#isTimeInDoubt = false;
     if (isLate) return;
     this.#told = { nowMs, bootUs: received.bootUs };
+    this.clock.setClusterTime(nowMs, received);
     // JWTs that had expired may be valid again, while their revocations are deleted.
     if (backMs > LATE_MAX_MS) this.#lease = null;
   }

@@ -7,6 +7,7 @@ function jumps(steps: readonly { bootMs?: number; wallMs?: number; sleptMs?: num
   const now = { bootMs: 1_000, wallMs: 1_767_261_600_000, sleptMs: 500, waitMs: 0 };
   const slept = (): [number, number] => [now.sleptMs - now.waitMs, now.sleptMs + now.waitMs];
   const watched = new WatchedClock({ bootUs: () => now.bootMs * 1000, wallMs: () => now.wallMs, slept });
+  watched.setClusterTime(now.wallMs, watched.read());
   return steps.map(({ bootMs = 0, wallMs = bootMs, sleptMs = 0, waitMs = 0 }) => {
     now.waitMs = waitMs;
     now.bootMs += bootMs;
@@ -19,6 +20,7 @@ function jumps(steps: readonly { bootMs?: number; wallMs?: number; sleptMs?: num
 test("the wall clock jumps if it advances 100 ms further", () => {
   assert.deepEqual(jumps([{}, { bootMs: 50, wallMs: 140 }, { bootMs: 50, wallMs: 151 }, { bootMs: 3_600_000 }]), [0, 0, 1, 1]);
   assert.deepEqual(jumps([{}, { wallMs: -600_000 }, { wallMs: 600_000 }]), [0, 0, 1], "a step back is none, but its correction is");
+  assert.deepEqual(jumps([{ wallMs: 600_000 }, { wallMs: -90 }, { wallMs: -597_000 }]), [1, 1, 2], "a clock that was ahead jumps back");
 });
 
 test("a sleep is a jump even if the wall clock hides it", () => {

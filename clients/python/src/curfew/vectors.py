@@ -35,7 +35,7 @@ class Story:
         self.piece = piece
         self.boot_us = self.wall_ms = 0
         self.clocks = Clocks(lambda: self.boot_us * 1000, lambda: self.wall_ms * 1_000_000)
-        self.core = Core(settings["issuer"], settings["audience"], settings["leeway_seconds"])
+        self.core = Core(settings["issuer"], settings["audience"], settings["leeway_seconds"], self.clocks)
         self.tracker = Tracker(self.core, Watches(self.core))
         self.has_left = False
 

@@ -1,6 +1,7 @@
 //! The faults, and the work of an operator that comes in between.
 
 use super::hosts::{Hosts, NODES};
+use super::machine::JUMP_MIN_MS;
 use super::node::{Node, NodeHost, peer_address};
 use super::plan::Plan;
 use super::verifier::VerifierHost;
@@ -15,8 +16,6 @@ use std::time::Duration;
 
 /// How often the operator tries to add or to promote a node.
 const JOIN_TRIES: u32 = 20;
-/// A shorter pause of a virtual machine shows on no clock, so no guarantee covers it.
-const FREEZE_MIN_MS: u64 = 200;
 
 macro_rules! faults {
     ($( $(#[$doc:meta])* $fault:ident $counted:literal, )+) => {
@@ -50,7 +49,7 @@ faults! {
     /// A host gives up its connections, and what it has sent last arrives later. So a retry overtakes it.
     GivenUp "faults: connections given up",
     Pause "faults: pauses",
-    /// A virtual machine stands still with its boot clock.
+    /// A virtual machine stands still with its boot clock. Afterwards, its wall clock may be set right.
     Freeze "faults: frozen machines",
     /// A process is killed, or its machine loses the power.
     Crash "faults: crashes",
@@ -143,13 +142,16 @@ impl<'a> Faults<'a> {
                 hosts.machine(host).pauses += 1;
                 self.after(ms, move |hosts| hosts.machine(host).pauses -= 1);
             }
-            // A step back of the wall clock could hide the pause.
-            Fault::Freeze if hosts.machine(host).wall_offset_ms != 0 => {}
             Fault::Freeze => {
                 hosts.machine(host).freezes += 1;
-                let ms = ms.max(FREEZE_MIN_MS);
+                let (ms, sets_clock) = (ms.max(JUMP_MIN_MS), one_in(2));
                 notes::with(|notes| notes.history.frozen_ms += ms * u64::from(host == node));
-                self.after(ms, move |hosts| hosts.machine(host).freezes -= 1);
+                self.after(ms, move |hosts| {
+                    hosts.machine(host).freezes -= 1;
+                    if sets_clock {
+                        hosts.machine(host).wall_offset_ms = 0;
+                    }
+                });
             }
             Fault::Crash if host != node => restart_verifier(hosts, host),
             // A leader that is back before an election still has its followers.
@@ -212,7 +214,7 @@ impl<'a> Faults<'a> {
 
     /// The guarantees hold for one wrong clock at a time.
     fn step_clock(&mut self, hosts: &mut Hosts, host: Host, ms: u64) {
-        if hosts.machines().all(|it| it.wall_offset_ms == 0) && hosts.machine(host).freezes == 0 {
+        if hosts.machines().all(|it| it.wall_offset_ms == 0) {
             let step_ms = magnitude(10..=1 << 28) as i64 * if one_in(2) { 1 } else { -1 };
             tracing::info!(step_ms, "a wall clock steps");
             hosts.machine(host).wall_offset_ms = step_ms;

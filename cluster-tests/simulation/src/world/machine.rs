@@ -13,6 +13,10 @@ use tokio::runtime::Runtime;
 /// True time at the start of each simulation: 2026-01-01T10:00:00Z.
 pub(super) const WALL_MS_AT_START: u64 = 1_767_261_600_000;
 const NS_PER_MS: u64 = 1_000_000;
+/// A smaller step of the wall clock may count as no jump, so no guarantee covers a shorter freeze.
+pub(super) const JUMP_MIN_MS: u64 = 200;
+/// A wall clock that is wrong by more is surely ahead of cluster time.
+const AHEAD_MIN_MS: i64 = 60_000;
 
 pub(super) struct Machine {
     pub(super) host: Host,
@@ -32,6 +36,26 @@ struct Process {
     hands: ManualClock,
     /// The boot clock up to which the timers of the runtime have run.
     timers_ms: u64,
+    /// Takes a reading with the clock that counts the jumps.
+    read_clocks: Box<dyn Fn()>,
+    /// The error of the wall clock when the process last ran, and how long the machine was frozen since.
+    seen_offset_ms: i64,
+    frozen_ms: i64,
+}
+
+impl Process {
+    /// Whether this error of the wall clock would hide a freeze, so that no guarantee covers it.
+    fn is_freeze_hidden(&self, offset_ms: i64) -> bool {
+        let step_ms = self.frozen_ms + offset_ms - self.seen_offset_ms;
+        let is_jump = step_ms.unsigned_abs() >= JUMP_MIN_MS
+            && (step_ms > 0 || self.seen_offset_ms > AHEAD_MIN_MS);
+        self.frozen_ms > 0 && !is_jump
+    }
+
+    fn show(&self, boot: BootTime, offset_ms: i64) {
+        let wall_ms = (WALL_MS_AT_START + now_ms()).saturating_add_signed(offset_ms);
+        self.hands.show(boot, wall_ms);
+    }
 }
 
 impl Machine {
@@ -58,14 +82,23 @@ impl Machine {
     /// Starts a process, and returns its clock.
     pub(super) fn start(&mut self) -> Clock {
         let (clock, hands) = Clock::manual();
+        let reader = clock.clone();
         self.process = Some(Process {
             runtime: paused_runtime(),
             hands,
             timers_ms: self.boot_ns / NS_PER_MS,
+            read_clocks: Box::new(move || _ = reader.reading()),
+            seen_offset_ms: self.wall_offset_ms,
+            frozen_ms: 0,
         });
         network::with(|network| network.power_on(self.host));
         self.set_hands();
         clock
+    }
+
+    /// For a process that counts the jumps of the wall clock itself.
+    pub(super) fn read_clocks_by(&mut self, read: impl Fn() + 'static) {
+        self.process.as_mut().expect("it has started").read_clocks = Box::new(read);
     }
 
     pub(super) fn kill(&mut self) {
@@ -83,6 +116,8 @@ impl Machine {
     pub(super) fn tick(&mut self) {
         if self.freezes == 0 {
             self.boot_ns += self.ns_per_tick;
+        } else if let Some(process) = &mut self.process {
+            process.frozen_ms += 1;
         }
         if !self.is_running() {
             return;
@@ -103,10 +138,18 @@ impl Machine {
         });
     }
 
-    fn set_hands(&self) {
-        let wall_ms = (WALL_MS_AT_START + now_ms()).saturating_add_signed(self.wall_offset_ms);
-        if let Some(process) = &self.process {
-            process.hands.show(BootTime(self.boot_ns / 1000), wall_ms);
+    /// A step that would hide a freeze comes one reading later.
+    fn set_hands(&mut self) {
+        let (boot, offset_ms) = (BootTime(self.boot_ns / 1000), self.wall_offset_ms);
+        let process = self.process.as_mut().expect("it is running");
+        if process.is_freeze_hidden(offset_ms) {
+            process.show(boot, process.seen_offset_ms);
+            (process.read_clocks)();
+        }
+        process.show(boot, offset_ms);
+        if (process.frozen_ms, process.seen_offset_ms) != (0, offset_ms) {
+            (process.frozen_ms, process.seen_offset_ms) = (0, offset_ms);
+            (process.read_clocks)();
         }
     }
 }

@@ -69,6 +69,8 @@ impl VerifierHost {
             ..Settings::default()
         };
         let core = Arc::new(Core::new(settings, Arc::new(HostClock(machine.start()))));
+        let reader = core.clone();
+        machine.read_clocks_by(move || _ = reader.reading());
         let followed = Arc::new(Mutex::new(any_node()));
         machine.spawn(follow(core.clone(), followed.clone()));
         machine.spawn(keep_keys(core.clone(), followed));

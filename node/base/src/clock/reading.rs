@@ -6,8 +6,8 @@ use crate::faults;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-/// The wall clock may advance by this much more than the boot clock between two readings. More
-/// counts as a jump. Milliseconds.
+/// The wall clock may advance by this much more or less than the boot clock between two readings.
+/// A larger step counts as a jump. Milliseconds.
 pub(crate) const JUMP_MS: u64 = 100;
 
 /// The longest time between the two boot readings around a wall reading, microseconds. If it took
@@ -96,9 +96,9 @@ impl Clock {
         self.0.source.synchronised()
     }
 
-    /// Reads both clocks at one moment. `jumps` rises if the wall clock has advanced over
-    /// `JUMP_MS` more than the boot clock since the last reading, as after the pause of a virtual
-    /// machine.
+    /// Reads both clocks at one moment. `jumps` rises if the wall clock has stepped by over
+    /// `JUMP_MS` since the last reading, as after the pause of a virtual machine. A step back counts
+    /// too: a wall clock that was ahead may be set right at the end of a pause.
     #[must_use]
     pub fn reading(&self) -> ClockReading {
         let (boot, wall_ms) = self.0.source.both();
@@ -108,7 +108,7 @@ impl Clock {
         // then also the raised count. Both threads may count the same jump, but no thread misses
         // it.
         let before = self.0.ahead_us.load(Ordering::SeqCst);
-        if before != NEVER_READ && ahead_us.saturating_sub(before) > to_signed_us(JUMP_MS * 1000) {
+        if before != NEVER_READ && ahead_us.abs_diff(before) > JUMP_MS * 1000 {
             self.0.jumps.fetch_add(1, Ordering::SeqCst);
         }
         self.0.ahead_us.store(ahead_us, Ordering::SeqCst);
@@ -201,12 +201,12 @@ mod tests {
     }
 
     #[test]
-    fn only_a_forward_step_is_a_jump() {
+    fn step_back_is_a_jump() {
         let (clock, hands) = Clock::manual();
         let before = clock.reading().jumps;
-        hands.step_wall_ms(-60_000);
-        assert_eq!(clock.reading().jumps, before);
-        hands.step_wall_ms(60_000);
+        hands.step_wall_ms(-100);
+        assert_eq!(clock.reading().jumps, before, "100 ms are within the bound");
+        hands.step_wall_ms(-101);
         assert_eq!(clock.reading().jumps, before + 1);
     }
 

@@ -18,6 +18,11 @@ pub(crate) const STORIES: &[(&str, &str, Tell)] = &[
         no_jump,
     ),
     (
+        "clock-jump-back",
+        "A wall clock that was a minute ahead of cluster time steps back. That is a jump: it may hide a pause.",
+        jump_back,
+    ),
+    (
         "clock-jump-under-way",
         "A request that was under way when the wall jumped anchors nothing.",
         under_way,
@@ -91,6 +96,22 @@ fn no_jump(t: &mut Teller) {
     t.at(1_250).stream(&A.beat(1_250));
     t.at_exactly(3_246_749).verify("ada", Accepted);
     t.at_exactly(3_246_750).verify("ada", VerifierStale);
+}
+
+fn jump_back(t: &mut Teller) {
+    t.wall_off_ms = 60_000;
+    t.begun(&A);
+    t.at(1_000).stream(&A.beat(1_000)).verify("ada", Accepted);
+    t.wall_off_ms = 59_920;
+    t.at(1_050).verify("ada", Accepted);
+    t.wall_off_ms = 3_000;
+    t.at(1_100).verify("ada", VerifierStale);
+    t.at(1_250)
+        .stream(&A.beat(1_250))
+        .verify("ada", VerifierStale);
+    let nonce = t.at(1_300).ask();
+    t.step(Act::Ack(A.ack(1_301, Some(&nonce))));
+    t.at(1_500).stream(&A.beat(1_500)).verify("ada", Accepted);
 }
 
 fn under_way(t: &mut Teller) {

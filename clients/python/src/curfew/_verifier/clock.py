@@ -11,7 +11,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 JUMP_US = 95_000
-"""How much further than the boot clock the wall clock may advance between two readings. More is a jump."""
+"""How much further than the boot clock the wall clock may advance between two readings. More is a jump.
+
+A step back by more is a jump if the wall clock was ahead of cluster time: the end of a pause may set it right.
+"""
 IN_STEP_US = 5_000
 """How much the difference between the clocks may change without being stored. ``JUMP_US`` allows for it."""
 TOGETHER_US = 1_000
@@ -49,6 +52,8 @@ class Clocks:
         self._lock = threading.Lock()
         self._ahead_us: float = float("nan")
         self._jumps = 0
+        self.cluster_ahead_us: float = float("-inf")
+        """Cluster time minus the boot clock. Until a node reports a time, every wall clock counts as ahead of it."""
 
     def read(self) -> Reading:
         """What the clocks show now."""
@@ -70,7 +75,9 @@ class Clocks:
                 before = boot_us
             ahead_us = wall_ms * 1000 - boot_us
             # Count the jump before the new difference is visible: other threads do not take the lock.
-            if ahead_us - self._ahead_us > JUMP_US:
+            step_us = ahead_us - self._ahead_us
+            was_ahead = self._ahead_us - self.cluster_ahead_us > JUMP_US
+            if step_us > JUMP_US or (was_ahead and -step_us > JUMP_US):
                 self._jumps += 1
             self._ahead_us = ahead_us
             return Reading(boot_us, wall_ms, self._jumps)

@@ -19,7 +19,7 @@ from .lease import NO_LEASE, Lease
 from .revocations import KEPT_LONGER_US, Revocations
 
 if TYPE_CHECKING:
-    from .clock import Reading
+    from .clock import Clocks, Reading
 
 SEEN_MAX = 8_192
 """How many verified JWTs are remembered, at about 3 KiB each."""
@@ -59,7 +59,7 @@ class Seen:
 class Core:
     """What a verifier knows, and its verdicts."""
 
-    def __init__(self, issuer: str | None, audience: str, leeway_seconds: int) -> None:
+    def __init__(self, issuer: str | None, audience: str, leeway_seconds: int, clocks: Clocks) -> None:
         self.learns_issuer = issuer is None
         self.issuers: tuple[str, ...] = () if issuer is None else (issuer,)
         self.audience = audience
@@ -72,6 +72,7 @@ class Core:
         self.key_changes = 0
         """How often the keys of the cluster have changed. A response to an earlier request may have the old ones."""
         self._keys_fetched = 0
+        self._clocks = clocks
         self._time = ClusterTime(0, 0)
         self._time_in_doubt = False
         self._unknown_at_us = -UNKNOWN_PAUSE_US
@@ -208,6 +209,7 @@ class Core:
             # JWTs that had expired are valid again, and their revocations may be deleted.
             self.lease = NO_LEASE
         self._time = ClusterTime(now_ms, boot_us)
+        self._clocks.cluster_ahead_us = now_ms * 1000 - boot_us
 
     def doubt_time(self) -> None:
         """Cluster time may have been set back: the next reported time counts, whatever it is."""
