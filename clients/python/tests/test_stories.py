@@ -181,6 +181,10 @@ def test_wall_clock_that_jumps_voids_freshness(cluster: Cluster, verifier: Verif
             clocks.wall_ns = lambda: time.time_ns() + ahead_ns
             assert verdict(verifier, jwt) == "verifier_stale"
         comes_to(verifier, jwt, "accepted")
+        with verifier._feed.lock:
+            clocks.wall_ns = time.time_ns
+            assert verdict(verifier, jwt) == "verifier_stale", "the correction may hide a pause"
+        comes_to(verifier, jwt, "accepted")
     finally:
         clocks.wall_ns = time.time_ns
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from curfew import LoginRequired, SettingsError
+from curfew._verifier.clock import Clocks
 from curfew.web import AsyncSession, Web, WebRequest
 from curfew.web.nodes import run
 from curfew.web.state import LoginState
@@ -50,6 +51,25 @@ def test_stale_verifier_has_a_node_decide(
     assert expired.value.code == "token_expired"
     assert caplog.text.count("start uWSGI with --enable-threads") == 1
     nodes.close()
+
+
+def test_fast_clock_ends_no_session(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    later_ns = 3600 * 10**9
+    fast = Clocks(wall_ns=lambda: time.time_ns() + later_ns)
+    monkeypatch.setattr("curfew._verifier.following.Clocks", lambda: fast)
+    monkeypatch.setattr("time.time", lambda: fast.wall_ns() / 1e9)
+    token = cluster.start_session("hurried")["session_token"]
+    web = Web(nodes=cluster.urls, api_key=cluster.key)
+    for _ in range(2):
+        assert run(web.identifier.by_token(web.nodes, token)).session.user_id == "hurried"
+    assert caplog.text.count("run NTP") == 1
+    cluster.revoke(user_id="hurried")
+    with pytest.raises(LoginRequired, match="ended"):
+        run(web.identifier.by_token(web.nodes, token))
+    web.nodes.close()
+    web.verifier.close()
 
 
 def test_login_says_that_the_audience_is_not_set(cluster: Cluster) -> None:

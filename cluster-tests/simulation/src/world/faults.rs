@@ -49,7 +49,7 @@ faults! {
     /// A host gives up its connections, and what it has sent last arrives later. So a retry overtakes it.
     GivenUp "faults: connections given up",
     Pause "faults: pauses",
-    /// A virtual machine stands still with its boot clock. Afterwards, its wall clock may be set right.
+    /// A virtual machine stands still with its boot clock. Its wall clock may be wrong until it goes on.
     Freeze "faults: frozen machines",
     /// A process is killed, or its machine loses the power.
     Crash "faults: crashes",
@@ -143,15 +143,9 @@ impl<'a> Faults<'a> {
                 self.after(ms, move |hosts| hosts.machine(host).pauses -= 1);
             }
             Fault::Freeze => {
-                hosts.machine(host).freezes += 1;
-                let (ms, sets_clock) = (ms.max(JUMP_MIN_MS), one_in(2));
+                let ms = ms.max(JUMP_MIN_MS);
                 notes::with(|notes| notes.history.frozen_ms += ms * u64::from(host == node));
-                self.after(ms, move |hosts| {
-                    hosts.machine(host).freezes -= 1;
-                    if sets_clock {
-                        hosts.machine(host).wall_offset_ms = 0;
-                    }
-                });
+                self.freeze(hosts, host, ms);
             }
             Fault::Crash if host != node => restart_verifier(hosts, host),
             // A leader that is back before an election still has its followers.
@@ -210,6 +204,17 @@ impl<'a> Faults<'a> {
             hosts.node(node).kill();
             self.after(ms, move |hosts| hosts.node(node).start_process());
         }
+    }
+
+    fn freeze(&mut self, hosts: &mut Hosts, host: Host, ms: u64) {
+        let begins_ms = within(1..=1_000);
+        if one_in(2) {
+            self.step_clock(hosts, host, begins_ms + ms);
+        }
+        self.after(begins_ms, move |hosts| hosts.machine(host).freezes += 1);
+        self.after(begins_ms + ms, move |hosts| {
+            hosts.machine(host).freezes -= 1
+        });
     }
 
     /// The guarantees hold for one wrong clock at a time.

@@ -5,10 +5,12 @@
 //!    hour back. The first two sessions stay ended, and the third stays active.
 //! 3. The node with the wrong clock is restarted, and leadership moves. The sessions do not change.
 //!    Writes go on all the time.
+//!
+//! Many small steps of the leader's clock end no session, and a step does not change a certificate.
 
 use cluster_tests::client::{ReadLevel, StartedSession};
-use cluster_tests::cluster::TestCluster;
-use cluster_tests::facts::{self, holds_for, wait_until};
+use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
+use cluster_tests::facts::{self, holds_for, wait_for, wait_until};
 use serde_json::json;
 use std::time::Duration;
 
@@ -48,6 +50,46 @@ fn clock_steps_never_resurrect() {
     cluster.all_fresh();
     still_so(&cluster, &revoked, &expired, &active);
     facts::happy_end(&cluster);
+}
+
+#[test]
+fn leader_with_a_creeping_clock_hands_over() {
+    let cluster = TestCluster::formed("clock_creeps", 3);
+    let client = cluster.client("story");
+    let leader = cluster.wait_leader();
+    let session = client.start_with(leader, "ada", json!({"ttl_seconds": 120}));
+    let session = session.done("a login");
+    for offset_ms in (4_000..=160_000).step_by(4_000) {
+        cluster.step_wall_clock(leader, offset_ms);
+        let seen = || client.authenticate(leader, &session, ReadLevel::Strict);
+        holds_for("the session lives", Duration::from_millis(100), || {
+            !seen().is_no("session_expired")
+        });
+    }
+    wait_for("another node leads", PATIENCE, || {
+        cluster.leader().filter(|now| *now != leader)
+    });
+    let is_stepped = |node| cluster.metric(node, "curfew_raft_clock_stepped") > 0.0;
+    assert!((1..=3).all(|node| is_stepped(node) == (node == leader)));
+}
+
+#[test]
+fn wrong_clock_does_not_date_a_certificate() {
+    let cluster = TestCluster::planned(ClusterPlan::new("clock_certificate", 3));
+    cluster.sets(2, "CURFEW__NODE__TLS", "true");
+    (1..=3).for_each(|node| cluster.start(node));
+    let count = |text: &str| cluster.log(2).matches(text).count();
+    let issued = || count("the node has issued its certificate");
+    wait_for("node 2 has a certificate", PATIENCE, || {
+        (issued() == 1).then_some(())
+    });
+    cluster.step_wall_clock(2, DECADE_MS);
+    wait_for("node 2 has seen the step", PATIENCE, || {
+        (count("the wall clock jumped") > 0).then_some(())
+    });
+    holds_for("the certificate stays", Duration::from_secs(1), || {
+        issued() == 1
+    });
 }
 
 /// Writes make the leader stamp log entries with its clock. The three sessions must not change by

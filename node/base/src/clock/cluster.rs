@@ -650,6 +650,47 @@ mod tests {
     }
 
     #[test]
+    fn small_steps_of_one_clock_do_not_add_up() {
+        for step_ms in [10, 4_000] {
+            let (clock, hands, start) = cluster_clock();
+            let mut ahead_ms = 0;
+            while ahead_ms < 60_000 {
+                hears(&clock, &[-ahead_ms, -ahead_ms]);
+                carry(&clock);
+                hands.step_wall_ms(step_ms);
+                ahead_ms += step_ms;
+            }
+            assert_eq!((clock.now(), stepped(&clock)), (start.plus_ms(2_000), true));
+            hands.step_wall_ms(-ahead_ms);
+            assert!(!stepped(&clock));
+        }
+    }
+
+    #[test]
+    fn small_steps_of_all_clocks_are_followed() {
+        let (clock, hands, start) = cluster_clock();
+        for _ in 0..10 {
+            hands.step_wall_ms(4_000);
+            hears(&clock, &[0, 0]);
+        }
+        assert_eq!(
+            (clock.now(), stepped(&clock)),
+            (start.plus_ms(40_000), false)
+        );
+    }
+
+    #[test]
+    fn operator_overrules_members_that_are_behind() {
+        let (clock, hands, start) = cluster_clock();
+        hears(&clock, &[0, 0]);
+        hands.step_wall_ms(HOUR_MS);
+        hears(&clock, &[-HOUR_MS, -HOUR_MS]);
+        assert_eq!(clock.accept(), Some(HOUR_MS));
+        hears(&clock, &[-HOUR_MS, -HOUR_MS]);
+        assert_eq!(clock.stamp().at, start.plus_ms(3_600_000));
+    }
+
+    #[test]
     fn a_step_back_neither_stops_nor_reverses_time() {
         let (clock, hands, start) = cluster_clock();
         hands.step_wall_ms(-HOUR_MS);

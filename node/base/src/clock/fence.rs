@@ -6,6 +6,11 @@ use super::BootTime;
 /// A reading of the wall clock is a step if it differs by more than this from the previous reading
 /// plus the elapsed time, milliseconds. The fence does not follow steps.
 pub const STEP_MS: u64 = 5_000;
+/// How far the fenced wall clock may be ahead of the members' lower median, milliseconds. Without
+/// this bound, one clock could move cluster time by many small steps.
+const LEAD_MAX_MS: u64 = 2_000;
+/// With fewer clocks, one wrong clock can be the lower median.
+const CLOCKS_MIN: usize = 3;
 /// If the wall clock is more than this ahead of cluster time at the start, it is not accepted.
 /// Milliseconds (30 days).
 pub(super) const MAX_OUTAGE_MS: u64 = 30 * 24 * 3_600_000;
@@ -34,6 +39,8 @@ pub(super) struct Fence {
     distrusted: bool,
     /// Since when the kernel has reported a synchronised clock while the step stayed the same.
     synchronised: Option<Synchronised>,
+    /// The lower median of the members' wall clocks, and when it was taken.
+    median: Option<(u64, BootTime)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -72,11 +79,12 @@ impl Fence {
             real_ms,
             distrusted: false,
             synchronised: None,
+            median: None,
         }
     }
 
     /// Takes a reading. Follows it if it agrees with the previous one plus the elapsed time.
-    /// Otherwise adds only the elapsed time.
+    /// Otherwise adds only the elapsed time. Stays within [`LEAD_MAX_MS`] of the members' time.
     pub(super) fn read(&mut self, at: BootTime, real_ms: u64) -> FenceChange {
         let was_stepped = self.stepped();
         let at = at.max(self.at);
@@ -90,6 +98,10 @@ impl Fence {
         } else {
             (self.at, self.wall_ms) = (self.at.plus_ms(elapsed_ms), expected_ms);
         }
+        if let Some((median_ms, taken)) = self.median {
+            let latest_ms = median_ms.saturating_add(at.ms_since(taken) + LEAD_MAX_MS);
+            self.wall_ms = self.wall_ms.min(latest_ms);
+        }
         self.change_from(was_stepped)
     }
 
@@ -101,13 +113,20 @@ impl Fence {
         let agrees = |offset: i64| offset.unsigned_abs() <= STEP_MS;
         let not_alone = offsets_ms.iter().filter(|offset| agrees(**offset)).count() >= 2;
         let agreed = not_alone && lower_median(offsets_ms).is_some_and(agrees);
-        self.believe_if(agreed && !self.distrusted)
+        let change = self.believe_if(agreed && !self.distrusted);
+        // If the members are further behind, their clocks have stepped, or an operator has overruled them.
+        self.median = lower_median(offsets_ms)
+            .map(|offset| (self.real_ms.saturating_add_signed(offset), self.at))
+            .filter(|(median_ms, _)| self.wall_ms.saturating_sub(*median_ms) <= STEP_MS)
+            .filter(|_| offsets_ms.len() >= CLOCKS_MIN);
+        change
     }
 
     /// Takes the kernel's report on a single node. The wall clock is followed again if the kernel
     /// has reported a synchronised clock for [`SYNCHRONISED_MS`] without a pause, and the step
     /// stayed the same in that time.
     pub(super) fn ask_kernel(&mut self, synchronised: bool) -> FenceChange {
+        self.median = None;
         if !synchronised || !self.stepped() || self.distrusted {
             self.synchronised = None;
             return FenceChange::None;
@@ -141,6 +160,7 @@ impl Fence {
     pub(super) fn begin(&mut self, wall_ms: u64) -> FenceChange {
         let agrees = self.real_ms.abs_diff(wall_ms) <= STEP_MS;
         self.wall_ms = if agrees { self.real_ms } else { wall_ms };
+        self.median = None;
         self.distrusted = self.real_ms.saturating_sub(wall_ms) > MAX_OUTAGE_MS;
         self.change_from(false)
     }
@@ -186,7 +206,7 @@ impl Fence {
     fn believe_if(&mut self, vouched_for: bool) -> FenceChange {
         let was_stepped = self.stepped();
         if vouched_for {
-            self.wall_ms = self.real_ms;
+            (self.wall_ms, self.median) = (self.real_ms, None);
         }
         self.change_from(was_stepped)
     }

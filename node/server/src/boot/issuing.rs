@@ -87,8 +87,7 @@ impl Issuer {
         let mut reported = None;
         loop {
             let cas = cluster.view().read().cas().cloned();
-            // Clients compare a certificate with their wall clocks, not with cluster time.
-            let now = Moment(cluster.clock().wall_ms());
+            let now = time_of_clients(&cluster);
             let failure = match cas {
                 // A node that catches up passes through older CAs than that of its last certificate.
                 Some(_) if !cluster.freshness().fresh && self.can_wait(now) => None,
@@ -175,6 +174,16 @@ impl Issuer {
         self.is_kept = true;
         Ok(())
     }
+}
+
+/// Clients compare a certificate with their wall clocks, not with cluster time. So the wall clock of
+/// this node counts, unless it has stepped away from those of the members.
+fn time_of_clients(cluster: &Cluster) -> Moment {
+    let wall = Moment(cluster.clock().wall_ms());
+    if cluster.clock_disbelief().is_some() && cluster.members_agree_with_this_wall().is_err() {
+        return cluster.now();
+    }
+    wall
 }
 
 /// Whether the data directory has the CA that clients should trust. Then the listeners have a

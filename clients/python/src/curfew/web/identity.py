@@ -57,6 +57,7 @@ class Identifier:
         self.memory = JwtMemory()
         self.cookie_ends = CookieEnds()
         self._issuer = ("", float("-inf"))
+        self._has_warned_of_the_clock = False
 
     async def is_ours(self, nodes: Nodes, jwt: str) -> bool:
         """Whether a JWT claims to be of this cluster and for this service. Others belong to the application."""
@@ -174,8 +175,16 @@ class Identifier:
         except (Refused, LoginRequired) as refused:
             if refused.code in ("session_revoked", "session_changed"):
                 return None
+            if refused.code == "token_expired":
+                self._warn_of_the_clock()
+                return Identity(_session_in(jwt), jwt, token)
             _log.warning("the nodes accept a session whose JWT this service refuses: %s", refused)
             raise _invalid(refused.code) from None
+
+    def _warn_of_the_clock(self) -> None:
+        if not self._has_warned_of_the_clock:
+            self._has_warned_of_the_clock = True
+            _log.warning("by the clock of this machine, new JWTs have expired, so each request asks a node; run NTP")
 
     def _verify_answer(self, jwt: str) -> VerifiedSession:
         try:

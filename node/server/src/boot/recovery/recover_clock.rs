@@ -364,9 +364,9 @@ impl ClockRequests {
     }
 }
 
-fn nothing_to_repair(cluster: Moment, wall: Moment) -> RecoveryBlocked {
+fn nothing_to_repair(last_at: Moment, wall: Moment) -> RecoveryBlocked {
     let ahead = format!(
-        "cluster time ({cluster}) is not more than {} s ahead of this clock ({wall})",
+        "the last entry of the cluster ({last_at}) is not more than {} s ahead of this clock ({wall})",
         STEP_MS / 1000
     );
     RecoveryBlocked::Lasting(format!("there is nothing to repair: {ahead}"))
