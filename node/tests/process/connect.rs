@@ -66,6 +66,23 @@ impl Drop for Started {
 }
 
 #[test]
+fn webhook_is_added_without_an_admin_url() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let admin = free_address().to_string();
+    let curfew = || {
+        let mut command = curfew(folder.path());
+        command.env("CURFEW__ADMIN__LISTEN", &admin);
+        command.env("CURFEW__OUTBOUND__ALLOW_NETWORKS", "[\"127.0.0.0/8\"]");
+        command
+    };
+    let _node = Started::until(&mut curfew(), "serve", "next: ");
+    let url = format!("https://{}/curfew", free_address());
+    run(&mut curfew(), &format!("webhooks add crm --url {url}"));
+    let [listed, _] = run(&mut curfew(), "webhooks list");
+    assert!(listed.contains(&url), "{listed}");
+}
+
+#[test]
 fn joined_node_inherits_and_keeps_redis() {
     let folder = tempfile::tempdir().expect("a folder");
     let curfew = || curfew(folder.path());

@@ -21,7 +21,11 @@ use std::collections::BTreeMap;
 const PATH: &str = "/admin/v1/webhooks";
 
 pub(crate) fn run(console: &mut Console<'_>, args: WebhooksArgs) -> Result<(), CliError> {
-    let WebhooksArgs { target, verb } = args;
+    let WebhooksArgs { mut target, verb } = args;
+    if matches!(verb, WebhooksVerb::Add { .. }) {
+        // There, `--url` names the receiver. clap gives its value to the global flag too.
+        target.url.clear();
+    }
     // The node waits for the receiver of a test.
     let client = NodeClient::for_confirmed(target.admin()?, target.api_key()?);
     let path = |name: &str, action: &str| format!("{PATH}/{}/{action}", segment(name));
