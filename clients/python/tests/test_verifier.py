@@ -11,11 +11,16 @@ import pytest
 from signer import ISSUER, JWKS, NOW, NOW_SECONDS, SESSION, fresh_core, sign
 
 from curfew import Refused, vectors
+from curfew._verifier.clock import Clocks
 from curfew._verifier.core import SEEN_MAX, Core
+from curfew._verifier.feed import Feed
+from curfew._verifier.follower import Follower, ResyncError
 from curfew._verifier.messages import FeedError, Revocation
+from curfew._verifier.nodes import Nodes
 from curfew._verifier.revocations import FullError, Revocations
 from curfew._verifier.tracker import Tracker
 from curfew._verifier.watches import Watches
+from curfew.settings import Settings
 
 VECTORS = Path(__file__).parents[3] / "verifier" / "tests" / "vectors"
 
@@ -164,3 +169,18 @@ def test_any_text_gets_a_verdict(jwt: str) -> None:
     with pytest.raises(Refused) as refused:
         fresh_core().verify(jwt, NOW)
     assert refused.value.code == "token_invalid"
+
+
+def test_list_after_a_gap_comes_from_the_same_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    """After a recovery, another node may still run in the old cluster."""
+    settings = Settings.load(nodes=["http://a.test", "http://b.test"], api_key="cfk_1")
+    feed, followed = Feed(settings, Clocks()), []
+
+    def follow(_: Follower, node: str) -> None:
+        followed.append(node)
+        feed.must_end = len(followed) == 3
+        raise ResyncError if len(followed) == 1 else FeedError("it is unreadable")
+
+    monkeypatch.setattr(Follower, "_follow", follow)
+    Follower(feed, Nodes(settings.nodes)).run()
+    assert followed[0] == followed[1] != followed[2]

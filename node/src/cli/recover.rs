@@ -7,6 +7,7 @@ use super::error::CliError;
 use super::restore::{next_start, root_key_is, tell_of_paused, tell_of_plain, warn_of_unreadable};
 use super::terminal::{ask, show};
 use curfew_base::clock::{Clock, WALL_FLOOR_MS, wait};
+use curfew_core::command::PeriodicTask;
 use curfew_core::domain::{LogIndex, Moment, NodeId};
 use curfew_server::boot::{
     self, BootError, ClockRequest, DroppedEntries, RecoverClockRequest, RecoveryPlan, Remains,
@@ -119,12 +120,23 @@ fn recover_quorum(console: &mut Console<'_>, args: &RecoverQuorumArgs) -> Result
     let flags = args.serve.of_local_node()?.typed();
     console.note(&root_key_is(restored.root_key, &flags));
     console.note(&format!(
-        "the old data is in {}; delete it when the new cluster works\n{}\n\
-         then other machines can join with an empty data directory: `curfew cluster invite`",
+        "the old data is in {}; move it away when the new cluster works\n{}\n{}",
         old.display(),
-        next_start(&flags)
+        next_start(&flags),
+        how_others_join(&config)
     ));
     Ok(())
+}
+
+fn how_others_join(config: &Config) -> &'static str {
+    if !config.cluster.join.is_empty() {
+        "then start the others with an empty data directory, and with cluster.join set to this node; run `curfew cluster admit ID` for each\n\
+         warning: remove cluster.peers from their settings first, or they form a second cluster"
+    } else if config.cluster.peers.len() > 1 {
+        "then start the others with an empty data directory; run `curfew cluster admit ID` for each"
+    } else {
+        "then other machines can join with an empty data directory: `curfew cluster invite`"
+    }
 }
 
 fn question(node: NodeId, plan: RecoveryPlan) -> String {
@@ -137,6 +149,7 @@ fn question(node: NodeId, plan: RecoveryPlan) -> String {
         };
         return format!(
             "This makes node {node} the only member of a new cluster, without entry {index} and all later ones. The sessions stay.\n\
+             Do it on ONE node only: each node would become a cluster of its own.\n\
              Confirm that NO member has applied entry {index}. If one has, acknowledged writes are lost, and revoked sessions\n\
              are active again. If the entry has failed only since an upgrade, start the earlier release instead.{unchecked}"
         );
@@ -165,14 +178,20 @@ fn describe_dropped(dropped: &DroppedEntries, last: LogIndex) -> String {
 }
 
 fn tell_of_dropped(console: &mut Console<'_>, dropped: &DroppedEntries, config: &Config) {
-    console.note(match dropped.revocations.is_empty() {
-        true => "the sessions stay active",
-        false => "the sessions stay active; repeat the dropped revocations after the start",
-    });
-    if let Some(task) = dropped
-        .task
-        .filter(|it| !config.disabled_tasks().contains(*it))
-    {
+    let (first, revocations) = (dropped.first, &dropped.revocations);
+    console.note("the sessions stay active");
+    if revocations.iter().any(|(index, _)| *index == first) {
+        console.note(&format!(
+            "warning: entry {first} is the one that fails, so do not repeat its request; use another kind of revocation for it"
+        ));
+    }
+    if revocations.iter().any(|(index, _)| *index != first) {
+        console.note(&format!(
+            "after the start, repeat the dropped revocations that follow entry {first}"
+        ));
+    }
+    let is_on = |task: &&PeriodicTask| !config.disabled_tasks().contains(**task);
+    for task in dropped.tasks.iter().filter(is_on) {
         console.note(&format!(
             "a periodic task may write the entry again: before the start, add \"{}\" to node.disabled_tasks on every node",
             task.name()

@@ -77,6 +77,23 @@ pub struct SetAside {
 }
 
 impl SetAside {
+    /// Checks that no earlier store is still aside. Blocking.
+    ///
+    /// # Errors
+    /// When one is.
+    pub fn check_place(data_dir: &Path) -> Result<(), OpenError> {
+        let aside = data_dir.join(ASIDE);
+        // A recovery that was killed before it wrote its mark has left an empty directory.
+        let _ = fs::remove_dir(&aside);
+        if !aside.exists() {
+            return Ok(());
+        }
+        let why =
+            "it has the data from before an earlier recovery; move it elsewhere, or delete it";
+        let error = io::Error::new(io::ErrorKind::AlreadyExists, why);
+        Err(OpenError::failed("create", &aside, error))
+    }
+
     /// Moves everything that belongs to the store into a subdirectory. Secrets and other files
     /// stay. Blocking.
     ///
@@ -85,16 +102,10 @@ impl SetAside {
     /// moved.
     pub fn begin(data_dir: &Path) -> Result<Self, OpenError> {
         let lock = lock(data_dir)?;
+        Self::check_place(data_dir)?;
         let aside = data_dir.join(ASIDE);
-        // A recovery that was killed before it wrote its mark has left an empty directory.
-        let _ = fs::remove_dir(&aside);
-        DirBuilder::new().mode(0o700).create(&aside).map_err(|error| match error.kind() {
-            io::ErrorKind::AlreadyExists => {
-                let why = "it has the data from before an earlier recovery; move it elsewhere, or delete it";
-                OpenError::failed("create", &aside, io::Error::new(error.kind(), why))
-            }
-            _ => OpenError::failed("create", &aside, error),
-        })?;
+        let created = DirBuilder::new().mode(0o700).create(&aside);
+        created.map_err(|error| OpenError::failed("create", &aside, error))?;
         let mut set_aside = Self {
             data_dir: data_dir.to_owned(),
             moved: Vec::new(),

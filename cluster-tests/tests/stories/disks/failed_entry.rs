@@ -11,6 +11,7 @@
 //! 1. While the followers are paused, the leader appends a revocation, the failing entry, and another
 //!    revocation. So it applies them together.
 //! 2. The new cluster has the first revocation. The command lists the others.
+//! 3. An old node is started by mistake. The findings of both clusters say so, until it is stopped.
 //!
 //! A single node cannot decode the entry, and goes on in the same way. A leader that has lost its
 //! followers before the commit is refused, because another leader may have replaced its entries. A command
@@ -267,6 +268,9 @@ fn g5_entries_before_the_failing_one_stay() {
         done && said.contains(&listed) && !said.contains(&secret),
         "{said}"
     );
+    let warning = format!("entry {index} is the one that fails, so do not repeat");
+    assert!(said.contains(&warning), "{said}");
+    assert!(said.contains("`curfew cluster admit ID`"), "{said}");
     cluster.start(leader);
     cluster.fresh(&[leader]);
     assert_eq!(story.accepts(leader, &before), [false; 2]);
@@ -275,6 +279,23 @@ fn g5_entries_before_the_failing_one_stay() {
         .revoke_user(leader, "ann", None)
         .done("the repeated revocation");
     assert_eq!(story.accepts(leader, &after), [false; 2]);
+
+    let old = followers[0];
+    cluster.sets(old, PANIC, "");
+    cluster.start(old);
+    let has_met_another = |node| {
+        let verdict = client.ask_admin(node, "GET", "/admin/v1/cluster", None);
+        verdict
+            .ok()
+            .map(|it| it.text.contains("other_cluster_runs"))
+    };
+    wait_for("both clusters report the other one", PATIENCE, || {
+        ([leader, old].map(has_met_another) == [Some(true); 2]).then_some(())
+    });
+    cluster.kill(old);
+    wait_for("the finding has ended", PATIENCE, || {
+        (has_met_another(leader) == Some(false)).then_some(())
+    });
 }
 
 #[test]

@@ -206,29 +206,28 @@ impl From<StoredWrite> for Command {
 }
 
 impl PeriodicTask {
-    /// The task that writes such commands, if one does. Some of them have callers too.
+    /// The tasks that write such commands. Some of them have callers too.
     #[must_use]
-    pub fn that_writes(command: &Command) -> Option<Self> {
-        Some(match command {
-            Command::Touch(_) => Self::Touch,
-            Command::NoteApiKeys(_) => Self::NoteApiKeys,
-            Command::NoteProvider(_) => Self::NoteProviders,
-            Command::Audit(_) => Self::Audit,
-            Command::Expire(_) => Self::Expire,
-            Command::FinalizeEndings(_) => Self::FinalizeEndings,
-            Command::DeleteExpired(delete) if delete.max == 0 => Self::RecordTime,
-            Command::DeleteExpired(_) => Self::DeleteExpired,
-            Command::ContinueLogout(()) => Self::ContinueLogouts,
-            Command::Reread(_) | Command::MoveKeys(_) => Self::Walk,
-            Command::NoteDelivery(_) => Self::SendWebhooks,
-            Command::RotateSigningKey(_) => Self::RotateSigningKeys,
-            Command::RetireSigningKeys(_) => Self::RetireSigningKeys,
-            Command::RewrapSigningKeys(_) => Self::DeletePrivateKeys,
-            Command::RaiseLevel(_) => Self::RaiseLevel,
-            Command::BoundSessionBytes(_) => Self::BoundSessionBytes,
-            Command::ShareAuditLog(()) => Self::ShareAuditLog,
-            _ => return None,
-        })
+    pub fn that_writes(command: &Command) -> &'static [Self] {
+        match command {
+            Command::Touch(_) => &[Self::Touch],
+            Command::NoteApiKeys(_) => &[Self::NoteApiKeys],
+            Command::NoteProvider(_) => &[Self::NoteProviders],
+            Command::Audit(_) => &[Self::Audit],
+            Command::Expire(_) => &[Self::Expire],
+            Command::FinalizeEndings(_) => &[Self::FinalizeEndings],
+            Command::DeleteExpired(_) => &[Self::DeleteExpired, Self::RecordTime],
+            Command::ContinueLogout(()) => &[Self::ContinueLogouts],
+            Command::Reread(_) | Command::MoveKeys(_) => &[Self::Walk],
+            Command::NoteDelivery(_) => &[Self::SendWebhooks],
+            Command::RotateSigningKey(_) => &[Self::RotateSigningKeys],
+            Command::RetireSigningKeys(_) => &[Self::RetireSigningKeys],
+            Command::RewrapSigningKeys(_) => &[Self::DeletePrivateKeys],
+            Command::RaiseLevel(_) => &[Self::RaiseLevel],
+            Command::BoundSessionBytes(_) => &[Self::BoundSessionBytes],
+            Command::ShareAuditLog(()) => &[Self::ShareAuditLog],
+            _ => &[],
+        }
     }
 }
 

@@ -98,6 +98,7 @@ checks! {
     NodeBehind "node_behind" Warning;
     NodeStopping "node_stopping" Warning;
     NodeNotReached "node_not_reached" Warning;
+    OtherClusterRuns "other_cluster_runs" Warning;
     DiskFull "disk_full" Warning;
     DiskFilling "disk_filling" Warning;
     SessionsAlmostFull "sessions_almost_full" Warning;
@@ -147,6 +148,7 @@ checks! {
     NoAddressWorks "no_address_works" Failure;
     MasterUnreachable "master_unreachable" Failure;
     SchemeWrong "scheme_wrong" Failure;
+    ClustersDiffer "clusters_differ" Failure;
     NotCurfew "not_curfew" Failure;
     CertificateUntrusted "certificate_untrusted" Failure;
     CertificateNameWrong "certificate_name_wrong" Failure;

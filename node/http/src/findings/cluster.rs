@@ -241,6 +241,11 @@ impl CheckedCluster<'_> {
                     "is not reached at its address",
                     "Fewer nodes may fail.",
                 ),
+                "one_cluster" => (
+                    Check::OtherClusterRuns,
+                    "has met another cluster with the same secret",
+                    "A session that is revoked in one cluster stays active in the other.",
+                ),
                 "tasks" => (
                     Check::TasksDisabled,
                     "does not run some periodic tasks",
@@ -262,10 +267,21 @@ impl CheckedCluster<'_> {
             Some(
                 finding
                     .step(self.says(id, why))
-                    .steps(same_secret.filter(|_| name == "peers")),
+                    .steps(same_secret.filter(|_| name == "peers"))
+                    .steps(self.other_tasks(why).filter(|_| name == "tasks")),
             )
         };
         health.failing.iter().filter_map(finding).collect()
+    }
+
+    /// A step for the members that disable other tasks than those in `disabled`, or none.
+    fn other_tasks(&self, disabled: &String) -> Option<String> {
+        let differs = |health: &MemberHealth| health.failing.get("tasks") != Some(disabled);
+        let ids = self.ids(|it| it.health.as_ref().is_some_and(differs));
+        (!ids.is_empty()).then(|| {
+            let nodes = nodes_with(&ids, "has", "have");
+            format!("{nodes} another `node.disabled_tasks`. While the bug exists, each node needs the same.")
+        })
     }
 
     fn upgrade_unfinished(&self) -> Option<Finding> {

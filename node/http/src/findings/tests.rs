@@ -229,12 +229,25 @@ fn conditions_of_another_member_count() {
         ("peers", "refused", "node_not_reached"),
         ("address", "loopback", "node_not_reached"),
         ("disk", "free some space", "disk_full"),
-        ("tasks", "remove the setting", "tasks_disabled"),
+        ("one_cluster", "stop the old one", "other_cluster_runs"),
     ] {
         let found = verdict(|it| fail(it, 2, condition, why));
         assert_eq!(names(&found), [name]);
         assert_eq!(found[0].remedy, [format!("Node 2 says: {why}.")]);
     }
+}
+
+#[test]
+fn members_that_run_a_disabled_task_are_named() {
+    let disabled_on =
+        |ids: &[usize]| verdict(|it| ids.iter().for_each(|id| fail(it, *id, "tasks", "off")));
+    let found = disabled_on(&[1, 2]);
+    assert_eq!(names(&found), ["tasks_disabled"; 2]);
+    assert!(
+        found[1].remedy[1].starts_with("Node 3 has another"),
+        "{found:?}"
+    );
+    assert_eq!(disabled_on(&[1, 2, 3])[1].remedy, ["Node 2 says: off."]);
 }
 
 #[test]

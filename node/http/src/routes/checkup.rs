@@ -11,7 +11,7 @@ use crate::request::call::{Call, HandlerResult};
 use actix_web::HttpResponse;
 use curfew_base::as_text::AsText;
 use curfew_consensus::raft::{ClusterStatus, MemberEndpoints, is_loopback};
-use curfew_core::domain::{Moment, NodeId};
+use curfew_core::domain::{ClusterId, Moment, NodeId};
 use curfew_service::caller::Caller;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::scope::ApiScope;
@@ -24,6 +24,8 @@ use serde::{Deserialize, Serialize};
 pub struct Checkup {
     /// The node that answers.
     pub node_id: NodeId,
+    /// Its cluster; `null` before it has one.
+    pub cluster_id: Option<AsText<ClusterId>>,
     /// Cluster time.
     pub now: AsText<Moment>,
     /// The verdict on the cluster, the worst first. With an API key, the other findings follow.
@@ -134,6 +136,7 @@ async fn run_checks(
     let facts = health::checked_cluster(&call.shared, &status, has_details, application);
     let checkup = Checkup {
         node_id: status.node_id,
+        cluster_id: status.cluster_id.map(AsText),
         now: AsText(cluster.now()),
         findings: facts.verdict(),
         nodes: members

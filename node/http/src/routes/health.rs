@@ -271,6 +271,8 @@ fn conditions(shared: &ApiContext) -> Vec<Condition> {
     ];
     let disabled = shared.actors.disabled_tasks().warning();
     conditions.extend(disabled.map(|why| Condition::wanted("tasks", Err(why))));
+    let other = cluster.other_cluster();
+    conditions.extend(other.map(|why| Condition::wanted("one_cluster", Err(why))));
     conditions
 }
 

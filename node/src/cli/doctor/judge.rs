@@ -67,6 +67,18 @@ fn dead_end(sentinel: &Probe, probes: &[Probe]) -> Option<Finding> {
     })
 }
 
+fn two_clusters(probes: &[Probe]) -> Option<Finding> {
+    let mut clusters = probes
+        .iter()
+        .filter_map(|it| Some((&it.address, it.checkup.as_ref()?.checkup.cluster_id?.0)));
+    let (first, cluster) = clusters.next()?;
+    let (second, other) = clusters.find(|(_, it)| *it != cluster)?;
+    let title = format!("{first} belongs to cluster {cluster}, but {second} to cluster {other}");
+    let effect = "A session that is revoked in one cluster stays active in the other.";
+    let step = "Keep one cluster. Stop the nodes of the other, and let them join with empty data directories.";
+    Some(Check::ClustersDiffer.found(title, effect).step(step))
+}
+
 /// Whether nothing answers at a loopback address.
 fn is_silent_loopback(probe: &Probe) -> bool {
     matches!(probe.fault, Some(ProbeFault::Unreachable(_)))
@@ -78,6 +90,7 @@ pub(super) fn application(application: &ApplicationEnvironment, probes: &[Probe]
     let mut found = settings(application);
     found.extend(addresses(probes, true));
     found.extend(probes.iter().filter_map(|it| dead_end(it, probes)));
+    found.extend(two_clusters(probes));
     // A node that is ready knows more than one that is cut off.
     let answered = probes.iter().filter(|it| it.checkup.is_some());
     let best = answered.min_by_key(|it| it.fault.is_some());

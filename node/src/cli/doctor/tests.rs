@@ -3,7 +3,7 @@ use super::environment::{ApplicationEnvironment, Variables};
 use super::probe::{Probe, ProbeFault, ProbeTarget, Protocol, TimedCheckup};
 use super::{judge, of_application, without_secrets};
 use curfew_base::as_text::AsText;
-use curfew_core::domain::Moment;
+use curfew_core::domain::{ClusterId, Moment};
 use curfew_http::types::{Check, Checkup, Finding, KeyFacts, Level, NodeListeners};
 use curfew_verifier::TlsFault;
 
@@ -40,6 +40,7 @@ fn answer(id: u64) -> Probe {
     };
     let checkup = Checkup {
         node_id: id,
+        cluster_id: Some(AsText(ClusterId(7))),
         now: AsText(Moment(NOW)),
         findings: Vec::new(),
         nodes: vec![node(1), node(2)],
@@ -360,4 +361,12 @@ fn advice_fits_the_mistake() {
     assert!(!said(silent("https://n1:7400")).contains("--advertise"));
     let without_ca = Variables::from_file(&format!("{SETTINGS}CURFEW_CA_FILE=/no/such/file"));
     assert!(of_application(&without_ca)[0].remedy[0].contains("curfew ca show --pem"));
+}
+
+#[test]
+fn addresses_of_two_clusters_are_a_failure() {
+    let mut other = answer(2);
+    other.checkup.as_mut().unwrap().checkup.cluster_id = Some(AsText(ClusterId(8)));
+    let found = judge::application(&read(SETTINGS), &[answer(1), other]);
+    assert_eq!(troubles(found), ["clusters_differ"]);
 }

@@ -246,6 +246,23 @@ fn restore_keeps_only_what_has_not_ended() {
 }
 
 #[test]
+fn restore_refuses_clusters_that_wrote_in_turns() {
+    let place = Place::new();
+    let old = place.start("old", "7");
+    old.root().start("ada");
+    place.back_up(&old);
+    drop(old);
+    place.restore("new", &["--yes"], true);
+    drop(place.start("new", "7"));
+
+    // The old cluster is started by mistake, and writes last.
+    place.back_up(&place.start("old", "7"));
+    let said = place.restore("third", &["--yes"], false);
+    assert!(said.contains("ran at the same time"), "{said}");
+    assert_eq!(said.matches(": curfew restore ").count(), 2, "{said}");
+}
+
+#[test]
 fn new_ca_and_new_secret_bring_a_backup() {
     let place = Place::new();
     let start = |secrets: &str| {

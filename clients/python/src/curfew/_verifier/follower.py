@@ -61,7 +61,8 @@ class Follower:
                 better, not_fresh, trouble = error.node, error.is_behind, str(error)
                 self._not_fresh += not_fresh
             except ResyncError:
-                trouble = "the stream has a gap"
+                # The next node may still be of the old cluster, and would lead the verifier back there.
+                better, trouble = node, "the stream has a gap"
             except StatusError as error:
                 refused, trouble = error.status if error.status in (401, 403) else None, str(error)
                 if error.status == 400:

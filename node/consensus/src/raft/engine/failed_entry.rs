@@ -29,14 +29,14 @@ enum FailureCause {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct CommandKind {
     name: &'static str,
-    task: Option<PeriodicTask>,
+    tasks: &'static [PeriodicTask],
 }
 
 impl CommandKind {
     pub(super) fn new(command: &Command) -> Self {
         Self {
             name: command.variant(),
-            task: PeriodicTask::that_writes(command),
+            tasks: PeriodicTask::that_writes(command),
         }
     }
 
@@ -47,12 +47,12 @@ impl CommandKind {
 }
 
 impl FailedEntry {
-    /// The periodic task that would write such an entry again.
+    /// The periodic tasks that would write such an entry again.
     #[must_use]
-    pub fn task(&self) -> Option<PeriodicTask> {
+    pub fn tasks(&self) -> &'static [PeriodicTask] {
         match self.cause {
-            FailureCause::Panicked(kind) => kind.task,
-            FailureCause::Undecodable(_) => None,
+            FailureCause::Panicked(kind) => kind.tasks,
+            FailureCause::Undecodable(_) => &[],
         }
     }
 }
@@ -71,9 +71,13 @@ impl fmt::Display for FailedEntry {
                 "log entry {index} ({name}) cannot be applied because of a bug. If no member can apply it"
             )?,
         }
-        write!(f, ", run `curfew recover quorum --before {index}`")?;
-        if let Some(task) = self.task() {
-            write!(f, ", and set node.disabled_tasks = [\"{}\"]", task.name())?;
+        write!(
+            f,
+            ", run `curfew recover quorum --before {index}` on one node"
+        )?;
+        let tasks: Vec<_> = self.tasks().iter().map(|task| task.name()).collect();
+        if !tasks.is_empty() {
+            write!(f, ", and add {tasks:?} to node.disabled_tasks")?;
         }
         write!(f, "; read docs/run/failed-entry.md first")
     }

@@ -1,9 +1,16 @@
-//! The cluster to which the machine of an empty node belongs, as far as other nodes say so. A data
-//! directory may be empty because its volume was not mounted, or because the data was lost.
+//! The cluster to which this machine has belonged, as far as other nodes say so.
+//!
+//! A data directory may be empty because its volume was not mounted, or because the data was lost.
+//! After a restore or a recovery, the old cluster may run beside the new one. Then both accept the
+//! same sessions, and neither gets the revocations of the other.
 
 use super::wire::Hello;
+use curfew_base::clock::BootTime;
 use curfew_core::domain::{ClusterId, NodeId};
 use std::sync::{Mutex, PoisonError};
+
+/// How long a meeting of two clusters is reported, milliseconds. The old members connect more often.
+const REPORTED_MS: u64 = 15_000;
 
 /// A member of another cluster that has connected to this node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -17,6 +24,8 @@ pub(crate) struct ForeignMember {
 pub(crate) struct FormerCluster {
     caller: Mutex<Option<ForeignMember>>,
     answered: Mutex<Option<ClusterId>>,
+    /// The last meeting with another cluster: when it was, and the text for the operator.
+    meeting: Mutex<Option<(BootTime, String)>>,
 }
 
 impl FormerCluster {
@@ -38,6 +47,26 @@ impl FormerCluster {
         if let Some(cluster) = cluster_of(hello) {
             *lock(&self.answered) = Some(cluster);
         }
+    }
+
+    /// Notes a peer that has proven that it has the cluster secret, if it is of another cluster.
+    pub(crate) fn note_meeting(&self, mine: &Hello, theirs: &Hello, now: BootTime) {
+        if let (Some(own), Some(other)) = (mine.cluster, theirs.cluster)
+            && own != other
+        {
+            let why = format!(
+                "node {} runs in cluster {other}, and this node in cluster {own}; stop the nodes of the old cluster. \
+                 After a restore or a recovery, the old one has the lower log index",
+                theirs.node_id
+            );
+            *lock(&self.meeting) = Some((now, why));
+        }
+    }
+
+    /// What is wrong and what to do, if this node has met another cluster recently.
+    pub(crate) fn recent_meeting(&self, now: BootTime) -> Option<String> {
+        let (at, why) = lock(&self.meeting).clone()?;
+        (now.ms_since(at) < REPORTED_MS).then_some(why)
     }
 
     pub(crate) fn caller(&self) -> Option<ForeignMember> {

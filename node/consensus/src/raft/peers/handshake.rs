@@ -182,6 +182,9 @@ async fn initiate(
     }
     local.round_trips.note_first(theirs.node_id, round_trip_us);
     local.former_cluster.note_answer(&theirs);
+    local
+        .former_cluster
+        .note_meeting(&mine, &theirs, local.clock.boot());
     let needs = needed_secrets(local);
     let tag = key.prove(&transcript.and(DIALS, &needs));
     send(
@@ -245,6 +248,9 @@ async fn respond(local: &Local, secured: Secured) -> Result<ProvenPeer, WireErro
     if !key.verify(&transcript.and(DIALS, &proof.needs), &proof.tag) {
         return Err(unproven(&theirs));
     }
+    local
+        .former_cluster
+        .note_meeting(&mine, &theirs, local.clock.boot());
     compare_disks(local, &mut frames, &mine, &theirs).await?;
     let facts = own_facts(local, needs);
     match check_peer(local, &facts, &theirs, &proof.needs).await {

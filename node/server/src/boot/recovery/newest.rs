@@ -21,7 +21,8 @@ pub struct NewestBackups {
 /// Reads the header of each file. Backups with a passphrase count only with `has_passphrase`.
 ///
 /// # Errors
-/// The place cannot be read, or has no backup.
+/// The place cannot be read, or has no backup. Or two clusters have written there in turns, so that
+/// the last one may be an old cluster that was started by mistake.
 pub fn newest_backups(
     files: &BackupFiles,
     place: &Path,
@@ -71,6 +72,13 @@ pub fn newest_backups(
         notes.insert(0, "has no backup that can be read".to_owned());
         return Err(refuse(notes.join("\n")));
     };
+    let own_times = found.iter().filter(|(it, _)| it.cluster == cluster);
+    let own_since = own_times.map(|(it, _)| it.at).min();
+    let overlaps =
+        |it: &BackupHeader| it.cluster != cluster && own_since.is_some_and(|at| at < it.at);
+    if found.iter().any(|(it, _)| overlaps(it)) {
+        return Err(refuse(choose_a_cluster(&found, place)));
+    }
     let (mut own, mut seen) = (Vec::new(), BTreeSet::new());
     for (header, path) in found {
         if header.cluster == cluster {
@@ -93,4 +101,18 @@ pub fn newest_backups(
         return Err(refuse(notes.join("\n")));
     }
     Ok(NewestBackups { files: own, notes })
+}
+
+/// `found` has the backups with the highest index first.
+fn choose_a_cluster(found: &[(BackupHeader, PathBuf)], place: &Path) -> String {
+    let mut seen = BTreeSet::new();
+    let newest = found.iter().filter(|(it, _)| seen.insert(it.cluster));
+    let choices = newest.map(|(BackupHeader { cluster, index, at, .. }, path)| {
+        let (path, place) = (path.display(), place.display());
+        format!("\n  cluster {cluster}, index {index}, {at}: curfew restore {path} --revocations {place}")
+    });
+    format!(
+        "has backups of clusters that ran at the same time. Choose one; a restored or recovered cluster has the higher index:{}",
+        choices.collect::<String>()
+    )
 }

@@ -36,8 +36,8 @@ pub struct RecoveryPlan {
 pub struct DroppedEntries {
     /// The index of the first, which cannot be applied.
     pub first: LogIndex,
-    /// The periodic task that would write the first again.
-    pub task: Option<PeriodicTask>,
+    /// The periodic tasks that would write the first again.
+    pub tasks: &'static [PeriodicTask],
     /// What they would have revoked, each with the index of its entry. The texts have user ids.
     pub revocations: Vec<(LogIndex, String)>,
 }
@@ -66,6 +66,7 @@ pub struct Remains {
 /// `--before`, see also [`RecoveryRefusal`].
 pub fn examine(config: &Config, plan: RecoveryPlan) -> Result<Remains, BootError> {
     let mut remains = read_remains(config, plan)?;
+    SetAside::check_place(&config.node.data_dir)?;
     let Survivor { state, dropped, .. } = &remains.survivor;
     if let Some(first) = dropped.first() {
         let failed = first.must_fail(state).map_err(refused)?;
@@ -75,7 +76,7 @@ pub fn examine(config: &Config, plan: RecoveryPlan) -> Result<Remains, BootError
         });
         remains.dropped = Some(DroppedEntries {
             first: failed.index,
-            task: failed.task(),
+            tasks: failed.tasks(),
             revocations: revocations.collect(),
         });
     }
