@@ -47,14 +47,20 @@ const APPEND_TIMEOUT_MS: u64 = 2_000;
 const VOTE_TIMEOUT_MS: u64 = 300;
 /// Bytes of a snapshot per chunk.
 const SNAPSHOT_CHUNK_BYTES: usize = 256 * 1024;
-/// How long one step of a snapshot transfer may take, milliseconds. The sender waits this long
-/// until the receiver has stored a chunk, or has installed the snapshot after the last one. The
-/// receiver waits this long for the next chunk.
-pub(crate) const SNAPSHOT_STEP_TIMEOUT_MS: u64 = 120_000;
 /// How long to wait before the next attempt to reach an unreachable peer, milliseconds.
 const BACKOFF_MS: u64 = 100;
 
 const NO_ENTRIES: RangeInclusive<LogIndex> = RangeInclusive::new(1, 0);
+
+/// How long one step of a snapshot transfer may take, milliseconds. The sender waits this long
+/// until the receiver has stored a chunk, or has installed the snapshot after the last one. The
+/// receiver waits this long for the next chunk.
+///
+/// If the connection is lost without a reset, the member gets no entry for this long. So only a
+/// large snapshot gets much time: 10 s, and 1 s for each megabyte, up to two minutes.
+pub(crate) fn snapshot_step_ms(bytes: u64) -> u64 {
+    (10_000 + bytes / 1_000).min(120_000)
+}
 
 /// Makes a client for each peer.
 pub(crate) struct Network {
@@ -498,6 +504,7 @@ impl PeerClient {
         .await?
         .frames;
         let bytes = file.len();
+        let step_ms = snapshot_step_ms(bytes);
         send(
             &mut frames,
             &SnapshotOffer {
@@ -510,12 +517,7 @@ impl PeerClient {
         tracing::info!(to = self.target, bytes, "sending a snapshot");
         let mut offset = 0;
         loop {
-            match within(
-                SNAPSHOT_STEP_TIMEOUT_MS,
-                receive::<SnapshotAnswer>(&mut frames),
-            )
-            .await?
-            {
+            match within(step_ms, receive::<SnapshotAnswer>(&mut frames)).await? {
                 SnapshotAnswer::Installed(vote) => return Ok(from_vote(vote)),
                 SnapshotAnswer::Failed(why) => return Err(WireError::Refused(why)),
                 SnapshotAnswer::More(()) => {
@@ -529,7 +531,7 @@ impl PeerClient {
                         .map_err(|error| WireError::Refused(error.to_string()))?;
                     let end = offset + piece.len() as u64;
                     within(
-                        SNAPSHOT_STEP_TIMEOUT_MS,
+                        step_ms,
                         send(
                             &mut frames,
                             &SnapshotChunk {

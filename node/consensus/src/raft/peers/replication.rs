@@ -1,7 +1,7 @@
 //! Receives what the leader replicates: log entries and snapshots. The module `network` sends them.
 
 use super::local::Local;
-use super::network::SNAPSHOT_STEP_TIMEOUT_MS;
+use super::network::snapshot_step_ms;
 use super::wire::{
     Append, Appended, Frames, SnapshotAnswer, SnapshotChunk, SnapshotOffer, WireError, receive,
     send, within,
@@ -73,7 +73,7 @@ fn append(append: Append) -> Option<AppendEntriesRequest<Engine>> {
 
 /// Receives one snapshot and installs it.
 pub(crate) async fn snapshot(local: &Local, mut frames: Frames) -> Result<(), WireError> {
-    let offer: SnapshotOffer = within(SNAPSHOT_STEP_TIMEOUT_MS, receive(&mut frames)).await?;
+    let offer: SnapshotOffer = within(snapshot_step_ms(0), receive(&mut frames)).await?;
     match take_snapshot(local, &mut frames, &offer).await {
         Ok(answer) => send(&mut frames, &answer).await,
         Err(error) => {
@@ -102,7 +102,7 @@ async fn take_snapshot(
         send(frames, &SnapshotAnswer::More(())).await?;
         // Without this limit, a sender that dies unnoticed would leave an unfinished snapshot
         // behind for ever.
-        let chunk: SnapshotChunk = within(SNAPSHOT_STEP_TIMEOUT_MS, receive(frames)).await?;
+        let chunk: SnapshotChunk = within(snapshot_step_ms(offer.bytes), receive(frames)).await?;
         let last = chunk.last;
         let written = machine::spawn_blocking(move || {
             receiving
