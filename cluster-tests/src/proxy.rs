@@ -30,6 +30,8 @@ pub enum LinkState {
     DropDown,
     /// Drops everything silently, like a cut cable.
     Cut,
+    /// Forwards everything, but the first connection that sends more than this many bytes up is cut.
+    CutFirstAbove(usize),
     /// Forwards everything, this many milliseconds late.
     Delay(u64),
     /// Delays what goes down more and more: by this percentage of the time since the state was set.
@@ -71,6 +73,8 @@ struct ProxiedConnection {
     far: TcpStream,
     /// Whether the connection has lost bytes.
     tainted: bool,
+    /// How many bytes have gone up under [`LinkState::CutFirstAbove`].
+    up_bytes: usize,
     carries_a_stream: bool,
     /// Its state, if that differs from the state of newer connections.
     own_state: Option<LinkState>,
@@ -250,6 +254,7 @@ fn connect(number: u64, near: TcpStream, target: SocketAddr, shared: &Arc<Watche
             near,
             far,
             tainted: false,
+            up_bytes: 0,
             carries_a_stream: false,
             own_state: None,
             number,
@@ -288,7 +293,7 @@ fn pump(number: u64, way: Way, mut from: TcpStream, mut to: TcpStream, shared: &
                 .filter(|it| it.number == number)
                 .for_each(|it| it.carries_a_stream = true);
         }
-        let handed_on = match fate(number, way, *came, shared) {
+        let handed_on = match fate(number, way, *came, bytes.len(), shared) {
             None => break,
             Some(Fate::NotYet(time)) => {
                 // New bytes get their own time of arrival. At the end of a connection, the bytes
@@ -375,7 +380,13 @@ enum Fate {
 
 /// Decides about bytes that arrived at `came`. Waits while the link holds them back, and marks the
 /// connection if they are dropped. `None` means that the connection is over.
-fn fate(number: u64, way: Way, came: u64, shared: &Arc<WatchedState>) -> Option<Fate> {
+fn fate(
+    number: u64,
+    way: Way,
+    came: u64,
+    bytes: usize,
+    shared: &Arc<WatchedState>,
+) -> Option<Fate> {
     let mut guard = lock(shared);
     loop {
         let shared_now = &mut *guard;
@@ -383,6 +394,14 @@ fn fate(number: u64, way: Way, came: u64, shared: &Arc<WatchedState>) -> Option<
         let state = shared_now.state_of(&shared_now.open[at]);
         if shared_now.closed || state == LinkState::Reset {
             return None;
+        }
+        if let (LinkState::CutFirstAbove(max), Way::Up) = (state, way) {
+            let connection = &mut shared_now.open[at];
+            connection.up_bytes += bytes;
+            if connection.up_bytes > max {
+                (connection.own_state, shared_now.state) = (Some(LinkState::Cut), LinkState::Pass);
+                continue;
+            }
         }
         let kept_us = match (state, way) {
             (LinkState::Hold, _)

@@ -61,7 +61,7 @@ impl Availability {
     /// Whether commands for sessions can work.
     pub(crate) fn has_leader(&self, node: &Service) -> bool {
         node.cluster.freshness().staleness_ms <= self.leaderless_max_ms
-            && node.cluster.long_outage().is_none()
+            && node.cluster.outage().is_none()
     }
 
     pub(crate) fn begin_to_stop(&self) {

@@ -61,7 +61,7 @@ impl Service {
         if freshness.fresh {
             return Ok(());
         }
-        if self.cluster.long_outage().is_some() {
+        if self.cluster.outage().is_some() {
             return Err(problems::clock_unconfirmed());
         }
         let detail = format!(

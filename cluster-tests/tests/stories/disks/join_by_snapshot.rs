@@ -5,10 +5,13 @@
 //! 2. A fourth, empty node is added as a learner. It gets the snapshot and has the same state.
 //! 3. It is promoted. One of the first three is killed for good. The others go on, and the fourth
 //!    answers correctly.
+//!
+//! If the connection of a small snapshot is lost without a reset, the leader sends it again soon.
 
 use cluster_tests::client::{ReadLevel, StartedSession};
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
+use cluster_tests::proxy::LinkState;
 use serde_json::json;
 use std::time::Duration;
 
@@ -69,4 +72,31 @@ fn join_from_nothing_by_snapshot() {
     let late = client.start_surely(4, "ada");
     client.revoke_surely(4, &late);
     facts::happy_end(&cluster);
+}
+
+#[test]
+fn snapshot_is_sent_again_after_a_silent_loss() {
+    let plan = ClusterPlan::new("join_by_snapshot-lost", 1).spares(1);
+    let cluster = TestCluster::planned(plan.settings(crate::SHORT_LOG));
+    cluster.start_all();
+    cluster.all_fresh();
+    let client = cluster.client("story");
+    for user in 0..50 {
+        let body = json!({"claims": {"note": format!("{user:2000}")}});
+        client.start_with(1, "ada", body).done("a start");
+    }
+    let snapshot = crate::snapshot_and_purge(&cluster, &[1]);
+
+    cluster.set_link(1, 2, LinkState::CutFirstAbove(50_000));
+    cluster.start(2);
+    crate::add_member(&cluster, 1, 2);
+    wait_until("the second try", Duration::from_secs(40), || {
+        let log = cluster.log(1);
+        (log.matches("sending a snapshot").count() > 1)
+            .then_some(())
+            .ok_or(log)
+    });
+    cluster.applied(2, snapshot);
+    cluster.fresh(&[1, 2]);
+    facts::equal_digests(&cluster);
 }

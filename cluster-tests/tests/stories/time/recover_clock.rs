@@ -6,6 +6,8 @@
 //!   has the right time, and what should have expired is expired.
 //! - After the next two months, two of the three clocks are synchronised, so the cluster needs no
 //!   operator. Neither does a single node with a synchronised clock.
+//! - Two of three nodes return after an outage, and their clocks disagree. They serve no sessions
+//!   until the third one decides. A node that has kept running knows the time without the third.
 //! - A cluster was formed with clocks that are ten years ahead. Its repair is refused while the
 //!   clocks of the other nodes are wrong, and done with one command when they are right. Then every
 //!   session has ended and every earlier JWT is refused. New sessions have the right times, on
@@ -229,6 +231,42 @@ fn refuses_sessions(cluster: &TestCluster, node: u64, session: &StartedSession) 
         "{}",
         start.text
     );
+}
+
+#[test]
+fn third_clock_decides_after_an_outage() {
+    let cluster = TestCluster::formed("recover_clock-two", 3);
+    let client = cluster.client("two");
+    let start = |ttl_seconds: u64| {
+        let body = json!({"ttl_seconds": ttl_seconds});
+        client.start_with(1, "ada", body).done("a start")
+    };
+    let (short, long) = (start(3_600), start(2_592_000));
+    (1..=3).for_each(|node| cluster.kill(node));
+    // The cluster is off for a day, and the clock of node 1 stands still meanwhile.
+    (2..=3).for_each(|node| cluster.step_wall_clock(node, DAY_MS));
+    (1..=2).for_each(|node| cluster.start(node));
+    for node in 1..=2 {
+        refuses_sessions(&cluster, node, &short);
+        let why = clock_condition(&cluster, node).unwrap_or_default();
+        assert!(why.contains("disagree"), "{why}");
+    }
+    let has_the_time = |nodes: &[u64]| {
+        cluster.fresh(nodes);
+        for node in nodes {
+            let read = |session| client.authenticate(*node, session, ReadLevel::Strict);
+            assert!(read(&short).is_no("session_expired") && read(&long).is_active());
+        }
+    };
+    cluster.start(3);
+    has_the_time(&[1, 2, 3]);
+
+    cluster.kill(3);
+    for restarted in 1..=2 {
+        cluster.kill(restarted);
+        cluster.start(restarted);
+        has_the_time(&[1, 2]);
+    }
 }
 
 #[test]

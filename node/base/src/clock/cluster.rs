@@ -1,8 +1,8 @@
 //! Cluster time: it decides which sessions have expired, and it goes into every log entry.
 
 use super::fence::{
-    ACCEPT_COMMAND, ClockRejection, Fence, FenceChange, MAX_OUTAGE_MS, STEP_MS, lower_median,
-    signed_diff,
+    ACCEPT_COMMAND, CLOCKS_MIN, ClockRejection, Fence, FenceChange, MAX_OUTAGE_MS, STEP_MS,
+    lower_median, signed_diff,
 };
 use super::{BootTime, Clock, ClockReading};
 use curfew_core::domain::{Moment, Stamp};
@@ -49,19 +49,39 @@ struct Face {
     /// Since when this node, as leader, has been waiting to take over the time of the members' wall
     /// clocks.
     waits_since: Option<BootTime>,
-    /// Set while the cluster does not know the time, because it may have been off for more than 30
-    /// days.
+    /// Set while the cluster does not know the time after an outage.
     unconfirmed: Option<Unconfirmed>,
 }
 
-/// A cluster that may have been off for more than 30 days. It does not know the time until its
-/// clocks are confirmed.
+/// An outage of unknown length: it seems to have lasted for more than 30 days, or only two clocks are
+/// heard, and they disagree. The cluster does not know the time until its clocks are confirmed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct LongOutage {
+pub struct Outage {
     /// The time of the last entry.
     pub last_at: Moment,
     /// What the wall clock of this node shows.
     pub wall: Moment,
+}
+
+impl Outage {
+    /// Why the cluster does not know the time, and what an operator can do.
+    #[must_use]
+    pub fn advice(self) -> String {
+        let (why, remedy) = if self.wall.ms_since(self.last_at) > MAX_OUTAGE_MS {
+            ("it seems to have been off for more than 30 days", "")
+        } else {
+            (
+                "it was off, and the clocks of the running members disagree",
+                " Start the members that are still down.",
+            )
+        };
+        format!(
+            "clock_unconfirmed: the cluster serves no sessions until it knows the time: {why}. Its last entry is from {}, and this \
+             wall clock shows {}.{remedy} Set all clocks right, and run NTP. If this clock is right, you can also run \
+             `{ACCEPT_COMMAND} --data-dir DIR` on this machine",
+            self.last_at, self.wall
+        )
+    }
 }
 
 /// When this node last noticed that the clocks are not confirmed.
@@ -77,8 +97,8 @@ struct Unconfirmed {
 pub enum LeaderTime {
     /// The leader has not heard enough members to know the time. It must wait.
     Unknown,
-    /// The cluster may have been off for more than 30 days. The leader must ask the voters whether
-    /// their clocks are synchronised, and then call [`ClusterClock::resume`].
+    /// The cluster has had an [`Outage`]. The leader must ask the voters whether they know the time
+    /// or have synchronised clocks, and then call [`ClusterClock::resume`].
     Unconfirmed,
     /// The leader's time is more than 5 s ahead of cluster time. The leader must write an entry
     /// that carries the new time.
@@ -168,7 +188,8 @@ impl ClusterClock {
     /// its time is that of the last entry, so a session would start in the past. In a new cluster, the wall
     /// clock of one machine would decide the time for all members.
     ///
-    /// After a long outage, the comparison may wait for an operator. Meanwhile entries get the old time.
+    /// After an [`Outage`], the comparison may wait for an operator. Meanwhile entries get the old time, so
+    /// that a revocation can be stored. An entry that starts or extends a session needs [`Self::is_settled`].
     #[must_use]
     pub fn can_stamp(&self) -> bool {
         let (face, now) = self.read();
@@ -243,10 +264,9 @@ impl ClusterClock {
     /// A leader that has just started takes the lower median of the wall clocks that it has heard,
     /// its own included. It needs more than half of the `voters` for that. If more than half of
     /// them show the same time, it decides at once. If not, it waits for one second to hear more.
-    /// If the cluster may have been off for more than 30 days, the time stays unknown until the
-    /// clocks are confirmed: see [`Self::resume`] and [`Self::accept`]. With a time that is too
-    /// early, expired sessions would be active again. With a time that is too late, such as 2036,
-    /// every session would end.
+    /// After an [`Outage`], the time stays unknown until the clocks are confirmed: see
+    /// [`Self::resume`] and [`Self::accept`]. With a time that is too early, expired sessions would
+    /// be active again. With a time that is too late, such as 2036, every session would end.
     ///
     /// Later the leader takes the median only if more than half of the `voters` have shown the same
     /// time for a second, and that time is ahead of its own. Its wall clock may have been wrong
@@ -272,13 +292,13 @@ impl ClusterClock {
     /// Why the cluster does not know the time; `None` if it does, or if only this node does not
     /// know it yet.
     #[must_use]
-    pub fn outage(&self) -> Option<LongOutage> {
+    pub fn outage(&self) -> Option<Outage> {
         let (face, now) = self.read();
         face.outage(now)
     }
 
     /// The leader has asked this node about its clocks, because the leader does not know the time
-    /// after a long outage.
+    /// after an outage.
     pub fn note_outage(&self) {
         let (mut face, now) = self.read();
         if !face.settled {
@@ -286,7 +306,7 @@ impl ClusterClock {
         }
     }
 
-    /// On a leader that does not know the time after a long outage: takes the synchronised wall
+    /// On a leader that does not know the time after an outage: takes the synchronised wall
     /// clocks of the voters, each minus this node's raw wall clock at `taken`, milliseconds. If
     /// more than half of the `voters` have one and they agree, time continues from there.
     pub fn resume(&self, voters: usize, taken: ClockReading, synchronised_ms: &[i64]) {
@@ -364,12 +384,12 @@ impl ClusterClock {
     }
 
     /// An operator confirms that the raw wall clock is right. Returns by how many milliseconds the
-    /// fenced wall clock moved; `None` if it already followed the raw wall clock. After a long
+    /// fenced wall clock moved; `None` if it already followed the raw wall clock. After an
     /// outage, time continues from the raw wall clock.
     #[must_use]
     pub fn accept(&self) -> Option<i64> {
         let (mut face, now) = self.read();
-        if let Some(LongOutage { last_at, wall }) = face.outage(now) {
+        if let Some(Outage { last_at, wall }) = face.outage(now) {
             face.begin(wall);
             return Some(signed_diff(wall.0, last_at.0));
         }
@@ -452,18 +472,23 @@ impl Face {
             && (self.known.is_nothing() || self.own(boot).ms_since(self.known.at(boot)) <= STEP_MS)
     }
 
-    fn outage(&self, now: ClockReading) -> Option<LongOutage> {
+    fn outage(&self, now: ClockReading) -> Option<Outage> {
         let is_recent = self
             .unconfirmed
             .is_some_and(|it| now.boot.ms_since(it.last) <= OUTAGE_LIFE_MS);
-        (is_recent && !self.settled).then_some(LongOutage {
+        (is_recent && !self.settled).then(|| self.outage_at(now))
+    }
+
+    fn outage_at(&self, now: ClockReading) -> Outage {
+        Outage {
             last_at: self.known.moment,
             wall: Moment(now.wall_ms),
-        })
+        }
     }
 
     /// Logs the outage after some time only: synchronised clocks confirm the time within a moment.
     fn note_outage(&mut self, now: ClockReading) {
+        let outage = self.outage_at(now);
         let mut it = self.unconfirmed.unwrap_or(Unconfirmed {
             since: now.boot,
             last: now.boot,
@@ -472,25 +497,15 @@ impl Face {
         it.last = now.boot;
         if !it.is_logged && now.boot.ms_since(it.since) >= HEARD_LIFE_MS {
             it.is_logged = true;
-            warn!(
-                last_entry = %self.known.moment, wall = %Moment(now.wall_ms), command = ACCEPT_COMMAND,
-                "clock_unconfirmed: the cluster was off for more than 30 days, and serves no sessions until it knows the time; \
-                 synchronise the clocks of its machines, or run the command on a machine whose clock is right"
-            );
+            warn!(last_entry = %outage.last_at, wall = %outage.wall, command = ACCEPT_COMMAND, "{}", outage.advice());
         }
         self.unconfirmed = Some(it);
     }
 
-    /// Whether the cluster may have been off for more than 30 days. `majority`: more than half of
-    /// the voters show the time `shown`. Without such a majority, the clock that shows a short
-    /// outage may be the wrong one.
-    fn is_long_outage(
-        &self,
-        now: ClockReading,
-        shown: Moment,
-        majority: bool,
-        offsets: &[i64],
-    ) -> bool {
+    /// Whether the clocks leave open how long the cluster was off. `majority`: more than half of the
+    /// voters show the time `shown`. Without such a majority, the clock that shows a short outage
+    /// may be the wrong one. Of two clocks, it is also the lower median.
+    fn is_outage(&self, now: ClockReading, shown: Moment, majority: bool, offsets: &[i64]) -> bool {
         let latest = offsets
             .iter()
             .max()
@@ -498,7 +513,9 @@ impl Face {
             .map_or(shown, |offset| {
                 Moment(now.wall_ms.saturating_add_signed(*offset))
             });
-        !self.known.is_nothing() && latest.ms_since(self.known.at(now.boot)) > MAX_OUTAGE_MS
+        let is_long = latest.ms_since(self.known.at(now.boot)) > MAX_OUTAGE_MS;
+        let is_undecided = !majority && offsets.len() < CLOCKS_MIN;
+        !self.known.is_nothing() && (is_long || is_undecided)
     }
 
     /// The leader takes over the time of the members' wall clocks if it should; see
@@ -531,7 +548,7 @@ impl Face {
         if !at_once && now.boot.ms_since(since) < HEARD_LIFE_MS {
             return;
         }
-        if !self.settled && self.is_long_outage(now, shown, majority, &offsets) {
+        if !self.settled && self.is_outage(now, shown, majority, &offsets) {
             return self.note_outage(now);
         }
         if !majority {
@@ -805,7 +822,7 @@ mod tests {
     }
 
     #[test]
-    fn two_disagreeing_walls_settle_on_the_earlier_one() {
+    fn new_cluster_takes_the_earlier_of_two_clocks() {
         let (clock, hands, start) = started();
         hears(&clock, &[-11_000]);
         hands.advance_ms(999);
@@ -940,6 +957,48 @@ mod tests {
                 "two of three agree"
             );
         }
+    }
+
+    /// The clock of a leader that has just started, two hours after the last entry. It has heard
+    /// only one other clock. One of the two is wrong by `wrong_ms`.
+    fn with_two_clocks(own_is_wrong: bool, wrong_ms: i64) -> (ClusterClock, i64, Moment) {
+        let (clock, hands, start) = started();
+        clock.applied(Moment(start.0 - 7_200_000), 0);
+        let own_ms = if own_is_wrong { wrong_ms } else { 0 };
+        hands.step_wall_ms(own_ms);
+        for _ in 0..20 {
+            hears(&clock, &[wrong_ms - 2 * own_ms]);
+            hands.advance_ms(100);
+        }
+        (clock, own_ms, start.plus_ms(2_000))
+    }
+
+    #[test]
+    fn g5_third_clock_decides_between_two_after_an_outage() {
+        for wrong_ms in [-3 * HOUR_MS, -HOUR_MS, -5_001, 5_001, HOUR_MS] {
+            for own_is_wrong in [true, false] {
+                let (clock, own_ms, right) = with_two_clocks(own_is_wrong, wrong_ms);
+                let outage = clock.outage().expect("either clock may be the wrong one");
+                assert!(outage.advice().contains("disagree"), "{outage:?}");
+                assert!(!clock.is_settled());
+                hears(&clock, &[wrong_ms - 2 * own_ms, -own_ms]);
+                assert_eq!((clock.outage(), clock.stamp().at), (None, right));
+            }
+        }
+    }
+
+    #[test]
+    fn two_clocks_within_five_seconds_end_an_outage() {
+        for wrong_ms in [-5_000, 5_000] {
+            assert!(with_two_clocks(false, wrong_ms).0.is_settled());
+        }
+    }
+
+    #[test]
+    fn three_disagreeing_clocks_settle_on_the_middle_one() {
+        let (clock, _, right) = with_two_clocks(false, -HOUR_MS);
+        hears(&clock, &[-HOUR_MS, HOUR_MS]);
+        assert_eq!((clock.outage(), clock.stamp().at), (None, right));
     }
 
     #[test]

@@ -10,7 +10,7 @@ pub const STEP_MS: u64 = 5_000;
 /// this bound, one clock could move cluster time by many small steps.
 const LEAD_MAX_MS: u64 = 2_000;
 /// With fewer clocks, one wrong clock can be the lower median.
-const CLOCKS_MIN: usize = 3;
+pub(super) const CLOCKS_MIN: usize = 3;
 /// If the wall clock is more than this ahead of cluster time at the start, it is not accepted.
 /// Milliseconds (30 days).
 pub(super) const MAX_OUTAGE_MS: u64 = 30 * 24 * 3_600_000;

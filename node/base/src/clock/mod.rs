@@ -16,7 +16,7 @@ mod system;
 mod tests;
 pub mod wait;
 
-pub use cluster::{ClusterClock, LeaderTime, LongOutage};
+pub use cluster::{ClusterClock, LeaderTime, Outage};
 pub use fake::ManualClock;
 pub use fence::{
     ACCEPT_COMMAND, ClockRejection, SET_BACK_COMMAND, STEP_MS, WALL_FLOOR_MS, lower_median,

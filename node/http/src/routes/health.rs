@@ -7,7 +7,7 @@ use crate::request::call::{Call, HandlerResult};
 use crate::request::context::ApiContext;
 use actix_web::HttpResponse;
 use actix_web::http::header::{AUTHORIZATION, RETRY_AFTER};
-use curfew_base::clock::{ACCEPT_COMMAND, ClockRejection, LongOutage, SET_BACK_COMMAND, STEP_MS};
+use curfew_base::clock::{ACCEPT_COMMAND, ClockRejection, SET_BACK_COMMAND, STEP_MS};
 use curfew_base::telemetry::Telemetry;
 use curfew_consensus::raft::{Cluster, ClusterStatus, Freshness, MemberHealth};
 use curfew_core::domain::Moment;
@@ -256,9 +256,9 @@ fn conditions(shared: &ApiContext) -> Vec<Condition> {
                 Err,
             ),
         ),
-        cluster.long_outage().map_or_else(
+        cluster.outage().map_or_else(
             || Condition::wanted("clock", clock(cluster)),
-            |outage| Condition::needed("clock", Err(unconfirmed(outage))),
+            |outage| Condition::needed("clock", Err(outage.advice())),
         ),
         Condition::wanted(
             "disk",
@@ -290,15 +290,6 @@ fn clock(cluster: &Cluster) -> Result<String, String> {
     cluster.clock_disbelief().map_or_else(
         || Ok("this node follows its wall clock".to_owned()),
         |why| Err(clock_advice(why)),
-    )
-}
-
-/// A text for the operator of a cluster that does not know the time.
-fn unconfirmed(LongOutage { last_at, wall }: LongOutage) -> String {
-    format!(
-        "clock_unconfirmed: the last entry of the cluster is from {last_at}, this wall clock shows {wall}, and the cluster serves no sessions until \
-         the clocks of more than half of its voters are synchronised and agree; set the clocks right, and run NTP. If this clock is right, run \
-         `{ACCEPT_COMMAND} --data-dir DIR` on this machine"
     )
 }
 

@@ -243,14 +243,14 @@ pub fn not_minted(error: MintError) -> Problem {
     }
 }
 
-/// The error while the cluster does not know the time after a long outage. It says what an operator
+/// The error while the cluster does not know the time after an outage. It says what an operator
 /// can do.
 pub(crate) fn clock_unconfirmed() -> Problem {
-    let why = "the cluster was off for more than 30 days and does not know the time yet";
+    let why = "the cluster was off, and cannot tell from its clocks for how long";
     Problem::new(
         Kind::NodeStale,
         format!(
-            "{why}; nothing was done. Synchronise the clocks of its machines, or run `{ACCEPT_COMMAND}` on one whose clock is right"
+            "{why}; nothing was done. Start all members and synchronise their clocks, or run `{ACCEPT_COMMAND}` on one whose clock is right"
         ),
     )
 }

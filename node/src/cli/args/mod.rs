@@ -1208,8 +1208,8 @@ pub(super) struct RecoverQuorumArgs {
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct RecoverClockArgs {
-    /// Only make the cluster follow this machine's clock again, after the clock stepped or the
-    /// cluster was off for over 30 days; sets nothing back
+    /// Only make the cluster follow this machine's clock again, after the clock stepped or when
+    /// the cluster does not know the time; sets nothing back
     #[arg(long)]
     pub(super) accept: bool,
     /// Do not ask for confirmation before ending every session

@@ -14,7 +14,7 @@ use crate::propose::{Done, ProposeError, WriteDeadline};
 use crate::raft::peers::join::Admitted;
 use crate::raft::peers::join::invitation_code::InvitationCode;
 use crate::raft::peers::wire::{Ack, MemberHealth, NewLearner, PeerRequest, Replacement};
-use curfew_base::clock::{Clock, ClockReading, ClockRejection, LongOutage};
+use curfew_base::clock::{Clock, ClockReading, ClockRejection, Outage};
 use curfew_core::command::Command;
 use curfew_core::domain::{
     ClusterId, CommandId, Idempotency, InvitationId, LogIndex, Moment, NodeId,
@@ -139,7 +139,7 @@ impl Cluster {
 
     /// Why the cluster does not know the time; `None` when it does.
     #[must_use]
-    pub fn long_outage(&self) -> Option<LongOutage> {
+    pub fn outage(&self) -> Option<Outage> {
         self.0.local.time.outage()
     }
 

@@ -2,8 +2,8 @@
 
 use super::clock_recovery;
 use super::core::ClusterCore;
-use super::long_outage;
 use super::membership_error::MembershipError;
+use super::outage;
 use crate::raft::peers::join::Decision;
 use crate::raft::peers::requests::Handler;
 use crate::raft::peers::wire::{Answered, Hello, Newcomer, PeerRequest};
@@ -35,7 +35,7 @@ impl Handler for ClusterCore {
             }
             PeerRequest::Members(()) => Answered::Members(self.monitor.member_facts()),
             PeerRequest::AcceptClock(wall_ms) => clock_recovery::respond(&self.local, wall_ms),
-            PeerRequest::Clock(()) => long_outage::respond(&self.local),
+            PeerRequest::Clock(()) => outage::respond(&self.local),
             PeerRequest::Ack(ack) => self.acks.respond(&ack),
             PeerRequest::Facts(()) => Answered::Facts(self.status.node_facts()),
             PeerRequest::Health(()) => Answered::Health(self.status.health(from.protocol)),

@@ -637,7 +637,7 @@ tagged! {
         /// The sender's own addresses. Asks whether the receiver reaches the sender there. Since
         /// protocol 14.
         20 => Announce(Addresses),
-        /// The leader does not know the time after a long outage, and asks for the clocks of the
+        /// The leader does not know the time after an outage, and asks for the clocks of the
         /// receiver. Since protocol 14.
         24 => Clock(()),
         /// Asks how many verifiers of the receiver do not know changes. Since protocol 17.

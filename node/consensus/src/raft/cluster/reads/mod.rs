@@ -46,8 +46,8 @@ pub enum BarrierError {
     /// Too many reads wait.
     #[error("too many reads wait for a barrier")]
     Overloaded,
-    /// The cluster may have been off for more than 30 days, and does not know the time yet.
-    #[error("the clocks are not confirmed after a long outage")]
+    /// The cluster was off, and does not know the time yet.
+    #[error("the clocks are not confirmed after an outage")]
     ClockUnconfirmed,
 }
 

@@ -23,8 +23,8 @@ use std::time::Duration;
 
 use super::pair_read::{PairLeader, PairVote};
 use crate::raft::cluster::followers::FollowerCounts;
-use crate::raft::cluster::long_outage::confirm_time;
 use crate::raft::cluster::monitor::MemberMonitor;
+use crate::raft::cluster::outage::confirm_time;
 use crate::raft::cluster::writes::Writes;
 use crate::raft::engine::state_machine::AppliedIndex;
 use crate::raft::engine::types::{Engine, pos, to_vote};

@@ -211,6 +211,10 @@ async fn propose_waiting(local: Arc<Local>, mut queue: WaitingWrites) {
             refuse(batch.drain(..), NOT_DONE_NO_LEADER);
             continue;
         }
+        if !local.time.is_settled() {
+            let dated = batch.extract_if(.., |one| needs_time(&one.body));
+            refuse(dated, NOT_DONE_NO_LEADER);
+        }
         if !local.store.health.writable() {
             let growing = batch.extract_if(.., |one| needs_room(&one.body));
             refuse(growing, NOT_DONE_DISK_FULL);
@@ -337,6 +341,17 @@ async fn forward(local: Arc<Local>, calls: Arc<Calls>, bodies: Vec<Bytes>, batch
 /// Whether a full disk refuses the request. Requests that end sessions are always accepted.
 fn needs_room(body: &[u8]) -> bool {
     codec::decode::<Request>(body).map_or(true, |request| enlarges_state(&request.command))
+}
+
+/// Whether the request sets when something expires. With the time from before an outage, that would be too early.
+fn needs_time(body: &[u8]) -> bool {
+    codec::decode::<Request>(body).map_or(true, |Request { command, .. }| {
+        enlarges_state(&command)
+            || matches!(
+                command,
+                Command::Touch(_) | Command::RenewStoredSession(_) | Command::Transaction(_)
+            )
+    })
 }
 
 fn enlarges_state(command: &Command) -> bool {

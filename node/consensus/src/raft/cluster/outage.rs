@@ -1,5 +1,4 @@
-//! After a long outage, the leader asks the other voters for their clocks, because it does not know
-//! the time.
+//! A leader that cannot tell how long the cluster was off asks the other voters for their clocks.
 
 use crate::raft::peers::calls::Calls;
 use crate::raft::peers::local::Local;
@@ -11,7 +10,7 @@ use futures::future::join_all;
 /// leader.
 const CLOCK_TIMEOUT_MS: u64 = 300;
 
-/// Responds to a leader that does not know the time after a long outage.
+/// Responds to a leader that does not know the time after an outage.
 pub(crate) fn respond(local: &Local) -> Answered {
     local.time.note_outage();
     // A leader that has settled its time may not have written it into the log yet. Until then,
@@ -24,7 +23,7 @@ pub(crate) fn respond(local: &Local) -> Answered {
     })
 }
 
-/// On a leader that does not know the time after a long outage: asks the other voters for their
+/// On a leader that does not know the time after an outage: asks the other voters for their
 /// clocks. Time continues if one of them knows it, or if the clocks of more than half of the voters
 /// are synchronised and agree.
 pub(crate) async fn confirm_time(local: &Local, calls: &Calls) {
