@@ -151,12 +151,7 @@ impl<'a> Faults<'a> {
             // A leader that is back before an election still has its followers.
             Fault::Crash if one_in(3) => self.crash(hosts, node, magnitude(1..=200)),
             Fault::Crash => self.crash(hosts, node, ms),
-            Fault::PowerCut => {
-                let off_ms = if one_in(4) { within(0..=30_000) } else { 0 };
-                for node in 1..=hosts.nodes.len() as Host {
-                    self.crash(hosts, node, off_ms + within(1..=ms.min(2_000)));
-                }
-            }
+            Fault::PowerCut => self.cut_power(hosts, node, any_node, ms),
             Fault::SlowDisk => {
                 hosts.node(node).disk.set_sync_ms(magnitude(5..=3_000));
                 let usual_ms = self.plan.sync_ms;
@@ -203,6 +198,19 @@ impl<'a> Faults<'a> {
             }
             hosts.node(node).kill();
             self.after(ms, move |hosts| hosts.node(node).start_process());
+        }
+    }
+
+    /// After a long cut, one machine may come back `late`, and one with a `wrong` clock.
+    fn cut_power(&mut self, hosts: &mut Hosts, wrong: Host, late: Host, ms: u64) {
+        let off_ms = if one_in(4) { within(0..=30_000) } else { 0 };
+        let late_ms = if off_ms > 0 { below(2) * 8_000 } else { 0 };
+        if late_ms > 0 {
+            self.step_clock(hosts, wrong, off_ms + late_ms);
+        }
+        for node in 1..=hosts.nodes.len() as Host {
+            let off_ms = off_ms + late_ms * u64::from(node == late);
+            self.crash(hosts, node, off_ms + within(1..=ms.min(2_000)));
         }
     }
 
