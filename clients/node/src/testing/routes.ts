@@ -68,7 +68,7 @@ function authenticate(store: Store, feed: Feed, request: AuthenticateRequest): o
   checkMembers(request, ["session_token", "session_jwt", "consistency", "required_acr", "max_factor_age_seconds", "extend_seconds"]);
   const stored = store.require(request);
   const stepUp = { acr: request.required_acr ?? undefined, maxAgeSeconds: request.max_factor_age_seconds ?? undefined };
-  if (stored.session.user_id !== null) checkStepUp(readJwt(feed.sign(stored)).claims, stepUp);
+  if (stored.session.user_id !== null) checkStepUp(readJwt(feed.sign(stored)).claims, stepUp, Date.now);
   if (request.extend_seconds != null) {
     const nowMs = Date.now();
     const endMs = Math.max(Date.parse(stored.session.expires_at), nowMs + request.extend_seconds * 1000);

@@ -146,7 +146,12 @@ export class Core {
 
   /** Whether a JWT has expired. Its revocation may be deleted then. */
   hasExpired({ claims }: Pick<VerifiedSession, "claims">): boolean {
-    return this.#timeMs(this.clock.read()) >= claims.exp * 1000 + this.#expected.leewayMs;
+    return this.nowMs() >= claims.exp * 1000 + this.#expected.leewayMs;
+  }
+
+  /** The time by which JWTs are judged. A slow wall clock does not make it earlier. */
+  nowMs(): number {
+    return this.#timeMs(this.clock.read());
   }
 
   #checkEnding(known: Known): void {

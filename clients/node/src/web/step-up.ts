@@ -29,7 +29,7 @@ export function readStepUp(options: unknown, others: readonly string[] = []): St
 }
 
 /** Throws `StepUpRequired` if the factors in the JWT are too weak or too old. */
-export function checkStepUp(claims: Claims, { acr, maxAgeSeconds }: StepUp, nowMs = Date.now()): void {
+export function checkStepUp(claims: Claims, { acr, maxAgeSeconds }: StepUp, nowMs: () => number): void {
   const stepUp = (message: string): StepUpRefusal => new StepUpRefusal(message, acr, maxAgeSeconds);
   const level = typeof claims.acr === "string" ? claims.acr : "";
   if (acr !== undefined && level < acr) {
@@ -39,7 +39,7 @@ export function checkStepUp(claims: Claims, { acr, maxAgeSeconds }: StepUp, nowM
   // Without factors, `auth_time` is the start of the session.
   const hasFactor = Array.isArray(claims.amr) && claims.amr.length > 0;
   const factorAt = hasFactor && typeof claims.auth_time === "number" ? claims.auth_time : -Infinity;
-  if (nowMs / 1000 - factorAt > maxAgeSeconds) {
+  if (nowMs() / 1000 - factorAt > maxAgeSeconds) {
     throw stepUp(`the newest factor is older than ${maxAgeSeconds} seconds; verify a factor again`);
   }
 }

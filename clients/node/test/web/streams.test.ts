@@ -90,6 +90,17 @@ describe("streams", { skip: noNode, timeout: 30_000 }, () => {
     await closed(events);
   });
 
+  test("slow clock extends no stream, and makes no login recent", async (t) => {
+    const now = Date.now.bind(Date);
+    t.mock.method(Date, "now", () => now() - 3_600_000);
+    const factors = [{ method: "pwd" }];
+    const { session_token } = await cluster.client.start({ user_id: "late", factors });
+    const session = await sessions.open(new Request("http://localhost/", { headers: { cookie: `session=${session_token}` } }));
+    await closed(await (await login("?ttl=3")).open("GET", "/events"));
+    session.require({ maxAgeSeconds: 60 });
+    assert.throws(() => { session.require({ maxAgeSeconds: 1 }); }, { code: "reauthentication_required" });
+  });
+
   test("finished requests leave no watch behind", async () => {
     const browser = await login();
     const open = new Set<object>();

@@ -201,6 +201,11 @@ class LazyVerifier(Verifier):
         """What it knows, even while it is stale."""
         return self._feed.core
 
+    def now(self) -> float:
+        """The later of the wall clock and cluster time, in Unix seconds. So a slow clock extends nothing."""
+        feed = self._feed
+        return max(time.time(), feed.core.now_ms(feed.clocks.read()) / 1000)
+
 
 _verifiers: weakref.WeakSet[Verifier] = weakref.WeakSet()
 

@@ -8,8 +8,9 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
 import pytest
+from cluster import wait_until
 
-from curfew import LoginRequired, SettingsError
+from curfew import LoginRequired, SettingsError, StepUpRequired
 from curfew._verifier.clock import Clocks
 from curfew.web import AsyncSession, Web, WebRequest
 from curfew.web.nodes import run
@@ -68,6 +69,24 @@ def test_fast_clock_ends_no_session(
     cluster.revoke(user_id="hurried")
     with pytest.raises(LoginRequired, match="ended"):
         run(web.identifier.by_token(web.nodes, token))
+    web.nodes.close()
+    web.verifier.close()
+
+
+def test_slow_clock_makes_no_login_recent(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    slow = Clocks(wall_ns=lambda: time.time_ns() - 3600 * 10**9)
+    monkeypatch.setattr("curfew._verifier.following.Clocks", lambda: slow)
+    monkeypatch.setattr("time.time", lambda: slow.wall_ns() / 1e9)
+    token = cluster.start_session("late", ttl_seconds=3, factors=[{"method": "pwd"}])["session_token"]
+    web = Web(nodes=cluster.urls, api_key=cluster.key)
+    state = LoginState(WebRequest("GET", "https", "shop.example", "/", None, lambda _: None))
+    state.identity = run(web.identifier.by_token(web.nodes, token))
+    session = AsyncSession(web, state, web.nodes)
+    run(session.require(max_age_seconds=60))
+    wait_until("the login is too old", lambda: web.verifier.now() > state.logged_in().session.claims["auth_time"] + 1.5)
+    with pytest.raises(StepUpRequired):
+        run(session.require(max_age_seconds=0))
+    wait_until("the stream ends with its session", lambda: not run(session.goes_on()))
     web.nodes.close()
     web.verifier.close()
 

@@ -54,7 +54,8 @@ export class SessionWatch {
     this.#session = session;
     // A random moment: after a restart, thousands of clients connect at once, and would renew at once.
     const share = this.#credential.kind === "jwt" ? 1 : 0.6 + Math.random() * 0.3;
-    this.#renewAtMs = Date.now() + (session.expiresAt.getTime() - Date.now()) * share;
+    const nowMs = this.#verifier.core.nowMs();
+    this.#renewAtMs = nowMs + (session.expiresAt.getTime() - nowMs) * share;
     this.#unwatch = this.#verifier.watch(session, (code) => {
       if (code === "session_revoked") this.#end(new LoginRequired("the session was revoked", { code, status: 401 }));
       // `verifier_stale`: there are too many watches. Then the next look finds a revocation.
@@ -68,7 +69,7 @@ export class SessionWatch {
 
   async #look(): Promise<void> {
     const { core } = this.#verifier;
-    const isDue = Date.now() >= this.#renewAtMs;
+    const isDue = core.nowMs() >= this.#renewAtMs;
     const needsCheck = isDue || core.memory.ending(this.#session.claims) !== null || (!core.isReady && asking < ASKING_MAX);
     if (needsCheck) await this.#check(isDue);
     this.#wait(needsCheck ? ASK_MS : LOOK_MS);
@@ -86,7 +87,8 @@ export class SessionWatch {
       this.#events.renewed(session);
     } catch (error) {
       // After a change, the old claims must not go on just because no node tells the new ones.
-      const isOver = this.#session.expiresAt.getTime() < Date.now() || this.#verifier.core.memory.ending(this.#session.claims) !== null;
+      const { core } = this.#verifier;
+      const isOver = this.#session.expiresAt.getTime() < core.nowMs() || core.memory.ending(this.#session.claims) !== null;
       if (isOver || error instanceof LoginRequired) this.#end(error as CurfewError);
     } finally {
       asking--;

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import secrets
+import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import parse_qsl, unquote
 
@@ -105,7 +106,7 @@ class Routes:
         members = _check(asked.members, AuthenticateRequest.__annotations__)
         record = self._active(members)
         if not Guard(members.get("required_acr"), members.get("max_factor_age_seconds")).is_met_by(
-            record.login_claims()
+            record.login_claims(), time.time
         ):
             raise _problem(401, "reauthentication_required", "the user must verify a factor")
         record.touch()

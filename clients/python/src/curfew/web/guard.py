@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import inspect
 import math
-import time
 import weakref
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -51,13 +50,13 @@ class Guard(NamedTuple):
             raise wrong_setting("max_age_seconds must be a number from 0 on")
         return cls(acr, int(age))
 
-    def is_met_by(self, claims: Mapping[str, Any]) -> bool:
-        """Whether a JWT with these claims passes."""
+    def is_met_by(self, claims: Mapping[str, Any], now: Callable[[], float]) -> bool:
+        """Whether a JWT with these claims passes. ``now`` gives the time in Unix seconds."""
         if self.acr is not None and claims.get("acr") not in LEVELS[LEVELS.index(self.acr) :]:
             return False
         if self.max_age_seconds is None:
             return True
-        return bool(claims.get("amr")) and time.time() - int(claims.get("auth_time", 0)) <= self.max_age_seconds
+        return bool(claims.get("amr")) and now() - int(claims.get("auth_time", 0)) <= self.max_age_seconds
 
 
 def decorate(protect: Callable[[Any], Any], view: object) -> Any:

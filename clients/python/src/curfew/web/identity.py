@@ -206,7 +206,7 @@ class Identifier:
             claims = read_claims(parts.payload, kid, issuers, core.audience, core.leeway_ms)
         except InvalidJwtError as error:
             raise LoginRequired(str(error), code="token_invalid", status=401) from None
-        code = "token_expired" if time.time() * 1000 >= claims.not_after_ms else core.revocations.code(claims)
+        code = "token_expired" if self._verifier.now() * 1000 >= claims.not_after_ms else core.revocations.code(claims)
         if code is not None:
             raise _invalid(code)
         return session

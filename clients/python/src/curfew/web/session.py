@@ -9,7 +9,6 @@ import asyncio
 import contextlib
 import dataclasses
 import re
-import time
 from typing import TYPE_CHECKING, Any, NoReturn, TypedDict, TypeVar
 
 from ..errors import CurfewError, LoginRequired, RequestRefused, StepUpRequired, Unavailable
@@ -174,7 +173,7 @@ class AsyncSession(Visitor):
         identity = self.state.logged_in()
         if self.state.end is not None:
             raise self.state.end
-        if guard.is_met_by(identity.session.claims):
+        if guard.is_met_by(identity.session.claims, self.web.verifier.now):
             return
         acr, max_age_seconds = guard
         if identity.token is None:
@@ -261,11 +260,12 @@ class AsyncSession(Visitor):
         state, identity = self.state, self.state.identity
         if identity is None or state.end is not None:
             return False
-        renew = renew or time.time() >= _renewal_time(identity.session.claims)
+        now = self.web.verifier.now
+        renew = renew or now() >= _renewal_time(identity.session.claims)
         try:
             newer = await self.web.identifier.again(self._nodes, identity, renew=renew)
         except CurfewError as error:
-            has_ended = isinstance(error, LoginRequired) or time.time() >= identity.session.expires_at.timestamp()
+            has_ended = isinstance(error, LoginRequired) or now() >= identity.session.expires_at.timestamp()
             if has_ended and state.identity is identity:
                 state.end = error
         else:
