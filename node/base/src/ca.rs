@@ -60,7 +60,9 @@ impl NodeCertificate {
 pub fn create(secrets: &SecretRing, secret_id: [u8; 8], now: Moment) -> Result<Ca, CaError> {
     // Clients find an issuer by its name, so two CAs must not share one.
     let name = format!("Curfew CA {}", hex(&dice::bytes::<4>()));
-    let expires_at = Moment(now.plus_ms(CA_LIFE_MS).unix_seconds() * 1_000);
+    // A machine without a battery may show a time that is long past.
+    let begins_at = now.max(Moment(WALL_FLOOR_MS));
+    let expires_at = Moment(begins_at.plus_ms(CA_LIFE_MS).unix_seconds() * 1_000);
     let key = KeyPair::generate()?;
     let certificate = ca_params(&name, expires_at).self_signed(&key)?;
     let mut fingerprint = CaFingerprint::default();

@@ -7,7 +7,7 @@
 //! - After the next two months, two of the three clocks are synchronised, so the cluster needs no
 //!   operator. Neither does a single node with a synchronised clock.
 //! - Two of three nodes return after an outage, and their clocks disagree. They serve no sessions
-//!   until the third one decides. A node that has kept running knows the time without the third.
+//!   until the third one or an operator decides. A node that has kept running knows the time without the third.
 //! - A cluster was formed with clocks that are ten years ahead. Its repair is refused while the
 //!   clocks of the other nodes are wrong, and done with one command when they are right. Then every
 //!   session has ended and every earlier JWT is refused. New sessions have the right times, on
@@ -121,15 +121,8 @@ fn operator_accepts_the_clock_after_long_outage() {
         });
     }
 
-    // No node reports a leader while the time is unknown, but the log names it.
-    let leads = |node: &u64| {
-        cluster
-            .log(1)
-            .rsplit("leader=")
-            .next()
-            .is_some_and(|rest| rest.starts_with(&node.to_string()))
-    };
-    let follower = (1..=3).find(|node| !leads(node)).expect("a follower");
+    let follower = (1..=3).find(|node| !leads(&cluster, *node));
+    let follower = follower.expect("a follower");
     let accepted = recover(&cluster, follower, 60 * DAY_MS, &["--accept"]);
     assert!(
         accepted.status.success() && said(&accepted).contains("cluster time has reached it"),
@@ -267,6 +260,42 @@ fn third_clock_decides_after_an_outage() {
         cluster.start(restarted);
         has_the_time(&[1, 2]);
     }
+}
+
+#[test]
+fn operator_decides_between_two_clocks() {
+    let cluster = TestCluster::formed("recover_clock-decide", 2);
+    let client = cluster.client("decide");
+    let session = client.start_with(1, "ada", json!({"ttl_seconds": 3_600}));
+    let session = session.done("a start");
+    for leader_is_wrong in [true, false] {
+        (1..=2).for_each(|node| cluster.kill(node));
+        cluster.step_wall_clock(1, DAY_MS);
+        cluster.step_wall_clock(2, 0);
+        cluster.start_all();
+        (1..=2).for_each(|node| refuses_sessions(&cluster, node, &session));
+        let wrong = (1..=2).find(|node| leads(&cluster, *node) == leader_is_wrong);
+        let wrong = wrong.expect("one of two leads");
+        let right = 3 - wrong;
+        // In this order, the two clocks never agree.
+        cluster.step_wall_clock(wrong, 2 * DAY_MS);
+        cluster.step_wall_clock(right, 0);
+        let accepted = recover(&cluster, right, 0, &["--accept"]);
+        assert!(accepted.status.success(), "{}", said(&accepted));
+        cluster.all_fresh();
+        for node in 1..=2 {
+            let read = client.authenticate(node, &session, ReadLevel::Strict);
+            assert!(read.is_active(), "{read:?}");
+        }
+        assert!(clock_condition(&cluster, wrong).is_some_and(|why| why.contains("clock_stepped")));
+    }
+}
+
+/// No node reports a leader while the time is unknown, but the log names it.
+fn leads(cluster: &TestCluster, node: u64) -> bool {
+    let log = cluster.log(1);
+    let last = log.rsplit("leader=").next();
+    last.is_some_and(|rest| rest.starts_with(&node.to_string()))
 }
 
 #[test]

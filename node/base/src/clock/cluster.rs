@@ -668,19 +668,41 @@ mod tests {
 
     #[test]
     fn small_steps_of_one_clock_do_not_add_up() {
-        for step_ms in [10, 4_000] {
+        for (step_ms, others, moved_ms) in [
+            (10, 2, 2_000),
+            (4_000, 2, 2_000),
+            (10, 1, 5_000),
+            (4_000, 1, 4_000),
+        ] {
             let (clock, hands, start) = cluster_clock();
             let mut ahead_ms = 0;
             while ahead_ms < 60_000 {
-                hears(&clock, &[-ahead_ms, -ahead_ms]);
+                hears(&clock, &[-ahead_ms; 2][..others]);
                 carry(&clock);
                 hands.step_wall_ms(step_ms);
                 ahead_ms += step_ms;
             }
-            assert_eq!((clock.now(), stepped(&clock)), (start.plus_ms(2_000), true));
+            assert_eq!(
+                (clock.now(), stepped(&clock)),
+                (start.plus_ms(moved_ms), true)
+            );
             hands.step_wall_ms(-ahead_ms);
             assert!(!stepped(&clock));
         }
+    }
+
+    #[test]
+    fn other_of_two_clocks_holds_back_no_time() {
+        let (clock, hands, start) = cluster_clock();
+        for second in 0..60 {
+            hears(&clock, &[-second * 1_000]);
+            carry(&clock);
+            hands.advance_ms(1_000);
+        }
+        assert_eq!(
+            (clock.now(), stepped(&clock)),
+            (start.plus_ms(60_000), false)
+        );
     }
 
     #[test]

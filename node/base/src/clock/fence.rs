@@ -39,8 +39,23 @@ pub(super) struct Fence {
     distrusted: bool,
     /// Since when the kernel has reported a synchronised clock while the step stayed the same.
     synchronised: Option<Synchronised>,
-    /// The lower median of the members' wall clocks, and when it was taken.
-    median: Option<(u64, BootTime)>,
+    median: Option<Median>,
+}
+
+/// The lower median of the members' wall clocks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Median {
+    wall_ms: u64,
+    taken: BootTime,
+    /// Whether there were enough clocks to outvote a wrong one.
+    is_safe: bool,
+}
+
+impl Median {
+    /// The latest time that the fenced wall clock may show at `at`.
+    fn latest_ms(self, at: BootTime) -> u64 {
+        (self.wall_ms).saturating_add(at.ms_since(self.taken) + LEAD_MAX_MS)
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -85,6 +100,7 @@ impl Fence {
 
     /// Takes a reading. Follows it if it agrees with the previous one plus the elapsed time.
     /// Otherwise adds only the elapsed time. Stays within [`LEAD_MAX_MS`] of the members' time.
+    /// The median of two clocks may be the wrong one, so it only stops steps, and not elapsed time.
     pub(super) fn read(&mut self, at: BootTime, real_ms: u64) -> FenceChange {
         let was_stepped = self.stepped();
         let at = at.max(self.at);
@@ -93,14 +109,16 @@ impl Fence {
         let elapsed_ms = at.ms_since(self.at);
         let expected_ms = self.wall_ms.saturating_add(elapsed_ms);
         self.real_ms = real_ms;
-        if expected_ms.abs_diff(real_ms) <= STEP_MS {
+        let creeps = self
+            .median
+            .is_some_and(|it| !it.is_safe && real_ms > it.latest_ms(at).max(expected_ms));
+        if expected_ms.abs_diff(real_ms) <= STEP_MS && !creeps {
             (self.at, self.wall_ms) = (at, real_ms);
         } else {
             (self.at, self.wall_ms) = (self.at.plus_ms(elapsed_ms), expected_ms);
         }
-        if let Some((median_ms, taken)) = self.median {
-            let latest_ms = median_ms.saturating_add(at.ms_since(taken) + LEAD_MAX_MS);
-            self.wall_ms = self.wall_ms.min(latest_ms);
+        if let Some(median) = self.median.filter(|it| it.is_safe) {
+            self.wall_ms = self.wall_ms.min(median.latest_ms(at));
         }
         self.change_from(was_stepped)
     }
@@ -116,9 +134,13 @@ impl Fence {
         let change = self.believe_if(agreed && !self.distrusted);
         // If the members are further behind, their clocks have stepped, or an operator has overruled them.
         self.median = lower_median(offsets_ms)
-            .map(|offset| (self.real_ms.saturating_add_signed(offset), self.at))
-            .filter(|(median_ms, _)| self.wall_ms.saturating_sub(*median_ms) <= STEP_MS)
-            .filter(|_| offsets_ms.len() >= CLOCKS_MIN);
+            .map(|offset| Median {
+                wall_ms: self.real_ms.saturating_add_signed(offset),
+                taken: self.at,
+                is_safe: offsets_ms.len() >= CLOCKS_MIN,
+            })
+            .filter(|it| !it.is_safe || self.wall_ms.saturating_sub(it.wall_ms) <= STEP_MS)
+            .filter(|_| offsets_ms.len() > 1);
         change
     }
 

@@ -203,6 +203,14 @@ mod tests {
     /// 2030-01-01.
     const START_MS: u64 = 1_893_456_000_000;
 
+    #[test]
+    fn ca_from_a_clock_in_the_past_is_valid_today() {
+        let secret = ClusterSecret::from_bytes(&[7; 32]).unwrap();
+        let secrets = SecretRing::new(vec![secret]).unwrap();
+        let ca = ca::create(&secrets, secrets.first_id(), Moment(DAY_MS)).unwrap();
+        assert!(ca.expires_at > Moment(START_MS));
+    }
+
     /// Runs one round on each of these days. Returns the day on which the certificate then expires.
     async fn expiries<const N: usize>(days: [u64; N], data_dir: &Path) -> [u64; N] {
         let secret = ClusterSecret::from_bytes(&[7; 32]).unwrap();

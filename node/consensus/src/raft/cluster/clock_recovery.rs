@@ -5,7 +5,7 @@ use super::handle::Cluster;
 use crate::raft::peers::local::Local;
 use crate::raft::peers::wire::{Answered, CallRefusal, PeerRequest, REFUSED_CLOCK};
 use curfew_base::clock::{SET_BACK_COMMAND, STEP_MS};
-use curfew_core::domain::Moment;
+use curfew_core::domain::{Moment, Stamp};
 
 /// How long the leader may take to accept or refuse a wall clock, milliseconds.
 const ACCEPT_TIMEOUT_MS: u64 = 500;
@@ -23,7 +23,7 @@ pub enum RecoveryBlocked {
 
 impl Cluster {
     /// Accepts, on an operator's word, that the wall clock of this node is right, and moves cluster
-    /// time to it. The leader must agree: its own wall clock must show the same time.
+    /// time to it. A leader that knows the time must agree: its own wall clock must show the same.
     ///
     /// Returns how far the wall clock was ahead of cluster time, milliseconds; `None` when cluster
     /// time already matched.
@@ -112,12 +112,24 @@ impl Cluster {
 }
 
 /// On the leader: the operator of another member says that its wall clock, which shows `wall_ms`,
-/// is right. The leader then accepts its own wall clock, if that shows the same time.
+/// is right. The leader then accepts its own wall clock, if that shows the same time. A leader that
+/// does not know the time takes it from that member.
 pub(crate) fn respond(local: &Local, wall_ms: u64) -> Answered {
+    if local.time.outage().is_some() {
+        let at = Moment(wall_ms);
+        let recoveries = local.time.told().recoveries;
+        local.time.resume_from(Stamp { recoveries, at });
+        tracing::warn!(
+            by = "operator",
+            time = %at,
+            "audit: the cluster continues from the clock of another member, which its operator has confirmed"
+        );
+        return Answered::ClockAccepted(());
+    }
     let own_ms = local.clock.wall_ms();
     if own_ms.abs_diff(wall_ms) > STEP_MS {
         let detail = format!(
-            "its own clock shows {}: correct that clock, or run the command there",
+            "its own clock shows {}: correct that clock first",
             Moment(own_ms)
         );
         return Answered::Refused(CallRefusal {
