@@ -120,7 +120,7 @@ impl ServiceCall<'_> {
             .barrier()
             .await
             .map_err(|error| match error {
-                BarrierError::Stale => Problem::from(NotDone::NoLeader),
+                BarrierError::Stale | BarrierError::Stopped => Problem::from(NotDone::NoLeader),
                 BarrierError::Overloaded | BarrierError::ClockUnconfirmed => error.into(),
             })?;
         self.check_caller()

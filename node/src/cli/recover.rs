@@ -13,7 +13,7 @@ use curfew_server::boot::{
     self, BootError, ClockRequest, DroppedEntries, RecoverClockRequest, RecoveryPlan, Remains,
     examine,
 };
-use curfew_server::config::Config;
+use curfew_server::config::{Config, Joined};
 use std::path::Path;
 use std::time::Duration;
 
@@ -104,6 +104,7 @@ fn recover_quorum(console: &mut Console<'_>, args: &RecoverQuorumArgs) -> Result
     if !args.yes {
         ask::confirm(console, &question(node, plan))?;
     }
+    let how_others_join = how_others_join(&config);
     let (restored, old) = boot::recover_quorum(&config, &remains)?;
     console.print(&format!(
         "node {node} is the only member of the new cluster {}",
@@ -123,13 +124,13 @@ fn recover_quorum(console: &mut Console<'_>, args: &RecoverQuorumArgs) -> Result
         "the old data is in {}; move it away when the new cluster works\n{}\n{}",
         old.display(),
         next_start(&flags),
-        how_others_join(&config)
+        how_others_join
     ));
     Ok(())
 }
 
 fn how_others_join(config: &Config) -> &'static str {
-    if !config.cluster.join.is_empty() {
+    if !config.cluster.join.is_empty() && !Joined::is_in(&config.node.data_dir) {
         "then start the others with an empty data directory, and with cluster.join set to this node; run `curfew cluster admit ID` for each\n\
          warning: remove cluster.peers from their settings first, or they form a second cluster"
     } else if config.cluster.peers.len() > 1 {
@@ -182,7 +183,7 @@ fn tell_of_dropped(console: &mut Console<'_>, dropped: &DroppedEntries, config: 
     console.note("the sessions stay active");
     if revocations.iter().any(|(index, _)| *index == first) {
         console.note(&format!(
-            "warning: entry {first} is the one that fails, so do not repeat its request; use another kind of revocation for it"
+            "warning: entry {first} is the one that fails, so do not repeat its request; revoke in another way, such as each session by its id in place of their user"
         ));
     }
     if revocations.iter().any(|(index, _)| *index != first) {

@@ -29,7 +29,7 @@ mod tests;
 
 pub use accepting::Accepting;
 pub use activity::{ACTIVITY_STEP_MS, ACTIVITY_STEPS, ActivityPoint, Logout, LogoutScope};
-pub use apply::{IdempotentEnding, NewCluster, OldSessions};
+pub use apply::{INDEX_GAP, IdempotentEnding, NewCluster, OldSessions};
 pub use bounds::{
     ACCEPT_SECONDS_MAX, ACCEPTING_KEYS_MAX, API_KEY_NOTE_INTERVAL_MS, API_KEY_OVERLAP_MAX_MS,
     API_KEYS_NOTED_MAX, AUDIT_BATCH_MAX, AUDIT_ENTRIES_MAX, EVICTIONS_MAX, EXPIRED_API_KEY_LIFE_MS,

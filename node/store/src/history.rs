@@ -7,7 +7,7 @@
 use super::directory::Directory;
 use super::disk;
 use super::error::OpenError;
-use curfew_core::domain::{KnownDisk, NodeId, Starts, StoreUuid};
+use curfew_core::domain::{ClusterId, KnownDisk, NodeId, Starts, StoreUuid};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -24,6 +24,9 @@ pub struct DiskHistory {
     /// Why the data contradicts that of the cluster, so that it must not be used any more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub contradiction: Option<String>,
+    /// The clusters that ended at an entry which no member could apply, and which this disk continues.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replaces: Vec<ClusterId>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -173,7 +176,7 @@ mod tests {
             DiskHistory {
                 starts,
                 members,
-                contradiction: None
+                ..DiskHistory::default()
             }
         );
     }

@@ -10,6 +10,7 @@ use super::directory::Directory;
 use super::disk::{self, RealSync};
 use super::error::{OpenError, StoreError};
 use super::health::Health;
+use super::history::HistoryFile;
 use super::row::SnapshotMeta;
 use super::snapshots::{FoundSnapshots, Snapshots};
 use super::tables::Rows;
@@ -55,6 +56,16 @@ impl NewStore {
     #[must_use]
     pub fn path(&self) -> &Path {
         self.directory.path()
+    }
+
+    /// Records [the clusters that the new one replaces](super::DiskHistory::replaces). Blocking.
+    ///
+    /// # Errors
+    /// When the disk is full or fails.
+    pub fn replace(&self, clusters: &[ClusterId]) -> Result<(), OpenError> {
+        HistoryFile::open(self.directory.clone(), self.store)?
+            .change(|history| history.replaces = clusters.to_vec())
+            .map_err(|error| OpenError::failed("write the history to", self.path(), error))
     }
 
     /// Writes the rows, which must come in key order, and completes the store. `meta` names the

@@ -152,6 +152,7 @@ pub struct DiskHistory {
     pub starts: Starts,
     pub members: BTreeMap<NodeId, KnownDisk>,
     pub contradiction: Option<String>,
+    pub replaces: Vec<ClusterId>,
 }
 
 /// The file with the history of the disk.

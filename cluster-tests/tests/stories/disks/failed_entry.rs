@@ -11,14 +11,15 @@
 //! 1. While the followers are paused, the leader appends a revocation, the failing entry, and another
 //!    revocation. So it applies them together.
 //! 2. The new cluster has the first revocation. The command lists the others.
-//! 3. An old node is started by mistake. The findings of both clusters say so, until it is stopped.
+//! 3. The old nodes are started by mistake, with a corrected release. They stop serving, and both
+//!    clusters say so. They serve again only after a restart without the recovered node.
 //!
 //! A single node cannot decode the entry, and goes on in the same way. A leader that has lost its
 //! followers before the commit is refused, because another leader may have replaced its entries. A command
 //! that is killed loses nothing, and no disabled task writes its entry.
 
 use cluster_tests::binary;
-use cluster_tests::client::{ReadLevel, StartedSession};
+use cluster_tests::client::{ReadLevel, ReadOutcome, StartedSession};
 use cluster_tests::cluster::{ClusterPlan, PATIENCE, PATIENT_SETTINGS, TestCluster};
 use cluster_tests::facts::{self, holds_for, wait_for};
 use serde_json::json;
@@ -280,22 +281,34 @@ fn g5_entries_before_the_failing_one_stay() {
         .done("the repeated revocation");
     assert_eq!(story.accepts(leader, &after), [false; 2]);
 
-    let old = followers[0];
-    cluster.sets(old, PANIC, "");
-    cluster.start(old);
-    let has_met_another = |node| {
+    for old in &followers {
+        cluster.sets(*old, PANIC, "");
+        cluster.start(*old);
+    }
+    let reports = |node, text| {
         let verdict = client.ask_admin(node, "GET", "/admin/v1/cluster", None);
-        verdict
-            .ok()
-            .map(|it| it.text.contains("other_cluster_runs"))
+        verdict.ok().map(|it| it.text.contains(text))
     };
-    wait_for("both clusters report the other one", PATIENCE, || {
-        ([leader, old].map(has_met_another) == [Some(true); 2]).then_some(())
+    let has_met_another = |node| reports(node, "other_cluster_runs");
+    wait_for("the new cluster reports the old one", PATIENCE, || {
+        has_met_another(leader)?.then_some(())
     });
-    cluster.kill(old);
+    for old in &followers {
+        wait_for("the old node has stopped serving", PATIENCE, || {
+            reports(*old, "has replaced this cluster")?.then_some(())
+        });
+    }
     wait_for("the finding has ended", PATIENCE, || {
         (has_met_another(leader) == Some(false)).then_some(())
     });
+    cluster.kill(leader);
+    for old in &followers {
+        let read = client.authenticate(*old, &after, ReadLevel::Local);
+        assert!(matches!(read, ReadOutcome::NotNow(_)), "{read:?}");
+        cluster.kill(*old);
+    }
+    followers.iter().for_each(|old| cluster.start(*old));
+    cluster.fresh(&followers);
 }
 
 #[test]

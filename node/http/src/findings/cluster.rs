@@ -15,6 +15,8 @@ const ONE_ADDRESS: &str = " But an application that has only the Redis address o
 /// What the checks of a cluster look at.
 pub(crate) struct CheckedCluster<'a> {
     pub(crate) status: &'a ClusterStatus,
+    /// Why this node has stopped serving. It then knows nothing about the members.
+    pub(crate) stopped: Option<&'a str>,
     pub(crate) timing: NodeTiming,
     pub(crate) now: Moment,
     /// Whether the findings may have the addresses of peers, and the texts of members. These name
@@ -35,6 +37,9 @@ impl CheckedCluster<'_> {
     pub(crate) fn verdict(&self) -> Vec<Finding> {
         if self.status.cluster_id.is_none() {
             return vec![self.not_formed()];
+        }
+        if let Some(why) = self.stopped {
+            return vec![self.has_stopped(why)];
         }
         let mut findings: Vec<_> = self.availability().into_iter().flatten().collect();
         findings.extend(self.all_disks_full());
@@ -69,7 +74,7 @@ impl CheckedCluster<'_> {
 
     /// What production needs. A cluster for a trial is healthy without it.
     pub(crate) fn provisions(&self) -> Vec<Finding> {
-        if self.status.cluster_id.is_none() {
+        if self.status.cluster_id.is_none() || self.stopped.is_some() {
             return Vec::new();
         }
         let voters = self.voters().count();
@@ -94,11 +99,22 @@ impl CheckedCluster<'_> {
             .step(self.says(id, why.unwrap_or("wait a moment")))
     }
 
+    fn has_stopped(&self, why: &str) -> Finding {
+        let id = self.status.node_id;
+        let title = format!("Node {id} has stopped serving");
+        Check::NodeNotReady
+            .found(title, "It accepts no login and no session.")
+            .in_short("Stopped")
+            .step(self.says(id, why))
+    }
+
     fn availability(&self) -> [Option<Finding>; 2] {
         if self.voters().filter(|it| answers(it)).count() * 2 <= self.voters().count() {
             return [Some(self.no_majority()), None];
         }
         match self.status.leader.and(self.status.failure_tolerance) {
+            // A leader that does not know the time is not named. Each member reports that cause.
+            None if self.status.members.iter().any(lacks_the_time) => [None, None],
             None => [Some(self.no_leader()), None],
             Some(spare) => [self.down(spare), self.behind()],
         }
@@ -125,7 +141,7 @@ impl CheckedCluster<'_> {
     fn own_refusals(&self) -> Option<String> {
         let id = self.status.node_id;
         let own = self.status.members.iter().find(|it| it.node_id == id)?;
-        let why = own.health.as_ref()?.failing.get("peers")?;
+        let why = failure(own, "peers")?;
         Some(format!(
             "First repair its connection to the nodes that run. {}",
             self.says(id, why)
@@ -157,6 +173,13 @@ impl CheckedCluster<'_> {
             effect.push_str(ONE_ADDRESS);
         }
         let summary = format!("{} down", nodes_with(&ids, "is", "are"));
+        let met_another = |it: &MemberStatus| failure(it, "one_cluster").is_some();
+        if self.status.members.iter().any(met_another) {
+            // Once that node is removed, neither cluster would notice the other one.
+            let step = "It may run in another cluster. Do not remove it before you have followed `other_cluster_runs`.";
+            let finding = Check::NodeDown.found(format!("{summary}{}", since(first)), effect);
+            return Some(finding.in_short(summary).step(step));
+        }
         let finding = Check::NodeDown
             .found(format!("{summary}{}", since(first)), effect)
             .in_short(summary)
@@ -226,9 +249,11 @@ impl CheckedCluster<'_> {
                     "has data that does not fit the cluster",
                     NOT_READY,
                 ),
-                "clock" if why.starts_with("clock_unconfirmed") => {
-                    (Check::NodeNotReady, "does not know the time", NOT_READY)
-                }
+                "clock" if lacks_the_time(member) => (
+                    Check::NodeNotReady,
+                    "does not know the time",
+                    "Until it does, it accepts no login, no session and no logout.",
+                ),
                 "clock" => (Check::ClockWrong, "has a clock that is in doubt", GO_ON),
                 "serving" => (Check::NodeStopping, "shuts down", NOT_READY),
                 "peers" => (
@@ -267,6 +292,10 @@ impl CheckedCluster<'_> {
             Some(
                 finding
                     .step(self.says(id, why))
+                    .steps(
+                        self.restarts()
+                            .filter(|_| name == "clock" && lacks_the_time(member)),
+                    )
                     .steps(same_secret.filter(|_| name == "peers"))
                     .steps(self.other_tasks(why).filter(|_| name == "tasks")),
             )
@@ -398,4 +427,13 @@ fn few_places(places: u64) -> Finding {
         "Raise the limit: `curfew policy set sessions_max=N`. An ended session counts for another \
          minute, and one from the Redis address for an hour.",
     )
+}
+
+/// Why this condition of the member does not hold.
+fn failure<'a>(member: &'a MemberStatus, condition: &str) -> Option<&'a String> {
+    member.health.as_ref()?.failing.get(condition)
+}
+
+fn lacks_the_time(member: &MemberStatus) -> bool {
+    failure(member, "clock").is_some_and(|why| why.starts_with("clock_unconfirmed"))
 }

@@ -80,6 +80,7 @@ fn checked_cluster(status: &ClusterStatus) -> CheckedCluster<'_> {
             leader_change_ms: 700,
         },
         now: Moment(NOW),
+        stopped: None,
         has_details: true,
         application: None,
         logouts: Vec::new(),
@@ -235,6 +236,25 @@ fn conditions_of_another_member_count() {
         assert_eq!(names(&found), [name]);
         assert_eq!(found[0].remedy, [format!("Node 2 says: {why}.")]);
     }
+}
+
+#[test]
+fn node_in_another_cluster_is_not_to_be_removed() {
+    let found = verdict(|it| {
+        kill(it, 3);
+        fail(it, 1, "one_cluster", "stop the old one");
+    });
+    assert_eq!(names(&found), ["node_down", "other_cluster_runs"]);
+    assert!(!format!("{found:?}").contains("cluster remove"));
+}
+
+#[test]
+fn unknown_time_is_no_election() {
+    let found = verdict(|it| {
+        it.leader = None;
+        (1..=3).for_each(|id| fail(it, id, "clock", "clock_unconfirmed: run NTP"));
+    });
+    assert_eq!(names(&found), ["node_not_ready"; 3]);
 }
 
 #[test]

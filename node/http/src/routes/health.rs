@@ -119,7 +119,7 @@ pub(crate) fn tell_members(shared: &Arc<ApiContext>) {
 
 /// What the checks look at.
 pub(crate) fn checked_cluster<'a>(
-    shared: &ApiContext,
+    shared: &'a ApiContext,
     status: &'a ClusterStatus,
     has_details: bool,
     application: Option<&'a str>,
@@ -136,6 +136,7 @@ pub(crate) fn checked_cluster<'a>(
     };
     CheckedCluster {
         status,
+        stopped: shared.cluster.contradiction(),
         timing: shared.settings.timing,
         now,
         has_details,

@@ -78,6 +78,10 @@ impl From<BarrierError> for Problem {
                 "too many requests wait for a majority of the nodes; nothing was done. Retry later",
             ),
             BarrierError::ClockUnconfirmed => clock_unconfirmed(),
+            BarrierError::Stopped => Self::new(
+                Kind::NodeStale,
+                "this node has stopped serving, and `curfew health` on its machine says why; nothing was done. Ask another node",
+            ),
         }
     }
 }

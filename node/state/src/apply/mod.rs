@@ -21,7 +21,7 @@ mod webhook;
 
 pub(crate) use policy::Replaced;
 pub use remember::IdempotentEnding;
-pub use restore::{NewCluster, OldSessions};
+pub use restore::{INDEX_GAP, NewCluster, OldSessions};
 
 use super::bounds::{FORGOTTEN_PER_ENTRY, KEYED_FORGOTTEN_PER_ENTRY};
 use super::rows::{ClusterTime, StoredOutcome};

@@ -23,7 +23,7 @@ use std::sync::Arc;
 /// backup. Its sessions must have lower start indexes than the sessions of the new cluster, so that
 /// a wide revocation in the new cluster covers them too. The gap is enough for a year with 30,000
 /// writes a second, and JSON numbers stay exact for thousands of restores.
-const INDEX_GAP: LogIndex = 1_000_000_000_000;
+pub const INDEX_GAP: LogIndex = 1_000_000_000_000;
 /// The reason in the records of the sessions and in the feed.
 const REASON: &str = "the cluster was restored from a backup";
 

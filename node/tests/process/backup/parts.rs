@@ -252,13 +252,19 @@ fn restore_refuses_clusters_that_wrote_in_turns() {
     old.root().start("ada");
     place.back_up(&old);
     drop(old);
+    let earlier = files(&place.backups, "backup");
     place.restore("new", &["--yes"], true);
     drop(place.start("new", "7"));
 
     // The old cluster is started by mistake, and writes last.
     place.back_up(&place.start("old", "7"));
     let said = place.restore("third", &["--yes"], false);
-    assert!(said.contains("ran at the same time"), "{said}");
+    assert!(said.contains("started again. Choose one"), "{said}");
+    assert_eq!(said.matches(": curfew restore ").count(), 2, "{said}");
+
+    // Now all backups of the old cluster are newer than those of the restored one.
+    earlier.iter().for_each(|it| fs::remove_file(it).unwrap());
+    let said = place.restore("third", &["--yes"], false);
     assert_eq!(said.matches(": curfew restore ").count(), 2, "{said}");
 }
 

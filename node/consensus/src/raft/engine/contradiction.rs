@@ -2,7 +2,7 @@
 //! disks were put back from copies, and another majority has continued from an older state. A node
 //! with such a contradiction must serve nothing more (G5).
 
-use curfew_core::domain::LogIndex;
+use curfew_core::domain::{LogIndex, NodeId};
 use curfew_store::HistoryFile;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -14,8 +14,7 @@ const DIGESTS_KEPT: usize = 4_096;
 /// What an operator does with such a node.
 const REMEDY: &str = "This node serves nothing more: remove it from the cluster, empty its data directory, and add it under a new id";
 
-/// Whether this node has found a contradiction. A contradiction stays for ever. All clones share
-/// it.
+/// Whether this node has found a contradiction. All clones share it.
 #[derive(Clone)]
 pub(crate) struct Contradiction(Arc<FoundContradiction>);
 
@@ -51,11 +50,9 @@ impl Contradiction {
         let why = format!(
             "the data of this node contradicts the cluster: {what}. Its disk or those of other members were put back from a copy. {REMEDY}"
         );
-        if self.0.why.set(why.clone()).is_err() {
+        if !self.stop(&why) {
             return;
         }
-        tracing::error!(reason = why, "this node has stopped serving");
-        self.0.appeared.notify_waiters();
         let file = self.0.file.clone();
         // A thread of its own, because the disk may be slow, and callers may be on the thread of
         // Raft.
@@ -64,6 +61,26 @@ impl Contradiction {
                 tracing::error!(%error, "the node could not record that its data contradicts the cluster; do not start it again with this data");
             }
         });
+    }
+
+    /// A member has continued this cluster as another one. That may be the operator's mistake, so
+    /// this lasts only as long as the process.
+    pub(crate) fn replaced_by(&self, member: NodeId) {
+        self.stop(&format!(
+            "node {member} has replaced this cluster by `curfew recover quorum --before`, so this node lacks its revocations, and serves nothing. \
+             Stop this node, and let it join the new cluster with an empty data directory. If the recovery was a mistake, stop node {member} \
+             for good, and restart this node"
+        ));
+    }
+
+    /// Returns whether the node has served until now.
+    fn stop(&self, why: &str) -> bool {
+        let is_first = self.0.why.set(why.to_owned()).is_ok();
+        if is_first {
+            tracing::error!(reason = why, "this node has stopped serving");
+            self.0.appeared.notify_waiters();
+        }
+        is_first
     }
 
     /// Completes when the contradiction is found.

@@ -32,6 +32,8 @@ pub(crate) const HANDSHAKE_TIMEOUT_MS: u64 = LAN_HANDSHAKE_MS + slack_ms(EARTH_M
 /// Part of the text that refuses a removed node. A verdict has no code, so this text is part of the
 /// protocol. Only [`refused_by_peer`] reads it.
 const WAS_REMOVED: &str = "was removed from the cluster";
+/// A refusal with these words stops the node that gets it from one of its members.
+const WAS_REPLACED: &str = "was replaced after an entry that no member could apply";
 /// How many addresses of one host name are tried.
 const ADDRESSES_MAX: usize = 8;
 
@@ -197,6 +199,9 @@ async fn initiate(
     .await?;
     compare_disks(local, &mut frames, &mine, &theirs).await?;
     if let PeerVerdict::Refused(why) = receive(&mut frames).await? {
+        if why.contains(WAS_REPLACED) && expected == Some(theirs.node_id) {
+            local.contradiction.replaced_by(theirs.node_id);
+        }
         return Err(refused_by_peer(&why));
     }
     if expected.is_some_and(|id| id != theirs.node_id) {
@@ -272,6 +277,10 @@ async fn check_peer(
 ) -> Result<(), String> {
     if let Some(why) = local.contradiction.why() {
         return Err(why.to_owned());
+    }
+    let is_replaced = |id: &ClusterId| local.store.history.read().replaces.contains(id);
+    if let Some(old) = theirs.cluster.filter(is_replaced) {
+        return Err(format!("the cluster {old} {WAS_REPLACED}"));
     }
     judge(me, theirs, needs, known(local, theirs.node_id))?;
     local.admit_disk(theirs.node_id).await

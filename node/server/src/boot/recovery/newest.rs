@@ -4,6 +4,7 @@ use crate::boot::BootError;
 use crate::boot::backups::files::BackupFiles;
 use crate::boot::backups::parts;
 use curfew_base::backup::{BackupError, BackupHeader, Protection};
+use curfew_state::INDEX_GAP;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::io;
@@ -21,8 +22,8 @@ pub struct NewestBackups {
 /// Reads the header of each file. Backups with a passphrase count only with `has_passphrase`.
 ///
 /// # Errors
-/// The place cannot be read, or has no backup. Or two clusters have written there in turns, so that
-/// the last one may be an old cluster that was started by mistake.
+/// The place cannot be read, or has no backup. Or the cluster that has last written there may be an
+/// old one that was started by mistake: two have written in turns, or another one was restored more often.
 pub fn newest_backups(
     files: &BackupFiles,
     place: &Path,
@@ -68,7 +69,7 @@ pub fn newest_backups(
     let newest = of_parts
         .chain(found.iter().map(|(it, _)| it.clone()))
         .max_by_key(|it| it.at);
-    let Some(BackupHeader { cluster, .. }) = newest else {
+    let Some(BackupHeader { cluster, index, .. }) = newest else {
         notes.insert(0, "has no backup that can be read".to_owned());
         return Err(refuse(notes.join("\n")));
     };
@@ -76,7 +77,8 @@ pub fn newest_backups(
     let own_since = own_times.map(|(it, _)| it.at).min();
     let overlaps =
         |it: &BackupHeader| it.cluster != cluster && own_since.is_some_and(|at| at < it.at);
-    if found.iter().any(|(it, _)| overlaps(it)) {
+    let is_later = |it: &BackupHeader| it.index / INDEX_GAP > index / INDEX_GAP;
+    if found.iter().any(|(it, _)| overlaps(it) || is_later(it)) {
         return Err(refuse(choose_a_cluster(&found, place)));
     }
     let (mut own, mut seen) = (Vec::new(), BTreeSet::new());
@@ -112,7 +114,7 @@ fn choose_a_cluster(found: &[(BackupHeader, PathBuf)], place: &Path) -> String {
         format!("\n  cluster {cluster}, index {index}, {at}: curfew restore {path} --revocations {place}")
     });
     format!(
-        "has backups of clusters that ran at the same time. Choose one; a restored or recovered cluster has the higher index:{}",
+        "has backups of several clusters, and an old one may have been started again. Choose one; a restored or recovered cluster has the higher index:{}",
         choices.collect::<String>()
     )
 }

@@ -15,7 +15,7 @@ use crate::config::Config;
 use curfew_base::dice;
 use curfew_consensus::raft::{self, RecoveryRefusal, Survivor};
 use curfew_core::command::PeriodicTask;
-use curfew_core::domain::{LogIndex, Moment, NodeId};
+use curfew_core::domain::{ClusterId, LogIndex, Moment, NodeId};
 use curfew_state::Census;
 use curfew_store::{
     LogPos, OpenError, SetAside, Store, belongs_to_cluster, check_owner, is_in_use,
@@ -46,6 +46,8 @@ pub struct DroppedEntries {
 pub struct Remains {
     plan: RecoveryPlan,
     survivor: Survivor,
+    /// The clusters that `--before` ends: that of the node, and those that it has replaced.
+    replaces: Vec<ClusterId>,
     /// The id of the node.
     pub node_id: NodeId,
     /// The last entry of its log.
@@ -135,8 +137,11 @@ fn read_remains(config: &Config, plan: RecoveryPlan) -> Result<Remains, BootErro
             "is the data of a cluster with a single node, which needs no other: start the node",
         ));
     }
+    let mut replaces = opened.history.read().replaces;
+    replaces.extend(plan.before.and(opened.identity.cluster_id()));
     Ok(Remains {
         plan,
+        replaces,
         dropped: None,
         node_id,
         last,
@@ -189,6 +194,7 @@ pub fn recover_quorum(
             None => format!("node {node}, entry {} of term {}", last.index, last.term),
         },
         made_at: state.last_at().to_string(),
+        replaces: remains.replaces,
     };
     let found = config.secrets()?;
     let old = SetAside::begin(data_dir)?;

@@ -97,6 +97,7 @@ pub fn restore(
     prepare: &dyn Fn(&Path) -> io::Result<()>,
 ) -> Result<Restored, BootError> {
     let origin = Origin {
+        replaces: Vec::new(),
         command: "curfew restore",
         from: format!("the backup {}", header.position()),
         made_at: header.at.to_string(),
@@ -133,6 +134,7 @@ pub(crate) fn begin_cluster(
         ))
     };
     prepare(new.path()).map_err(unwritable)?;
+    new.replace(&origin.replaces)?;
     let (ring, root_key) = secrets::open(config, found, new.path(), false)?;
     let keyring = || first_keyring(&ring, now, state.policy(), [dice::bytes(), dice::bytes()]);
     let (now, old_sessions) = match kept {
@@ -325,6 +327,9 @@ pub(crate) struct Origin {
     pub(crate) from: String,
     /// The cluster time of that state.
     pub(crate) made_at: String,
+    /// The clusters whose nodes stop serving when they meet the new one.
+    #[serde(skip)]
+    pub(crate) replaces: Vec<ClusterId>,
 }
 
 /// What the first start of a restored node says in its log.

@@ -49,6 +49,9 @@ pub enum BarrierError {
     /// The cluster was off, and does not know the time yet.
     #[error("the clocks are not confirmed after an outage")]
     ClockUnconfirmed,
+    /// The data of this node does not fit the cluster.
+    #[error("this node has stopped serving")]
+    Stopped,
 }
 
 /// Why this node did not reach an index.
@@ -116,6 +119,9 @@ impl Reads {
 
     /// Waits until this node has applied every write that was acknowledged before the call.
     pub(crate) async fn barrier(&self) -> Result<LogIndex, BarrierError> {
+        if self.local.contradiction.why().is_some() {
+            return Err(BarrierError::Stopped);
+        }
         if self.local.time.outage().is_some() {
             return Err(BarrierError::ClockUnconfirmed);
         }
