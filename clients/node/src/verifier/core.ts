@@ -149,6 +149,12 @@ export class Core {
     return this.nowMs() >= claims.exp * 1000 + this.#expected.leewayMs;
   }
 
+  /** The time by which the age of a login is judged. A fresh verifier knows it better than the wall clock does. */
+  bestMs(): number {
+    const now = this.clock.read();
+    return isValid(this.#lease, now) && this.#told.nowMs > 0 ? this.#clusterMs(now) : this.#timeMs(now);
+  }
+
   /** The time by which JWTs are judged. A slow wall clock does not make it earlier. */
   nowMs(): number {
     return this.#timeMs(this.clock.read());

@@ -113,7 +113,7 @@ export class RequestSession {
       const { claims, jwt } = this.#present().session;
       // No watch renews this JWT, and the verifier forgets a revocation after the JWT has expired.
       if (this.#isOpen && this.#watch === null) this.#services.verifier.verify(jwt);
-      checkStepUp(claims, checked, () => this.#services.verifier.core.nowMs());
+      checkStepUp(claims, checked, () => this.#services.verifier.core.bestMs());
     } catch (error) {
       throw this.#note(error instanceof Refused ? fromRefused(error) : error);
     }

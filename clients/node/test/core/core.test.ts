@@ -75,3 +75,13 @@ test("a verifier is stale after a sleep that no other clock shows", () => {
   verifier.beat(250);
   assert.equal(verifier.verdict(jwt), "verifier_stale", "the anchors are void too");
 });
+
+test("age of a login follows a fast clock only while the verifier is stale", () => {
+  const { core, clock } = new TestVerifier();
+  const rightMs = clock.wallMs;
+  clock.wallMs += 50;
+  assert.deepEqual([core.bestMs(), core.nowMs()], [rightMs, rightMs + 50]);
+  clock.bootMs += 10_000;
+  clock.wallMs += 10_000;
+  assert.equal(core.bestMs(), clock.wallMs);
+});
