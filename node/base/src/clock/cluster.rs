@@ -692,6 +692,21 @@ mod tests {
     }
 
     #[test]
+    fn restart_adds_nothing_to_the_lead_of_a_clock() {
+        for others in [&[-8_000, 0][..], &[-8_000, -8_000, 0]] {
+            let (clock, hands, start) = started();
+            let cluster_time = Moment(start.0 - 4_000);
+            clock.applied(cluster_time, 0);
+            for _ in 0..3 {
+                clock.members(clock.clock.reading(), others);
+                clock.adopt(told(cluster_time));
+                hands.advance_ms(100);
+            }
+            assert_eq!(clock.stamp().at, cluster_time.plus_ms(300), "{others:?}");
+        }
+    }
+
+    #[test]
     fn other_of_two_clocks_holds_back_no_time() {
         let (clock, hands, start) = cluster_clock();
         for second in 0..60 {

@@ -47,7 +47,7 @@ pub(super) struct Fence {
 struct Median {
     wall_ms: u64,
     taken: BootTime,
-    /// Whether there were enough clocks to outvote a wrong one.
+    /// Whether it may slow the fenced wall clock down. Otherwise it only stops steps.
     is_safe: bool,
 }
 
@@ -100,7 +100,6 @@ impl Fence {
 
     /// Takes a reading. Follows it if it agrees with the previous one plus the elapsed time.
     /// Otherwise adds only the elapsed time. Stays within [`LEAD_MAX_MS`] of the members' time.
-    /// The median of two clocks may be the wrong one, so it only stops steps, and not elapsed time.
     pub(super) fn read(&mut self, at: BootTime, real_ms: u64) -> FenceChange {
         let was_stepped = self.stepped();
         let at = at.max(self.at);
@@ -132,15 +131,17 @@ impl Fence {
         let not_alone = offsets_ms.iter().filter(|offset| agrees(**offset)).count() >= 2;
         let agreed = not_alone && lower_median(offsets_ms).is_some_and(agrees);
         let change = self.believe_if(agreed && !self.distrusted);
-        // If the members are further behind, their clocks have stepped, or an operator has overruled them.
-        self.median = lower_median(offsets_ms)
-            .map(|offset| Median {
-                wall_ms: self.real_ms.saturating_add_signed(offset),
+        let median = lower_median(offsets_ms).filter(|_| offsets_ms.len() > 1);
+        self.median = median.map(|offset| {
+            let wall_ms = self.real_ms.saturating_add_signed(offset);
+            // If the members are further behind, their clocks have stepped, or an operator has overruled them.
+            let is_near = self.wall_ms.saturating_sub(wall_ms) <= STEP_MS;
+            Median {
+                wall_ms,
                 taken: self.at,
-                is_safe: offsets_ms.len() >= CLOCKS_MIN,
-            })
-            .filter(|it| !it.is_safe || self.wall_ms.saturating_sub(it.wall_ms) <= STEP_MS)
-            .filter(|_| offsets_ms.len() > 1);
+                is_safe: is_near && offsets_ms.len() >= CLOCKS_MIN,
+            }
+        });
         change
     }
 
@@ -181,8 +182,17 @@ impl Fence {
     /// not count.
     pub(super) fn begin(&mut self, wall_ms: u64) -> FenceChange {
         let agrees = self.real_ms.abs_diff(wall_ms) <= STEP_MS;
-        self.wall_ms = if agrees { self.real_ms } else { wall_ms };
-        self.median = None;
+        // Otherwise a wrong clock could gain 5 s with each restart.
+        let leads = (self.median).is_some_and(|it| self.real_ms > it.latest_ms(self.at));
+        self.wall_ms = if agrees && !leads {
+            self.real_ms
+        } else {
+            wall_ms
+        };
+        self.median = self.median.map(|it| Median {
+            is_safe: false,
+            ..it
+        });
         self.distrusted = self.real_ms.saturating_sub(wall_ms) > MAX_OUTAGE_MS;
         self.change_from(false)
     }
