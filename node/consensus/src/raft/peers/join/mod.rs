@@ -37,6 +37,8 @@ const NOT_NOW_MAX: Duration = Duration::from_secs(60);
 const PAUSE_MS: u64 = 500;
 /// The first bytes of the message that the member authenticates.
 const LABEL: &[u8] = b"curfew join v1";
+/// The refusal of an empty node has these words.
+const NO_CLUSTER: &str = "no cluster yet";
 
 /// The first message of the new node.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -123,10 +125,7 @@ pub(crate) async fn greet(local: &Local, secured: Secured) -> Result<Option<Gues
     } = receive(&mut frames).await?;
     let own = local.cluster_id();
     if own != Some(cluster) {
-        let belongs = own.map_or_else(
-            || "no cluster yet".to_owned(),
-            |own| format!("cluster {own}"),
-        );
+        let belongs = own.map_or_else(|| NO_CLUSTER.to_owned(), |own| format!("cluster {own}"));
         let why = format!(
             "node {} belongs to {belongs}, and the invitation is from cluster {cluster}",
             local.node_id()
@@ -329,6 +328,8 @@ pub(crate) async fn ask_once(
     for address in &code.addresses {
         match ask(code, node, tls, address).await {
             Ok(InvitationReply::Admitted(admitted)) => return Ok(Some(admitted)),
+            // After a recovery, several nodes are empty.
+            Ok(InvitationReply::Refused(reason)) if reason.contains(NO_CLUSTER) => {}
             Ok(InvitationReply::Refused(reason) | InvitationReply::NotNow(reason)) => {
                 return Err(JoinError(reason));
             }
@@ -542,6 +543,23 @@ mod tests {
             2,
             "a refused node leaves no member behind"
         );
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn empty_node_does_not_hide_the_member_behind_it() {
+        let member = TestNode::alone(Plan::new(1)).await;
+        let empty = TestNode::forming_with(Plan::new(2), &member).await;
+        let mut code = invitation(&member, 1).await;
+        code.addresses.insert(0, empty.peer.clone());
+        let nowhere = Applicant {
+            store_uuid: dice::store_uuid(),
+            peer: "127.0.0.1:1".to_owned(),
+            api: "127.0.0.1:7400".to_owned(),
+        };
+        let tls = Tls::new(&NodeKey::generate()).expect("a new key");
+        let refusal = ask_once(&code, &nowhere, &tls).await.err();
+        let refusal = refusal.expect("the member has answered").to_string();
+        assert!(refusal.contains("cannot reach the new node"), "{refusal}");
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
