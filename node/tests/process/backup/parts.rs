@@ -255,6 +255,7 @@ fn restore_refuses_clusters_that_wrote_in_turns() {
     let earlier = files(&place.backups, "backup");
     place.restore("new", &["--yes"], true);
     drop(place.start("new", "7"));
+    let with_restored = files(&place.backups, "backup");
 
     // The old cluster is started by mistake, and writes last.
     place.back_up(&place.start("old", "7"));
@@ -266,6 +267,11 @@ fn restore_refuses_clusters_that_wrote_in_turns() {
     earlier.iter().for_each(|it| fs::remove_file(it).unwrap());
     let said = place.restore("third", &["--yes"], false);
     assert_eq!(said.matches(": curfew restore ").count(), 2, "{said}");
+
+    let restored = with_restored.iter().filter(|it| !earlier.contains(it));
+    restored.for_each(|it| fs::remove_file(it).unwrap());
+    let said = place.restore("third", &["--yes"], false);
+    assert!(said.contains("has logouts there, but no backup"), "{said}");
 }
 
 #[test]

@@ -67,9 +67,9 @@ impl Contradiction {
     /// this lasts only as long as the process.
     pub(crate) fn replaced_by(&self, member: NodeId) {
         self.stop(&format!(
-            "node {member} has replaced this cluster by `curfew recover quorum --before`, so this node lacks its revocations, and serves nothing. \
-             Stop this node, and let it join the new cluster with an empty data directory. If the recovery was a mistake, stop node {member} \
-             for good, and restart this node"
+            "node {member} has replaced this cluster by `curfew recover quorum --before`, so this node serves nothing. If this cluster has \
+             worked after that entry, the recovery was a mistake: stop node {member}, and restart this node. Otherwise stop this node, and \
+             let it join the new cluster with an empty data directory"
         ));
     }
 

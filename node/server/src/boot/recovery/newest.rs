@@ -66,10 +66,10 @@ pub fn newest_backups(
     let of_parts = last_parts
         .iter()
         .filter_map(|it| files.header(&it.path).ok());
-    let newest = of_parts
+    let written: Vec<BackupHeader> = of_parts
         .chain(found.iter().map(|(it, _)| it.clone()))
-        .max_by_key(|it| it.at);
-    let Some(BackupHeader { cluster, index, .. }) = newest else {
+        .collect();
+    let Some(&BackupHeader { cluster, index, .. }) = written.iter().max_by_key(|it| it.at) else {
         notes.insert(0, "has no backup that can be read".to_owned());
         return Err(refuse(notes.join("\n")));
     };
@@ -77,9 +77,20 @@ pub fn newest_backups(
     let own_since = own_times.map(|(it, _)| it.at).min();
     let overlaps =
         |it: &BackupHeader| it.cluster != cluster && own_since.is_some_and(|at| at < it.at);
-    let is_later = |it: &BackupHeader| it.index / INDEX_GAP > index / INDEX_GAP;
-    if found.iter().any(|(it, _)| overlaps(it) || is_later(it)) {
-        return Err(refuse(choose_a_cluster(&found, place)));
+    let later = written
+        .iter()
+        .find(|it| it.index / INDEX_GAP > index / INDEX_GAP);
+    if later.is_some() || found.iter().any(|(it, _)| overlaps(it)) {
+        let mut why = choose_a_cluster(&found, place);
+        if let Some(lost) =
+            later.filter(|later| found.iter().all(|(it, _)| it.cluster != later.cluster))
+        {
+            why += &format!(
+                "\nThe later cluster {} has logouts there, but no backup. A restore of another cluster makes those sessions active again",
+                lost.cluster
+            );
+        }
+        return Err(refuse(why));
     }
     let (mut own, mut seen) = (Vec::new(), BTreeSet::new());
     for (header, path) in found {
@@ -114,7 +125,7 @@ fn choose_a_cluster(found: &[(BackupHeader, PathBuf)], place: &Path) -> String {
         format!("\n  cluster {cluster}, index {index}, {at}: curfew restore {path} --revocations {place}")
     });
     format!(
-        "has backups of several clusters, and an old one may have been started again. Choose one; a restored or recovered cluster has the higher index:{}",
+        "has files of several clusters, and an old one may have been started again. Choose one; a restored or recovered cluster has the higher index:{}",
         choices.collect::<String>()
     )
 }
