@@ -299,20 +299,21 @@ mod tests {
             "the queue has no bound: {dropped} were dropped"
         );
         let mut lines = BufReader::new(reader).lines().map(Result::unwrap);
-        let kept = lines
-            .by_ref()
-            .take_while(|line| !line.starts_with("dropped"))
-            .enumerate()
-            .map(|(at, text)| {
-                assert_eq!(
-                    format!("{text}\n"),
-                    line(at as u64),
-                    "lines keep their order"
-                );
-            });
+        // If the thread takes its first batch from a full queue, there are two gaps.
+        let (mut next, mut reported) = (0, 0);
+        while next < LINES {
+            let text = lines.next().unwrap();
+            if let Some(missing) = text.strip_prefix("dropped ") {
+                let missing: u64 = missing.parse().unwrap();
+                (next, reported) = (next + missing, reported + missing);
+            } else {
+                assert_eq!(format!("{text}\n"), line(next), "lines keep their order");
+                next += 1;
+            }
+        }
         assert_eq!(
-            kept.count() as u64 + dropped,
-            LINES,
+            (next, reported),
+            (LINES, dropped),
             "each line is written or counted"
         );
         output.push(b"later\n");
