@@ -189,7 +189,7 @@ impl ClusterClock {
     /// clock of one machine would decide the time for all members.
     ///
     /// After an [`Outage`], the comparison may wait for an operator. Meanwhile entries get the old time, so
-    /// that a revocation can be stored. An entry that starts or extends a session needs [`Self::is_settled`].
+    /// that an operator can make repairs. All other entries need [`Self::is_settled`].
     #[must_use]
     pub fn can_stamp(&self) -> bool {
         let (face, now) = self.read();

@@ -343,14 +343,17 @@ fn needs_room(body: &[u8]) -> bool {
     codec::decode::<Request>(body).map_or(true, |request| enlarges_state(&request.command))
 }
 
-/// Whether the request sets when something expires. With the time from before an outage, that would be too early.
+/// Whether the request must wait until the leader knows the time. With the time from before an outage, a
+/// session would expire too early, and a revocation would be deleted too early. Repairs cannot wait.
 fn needs_time(body: &[u8]) -> bool {
     codec::decode::<Request>(body).map_or(true, |Request { command, .. }| {
-        enlarges_state(&command)
-            || matches!(
-                command,
-                Command::Touch(_) | Command::RenewStoredSession(_) | Command::Transaction(_)
-            )
+        !matches!(
+            command,
+            Command::ResetRoot(_)
+                | Command::RecoverClock(_)
+                | Command::RetireNode(_)
+                | Command::Audit(_)
+        )
     })
 }
 
