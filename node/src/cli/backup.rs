@@ -206,7 +206,7 @@ fn check(
                 "sessions_that_stay",
                 json!(ended.as_ref().map_or(0, |it| it.kept)),
             ));
-            tell_of_unread(console, ended.as_ref());
+            warn_about_parts(console, ended.as_ref());
         }
         Ok(encrypted)
     });
@@ -228,11 +228,9 @@ fn check(
     Ok(())
 }
 
-pub(super) fn tell_of_unread(console: &mut Console<'_>, ended: Option<&Exported>) {
-    for why in ended.iter().flat_map(|it| &it.unread_parts) {
-        console.note(&format!(
-            "warning: {why}. The backup or other parts have its logouts"
-        ));
+pub(super) fn warn_about_parts(console: &mut Console<'_>, ended: Option<&Exported>) {
+    for warning in ended.iter().flat_map(|it| &it.warnings) {
+        console.note(&show::clean(&format!("warning: {warning}")));
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::Console;
 use super::args::{RestoreArgs, ServeArgs};
-use super::backup::{refuse_secret_in_variable, tell_of_unread};
+use super::backup::{refuse_secret_in_variable, warn_about_parts};
 use super::error::CliError;
 use super::files;
 use super::newest_backup::{OpenedBackup, open_newest};
@@ -246,7 +246,7 @@ fn confirm(
     ended: Option<Exported>,
     is_confirmed: bool,
 ) -> Result<KeptState, CliError> {
-    tell_of_unread(console, ended.as_ref());
+    warn_about_parts(console, ended.as_ref());
     let (kept, risk) = if let Some(ended) = ended {
         let Exported {
             until,

@@ -230,6 +230,7 @@ fn restore_keeps_only_what_has_not_ended() {
         said.contains("trying the backup before it") && said.contains("stay active: 1\n"),
         "{said}"
     );
+    assert!(!said.contains("warning: the cluster"), "{said}");
 
     // Without a backup of the later cluster, a restore of the earlier one would undo that logout.
     drop(new);
@@ -272,6 +273,56 @@ fn restore_refuses_clusters_that_wrote_in_turns() {
     restored.for_each(|it| fs::remove_file(it).unwrap());
     let said = place.restore("third", &["--yes"], false);
     assert!(said.contains("has logouts there, but no backup"), "{said}");
+}
+
+#[test]
+fn logouts_of_both_clusters_hold() {
+    let place = Place::new();
+    let old = place.start("old", "7");
+    let sessions = ["ada", "bob", "cai"].map(|user| old.root().start(user));
+    // This key lives so briefly that the node may store no list with it.
+    new_key(&old, "leaked");
+    let of_old = place.back_up(&old);
+    place.wait_for(&old, 3);
+    place.restore("new", &["--yes"], true);
+
+    // The old cluster was not stopped for the restore.
+    old.run(&["api-keys", "revoke", "leaked"], 0);
+    revoke(&old.root(), "ada");
+    place.wait_for(&old, 2);
+    drop(old);
+    let new = place.start("new", "7");
+    revoke(&new.root(), "bob");
+    place.wait_for(&new, 1);
+    drop(new);
+
+    let said = place.restore("third", &["--yes"], true);
+    assert!(said.contains("does not have the API key leaked"), "{said}");
+    let (data_dir, secret) = (
+        place.home.path("fourth"),
+        place.home.path("old/cluster.secret"),
+    );
+    let chosen = [
+        "restore",
+        text(&of_old),
+        "--revocations",
+        text(&place.backups),
+        "--yes",
+    ];
+    let node = [
+        "--data-dir",
+        text(&data_dir),
+        "--secret-file",
+        text(&secret),
+    ];
+    let said_of_old = curfew(&[&chosen[..], &node].concat(), true);
+    assert!(said_of_old.contains("replaced since: 1"), "{said_of_old}");
+    for (name, said) in [("third", said), ("fourth", said_of_old)] {
+        assert!(said.contains("only for that reason: 1."), "{said}");
+        let node = OperatedNode::start(&place.home, name, &[]);
+        let accepted = sessions.each_ref().map(|it| node.root().accepts(&it[0]));
+        assert_eq!(accepted, [[false; 3], [false; 3], [true; 3]], "{name}");
+    }
 }
 
 #[test]

@@ -1,19 +1,19 @@
 //! Ends in the state of a backup what has ended since, according to an export or to the parts.
 
+use super::other_clusters::end_by_other_cluster;
+use super::part::{Part, fingerprints};
 use crate::boot::backups::files::BackupFiles;
 use crate::boot::backups::parts::{self, Gap, PartFile};
 use crate::boot::{BootError, secrets};
 use crate::config::NodeSecrets;
 use curfew_base::backup::{
-    BackupError, BackupHeader, Content, EndedStep, ExistingApiKey, ExportError, ExportLines,
-    ExportPart, ExportedPolicy,
+    BackupError, BackupHeader, EndedStep, ExistingApiKey, ExportError, ExportLines, ExportPart,
+    ExportedPolicy,
 };
-use curfew_base::secret::SecretRing;
-use curfew_core::domain::{AllScope, Fingerprint, LogIndex, Moment, RevocationScope};
+use curfew_core::domain::{AllScope, ApiKey, Fingerprint, LogIndex, Moment, RevocationScope};
 use curfew_state::State;
-use std::collections::HashMap;
 use std::fs::File;
-use std::io::{BufReader, Read as _};
+use std::io::BufReader;
 use std::path::Path;
 
 /// The changes since a backup, according to an export or to the parts.
@@ -29,8 +29,8 @@ pub struct Exported {
     pub ended: u64,
     /// How many API keys of the backup were revoked or replaced since.
     pub api_keys_revoked: u64,
-    /// The parts that cannot be read, each with the reason. Other parts have their content.
-    pub unread_parts: Vec<String>,
+    /// For the operator: parts that cannot be read, and what other clusters have stored there.
+    pub warnings: Vec<String>,
 }
 
 /// Ends what has ended since the backup. `now` is the time of this machine.
@@ -82,6 +82,7 @@ pub fn end_exported(
 }
 
 /// Like [`end_exported`], with the parts in a place. `None` if it has none of the backup's cluster.
+/// The logouts of other clusters in that place count too.
 ///
 /// # Errors
 /// The parts have a gap, or one that cannot be read may have what no other has.
@@ -100,14 +101,13 @@ pub fn end_by_parts(
     let listed =
         listed.map_err(|error| refuse(format!("{} cannot be read: {error}", place.display())))?;
     let (needed, ring) = (
-        parts::after(listed, backup.position()),
+        parts::after(listed.clone(), backup.position()),
         secrets::given(found)?,
     );
     let (mut changes, mut furthest, mut unread) =
         (Changes::begin(state, backup.index, now), None, Vec::new());
     let joined = parts::join(&needed, backup.index, |part| {
-        let read = read_part(files, part, ring.as_ref());
-        match read.and_then(|(header, steps)| changes.take_steps(steps).map(|()| header)) {
+        match Part::read(files, part, ring.as_ref()).and_then(|it| changes.take_part(it)) {
             Ok(header) => {
                 furthest = furthest.max(Some((header.index, header.at)));
                 Some(header.index)
@@ -138,29 +138,23 @@ pub fn end_by_parts(
             place.display()
         ))
     })?;
-    let unread = unread.into_iter().map(|(_, why)| why).collect();
-    Ok(furthest.map(|(_, until)| changes.finish(until, unread)))
-}
-
-fn read_part(
-    files: &BackupFiles,
-    part: &PartFile,
-    ring: Option<&SecretRing>,
-) -> Result<(BackupHeader, Vec<EndedStep>), BackupError> {
-    let (mut content, mut lines) = (Content::decrypt(files.read(&part.path)?, ring)?, Vec::new());
-    let header = content.header().clone();
-    // Only the header is authentic, so a renamed part must not fill a gap.
-    if (header.cluster, header.after) != (part.cluster, Some(part.after)) {
-        return Err(BackupError::Damaged);
+    let Some((_, until)) = furthest else {
+        return Ok(None);
+    };
+    let harmless = |(_, why)| format!("{why}. The backup or other parts have its logouts");
+    let mut warnings: Vec<_> = unread.into_iter().map(harmless).collect();
+    let clusters = listed.chunk_by(|a, b| a.cluster == b.cluster);
+    for other in clusters.filter(|it| it[0].cluster != backup.cluster) {
+        let ring = ring.as_ref();
+        warnings.extend(end_by_other_cluster(
+            changes.state,
+            backup,
+            (files, other),
+            ring,
+            now,
+        ));
     }
-    content.read_to_end(&mut lines)?;
-    let steps = serde_json::Deserializer::from_slice(&lines).into_iter();
-    Ok((
-        header,
-        steps
-            .collect::<Result<_, _>>()
-            .map_err(|_| BackupError::Damaged)?,
-    ))
+    Ok(Some(changes.finish(until, warnings)))
 }
 
 /// The state of a backup, while later changes are applied. A change may come several times.
@@ -186,7 +180,12 @@ impl<'a> Changes<'a> {
         }
     }
 
-    fn take_steps(&mut self, mut steps: Vec<EndedStep>) -> Result<(), BackupError> {
+    fn take_part(&mut self, part: Part) -> Result<BackupHeader, BackupError> {
+        if part.header.index > self.backup {
+            let stays = |key: &ApiKey| !part.lacks(key) && !part.has_another_secret_for(key);
+            self.api_keys_revoked += self.state.retain_api_keys(stays);
+        }
+        let mut steps = part.steps;
         steps.retain(|it| it.export.position.0.index > self.backup);
         for EndedStep {
             export,
@@ -205,12 +204,9 @@ impl<'a> Changes<'a> {
                     .keep_provider_logout(&logout)
                     .map_err(|_| BackupError::Damaged)?;
             }
-            if let Some(existing) = &export.api_keys {
-                self.keep_api_keys(existing);
-            }
             self.end(export);
         }
-        Ok(())
+        Ok(part.header)
     }
 
     fn end(&mut self, part: ExportPart) {
@@ -231,16 +227,13 @@ impl<'a> Changes<'a> {
     }
 
     fn keep_api_keys(&mut self, existing: &[ExistingApiKey]) {
-        let existing: HashMap<_, _> = existing
-            .iter()
-            .map(|key| (key.key_id.0, key.fingerprint.0))
-            .collect();
+        let existing = fingerprints(existing);
         self.api_keys_revoked += self
             .state
             .retain_api_keys(|key| existing.get(&key.id) == Some(&Fingerprint::of_api_key(key)));
     }
 
-    fn finish(self, until: Moment, unread_parts: Vec<String>) -> Exported {
+    fn finish(self, until: Moment, warnings: Vec<String>) -> Exported {
         self.limits.apply(self.state, until);
         let kept = self.state.count_active_at(self.now.max(until));
         Exported {
@@ -249,7 +242,7 @@ impl<'a> Changes<'a> {
             kept,
             ended: self.active_before.saturating_sub(kept),
             api_keys_revoked: self.api_keys_revoked,
-            unread_parts,
+            warnings,
         }
     }
 }

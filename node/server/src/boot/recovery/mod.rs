@@ -2,6 +2,8 @@
 
 pub(crate) mod ended;
 pub(crate) mod newest;
+mod other_clusters;
+mod part;
 pub(crate) mod recover_clock;
 pub(crate) mod recover_quorum;
 pub(crate) mod reset_root;

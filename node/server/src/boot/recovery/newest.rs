@@ -82,12 +82,12 @@ pub fn newest_backups(
         .find(|it| it.index / INDEX_GAP > index / INDEX_GAP);
     if later.is_some() || found.iter().any(|(it, _)| overlaps(it)) {
         let mut why = choose_a_cluster(&found, place);
-        if let Some(lost) =
+        if let Some(BackupHeader { cluster: lost, .. }) =
             later.filter(|later| found.iter().all(|(it, _)| it.cluster != later.cluster))
         {
             why += &format!(
-                "\nThe later cluster {} has logouts there, but no backup. A restore of another cluster makes those sessions active again",
-                lost.cluster
+                "\nThe later cluster {lost} has logouts there, but no backup. They count in a restore, but some may be missing. To end all \
+                 sessions, leave out --revocations. If that cluster was a mistake, delete its files, revocations/{lost}-*"
             );
         }
         return Err(refuse(why));
@@ -98,7 +98,7 @@ pub fn newest_backups(
             own.push(path);
         } else if seen.insert(header.cluster) {
             notes.push(format!(
-                "the cluster {} has written here before, with a backup of {}. For that one, without the logouts of a later cluster, run `curfew restore {} --revocations {}`",
+                "the cluster {} has also written here, with a backup of {}. To restore that one, run `curfew restore {} --revocations {}`",
                 header.cluster,
                 header.at,
                 path.display(),

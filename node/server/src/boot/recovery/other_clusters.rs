@@ -1,0 +1,72 @@
+//! The logouts that other clusters have stored in the place of a backup.
+//!
+//! After a restore or a recovery, two clusters may have had the same sessions and API keys. A logout
+//! in either of them must hold.
+
+use super::part::Part;
+use crate::boot::backups::files::BackupFiles;
+use crate::boot::backups::parts::PartFile;
+use curfew_base::backup::{BackupHeader, EndedStep};
+use curfew_base::secret::SecretRing;
+use curfew_core::domain::Moment;
+use curfew_state::{INDEX_GAP, State};
+use std::collections::BTreeSet;
+
+/// Ends the sessions that the parts of one other cluster name. Returns warnings for the operator. There
+/// are none if that cluster came before the cluster of the backup, and adds nothing.
+pub(super) fn end_by_other_cluster(
+    state: &mut State,
+    backup: &BackupHeader,
+    (files, parts): (&BackupFiles, &[PartFile]),
+    ring: Option<&SecretRing>,
+    now: Moment,
+) -> Vec<String> {
+    let Some(PartFile { cluster, after, .. }) = parts.first() else {
+        return Vec::new();
+    };
+    let active_before = state.count_active_at(now);
+    let (mut until, mut missing_keys, mut unread) = (None, BTreeSet::new(), None);
+    let api_keys = state.api_keys_after(None, usize::MAX);
+    for file in parts {
+        match Part::read(files, file, ring) {
+            Ok(part) => {
+                until = until.max(Some(part.header.at));
+                // They stay, because that cluster may never have had them.
+                let missing = api_keys.iter().filter(|key| part.lacks(key));
+                missing_keys.extend(missing.map(|key| &key.name));
+                for step in part.steps {
+                    end_named_sessions(state, step);
+                }
+            }
+            Err(error) => unread = Some(format!("{} {error}", file.path.display())),
+        }
+    }
+    let ended = active_before.saturating_sub(state.count_active_at(now));
+    let is_earlier = after / INDEX_GAP < backup.index / INDEX_GAP;
+
+    let mut warnings = Vec::new();
+    if let Some(until) = until.filter(|it| ended > 0 || !is_earlier || *it > backup.at) {
+        warnings.push(format!(
+            "the cluster {cluster} has also stored logouts there, until {until}. Sessions that end only for that reason: {ended}. \
+             Some of its logouts may be missing: revoke again what you have revoked in that cluster"
+        ));
+    }
+    warnings.extend(missing_keys.iter().map(|name| {
+        format!("the cluster {cluster} does not have the API key {name}: if you have revoked it there, revoke it again")
+    }));
+    warnings.extend(unread.map(|why| {
+        format!("{why}. So logouts of the cluster {cluster} are not known, and do not count")
+    }));
+    warnings
+}
+
+/// Leaves out changed tokens and claims, because it is not known which cluster has the newer ones.
+fn end_named_sessions(state: &mut State, step: EndedStep) {
+    let at = step.export.until.0;
+    for revocation in step.export.revocations {
+        state.end_revoked(&revocation.into(), at);
+    }
+    for id in step.without_user.into_iter().flatten() {
+        state.end_session(&id.0, at);
+    }
+}

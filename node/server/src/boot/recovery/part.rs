@@ -1,0 +1,67 @@
+//! Reads one part for a restore.
+
+use crate::boot::backups::files::BackupFiles;
+use crate::boot::backups::parts::PartFile;
+use curfew_base::backup::{BackupError, BackupHeader, Content, EndedStep, ExistingApiKey};
+use curfew_base::secret::SecretRing;
+use curfew_core::domain::{ApiKey, ApiKeyId, Fingerprint, LogIndex};
+use std::collections::HashMap;
+use std::io::Read as _;
+
+pub(super) struct Part {
+    pub(super) header: BackupHeader,
+    pub(super) steps: Vec<EndedStep>,
+    after: LogIndex,
+    /// The API keys at the end of the part; `None` if they are those of its beginning.
+    api_keys: Option<HashMap<ApiKeyId, Fingerprint>>,
+}
+
+impl Part {
+    pub(super) fn read(
+        files: &BackupFiles,
+        file: &PartFile,
+        ring: Option<&SecretRing>,
+    ) -> Result<Self, BackupError> {
+        let (mut content, mut lines) =
+            (Content::decrypt(files.read(&file.path)?, ring)?, Vec::new());
+        let header = content.header().clone();
+        // Only the header is authentic, so a renamed part must not fill a gap.
+        if (header.cluster, header.after) != (file.cluster, Some(file.after)) {
+            return Err(BackupError::Damaged);
+        }
+        content.read_to_end(&mut lines)?;
+        let steps = serde_json::Deserializer::from_slice(&lines).into_iter();
+        let steps: Result<Vec<EndedStep>, _> = steps.collect();
+        let steps = steps.map_err(|_| BackupError::Damaged)?;
+        let last_list = steps
+            .iter()
+            .rev()
+            .find_map(|it| it.export.api_keys.as_deref());
+        Ok(Self {
+            api_keys: last_list.map(fingerprints),
+            after: file.after,
+            header,
+            steps,
+        })
+    }
+
+    /// Whether the API key was created before the end of the part, and does not exist there. A key
+    /// that was created and revoked between two steps is in no list, but a backup can have it.
+    pub(super) fn lacks(&self, key: &ApiKey) -> bool {
+        let is_gone = match &self.api_keys {
+            Some(existing) => !existing.contains_key(&key.id),
+            None => key.index > self.after,
+        };
+        key.index <= self.header.index && is_gone
+    }
+
+    pub(super) fn has_another_secret_for(&self, key: &ApiKey) -> bool {
+        let listed = self.api_keys.as_ref().and_then(|it| it.get(&key.id));
+        listed.is_some_and(|it| *it != Fingerprint::of_api_key(key))
+    }
+}
+
+pub(super) fn fingerprints(keys: &[ExistingApiKey]) -> HashMap<ApiKeyId, Fingerprint> {
+    let pair = |key: &ExistingApiKey| (key.key_id.0, key.fingerprint.0);
+    keys.iter().map(pair).collect()
+}
