@@ -10,6 +10,8 @@
 //! 5. Confirmed, it makes the survivor the only member of a new cluster. It accepts neither the
 //!    revoked session nor any other credential from before. New sessions start at once.
 //! 6. Two empty nodes join. The recovery cannot be repeated by mistake.
+//!
+//! Empty nodes from `cluster.peers` get the ids of their settings, in any order of admission.
 
 use cluster_tests::binary;
 use cluster_tests::client::{ReadLevel, StartedSession};
@@ -216,4 +218,22 @@ fn survivor_goes_on_alone() {
     cluster.start(survivor);
     cluster.start(4);
     cluster.fresh(&[survivor, 4]);
+}
+
+#[test]
+fn listed_nodes_get_their_own_ids_again() {
+    let cluster = TestCluster::formed("lost_majority-ids", 3);
+    (1..=3).for_each(|node| assert!(cluster.terminate(node, PATIENCE).success()));
+    (2..=3).for_each(|node| cluster.wipe(node));
+    let (done, said) = recover(&cluster, 1, &["--yes"]);
+    assert!(done, "{said}");
+    cluster.start_all();
+    cluster.fresh(&[1]);
+    for node in ["3", "2"] {
+        cluster.run_command(&["cluster", "admit", node]);
+    }
+    cluster.all_fresh();
+    for node in 1..=3 {
+        assert_eq!(cluster.status(node).map(|it| it.node_id), Some(node));
+    }
 }

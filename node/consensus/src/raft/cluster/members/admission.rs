@@ -114,7 +114,7 @@ impl Admission {
                 store_uuid: new.store_uuid,
             })
             .await?;
-        let id = self.unused_id();
+        let id = self.unused_id(&new.peer);
         let (peer, api, promotion) = (
             new.peer.clone(),
             new.api.clone(),
@@ -154,9 +154,12 @@ impl Admission {
         Ok(done.index)
     }
 
-    fn unused_id(&self) -> NodeId {
+    /// After a recovery, the ids in `cluster.peers` are free again. Each address then gets its own.
+    fn unused_id(&self, address: &str) -> NodeId {
         let state = self.local.view.read();
-        (1..)
+        let listed = self.local.settings.peers.iter();
+        (listed.filter(|it| it.peer == address).map(|it| it.node_id))
+            .chain(1..)
             .find(|id| self.local.member(*id).is_none() && state.retired(*id).is_none())
             .expect("there are more ids than nodes")
     }
