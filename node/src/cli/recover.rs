@@ -10,14 +10,14 @@ use curfew_base::clock::{Clock, WALL_FLOOR_MS, wait};
 use curfew_core::command::PeriodicTask;
 use curfew_core::domain::{LogIndex, Moment, NodeId};
 use curfew_server::boot::{
-    self, BootError, ClockRequest, DroppedEntries, RecoverClockRequest, RecoveryPlan, Remains,
-    examine,
+    self, BootError, ClockRequest, DroppedEntries, RECOVER_CLOCK_FILE, RecoverClockRequest,
+    RecoveryPlan, Remains, examine,
 };
 use curfew_server::config::{Config, Joined};
 use std::path::Path;
 use std::time::Duration;
 
-/// How long the command waits for the running node, before it says that the node will answer later.
+/// How long the command waits for the running node, before it withdraws the request.
 const WAIT: Duration = Duration::from_secs(15);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -81,12 +81,26 @@ fn recover_clock(
         {
             Some(Ok(done)) => return console.print(&done),
             Some(Err(why)) => return Err(CliError::Refused(why)),
-            None if !curfew_store::is_in_use(data_dir) => break,
-            None => wait::sleep_thread(CHECK_INTERVAL),
+            None if curfew_store::is_in_use(data_dir) => wait::sleep_thread(CHECK_INTERVAL),
+            None => {
+                console.note(&format!(
+                    "the node has not handled the request yet: it does so when it runs and its cluster has a leader, if that is within an hour. \
+                     To withdraw the request, delete {}",
+                    data_dir.join(RECOVER_CLOCK_FILE).display()
+                ));
+                return Ok(());
+            }
         }
     }
-    console.note("the node has not handled the request yet: it does so when it runs and its cluster has a leader, if that is within an hour");
-    Ok(())
+    // Otherwise the request could end all sessions at a moment when nobody expects it.
+    request
+        .withdraw()
+        .map_err(|error| fail("withdrawing the request", error))?;
+    Err(CliError::Failed(format!(
+        "the node has not fulfilled the request within {} s, so it does not try again; its log says why. Start most members, correct the \
+         clocks of their machines, and run this again",
+        wait.as_secs()
+    )))
 }
 
 fn recover_quorum(console: &mut Console<'_>, args: &RecoverQuorumArgs) -> Result<(), CliError> {
@@ -228,7 +242,6 @@ fn describe(remains: &Remains) -> String {
 mod tests {
     use super::*;
     use crate::cli::args::ServeArgs;
-    use curfew_server::boot::RECOVER_CLOCK_FILE;
 
     const WALL: u64 = 1_795_000_000_000;
 
@@ -372,6 +385,16 @@ mod tests {
                 .contains("belongs to another user")
         );
         assert!(!dir.path().join(RECOVER_CLOCK_FILE).exists());
+    }
+
+    #[test]
+    fn request_that_a_running_node_leaves_is_withdrawn() {
+        let dir = tempfile::tempdir().unwrap();
+        let lock = std::fs::File::create(dir.path().join("LOCK")).unwrap();
+        lock.lock().unwrap();
+        let (done, _) = run(dir.path(), false, true, WALL, Duration::ZERO);
+        assert!(done.unwrap_err().to_string().contains("does not try again"));
+        assert_eq!(RecoverClockRequest::find(dir.path()).unwrap(), None);
     }
 
     #[test]

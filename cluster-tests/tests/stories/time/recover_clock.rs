@@ -7,7 +7,8 @@
 //! - After the next two months, two of the three clocks are synchronised, so the cluster needs no
 //!   operator. Neither does a single node with a synchronised clock.
 //! - Two of three nodes return after an outage, and their clocks disagree. They serve no sessions
-//!   until the third one or an operator decides. A node that has kept running knows the time without the third.
+//!   until the third one or an operator decides, and store only repairs. A node that has kept running knows
+//!   the time without the third.
 //! - A cluster was formed with clocks that are ten years ahead. Its repair is refused while the
 //!   clocks of the other nodes are wrong, and done with one command when they are right. Then every
 //!   session has ended and every earlier JWT is refused. New sessions have the right times, on
@@ -23,7 +24,7 @@
 
 use cluster_tests::client::{ReadLevel, ReadOutcome, StartedSession};
 use cluster_tests::cluster::{PATIENCE, TestCluster};
-use cluster_tests::facts::{self, wait_until};
+use cluster_tests::facts::{self, wait_for, wait_until};
 use serde_json::json;
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -228,7 +229,7 @@ fn refuses_sessions(cluster: &TestCluster, node: u64, session: &StartedSession) 
 
 #[test]
 fn third_clock_decides_after_an_outage() {
-    let cluster = TestCluster::formed("recover_clock-two", 3);
+    let mut cluster = TestCluster::formed("recover_clock-two", 3);
     let client = cluster.client("two");
     let start = |ttl_seconds: u64| {
         let body = json!({"ttl_seconds": ttl_seconds});
@@ -243,7 +244,19 @@ fn third_clock_decides_after_an_outage() {
         refuses_sessions(&cluster, node, &short);
         let why = clock_condition(&cluster, node).unwrap_or_default();
         assert!(why.contains("disagree"), "{why}");
+        let logout = client.revoke(node, &long);
+        assert!(logout.ok().is_none(), "it would have yesterday's time");
     }
+    let data_dir = cluster.data_dir(1).to_str().expect("the path is text");
+    cluster.run_command(&["api-keys", "reset-root", "--data-dir", data_dir]);
+    wait_for("a repair is stored meanwhile", PATIENCE, || {
+        (cluster.log(1).contains("the root API key was reset")).then_some(())
+    });
+    let file = cluster.data_dir(1).join("root.key");
+    let root_key = std::fs::read_to_string(&file).expect("the new key");
+    std::fs::remove_file(file).expect("an operator moves it away");
+    cluster.use_root_key(root_key.trim());
+    let client = cluster.client("later");
     let has_the_time = |nodes: &[u64]| {
         cluster.fresh(nodes);
         for node in nodes {
@@ -271,14 +284,13 @@ fn operator_decides_between_two_clocks() {
     for leader_is_wrong in [true, false] {
         (1..=2).for_each(|node| cluster.kill(node));
         cluster.step_wall_clock(1, DAY_MS);
-        cluster.step_wall_clock(2, 0);
+        cluster.step_wall_clock(2, 2 * DAY_MS);
         cluster.start_all();
         (1..=2).for_each(|node| refuses_sessions(&cluster, node, &session));
         let wrong = (1..=2).find(|node| leads(&cluster, *node) == leader_is_wrong);
         let wrong = wrong.expect("one of two leads");
         let right = 3 - wrong;
-        // In this order, the two clocks never agree.
-        cluster.step_wall_clock(wrong, 2 * DAY_MS);
+        // The other clock has never shown this time, so no earlier report of it can agree.
         cluster.step_wall_clock(right, 0);
         let accepted = recover(&cluster, right, 0, &["--accept"]);
         assert!(accepted.status.success(), "{}", said(&accepted));

@@ -103,6 +103,14 @@ impl RecoverClockRequest {
             &self.data_dir.join(ANSWER_FILE),
             &Secret::new(format!("{} {word} {sentence}", self.id)),
         )?;
+        self.withdraw()
+    }
+
+    /// Removes the request, so that the node does not try it again.
+    ///
+    /// # Errors
+    /// The file cannot be removed. It is not an error if it is already gone.
+    pub fn withdraw(&self) -> io::Result<()> {
         remove(&self.data_dir.join(RECOVER_CLOCK_FILE))
     }
 
@@ -369,7 +377,9 @@ fn nothing_to_repair(last_at: Moment, wall: Moment) -> RecoveryBlocked {
         "the last entry of the cluster ({last_at}) is not more than {} s ahead of this clock ({wall})",
         STEP_MS / 1000
     );
-    RecoveryBlocked::Lasting(format!("there is nothing to repair: {ahead}"))
+    RecoveryBlocked::Lasting(format!(
+        "there is nothing to repair: {ahead}. To move cluster time forward to this clock, add --accept"
+    ))
 }
 
 fn done_at(to: Moment) -> String {
