@@ -230,7 +230,10 @@ fn restore_keeps_only_what_has_not_ended() {
         said.contains("trying the backup before it") && said.contains("stay active: 1\n"),
         "{said}"
     );
-    assert!(!said.contains("warning: the cluster"), "{said}");
+    assert!(
+        said.contains("only for that reason: 0.") && !said.contains("does not accept"),
+        "{said}"
+    );
 
     // Without a backup of the later cluster, a restore of the earlier one would undo that logout.
     drop(new);
@@ -280,7 +283,7 @@ fn logouts_of_both_clusters_hold() {
     let place = Place::new();
     let old = place.start("old", "7");
     let sessions = ["ada", "bob", "cai"].map(|user| old.root().start(user));
-    // This key lives so briefly that the node may store no list with it.
+    new_key(&old, "changed");
     new_key(&old, "leaked");
     let of_old = place.back_up(&old);
     place.wait_for(&old, 3);
@@ -288,6 +291,7 @@ fn logouts_of_both_clusters_hold() {
 
     // The old cluster was not stopped for the restore.
     old.run(&["api-keys", "revoke", "leaked"], 0);
+    old.run(&["api-keys", "rotate", "changed"], 0);
     revoke(&old.root(), "ada");
     place.wait_for(&old, 2);
     drop(old);
@@ -297,7 +301,12 @@ fn logouts_of_both_clusters_hold() {
     drop(new);
 
     let said = place.restore("third", &["--yes"], true);
-    assert!(said.contains("does not have the API key leaked"), "{said}");
+    for key in ["leaked", "changed"] {
+        assert!(
+            said.contains(&format!("does not accept the API key {key}")),
+            "{said}"
+        );
+    }
     let (data_dir, secret) = (
         place.home.path("fourth"),
         place.home.path("old/cluster.secret"),
@@ -316,13 +325,31 @@ fn logouts_of_both_clusters_hold() {
         text(&secret),
     ];
     let said_of_old = curfew(&[&chosen[..], &node].concat(), true);
-    assert!(said_of_old.contains("replaced since: 1"), "{said_of_old}");
+    assert!(said_of_old.contains("replaced since: 2"), "{said_of_old}");
     for (name, said) in [("third", said), ("fourth", said_of_old)] {
         assert!(said.contains("only for that reason: 1."), "{said}");
         let node = OperatedNode::start(&place.home, name, &[]);
         let accepted = sessions.each_ref().map(|it| node.root().accepts(&it[0]));
         assert_eq!(accepted, [[false; 3], [false; 3], [true; 3]], "{name}");
     }
+}
+
+#[test]
+fn key_that_lived_only_around_the_backup_is_gone() {
+    let place = Place::new();
+    let old = place.start("old", "7");
+    old.root().start("ada");
+    wait_until("the node has stored a list without keys", || {
+        place.parts().pop()
+    });
+    new_key(&old, "brief");
+    place.back_up(&old);
+    old.run(&["api-keys", "revoke", "brief"], 0);
+    revoke(&old.root(), "ada");
+    place.wait_for(&old, 0);
+    drop(old);
+    let said = place.restore("new", &["--yes"], true);
+    assert!(said.contains("replaced since: 1"), "{said}");
 }
 
 #[test]

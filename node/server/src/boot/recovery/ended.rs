@@ -148,7 +148,6 @@ pub fn end_by_parts(
         let ring = ring.as_ref();
         warnings.extend(end_by_other_cluster(
             changes.state,
-            backup,
             (files, other),
             ring,
             now,

@@ -125,7 +125,7 @@ fn choose_a_cluster(found: &[(BackupHeader, PathBuf)], place: &Path) -> String {
         format!("\n  cluster {cluster}, index {index}, {at}: curfew restore {path} --revocations {place}")
     });
     format!(
-        "has files of several clusters, and an old one may have been started again. Choose one; a restored or recovered cluster has the higher index:{}",
+        "has files of several clusters, and an old one may have been started again. Choose one: the cluster that your applications have last used. A restore or a recovery raises the index:{}",
         choices.collect::<String>()
     )
 }

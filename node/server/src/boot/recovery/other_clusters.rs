@@ -6,22 +6,20 @@
 use super::part::Part;
 use crate::boot::backups::files::BackupFiles;
 use crate::boot::backups::parts::PartFile;
-use curfew_base::backup::{BackupHeader, EndedStep};
+use curfew_base::backup::EndedStep;
 use curfew_base::secret::SecretRing;
-use curfew_core::domain::Moment;
-use curfew_state::{INDEX_GAP, State};
+use curfew_core::domain::{ApiKey, Moment};
+use curfew_state::State;
 use std::collections::BTreeSet;
 
-/// Ends the sessions that the parts of one other cluster name. Returns warnings for the operator. There
-/// are none if that cluster came before the cluster of the backup, and adds nothing.
+/// Ends the sessions that the parts of one other cluster name. Returns warnings for the operator.
 pub(super) fn end_by_other_cluster(
     state: &mut State,
-    backup: &BackupHeader,
     (files, parts): (&BackupFiles, &[PartFile]),
     ring: Option<&SecretRing>,
     now: Moment,
 ) -> Vec<String> {
-    let Some(PartFile { cluster, after, .. }) = parts.first() else {
+    let Some(PartFile { cluster, .. }) = parts.first() else {
         return Vec::new();
     };
     let active_before = state.count_active_at(now);
@@ -32,7 +30,7 @@ pub(super) fn end_by_other_cluster(
             Ok(part) => {
                 until = until.max(Some(part.header.at));
                 // They stay, because that cluster may never have had them.
-                let missing = api_keys.iter().filter(|key| part.lacks(key));
+                let missing = api_keys.iter().filter(|key| may_have_ended(&part, key));
                 missing_keys.extend(missing.map(|key| &key.name));
                 for step in part.steps {
                     end_named_sessions(state, step);
@@ -42,22 +40,27 @@ pub(super) fn end_by_other_cluster(
         }
     }
     let ended = active_before.saturating_sub(state.count_active_at(now));
-    let is_earlier = after / INDEX_GAP < backup.index / INDEX_GAP;
 
     let mut warnings = Vec::new();
-    if let Some(until) = until.filter(|it| ended > 0 || !is_earlier || *it > backup.at) {
+    if let Some(until) = until {
         warnings.push(format!(
             "the cluster {cluster} has also stored logouts there, until {until}. Sessions that end only for that reason: {ended}. \
-             Some of its logouts may be missing: revoke again what you have revoked in that cluster"
+             If both clusters have run with the same sessions, it may have deleted earlier logouts: revoke those again"
         ));
     }
     warnings.extend(missing_keys.iter().map(|name| {
-        format!("the cluster {cluster} does not have the API key {name}: if you have revoked it there, revoke it again")
+        format!("the cluster {cluster} does not accept the API key {name}: if you have revoked or rotated it there, do that again")
     }));
     warnings.extend(unread.map(|why| {
         format!("{why}. So logouts of the cluster {cluster} are not known, and do not count")
     }));
     warnings
+}
+
+fn may_have_ended(part: &Part, key: &ApiKey) -> bool {
+    let is_older = |at: Moment| at <= part.header.at;
+    is_older(key.created_at) && part.lacks(key)
+        || is_older(key.rotated_at.unwrap_or(key.created_at)) && part.has_another_secret_for(key)
 }
 
 /// Leaves out changed tokens and claims, because it is not known which cluster has the newer ones.
