@@ -85,7 +85,7 @@ fn recover_clock(
             None => {
                 console.note(&format!(
                     "the node has not handled the request yet: it does so when it runs and its cluster has a leader, if that is within an hour. \
-                     To withdraw the request, delete {}",
+                     Its log then says whether it has refused. To withdraw the request, delete {}",
                     data_dir.join(RECOVER_CLOCK_FILE).display()
                 ));
                 return Ok(());
@@ -97,8 +97,7 @@ fn recover_clock(
         .withdraw()
         .map_err(|error| fail("withdrawing the request", error))?;
     Err(CliError::Failed(format!(
-        "the node has not fulfilled the request within {} s, so it does not try again; its log says why. Start most members, correct the \
-         clocks of their machines, and run this again",
+        "the node has not answered within {} s, so the request is withdrawn: look at its log, and run this again",
         wait.as_secs()
     )))
 }
@@ -393,7 +392,7 @@ mod tests {
         let lock = std::fs::File::create(dir.path().join("LOCK")).unwrap();
         lock.lock().unwrap();
         let (done, _) = run(dir.path(), false, true, WALL, Duration::ZERO);
-        assert!(done.unwrap_err().to_string().contains("does not try again"));
+        assert!(done.unwrap_err().to_string().contains("is withdrawn"));
         assert_eq!(RecoverClockRequest::find(dir.path()).unwrap(), None);
     }
 

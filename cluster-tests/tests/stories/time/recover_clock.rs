@@ -14,7 +14,8 @@
 //!   session has ended and every earlier JWT is refused. New sessions have the right times, on
 //!   every node, also after restarts.
 //! - The same command is run while all nodes are down. The repair waits until the clocks of the
-//!   others are heard. A single node does it before it serves.
+//!   others are heard. A single node does it before it serves. A node that was running gives the repair
+//!   up after some seconds.
 //! - One wrong clock does not change cluster time. It does not matter whether the clock was wrong
 //!   at the first start of the cluster, or whether its node leads.
 //! - A single node does not follow a step of its clock until an operator accepts it, or until its
@@ -506,6 +507,27 @@ fn repair_requested_while_down_is_done() {
         );
         assert!(cluster.log(1).contains("audit: cluster time was set back"));
     }
+}
+
+#[test]
+fn running_node_gives_up_a_repair() {
+    let cluster = TestCluster::planned(cluster_tests::cluster::ClusterPlan::new(
+        "recover_clock-alone",
+        3,
+    ));
+    (1..=3).for_each(|node| cluster.step_wall_clock(node, DAY_MS));
+    cluster.start_all();
+    cluster.all_fresh();
+    (1..=3).for_each(|node| cluster.kill(node));
+    cluster.step_wall_clock(1, 0);
+    cluster.start(1);
+    wait_for("the node runs alone", PATIENCE, || cluster.status(1));
+    let refused = recover(&cluster, 1, 0, &["--yes"]);
+    assert!(
+        !refused.status.success() && said(&refused).contains("The node does not try again"),
+        "{}",
+        said(&refused)
+    );
 }
 
 #[test]

@@ -34,6 +34,9 @@ const PUT_OFF_CHECK_INTERVAL_MS: u64 = 20;
 /// How long a request stays valid, milliseconds. A request from long ago must not be fulfilled
 /// because a node happens to start.
 const REQUEST_LIFE_MS: u64 = 3_600_000;
+/// How long a node tries a request that it has got while it ran. The command may have been interrupted,
+/// and then nobody expects all sessions to end later.
+const TRY_MAX: Duration = Duration::from_secs(10);
 
 /// What the operator requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -178,10 +181,12 @@ pub(crate) async fn start(
     data_dir: PathBuf,
 ) {
     let mut requests = ClockRequests {
+        at_start: RecoverClockRequest::find(&data_dir).ok().flatten(),
         cluster,
         ring,
         data_dir,
         tried: None,
+        blocked: None,
     };
     requests.handle_earlier().await;
     runtime.spawn(requests.watch());
@@ -194,6 +199,10 @@ struct ClockRequests {
     data_dir: PathBuf,
     /// The last request that may have been done already, and the id of its command.
     tried: Option<(RecoverClockRequest, CommandId)>,
+    /// The request that was made while the node was stopped.
+    at_start: Option<RecoverClockRequest>,
+    /// The last request that could not be done at once, and when the node gives it up.
+    blocked: Option<(RecoverClockRequest, Deadline)>,
 }
 
 impl ClockRequests {
@@ -229,10 +238,11 @@ impl ClockRequests {
         let found = RecoverClockRequest::find(&self.data_dir)
             .map_err(|error| format!("the request cannot be read: {error}"))?;
         let Some(request) = found else { return Ok(()) };
-        if self.cluster.view().read().cluster().is_none() {
-            return Ok(());
-        }
+        let has_state = self.cluster.view().read().cluster().is_some();
         let ended = match self.check(&request) {
+            _ if !has_state => Err(RecoveryBlocked::Passing(
+                "this node does not have the state of its cluster yet".to_owned(),
+            )),
             Err(why) => Err(RecoveryBlocked::Lasting(why)),
             Ok(()) => match request.wanted {
                 ClockRequest::Accept => self.accept(&request).await,
@@ -240,20 +250,30 @@ impl ClockRequests {
             },
         };
         let answer = match ended {
-            Err(RecoveryBlocked::Passing(why)) => return Err(why),
             Ok(done) => Ok(done),
-            Err(RecoveryBlocked::Lasting(why)) => {
-                tracing::warn!(
-                    target: LOG_TARGET,
-                    reason = %why,
-                    "the node refused the request of `curfew recover clock`"
-                );
-                Err(why)
-            }
+            Err(RecoveryBlocked::Lasting(why)) => Err(why),
+            Err(RecoveryBlocked::Passing(why)) if self.may_try_again(&request) => return Err(why),
+            Err(RecoveryBlocked::Passing(why)) => Err(format!(
+                "{why}. The node does not try again: see that most members run and have the right time, then repeat the command"
+            )),
         };
+        if let Err(why) = &answer {
+            tracing::warn!(
+                target: LOG_TARGET,
+                reason = %why,
+                "the node refused the request of `curfew recover clock`"
+            );
+        }
         request
             .answer(&answer)
             .map_err(|error| format!("the answer cannot be written: {error}"))
+    }
+
+    fn may_try_again(&mut self, request: &RecoverClockRequest) -> bool {
+        self.blocked.take_if(|(earlier, _)| earlier != request);
+        let first_time = || (request.clone(), Deadline::after(TRY_MAX));
+        let (_, deadline) = self.blocked.get_or_insert_with(first_time);
+        !deadline.has_passed() || self.at_start.as_ref() == Some(request)
     }
 
     /// Checks that the request is recent by the wall clock of this node, and that this clock is not
