@@ -45,7 +45,8 @@ pub(super) fn end_by_other_cluster(
     if let Some(until) = until {
         warnings.push(format!(
             "the cluster {cluster} has also stored logouts there, until {until}. Sessions that end only for that reason: {ended}. \
-             If both clusters have run with the same sessions, it may have deleted earlier logouts: revoke those again"
+             If both clusters have run with the same sessions, further ones may be missing, such as those that it has deleted: \
+             revoke those again"
         ));
     }
     warnings.extend(missing_keys.iter().map(|name| {
@@ -63,7 +64,8 @@ fn may_have_ended(part: &Part, key: &ApiKey) -> bool {
         || is_older(key.rotated_at.unwrap_or(key.created_at)) && part.has_another_secret_for(key)
 }
 
-/// Leaves out changed tokens and claims, because it is not known which cluster has the newer ones.
+/// Leaves out changed tokens and claims, because it is not known which cluster has the newer ones. Also leaves
+/// out a step that ends all sessions of a kind: it would end those that only the backup's cluster has.
 fn end_named_sessions(state: &mut State, step: EndedStep) {
     let at = step.export.until.0;
     for revocation in step.export.revocations {
