@@ -53,6 +53,15 @@ fn recover(cluster: &TestCluster, node: u64, offset_ms: i64, arguments: &[&str])
     .expect("the command can be run")
 }
 
+/// A cluster that was formed while all clocks were ahead.
+fn formed_ahead(story: &str, nodes: u64, ahead_ms: i64) -> TestCluster {
+    let cluster = TestCluster::planned(cluster_tests::cluster::ClusterPlan::new(story, nodes));
+    (1..=nodes).for_each(|node| cluster.step_wall_clock(node, ahead_ms));
+    cluster.start_all();
+    cluster.all_fresh();
+    cluster
+}
+
 fn said(output: &Output) -> String {
     format!(
         "{}{}",
@@ -339,13 +348,7 @@ fn synchronised_node_returns_after_long_outage() {
 
 #[test]
 fn cluster_time_is_set_back_ten_years() {
-    let cluster = TestCluster::planned(cluster_tests::cluster::ClusterPlan::new(
-        "recover_clock-2036",
-        3,
-    ));
-    (1..=3).for_each(|node| cluster.step_wall_clock(node, DECADE_MS));
-    cluster.start_all();
-    cluster.all_fresh();
+    let cluster = formed_ahead("recover_clock-2036", 3, DECADE_MS);
     let client = cluster.client("2036");
     assert_eq!(year_of_a_start(&cluster, 1), year_at(DECADE_MS));
     let sessions: Vec<StartedSession> = (0..5)
@@ -467,13 +470,7 @@ fn cluster_time_is_set_back_ten_years() {
 #[test]
 fn repair_requested_while_down_is_done() {
     for nodes in [1, 3] {
-        let cluster = TestCluster::planned(cluster_tests::cluster::ClusterPlan::new(
-            &format!("recover_clock-offline-{nodes}"),
-            nodes,
-        ));
-        (1..=nodes).for_each(|node| cluster.step_wall_clock(node, DECADE_MS));
-        cluster.start_all();
-        cluster.all_fresh();
+        let cluster = formed_ahead(&format!("recover_clock-offline-{nodes}"), nodes, DECADE_MS);
         let client = cluster.client("offline");
         let old = client.start_surely(1, "ada");
         (1..=nodes).for_each(|node| cluster.kill(node));
@@ -511,13 +508,7 @@ fn repair_requested_while_down_is_done() {
 
 #[test]
 fn running_node_gives_up_a_repair() {
-    let cluster = TestCluster::planned(cluster_tests::cluster::ClusterPlan::new(
-        "recover_clock-alone",
-        3,
-    ));
-    (1..=3).for_each(|node| cluster.step_wall_clock(node, DAY_MS));
-    cluster.start_all();
-    cluster.all_fresh();
+    let cluster = formed_ahead("recover_clock-alone", 3, DAY_MS);
     (1..=3).for_each(|node| cluster.kill(node));
     cluster.step_wall_clock(1, 0);
     cluster.start(1);
