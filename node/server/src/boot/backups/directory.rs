@@ -50,6 +50,7 @@ pub(super) struct BackupDirectory {
     pub(super) files: BackupFiles,
     pub(super) path: PathBuf,
     pub(super) node: NodeId,
+    pub(super) writes_parts: bool,
 }
 
 /// The nodes that have left the cluster. The remaining nodes delete their old backups.
@@ -66,7 +67,7 @@ struct Scheduled {
     written: u64,
 }
 
-pub(super) fn name(node: NodeId, at: Moment) -> String {
+fn name(node: NodeId, at: Moment) -> String {
     let time: String = at
         .to_string()
         .chars()
@@ -109,6 +110,16 @@ impl BackupDirectory {
             })
         };
         Ok(found.into_iter().filter_map(scheduled).collect())
+    }
+
+    /// The path for a new backup. If a node of another cluster has the same id, and has made a backup
+    /// in the same second, the name has a later second.
+    pub(super) fn free_path(&self, at: Moment) -> io::Result<PathBuf> {
+        let taken = self.scheduled(ENDING)?;
+        (0..=taken.len() as u64)
+            .map(|seconds| self.path.join(name(self.node, at.plus_ms(seconds * 1_000))))
+            .find(|path| taken.iter().all(|it| it.path != *path))
+            .ok_or_else(|| io::Error::other(format!("a backup of {at} exists already")))
     }
 
     /// The newest backup that this node has made of a cluster, and when it was written, seconds. The time is
@@ -186,6 +197,8 @@ impl BackupDirectory {
         old.retain(|part| {
             let is_old = || match part.next_after {
                 Some(next) => next <= oldest,
+                // The node still adds to it. Without any part, a restore ends all sessions.
+                None if part.node == self.node && self.writes_parts => false,
                 None => self
                     .files
                     .header(&part.path)
@@ -267,6 +280,7 @@ mod tests {
             files: BackupFiles::default(),
             path: path.to_owned(),
             node: 1,
+            writes_parts: true,
         }
     }
 
@@ -276,11 +290,15 @@ mod tests {
     }
 
     fn written_by(cluster: ClusterId, path: &Path, seconds: u64) {
+        written_at_index(cluster, 1, path, seconds);
+    }
+
+    fn written_at_index(cluster: ClusterId, index: LogIndex, path: &Path, seconds: u64) {
         let header = BackupHeader {
             after: None,
             made_with: None,
             cluster,
-            index: 1,
+            index,
             at: AT,
             release: String::new(),
             content_bytes: 0,
@@ -342,6 +360,35 @@ mod tests {
         assert!(left(&own) == 2 && !former[0].exists() && former[1].exists());
         directory(dir.path()).remove_old(NOW, 1, &FORMER).unwrap();
         assert!(own[1].exists() && left(&own) == 1 && left(&former) == 0 && left(&foreign) == 3);
+    }
+
+    #[test]
+    fn newest_part_stays_while_the_node_writes_parts() {
+        let dir = tempfile::tempdir().unwrap();
+        written_at_index(CLUSTER, 9, &dir.path().join(name(1, AT)), NOW);
+        fs::create_dir(dir.path().join("revocations")).unwrap();
+        let parts = [(1, 2), (1, 4), (2, 4)].map(|(node, index)| {
+            let cluster = CLUSTER;
+            let path = parts::path(dir.path(), node, Position { cluster, index });
+            written_at_index(cluster, index + 2, &path, NOW);
+            path
+        });
+        let mut directory = directory(dir.path());
+        for writes_parts in [true, false] {
+            directory.writes_parts = writes_parts;
+            directory.remove_old_parts(&FORMER).unwrap();
+            let left = parts.each_ref().map(|it| it.exists());
+            assert_eq!(left, [false, writes_parts, false]);
+        }
+    }
+
+    #[test]
+    fn backup_of_the_same_second_is_not_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let [first, second] = [0, 1_000].map(|ms| dir.path().join(name(1, AT.plus_ms(ms))));
+        assert_eq!(directory(dir.path()).free_path(AT).unwrap(), first);
+        written_by(ClusterId(1), &first, NOW);
+        assert_eq!(directory(dir.path()).free_path(AT).unwrap(), second);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Makes a backup whenever the newest one is too old, or its parts would not keep the sessions.
 
 use super::blocking::{run_blocking, shorten};
-use super::directory::{BackupDirectory, Former, check_backup_directory, is_due, name};
+use super::directory::{BackupDirectory, Former, check_backup_directory, is_due};
 use super::files::BackupFiles;
 use super::parts::PartEnds;
 use super::writer::PartWriter;
@@ -123,6 +123,7 @@ impl Schedule {
             files: BackupFiles::new(self.settings.s3()),
             path: self.place.clone(),
             node: self.cluster.node_id(),
+            writes_parts: self.settings.revocations,
         };
         let now = self.cluster.clock().wall_ms() / 1_000;
         let look = self.look(directory.clone(), now, ends).await?;
@@ -210,7 +211,7 @@ impl Schedule {
             };
             // Delete them before the new backup is made, because they may take much of the disk.
             let unfinished_removed = directory.remove_unfinished(&former);
-            let path = directory.path.join(name(directory.node, header.at));
+            let path = directory.free_path(header.at)?;
             let mut new = directory.files.create(&path)?;
             backup::write(snapshot, &header, &key, &mut new)?;
             new.finish()?;
