@@ -122,7 +122,7 @@ fn run_as_owner(
             "the sessions of the backup have ended ({sessions} were active{visitors}), so users must log in again; API keys that were revoked after the \
              backup are valid again: revoke them again"
         ),
-        KeptState::Sessions(until) => format!("sessions and API keys that ended until {until} stay ended; revoke again what you have revoked later"),
+        KeptState::Sessions(until) => format!("sessions and API keys that ended in the cluster {} until {until} stay ended; revoke again what you have revoked later", header.cluster),
         KeptState::Everything | KeptState::Applied(_) => format!(
             "the sessions of the backup stay active ({sessions}{visitors}); sessions, API keys and signing keys that were revoked after the backup are valid \
              again: revoke them again"

@@ -11,6 +11,7 @@ mod activity;
 mod apply;
 mod bounds;
 mod chunks;
+mod early_ends;
 mod index;
 mod invariants;
 mod ledger;

@@ -42,6 +42,10 @@ pub struct ExportPart {
     pub revocations: Vec<ExportedRevocation>,
     /// Sessions whose token or claims may have changed in this part.
     pub sessions: Vec<ChangedSession>,
+    /// Stored sessions that end earlier than before, although no revocation names them. Absent if
+    /// there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub early_ends: Vec<EarlyEnd>,
     /// A restore must end all stored sessions that started before this log index. Only after the
     /// answer to a theft has ended them, or after Curfew has found other users in them.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -94,6 +98,15 @@ pub struct ChangedSession {
     pub session_id: AsText<SessionId>,
     /// If it differs from that of the session in the backup, a credential or a claim was replaced.
     pub fingerprint: AsText<Fingerprint>,
+}
+
+/// A stored session whose lifetime was shortened, or that was deleted and had no user.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct EarlyEnd {
+    /// Its id.
+    pub session_id: AsText<SessionId>,
+    /// After a restore, it ends at this time at the latest.
+    pub expires_at: AsText<Moment>,
 }
 
 /// An API key that exists.

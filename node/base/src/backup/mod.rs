@@ -29,7 +29,9 @@ mod export_tests;
 mod tests;
 
 pub use error::BackupError;
-pub use export::{ChangedSession, ExistingApiKey, ExportPart, ExportedPolicy, ExportedRevocation};
+pub use export::{
+    ChangedSession, EarlyEnd, ExistingApiKey, ExportPart, ExportedPolicy, ExportedRevocation,
+};
 pub use export_file::{ExportError, ExportFile, ExportLines};
 pub use header::{BackupHeader, Protection};
 pub use key::{BackupKey, PASSPHRASE_MIN_CHARS};

@@ -49,7 +49,7 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
         TICKETS_LEVEL,
         "tickets of writes, the forecast for the disk of a member, refused writes that end no visitor, \
          plain values, hashes, logins that return, URLs of providers, headers of webhooks, the age of \
-         audit entries, what a member has for production",
+         audit entries, what a member has for production, early ends of stored sessions",
     ),
 ];
 

@@ -188,6 +188,23 @@ impl State {
         }
     }
 
+    /// Gives a session an end from [`State::early_ends_after`]. `until` is a time that the old
+    /// cluster has reached.
+    pub fn end_early(&mut self, id: &SessionId, expires_at: Moment, until: Moment) {
+        if expires_at <= until {
+            return self.end_session(id, until);
+        }
+        let is_longer = |it: &Arc<Session>| it.ended.is_none() && it.expires_at > expires_at;
+        if let Some(old) = self.session(id).filter(is_longer) {
+            let new = Session {
+                expires_at,
+                ..Session::clone(&old)
+            };
+            self.put_session(&old, new);
+            self.ledger.take();
+        }
+    }
+
     /// Keeps a logout at a provider from [`State::provider_logouts_after`]. So an ID token from
     /// before that logout starts no session in the new cluster either.
     ///

@@ -26,6 +26,7 @@ pub use stores::{ApplicationStore, Walk};
 pub(crate) use stores::{Exclusion, Import, KeyMove};
 
 use super::accepting::Accepting;
+use super::early_ends::EarlyEnd;
 use super::index::FoundSessions;
 use super::ledger::Digest;
 use super::load::LoadError;
@@ -78,6 +79,7 @@ pub(crate) struct StateTables {
     pub(crate) outbox: Table<OutboxEntry>,
     pub(crate) proposers: Table<ProposerWindow>,
     pub(crate) plain: Table<PlainValue>,
+    pub(crate) early_ends: Table<EarlyEnd>,
 }
 
 impl StateTables {
@@ -119,6 +121,7 @@ impl StateTables {
             .chain(self.outbox.rows())
             .chain(self.proposers.rows())
             .chain(self.plain.rows())
+            .chain(self.early_ends.rows())
     }
 
     /// Replaces a row by that of an earlier state, if both are equal. Only for the kinds that need much
@@ -182,6 +185,7 @@ impl StateTables {
             OutboxEntry::TAG => self.outbox.load(key, value, digest),
             ProposerWindow::TAG => self.proposers.load(key, value, digest),
             PlainValue::TAG => self.plain.load(key, value, digest),
+            EarlyEnd::TAG => self.early_ends.load(key, value, digest),
             unknown => Err(LoadError::UnknownTag(unknown)),
         }
     }

@@ -335,6 +335,37 @@ fn logouts_of_both_clusters_hold() {
 }
 
 #[test]
+fn shortened_and_flushed_sessions_stay_ended() {
+    let place = Place::new();
+    let old = place.start("old", "7");
+    let shop = new_key(&old, "shop");
+    let ask = |command: &str| place.ask_redis(&shop, command);
+    let [expired, shortened, stays] = ["a", "b", "c"].map(|it| format!("sess:{}", it.repeat(32)));
+    let login = r#"'{"cookie":{},"passport":{"user":"ada"}}'"#;
+    for key in [&expired, &shortened, &stays] {
+        assert_eq!(ask(&format!("SET {key} {login} EX 9999")), "+OK");
+    }
+    assert_eq!(ask("SET flushed encrypted EX 9999"), "+OK");
+    place.back_up(&old);
+    assert_eq!(ask(&format!("EXPIRE {shortened} 3000")), ":1");
+    assert_eq!(ask(&format!("PEXPIRE {expired} 1")), ":1");
+    // With this API key, it ends only the sessions without a user.
+    assert_eq!(ask("FLUSHDB"), "+OK");
+    place.wait_for(&old, 2);
+    drop(old);
+
+    place.restore("new", &["--yes"], true);
+    let _new = place.start("new", "7");
+    let left = |key: &str| {
+        ask(&format!("TTL {key}"))[1..]
+            .parse::<i64>()
+            .expect("a number")
+    };
+    assert_eq!([left(&expired), left("flushed")], [-2, -2]);
+    assert!((1..=3000).contains(&left(&shortened)) && left(&stays) > 9000);
+}
+
+#[test]
 fn key_that_lived_only_around_the_backup_is_gone() {
     let place = Place::new();
     let old = place.start("old", "7");

@@ -11,11 +11,12 @@ use actix_web::HttpResponse;
 use actix_web::http::header::CACHE_CONTROL;
 use curfew_base::as_text::AsText;
 use curfew_base::backup::{
-    ChangedSession, EndedStep, ExistingApiKey, ExportPart, ExportedPolicy, ExportedRevocation,
+    ChangedSession, EarlyEnd, EndedStep, ExistingApiKey, ExportPart, ExportedPolicy,
+    ExportedRevocation,
 };
 use curfew_consensus::raft::Cluster;
 use curfew_core::domain::{
-    ClusterId, Fingerprint, LogIndex, Moment, Policy, Position, RevocationEntry, Session,
+    ClusterId, Fingerprint, LogIndex, Moment, Policy, Position, RevocationEntry, Session, SessionId,
 };
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::error::{Kind, Problem, problems};
@@ -152,6 +153,7 @@ async fn export_part(read: EndedSince, until: Moment) -> Result<ExportPart, Prob
         until: AsText(until),
         revocations,
         sessions,
+        early_ends: read.early_ends,
         stored_sessions_below: read.stored_below,
         api_keys: Some(read.api_keys),
         policy: read.policy,
@@ -164,6 +166,7 @@ struct EndedSince {
     position: Position,
     revocations: Vec<Arc<RevocationEntry>>,
     changed: ChangedSessions,
+    early_ends: Vec<EarlyEnd>,
     /// The index of the last entry in this part that answered a theft, or gave a session another user.
     stored_below: Option<LogIndex>,
     api_keys: Vec<ExistingApiKey>,
@@ -200,6 +203,9 @@ impl EndedSince {
         if after.index > position.index {
             return Err(gap("the cluster has not reached that position"));
         }
+        let early_ends = state.early_ends_after(after.index).ok_or_else(|| {
+            gap("the cluster no longer has every session that was deleted or shortened since that position")
+        })?;
         let known = if after == position {
             Some(Vec::new())
         } else {
@@ -224,6 +230,7 @@ impl EndedSince {
                     )
                 },
             ),
+            early_ends: early_ends.into_iter().map(early_end).collect(),
             stored_below: state
                 .stolen_ended()
                 .map(|ended| ended.index)
@@ -277,6 +284,13 @@ fn changed_session(session: &Session) -> ChangedSession {
     ChangedSession {
         session_id: AsText(session.id),
         fingerprint: AsText(Fingerprint::of_session(session)),
+    }
+}
+
+fn early_end((id, expires_at): (SessionId, Moment)) -> EarlyEnd {
+    EarlyEnd {
+        session_id: AsText(id),
+        expires_at: AsText(expires_at),
     }
 }
 

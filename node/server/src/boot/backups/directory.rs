@@ -1,6 +1,6 @@
 //! The scheduled backups in a directory or a bucket: their names, their age, and which ones to delete.
 
-use super::files::BackupFiles;
+use super::files::{BackupFiles, NewBackup};
 use super::parts::{self, PartEnds};
 use crate::bucket::is_s3;
 use crate::config::BackupSettings;
@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 /// How far the time of a file may be ahead of the clock. More shows that a clock was wrong. The
 /// clock of a provider of storage may differ by minutes.
 const FUTURE_SECONDS: u64 = 3_600;
+const NAMES_TRIED_MAX: usize = 60;
 const ENDING: &str = ".backup";
 /// The ending of a scheduled backup that is not finished.
 const UNFINISHED_ENDING: &str = ".backup.part";
@@ -112,14 +113,23 @@ impl BackupDirectory {
         Ok(found.into_iter().filter_map(scheduled).collect())
     }
 
-    /// The path for a new backup. If a node of another cluster has the same id, and has made a backup
-    /// in the same second, the name has a later second.
-    pub(super) fn free_path(&self, at: Moment) -> io::Result<PathBuf> {
+    /// Begins a backup. If a node of another cluster has the same id, and makes a backup in the same
+    /// second, the name has a later second.
+    pub(super) fn create(&self, mut at: Moment) -> io::Result<(PathBuf, NewBackup)> {
         let taken = self.scheduled(ENDING)?;
-        (0..=taken.len() as u64)
-            .map(|seconds| self.path.join(name(self.node, at.plus_ms(seconds * 1_000))))
-            .find(|path| taken.iter().all(|it| it.path != *path))
-            .ok_or_else(|| io::Error::other(format!("a backup of {at} exists already")))
+        for _ in 0..NAMES_TRIED_MAX {
+            let path = self.path.join(name(self.node, at));
+            if taken.iter().all(|it| it.path != path) {
+                match self.files.create(&path) {
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                    new => return Ok((path, new?)),
+                }
+            }
+            at = at.plus_ms(1_000);
+        }
+        Err(io::Error::other(format!(
+            "other backups have all names until {at}"
+        )))
     }
 
     /// The newest backup that this node has made of a cluster, and when it was written, seconds. The time is
@@ -385,10 +395,10 @@ mod tests {
     #[test]
     fn backup_of_the_same_second_is_not_replaced() {
         let dir = tempfile::tempdir().unwrap();
-        let [first, second] = [0, 1_000].map(|ms| dir.path().join(name(1, AT.plus_ms(ms))));
-        assert_eq!(directory(dir.path()).free_path(AT).unwrap(), first);
-        written_by(ClusterId(1), &first, NOW);
-        assert_eq!(directory(dir.path()).free_path(AT).unwrap(), second);
+        let paths = [0, 1_000, 2_000].map(|ms| dir.path().join(name(1, AT.plus_ms(ms))));
+        written_by(ClusterId(1), &paths[0], NOW);
+        let unfinished = [(); 2].map(|()| directory(dir.path()).create(AT).unwrap());
+        assert_eq!(unfinished.map(|it| it.0), paths[1..]);
     }
 
     #[test]

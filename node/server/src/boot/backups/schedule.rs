@@ -211,8 +211,7 @@ impl Schedule {
             };
             // Delete them before the new backup is made, because they may take much of the disk.
             let unfinished_removed = directory.remove_unfinished(&former);
-            let path = directory.free_path(header.at)?;
-            let mut new = directory.files.create(&path)?;
+            let (path, mut new) = directory.create(header.at)?;
             backup::write(snapshot, &header, &key, &mut new)?;
             new.finish()?;
             if let Err(error) = read_back(&directory.files, &path, &ring) {

@@ -16,6 +16,9 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
 
+/// A node that stores parts has one that is at most this old, milliseconds.
+const PART_AGE_MAX_MS: u64 = 10_000;
+
 /// The changes since a backup, according to an export or to the parts.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Exported {
@@ -143,6 +146,12 @@ pub fn end_by_parts(
     };
     let harmless = |(_, why)| format!("{why}. The backup or other parts have its logouts");
     let mut warnings: Vec<_> = unread.into_iter().map(harmless).collect();
+    if backup.at.ms_since(until) > PART_AGE_MAX_MS {
+        warnings.push(format!(
+            "the logouts there end at {until}, before the backup was made, so no logout after the backup is known. \
+             Was backup.revocations off? To end all sessions, name the file of the backup alone"
+        ));
+    }
     let clusters = listed.chunk_by(|a, b| a.cluster == b.cluster);
     for other in clusters.filter(|it| it[0].cluster != backup.cluster) {
         let ring = ring.as_ref();
@@ -218,6 +227,10 @@ impl<'a> Changes<'a> {
         }
         if let Some(rev_below) = part.stored_sessions_below.filter(|it| *it > self.backup) {
             self.state.end_stored(rev_below, part.until.0);
+        }
+        for end in part.early_ends {
+            self.state
+                .end_early(&end.session_id.0, end.expires_at.0, part.until.0);
         }
         for session in part.sessions {
             self.state
@@ -331,6 +344,7 @@ mod tests {
             until: AsText(Moment(1_767_261_700_000)),
             revocations: Vec::new(),
             sessions: Vec::new(),
+            early_ends: Vec::new(),
             stored_sessions_below: None,
             api_keys: Some(Vec::new()),
             policy: ExportedPolicy {

@@ -291,7 +291,10 @@ impl State {
             );
         }
         match replaced {
-            Some(session) if session.user_id.is_none() => self.drop_visitor(entry, session),
+            Some(session) if session.user_id.is_none() => {
+                self.note_deletion(entry, session);
+                self.drop_visitor(entry, session);
+            }
             Some(session) => self.end(
                 session,
                 Ending {

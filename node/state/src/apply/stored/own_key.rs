@@ -387,6 +387,7 @@ impl State {
             AskedLifetime::Keep(()) => (present.clone(), old_ttl_ms),
             asked => self.renewed(entry, present, asked.ms()),
         };
+        self.note_renewal(entry, (present, old_ttl_ms), (&new, ttl_ms));
         let mut key = own_key(&new);
         key.writer = put.writer;
         key.notes.database = put.facts.database;
@@ -439,10 +440,13 @@ impl State {
             return Outcome::Count(0);
         };
         let (new, ttl_ms) = self.renewed(entry, &session, renew.ttl_ms);
+        let data = self.data(session.rev);
+        let old_ttl_ms = data.as_ref().and_then(|it| it.ttl_ms);
+        self.note_renewal(entry, (&session, old_ttl_ms), (&new, ttl_ms));
         if new != *session {
             self.put_session(&session, new);
         }
-        if let Some(data) = self.data(session.rev).filter(|data| data.ttl_ms != ttl_ms) {
+        if let Some(data) = data.filter(|data| data.ttl_ms != ttl_ms) {
             self.write_data(SessionData { ttl_ms, ..data });
         }
         Outcome::Count(1)
@@ -502,6 +506,7 @@ impl State {
         if session.user_id.is_some() {
             return self.revoke_one(entry, Some(session), revoked);
         }
+        self.note_deletion(entry, &session);
         match remove.condition {
             RemoveCondition::Imported(()) => self.drop_visitor(entry, &session),
             _ => self.delete_visitor(entry, &session, revoked),

@@ -1,5 +1,6 @@
 //! Sessions under the keys of an application.
 
+mod early_ends;
 pub(crate) mod found_later;
 mod late_writes;
 pub(crate) mod own_keys;

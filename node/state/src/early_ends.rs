@@ -1,0 +1,105 @@
+//! The latest stored sessions that end before their time, although no revocation names them: the
+//! application has shortened a lifetime, or has deleted a session without a user. A restore must not
+//! give them the lifetime that they have in a backup.
+
+use super::State;
+use super::table::Record;
+use crate::apply::Entry;
+use curfew_core::codec::TICKETS_LEVEL;
+use curfew_core::domain::{LogIndex, Moment, Session, SessionId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The most early ends that are kept. A further one replaces the oldest.
+pub(crate) const EARLY_ENDS_MAX: usize = if cfg!(test) { 8 } else { 100_000 };
+/// Clients round a lifetime to seconds, so a fixed end moves by less than this, milliseconds.
+const ROUNDING_MS: u64 = 2_000;
+/// Some clients store a value without a lifetime, and give it one within this time, milliseconds.
+const SECOND_COMMAND_MS: u64 = 1_000;
+/// A shorter lifetime in such a second command is a logout, milliseconds.
+const USUAL_LIFETIME_MIN_MS: u64 = 60_000;
+
+// Key space 37: early ends. Key: their number, from 0 on.
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct EarlyEnd {
+    number: u64,
+    /// The entry that has moved the end.
+    index: LogIndex,
+    session_id: SessionId,
+    expires_at: Moment,
+}
+
+impl Record for EarlyEnd {
+    const TAG: u8 = 37;
+    type Key = u64;
+
+    fn key(&self) -> u64 {
+        self.number
+    }
+}
+
+impl State {
+    /// The earliest end that entries after this index have given to each such session. `None` if
+    /// some may have been replaced.
+    #[must_use]
+    pub fn early_ends_after(&self, after: LogIndex) -> Option<BTreeMap<SessionId, Moment>> {
+        let all = &self.tables.early_ends;
+        if (all.first()).is_some_and(|oldest| oldest.number > 0 && oldest.index > after) {
+            return None;
+        }
+        let mut ends = BTreeMap::new();
+        for it in all.values().rev().take_while(|it| it.index > after) {
+            let earliest = ends.entry(it.session_id).or_insert(it.expires_at);
+            *earliest = it.expires_at.min(*earliest);
+        }
+        Some(ends)
+    }
+
+    /// Call this when a session without a user is deleted or replaced.
+    pub(crate) fn note_deletion(&mut self, entry: Entry, session: &Session) {
+        if session.own_key.is_some() {
+            self.note_early_end(entry, session.id, entry.at);
+        }
+    }
+
+    /// Call this when a stored session gets a lifetime. Each record comes with the lifetime that the
+    /// application has asked for.
+    pub(crate) fn note_renewal(
+        &mut self,
+        entry: Entry,
+        (old, old_ttl_ms): (&Session, Option<u64>),
+        (new, new_ttl_ms): (&Session, Option<u64>),
+    ) {
+        if new.expires_at >= old.expires_at {
+            return;
+        }
+        let lifetime = |ttl_ms| self.stored_lifetime(ttl_ms, old.user_id.is_some());
+        let (before, asked_ms) = (lifetime(old_ttl_ms), lifetime(new_ttl_ms).asked_ms);
+        let left_ms = before.left_ms(old.expires_at, entry.at);
+        let completes_a_save = old_ttl_ms.is_none()
+            && left_ms + SECOND_COMMAND_MS > before.asked_ms
+            && asked_ms >= USUAL_LIFETIME_MIN_MS;
+        if asked_ms + ROUNDING_MS < left_ms && !completes_a_save {
+            self.note_early_end(entry, new.id, new.expires_at);
+        }
+    }
+
+    fn note_early_end(&mut self, entry: Entry, session_id: SessionId, expires_at: Moment) {
+        if !self.has_level(TICKETS_LEVEL) {
+            return;
+        }
+        let all = &mut self.tables.early_ends;
+        let number = all.values().next_back().map_or(0, |it| it.number + 1);
+        let end = EarlyEnd {
+            number,
+            index: entry.index,
+            session_id,
+            expires_at,
+        };
+        all.put(end, &mut self.ledger);
+        if let Some(oldest) = number.checked_sub(EARLY_ENDS_MAX as u64) {
+            all.remove(oldest, &mut self.ledger);
+        }
+    }
+}
