@@ -18,6 +18,7 @@ mod files;
 mod health;
 mod help_files;
 mod import;
+mod interrupt;
 mod join;
 mod newest_backup;
 mod recover;

@@ -4,6 +4,7 @@
 use super::Console;
 use super::args::{RecoverArgs, RecoverClockArgs, RecoverQuorumArgs, RecoverVerb};
 use super::error::CliError;
+use super::interrupt;
 use super::restore::{next_start, root_key_is, tell_of_paused, tell_of_plain, warn_of_unreadable};
 use super::terminal::{ask, show};
 use curfew_base::clock::{Clock, WALL_FLOOR_MS, wait};
@@ -14,12 +15,15 @@ use curfew_server::boot::{
     RecoveryPlan, Remains, examine,
 };
 use curfew_server::config::{Config, Joined};
+use std::net::{TcpStream, ToSocketAddrs as _};
 use std::path::Path;
+use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 /// How long the command waits for the running node, before it withdraws the request.
 const WAIT: Duration = Duration::from_secs(15);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const CONNECT_MAX: Duration = Duration::from_secs(1);
 
 pub(super) fn run(console: &mut Console<'_>, args: RecoverArgs) -> Result<(), CliError> {
     let args = match args.verb {
@@ -33,6 +37,7 @@ pub(super) fn run(console: &mut Console<'_>, args: RecoverArgs) -> Result<(), Cl
         &config.node.data_dir,
         Clock::system().wall_ms(),
         WAIT,
+        || interrupt::listen("the command was interrupted"),
     )
 }
 
@@ -42,6 +47,7 @@ fn recover_clock(
     data_dir: &Path,
     wall_ms: u64,
     wait: Duration,
+    listen: impl FnOnce() -> Result<Receiver<()>, CliError>,
 ) -> Result<(), CliError> {
     if !data_dir.is_dir() {
         return Err(CliError::Usage(format!(
@@ -72,6 +78,8 @@ fn recover_clock(
     let fail = |what: &str, error: std::io::Error| {
         CliError::Failed(format!("{what} in {} failed: {error}", data_dir.display()))
     };
+    let interrupts = listen()?;
+    let mut waited = format!("within {} s", wait.as_secs());
     let request = RecoverClockRequest::leave(data_dir, wanted, wall_ms)
         .map_err(|error| fail("writing the request", error))?;
     for _ in 0..=wait.as_millis() / CHECK_INTERVAL.as_millis() {
@@ -81,7 +89,12 @@ fn recover_clock(
         {
             Some(Ok(done)) => return console.print(&done),
             Some(Err(why)) => return Err(CliError::Refused(why)),
-            None if curfew_store::is_in_use(data_dir) => wait::sleep_thread(CHECK_INTERVAL),
+            None if curfew_store::is_in_use(data_dir) => {
+                if wait::receive(&interrupts, CHECK_INTERVAL).is_ok() {
+                    waited = "yet".to_owned();
+                    break;
+                }
+            }
             None => {
                 console.note(&format!(
                     "the node has not handled the request yet: it does so when it runs and its cluster has a leader, if that is within an hour. \
@@ -97,8 +110,7 @@ fn recover_clock(
         .withdraw()
         .map_err(|error| fail("withdrawing the request", error))?;
     Err(CliError::Failed(format!(
-        "the node has not answered within {} s, so the request is withdrawn: look at its log, and run this again",
-        wait.as_secs()
+        "the node has not answered {waited}, so the request is withdrawn. Its log says whether it has set the time meanwhile"
     )))
 }
 
@@ -113,6 +125,12 @@ fn recover_quorum(console: &mut Console<'_>, args: &RecoverQuorumArgs) -> Result
     console.print(&describe(&remains))?;
     if let Some(dropped) = &remains.dropped {
         console.print(&describe_dropped(dropped, remains.last.index))?;
+        for (id, peer) in remains.others.iter().filter(|(_, peer)| is_listening(peer)) {
+            console.note(&format!(
+                "warning: node {id} seems to run at {peer}. If it has applied entry {}, do not go on: that would undo its revocations",
+                dropped.first
+            ));
+        }
     }
     if !args.yes {
         ask::confirm(console, &question(node, plan))?;
@@ -140,6 +158,11 @@ fn recover_quorum(console: &mut Console<'_>, args: &RecoverQuorumArgs) -> Result
         how_others_join
     ));
     Ok(())
+}
+
+fn is_listening(address: &str) -> bool {
+    let mut found = address.to_socket_addrs().into_iter().flatten();
+    found.any(|it| TcpStream::connect_timeout(&it, CONNECT_MAX).is_ok())
 }
 
 fn how_others_join(config: &Config) -> &'static str {
@@ -196,7 +219,7 @@ fn tell_of_dropped(console: &mut Console<'_>, dropped: &DroppedEntries, config: 
     console.note("the sessions stay active");
     if revocations.iter().any(|(index, _)| *index == first) {
         console.note(&format!(
-            "warning: entry {first} is the one that fails, so do not repeat its request; revoke in another way, such as each session by its id in place of their user"
+            "warning: entry {first} is the one that fails, so do not repeat its request; select its sessions in another way: by their user in place of their ids, or the other way round"
         ));
     }
     if revocations.iter().any(|(index, _)| *index != first) {
@@ -274,7 +297,10 @@ mod tests {
             input: &mut answer.as_bytes(),
             is_terminal: false,
         };
-        let done = recover_clock(&mut console, &args, data_dir, wall_ms, wait);
+        let (_signals, interrupts) = std::sync::mpsc::channel();
+        let done = recover_clock(&mut console, &args, data_dir, wall_ms, wait, || {
+            Ok(interrupts)
+        });
         out.extend(err);
         (done, String::from_utf8(out).unwrap())
     }
@@ -394,6 +420,16 @@ mod tests {
         let (done, _) = run(dir.path(), false, true, WALL, Duration::ZERO);
         assert!(done.unwrap_err().to_string().contains("is withdrawn"));
         assert_eq!(RecoverClockRequest::find(dir.path()).unwrap(), None);
+    }
+
+    #[test]
+    fn running_member_is_noticed() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let addresses = [listener.local_addr().unwrap(), test_support::free_address()];
+        assert_eq!(
+            addresses.map(|it| is_listening(&it.to_string())),
+            [true, false]
+        );
     }
 
     #[test]

@@ -16,6 +16,7 @@ mod json_logs;
 mod kept_sessions;
 mod node;
 mod operator;
+mod recover;
 mod secrets;
 mod spans;
 mod start;

@@ -6,7 +6,6 @@
 pub(super) mod address;
 mod cluster;
 mod counts;
-mod interrupt;
 mod layout;
 mod pass;
 pub(super) mod redis;
@@ -53,7 +52,11 @@ pub(super) fn run(console: &mut Console<'_>, args: &ImportArgs) -> Result<(), Cl
     warn_of_limits(console, &node);
     let mut import = RunningImport::new(store, node.clone(), args.vanished);
     let (clock, meter) = (Clock::system(), Meter::counting("importing sessions"));
-    let interrupts = args.follow.then(interrupt::listen).transpose()?;
+    let notice = "the import ends after this pass; press Ctrl-C again to end it at once";
+    let interrupts = args
+        .follow
+        .then(|| super::interrupt::listen(notice))
+        .transpose()?;
     let mut changed_at = clock.boot();
     let ended = loop {
         let began = clock.boot();

@@ -366,6 +366,20 @@ fn shortened_and_flushed_sessions_stay_ended() {
 }
 
 #[test]
+fn parts_that_end_before_the_backup_are_named() {
+    let place = Place::new();
+    drop(place.start("old", "7"));
+    let old = OperatedNode::start(&place.home, "old", &[]);
+    wait_until("the parts are too old for a backup", || {
+        wait::sleep_thread(Duration::from_secs(1));
+        place.back_up(&old);
+        let said = old.run(&["backup", "check", text(&place.backups)], 0);
+        said.contains("no logout after the backup is known")
+            .then_some(())
+    });
+}
+
+#[test]
 fn key_that_lived_only_around_the_backup_is_gone() {
     let place = Place::new();
     let old = place.start("old", "7");

@@ -1,6 +1,6 @@
-//! Lets Ctrl-C end an import that follows, so that it can still print its counts.
+//! Lets Ctrl-C end a command at a point of its own choice.
 
-use super::super::error::CliError;
+use super::error::CliError;
 use curfew_server::boot::serve::StopSignals;
 use std::io::{self, Write as _};
 use std::sync::mpsc::{self, Receiver};
@@ -10,9 +10,9 @@ use tokio::runtime::Builder;
 /// The exit code that a shell reports after SIGINT.
 const INTERRUPTED: i32 = 130;
 
-/// Returns a channel that gets a message at the first SIGINT or SIGTERM. The second signal ends the
-/// process, because a pass can wait for minutes for a server that is down.
-pub(super) fn listen() -> Result<Receiver<()>, CliError> {
+/// Returns a channel that gets a message at the first SIGINT or SIGTERM. `notice` is printed then. The
+/// second signal ends the process, because a command can wait for minutes for a server that is down.
+pub(super) fn listen(notice: &'static str) -> Result<Receiver<()>, CliError> {
     let failed = |error| CliError::Failed(format!("cannot wait for signals: {error}"));
     let runtime = Builder::new_current_thread().enable_io().build();
     let runtime = runtime.map_err(failed)?;
@@ -21,10 +21,7 @@ pub(super) fn listen() -> Result<Receiver<()>, CliError> {
     let waiting = thread::Builder::new().spawn(move || {
         runtime.block_on(signals.next());
         // The thread of the command has the console, and may be waiting for a server.
-        let _ = writeln!(
-            io::stderr(),
-            "the import ends after this pass; press Ctrl-C again to end it at once"
-        );
+        let _ = writeln!(io::stderr(), "{notice}");
         let _ = sender.send(());
         runtime.block_on(signals.next());
         process::exit(INTERRUPTED);
