@@ -110,7 +110,7 @@ fn recover_clock(
         .withdraw()
         .map_err(|error| fail("withdrawing the request", error))?;
     Err(CliError::Failed(format!(
-        "the node has not answered {waited}, so the request is withdrawn. Its log says whether it has set the time meanwhile"
+        "the node has not answered {waited}, so the request is withdrawn. If the node has already proposed the change, that can still take effect when a majority returns"
     )))
 }
 
@@ -127,7 +127,7 @@ fn recover_quorum(console: &mut Console<'_>, args: &RecoverQuorumArgs) -> Result
         console.print(&describe_dropped(dropped, remains.last.index))?;
         for (id, peer) in remains.others.iter().filter(|(_, peer)| is_listening(peer)) {
             console.note(&format!(
-                "warning: node {id} seems to run at {peer}. If it has applied entry {}, do not go on: that would undo its revocations",
+                "warning: node {id} seems to run at {peer}. If it has applied entry {}, do not go on: that would undo its revocations, and stop it",
                 dropped.first
             ));
         }

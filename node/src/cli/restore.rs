@@ -128,6 +128,12 @@ fn run_as_owner(
              again: revoke them again"
         ),
     });
+    if matches!(kept, KeptState::Sessions(_)) && census.visitors > 0 {
+        console.note(&format!(
+            "sessions without a user that stay: {}. If they are logins, a logout that only changes their value is undone",
+            census.visitors
+        ));
+    }
     if place.is_some() {
         let old = header.cluster;
         console.note(&format!("no node deletes the files of the old cluster {old}: delete them when the new one has its own backups"));

@@ -1,12 +1,15 @@
 //! The latest stored sessions that end before their time, although no revocation names them: the
 //! application has shortened a lifetime, or has deleted a session without a user. A restore must not
 //! give them the lifetime that they have in a backup.
+//!
+//! Some clients shorten a lifetime with each save. A row for each would fill the parts beside the
+//! backups, so such a session gets one row, when it expires.
 
 use super::State;
 use super::table::Record;
 use crate::apply::Entry;
 use curfew_core::codec::TICKETS_LEVEL;
-use curfew_core::domain::{LogIndex, Moment, Session, SessionId};
+use curfew_core::domain::{Cause, Ending, LogIndex, Moment, Session, SessionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -56,10 +59,24 @@ impl State {
         Some(ends)
     }
 
-    /// Call this when a session without a user is deleted or replaced.
-    pub(crate) fn note_deletion(&mut self, entry: Entry, session: &Session) {
+    /// Drops the session of a visitor that is deleted or replaced. It may be a login whose user
+    /// Curfew does not see.
+    pub(crate) fn remove_visitor(&mut self, entry: Entry, session: &Session) {
         if session.own_key.is_some() {
-            self.note_early_end(entry, session.id, entry.at);
+            self.note_early_end(session.id, entry.at);
+        }
+        self.drop_visitor(entry, session);
+    }
+
+    /// Call this when the record of a session gets its ending.
+    pub(crate) fn note_ending(&mut self, session: &Session, ending: &Ending) {
+        let is_early = session.own_key.is_some_and(|key| match ending.cause {
+            Cause::Expired(_) => key.notes.is_shortened,
+            // An ending from an earlier entry has a revocation of all sessions.
+            _ => session.user_id.is_none() && ending.index == self.last_applied,
+        });
+        if is_early {
+            self.note_early_end(session.id, ending.at);
         }
     }
 
@@ -69,9 +86,9 @@ impl State {
         &mut self,
         entry: Entry,
         (old, old_ttl_ms): (&Session, Option<u64>),
-        (new, new_ttl_ms): (&Session, Option<u64>),
+        (new, new_ttl_ms): (&mut Session, Option<u64>),
     ) {
-        if new.expires_at >= old.expires_at {
+        if new.expires_at >= old.expires_at || !self.has_level(TICKETS_LEVEL) {
             return;
         }
         let lifetime = |ttl_ms| self.stored_lifetime(ttl_ms, old.user_id.is_some());
@@ -81,11 +98,13 @@ impl State {
             && left_ms + SECOND_COMMAND_MS > before.asked_ms
             && asked_ms >= USUAL_LIFETIME_MIN_MS;
         if asked_ms + ROUNDING_MS < left_ms && !completes_a_save {
-            self.note_early_end(entry, new.id, new.expires_at);
+            self.note_early_end(new.id, new.expires_at);
+        } else if let Some(key) = &mut new.own_key {
+            key.notes.is_shortened = true;
         }
     }
 
-    fn note_early_end(&mut self, entry: Entry, session_id: SessionId, expires_at: Moment) {
+    fn note_early_end(&mut self, session_id: SessionId, expires_at: Moment) {
         if !self.has_level(TICKETS_LEVEL) {
             return;
         }
@@ -93,7 +112,7 @@ impl State {
         let number = all.values().next_back().map_or(0, |it| it.number + 1);
         let end = EarlyEnd {
             number,
-            index: entry.index,
+            index: self.last_applied,
             session_id,
             expires_at,
         };

@@ -48,6 +48,9 @@ pub struct KeyNotes {
     /// Whether its login was seen, and had another key than the browser had before.
     #[serde(with = "Since::<22>")]
     pub has_new_key: bool,
+    /// Whether a renewal has made it expire earlier, and the cluster has not noted that for a restore.
+    #[serde(with = "Since::<22>")]
+    pub is_shortened: bool,
 }
 
 /// Where the values of an application have the user and the device. Each is a list of paths, of which

@@ -10,7 +10,7 @@ use super::sessions::session::capped;
 use crate::bounds::PROVIDER_LOGOUT_LIFE_MS;
 use crate::index::live::UserHash;
 use crate::providers::KeptLogout;
-use crate::rows::{ClusterFacts, RootKey};
+use crate::rows::{ClusterFacts, RootKey, SessionData};
 use crate::{LoadError, State};
 use curfew_core::codec::{self, DecodeError};
 use curfew_core::domain::{
@@ -201,6 +201,10 @@ impl State {
                 ..Session::clone(&old)
             };
             self.put_session(&old, new);
+            if let Some(data) = self.data(old.rev) {
+                let ttl_ms = Some(expires_at.ms_since(until));
+                self.write_data(SessionData { ttl_ms, ..data });
+            }
             self.ledger.take();
         }
     }

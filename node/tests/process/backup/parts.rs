@@ -204,6 +204,7 @@ fn restore_keeps_only_what_has_not_ended() {
         said.contains("by-hand") && said.contains("replaced since: 1"),
         "{said}"
     );
+    assert!(said.contains("without a user that stay: 1."), "{said}");
     let new = place.start("new", "7");
     assert!(new.run(&["config", "check"], 0).contains("127.0.0.2"));
     let accepted = [ada, bob, cai].map(|it| new.root().accepts(&it[0]));
@@ -354,7 +355,8 @@ fn shortened_and_flushed_sessions_stay_ended() {
     place.wait_for(&old, 2);
     drop(old);
 
-    place.restore("new", &["--yes"], true);
+    let said = place.restore("new", &["--yes"], true);
+    assert!(!said.contains("without a user"), "{said}");
     let _new = place.start("new", "7");
     let left = |key: &str| {
         ask(&format!("TTL {key}"))[1..]
@@ -362,7 +364,7 @@ fn shortened_and_flushed_sessions_stay_ended() {
             .expect("a number")
     };
     assert_eq!([left(&expired), left("flushed")], [-2, -2]);
-    assert!((1..=3000).contains(&left(&shortened)) && left(&stays) > 9000);
+    assert!((2800..=3000).contains(&left(&shortened)) && left(&stays) > 9000);
 }
 
 #[test]

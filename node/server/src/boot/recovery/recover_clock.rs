@@ -254,7 +254,7 @@ impl ClockRequests {
             Err(RecoveryBlocked::Lasting(why)) => Err(why),
             Err(RecoveryBlocked::Passing(why)) if self.may_try_again(&request) => return Err(why),
             Err(RecoveryBlocked::Passing(why)) => Err(format!(
-                "{why}. The node does not try again: see that most members run and have the right time, then repeat the command"
+                "{why}. The node does not try again, but a change that it has already proposed can still take effect. See that most members run and have the right time, then repeat the command"
             )),
         };
         if let Err(why) = &answer {

@@ -113,6 +113,7 @@ impl State {
         if ending.index == self.last_applied {
             self.activity.ended(session, &ending);
         }
+        self.note_ending(session, &ending);
         let has_expired = matches!(ending.cause, Cause::Expired(_));
         if !has_expired {
             self.exclude_key(session);

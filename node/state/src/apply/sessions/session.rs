@@ -291,10 +291,7 @@ impl State {
             );
         }
         match replaced {
-            Some(session) if session.user_id.is_none() => {
-                self.note_deletion(entry, session);
-                self.drop_visitor(entry, session);
-            }
+            Some(session) if session.user_id.is_none() => self.remove_visitor(entry, session),
             Some(session) => self.end(
                 session,
                 Ending {

@@ -66,8 +66,7 @@ impl State {
             };
             self.revoke_one(entry, Some(session.clone()), revoked)?;
         } else {
-            self.note_deletion(entry, &session);
-            self.drop_visitor(entry, &session);
+            self.remove_visitor(entry, &session);
         }
         if is_kept {
             self.put_plain(PlainValue {

@@ -387,7 +387,7 @@ impl State {
             AskedLifetime::Keep(()) => (present.clone(), old_ttl_ms),
             asked => self.renewed(entry, present, asked.ms()),
         };
-        self.note_renewal(entry, (present, old_ttl_ms), (&new, ttl_ms));
+        self.note_renewal(entry, (present, old_ttl_ms), (&mut new, ttl_ms));
         let mut key = own_key(&new);
         key.writer = put.writer;
         key.notes.database = put.facts.database;
@@ -439,10 +439,10 @@ impl State {
         else {
             return Outcome::Count(0);
         };
-        let (new, ttl_ms) = self.renewed(entry, &session, renew.ttl_ms);
+        let (mut new, ttl_ms) = self.renewed(entry, &session, renew.ttl_ms);
         let data = self.data(session.rev);
         let old_ttl_ms = data.as_ref().and_then(|it| it.ttl_ms);
-        self.note_renewal(entry, (&session, old_ttl_ms), (&new, ttl_ms));
+        self.note_renewal(entry, (&session, old_ttl_ms), (&mut new, ttl_ms));
         if new != *session {
             self.put_session(&session, new);
         }
@@ -506,9 +506,8 @@ impl State {
         if session.user_id.is_some() {
             return self.revoke_one(entry, Some(session), revoked);
         }
-        self.note_deletion(entry, &session);
         match remove.condition {
-            RemoveCondition::Imported(()) => self.drop_visitor(entry, &session),
+            RemoveCondition::Imported(()) => self.remove_visitor(entry, &session),
             _ => self.delete_visitor(entry, &session, revoked),
         }
         Ok(CommandResult::once(StoredOutcome::Count(1)))
@@ -527,7 +526,7 @@ impl State {
             || key.notes.is_unreadable && self.may_be_encrypted_login(&session.client_id, ttl_ms());
         if !is_known || !self.has_level(APPLICATIONS_LEVEL) {
             self.exclude_key(session);
-            return self.drop_visitor(entry, session);
+            return self.remove_visitor(entry, session);
         }
         key.notes.was_deleted = true;
         self.put_own_key(session, key);

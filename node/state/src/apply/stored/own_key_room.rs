@@ -34,8 +34,7 @@ impl State {
         let mut dropped = 0;
         for rev in revs.iter().take(SWEEP_ENTRY_MAX as usize) {
             if let Some(session) = self.session_by_rev(*rev).filter(is_visitor) {
-                self.note_deletion(entry, &session);
-                self.drop_visitor(entry, &session);
+                self.remove_visitor(entry, &session);
                 dropped += 1;
             }
         }

@@ -84,10 +84,37 @@ fn ordinary_saves_are_no_early_ends() {
 }
 
 #[test]
+fn quietly_shortened_session_is_an_early_end_when_it_expires() {
+    let mut world = World::newest();
+    let [stepped, usual] = [1, 2].map(|key| world.save_for(key, "", AskedLifetime::Ms(9 * SECOND)));
+    (1..9)
+        .rev()
+        .for_each(|seconds| world.expire_in(&stepped, seconds * SECOND));
+    let in_two_steps = world.save_for(3, "ada", AskedLifetime::Any(()));
+    world.expire_in(&in_two_steps, MINUTE);
+    assert_eq!(world.early_ends(), []);
+
+    world.wait(HOUR);
+    let due = [&stepped, &usual, &in_two_steps].map(|it| {
+        let session = world.state.session_by_rev(it.rev).unwrap();
+        (it.rev, session.expires_at)
+    });
+    let expired = world.run(Command::Expire(Expire { due: due.into() }));
+    assert_eq!(expired, Outcome::Count(3));
+    let ends = [stepped.id, in_two_steps.id].map(|id| (id, world.now));
+    assert_eq!(world.early_ends(), ends);
+}
+
+#[test]
 fn every_deletion_of_a_session_without_a_user_is_an_early_end() {
     let mut world = World::newest();
     world.put(EXPRESS, Read::default(), 4, "", "value");
-    let sessions = [1, 2, 3].map(|key| world.save_for(key, "", ONE_DAY));
+    let sessions = [1, 2, 3, 5].map(|key| world.save_for(key, "", ONE_DAY));
+    world.run(Command::Revoke(Revoke {
+        selector: Selector::SessionId(sessions[3].id),
+        reason: None,
+        by: "shop".to_owned(),
+    }));
     world.run(Command::DropVisitors(vec![sessions[0].rev]));
     world.save_for(2, "ada", ONE_DAY);
     for key in [3, 4] {
@@ -99,7 +126,7 @@ fn every_deletion_of_a_session_without_a_user_is_an_early_end() {
         }));
     }
     let ends = world.early_ends();
-    assert_eq!(ends.len(), 4);
+    assert_eq!(ends.len(), 5);
     assert!(sessions.iter().all(|it| ends.contains(&(it.id, world.now))));
 }
 
