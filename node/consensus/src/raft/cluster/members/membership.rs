@@ -23,7 +23,7 @@ use openraft::type_config::alias::StoredMembershipOf;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Mutex as AsyncMutex;
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tokio::task::JoinError;
 
 const LOG_TARGET: &str = "curfew_consensus::raft::cluster::membership";
@@ -80,8 +80,10 @@ pub(crate) struct Membership {
     writes: Arc<Writes>,
     applied: AppliedIndex,
     monitor: Arc<MemberMonitor>,
-    /// Held while the membership is written.
+    /// Held while the membership or the format level is written.
     turn: Arc<AsyncMutex<()>>,
+    /// Held by a change of the members while it waits for the turn, and while it has it.
+    changing: Arc<AsyncMutex<()>>,
 }
 
 impl Membership {
@@ -97,6 +99,7 @@ impl Membership {
             applied,
             monitor,
             turn: Arc::default(),
+            changing: Arc::default(),
         }
     }
 
@@ -406,10 +409,11 @@ impl Membership {
         else {
             return;
         };
-        match self
-            .write_step(ChangeMembers::ReplaceAllVoters(voters.clone()), false)
-            .await
-        {
+        let Ok(turn) = try_to_hold(&self.turn) else {
+            return;
+        };
+        let change = ChangeMembers::ReplaceAllVoters(voters.clone());
+        match self.write_step(change, false, [turn]).await {
             Ok(index) => {
                 tracing::info!(target: LOG_TARGET, index, ?voters, "finished a change of the membership")
             }
@@ -433,33 +437,38 @@ impl Membership {
         }
     }
 
-    /// Begins a change, and waits a limited time for the result.
+    /// Begins a change, and waits a limited time for the result. It is refused during another change,
+    /// which may outdate its checks. It waits for a write of addresses or of the format level.
     pub(crate) async fn write(
         &self,
         change: ChangeMembers<NodeId, Member>,
         retain: bool,
     ) -> Changed {
+        let changing = try_to_hold(&self.changing)?;
         self.uniform_membership()?;
-        self.write_step(change, retain).await
+        let turn = timeout(CHANGE, self.turn.clone().lock_owned()).await;
+        let turn = turn.map_err(|TimedOut| MembershipError::UnderWay)?;
+        self.uniform_membership()?;
+        self.write_step(change, retain, [changing, turn]).await
     }
 
     /// Writes a membership, and waits a limited time for the result. The write runs in its own
     /// task: a change of the voters has two steps, and a caller that stops waiting must not end the
     /// change between them.
-    async fn write_step(&self, change: ChangeMembers<NodeId, Member>, retain: bool) -> Changed {
+    async fn write_step<const N: usize>(
+        &self,
+        change: ChangeMembers<NodeId, Member>,
+        retain: bool,
+        held: [OwnedMutexGuard<()>; N],
+    ) -> Changed {
         let raft = self
             .local
             .raft()
             .cloned()
             .ok_or(MembershipError::NoLeader)?;
-        let turn = self
-            .turn
-            .clone()
-            .try_lock_owned()
-            .map_err(|_| MembershipError::UnderWay)?;
         let writing = tokio::spawn(async move {
             let written = raft.change_membership(change, retain).await;
-            drop(turn);
+            drop(held);
             written
         });
         result_of_change(timeout(CHANGE, writing).await)
@@ -515,9 +524,17 @@ impl Membership {
         if member == known {
             return Ok(self.applied.get());
         }
-        self.write(ChangeMembers::SetNodes([(id, member)].into()), true)
-            .await
+        // The node asks again. After a wait, this could bring back a member that was removed.
+        let turn = try_to_hold(&self.turn)?;
+        self.uniform_membership()?;
+        let change = ChangeMembers::SetNodes([(id, member)].into());
+        self.write_step(change, true, [turn]).await
     }
+}
+
+fn try_to_hold(lock: &Arc<AsyncMutex<()>>) -> Result<OwnedMutexGuard<()>, MembershipError> {
+    let held = lock.clone().try_lock_owned();
+    held.map_err(|_| MembershipError::UnderWay)
 }
 
 const CHANGE: Duration = Duration::from_millis(CHANGE_TIMEOUT_MS);
@@ -687,6 +704,31 @@ mod tests {
             .await
             .expect("the silent node can go");
         nodes[0].start_session().await.expect("the cluster goes on");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn removal_waits_for_a_write_of_addresses() {
+        let nodes = cluster_of(1..=3).await;
+        let changes = &nodes[0].cluster.0.changes.membership;
+        nodes[0].start_session().await.expect("the leader writes");
+        let facts = || changes.monitor.member_facts();
+        wait_for("the others answer", || {
+            (facts().iter())
+                .filter(|it| it.node_id != 1 && it.reachable)
+                .count()
+                == 2
+        })
+        .await;
+        let turn = changes.turn.lock().await;
+        let meanwhile = async {
+            wait_for("the removal waits", || changes.changing.try_lock().is_err()).await;
+            let second = changes.demote(2).await;
+            drop(turn);
+            second
+        };
+        let (removed, second) = tokio::join!(changes.remove(3), meanwhile);
+        removed.expect("node 3 is removed");
+        assert_eq!(second, Err(MembershipError::UnderWay));
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
