@@ -336,7 +336,7 @@ fn logouts_of_both_clusters_hold() {
 }
 
 #[test]
-fn shortened_and_flushed_sessions_stay_ended() {
+fn g5_shortened_and_flushed_sessions_stay_ended() {
     let place = Place::new();
     let old = place.start("old", "7");
     let shop = new_key(&old, "shop");
