@@ -42,10 +42,10 @@ pub struct ExportPart {
     pub revocations: Vec<ExportedRevocation>,
     /// Sessions whose token or claims may have changed in this part.
     pub sessions: Vec<ChangedSession>,
-    /// Stored sessions that end earlier than before, although no revocation names them. Absent if
-    /// there are none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub early_ends: Vec<EarlyEnd>,
+    /// Stored sessions that end earlier than before, although no revocation names them. Absent if an
+    /// earlier release has written the part: then they are not known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub early_ends: Option<Vec<EarlyEnd>>,
     /// A restore must end all stored sessions that started before this log index. Only after the
     /// answer to a theft has ended them, or after Curfew has found other users in them.
     #[serde(skip_serializing_if = "Option::is_none")]

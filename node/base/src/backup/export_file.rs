@@ -93,7 +93,7 @@ impl ExportFile {
     #[must_use]
     pub fn is_news(&self, part: &ExportPart) -> bool {
         !part.revocations.is_empty()
-            || !part.early_ends.is_empty()
+            || part.early_ends.iter().any(|it| !it.is_empty())
             || !part.sessions.is_empty()
             || part.api_keys != self.api_keys
             || Some(part.policy) != self.policy

@@ -18,7 +18,7 @@ fn part(after: u64, to: u64) -> ExportPart {
         until: AsText(Moment(1_767_261_600_000 + to)),
         revocations: vec![ExportedRevocation::All { rev_below: to }],
         sessions: Vec::new(),
-        early_ends: Vec::new(),
+        early_ends: Some(Vec::new()),
         stored_sessions_below: None,
         api_keys: Some(Vec::new()),
         policy: ExportedPolicy {

@@ -22,7 +22,7 @@ impl EndedStep {
     #[must_use]
     pub fn ends_sessions(&self) -> bool {
         !self.export.revocations.is_empty()
-            || !self.export.early_ends.is_empty()
+            || self.export.early_ends.iter().any(|it| !it.is_empty())
             || !self.export.sessions.is_empty()
             || !self.provider_logouts.is_empty()
             || self.without_user.iter().any(|it| !it.is_empty())

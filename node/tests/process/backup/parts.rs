@@ -3,7 +3,7 @@
 use crate::backup::{ApiClient, TestFolders, curfew, text};
 use crate::node::wait_until;
 use crate::operator::OperatedNode;
-use curfew_base::backup::BackupHeader;
+use curfew_base::backup::{BackupHeader, ExportFile, ExportLines};
 use curfew_base::clock::wait;
 use serde_json::{Value, json};
 use std::fs;
@@ -365,6 +365,56 @@ fn g5_shortened_and_flushed_sessions_stay_ended() {
     };
     assert_eq!([left(&expired), left("flushed")], [-2, -2]);
     assert!((2800..=3000).contains(&left(&shortened)) && left(&stays) > 9000);
+}
+
+/// Copies an export, as a program would write it that knows early ends, or does not.
+fn copy_export(from: &Path, to: &Path, has_early_ends: bool) {
+    let file = BufReader::new(fs::File::open(from).expect("the export"));
+    let mut lines = ExportLines::begin(file).expect("an export");
+    let mut copy = ExportFile::create(to, lines.start).expect("a new file");
+    while let Some(mut part) = lines.next_part().expect("a part") {
+        part.early_ends = has_early_ends.then(Vec::new);
+        copy.append(part).expect("written");
+    }
+}
+
+#[test]
+fn restore_says_what_an_earlier_release_has_not_noted() {
+    let place = Place::new();
+    let old = place.start("old", "7");
+    let answer = place.ask_redis(&new_key(&old, "shop"), "SET key value EX 9999");
+    assert_eq!(answer, "+OK");
+    let path = |name| place.home.path(name);
+    let (backup, export, secret) = (
+        place.back_up(&old),
+        path("export"),
+        path("old/cluster.secret"),
+    );
+    let files = ["--backup", text(&backup), "--out", text(&export)];
+    old.run(
+        &[&["revocations", "export", "--once"][..], &files].concat(),
+        0,
+    );
+    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released");
+    let [old_backup, old_export, old_secret] =
+        [".backup", ".export", "/cluster.secret"].map(|it| released.join(format!("level-21{it}")));
+    let (by_old_program, by_new_program) = (path("by-old"), path("by-new"));
+    copy_export(&export, &by_old_program, false);
+    copy_export(&old_export, &by_new_program, true);
+
+    for (name, backup, export, secret, warns_of) in [
+        ("a", &backup, &export, &secret, None),
+        ("b", &backup, &by_old_program, &secret, Some("1")),
+        ("c", &old_backup, &old_export, &old_secret, Some("7")),
+        ("d", &old_backup, &by_new_program, &old_secret, Some("7")),
+    ] {
+        let data_dir = place.home.with_secret(name, secret);
+        let restore = ["restore", text(backup), "--yes", "--revocations"];
+        let files = [text(export), "--data-dir", text(&data_dir)];
+        let said = curfew(&[&restore[..], &files].concat(), true);
+        let count = said.split_once("Stored sessions that stay: ");
+        assert_eq!(count.map(|it| &it.1[..1]), warns_of, "{name}: {said}");
+    }
 }
 
 #[test]

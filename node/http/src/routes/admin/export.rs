@@ -153,7 +153,7 @@ async fn export_part(read: EndedSince, until: Moment) -> Result<ExportPart, Prob
         until: AsText(until),
         revocations,
         sessions,
-        early_ends: read.early_ends,
+        early_ends: Some(read.early_ends),
         stored_sessions_below: read.stored_below,
         api_keys: Some(read.api_keys),
         policy: read.policy,

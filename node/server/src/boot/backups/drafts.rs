@@ -113,7 +113,7 @@ mod tests {
             until: AsText(Moment(index)),
             revocations: revocation.into_iter().collect(),
             sessions: Vec::new(),
-            early_ends: Vec::new(),
+            early_ends: Some(Vec::new()),
             stored_sessions_below: None,
             api_keys: Some(Vec::new()),
             policy: ExportedPolicy {

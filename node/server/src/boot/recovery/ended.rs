@@ -10,6 +10,7 @@ use curfew_base::backup::{
     BackupError, BackupHeader, EndedStep, ExistingApiKey, ExportError, ExportLines, ExportPart,
     ExportedPolicy,
 };
+use curfew_core::codec::TICKETS_LEVEL;
 use curfew_core::domain::{AllScope, ApiKey, Fingerprint, LogIndex, Moment, RevocationScope};
 use curfew_state::State;
 use std::fs::File;
@@ -32,7 +33,7 @@ pub struct Exported {
     pub ended: u64,
     /// How many API keys of the backup were revoked or replaced since.
     pub api_keys_revoked: u64,
-    /// For the operator: parts that cannot be read, and what other clusters have stored there.
+    /// For the operator: what the logouts may lack, and what other clusters have stored there.
     pub warnings: Vec<String>,
 }
 
@@ -172,6 +173,8 @@ struct Changes<'a> {
     now: Moment,
     active_before: u64,
     limits: Limits,
+    /// Earlier releases neither note nor export the stored sessions that end before their time.
+    has_all_early_ends: bool,
     api_keys_revoked: u64,
 }
 
@@ -179,6 +182,7 @@ impl<'a> Changes<'a> {
     fn begin(state: &'a mut State, backup: LogIndex, now: Moment) -> Self {
         let (active_before, limits) = (state.count_active_at(now), Limits::from_state(state));
         Self {
+            has_all_early_ends: state.has_level(TICKETS_LEVEL),
             state,
             backup,
             now,
@@ -228,7 +232,8 @@ impl<'a> Changes<'a> {
         if let Some(rev_below) = part.stored_sessions_below.filter(|it| *it > self.backup) {
             self.state.end_stored(rev_below, part.until.0);
         }
-        for end in part.early_ends {
+        self.has_all_early_ends &= part.early_ends.is_some();
+        for end in part.early_ends.into_iter().flatten() {
             self.state
                 .end_early(&end.session_id.0, end.expires_at.0, part.until.0);
         }
@@ -245,9 +250,20 @@ impl<'a> Changes<'a> {
             .retain_api_keys(|key| existing.get(&key.id) == Some(&Fingerprint::of_api_key(key)));
     }
 
-    fn finish(self, until: Moment, warnings: Vec<String>) -> Exported {
+    fn finish(self, until: Moment, mut warnings: Vec<String>) -> Exported {
         self.limits.apply(self.state, until);
-        let kept = self.state.count_active_at(self.now.max(until));
+        let now = self.now.max(until);
+        let (kept, stored) = (
+            self.state.count_active_at(now),
+            self.state.count_stored(|_| true, now),
+        );
+        if stored > 0 && !self.has_all_early_ends {
+            warnings.push(format!(
+                "a node or the program of the export still ran an earlier release. So a stored session returns if \
+                 the application has shortened its lifetime since, or if it had no user and was deleted. Stored sessions that stay: \
+                 {stored}. To end them after the start, run `curfew session revoke --application NAME`"
+            ));
+        }
         Exported {
             has_all_policies: !self.limits.is_incomplete,
             until,
@@ -344,7 +360,7 @@ mod tests {
             until: AsText(Moment(1_767_261_700_000)),
             revocations: Vec::new(),
             sessions: Vec::new(),
-            early_ends: Vec::new(),
+            early_ends: Some(Vec::new()),
             stored_sessions_below: None,
             api_keys: Some(Vec::new()),
             policy: ExportedPolicy {

@@ -71,7 +71,7 @@ fn end_named_sessions(state: &mut State, step: EndedStep) {
     for revocation in step.export.revocations {
         state.end_revoked(&revocation.into(), at);
     }
-    for end in step.export.early_ends {
+    for end in step.export.early_ends.into_iter().flatten() {
         state.end_early(&end.session_id.0, end.expires_at.0, at);
     }
     for id in step.without_user.into_iter().flatten() {
