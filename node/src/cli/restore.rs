@@ -128,12 +128,6 @@ fn run_as_owner(
              again: revoke them again"
         ),
     });
-    if matches!(kept, KeptState::Sessions(_)) && census.visitors > 0 {
-        console.note(&format!(
-            "sessions without a user that stay: {}. If they are logins, a logout that only changes their value is undone",
-            census.visitors
-        ));
-    }
     if place.is_some() {
         let old = header.cluster;
         console.note(&format!("no node deletes the files of the old cluster {old}: delete them when the new one has its own backups"));
@@ -257,6 +251,7 @@ fn confirm(
         let Exported {
             until,
             kept,
+            kept_visitors,
             ended: count,
             api_keys_revoked,
             ..
@@ -265,6 +260,11 @@ fn confirm(
             "the revocations reach until {until}\nsessions of the backup that stay active: {kept}\nsessions that have ended since, or may have: {count}\nAPI keys \
              that were revoked or replaced since: {api_keys_revoked}"
         ));
+        if kept_visitors > 0 {
+            console.note(&format!(
+                "sessions without a user that stay: {kept_visitors}. If they are logins, a logout that only changes their value is undone"
+            ));
+        }
         if !ended.has_all_policies {
             console.note("not every policy since the backup is known, and one may have shortened sessions: so all of them end");
         }

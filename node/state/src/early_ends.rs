@@ -1,6 +1,7 @@
 //! The latest stored sessions that end before their time, although no revocation names them: the
-//! application has shortened a lifetime, or has deleted a session without a user. A restore must not
-//! give them the lifetime that they have in a backup.
+//! application has shortened a lifetime, has deleted a session without a user, or has replaced a login
+//! with a value that Curfew cannot read. A restore must not give them the lifetime that they have in a
+//! backup.
 //!
 //! Some clients shorten a lifetime with each save. A row for each would fill the parts beside the
 //! backups, so such a session gets one row, when it expires.
@@ -101,6 +102,14 @@ impl State {
             self.note_early_end(new.id, new.expires_at);
         } else if let Some(key) = &mut new.own_key {
             key.notes.is_shortened = true;
+        }
+    }
+
+    /// Call this before a stored session gets a value that Curfew cannot read. The session keeps its
+    /// user, but for the application, that value may be a logout.
+    pub(crate) fn note_unreadable_value(&mut self, entry: Entry, session: &Session) {
+        if session.user_id.is_some() && session.own_key.is_some_and(|it| !it.notes.is_unreadable) {
+            self.note_early_end(session.id, entry.at);
         }
     }
 

@@ -106,3 +106,29 @@ fn loss_of_one_writer_leaves_no_gap() {
         wait_for(&nodes, 2);
     }
 }
+
+#[test]
+fn end_of_an_upgrade_brings_a_backup() {
+    let cluster = TestCluster::planned(ClusterPlan::new("backup_after_upgrade", 3));
+    let place = cluster.config_file(1).with_file_name("backups");
+    fs::create_dir(&place).expect("a folder");
+    cluster.sets(1, "CURFEW__BACKUP__DIRECTORY", &place.to_string_lossy());
+    cluster.speaks(3, 21);
+    cluster.start_all();
+    cluster.all_fresh();
+    let wait_for_level = |level: u32| {
+        // The header of a backup is not encrypted.
+        let in_header = format!("level {level}\"");
+        wait_until(&format!("a backup has level {level}"), PATIENCE, || {
+            let files = fs::read_dir(&place).expect("a folder").flatten();
+            let mut contents = files.filter_map(|it| fs::read(it.path()).ok());
+            let has_it = contents.any(|it| String::from_utf8_lossy(&it).contains(&in_header));
+            has_it.then_some(()).ok_or_else(|| cluster.log(1))
+        });
+    };
+    wait_for_level(21);
+    cluster.kill(3);
+    cluster.speaks_newest(3);
+    cluster.start(3);
+    wait_for_level(22);
+}

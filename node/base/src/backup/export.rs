@@ -100,7 +100,8 @@ pub struct ChangedSession {
     pub fingerprint: AsText<Fingerprint>,
 }
 
-/// A stored session whose lifetime was shortened, or that was deleted and had no user.
+/// A stored session whose lifetime was shortened, that was deleted and had no user, or whose login was
+/// replaced with a value that Curfew cannot read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct EarlyEnd {
     /// Its id.

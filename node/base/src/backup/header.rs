@@ -31,7 +31,8 @@ pub struct BackupHeader {
     /// When it was made, by cluster time. In a part: all that was acknowledged before this time has
     /// an index up to `index`.
     pub at: Moment,
-    /// Only in a scheduled backup: names the CA and the cluster secret of its time. It is only compared.
+    /// Only in a scheduled backup: names the CA, the cluster secret and the format level of its time. It
+    /// is only compared.
     pub made_with: Option<String>,
     /// The release that made it.
     pub release: String,

@@ -283,13 +283,23 @@ impl State {
     /// How many sessions are active at this time. This visits every session.
     #[must_use]
     pub fn count_active_at(&self, now: Moment) -> u64 {
+        self.active_at(now).count() as u64
+    }
+
+    /// Like [`State::count_active_at`], for the sessions without a user.
+    #[must_use]
+    pub fn count_visitors_at(&self, now: Moment) -> u64 {
+        let visitors = self.active_at(now).filter(|it| it.user_id.is_none());
+        visitors.count() as u64
+    }
+
+    fn active_at(&self, now: Moment) -> impl Iterator<Item = Arc<Session>> {
         let revs = self
             .indexes
             .live
             .range(0, LogIndex::MAX)
             .filter_map(|rev| self.session_by_rev(rev));
-        revs.filter(|session| self.session_status(session, now) == SessionStatus::Active)
-            .count() as u64
+        revs.filter(move |session| self.session_status(session, now) == SessionStatus::Active)
     }
 
     /// `at` is the time that the export gives. If it is before the last entry, the time of the last

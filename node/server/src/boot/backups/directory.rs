@@ -52,6 +52,9 @@ pub(super) struct BackupDirectory {
     pub(super) path: PathBuf,
     pub(super) node: NodeId,
     pub(super) writes_parts: bool,
+    /// The last backup of this process, and when it was written by the clock of this node, Unix seconds.
+    /// It shows how far the clock of the storage differs.
+    pub(super) last_made: Option<(PathBuf, u64)>,
 }
 
 /// The nodes that have left the cluster. The remaining nodes delete their old backups.
@@ -103,11 +106,15 @@ impl BackupDirectory {
     /// All scheduled backups with this ending.
     fn scheduled(&self, ending: &str) -> io::Result<Vec<Scheduled>> {
         let found = self.files.list(&self.path)?;
+        let behind = self.last_made.as_ref().and_then(|(path, at)| {
+            let (_, written) = found.iter().find(|it| path.ends_with(&it.0))?;
+            at.checked_signed_diff(*written)
+        });
         let scheduled = |(name, written): (String, u64)| {
             Some(Scheduled {
                 node: node_of(&name, ending)?,
                 path: self.path.join(name),
-                written,
+                written: written.saturating_add_signed(behind.unwrap_or(0)),
             })
         };
         Ok(found.into_iter().filter_map(scheduled).collect())
@@ -291,6 +298,7 @@ mod tests {
             path: path.to_owned(),
             node: 1,
             writes_parts: true,
+            last_made: None,
         }
     }
 
@@ -454,6 +462,21 @@ mod tests {
         directory(dir.path()).remove_unfinished(&FORMER).unwrap();
         assert!(!dir.path().join(part(1)).exists());
         assert!(others.iter().all(|name| dir.path().join(name).exists()));
+    }
+
+    #[test]
+    fn clock_of_the_storage_does_not_make_a_backup_due() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(name(1, AT));
+        let mut directory = directory(dir.path());
+        directory.last_made = Some((path.clone(), NOW));
+        let newest = || directory.newest(CLUSTER, NOW).unwrap().map(|it| it.0);
+        for seconds in [NOW - 172_800, NOW + 172_800] {
+            written(&path, seconds);
+            assert_eq!(newest(), Some(NOW));
+        }
+        fs::remove_file(&path).unwrap();
+        assert_eq!(newest(), None);
     }
 
     #[test]

@@ -16,8 +16,8 @@ use curfew_http::{begin_backup, note_backup};
 use curfew_store::read_snapshot;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fs, io};
 
@@ -51,6 +51,7 @@ pub(crate) async fn run(cluster: Cluster, ring: Arc<SecretRing>, config: Config)
         place,
         data_dir,
         writer,
+        last_made: Mutex::default(),
     };
     if schedule.settings.revocations {
         let after_first_part = async {
@@ -70,6 +71,7 @@ struct Schedule {
     place: PathBuf,
     data_dir: PathBuf,
     writer: PartWriter,
+    last_made: Mutex<Option<(PathBuf, u64)>>,
 }
 
 /// What a look at the place has found.
@@ -117,6 +119,10 @@ impl Schedule {
         }
     }
 
+    fn last_made(&self) -> MutexGuard<'_, Option<(PathBuf, u64)>> {
+        (self.last_made.lock()).unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Returns whether it has made a backup out of turn.
     async fn make_if_needed(&self, ends: &mut PartEnds) -> Result<bool, String> {
         let directory = BackupDirectory {
@@ -124,6 +130,7 @@ impl Schedule {
             path: self.place.clone(),
             node: self.cluster.node_id(),
             writes_parts: self.settings.revocations,
+            last_made: self.last_made().clone(),
         };
         let now = self.cluster.clock().wall_ms() / 1_000;
         let look = self.look(directory.clone(), now, ends).await?;
@@ -188,7 +195,7 @@ impl Schedule {
     }
 
     /// Returns whether the backup has every write that was acknowledged before.
-    async fn make(&self, directory: BackupDirectory) -> Result<bool, String> {
+    async fn make(&self, mut directory: BackupDirectory) -> Result<bool, String> {
         let (cluster, ring) = (self.cluster.clone(), self.ring.clone());
         // Before the snapshot, so that a change in between brings another backup.
         let made_with = Some(self.writer.made_with());
@@ -202,7 +209,7 @@ impl Schedule {
             header.position(),
             usize::try_from(self.settings.keep).unwrap_or(usize::MAX),
         );
-        let cleaned = run_blocking(move || {
+        let (cleaned, made) = run_blocking(move || {
             let key = BackupKey::derive(&header, Some(&ring), None).map_err(io::Error::other)?;
             let has_left = |node| cluster.view().read().retired(node).is_some();
             let former = Former {
@@ -221,13 +228,15 @@ impl Schedule {
                     "the new backup cannot be read back: {error}"
                 )));
             }
-            let old_removed =
-                directory.remove_old(cluster.clock().wall_ms() / 1_000, keep, &former);
-            Ok(unfinished_removed
-                .and(old_removed)
-                .and(directory.remove_old_parts(&former)))
+            let now = cluster.clock().wall_ms() / 1_000;
+            directory.last_made = Some((path, now));
+            let cleaned = unfinished_removed
+                .and(directory.remove_old(now, keep, &former))
+                .and(directory.remove_old_parts(&former));
+            Ok((cleaned, directory.last_made))
         })
         .await?;
+        *self.last_made() = made;
         note_backup(&self.cluster, "schedule", position, is_current);
         if let Err(error) = cleaned {
             tracing::warn!(

@@ -107,20 +107,19 @@ impl PartWriter {
         }
     }
 
-    /// Changes when the backups before are of little use: applications no longer trust their CA, or the
-    /// operator may no longer have their secret. With one secret left, the rewrap is over.
+    /// Changes when the backups before are of little use: applications no longer trust their CA, the
+    /// operator may no longer have their secret, or an earlier release has not noted all that ended
+    /// after them. With one secret left, the rewrap is over.
     pub(super) fn made_with(&self) -> String {
-        let ca = self
-            .cluster
-            .view()
-            .read()
-            .cas()
-            .map(|it| it.signing.name.clone());
+        let state = self.cluster.view().read();
+        let ca = state.cas().map(|it| it.signing.name.clone());
+        let level = state.cluster().map_or(0, |it| it.format_level);
         let secret = match &self.ring.ids()[..] {
             [id] => hex(id),
             _ => "several secrets".to_owned(),
         };
-        format!("{}, {secret}", ca.as_deref().unwrap_or("no CA"))
+        let ca = ca.as_deref().unwrap_or("no CA");
+        format!("{ca}, {secret}, level {level}")
     }
 
     /// Where the parts of any node end.

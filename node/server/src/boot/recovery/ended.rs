@@ -29,6 +29,8 @@ pub struct Exported {
     pub until: Moment,
     /// How many sessions of the backup stay active.
     pub kept: u64,
+    /// How many of those have no user.
+    pub kept_visitors: u64,
     /// How many sessions of the backup have ended since.
     pub ended: u64,
     /// How many API keys of the backup were revoked or replaced since.
@@ -138,7 +140,7 @@ pub fn end_by_parts(
     }
     joined.map_err(|Gap(after, to)| {
         refuse(format!(
-            "the parts in {} have a gap: none has the logouts after entry {after}, up to entry {to}. If you have another copy of the parts, add it",
+            "the parts in {} have a gap: none has the logouts after entry {after}, up to entry {to}. Take a later backup, or add another copy of the parts",
             place.display()
         ))
     })?;
@@ -173,8 +175,8 @@ struct Changes<'a> {
     now: Moment,
     active_before: u64,
     limits: Limits,
-    /// Earlier releases neither note nor export the stored sessions that end before their time.
-    has_all_early_ends: bool,
+    /// Why the stored sessions that end before their time are not known.
+    lacks_early_ends: Option<&'static str>,
     api_keys_revoked: u64,
 }
 
@@ -182,7 +184,8 @@ impl<'a> Changes<'a> {
     fn begin(state: &'a mut State, backup: LogIndex, now: Moment) -> Self {
         let (active_before, limits) = (state.count_active_at(now), Limits::from_state(state));
         Self {
-            has_all_early_ends: state.has_level(TICKETS_LEVEL),
+            lacks_early_ends: (!state.has_level(TICKETS_LEVEL))
+                .then_some("the backup was made while a node ran an earlier release"),
             state,
             backup,
             now,
@@ -232,7 +235,10 @@ impl<'a> Changes<'a> {
         if let Some(rev_below) = part.stored_sessions_below.filter(|it| *it > self.backup) {
             self.state.end_stored(rev_below, part.until.0);
         }
-        self.has_all_early_ends &= part.early_ends.is_some();
+        if part.early_ends.is_none() {
+            self.lacks_early_ends
+                .get_or_insert("an earlier release has written the export");
+        }
         for end in part.early_ends.into_iter().flatten() {
             self.state
                 .end_early(&end.session_id.0, end.expires_at.0, part.until.0);
@@ -257,17 +263,22 @@ impl<'a> Changes<'a> {
             self.state.count_active_at(now),
             self.state.count_stored(|_| true, now),
         );
-        if stored > 0 && !self.has_all_early_ends {
+        if let Some(why) = self.lacks_early_ends.filter(|_| stored > 0) {
+            let names = (self.state.stored_counts().keys().cloned())
+                .filter(|name| self.state.count_stored(|it| it == name, now) > 0)
+                .collect::<Vec<_>>()
+                .join(", ");
             warnings.push(format!(
-                "a node or the program of the export still ran an earlier release. So a stored session returns if \
-                 the application has shortened its lifetime since, or if it had no user and was deleted. Stored sessions that stay: \
-                 {stored}. To end them after the start, run `curfew session revoke --application NAME`"
+                "{why}. So a stored session returns if the application has shortened its lifetime since, or if it had no user \
+                 and was deleted. Stored sessions that stay: {stored}. To end them after the start, run \
+                 `curfew session revoke --application NAME` for each of these: {names}"
             ));
         }
         Exported {
             has_all_policies: !self.limits.is_incomplete,
             until,
             kept,
+            kept_visitors: self.state.count_visitors_at(now),
             ended: self.active_before.saturating_sub(kept),
             api_keys_revoked: self.api_keys_revoked,
             warnings,

@@ -388,6 +388,9 @@ impl State {
             asked => self.renewed(entry, present, asked.ms()),
         };
         self.note_renewal(entry, (present, old_ttl_ms), (&mut new, ttl_ms));
+        if put.facts.is_unreadable {
+            self.note_unreadable_value(entry, present);
+        }
         let mut key = own_key(&new);
         key.writer = put.writer;
         key.notes.database = put.facts.database;

@@ -58,6 +58,8 @@ fn shortened_lifetime_holds_in_an_earlier_state() {
     // What has ended stays ended, even if the clock of the restore is behind.
     let active = [0, 19, 21].map(|seconds| backup.count_active_at(after(seconds)));
     assert_eq!(active, [2, 2, 1]);
+    let visitors = [19, 21].map(|seconds| backup.count_visitors_at(after(seconds)));
+    assert_eq!(visitors, [1, 0]);
 }
 
 #[test]
@@ -128,6 +130,17 @@ fn every_deletion_of_a_session_without_a_user_is_an_early_end() {
     let ends = world.early_ends();
     assert_eq!(ends.len(), 5);
     assert!(sessions.iter().all(|it| ends.contains(&(it.id, world.now))));
+}
+
+#[test]
+fn login_that_becomes_unreadable_is_one_early_end() {
+    let mut world = World::newest();
+    let [ada, _visitor] = [(1, "ada"), (2, "")].map(|(key, it)| world.save_for(key, it, ONE_DAY));
+    for key in [1, 1, 2] {
+        world.put_unreadable(key);
+    }
+    assert_eq!(world.early_ends(), [(ada.id, world.now)]);
+    assert_eq!(world.state.tables.early_ends.len(), 1);
 }
 
 #[test]

@@ -14,7 +14,7 @@ impl World {
         }));
     }
 
-    fn put_unreadable(&mut self, key: u8) -> u64 {
+    pub(crate) fn put_unreadable(&mut self, key: u8) -> u64 {
         let mut put = self.put_of(GORILLA, Read::default(), key, "", "garbage");
         put.facts.is_unreadable = true;
         self.stored(put)
