@@ -10,13 +10,27 @@ use tokio::runtime::Builder;
 /// The exit code that a shell reports after SIGINT.
 const INTERRUPTED: i32 = 130;
 
+/// What SIGHUP does, which a lost terminal sends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum HangUp {
+    /// It ends the process, except under `nohup`.
+    AsUsual,
+    /// The same as Ctrl-C.
+    Interrupts,
+}
+
 /// Returns a channel that gets a message at the first SIGINT or SIGTERM. `notice` is printed then. The
 /// second signal ends the process, because a command can wait for minutes for a server that is down.
-pub(super) fn listen(notice: &'static str) -> Result<Receiver<()>, CliError> {
+pub(super) fn listen(notice: &'static str, hang_up: HangUp) -> Result<Receiver<()>, CliError> {
     let failed = |error| CliError::Failed(format!("cannot wait for signals: {error}"));
     let runtime = Builder::new_current_thread().enable_io().build();
     let runtime = runtime.map_err(failed)?;
-    let mut signals = runtime.block_on(async { StopSignals::listen() });
+    let mut signals = runtime.block_on(async {
+        match hang_up {
+            HangUp::AsUsual => StopSignals::listen(),
+            HangUp::Interrupts => StopSignals::listen().and_hang_up(),
+        }
+    });
     let (sender, interrupts) = mpsc::channel();
     let waiting = thread::Builder::new().spawn(move || {
         runtime.block_on(signals.next());

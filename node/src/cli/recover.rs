@@ -4,7 +4,7 @@
 use super::Console;
 use super::args::{RecoverArgs, RecoverClockArgs, RecoverQuorumArgs, RecoverVerb};
 use super::error::CliError;
-use super::interrupt;
+use super::interrupt::{self, HangUp};
 use super::restore::{next_start, root_key_is, tell_of_paused, tell_of_plain, warn_of_unreadable};
 use super::terminal::{ask, show};
 use curfew_base::clock::{Clock, WALL_FLOOR_MS, wait};
@@ -37,7 +37,7 @@ pub(super) fn run(console: &mut Console<'_>, args: RecoverArgs) -> Result<(), Cl
         &config.node.data_dir,
         Clock::system().wall_ms(),
         WAIT,
-        || interrupt::listen("the command was interrupted"),
+        || interrupt::listen("the command was interrupted", HangUp::Interrupts),
     )
 }
 
@@ -123,16 +123,23 @@ fn recover_quorum(console: &mut Console<'_>, args: &RecoverQuorumArgs) -> Result
     let remains = examine(&config, plan)?;
     let node = remains.node_id;
     console.print(&describe(&remains))?;
+    let mut has_running_member = false;
     if let Some(dropped) = &remains.dropped {
         console.print(&describe_dropped(dropped, remains.last.index))?;
         for (id, peer) in remains.others.iter().filter(|(_, peer)| is_listening(peer)) {
+            has_running_member = true;
             console.note(&format!(
-                "warning: node {id} seems to run at {peer}. If it has applied entry {}, do not go on: that would undo its revocations, and stop it",
+                "warning: node {id} seems to run at {peer}, so --yes does not count. Do not go on if you have recovered that node already: \
+                 join its cluster instead. Do not go on either if it has applied entry {}: that would undo its revocations",
                 dropped.first
             ));
         }
     }
-    if !args.yes {
+    if has_running_member {
+        ask::confirm(console, &question(node, plan)).map_err(|_| {
+            CliError::Refused("nothing was done: stop the other members, or type yes".to_owned())
+        })?;
+    } else if !args.yes {
         ask::confirm(console, &question(node, plan))?;
     }
     let how_others_join = how_others_join(&config);

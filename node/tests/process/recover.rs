@@ -7,6 +7,12 @@ use std::process::{Command, Stdio};
 
 #[test]
 fn interrupt_withdraws_the_request() {
+    for signal in [Signal::INT, Signal::TERM, Signal::HUP] {
+        interrupt_with(signal);
+    }
+}
+
+fn interrupt_with(signal: Signal) {
     let data_dir = tempfile::tempdir().expect("a directory");
     let lock = File::create(data_dir.path().join("LOCK")).expect("a file");
     lock.lock().expect("no node runs there");
@@ -19,7 +25,7 @@ fn interrupt_withdraws_the_request() {
     let request = data_dir.path().join("recover-clock");
     wait_until("the request is there", || request.exists().then_some(()));
 
-    kill_process(Pid::from_child(&command), Signal::INT).expect("it runs");
+    kill_process(Pid::from_child(&command), signal).expect("it runs");
     let output = command.wait_with_output().expect("it is our child");
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{said}");

@@ -24,6 +24,7 @@ use cluster_tests::cluster::{ClusterPlan, PATIENCE, PATIENT_SETTINGS, TestCluste
 use cluster_tests::facts::{self, holds_for, wait_for};
 use serde_json::json;
 use std::io::Write as _;
+use std::net::TcpListener;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
@@ -166,6 +167,10 @@ fn cluster_goes_on_without_a_failing_task() {
     assert!(!done && causes.iter().any(|it| said.contains(it)), "{said}");
     story.must_refuse(node, index, "no\n", "NO member has applied");
     story.must_refuse(node, index, "", "--yes");
+    let running = TcpListener::bind(cluster.peer(node % 3 + 1)).expect("that member has ended");
+    let (done, said) = story.recover(node, index, "", &["--yes"]);
+    assert!(!done && said.contains("stop the other members"), "{said}");
+    drop(running);
     let (done, said) = story.recover(node, index, "yes\n", &[]);
     assert!(done && said.contains("dropped revocations: 0"), "{said}");
     assert!(

@@ -124,6 +124,7 @@ async fn run(mut node: Node, mut signals: StopSignals, schemes: banner::Schemes)
 pub struct StopSignals {
     term: Option<Signal>,
     int: Option<Signal>,
+    hang_up: Option<Signal>,
 }
 
 impl StopSignals {
@@ -132,7 +133,15 @@ impl StopSignals {
         Self {
             term: signal(SignalKind::terminate()).ok(),
             int: signal(SignalKind::interrupt()).ok(),
+            hang_up: None,
         }
+    }
+
+    /// Adds SIGHUP. Must be called on a runtime.
+    #[must_use]
+    pub fn and_hang_up(mut self) -> Self {
+        self.hang_up = signal(SignalKind::hangup()).ok();
+        self
     }
 
     /// Waits for the next signal. A signal that came since [`Self::listen`] counts too.
@@ -140,6 +149,7 @@ impl StopSignals {
         tokio::select! {
             () = received(&mut self.term) => "SIGTERM",
             () = received(&mut self.int) => "SIGINT",
+            () = received(&mut self.hang_up) => "SIGHUP",
         }
     }
 }

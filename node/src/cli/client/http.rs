@@ -390,7 +390,9 @@ fn unreachable(server: &ListenerUrl, error: &reqwest::Error) -> CliError {
     if error.is_connect() {
         CliError::NotSent(said)
     } else {
-        CliError::Failed(said)
+        CliError::Failed(format!(
+            "{said}. The request was sent, so a change may have taken effect"
+        ))
     }
 }
 

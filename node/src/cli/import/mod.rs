@@ -55,7 +55,7 @@ pub(super) fn run(console: &mut Console<'_>, args: &ImportArgs) -> Result<(), Cl
     let notice = "the import ends after this pass; press Ctrl-C again to end it at once";
     let interrupts = args
         .follow
-        .then(|| super::interrupt::listen(notice))
+        .then(|| super::interrupt::listen(notice, super::interrupt::HangUp::AsUsual))
         .transpose()?;
     let mut changed_at = clock.boot();
     let ended = loop {

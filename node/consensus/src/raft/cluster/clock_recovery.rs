@@ -129,8 +129,9 @@ pub(crate) fn respond(local: &Local, wall_ms: u64) -> Answered {
     let own_ms = local.clock.wall_ms();
     if own_ms.abs_diff(wall_ms) > STEP_MS {
         let detail = format!(
-            "its own clock shows {}: correct that clock first",
-            Moment(own_ms)
+            "its clock shows {}, but the clock of this machine {}: first correct the one that is wrong",
+            Moment(own_ms),
+            Moment(wall_ms)
         );
         return Answered::Refused(CallRefusal {
             code: REFUSED_CLOCK,
