@@ -42,7 +42,7 @@ impl Cluster {
         let away_ms = time.offset_ms();
         if away_ms < -STEP_AWAY_MS {
             return Err(RecoveryBlocked::Lasting(format!(
-                "the time of the cluster is {} s ahead of this clock: if this clock is right, run `{SET_BACK_COMMAND}`, which ends every session",
+                "the time of the cluster is {} s ahead of this clock: correct this clock if it is wrong; if this clock is right, run `{SET_BACK_COMMAND}`, which ends every session",
                 away_ms.unsigned_abs() / 1000
             )));
         }

@@ -52,7 +52,7 @@ pub(super) struct BackupDirectory {
     pub(super) path: PathBuf,
     pub(super) node: NodeId,
     pub(super) writes_parts: bool,
-    /// The last backup of this process, and when it was written by the clock of this node, Unix seconds.
+    /// The last backup of this node, and when it was written by the clock of this node, Unix seconds.
     /// It shows how far the clock of the storage differs.
     pub(super) last_made: Option<(PathBuf, u64)>,
 }
@@ -156,6 +156,20 @@ impl BackupDirectory {
             }
         }
         Ok(None)
+    }
+
+    /// Finds `last_made` after a start, if the last file has an impossible time: before the cluster time
+    /// in it, or in the future. That cluster time counts then, unless it is in the future too.
+    pub(super) fn find_last_made(&mut self, now_seconds: u64) -> io::Result<()> {
+        let mut own = self.scheduled(ENDING)?;
+        own.retain(|it| it.node == self.node);
+        if let Some(last) = own.iter().max_by_key(|it| (it.written, &it.path))
+            && let Some(header) = self.header(last)?
+            && age_key(last.written, now_seconds) < age_key(header.at.0 / 1_000, now_seconds)
+        {
+            self.last_made = Some((last.path.clone(), header.at.0 / 1_000));
+        }
+        Ok(())
     }
 
     /// `None` if it is damaged.
@@ -477,6 +491,25 @@ mod tests {
         }
         fs::remove_file(&path).unwrap();
         assert_eq!(newest(), None);
+    }
+
+    #[test]
+    fn time_in_the_last_backup_counts_after_a_start() {
+        let dir = tempfile::tempdir().unwrap();
+        let made = AT.0 / 1_000;
+        for (file, now, newest) in [
+            (made - 172_800, made + 9, Some(made)),
+            (made + 172_800, made + 9, Some(made)),
+            (made, made - 172_800, None),
+            // A node without a majority has saved an old state.
+            (made + 172_800, made + 172_809, Some(made + 172_800)),
+        ] {
+            written(&dir.path().join(name(1, AT)), file);
+            let mut directory = directory(dir.path());
+            directory.find_last_made(now).unwrap();
+            let found = directory.newest(CLUSTER, now).unwrap();
+            assert_eq!(found.map(|it| it.0), newest, "{file}");
+        }
     }
 
     #[test]

@@ -164,7 +164,7 @@ impl Schedule {
 
     async fn look(
         &self,
-        directory: BackupDirectory,
+        mut directory: BackupDirectory,
         now: u64,
         ends: &mut PartEnds,
     ) -> Result<Look, String> {
@@ -176,6 +176,9 @@ impl Schedule {
         let mut known = std::mem::take(ends);
         let (look, known) = run_blocking(move || {
             check_backup_directory(&settings).map_err(io::Error::other)?;
+            if directory.last_made.is_none() {
+                directory.find_last_made(now)?;
+            }
             let backup = directory.newest_of_cluster(cluster)?;
             let has_gap = match backup.filter(|_| settings.revocations) {
                 Some(backup) => directory.has_gap_after(backup, &mut known)?,

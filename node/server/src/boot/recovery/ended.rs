@@ -269,8 +269,8 @@ impl<'a> Changes<'a> {
                 .collect::<Vec<_>>()
                 .join(", ");
             warnings.push(format!(
-                "{why}. So a stored session returns if the application has shortened its lifetime since, or if it had no user \
-                 and was deleted. Stored sessions that stay: {stored}. To end them after the start, run \
+                "{why}. So a stored session returns if the application has shortened its lifetime since, has made its value \
+                 unreadable for Curfew, or has deleted it while it had no user. Stored sessions that stay: {stored}. To end them after the start, run \
                  `curfew session revoke --application NAME` for each of these: {names}"
             ));
         }
