@@ -264,8 +264,9 @@ impl<'a> Changes<'a> {
             self.state.count_stored(|_| true, now),
         );
         if let Some(why) = self.lacks_early_ends.filter(|_| stored > 0) {
-            let names = (self.state.stored_counts().keys().cloned())
-                .filter(|name| self.state.count_stored(|it| it == name, now) > 0)
+            let names = (self.state.stored_counts().keys())
+                .filter(|name| self.state.count_stored(|it| it == *name, now) > 0)
+                .cloned()
                 .collect::<Vec<_>>()
                 .join(", ");
             warnings.push(format!(
