@@ -14,6 +14,7 @@ use crate::raft::peers::wire::{
 use bytes::Bytes;
 use curfew_core::codec;
 use curfew_core::command::{Command, Request};
+use curfew_core::domain::Moment;
 use futures::{FutureExt as _, StreamExt};
 use openraft::error::ClientWriteError;
 use openraft::raft::WriteResult;
@@ -216,7 +217,8 @@ async fn propose_waiting(local: Arc<Local>, mut queue: WaitingWrites) {
             refuse(dated, NOT_DONE_NO_LEADER);
         }
         if !local.store.health.writable() {
-            let growing = batch.extract_if(.., |one| needs_room(&one.body));
+            let now = local.time.now();
+            let growing = batch.extract_if(.., |one| needs_disk_space(&local, &one.body, now));
             refuse(growing, NOT_DONE_DISK_FULL);
         }
         let level = local.writable_level();
@@ -338,9 +340,11 @@ async fn forward(local: Arc<Local>, calls: Arc<Calls>, bodies: Vec<Bytes>, batch
     }
 }
 
-/// Whether a full disk refuses the request. Requests that end sessions are always accepted.
-fn needs_room(body: &[u8]) -> bool {
-    codec::decode::<Request>(body).map_or(true, |request| enlarges_state(&request.command))
+/// Whether the leader must reject the request while its disk is full.
+fn needs_disk_space(local: &Local, body: &[u8], now: Moment) -> bool {
+    codec::decode::<Request>(body).map_or(true, |request| {
+        local.view.read().grows_with(&request.command, now)
+    })
 }
 
 /// Whether the request must wait until the leader knows the time. With the time from before an outage, a
@@ -355,17 +359,6 @@ fn needs_time(body: &[u8]) -> bool {
                 | Command::Audit(_)
         )
     })
-}
-
-fn enlarges_state(command: &Command) -> bool {
-    matches!(
-        command,
-        Command::Start(_)
-            | Command::Patch(_)
-            | Command::Extend(_)
-            | Command::StoreSession(_)
-            | Command::PutData(_)
-    )
 }
 
 /// Whether members that know this format level can read a request. Decodes it only for members that
@@ -383,7 +376,7 @@ fn is_readable(body: &[u8], level: u32) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_core::domain::{CommandId, Moment};
+    use curfew_core::domain::CommandId;
 
     #[test]
     fn batch_ends_at_a_megabyte() {
