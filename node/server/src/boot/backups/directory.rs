@@ -5,7 +5,7 @@ use super::parts::{self, PartEnds};
 use crate::bucket::is_s3;
 use crate::config::BackupSettings;
 use curfew_base::backup::{BackupError, BackupHeader};
-use curfew_core::domain::{ClusterId, LogIndex, Moment, NodeId, Position};
+use curfew_core::domain::{ClusterId, Moment, NodeId, Position};
 use rustix::fs::{Access, access};
 use std::collections::BTreeSet;
 use std::fs;
@@ -70,6 +70,9 @@ struct Scheduled {
     /// When it was written, Unix seconds.
     written: u64,
 }
+
+/// A file that may belong to this cluster, with the result of reading its header.
+type Candidate = (Scheduled, Result<BackupHeader, BackupError>);
 
 fn name(node: NodeId, at: Moment) -> String {
     let time: String = at
@@ -139,9 +142,10 @@ impl BackupDirectory {
         )))
     }
 
-    /// The newest backup that this node has made of a cluster, and when it was written, seconds. The time is
-    /// that of the file: the name has cluster time, which can be set back. A file with a time in the future
-    /// does not count, because a clock was wrong when it was written.
+    /// Returns the header of this node's newest readable backup of a cluster, and when the file was
+    /// written, in Unix seconds. It uses the file's modification time, because the name contains
+    /// cluster time, which can be set back. Files dated in the future are ignored, because a clock
+    /// was wrong when they were written.
     pub(super) fn newest(
         &self,
         cluster: ClusterId,
@@ -150,12 +154,10 @@ impl BackupDirectory {
         let mut own = self.scheduled(ENDING)?;
         own.retain(|it| it.node == self.node && age_key(it.written, now_seconds) > 0);
         own.sort_by_cached_key(|it| (it.written, it.path.clone()));
-        for backup in own.iter().rev() {
-            if let Some(header) = self.header(backup)?.filter(|it| it.cluster == cluster) {
-                return Ok(Some((backup.written, header)));
-            }
-        }
-        Ok(None)
+        Ok(own.iter().rev().find_map(|backup| {
+            let header = self.files.header(&backup.path).ok()?;
+            (header.cluster == cluster).then_some((backup.written, header))
+        }))
     }
 
     /// Finds `last_made` after a start, if the last file has an impossible time: before the cluster time
@@ -164,7 +166,7 @@ impl BackupDirectory {
         let mut own = self.scheduled(ENDING)?;
         own.retain(|it| it.node == self.node);
         if let Some(last) = own.iter().max_by_key(|it| (it.written, &it.path))
-            && let Some(header) = self.header(last)?
+            && let Ok(header) = self.files.header(&last.path)
             && age_key(last.written, now_seconds) < age_key(header.at.0 / 1_000, now_seconds)
         {
             self.last_made = Some((last.path.clone(), header.at.0 / 1_000));
@@ -172,58 +174,42 @@ impl BackupDirectory {
         Ok(())
     }
 
-    /// `None` if it is damaged.
-    fn header(&self, backup: &Scheduled) -> io::Result<Option<BackupHeader>> {
-        match self.files.header(&backup.path) {
-            Err(BackupError::Io(error)) => Err(error),
-            read => Ok(read.ok()),
-        }
-    }
-
-    /// Deletes what nodes left when they were killed during a scheduled backup. The next one has
-    /// another name.
+    /// Deletes the incomplete files that nodes left behind when they were killed during a backup.
     pub(super) fn remove_unfinished(&self, former: &Former<'_>) -> io::Result<()> {
-        self.remove(
-            self.scheduled(UNFINISHED_ENDING)?
-                .iter()
-                .filter(|it| self.is_ours(it, former)),
-        )
+        let candidates = self.candidates(UNFINISHED_ENDING, former)?;
+        self.remove_all_but(0, &candidates)
     }
 
-    /// Deletes the oldest backups above `keep`. Those of nodes that have left the cluster count as
-    /// the oldest.
+    /// Deletes all but the newest `keep` backups. Backups of former members count as the oldest.
     pub(super) fn remove_old(
         &self,
         now_seconds: u64,
         keep: usize,
         former: &Former<'_>,
     ) -> io::Result<()> {
-        let mut found = self.scheduled(ENDING)?;
-        found.retain(|it| self.is_ours(it, former));
-        found.sort_by_cached_key(|it| {
-            (
-                it.node == self.node,
-                age_key(it.written, now_seconds),
-                it.path.clone(),
-            )
-        });
-        self.remove(found.iter().take(found.len().saturating_sub(keep)))
+        self.remove_all_but(keep, &self.oldest_first(now_seconds, former)?)
     }
 
-    /// Deletes the parts that no backup of this node, or of a former member, needs any more.
-    pub(super) fn remove_old_parts(&self, former: &Former<'_>) -> io::Result<()> {
-        let mut kept = self.scheduled(ENDING)?;
-        kept.retain(|it| self.is_ours(it, former));
-        kept.sort_by_cached_key(|it| (it.node == self.node, it.written, it.path.clone()));
-        let mut oldest = LogIndex::MAX;
-        for backup in kept {
-            if let Some(header) = self.header(&backup)? {
-                oldest = header.index.min(oldest);
-                if backup.node == self.node {
-                    break;
-                }
-            }
+    /// Deletes the revocation log files that none of the retained backups needs.
+    pub(super) fn remove_old_parts(
+        &self,
+        now_seconds: u64,
+        keep: usize,
+        former: &Former<'_>,
+    ) -> io::Result<()> {
+        let backups = self.oldest_first(now_seconds, former)?;
+        // An unreadable backup may belong to this cluster and need any of the files. It stops
+        // mattering once it is old enough that it would have been deleted.
+        let mut retained = backups.iter().rev().take(keep);
+        if retained.any(|(_, header)| header.is_err()) {
+            return Ok(());
         }
+        let headers = backups
+            .iter()
+            .filter_map(|(_, header)| header.as_ref().ok());
+        let Some(oldest) = headers.map(|header| header.index).min() else {
+            return Ok(());
+        };
         let mut old = parts::list(&self.files, &self.path)?;
         old.retain(|part| {
             let is_old = || match part.next_after {
@@ -263,21 +249,49 @@ impl BackupDirectory {
         Ok(parts::join(&parts, backup.index, |part| ends.read(&self.files, part)).is_err())
     }
 
-    /// Whether this node may delete a backup: one that it or a former member has made of this cluster, or a
-    /// damaged one of its own. Another cluster can use the same directory, and has nodes with the same ids.
-    fn is_ours(&self, found: &Scheduled, former: &Former<'_>) -> bool {
-        let is_own = found.node == self.node;
-        let is_of_cluster = || {
-            let header = self.files.header(&found.path);
-            header.map_or(is_own, |header| header.cluster == former.cluster)
-        };
-        (is_own || (former.has_left)(found.node)) && is_of_cluster()
+    /// The files of this node and of former members, except those that belong to another cluster.
+    /// Another cluster can use the same directory and the same node IDs, so only the header
+    /// identifies the owner.
+    fn candidates(&self, ending: &str, former: &Former<'_>) -> io::Result<Vec<Candidate>> {
+        let mut files = self.scheduled(ending)?;
+        files.retain(|file| file.node == self.node || (former.has_left)(file.node));
+        let with_header = files.into_iter().filter_map(|file| {
+            let header = self.files.header(&file.path);
+            let is_foreign = matches!(&header, Ok(header) if header.cluster != former.cluster);
+            (!is_foreign).then_some((file, header))
+        });
+        Ok(with_header.collect())
     }
 
-    /// Deletes all of them, also after a failure. Returns the first failure.
-    fn remove<'a>(&self, old: impl Iterator<Item = &'a Scheduled>) -> io::Result<()> {
-        old.map(|it| self.files.remove(&it.path))
-            .fold(Ok(()), io::Result::and)
+    fn oldest_first(&self, now_seconds: u64, former: &Former<'_>) -> io::Result<Vec<Candidate>> {
+        let mut backups = self.candidates(ENDING, former)?;
+        backups.sort_by_cached_key(|(file, _)| {
+            let age = age_key(file.written, now_seconds);
+            (file.node == self.node, age, file.path.clone())
+        });
+        Ok(backups)
+    }
+
+    /// Deletes all but the last `keep` readable files. A file with an unreadable header may belong
+    /// to another cluster, so it is reported instead of deleted. Continues after an error, and
+    /// returns the first one.
+    fn remove_all_but(&self, keep: usize, candidates: &[Candidate]) -> io::Result<()> {
+        let mut readable = 0;
+        let results = candidates.iter().rev().map(|(file, header)| {
+            if let Err(error) = header {
+                return Err(io::Error::other(format!(
+                    "{} was kept because its owner is unknown; delete it manually if it is no \
+                     longer needed. The file {error}",
+                    file.path.display()
+                )));
+            }
+            readable += 1;
+            if readable > keep {
+                self.files.remove(&file.path)?;
+            }
+            Ok(())
+        });
+        results.fold(Ok(()), io::Result::and)
     }
 }
 
@@ -295,6 +309,7 @@ fn age_key(written: u64, now_seconds: u64) -> u64 {
 mod tests {
     use super::*;
     use curfew_base::backup::Protection;
+    use curfew_core::domain::LogIndex;
     use std::time::Duration;
 
     const AT: Moment = Moment(1_767_261_600_123);
@@ -408,9 +423,61 @@ mod tests {
         let mut directory = directory(dir.path());
         for writes_parts in [true, false] {
             directory.writes_parts = writes_parts;
-            directory.remove_old_parts(&FORMER).unwrap();
+            directory.remove_old_parts(NOW, 1, &FORMER).unwrap();
             let left = parts.each_ref().map(|it| it.exists());
             assert_eq!(left, [false, writes_parts, false]);
+        }
+    }
+
+    #[test]
+    fn file_with_an_unknown_owner_is_kept_and_reported() {
+        type Damage = fn(&Path) -> io::Result<()>;
+        let read_error: Damage = |path| fs::create_dir(path);
+        let truncated: Damage = |path| fs::write(path, "");
+        for damage in [read_error, truncated] {
+            let dir = tempfile::tempdir().unwrap();
+            let path = |hour: u64| dir.path().join(name(1, AT.plus_ms(hour * 3_600_000)));
+            let (unreadable, unfinished) = (path(0), path(0).with_added_extension("part"));
+            damage(&unreadable).and(damage(&unfinished)).unwrap();
+            let mut directory = directory(dir.path());
+
+            // It does not prevent the first backup.
+            directory.find_last_made(NOW).unwrap();
+            assert!(directory.newest(CLUSTER, NOW).unwrap().is_none());
+
+            (1..=3).for_each(|hour| written(&path(hour), NOW + hour));
+            for (result, kept) in [
+                (directory.remove_old(NOW, 2, &FORMER), &unreadable),
+                (directory.remove_unfinished(&FORMER), &unfinished),
+            ] {
+                let message = result.unwrap_err().to_string();
+                assert!(message.starts_with(&format!("{} was kept", kept.display())));
+                assert!(kept.exists());
+            }
+            assert_eq!(
+                [1, 2, 3].map(|hour| path(hour).exists()),
+                [false, true, true]
+            );
+        }
+    }
+
+    #[test]
+    fn revocation_log_is_kept_while_a_retained_backup_is_unreadable() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join(name(1, AT)), "").unwrap();
+        let newest = dir.path().join(name(1, AT.plus_ms(1_000)));
+        written_at_index(CLUSTER, 9, &newest, NOW);
+        fs::create_dir(dir.path().join("revocations")).unwrap();
+        let [old_log, _current_log] = [2, 4].map(|index| {
+            let cluster = CLUSTER;
+            let path = parts::path(dir.path(), 1, Position { cluster, index });
+            written_at_index(cluster, index + 2, &path, NOW);
+            path
+        });
+        for (keep, is_kept) in [(2, true), (1, false)] {
+            let directory = directory(dir.path());
+            directory.remove_old_parts(NOW, keep, &FORMER).unwrap();
+            assert_eq!(old_log.exists(), is_kept, "keep = {keep}");
         }
     }
 
@@ -429,7 +496,7 @@ mod tests {
         let paths =
             [0, 1, 2].map(|hour: u64| dir.path().join(name(1, AT.plus_ms(hour * 3_600_000))));
         fs::create_dir(&paths[0]).unwrap();
-        (1..3).for_each(|at| written(&paths[at], NOW));
+        (1..3).for_each(|at| written(&paths[at], 1));
         let why = directory(dir.path())
             .remove_old(NOW, 0, &FORMER)
             .unwrap_err()

@@ -235,7 +235,7 @@ impl Schedule {
             directory.last_made = Some((path, now));
             let cleaned = unfinished_removed
                 .and(directory.remove_old(now, keep, &former))
-                .and(directory.remove_old_parts(&former));
+                .and(directory.remove_old_parts(now, keep, &former));
             Ok((cleaned, directory.last_made))
         })
         .await?;
@@ -245,7 +245,7 @@ impl Schedule {
             tracing::warn!(
                 target: LOG_TARGET,
                 reason = %error,
-                "old backups were not deleted; the node tries again after its next backup"
+                "some old backups were not deleted; the node tries again after its next backup"
             );
         }
         Ok(is_current)
