@@ -7,10 +7,10 @@ use crate::mistakes::Mistake;
 use crate::node::NodeEvent;
 use crate::stream::NodeMessage;
 use crate::world::{LeaseSimulation, PlannedEvent, say};
-use curfew_base::clock::{BootTime, ClockReading};
 use curfew_consensus::feed::{AckStatus, GONE_MAX, Leases, StaleMode, StalenessBounds, lease_ms};
 use curfew_consensus::raft::MemberHistory;
-use curfew_core::domain::{LogIndex, NodeId};
+use curfew_model::domain::{LogIndex, NodeId};
+use curfew_platform::clock::{BootTime, ClockReading};
 use std::collections::BTreeSet;
 
 /// What a node knows about confirmations.

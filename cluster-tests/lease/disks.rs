@@ -12,7 +12,7 @@
 //!   forgotten.
 
 use crate::dice::Dice;
-use curfew_core::domain::{DiskFacts, DiskMemory, DiskVerdict, KnownDisk, NodeId, Starts};
+use curfew_model::domain::{DiskFacts, DiskMemory, DiskVerdict, KnownDisk, NodeId, Starts};
 use std::collections::{BTreeMap, BTreeSet};
 
 const SCHEDULES: u64 = 5_000;

@@ -2,7 +2,7 @@
 //! be known everywhere.
 
 use crate::machine::TrueTime;
-use curfew_core::domain::{LogIndex, Moment, NodeId, Policy, PolicyInForce};
+use curfew_model::domain::{LogIndex, Moment, NodeId, Policy, PolicyInForce};
 use std::collections::BTreeSet;
 
 /// One committed entry.

@@ -9,10 +9,10 @@ use crate::mistakes::Mistake;
 use crate::stream::{AckAnswer, ListAnswer, NodeMessage};
 use crate::verifier::VerifierEvent;
 use crate::world::{ClientProposal, LeaseSimulation, PlannedEvent, say};
-use curfew_base::clock::{BootTime, Clock, ClockReading, ManualClock};
 use curfew_consensus::feed::{HeartbeatFacts, Pulse};
 use curfew_consensus::raft::{Lease, Question};
-use curfew_core::domain::{LogIndex, Moment};
+use curfew_model::domain::{LogIndex, Moment};
+use curfew_platform::clock::{BootTime, Clock, ClockReading, ManualClock};
 use std::sync::Arc;
 
 /// The time limit of a read round, microseconds; the same as in the shipping code.

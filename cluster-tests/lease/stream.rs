@@ -6,7 +6,7 @@ use crate::node::NodeEvent;
 use crate::verifier::VerifierEvent;
 use crate::world::{LeaseSimulation, PlannedEvent, say};
 use curfew_consensus::feed::Pulse;
-use curfew_core::domain::LogIndex;
+use curfew_model::domain::LogIndex;
 use std::collections::VecDeque;
 
 /// A message from a node.

@@ -11,7 +11,7 @@ use crate::stream::{
 };
 use crate::world::{LeaseSimulation, say};
 use curfew_consensus::feed::Pulse;
-use curfew_core::domain::LogIndex;
+use curfew_model::domain::LogIndex;
 use curfew_verifier::clock::{Clock, Reading};
 use curfew_verifier::core::Core;
 use curfew_verifier::feed::{AckDue, Due, FeedError, Tracker};

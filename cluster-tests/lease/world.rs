@@ -8,7 +8,7 @@ use crate::node::{NodeEvent, SimulatedNode};
 use crate::queue::EventQueue;
 use crate::stream::SimulatedStream;
 use crate::verifier::{SimulatedVerifier, VerifierEvent};
-use curfew_core::domain::LogIndex;
+use curfew_model::domain::LogIndex;
 
 /// The time at which a simulation begins, microseconds.
 pub(crate) const BEGINNING: TrueTime = 1_000_000_000;

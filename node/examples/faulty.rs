@@ -1,4 +1,4 @@
-//! `curfew` with faults for tests; see `curfew_base::faults`.
+//! `curfew` with faults for tests; see `curfew_platform::faults`.
 
 #![forbid(unsafe_code)]
 
@@ -10,7 +10,7 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    if let Err(why) = curfew_base::faults::enable() {
+    if let Err(why) = curfew_platform::faults::enable() {
         eprintln!("error: {why}");
         return ExitCode::from(2);
     }

@@ -1,9 +1,9 @@
 //! Golden bytes. What is stored on disk or written to the log is a promise. If a line changes here,
 //! nodes of two releases misread each other, or a new release misreads its own disk.
 
-use curfew_core::codec;
-use curfew_core::command::*;
-use curfew_core::domain::{StateLimit, *};
+use curfew_model::codec;
+use curfew_model::command::*;
+use curfew_model::domain::{StateLimit, *};
 use curfew_state::{Loader, State};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -806,7 +806,7 @@ fn commands_of_level_21() -> Vec<Command> {
         .chain(commands_of_applications())
         .chain(commands_of_stores())
         .chain([Command::Start(Start {
-            earlier: Some(curfew_core::command::EarlierLogin {
+            earlier: Some(curfew_model::command::EarlierLogin {
                 token: TokenHash([3; 32]),
                 is_of_any_application: true,
             }),
@@ -821,10 +821,10 @@ fn commands_of_level_21() -> Vec<Command> {
 
 /// `index` is that of the entry with the second command.
 fn commands_of_providers(index: u64) -> Vec<Command> {
-    use curfew_core::command::{
+    use curfew_model::command::{
         ChangeWebhook, NewWebhook, NoteDelivery, NoteProvider, WebhookChange,
     };
-    use curfew_core::domain::{
+    use curfew_model::domain::{
         Provider, ProviderLogout, ProviderUrls, SignalStream, UnlinkedSessions,
     };
     let text = str::to_owned;
@@ -899,7 +899,7 @@ fn commands_of_providers(index: u64) -> Vec<Command> {
 }
 
 fn commands_of_cas() -> Vec<Command> {
-    use curfew_core::domain::{Ca, CaChange, OtherCa};
+    use curfew_model::domain::{Ca, CaChange, OtherCa};
     let secret_id = end_stolen()
         .keyring
         .signing()
@@ -1223,8 +1223,8 @@ fn commands_of_level_22() -> Vec<Command> {
 
 /// `index` is that of the entry with the second command.
 fn commands_of_watched_providers(index: u64) -> Vec<Command> {
-    use curfew_core::command::{ChangeWebhook, WebhookChange};
-    use curfew_core::domain::{StreamStatus, Subject, WebhookHeaders};
+    use curfew_model::command::{ChangeWebhook, WebhookChange};
+    use curfew_model::domain::{StreamStatus, Subject, WebhookHeaders};
     let mut commands = commands_of_providers(index);
     for command in &mut commands {
         match command {

@@ -3,7 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-use curfew_base::telemetry::names::{self, Metric, MetricKind};
+use curfew_telemetry::names::{self, Metric, MetricKind};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::ErrorKind;

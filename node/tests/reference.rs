@@ -3,8 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-use curfew_core::command::PeriodicTask;
-use curfew_core::domain::{SETTINGS, SETTINGS_BESIDE};
+use curfew_model::command::PeriodicTask;
+use curfew_model::domain::{SETTINGS, SETTINGS_BESIDE};
 use curfew_server::config::{Config, Flags};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -84,7 +84,7 @@ fn reference_has_the_default_values() {
 fn workers_follow_the_cores() {
     let (config, workers) = (
         Config::default(),
-        curfew_base::open_files::default_workers(),
+        curfew_platform::open_files::default_workers(),
     );
     assert_eq!(
         [

@@ -12,8 +12,8 @@ mod log;
 #[path = "replay/model.rs"]
 mod model;
 
-use curfew_core::command::{Command, Event, Selector, UserSelector};
-use curfew_core::domain::{
+use curfew_model::command::{Command, Event, Selector, UserSelector};
+use curfew_model::domain::{
     Cause, LogIndex, Moment, RevocationEntry, SecretHash, Session, SessionStatus,
 };
 use curfew_state::{Loader, State, digest_of};

@@ -2,10 +2,10 @@
 //! which may be late, doubled or replaced. A verifier that fetches the JWKS once a day, and hears
 //! of nothing in between, refuses no healthy JWT. Every JWT that may be exchanged can be exchanged.
 
-use curfew_core::command::{
+use curfew_model::command::{
     Command, Init, Outcome, Refusal, Request, RetireSigningKeys, RotateSigningKey,
 };
-use curfew_core::domain::{
+use curfew_model::domain::{
     Alg, ClusterId, CommandId, Keyring, Moment, Policy, SecretHash, SigningKeyRecord,
     SigningKeyState, WrappedSigningKey,
 };

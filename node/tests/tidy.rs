@@ -1,5 +1,5 @@
 //! Checks the rules of ARCHITECTURE.md that Cargo cannot check: which modules may use a package,
-//! that modules have no circular dependencies, that `curfew-core` is pure, and that no function is
+//! that modules have no circular dependencies, that `curfew-model` is pure, and that no function is
 //! called `of`.
 //!
 //! This is a text search, not a parser. It ignores comments.
@@ -10,10 +10,13 @@ use std::sync::LazyLock;
 
 /// The folders with the code of the crates, relative to `node/`.
 const CRATES: &[&str] = &[
-    "core/src",
+    "model/src",
     "state/src",
     "values/src",
-    "base/src",
+    "platform/src",
+    "telemetry/src",
+    "crypto/src",
+    "backup/src",
     "store/src",
     "consensus/src",
     "service/src",
@@ -28,10 +31,10 @@ const CRATES: &[&str] = &[
 /// A package, or a part of one, that only some modules of a crate may use. Packages that a crate
 /// does not depend on are not listed: Cargo refuses them.
 const PACKAGES: &[(&str, &str, &[&str])] = &[
-    ("core/src", "bincode", &["codec"]),
-    ("base/src", "jsonwebtoken", &["tokens"]),
-    ("base/src", "rcgen", &["ca"]),
-    ("base/src", "rtime_clock", &["clock"]),
+    ("model/src", "bincode", &["codec"]),
+    ("crypto/src", "jsonwebtoken", &["tokens"]),
+    ("crypto/src", "rcgen", &["ca"]),
+    ("platform/src", "rtime_clock", &["clock"]),
     ("consensus/src", "openraft", &["raft"]),
     ("consensus/src", "rustls", &["raft"]),
     ("consensus/src", "tokio_rustls", &["raft"]),
@@ -66,9 +69,9 @@ const WAITS: &[&str] = &[
     "actix_web::rt::time",
     "actix::clock",
 ];
-const WAITING: &[(&str, &str)] = &[("base/src", "clock"), ("../verifier/src", "client")];
+const WAITING: &[(&str, &str)] = &[("platform/src", "clock"), ("../verifier/src", "client")];
 
-/// What `curfew-core` and `curfew-state` must not use: their results follow from their arguments alone.
+/// What `curfew-model` and `curfew-state` must not use: their results follow from their arguments alone.
 const OUTSIDE: &[&str] = &[
     "std::time",
     "std::fs",
@@ -81,9 +84,9 @@ const OUTSIDE: &[&str] = &[
 
 /// The folders whose own files may have circular dependencies.
 const TANGLED: &[&str] = &[
-    "base/src/backup/",
-    "base/src/telemetry/",
-    "base/src/tokens/",
+    "backup/src/",
+    "telemetry/src/",
+    "crypto/src/tokens/",
     "state/src/",
 ];
 
@@ -167,7 +170,7 @@ fn indexes_by_string(line: &str) -> bool {
 #[test]
 fn core_is_pure() {
     for outside in OUTSIDE {
-        for krate in ["core/src", "state/src"] {
+        for krate in ["model/src", "state/src"] {
             let users = users_of(&FILES[krate], outside, |file| &file.product);
             assert!(users.is_empty(), "{users:?} in {krate} use {outside}");
         }
@@ -264,7 +267,15 @@ fn crates_and_folders_stay_small() {
 #[test]
 fn log_lines_name_their_released_targets() {
     let node = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let crates = ["store", "service", "connection", "redis", "http", "server"];
+    let crates = [
+        "platform",
+        "store",
+        "service",
+        "connection",
+        "redis",
+        "http",
+        "server",
+    ];
     for file in crates.iter().flat_map(|it| rust_files(&node.join(it))) {
         let text = read_text(&file);
         for call in [
@@ -377,7 +388,7 @@ const ENCRYPTED_MEMBERS: &[&str] = &[
 #[test]
 fn every_encrypted_member_is_walked() {
     let mut found = Vec::new();
-    for folder in ["core/src/domain", "state/src/rows"] {
+    for folder in ["model/src/domain", "state/src/rows"] {
         for path in rust_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(folder)) {
             let text = read_text(&path);
             let file = path.file_name().expect("a name").display();
@@ -390,7 +401,7 @@ fn every_encrypted_member_is_walked() {
     known.sort_unstable();
     assert_eq!(
         found, known,
-        "add its kind to core/src/domain/keys/encrypted.rs"
+        "add its kind to model/src/domain/keys/encrypted.rs"
     );
 }
 

@@ -4,7 +4,7 @@
 //! campaign, and a removed leader goes on leading. So it also covers a transfer of leadership.
 
 use curfew_consensus::raft::PairVote;
-use curfew_core::domain::NodeId;
+use curfew_model::domain::NodeId;
 
 pub(super) const NODES_MAX: usize = 5;
 

@@ -4,7 +4,7 @@ use super::Omission;
 use super::raft::{Entry, Membership, Message, NODES_MAX, Node, NodeSet, Role, is_at_least};
 use crate::dice::Dice;
 use curfew_consensus::raft::{PairLeader, PairVote};
-use curfew_core::domain::{LogIndex, NodeId};
+use curfew_model::domain::{LogIndex, NodeId};
 use std::collections::BTreeSet;
 
 const STEPS: usize = 500;

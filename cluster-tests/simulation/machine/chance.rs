@@ -1,6 +1,6 @@
 //! Random choices, from the same dice as those of the nodes.
 
-use curfew_base::dice;
+use curfew_platform::dice;
 use std::ops::RangeInclusive;
 
 /// A number below `count`, which is at least 1.

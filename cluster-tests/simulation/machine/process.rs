@@ -1,7 +1,7 @@
 //! Has the same names as the module `machine` of `curfew-consensus`.
 
 use crate::chance;
-use curfew_base::clock::wait::sleep;
+use curfew_platform::clock::wait::sleep;
 use std::io;
 use std::time::Duration;
 use tokio::task::JoinHandle;

@@ -1,7 +1,7 @@
 //! tokio for openraft, with the simulator's dice. openraft's own `DeterministicRng` works only in tasks
 //! that openraft has started.
 
-use curfew_base::dice;
+use curfew_platform::dice;
 use openraft::{AsyncRuntime, TokioRuntime};
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;

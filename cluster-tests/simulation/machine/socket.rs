@@ -2,7 +2,7 @@
 
 use crate::network::{self, Backlog, Host};
 use bytes::{Buf as _, Bytes};
-use curfew_base::clock::wait::sleep;
+use curfew_platform::clock::wait::sleep;
 use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};

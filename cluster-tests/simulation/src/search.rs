@@ -2,7 +2,7 @@
 
 use crate::judge::Violation;
 use crate::world::{self, Summary};
-use curfew_base::clock::Clock;
+use curfew_platform::clock::Clock;
 use std::fmt::Display;
 use std::ops::Range;
 use std::process::ExitCode;

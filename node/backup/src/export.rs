@@ -7,9 +7,9 @@
 //! of the line before and of the text before this member. So a missing, moved or altered line is
 //! found.
 
-use crate::as_text::AsText;
-use curfew_core::domain::{AllScope, SigningKeyScope};
-use curfew_core::domain::{
+use curfew_model::as_text::AsText;
+use curfew_model::domain::{AllScope, SigningKeyScope};
+use curfew_model::domain::{
     ApiKeyId, ClusterId, Fingerprint, LogIndex, Moment, Position, RevocationScope, SessionId,
     SessionScope, UserScope,
 };
@@ -17,16 +17,16 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The version of the format.
-pub(super) const VERSION: u32 = 1;
+pub(crate) const VERSION: u32 = 1;
 
 /// The first line of the file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct ExportHead {
+pub(crate) struct ExportHead {
     /// The version of the format. The member also marks the file as an export.
-    pub(super) curfew_revocations: u32,
-    pub(super) cluster: AsText<ClusterId>,
+    pub(crate) curfew_revocations: u32,
+    pub(crate) cluster: AsText<ClusterId>,
     /// The export contains everything after this position.
-    pub(super) after: AsText<Position>,
+    pub(crate) after: AsText<Position>,
 }
 
 /// Everything that ended between two positions.

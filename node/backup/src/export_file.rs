@@ -2,8 +2,8 @@
 //! altered.
 
 use super::export::{ExistingApiKey, ExportHead, ExportPart, ExportedPolicy, VERSION};
-use crate::as_text::AsText;
-use curfew_core::domain::{AuditHash, Moment, Position};
+use curfew_model::as_text::AsText;
+use curfew_model::domain::{AuditHash, Moment, Position};
 use serde::de::DeserializeOwned;
 use std::fs::{File, TryLockError};
 use std::io::{self, BufRead, BufReader, Seek as _, SeekFrom, Write as _};
@@ -136,7 +136,7 @@ fn locked(file: File) -> io::Result<File> {
 }
 
 /// The longest line, bytes. A node sends no longer part.
-pub(super) const LINE_MAX_BYTES: u64 = 64 << 20;
+pub(crate) const LINE_MAX_BYTES: u64 = 64 << 20;
 const HASH_MEMBER: &str = ",\"hash\":\"";
 
 /// Why an export cannot be used. Each text continues a sentence that begins with the name of the
@@ -173,8 +173,8 @@ pub struct ExportLines<R> {
     /// The number of the last line that was read.
     line: u64,
     /// How many bytes the whole lines have so far.
-    pub(super) bytes: u64,
-    pub(super) hash: AuditHash,
+    pub(crate) bytes: u64,
+    pub(crate) hash: AuditHash,
     /// The export contains everything after this position.
     pub start: Position,
     /// The export contains everything up to this position, as far as it was read.
@@ -190,7 +190,7 @@ impl<R: BufRead> ExportLines<R> {
     /// The file is no export, or this release cannot read it.
     pub fn begin(from: R) -> Result<Self, ExportError> {
         let start = Position {
-            cluster: curfew_core::domain::ClusterId(0),
+            cluster: curfew_model::domain::ClusterId(0),
             index: 0,
         };
         let mut lines = Self {
@@ -263,7 +263,7 @@ fn hash_of_line(before: AuditHash, text: &str) -> AuditHash {
 }
 
 /// The line of an object, and its hash. `before` is the hash of the line before it.
-pub(super) fn line_of(before: AuditHash, object: &impl serde::Serialize) -> (String, AuditHash) {
+pub(crate) fn line_of(before: AuditHash, object: &impl serde::Serialize) -> (String, AuditHash) {
     let json = serde_json::to_string(object).expect("texts and numbers always serialise");
     let text = json.strip_suffix('}').expect("it is an object");
     let hash = hash_of_line(before, text);

@@ -1,6 +1,6 @@
 use super::*;
-use crate::as_text::AsText;
-use curfew_core::domain::{ClusterId, Moment, Position};
+use curfew_model::as_text::AsText;
+use curfew_model::domain::{ClusterId, Moment, Position};
 use proptest::prelude::*;
 use std::fs;
 

@@ -2,10 +2,10 @@
 //! later releases can add members.
 
 use super::BackupError;
-use crate::secret::hex;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_core::domain::{ClusterId, LogIndex, Moment, Position, decode_exact};
+use curfew_crypto::secret::hex;
+use curfew_model::domain::{ClusterId, LogIndex, Moment, Position, decode_exact};
 use serde::{Deserialize, Serialize};
 use std::io::Read;
 
@@ -131,7 +131,7 @@ impl BackupHeader {
     }
 
     /// Reads the header from the start of a backup. Also returns its bytes.
-    pub(super) fn read(from: &mut impl Read) -> Result<(Self, Vec<u8>), BackupError> {
+    pub(crate) fn read(from: &mut impl Read) -> Result<(Self, Vec<u8>), BackupError> {
         let mut bytes = Vec::with_capacity(PREFIX_BYTES);
         from.take(PREFIX_BYTES as u64).read_to_end(&mut bytes)?;
         let Some((version, length)) = prefix(&bytes) else {

@@ -1,9 +1,9 @@
 //! The key of one backup.
 
 use super::{BackupError, BackupHeader, Protection};
-use crate::secret::{SecretRing, hex};
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::pbkdf2;
+use curfew_crypto::secret::{SecretRing, hex};
 use std::num::NonZeroU32;
 
 /// The shortest passphrase for a new backup, characters.
@@ -67,7 +67,7 @@ impl BackupKey {
     }
 
     /// Encrypts a chunk in place, and appends the tag.
-    pub(super) fn seal(&self, place: ChunkPlace, head: &[u8], chunk: &mut Vec<u8>) {
+    pub(crate) fn seal(&self, place: ChunkPlace, head: &[u8], chunk: &mut Vec<u8>) {
         self.0
             .seal_in_place_append_tag(place.nonce(), Aad::from(head), chunk)
             .expect("a chunk is shorter than the limit of AES-GCM");
@@ -75,7 +75,7 @@ impl BackupKey {
 
     /// Decrypts a chunk in place. Returns `None` if it was changed, or belongs to another place or
     /// backup.
-    pub(super) fn open<'a>(
+    pub(crate) fn open<'a>(
         &self,
         place: ChunkPlace,
         head: &[u8],
@@ -90,10 +90,10 @@ impl BackupKey {
 
 /// The place of a chunk in its backup.
 #[derive(Clone, Copy)]
-pub(super) struct ChunkPlace {
+pub(crate) struct ChunkPlace {
     /// Counts from 0.
-    pub(super) number: u64,
-    pub(super) is_last: bool,
+    pub(crate) number: u64,
+    pub(crate) is_last: bool,
 }
 
 impl ChunkPlace {

@@ -14,6 +14,8 @@
 //!
 //! The checksum at the end needs no key. With it, a copy of the file can be checked on any machine.
 
+#![forbid(unsafe_code)]
+
 mod error;
 mod export;
 mod export_file;

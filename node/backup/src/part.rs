@@ -2,8 +2,8 @@
 //! Its header names the range, and its content is one JSON object in each line.
 
 use super::ExportPart;
-use crate::as_text::AsText;
-use curfew_core::domain::SessionId;
+use curfew_model::as_text::AsText;
+use curfew_model::domain::SessionId;
 use serde::{Deserialize, Serialize};
 
 /// What ended between two reads of the state. A part leaves out the steps in which nothing ended.

@@ -5,9 +5,9 @@ use super::key::ChunkPlace;
 use super::{
     BackupError, BackupHeader, BackupKey, CHUNK_BYTES, HASH_BYTES, Protection, SEALED_BYTES_MAX,
 };
-use crate::secret::SecretRing;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{Context, SHA256};
+use curfew_crypto::secret::SecretRing;
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek as _, Write};
@@ -99,7 +99,7 @@ impl<R: Read> Content<R> {
         &self.chunks.header
     }
 
-    pub(super) fn begin(
+    pub(crate) fn begin(
         mut chunks: EncryptedChunks<R>,
         key: BackupKey,
     ) -> Result<Self, BackupError> {
@@ -160,17 +160,17 @@ impl<R: Read> Read for Content<R> {
 }
 
 /// The chunks of a backup, still encrypted.
-pub(super) struct EncryptedChunks<R> {
+pub(crate) struct EncryptedChunks<R> {
     from: R,
-    pub(super) header: BackupHeader,
+    pub(crate) header: BackupHeader,
     /// The bytes before the first chunk.
-    pub(super) head: Vec<u8>,
+    pub(crate) head: Vec<u8>,
     hash: Context,
 }
 
 impl<R: Read> EncryptedChunks<R> {
     /// Reads the header.
-    pub(super) fn begin(mut from: R) -> Result<Self, BackupError> {
+    pub(crate) fn begin(mut from: R) -> Result<Self, BackupError> {
         let (header, head) = BackupHeader::read(&mut from)?;
         let mut hash = Context::new(&SHA256);
         hash.update(&head);
@@ -183,7 +183,7 @@ impl<R: Read> EncryptedChunks<R> {
     }
 
     /// The next chunk. `None` after the last one, if the checksum is right and nothing follows it.
-    pub(super) fn next(&mut self) -> Result<Option<Vec<u8>>, BackupError> {
+    pub(crate) fn next(&mut self) -> Result<Option<Vec<u8>>, BackupError> {
         let length = self.take::<4>()?;
         self.hash.update(&length);
         let length = usize::try_from(u32::from_be_bytes(length))
@@ -250,7 +250,7 @@ pub fn copy(
 }
 
 /// Converts the error for [`Read`], which can only return an [`io::Error`].
-pub(super) fn as_io(error: BackupError) -> io::Error {
+pub(crate) fn as_io(error: BackupError) -> io::Error {
     match error {
         BackupError::Io(error) => error,
         other => io::Error::new(io::ErrorKind::InvalidData, other),

@@ -1,6 +1,6 @@
 use super::*;
-use crate::secret::{ClusterSecret, SecretRing, hex};
-use curfew_core::domain::{ClusterId, Moment};
+use curfew_crypto::secret::{ClusterSecret, SecretRing, hex};
+use curfew_model::domain::{ClusterId, Moment};
 use proptest::prelude::*;
 use std::io::{self, Read as _};
 

@@ -3,7 +3,7 @@
 //! The kernel accepts data while a process is stopped or a thread is blocked, and a read does not
 //! tell its age. So each thread of a listener notes when it runs.
 
-use curfew_base::clock::{BootTime, Clock, wait};
+use curfew_platform::clock::{BootTime, Clock, wait};
 use std::cell::Cell;
 use std::time::Duration;
 

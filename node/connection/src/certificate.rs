@@ -1,7 +1,6 @@
 //! The certificate and private key of a listener.
 
-use curfew_consensus::raft::Validity;
-use curfew_core::domain::Moment;
+use curfew_model::domain::{Moment, Validity};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};

@@ -4,7 +4,7 @@
 //! connection without a request in progress has a time limit, and may be closed earlier to make
 //! room for new ones when the listener is nearly full.
 
-use curfew_base::telemetry::names;
+use curfew_telemetry::names;
 use futures::future::{AbortHandle, Abortable};
 use futures::task::AtomicWaker;
 use metrics::{counter, gauge};

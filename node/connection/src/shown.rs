@@ -2,7 +2,7 @@
 
 use super::tls::{HandshakeFailures, IssuedCertificate, ListenerTls, ReadAgain};
 use arc_swap::ArcSwap;
-use curfew_consensus::raft::Validity;
+use curfew_model::domain::Validity;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

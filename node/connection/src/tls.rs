@@ -1,11 +1,11 @@
 //! TLS of a listener: the handshake, and the replacement of the certificate while the node runs.
 
 use super::certificate::Certificate;
-use super::refusal::{http_refusal, refuse};
+use super::refusal::refuse;
 use arc_swap::ArcSwapOption;
-use curfew_base::clock::{Clock, wait};
-use curfew_base::telemetry::names;
-use curfew_core::domain::{FailedHandshakes, Moment};
+use curfew_model::domain::{FailedHandshakes, Moment};
+use curfew_platform::clock::{Clock, wait};
+use curfew_telemetry::names;
 use metrics::{counter, gauge};
 use rustls::ServerConfig;
 use std::io;
@@ -21,8 +21,6 @@ const LOG_TARGET: &str = "curfew_api::connection::tls";
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a client may take for the handshake.
 const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(5);
-/// The first byte of a TLS connection.
-const TLS_HANDSHAKE: u8 = 22;
 /// A record with the fatal alert `internal_error` (RFC 8446, section 6). An alert has no text.
 const NO_CERTIFICATE_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 80];
 
@@ -82,12 +80,8 @@ impl IssuedCertificate {
     }
 }
 
-/// What clients speak that forget TLS.
-#[derive(Clone, Copy)]
-pub enum PlainClients {
-    Http,
-    Redis,
-}
+/// Given the first byte from a client, returns the error response if the client is not using TLS.
+pub type PlaintextResponse = fn(u8) -> Option<String>;
 
 /// The failed handshakes of a listener. A client that does not trust the certificate leaves no other
 /// trace. All clones share them.
@@ -116,7 +110,7 @@ impl HandshakeFailures {
 /// Puts the connections of a listener under TLS.
 pub struct TlsServer {
     listener: &'static str,
-    plain_clients: PlainClients,
+    plaintext_response: PlaintextResponse,
     /// Empty until the node has a certificate.
     server: ArcSwapOption<ServerConfig>,
     first_refusal: Once,
@@ -128,12 +122,12 @@ impl TlsServer {
     pub fn start(
         listener: &'static str,
         tls: ListenerTls,
-        plain_clients: PlainClients,
+        plaintext_response: PlaintextResponse,
         failures: HandshakeFailures,
     ) -> io::Result<Arc<Self>> {
         let server = Arc::new(Self {
             listener,
-            plain_clients,
+            plaintext_response,
             server: ArcSwapOption::empty(),
             first_refusal: Once::new(),
             failures,
@@ -213,7 +207,7 @@ impl TlsServer {
         stream: TcpStream,
         first_byte: u8,
     ) -> io::Result<Option<TlsStream<TcpStream>>> {
-        if let Some(refusal) = self.plain_clients.refusal(first_byte) {
+        if let Some(refusal) = (self.plaintext_response)(first_byte) {
             refuse(stream, &[], &refusal).await?;
             return Err(io::Error::other("the client speaks no TLS"));
         }
@@ -229,22 +223,6 @@ impl TlsServer {
             return Ok(None);
         };
         TlsAcceptor::from(server).accept(stream).await.map(Some)
-    }
-}
-
-impl PlainClients {
-    /// The answer to a client whose first byte shows that it speaks without TLS.
-    fn refusal(self, first: u8) -> Option<String> {
-        match self {
-            // HTTP begins with a capital letter.
-            Self::Http => first.is_ascii_uppercase().then(|| {
-                http_refusal("this port speaks https: use an address that begins with https://")
-            }),
-            Self::Redis => (first != TLS_HANDSHAKE).then(|| {
-                "-ERR this port speaks TLS; use an address that begins with rediss://\r\n"
-                    .to_owned()
-            }),
-        }
     }
 }
 

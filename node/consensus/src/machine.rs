@@ -3,7 +3,7 @@
 //! The simulator builds the crate with `--cfg curfew_simulation`, and then has its own module with
 //! these names. So no other module may open a socket or use a thread.
 
-use curfew_base::open_files::{self, Shares, Workers};
+use curfew_platform::open_files::{self, Shares, Workers};
 use rustix::net::sockopt;
 use std::io;
 use std::os::fd::AsFd as _;

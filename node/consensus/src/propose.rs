@@ -3,9 +3,9 @@
 //! This module only defines types. `raft` fills them in, and `api` translates them into responses.
 //! It knows neither how a proposal travels nor what a caller sees.
 
-use curfew_base::clock::BootTime;
-use curfew_core::command::Outcome;
-use curfew_core::domain::LogIndex;
+use curfew_model::command::Outcome;
+use curfew_model::domain::LogIndex;
+use curfew_platform::clock::BootTime;
 
 /// How long a write may take. Both limits count from `since`, so the time in which a node was stalled
 /// counts too.

@@ -7,9 +7,9 @@
 //! The spans name only kinds and numbers. They do not show the id of a command, because that of a
 //! start is the id of its session. While they are off, each step only compares the log level.
 
-use curfew_base::telemetry::WRITES;
-use curfew_core::command::Request;
-use curfew_core::domain::{CommandId, LogIndex};
+use curfew_model::command::Request;
+use curfew_model::domain::{CommandId, LogIndex};
+use curfew_telemetry::WRITES;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tracing::{Span, debug, debug_span};

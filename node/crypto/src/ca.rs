@@ -1,11 +1,11 @@
 //! Makes the CA of the cluster, and the certificates that it issues to nodes. All keys are ECDSA
 //! P-256. The extensions are those that RFC 5280 demands, because strict clients check them.
 
-use crate::clock::WALL_FLOOR_MS;
-use crate::dice;
 use crate::secret::{SecretRing, UnwrapError, hex};
 use aws_lc_rs::digest::{SHA256, digest};
-use curfew_core::domain::{Ca, CaFingerprint, CaRing, Moment, NodeId, OtherCa, Owner};
+use curfew_model::domain::{Ca, CaFingerprint, CaRing, Moment, NodeId, OtherCa, Owner};
+use curfew_platform::clock::WALL_FLOOR_MS;
+use curfew_platform::dice;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, date_time_ymd,

@@ -5,12 +5,12 @@
 //! cannot serve another. Everything that the state holds encrypted has an [`Owner`], which puts it
 //! on the list of encrypted values.
 
-use crate::dice;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::{hkdf, hmac};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_core::domain::{Owner, SealedSecret, TokenHash, WrappedSigningKey};
+use curfew_model::domain::{Owner, SealedSecret, TokenHash, WrappedSigningKey};
+use curfew_platform::dice;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -417,11 +417,7 @@ impl SecretRing {
     ///
     /// # Errors
     /// [`UnwrapError::UnknownSecret`].
-    pub(crate) fn backup_key(
-        &self,
-        id: &[u8; 8],
-        salt: &[u8; 32],
-    ) -> Result<[u8; 32], UnwrapError> {
+    pub fn backup_key(&self, id: &[u8; 8], salt: &[u8; 32]) -> Result<[u8; 32], UnwrapError> {
         self.by_secret_id(id)
             .map(|secret| derive(&secret.backup, salt))
     }

@@ -4,7 +4,7 @@
 use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
 use actix_web::http::header::{ALLOW, CACHE_CONTROL, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
-use curfew_connection::refusal::problem_document;
+use curfew_service::error::document::problem_document;
 use curfew_service::error::{Kind, Problem, RefusedBy};
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -22,7 +22,7 @@ mod starting;
 pub mod types;
 
 pub use error_response::{CURFEW_ERROR, problem_response};
-pub use listeners::{ListenerDeps, Listeners, TlsOfListeners};
+pub use listeners::{HttpListeners, ListenerDeps};
 pub use request::call::Effect;
 pub use request::context::{ApiDeps, HttpSettings};
 pub use request::route::{ListenerName, Route, RouteAccess, status_unavailable};

@@ -1,5 +1,5 @@
-//! The listeners of a node. They answer while the node is still starting, and stop without
-//! breaking a request.
+//! The two HTTP listeners of a node. They respond while the node is still starting, and finish
+//! in-flight requests when it stops.
 
 use crate::request::context::{ApiContext, ApiDeps, HttpSettings, sweep_responses};
 use crate::request::enter::enter;
@@ -10,16 +10,16 @@ use crate::server::start_http;
 use crate::starting::{StartProgress, Starting};
 use actix_web::http::Uri;
 use actix_web::web::ServiceConfig;
-use curfew_base::clock::Clock;
-use curfew_base::open_files::Shares;
-use curfew_base::telemetry::{Telemetry, names};
 use curfew_connection::server::RunningServer;
 use curfew_connection::shown::ShownCertificates;
 use curfew_connection::tls::{HandshakeFailures, ListenerTls};
-use curfew_redis::listener::{RedisListener, RunningRedis};
+use curfew_platform::clock::Clock;
+use curfew_platform::open_files::Shares;
+use curfew_service::node::Service;
 use curfew_service::provider::keys::keep_keys_fresh;
 use curfew_service::stored::walk_while_leading;
 use curfew_service::webhooks::sender::send_while_leading;
+use curfew_telemetry::{Telemetry, names};
 use std::io;
 use std::net::TcpListener;
 use std::rc::Rc;
@@ -41,10 +41,12 @@ pub struct ListenerDeps {
     pub api: TcpListener,
     /// The socket for operators.
     pub admin: TcpListener,
-    /// The listener for applications that keep their sessions in Redis; `None` if it is off.
-    pub redis: Option<RedisListener>,
-    /// The certificates of the listeners that speak HTTPS.
-    pub tls: TlsOfListeners,
+    /// The certificate of the `api` listener, if it uses HTTPS.
+    pub api_tls: Option<ListenerTls>,
+    /// The certificate of the `admin` listener, if it uses HTTPS.
+    pub admin_tls: Option<ListenerTls>,
+    /// The current certificates of all the node's listeners, for status reports.
+    pub shown: ShownCertificates,
     /// How many connections each listener may have.
     pub shares: Shares,
     /// The settings.
@@ -55,23 +57,11 @@ pub struct ListenerDeps {
     pub telemetry: Telemetry,
 }
 
-/// The certificates of the listeners that use TLS.
-#[derive(Default)]
-pub struct TlsOfListeners {
-    /// For applications.
-    pub api: Option<ListenerTls>,
-    /// For operators.
-    pub admin: Option<ListenerTls>,
-    /// For applications that keep their sessions in Redis.
-    pub redis: Option<ListenerTls>,
-}
-
 /// The listeners of a node. All clones control the same listeners.
 #[derive(Clone)]
-pub struct Listeners {
+pub struct HttpListeners {
     entrance: Arc<Entrance>,
     servers: [RunningServer; 2],
-    redis: Option<RunningRedis>,
     shown: Arc<ShownCertificates>,
 }
 
@@ -81,7 +71,7 @@ struct Entrance {
     node: OnceLock<Arc<ApiContext>>,
 }
 
-impl Listeners {
+impl HttpListeners {
     /// Starts the listeners on threads of their own. Until [`Self::open`] they report the progress
     /// of the start. Must be called on an actix system.
     ///
@@ -91,14 +81,14 @@ impl Listeners {
         let ListenerDeps {
             api,
             admin,
-            redis,
-            tls,
+            api_tls,
+            admin_tls,
+            shown,
             shares,
             settings,
             clock,
             telemetry,
         } = deps;
-        let redis_clock = clock.clone();
         let starting = Starting {
             progress: StartProgress::new(),
             clock,
@@ -109,16 +99,13 @@ impl Listeners {
             starting,
             node: OnceLock::new(),
         });
-        let mut shown = ShownCertificates::default();
         let api_is_local = is_loopback(&api)? && !settings.api_is_proxied;
         let admin_is_local = is_loopback(&admin)? && !settings.admin_is_proxied;
         let api = listen(
             ListenerName::Api,
             api_is_local,
             api,
-            shown
-                .follow("api", tls.api)
-                .zip(Some(shown.api_failures.clone())),
+            api_tls.zip(Some(shown.api_failures.clone())),
             settings.workers,
             shares.api,
             &entrance,
@@ -127,23 +114,14 @@ impl Listeners {
             ListenerName::Admin,
             admin_is_local,
             admin,
-            shown
-                .follow("admin", tls.admin)
-                .zip(Some(HandshakeFailures::default())),
+            admin_tls.zip(Some(HandshakeFailures::default())),
             ADMIN_WORKERS,
             shares.admin,
             &entrance,
         )?;
-        let redis = redis
-            .map(|mut redis| {
-                redis.tls = shown.follow("redis", redis.tls.take());
-                redis.start(shares.redis, redis_clock, settings.timing)
-            })
-            .transpose()?;
         Ok(Self {
             entrance,
             servers: [api, admin],
-            redis,
             shown: Arc::new(shown),
         })
     }
@@ -155,20 +133,19 @@ impl Listeners {
     }
 
     /// Serves the complete node from the next request on, also on connections that are open
-    /// already.
-    pub fn open(&self, deps: ApiDeps) {
+    /// already. Returns the session service, which the other protocols share.
+    pub fn open(&self, deps: ApiDeps) -> Arc<Service> {
         begin_metrics();
         let node = Arc::new(ApiContext::new(deps, self.shown.clone()));
         health::tell_members(&node);
-        if let Some(redis) = &self.redis {
-            redis.open(&node.service);
-        }
         actix_web::rt::spawn(walk_while_leading(Arc::downgrade(&node.service)));
         actix_web::rt::spawn(keep_keys_fresh(Arc::downgrade(&node.service)));
         actix_web::rt::spawn(send_while_leading(Arc::downgrade(&node.service)));
         actix_web::rt::spawn(sweep_responses(Arc::downgrade(&node)));
+        let service = node.service.clone();
         let opened = self.entrance.node.set(node);
         debug_assert!(opened.is_ok(), "a node starts once");
+        service
     }
 
     /// Reports in `/readyz` that this node is about to stop, so that load balancers choose another
@@ -176,16 +153,6 @@ impl Listeners {
     pub fn drain(&self) {
         if let Some(node) = self.entrance.node.get() {
             node.drain();
-        }
-        if let Some(redis) = &self.redis {
-            redis.drain();
-        }
-    }
-
-    /// After [`Self::drain`], gives the Redis clients time to go to another node.
-    pub async fn hand_over(&self) {
-        if let Some(redis) = &self.redis {
-            redis.hand_over().await;
         }
     }
 
@@ -196,7 +163,7 @@ impl Listeners {
         if let Some(node) = self.entrance.node.get() {
             node.hub.close_all();
         }
-        futures::future::join_all(self.servers().map(RunningServer::stop)).await;
+        futures::future::join_all(self.servers.iter().map(RunningServer::stop)).await;
         if let Some(node) = self.entrance.node.get() {
             node.service.wait_for_unfinished_logouts().await;
         }
@@ -204,12 +171,7 @@ impl Listeners {
 
     /// Closes all at once, after a start that has failed.
     pub async fn abort(&self) {
-        futures::future::join_all(self.servers().map(RunningServer::abort)).await;
-    }
-
-    fn servers(&self) -> impl Iterator<Item = &RunningServer> {
-        let redis = self.redis.iter().flat_map(|redis| &redis.servers);
-        self.servers.iter().chain(redis)
+        futures::future::join_all(self.servers.iter().map(RunningServer::abort)).await;
     }
 }
 

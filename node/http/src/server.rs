@@ -9,7 +9,8 @@ use actix_web::{App, HttpRequest, HttpResponse};
 use bytes::Bytes;
 use curfew_connection::connections::{Connections, IdleRule, InRequest};
 use curfew_connection::server::{RunningServer, ServerSocket, StopSignal};
-use curfew_connection::tls::{HandshakeFailures, ListenerTls, PlainClients, TlsServer};
+use curfew_connection::tls::{HandshakeFailures, ListenerTls, TlsServer};
+use curfew_service::error::document::http_refusal;
 use std::future::ready;
 use std::io;
 use std::net::TcpListener;
@@ -60,7 +61,7 @@ pub fn start_http(
             }
         });
     };
-    let tls = TlsServer::start(name, tls, PlainClients::Http, failures)?;
+    let tls = TlsServer::start(name, tls, plaintext_response, failures)?;
     socket.serve(|connections, stopping| {
         move || {
             let (tls, stop) = (tls.clone(), stopping.clone());
@@ -186,4 +187,11 @@ impl MessageBody for Streaming {
     ) -> Poll<Option<Result<Bytes, Self::Error>>> {
         Pin::new(&mut self.stream).poll_next(cx)
     }
+}
+
+/// An HTTP request begins with an uppercase method, which a TLS handshake never does.
+fn plaintext_response(first_byte: u8) -> Option<String> {
+    first_byte
+        .is_ascii_uppercase()
+        .then(|| http_refusal("this port speaks https: use an address that begins with https://"))
 }

@@ -9,9 +9,9 @@ use crate::request::idempotency::IDEMPOTENCY_KEY;
 use crate::request::route::PathRoutes;
 use crate::routes::health::{self, Condition};
 use actix_web::{HttpRequest, HttpResponse};
-use curfew_base::clock::Clock;
-use curfew_base::telemetry::Telemetry;
+use curfew_platform::clock::Clock;
 use curfew_service::error::{Kind, Problem};
+use curfew_telemetry::Telemetry;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 

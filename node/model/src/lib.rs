@@ -1,10 +1,11 @@
-//! The terms of Curfew, the commands of the replicated log, and their encoding.
+//! The data model: domain types, the commands in the Raft log, and their binary encoding.
 //!
-//! Nothing here reads a clock, a file or a random number, so every node that applies the same log
-//! has the same state. `node/tests/tidy.rs` checks that.
+//! This crate never reads a clock, a file, or a random number, so all nodes that apply the same log
+//! reach the same state. The `tidy` tests enforce this.
 
 #![forbid(unsafe_code)]
 
+pub mod as_text;
 pub mod codec;
 pub mod command;
 pub mod domain;

@@ -7,7 +7,7 @@
 use aws_lc_rs::rand;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_core::domain::{ApiKeyId, ClusterId, CommandId, InvitationId, SessionId, StoreUuid};
+use curfew_model::domain::{ApiKeyId, ClusterId, CommandId, InvitationId, SessionId, StoreUuid};
 use std::cell::RefCell;
 
 #[cfg(curfew_simulation)]

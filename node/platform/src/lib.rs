@@ -1,18 +1,11 @@
-//! The basis of the other parts of a node: clocks, random bytes, logs and metrics, secrets, tokens,
-//! and the format of backups.
+//! What a node takes from the operating system: clocks, random bytes, and file descriptor limits.
 //!
-//! These modules know the terms of [`curfew_core::domain`], but neither the cluster nor HTTP.
+//! All other crates get time and randomness from here, so that tests and the simulator can replace
+//! them.
 
 #![forbid(unsafe_code)]
 
-pub mod as_text;
-pub mod backup;
-pub mod ca;
 pub mod clock;
 pub mod dice;
 pub mod faults;
 pub mod open_files;
-pub mod rewrap;
-pub mod secret;
-pub mod telemetry;
-pub mod tokens;

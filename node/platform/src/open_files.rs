@@ -3,6 +3,8 @@
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 
+const LOG_TARGET: &str = "curfew_base::open_files";
+
 /// Files that a node needs besides the connections that it accepts: the store, the fixed runtimes,
 /// and the connections to other nodes.
 const OF_A_NODE: usize = 92;
@@ -91,8 +93,7 @@ impl Shares {
         let (limit, shares) = (limit(), Self::divide(limit(), workers));
         let needed = own_files(workers) + shares.sum();
         if needed > limit {
-            tracing::warn!(
-                limit,
+            tracing::warn!(target: LOG_TARGET, limit,
                 needed,
                 "the limit of open files is too low for this node: raise it (ulimit -n, LimitNOFILE)"
             );
@@ -135,13 +136,12 @@ pub fn raise_limit() {
     limit.current = limit.maximum.or(before.map(|it| it.max(OPEN_MAX)));
     match setrlimit(Resource::Nofile, limit) {
         Ok(()) if before == limit.current => {}
-        Ok(()) => tracing::info!(
-            before,
+        Ok(()) => tracing::info!(target: LOG_TARGET, before,
             now = limit.current,
             "the process raised its limit of open files"
         ),
         Err(error) => {
-            tracing::warn!(%error, before, "the process cannot raise its limit of open files")
+            tracing::warn!(target: LOG_TARGET, %error, before, "the process cannot raise its limit of open files")
         }
     }
 }

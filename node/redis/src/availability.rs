@@ -1,8 +1,8 @@
 //! Whether Redis clients should use this node, and how it sends them to another one.
 
 use super::error::{CommandError, CommandResult};
-use curfew_base::clock::wait;
-use curfew_core::domain::NodeTiming;
+use curfew_model::domain::NodeTiming;
+use curfew_platform::clock::wait;
 use curfew_service::node::Service;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -108,5 +108,5 @@ pub(crate) fn host_and_port(address: &str) -> (&str, &str) {
 
 /// Names the server at an address, in the form of Redis: 40 hexadecimal digits.
 pub(crate) fn run_id(address: &str) -> String {
-    curfew_base::secret::hex(&curfew_base::tokens::hash_of_key(address.as_bytes()).0[..20])
+    curfew_crypto::secret::hex(&curfew_crypto::tokens::hash_of_key(address.as_bytes()).0[..20])
 }

@@ -1,7 +1,7 @@
 //! The errors that a client gets.
 
 use super::request::TooLarge;
-use curfew_core::domain::{RefusalKind, SecretHash};
+use curfew_model::domain::{RefusalKind, SecretHash};
 use curfew_service::error::{Kind, Problem, RefusedBy};
 use std::borrow::Cow;
 use std::fmt;
@@ -192,7 +192,7 @@ mod tests {
     use super::*;
     use curfew_consensus::propose::{NotDone, ProposeError};
     use curfew_consensus::raft::BarrierError;
-    use curfew_core::command::Refusal;
+    use curfew_model::command::Refusal;
     use curfew_service::error::problems::refused;
 
     #[test]

@@ -9,7 +9,7 @@ use super::login::{DEFAULT_USER, RedisLogin};
 use super::reply::Reply;
 use super::request::Words;
 use bytes::Bytes;
-use curfew_base::clock::Clock;
+use curfew_platform::clock::Clock;
 use curfew_service::node::Service;
 
 /// The longest name of a connection, bytes.

@@ -4,10 +4,10 @@ use super::availability::Availability;
 use super::connection::RedisService;
 use super::sentinel::{self, Sentinel};
 use super::socket::{RespServer, RespService as _};
-use curfew_base::clock::{Clock, wait};
 use curfew_connection::server::RunningServer;
-use curfew_connection::tls::{HandshakeFailures, ListenerTls, PlainClients, TlsServer};
-use curfew_core::domain::NodeTiming;
+use curfew_connection::tls::{HandshakeFailures, ListenerTls, TlsServer};
+use curfew_model::domain::NodeTiming;
+use curfew_platform::clock::{Clock, wait};
 use curfew_service::node::Service;
 use std::io;
 use std::net::TcpListener;
@@ -19,6 +19,8 @@ use std::time::Duration;
 const HANDOVER_MAX: Duration = Duration::from_secs(1);
 /// The Sentinel gets one of this many connections.
 const SENTINEL_PART: usize = 3;
+/// The first byte of a TLS connection.
+const TLS_HANDSHAKE: u8 = 22;
 
 /// The socket of the listener, and its settings.
 pub struct RedisListener {
@@ -72,7 +74,7 @@ impl RedisListener {
             TlsServer::start(
                 RedisService::NAME,
                 tls,
-                PlainClients::Redis,
+                plaintext_response,
                 HandshakeFailures::default(),
             )
         };
@@ -124,4 +126,9 @@ impl RunningRedis {
             let _ = wait::timeout(HANDOVER_MAX, self.service.availability.deserted()).await;
         }
     }
+}
+
+fn plaintext_response(first_byte: u8) -> Option<String> {
+    let error = "-ERR this port speaks TLS; use an address that begins with rediss://\r\n";
+    (first_byte != TLS_HANDSHAKE).then(|| error.to_owned())
 }

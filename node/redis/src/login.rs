@@ -2,8 +2,8 @@
 
 use super::error::{CommandError, CommandResult};
 use super::limits::{RequestLimits, value_max_bytes};
-use curfew_base::tokens;
-use curfew_core::domain::SecretHash;
+use curfew_crypto::tokens;
+use curfew_model::domain::SecretHash;
 use curfew_service::caller::Caller;
 use curfew_service::identify::is_api_key;
 use curfew_service::node::Service;

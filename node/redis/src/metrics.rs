@@ -3,7 +3,7 @@
 use super::commands::call::CommandReply;
 use super::figures::CommandFigures;
 use super::reply::Reply;
-use curfew_base::telemetry::names;
+use curfew_telemetry::names;
 use metrics::{Counter, Histogram, counter, histogram};
 use std::cell::RefCell;
 use std::sync::Arc;

@@ -5,7 +5,7 @@
 
 use super::limits::RequestLimits;
 use bytes::{Buf as _, BytesMut};
-use curfew_connection::refusal::http_refusal;
+use curfew_service::error::document::http_refusal;
 use std::ops::Range;
 
 /// How much space a read from the socket gets, bytes. A client that fills it gets twice as much for

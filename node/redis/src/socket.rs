@@ -1,11 +1,11 @@
 //! Accepts connections that speak the Redis protocol, with or without TLS.
 
 use actix_service::{fn_factory, fn_service};
-use curfew_base::clock::{BootTime, Clock};
 use curfew_connection::awake::earliest_arrival;
 use curfew_connection::connections::IdleRule;
 use curfew_connection::server::{RunningServer, ServerSocket, StopSignal};
 use curfew_connection::tls::TlsServer;
+use curfew_platform::clock::{BootTime, Clock};
 use std::future::ready;
 use std::io;
 use std::net::{SocketAddr, TcpListener};

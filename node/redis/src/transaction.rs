@@ -10,7 +10,7 @@ use super::commands::values;
 use super::error::{CommandError, CommandResult};
 use super::reply::Reply;
 use super::request::{KeptWords, Words};
-use curfew_core::domain::Moment;
+use curfew_model::domain::Moment;
 use curfew_service::stored::{Lifetime, StoredSessions, WatchedKeys};
 
 /// How much memory the commands of a transaction may take beside one value, bytes.

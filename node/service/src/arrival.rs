@@ -3,7 +3,7 @@
 //! A client that gets no answer gives up, and sends a newer write to another node. So a node that was
 //! stalled must not run what has waited in its sockets.
 
-use curfew_base::clock::BootTime;
+use curfew_platform::clock::BootTime;
 use curfew_state::PUT_AGE_MAX_MS;
 use std::cell::Cell;
 

@@ -6,7 +6,7 @@ use super::node::Service;
 use crate::actors::Audited;
 use crate::error::{Kind, Problem};
 use crate::json::holds_credential;
-use curfew_core::domain::AuditRecord;
+use curfew_model::domain::AuditRecord;
 use std::cell::RefCell;
 use std::net::IpAddr;
 

@@ -4,7 +4,7 @@ use super::arrival::Arrival;
 use super::audit::AuditNote;
 use super::caller::Caller;
 use super::node::Service;
-use curfew_core::domain::{Idempotency, Moment};
+use curfew_model::domain::{Idempotency, Moment};
 use curfew_state::State;
 use std::sync::{Arc, RwLockReadGuard};
 

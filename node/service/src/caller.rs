@@ -2,7 +2,7 @@
 
 use super::scope::{ApiScope, ApiScopes};
 use crate::error::Problem;
-use curfew_core::domain::{ApiKey, ROOT_KEY_NAME, SecretHash, Session, TokenHash};
+use curfew_model::domain::{ApiKey, ROOT_KEY_NAME, SecretHash, Session, TokenHash};
 use curfew_state::State;
 use std::sync::Arc;
 

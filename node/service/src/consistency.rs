@@ -3,10 +3,10 @@
 
 use super::call::ServiceCall;
 use crate::error::Problem;
-use curfew_base::clock::wait;
 use curfew_consensus::propose::NotDone;
 use curfew_consensus::raft::BarrierError;
-use curfew_core::domain::Moment;
+use curfew_model::domain::Moment;
+use curfew_platform::clock::wait;
 use curfew_state::State;
 use std::time::Duration;
 

@@ -7,10 +7,10 @@ use super::node::Service;
 use super::scope::ApiScope;
 use super::write::AppliedWrite;
 use crate::error::{Kind, Problem};
-use curfew_base::dice;
-use curfew_base::tokens::SessionToken;
-use curfew_core::command::{Command, Selector, Start};
-use curfew_core::domain::{CONSOLE_CLIENT_ID, ROOT_KEY_NAME};
+use curfew_crypto::tokens::SessionToken;
+use curfew_model::command::{Command, Selector, Start};
+use curfew_model::domain::{CONSOLE_CLIENT_ID, ROOT_KEY_NAME};
+use curfew_platform::dice;
 
 /// The user id of a console's session is this and the id of the API key, or `root`.
 const USER_PREFIX: &str = "console:";

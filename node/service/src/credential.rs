@@ -14,8 +14,8 @@ use crate::error::{Kind, Problem};
 use crate::json::is_jwt;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_base::tokens::{SessionToken, VerifiedJwt};
-use curfew_core::domain::{Acr, Factor, Moment, Policy, SESSION_TOKEN_PREFIX, Session, TokenHash};
+use curfew_crypto::tokens::{SessionToken, VerifiedJwt};
+use curfew_model::domain::{Acr, Factor, Moment, Policy, SESSION_TOKEN_PREFIX, Session, TokenHash};
 use curfew_state::State;
 use serde_json::Value;
 use std::borrow::Cow;
@@ -343,7 +343,7 @@ fn describe_step_up(step_up: &StepUp) -> String {
 mod tests {
     use super::*;
     use crate::sample::session;
-    use curfew_core::domain::{
+    use curfew_model::domain::{
         Cause, Ending, Evicted, Expired, RefreshByExpiredJwt, Revoked, SessionDeadline, SessionId,
         SessionStatus,
     };

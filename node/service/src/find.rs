@@ -5,8 +5,8 @@ use super::caller::{Access, Who};
 use super::scope::ApiScope;
 use crate::error::{Kind, Problem};
 use crate::json::printable;
-use curfew_base::tokens;
-use curfew_core::domain::{
+use curfew_crypto::tokens;
+use curfew_model::domain::{
     LogIndex, Moment, Session, SessionId, SessionStatus, TokenHash, UserGroup,
 };
 use curfew_state::State;

@@ -7,9 +7,9 @@ use super::call::ServiceCall;
 use super::caller::{Caller, Who};
 use super::node::Service;
 use crate::error::{Kind, Problem, problems};
-use curfew_base::tokens;
 use curfew_consensus::raft::BarrierError;
-use curfew_core::domain::{
+use curfew_crypto::tokens;
+use curfew_model::domain::{
     ApiKey, ApiKeyStatus, Moment, SecretHash, Session, SessionStatus, TokenHash,
 };
 use curfew_state::State;

@@ -2,9 +2,9 @@
 
 use super::node::Service;
 use crate::error::{Kind, Problem, problems};
-use curfew_base::telemetry::names;
-use curfew_base::tokens::{Expect, JwtError, SigningKeys, VerifiedJwt, VerifyError};
+use curfew_crypto::tokens::{Expect, JwtError, SigningKeys, VerifiedJwt, VerifyError};
 use curfew_state::State;
+use curfew_telemetry::names;
 use std::sync::Arc;
 
 const LOG_TARGET: &str = "curfew_api::service::jwt";

@@ -37,6 +37,7 @@ pub mod own_token;
 pub mod provider;
 pub mod provider_keys;
 pub mod refusals;
+pub mod rewrap;
 #[cfg(test)]
 mod sample;
 pub mod scope;

@@ -2,11 +2,11 @@
 
 use crate::error::{Problem, problems};
 use crate::write::propose_as_node;
-use curfew_base::clock::wait;
 use curfew_consensus::feed::StaleMode;
 use curfew_consensus::raft::Cluster;
-use curfew_core::command::{Command, NoteAccepting, Outcome, Refusal};
-use curfew_core::domain::{Receipt, StateLimit};
+use curfew_model::command::{Command, NoteAccepting, Outcome, Refusal};
+use curfew_model::domain::{Receipt, StateLimit};
+use curfew_platform::clock::wait;
 use curfew_state::ACCEPTING_KEYS_MAX;
 use std::time::Duration;
 

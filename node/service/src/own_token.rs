@@ -1,8 +1,8 @@
 //! Session tokens that an application has chosen, such as the session ids of a web framework.
 
 use crate::json::is_jwt;
-use curfew_base::tokens::{API_KEY_PREFIX, hash_of_presented};
-use curfew_core::domain::{SESSION_ID_PREFIX, SESSION_TOKEN_PREFIX, TokenHash};
+use curfew_crypto::tokens::{API_KEY_PREFIX, hash_of_presented};
+use curfew_model::domain::{SESSION_ID_PREFIX, SESSION_TOKEN_PREFIX, TokenHash};
 
 /// The fewest characters. An id of 20 random characters cannot be guessed.
 pub const OWN_TOKEN_CHARS_MIN: usize = 20;

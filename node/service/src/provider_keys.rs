@@ -1,9 +1,9 @@
 //! The public keys of providers: where they are published, and what a node knows of them.
 
 use crate::outbound::{CallError, Outbound};
-use curfew_base::clock::BootTime;
-use curfew_base::tokens::{ForeignJwt, ForeignKeys};
-use curfew_core::domain::{Provider, ProviderUrls};
+use curfew_crypto::tokens::{ForeignJwt, ForeignKeys};
+use curfew_model::domain::{Provider, ProviderUrls};
+use curfew_platform::clock::BootTime;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};

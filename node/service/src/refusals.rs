@@ -1,10 +1,10 @@
 //! Counts what this node refuses each application. Many applications hide such an error, so the operator
 //! must see it here.
 
-use curfew_base::telemetry::names;
 use curfew_consensus::raft::Cluster;
-use curfew_core::domain::{LogIndex, RefusalKind, RefusedCommands};
+use curfew_model::domain::{LogIndex, RefusalKind, RefusedCommands};
 use curfew_state::State;
+use curfew_telemetry::names;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 

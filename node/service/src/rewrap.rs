@@ -4,10 +4,10 @@
 //! `read` returns the slice from a place on. The state may change between two slices. A value moves
 //! only to a place after all others, so a walk that reaches the end has missed none.
 
-use crate::dice;
-use crate::secret::{SecretRing, hex};
-use curfew_core::command::{Reseal, Resealed};
-use curfew_core::domain::EncryptedKind;
+use curfew_crypto::secret::{SecretRing, hex};
+use curfew_model::command::{Reseal, Resealed};
+use curfew_model::domain::EncryptedKind;
+use curfew_platform::dice;
 use curfew_state::{Encrypted, EncryptedSlice, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

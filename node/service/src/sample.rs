@@ -1,6 +1,6 @@
 //! A session for the tests of this crate and of `curfew-http`.
 
-use curfew_core::domain::{Factor, Moment, Session, SessionId, TokenHash};
+use curfew_model::domain::{Factor, Moment, Session, SessionId, TokenHash};
 
 /// Started at 1 s, with a lifetime of one hour and an idle timeout of ten
 /// minutes.

@@ -1,6 +1,6 @@
 //! Scopes: what an API key may do.
 
-use curfew_core::domain::{NEW_KEY_AT_LOGIN, OF_APPLICATION, OWN_SESSIONS};
+use curfew_model::domain::{NEW_KEY_AT_LOGIN, OF_APPLICATION, OWN_SESSIONS};
 use std::fmt;
 
 /// One permission of an API key.

@@ -4,13 +4,13 @@
 use super::call::ServiceCall;
 use super::find::FoundSession;
 use crate::error::{Kind, Problem, problems};
-use curfew_base::dice;
-use curfew_base::telemetry::names;
 use curfew_consensus::propose::{Done, NotDone, ProposeError, WriteDeadline};
 use curfew_consensus::raft::{CONFIRMS_MAX, Cluster, ConfirmPlace, Confirmable};
-use curfew_core::command::{Command, Outcome, Replayed, Revoke, Selector};
-use curfew_core::domain::{CommandId, Idempotency, LogIndex, Moment, SessionStatus};
+use curfew_model::command::{Command, Outcome, Replayed, Revoke, Selector};
+use curfew_model::domain::{CommandId, Idempotency, LogIndex, Moment, SessionStatus};
+use curfew_platform::dice;
 use curfew_state::{IdempotentEnding, PUT_AGE_MAX_MS};
+use curfew_telemetry::names;
 
 const LOG_TARGET: &str = "curfew_api::service::write";
 

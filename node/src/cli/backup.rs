@@ -8,16 +8,16 @@ use super::error::CliError;
 use super::newest_backup::{OpenedBackup, open_newest, progress};
 use super::terminal::ask;
 use super::terminal::show;
-use curfew_base::backup::{self, BackupError, BackupHeader, Protection};
-use curfew_base::clock::Clock;
-use curfew_base::rewrap::EncryptedCount;
-use curfew_base::secret::hex;
-use curfew_core::domain::Moment;
+use curfew_backup::{self as backup, BackupError, BackupHeader, Protection};
+use curfew_crypto::secret::hex;
 use curfew_http::types::{BackupRequest, StoredRequest};
+use curfew_model::domain::Moment;
+use curfew_platform::clock::Clock;
 use curfew_server::boot::{
     BackupFiles, BootError, Exported, count_encrypted, end_by_parts, read_backup,
 };
 use curfew_server::config::{CLUSTER_SECRET_VARIABLE, Config};
+use curfew_service::rewrap::EncryptedCount;
 use curfew_state::State;
 use serde_json::{Map, Value, json};
 use std::fs;

@@ -4,11 +4,11 @@ use super::Console;
 use super::args::{ConfigArgs, ConfigVerb};
 use super::error::CliError;
 use super::terminal::show;
-use curfew_base::clock::Clock;
 use curfew_connection::tls::{IssuedCertificate, ListenerTls};
-use curfew_core::domain::Moment;
-use curfew_http::TlsOfListeners;
+use curfew_model::domain::Moment;
+use curfew_platform::clock::Clock;
 use curfew_server::boot::check_backup_directory;
+use curfew_server::config::TlsOfListeners;
 use curfew_server::config::{Config, NodeSecrets};
 
 pub(super) fn run(console: &mut Console<'_>, args: ConfigArgs) -> Result<(), CliError> {

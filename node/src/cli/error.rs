@@ -1,9 +1,9 @@
 //! The errors of commands, their exit codes and their formats.
 
-use curfew_base::telemetry::{self, LogFormat};
 use curfew_http::types::ProblemDocument;
 use curfew_server::config::ConfigError;
 use curfew_service::error::Kind;
+use curfew_telemetry::{self as telemetry, LogFormat};
 use serde::Deserialize as _;
 use serde_json::{Map, Value, json};
 

@@ -31,9 +31,9 @@ mod verifier;
 
 use args::{Args, CurfewCommand, DemoArgs, ServeArgs, VerifierArgs};
 use clap::Parser as _;
-use curfew_base::telemetry::FlushOnDrop;
 use curfew_server::boot::serve::Launch;
 use curfew_server::config::{Config, Flags};
+use curfew_telemetry::FlushOnDrop;
 use error::{CliError, ErrorFormat};
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};

@@ -6,7 +6,7 @@ use super::args::PassphraseArgs;
 use super::error::CliError;
 use super::terminal::meter::Meter;
 use super::terminal::show::clean;
-use curfew_base::backup::{Backup, BackupError};
+use curfew_backup::{Backup, BackupError};
 use curfew_server::boot::{BackupFiles, NewestBackups, newest_backups};
 use std::path::{Path, PathBuf};
 

@@ -7,9 +7,9 @@ use super::error::CliError;
 use super::interrupt::{self, HangUp};
 use super::restore::{next_start, root_key_is, tell_of_paused, tell_of_plain, warn_of_unreadable};
 use super::terminal::{ask, show};
-use curfew_base::clock::{Clock, WALL_FLOOR_MS, wait};
-use curfew_core::command::PeriodicTask;
-use curfew_core::domain::{LogIndex, Moment, NodeId};
+use curfew_model::command::PeriodicTask;
+use curfew_model::domain::{LogIndex, Moment, NodeId};
+use curfew_platform::clock::{Clock, WALL_FLOOR_MS, wait};
 use curfew_server::boot::{
     self, BootError, ClockRequest, DroppedEntries, RECOVER_CLOCK_FILE, RecoverClockRequest,
     RecoveryPlan, Remains, examine,

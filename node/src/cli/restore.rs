@@ -8,9 +8,8 @@ use super::files;
 use super::newest_backup::{OpenedBackup, open_newest};
 use super::terminal::ask;
 use super::terminal::show::clean;
-use curfew_base::clock::Clock;
-use curfew_base::rewrap::EncryptedCount;
-use curfew_core::domain::Moment;
+use curfew_model::domain::Moment;
+use curfew_platform::clock::Clock;
 use curfew_server::boot::restore;
 use curfew_server::boot::{
     BackupFiles, Exported, KeptState, Restored, RestoredCa, can_restore, end_by_parts,
@@ -19,6 +18,7 @@ use curfew_server::boot::{
 use curfew_server::config::{
     CLUSTER_SECRET_FILE, CLUSTER_SECRET_VARIABLE, Config, NodeSecrets, SYSTEM_FILE,
 };
+use curfew_service::rewrap::EncryptedCount;
 use curfew_store::check_vacant;
 use std::fs;
 use std::path::Path;

@@ -2,8 +2,8 @@
 
 use super::terminal::console::Input;
 use super::*;
-use curfew_base::backup::{BackupHeader, BackupKey, Protection};
-use curfew_core::domain::{ClusterId, InvitationId, Moment};
+use curfew_backup::{BackupHeader, BackupKey, Protection};
+use curfew_model::domain::{ClusterId, InvitationId, Moment};
 use serde_json::{Value, json};
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -698,7 +698,7 @@ fn dots_as_an_id_send_no_request() {
 
 fn member(members: Value) -> Value {
     let leader = json!({"node_id": 1, "role": "leader", "voter": true, "peer": "127.0.0.1:7412", "api": "127.0.0.1:7410", "reachable": true,
-        "store_uuid": curfew_core::domain::StoreUuid::default().to_string(), "matched_index": 4711, "lag_ms": 2, "clock_offset_ms": null, "version": "0.1.0"});
+        "store_uuid": curfew_model::domain::StoreUuid::default().to_string(), "matched_index": 4711, "lag_ms": 2, "clock_offset_ms": null, "version": "0.1.0"});
     with(leader, members)
 }
 
@@ -1807,7 +1807,7 @@ fn export_from_a_backup_asks_for_all_changes() {
     };
     let key = BackupKey::derive(&header, None, Some("correct horse battery")).unwrap();
     let mut backup = Vec::new();
-    curfew_base::backup::write(&b"x"[..], &header, &key, &mut backup).unwrap();
+    curfew_backup::write(&b"x"[..], &header, &key, &mut backup).unwrap();
     std::fs::write(keyed.path("state.backup"), backup).unwrap();
     let part = json!({"after": "7f3ac210.5", "position": "7f3ac210.5", "until": at.to_string(), "revocations": [], "sessions": [], "api_keys": [],
         "policy": {"version": 1, "session_ttl_max_ms": 1, "idle_timeout_max_ms": 1}});
@@ -1931,7 +1931,7 @@ fn only_the_hash_of_root_key_is_sent() {
     assert_eq!(ran.code, 0, "{ran:?}");
     let key = ran.out.trim();
     assert!(
-        key.starts_with(curfew_base::tokens::API_KEY_PREFIX) && !ran.err.contains(key),
+        key.starts_with(curfew_crypto::tokens::API_KEY_PREFIX) && !ran.err.contains(key),
         "{ran:?}"
     );
     assert!(
@@ -1947,8 +1947,8 @@ fn only_the_hash_of_root_key_is_sent() {
         json!({"keep_sessions": true, "keep_api_keys": false, "rewrapped": false, "dry_run": true})
     );
     let hash: Option<[u8; 32]> =
-        curfew_core::domain::decode_exact(seen[1].body["root_key_hash"].as_str().unwrap());
-    assert_eq!(hash, Some(curfew_base::tokens::hash_key(key).0));
+        curfew_model::domain::decode_exact(seen[1].body["root_key_hash"].as_str().unwrap());
+    assert_eq!(hash, Some(curfew_crypto::tokens::hash_key(key).0));
     assert!(
         seen.iter().all(|seen| !seen.text.contains(key)) && seen[1].body["dry_run"] == json!(false)
     );

@@ -3,9 +3,9 @@
 use super::args::VerifierArgs;
 use super::client::target::{Sources, given_text};
 use super::error::CliError;
-use curfew_base::telemetry::{LogFormat, LogSettings, check_level};
 use curfew_server::config::Config;
 use curfew_server::sidecar::SidecarSettings;
+use curfew_telemetry::{LogFormat, LogSettings, check_level};
 use curfew_verifier::StaleMode;
 use curfew_verifier::middleware::Carrier;
 use std::time::Duration;

@@ -4,7 +4,7 @@
 //! open connection falls silent, and a new one fails.
 
 use super::nodes::{COUNT, DemoNodes};
-use curfew_base::clock::wait;
+use curfew_platform::clock::wait;
 use rustix::net::sockopt::set_socket_linger;
 use std::io;
 use std::sync::Arc;

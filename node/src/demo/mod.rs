@@ -20,7 +20,7 @@ pub use error::DemoError;
 pub use nodes::become_node;
 
 use cables::{Cables, Relays};
-use curfew_base::clock::{Clock, wait};
+use curfew_platform::clock::{Clock, wait};
 use curfew_verifier::Verifier;
 use nodes::DemoNodes;
 use sessions::DemoClient;

@@ -1,10 +1,11 @@
 //! The three nodes of the demo. Each is a process of this program, as on a machine of its own.
 
 use super::DemoError;
-use curfew_base::clock::wait;
-use curfew_base::secret::hex;
-use curfew_base::{dice, faults};
+use curfew_crypto::secret::hex;
 use curfew_http::types::{ApiKeyShown, NewKeyRequest, ProblemDocument, Readiness};
+use curfew_platform::clock::wait;
+use curfew_platform::dice;
+use curfew_platform::faults;
 use reqwest::Client;
 use reqwest::header::CONTENT_TYPE;
 use serde_json::Value;

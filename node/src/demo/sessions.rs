@@ -1,7 +1,7 @@
 //! How the shop starts, renews and ends sessions: with HTTP requests to the nodes.
 
 use bytes::Bytes;
-use curfew_base::dice;
+use curfew_platform::dice;
 use reqwest::Client;
 use reqwest::header::CONTENT_TYPE;
 use serde::Serialize;

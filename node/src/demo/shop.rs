@@ -5,11 +5,11 @@ use super::sessions::{DemoAnswer, DemoClient};
 use actix_web::http::header::USER_AGENT;
 use actix_web::{HttpRequest, HttpResponse, web};
 use bytes::Bytes;
-use curfew_base::clock::{BootTime, Clock};
 use curfew_http::types::{
     AuthenticateRequest, ConfirmLevel, ProblemDocument, RevokeRequest, SessionsEnded, StartRequest,
     WaitedFor,
 };
+use curfew_platform::clock::{BootTime, Clock};
 use curfew_verifier::middleware::actix::Verify;
 use curfew_verifier::middleware::{Carrier, CrossSite};
 use curfew_verifier::{Reason, Verified, Verifier};

@@ -6,8 +6,8 @@
 use super::apply::Entry;
 use super::table::Record;
 use super::{ACCEPT_SECONDS_MAX, ACCEPTING_KEYS_MAX, State};
-use curfew_core::command::{NoteAccepting, Outcome, Refusal};
-use curfew_core::domain::{LogIndex, StateLimit};
+use curfew_model::command::{NoteAccepting, Outcome, Refusal};
+use curfew_model::domain::{LogIndex, StateLimit};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

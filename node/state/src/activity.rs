@@ -9,7 +9,7 @@ use super::rows::{Cutoff, Reach};
 use crate::index::census::Census;
 use crate::index::live::UserHash;
 use crate::queries::keys_read::was_deleted;
-use curfew_core::domain::{Cause, Ending, LogIndex, Moment, Session};
+use curfew_model::domain::{Cause, Ending, LogIndex, Moment, Session};
 use std::collections::VecDeque;
 
 /// The time that one point covers, milliseconds.

@@ -2,8 +2,8 @@
 //! how many bytes the stored sessions have, and says whether there is room for more.
 
 use super::State;
-use curfew_core::command::COMMAND_ID_LIFE_MS;
-use curfew_core::domain::{ID_TOKEN_AGE_MAX_MS, PROVIDER_LEEWAY_MS, Session};
+use curfew_model::command::COMMAND_ID_LIFE_MS;
+use curfew_model::domain::{ID_TOKEN_AGE_MAX_MS, PROVIDER_LEEWAY_MS, Session};
 use std::collections::BTreeMap;
 
 /// The most factors of one session. A further factor replaces the earliest factor of the same

@@ -9,8 +9,8 @@
 use super::State;
 use super::table::Record;
 use crate::apply::Entry;
-use curfew_core::codec::TICKETS_LEVEL;
-use curfew_core::domain::{Cause, Ending, LogIndex, Moment, Session, SessionId};
+use curfew_model::codec::TICKETS_LEVEL;
+use curfew_model::domain::{Cause, Ending, LogIndex, Moment, Session, SessionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

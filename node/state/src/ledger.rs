@@ -2,8 +2,8 @@
 //! events always match the state in memory.
 
 use aws_lc_rs::digest::{Context, SHA256};
-use curfew_core::command::Event;
-use curfew_core::domain::RevocationEntry;
+use curfew_model::command::Event;
+use curfew_model::domain::RevocationEntry;
 use std::sync::Arc;
 
 /// One changed row.

@@ -7,8 +7,8 @@ use super::index::{FoundSessions, Indexes};
 use super::ledger::{Digest, Ledger};
 use super::rows::{AuditChain, StateTables};
 use super::{Frozen, State, Unformed};
-use curfew_core::codec::DecodeError;
-use curfew_core::domain::LogIndex;
+use curfew_model::codec::DecodeError;
+use curfew_model::domain::LogIndex;
 
 /// Why rows do not form a state. Each variant means that the rows are damaged, or that a newer
 /// release wrote them.

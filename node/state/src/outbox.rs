@@ -4,7 +4,7 @@ use super::State;
 use super::bounds::OUTBOX_LIFE_MS;
 use super::rows::StateTables;
 use super::table::Record;
-use curfew_core::domain::{LogIndex, Moment, RevocationEntry, Webhook};
+use curfew_model::domain::{LogIndex, Moment, RevocationEntry, Webhook};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

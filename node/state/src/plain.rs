@@ -3,8 +3,8 @@
 use crate::State;
 use crate::rows::StateTables;
 use crate::table::Record;
-use curfew_core::command::StoredVersion;
-use curfew_core::domain::{Moment, PlainContent, SealedSecret, TokenHash, plain_slot};
+use curfew_model::command::StoredVersion;
+use curfew_model::domain::{Moment, PlainContent, SealedSecret, TokenHash, plain_slot};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

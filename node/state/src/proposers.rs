@@ -5,8 +5,8 @@
 
 use super::State;
 use super::table::Record;
-use curfew_core::command::Ticket;
-use curfew_core::domain::LogIndex;
+use curfew_model::command::Ticket;
+use curfew_model::domain::LogIndex;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 

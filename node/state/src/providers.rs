@@ -4,8 +4,8 @@ use super::State;
 use super::bounds::PROVIDER_LOGOUT_LIFE_MS;
 use super::rows::StateTables;
 use super::table::Record;
-use curfew_core::codec::Since;
-use curfew_core::domain::{
+use curfew_model::codec::Since;
+use curfew_model::domain::{
     Attempts, Link, LogIndex, Moment, PROVIDER_LEEWAY_MS, Provider, ProviderLogout, Revoked,
     SessionStatus, StreamStatus, Subject,
 };

@@ -4,9 +4,9 @@
 use super::State;
 use super::bounds::{RECEIPT_MAX_BYTES, RECEIPTS_PER_LISTENER_MAX};
 use super::table::Record;
-use curfew_core::codec;
-use curfew_core::command::{Outcome, Refusal};
-use curfew_core::domain::{Ending, LogIndex, Position, Receipt, Session};
+use curfew_model::codec;
+use curfew_model::command::{Outcome, Refusal};
+use curfew_model::domain::{Ending, LogIndex, Position, Receipt, Session};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -4,8 +4,8 @@
 use super::chunks::Chunks;
 use super::ledger::{Digest, Ledger};
 use super::load::LoadError;
-use curfew_core::codec;
-use curfew_core::domain::LogIndex;
+use curfew_model::codec;
+use curfew_model::domain::LogIndex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;

@@ -169,7 +169,7 @@ mod tests {
     use super::super::{NewStore, OpenError, SnapshotMeta, Store};
     use super::*;
     use bytes::Bytes;
-    use curfew_core::domain::ClusterId;
+    use curfew_model::domain::ClusterId;
 
     #[test]
     fn store_is_moved_aside_and_back() {

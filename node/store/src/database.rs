@@ -8,8 +8,8 @@
 use super::disk::{self, Syncer};
 use super::error::{OpenError, StoreError};
 use super::fields::{seal, unseal};
-use curfew_base::clock::wait;
-use curfew_core::domain::StoreUuid;
+use curfew_model::domain::StoreUuid;
+use curfew_platform::clock::wait;
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;

@@ -20,7 +20,7 @@ use super::error::{OpenError, StoreError};
 use super::marker::Marker;
 use super::own_files::{DirectoryLock, OWN, OWN_WHEN_MADE, lock};
 use super::{DataSettings, disk};
-use curfew_core::domain::{ClusterId, StoreUuid};
+use curfew_model::domain::{ClusterId, StoreUuid};
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};

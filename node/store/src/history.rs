@@ -2,12 +2,12 @@
 //! the other members.
 //!
 //! With it, the members recognise a disk that was put back from an older copy
-//! (`core/src/domain/disk.rs`). The file `history` is JSON, so that it can get new members.
+//! (`model/src/domain/disk.rs`). The file `history` is JSON, so that it can get new members.
 
 use super::directory::Directory;
 use super::disk;
 use super::error::OpenError;
-use curfew_core::domain::{ClusterId, KnownDisk, NodeId, Starts, StoreUuid};
+use curfew_model::domain::{ClusterId, KnownDisk, NodeId, Starts, StoreUuid};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;

@@ -5,7 +5,7 @@ use super::disk;
 use super::error::StoreError;
 use super::forecast::DiskForecast;
 use super::health::{Health, Stats, Thread};
-use curfew_base::clock::wait;
+use curfew_platform::clock::wait;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};

@@ -60,7 +60,7 @@ pub use snapshots::{SnapshotFile, Snapshots};
 pub use snapshots::{SnapshotRows, read_snapshot};
 pub use tables::Tables;
 
-use curfew_core::domain::StoreUuid;
+use curfew_model::domain::StoreUuid;
 use database::Database;
 use directory::Directory;
 use keeper::Space;

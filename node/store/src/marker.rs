@@ -12,7 +12,7 @@ use super::disk;
 use super::entry::{LogPos, Vote};
 use super::error::{OpenError, StoreError};
 use super::fields::FieldReader;
-use curfew_core::domain::StoreUuid;
+use curfew_model::domain::StoreUuid;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};

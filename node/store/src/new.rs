@@ -14,7 +14,7 @@ use super::history::HistoryFile;
 use super::row::SnapshotMeta;
 use super::snapshots::{FoundSnapshots, Snapshots};
 use super::tables::Rows;
-use curfew_core::domain::{ClusterId, StoreUuid};
+use curfew_model::domain::{ClusterId, StoreUuid};
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;

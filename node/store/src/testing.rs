@@ -2,7 +2,7 @@
 //! and a sync that a test can block or let fail.
 
 use bytes::Bytes;
-use curfew_core::domain::StoreUuid;
+use curfew_model::domain::StoreUuid;
 use curfew_store::{DataSettings, LogEntry, LogPos, OpenError, Opened, Payload, Store, Syncer};
 use std::fs::File;
 use std::io;

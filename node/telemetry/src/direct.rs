@@ -4,14 +4,14 @@
 //! They have the same format as the other log lines of the process.
 
 use super::LogFormat;
-use crate::clock::Clock;
-use curfew_core::domain::Moment;
+use curfew_model::domain::Moment;
+use curfew_platform::clock::Clock;
 use serde_json::{Map, Value, json};
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::panic::PanicHookInfo;
 
 /// The line with the reason why the process ends.
-pub(super) fn fatal(format: LogFormat, why: &str) -> String {
+pub(crate) fn fatal(format: LogFormat, why: &str) -> String {
     match format {
         LogFormat::Human => format!("curfew: {why}\n"),
         LogFormat::Json => event("ERROR", why, []),
@@ -19,7 +19,7 @@ pub(super) fn fatal(format: LogFormat, why: &str) -> String {
 }
 
 /// The line that reports how many log lines are missing at this place.
-pub(super) fn dropped(format: LogFormat, lines: u64) -> String {
+pub(crate) fn dropped(format: LogFormat, lines: u64) -> String {
     let message = "log lines were dropped because standard error was not read in time or could not be written to";
     match format {
         LogFormat::Human => format!("{}  WARN {TARGET}: {message} lines={lines}\n", now()),
@@ -28,7 +28,7 @@ pub(super) fn dropped(format: LogFormat, lines: u64) -> String {
 }
 
 /// The line about a panic, with the details from the standard library.
-pub(super) fn panicked(format: LogFormat, panic: &PanicHookInfo<'_>) -> String {
+pub(crate) fn panicked(format: LogFormat, panic: &PanicHookInfo<'_>) -> String {
     let thread = std::thread::current()
         .name()
         .unwrap_or("<unnamed>")

@@ -4,6 +4,8 @@
 //! where they go. It does not know HTTP: the handler of `/metrics` gets the text from
 //! [`Telemetry::render`].
 
+#![forbid(unsafe_code)]
+
 mod direct;
 mod logs;
 pub mod names;
@@ -13,7 +15,7 @@ mod process;
 pub use logs::{LogFormat, LogSettings, WRITES, check_level, silence_accepting, silence_raft};
 pub use process::{FlushOnDrop, fatal, fatal_and_last, fatal_line, log_format, print};
 
-use crate::clock::wait;
+use curfew_platform::clock::wait;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};

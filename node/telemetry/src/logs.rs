@@ -79,7 +79,7 @@ pub fn check_level(level: &str) -> Result<(), String> {
 }
 
 /// Writes the log events of this process to `stderr`, unless it already has a subscriber.
-pub(super) fn subscribe(
+pub(crate) fn subscribe(
     settings: &LogSettings,
     stderr: &'static Output,
 ) -> Result<(), TelemetryError> {
@@ -148,8 +148,9 @@ fn filter(level: &str) -> Result<Targets, String> {
         .map_err(|error| format!("{level:?}: {error}"))
 }
 
-/// Adds the same levels for the other crates of the node. So `curfew_node::raft=debug` holds for the
-/// module `raft`, whichever crate has it.
+/// Applies each level for `curfew_node` to the other log target prefixes as well, so that
+/// `curfew_node::raft=debug` also matches `curfew_consensus::raft`. The prefixes are released names
+/// and do not follow the current crate names.
 fn in_all_crates(level: &str) -> String {
     let mut levels = vec![level.to_owned()];
     for module in level

@@ -262,7 +262,7 @@ names! {
 }
 
 /// Registers the type, unit and help text of every metric.
-pub(super) fn describe() {
+pub(crate) fn describe() {
     for Metric {
         name,
         kind,

@@ -4,7 +4,7 @@
 //! stream stalls, the queue fills up. Then newer lines are dropped and counted, and one line in
 //! their place reports how many.
 
-use crate::clock::wait;
+use curfew_platform::clock::wait;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -23,7 +23,7 @@ const GATHER: Duration = Duration::from_millis(5);
 
 /// An output stream of this process. Clones share it.
 #[derive(Clone)]
-pub(super) struct Output(Arc<OutputState>);
+pub(crate) struct Output(Arc<OutputState>);
 
 struct OutputState {
     queue: Mutex<LineQueue>,
@@ -55,7 +55,7 @@ impl Output {
     ///
     /// # Errors
     /// The operating system refuses a thread.
-    pub(super) fn start(
+    pub(crate) fn start(
         name: &str,
         stream: impl Write + Send + 'static,
         report: impl Fn(u64) -> String + Send + 'static,
@@ -80,7 +80,7 @@ impl Output {
     }
 
     /// Queues complete lines, or drops them if the queue is full.
-    pub(super) fn push(&self, lines: &[u8]) {
+    pub(crate) fn push(&self, lines: &[u8]) {
         let mut queue = self.0.lock();
         if self.0.is_closed.load(Ordering::Relaxed) {
             return;
@@ -102,7 +102,7 @@ impl Output {
     }
 
     /// Queues a line even if the queue is full, and ignores all later lines.
-    pub(super) fn close_with(&self, line: &[u8]) {
+    pub(crate) fn close_with(&self, line: &[u8]) {
         let mut queue = self.0.lock();
         if !self.0.is_closed.swap(true, Ordering::Relaxed) {
             // A report of dropped lines would follow the line.
@@ -114,7 +114,7 @@ impl Output {
     }
 
     /// Waits until everything in the queue is written, for at most `time`.
-    pub(super) fn flush(&self, time: Duration) {
+    pub(crate) fn flush(&self, time: Duration) {
         let (done, is_done) = channel();
         self.0.lock().flushes.push(done);
         self.0.filled.notify_one();
@@ -123,7 +123,7 @@ impl Output {
     }
 
     /// Number of lines dropped since the start of the process.
-    pub(super) fn dropped(&self) -> u64 {
+    pub(crate) fn dropped(&self) -> u64 {
         self.0.dropped.load(Ordering::Relaxed)
     }
 }
@@ -240,7 +240,7 @@ fn piece_len(lines: &[u8]) -> usize {
 
 /// Writes to a file descriptor without the locks of [`std::io`], so that a thread blocked by a
 /// stalled reader holds no lock.
-pub(super) struct Unlocked<T>(pub(super) T);
+pub(crate) struct Unlocked<T>(pub(crate) T);
 
 impl<T: AsFd> Write for Unlocked<T> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {

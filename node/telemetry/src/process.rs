@@ -31,7 +31,7 @@ impl Streams {
 
 /// Starts the streams, and sends log events and panics to standard error. Later calls keep the
 /// first setup.
-pub(super) fn install(settings: &LogSettings) -> Result<(), TelemetryError> {
+pub(crate) fn install(settings: &LogSettings) -> Result<(), TelemetryError> {
     write_panics(settings.format);
     if STREAMS.get().is_none() {
         let streams = Streams::start(log_format())
@@ -96,7 +96,7 @@ pub fn fatal_and_last(why: &dyn Display) {
 }
 
 /// Number of log lines dropped since the start of the process.
-pub(super) fn dropped_log_lines() -> u64 {
+pub(crate) fn dropped_log_lines() -> u64 {
     STREAMS.get().map_or(0, |streams| streams.stderr.dropped())
 }
 

@@ -4,11 +4,11 @@ use crate::client::{HttpReply, send};
 use crate::watch;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
-use curfew_base::clock::Clock;
-use curfew_base::secret::{ClusterSecret, SecretRing};
-use curfew_base::telemetry::Telemetry;
+use curfew_crypto::secret::{ClusterSecret, SecretRing};
+use curfew_platform::clock::Clock;
 use curfew_server::config::{Config, Listen};
 use curfew_state::View;
+use curfew_telemetry::Telemetry;
 use serde_json::Value;
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -164,7 +164,7 @@ pub(crate) fn wait_until(what: &str, mut fact: impl FnMut() -> bool) {
     let until = clock.boot().plus_ms(PATIENCE.as_secs() * 1000);
     while !fact() {
         assert!(clock.boot() < until, "waited in vain until {what}");
-        curfew_base::clock::wait::sleep_thread(Duration::from_millis(1));
+        curfew_platform::clock::wait::sleep_thread(Duration::from_millis(1));
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::client::send;
 use crate::node::node;
-use curfew_base::telemetry::names;
+use curfew_telemetry::names;
 use serde_json::{Value, json};
 
 #[test]

@@ -3,8 +3,8 @@
 use crate::client::{HttpReply, send};
 use crate::node::{HttpNode, HttpSession, node, wait_until};
 use crate::watch;
-use curfew_base::telemetry::Telemetry;
 use curfew_server::sidecar::{Sidecar, SidecarSettings};
+use curfew_telemetry::Telemetry;
 use curfew_verifier::StaleMode;
 use curfew_verifier::middleware::Carrier;
 use serde_json::{Value, json};

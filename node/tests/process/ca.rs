@@ -313,7 +313,7 @@ fn existing_cluster_gets_a_ca_and_keeps_it() {
     let days_left = |name: &str| {
         let value = metrics.lines().find_map(|line| line.strip_prefix(name));
         let end: u64 = value.expect(name).trim().parse().expect("a number");
-        (end - curfew_base::clock::Clock::system().wall_ms() / 1_000 + 3_600) / 86_400
+        (end - curfew_platform::clock::Clock::system().wall_ms() / 1_000 + 3_600) / 86_400
     };
     for listener in ["api", "redis"] {
         let name = "curfew_certificate_expiration_timestamp_seconds";

@@ -176,7 +176,7 @@ fn verifier_and_commands_take_the_lines() {
     let line = format!("verifier --listen {address}");
     let _verifier = Started::until(curfew().envs(variables(&lines)), &line, "nodes");
     let mut connection = KeptConnection::open(address);
-    let deadline = curfew_base::clock::wait::Deadline::after(PATIENCE);
+    let deadline = curfew_platform::clock::wait::Deadline::after(PATIENCE);
     while !connection.ask("GET", "/readyz").0.contains(" 200 ") {
         assert!(!deadline.has_passed(), "the verifier is not ready");
     }

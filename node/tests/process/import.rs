@@ -1,7 +1,7 @@
 //! `curfew import` from real processes of `redis-server`: alone, as a Cluster, and with Sentinels.
 
 use crate::node::{PATIENCE, ServeProcess};
-use curfew_base::clock::wait::{Deadline, sleep_thread};
+use curfew_platform::clock::wait::{Deadline, sleep_thread};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! A process of `curfew serve`, and requests to it.
 
-use curfew_base::clock::wait;
+use curfew_platform::clock::wait;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! API keys in the simple model: one list, which every question searches from its beginning.
 
-use curfew_core::command::{CreateApiKey, NoteApiKeys, Outcome, Refusal, RotateApiKey};
-use curfew_core::domain::{
+use curfew_model::command::{CreateApiKey, NoteApiKeys, Outcome, Refusal, RotateApiKey};
+use curfew_model::domain::{
     ApiKey, ApiKeyId, LogIndex, Moment, PreviousApiKey, ROOT_KEY_NAME, SecretHash,
 };
 use curfew_state::{API_KEY_NOTE_INTERVAL_MS, EXPIRED_API_KEY_LIFE_MS};

@@ -1,7 +1,7 @@
 //! Invitations in the simple model: one list, which every question searches from its beginning.
 
-use curfew_core::command::{CreateInvitation, Outcome, Refusal, SWEEP_ENTRY_MAX, UseInvitation};
-use curfew_core::domain::{Invitation, InvitationId, LogIndex, Moment};
+use curfew_model::command::{CreateInvitation, Outcome, Refusal, SWEEP_ENTRY_MAX, UseInvitation};
+use curfew_model::domain::{Invitation, InvitationId, LogIndex, Moment};
 use curfew_state::EXPIRED_INVITATION_LIFE_MS;
 
 /// In the order of their creation.

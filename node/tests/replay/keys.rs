@@ -1,9 +1,9 @@
 //! The keyring in the simple model. Each key has its own history, from which its state follows.
 
-use curfew_core::command::{
+use curfew_model::command::{
     Outcome, Refusal, RewrapSigningKeys, RotateSigningKey, WithdrawSigningKey,
 };
-use curfew_core::domain::{
+use curfew_model::domain::{
     Alg, Keyring, Moment, PolicyInForce, SigningKeyRecord, SigningKeyState, WrappedSigningKey,
 };
 use curfew_state::KEYS_ENDED_MAX;

@@ -2,14 +2,14 @@
 //! timestamps that no correct clock would give.
 
 use crate::keys::{first_keyring, key};
-use curfew_core::codec::NEWEST_LEVEL;
-use curfew_core::command::{
+use curfew_model::codec::NEWEST_LEVEL;
+use curfew_model::command::{
     Command, CreateApiKey, CreateInvitation, DeleteExpired, Expire, Extend, FinalizeEndings, Init,
     NoteAccepting, NoteApiKeys, Patch, Request, ResetRoot, RetireNode, RetireSigningKeys, Revoke,
     RevokeApiKey, RewrapSigningKeys, RotateApiKey, RotateSigningKey, Selector, SessionVersion,
     SetPolicy, Start, StartActor, Touch, UseInvitation, UserSelector, WithdrawSigningKey,
 };
-use curfew_core::domain::{
+use curfew_model::domain::{
     ApiKeyId, ClusterId, CommandId, Factor, Idempotency, InvitationId, LimitMode, LogIndex, Moment,
     Policy, SealedSecret, SecretHash, Session, SessionId, SessionLimit, SessionStatus,
     SigningKeyState, StoreUuid, TokenHash, WrappedSigningKey,

@@ -4,11 +4,11 @@
 use crate::api_keys::ApiKeys;
 use crate::invitations::Invitations;
 use crate::keys::ModelKeyring;
-use curfew_core::command::{
+use curfew_model::command::{
     COMMAND_ID_LIFE_MS, Command, Expire, Extend, Outcome, Patch, Refusal, Replayed, Request,
     Revoke, Selector, SetPolicy, Start, Touch,
 };
-use curfew_core::domain::{
+use curfew_model::domain::{
     Actor, Cause, CommandId, Ending, Evicted, Expired, Idempotency, LimitMode, LogIndex, Moment,
     Policy, PolicyInForce, Revoked, Session, SessionId, SessionStatus, StateLimit,
 };

@@ -5,9 +5,9 @@ pub(crate) mod log;
 pub(crate) mod snapshots;
 pub(crate) mod tables;
 
-use curfew_base::clock::wait::sleep;
-use curfew_base::dice;
-use curfew_core::domain::{ClusterId, KnownDisk, NodeId, Starts, StoreUuid};
+use curfew_model::domain::{ClusterId, KnownDisk, NodeId, Starts, StoreUuid};
+use curfew_platform::clock::wait::sleep;
+use curfew_platform::dice;
 use curfew_store::{LogPos, Stats, StoreError};
 use log::{Log, LogFile};
 use snapshots::{SnapshotFile, Snapshots};

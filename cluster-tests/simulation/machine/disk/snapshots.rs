@@ -2,8 +2,8 @@
 
 use super::{Disk, index};
 use crate::chance;
-use curfew_core::codec;
-use curfew_core::domain::Blob;
+use curfew_model::codec;
+use curfew_model::domain::Blob;
 use curfew_store::{SnapshotMeta, StoreError};
 use std::sync::Arc;
 

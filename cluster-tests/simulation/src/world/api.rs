@@ -2,10 +2,10 @@
 //! the real routes.
 
 use bytes::Bytes;
-use curfew_base::tokens::SigningKeys;
 use curfew_consensus::feed::{Hub, StaleMode, Subscription};
 use curfew_consensus::raft::Cluster;
-use curfew_core::domain::{ROOT_KEY_NAME, SecretHash};
+use curfew_crypto::tokens::SigningKeys;
+use curfew_model::domain::{ROOT_KEY_NAME, SecretHash};
 use futures::{SinkExt as _, StreamExt as _};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

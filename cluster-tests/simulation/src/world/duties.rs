@@ -4,14 +4,14 @@
 use super::node::Node;
 use super::plain;
 use super::writes::{BY, SHOP, WEB, next_key, propose_other, provider};
-use curfew_base::clock::wait::sleep;
-use curfew_base::dice;
-use curfew_core::command::{
+use curfew_model::command::{
     AddApplication, ChangeWebhook, Command, CreateApiKey, DeleteExpired, Expire, FinalizeEndings,
     NewWebhook, NoteDelivery, Reread, RereadSession, RetireSigningKeys, RotateSigningKey,
     SetFields, SetKeyRules, SetPolicy, Touch, WebhookChange,
 };
-use curfew_core::domain::{Moment, Owner, Policy, SecretHash};
+use curfew_model::domain::{Moment, Owner, Policy, SecretHash};
+use curfew_platform::clock::wait::sleep;
+use curfew_platform::dice;
 use curfew_state::State;
 use simulated_machine::chance::{below, magnitude, one_in, within};
 use std::sync::Arc;

@@ -6,7 +6,7 @@ use super::node::Node;
 use super::notes;
 use crate::judge::{CLOCK_ERROR_MS, Violation};
 use curfew_consensus::raft::BarrierError;
-use curfew_core::domain::Session;
+use curfew_model::domain::Session;
 use simulated_machine::network::{self, Host, now_ms};
 
 /// When the cluster first applied its entries, on whichever node.

@@ -4,7 +4,7 @@
 //! So its timers follow the boot clock of its host, those of openraft too. To kill it is to drop it.
 
 use super::own_build::{advance, paused_runtime};
-use curfew_base::clock::{BootTime, Clock, DRIFT_PPM, ManualClock, wait};
+use curfew_platform::clock::{BootTime, Clock, DRIFT_PPM, ManualClock, wait};
 use simulated_machine::chance::within;
 use simulated_machine::network::{self, Host, now_ms};
 use std::time::Duration;

@@ -7,18 +7,18 @@ use super::plan::{HEARTBEAT_MS, Plan};
 use super::{api, duties, notes};
 use crate::history::ShownDigest;
 use crate::judge::Violation;
-use curfew_base::clock::{Clock, ClusterClock, wait};
-use curfew_base::dice;
-use curfew_base::secret::{ClusterSecret, SecretRing};
-use curfew_base::tokens::{self, SigningKeys};
 use curfew_consensus::feed::{FeedLimits, Hub};
 use curfew_consensus::raft::{
     Advertised, ClientEndpoints, Cluster, ConsensusSettings, Encryption, Endpoint, Inherited,
     Listener, NodeKey, Parts, Peer, recover,
 };
-use curfew_core::codec::NEWEST_LEVEL;
-use curfew_core::command::{DisabledTasks, Event, Init};
-use curfew_core::domain::LogIndex;
+use curfew_crypto::secret::{ClusterSecret, SecretRing};
+use curfew_crypto::tokens::{self, SigningKeys};
+use curfew_model::codec::NEWEST_LEVEL;
+use curfew_model::command::{DisabledTasks, Event, Init};
+use curfew_model::domain::LogIndex;
+use curfew_platform::clock::{Clock, ClusterClock, wait};
+use curfew_platform::dice;
 use curfew_state::View;
 use simulated_machine::Disk;
 use simulated_machine::network::{self, Host};

@@ -4,7 +4,7 @@ use super::invariants::AppliedTimes;
 use super::plan::Plan;
 use crate::history::{CallNumber, History, JwtFacts, NewSession, Place, Request, Response};
 use crate::judge::Violation;
-use curfew_core::domain::{LimitMode, SessionId};
+use curfew_model::domain::{LimitMode, SessionId};
 use simulated_machine::chance::magnitude;
 use simulated_machine::network::{Host, now_ms};
 use std::cell::RefCell;

@@ -3,12 +3,12 @@
 
 use super::node::Node;
 use crate::history::Request;
-use curfew_base::dice;
-use curfew_core::command::{
+use curfew_model::command::{
     AddToCounter, AskedLifetime, Command, MoveKeys, MoveStep, MovedValue, PlainChange, PlainWrite,
     SetFields, SetKeyRules, SetPlain, StoredWrite, Transaction,
 };
-use curfew_core::domain::{Blob, Moment, Owner, PlainKeys, TokenHash, plain_slot};
+use curfew_model::domain::{Blob, Moment, Owner, PlainKeys, TokenHash, plain_slot};
+use curfew_platform::dice;
 use curfew_state::State;
 use simulated_machine::chance::{below, one_in, within};
 

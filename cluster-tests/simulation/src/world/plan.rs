@@ -1,7 +1,7 @@
 //! What a seed chooses before the cluster starts: its size, its distances, its limits and its faults.
 
 use super::faults::Fault;
-use curfew_core::domain::{LimitMode, Policy, SessionLimit};
+use curfew_model::domain::{LimitMode, Policy, SessionLimit};
 use simulated_machine::chance::{below, magnitude, one_in, pick, within};
 use std::ops::RangeInclusive;
 

@@ -6,9 +6,9 @@ use super::notes::{self, HeldJwt, session_id};
 use crate::history::{
     CallNumber, JwtFacts, Place, Request, Response, SeenSession, StoredKey, Verdict,
 };
-use curfew_base::dice;
-use curfew_base::tokens::Mint;
-use curfew_core::domain::{Cause, Ending, Session, SessionStatus, TokenHash};
+use curfew_crypto::tokens::Mint;
+use curfew_model::domain::{Cause, Ending, Session, SessionStatus, TokenHash};
+use curfew_platform::dice;
 use std::sync::Arc;
 
 pub(super) fn key_hash(key: StoredKey) -> TokenHash {

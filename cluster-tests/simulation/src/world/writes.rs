@@ -7,18 +7,19 @@ use super::notes::{self, session_id, session_number};
 use super::plain;
 use super::reads::{key_hash, mint_if_due, seen};
 use crate::history::{CallNumber, NewSession, Place, Reach, Request, Response, StoredKey};
-use curfew_base::{dice, tokens};
 use curfew_consensus::propose::{Done, ProposeError};
 use curfew_consensus::raft::Confirmable;
-use curfew_core::command::{
+use curfew_crypto::tokens;
+use curfew_model::command::{
     AskedLifetime, Command, EarlierLogin, EndStoredSession, Outcome, Patch, PutCondition,
     RemoveCondition, Revoke, Selector, Start, StartActor, StoreSession, StoredVersion, StoredWrite,
     Transaction, UserSelector, WithdrawSigningKey, WriteFacts,
 };
-use curfew_core::domain::{
+use curfew_model::domain::{
     Blob, Idempotency, Moment, Provider, ProviderLogout, ProviderUrls, SessionWriter,
     SigningKeyRecord, SigningKeyState, TokenHash,
 };
+use curfew_platform::dice;
 use curfew_state::State;
 use simulated_machine::chance::one_in;
 use simulated_machine::network::now_ms;

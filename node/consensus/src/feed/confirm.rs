@@ -3,8 +3,8 @@
 
 use super::hub::Hub;
 use super::leases::{AckStatus, Report};
-use curfew_base::clock::{BootTime, wait};
-use curfew_core::domain::LogIndex;
+use curfew_model::domain::LogIndex;
+use curfew_platform::clock::{BootTime, wait};
 use std::time::Duration;
 
 impl Hub {

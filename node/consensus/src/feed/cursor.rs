@@ -1,7 +1,7 @@
 //! Where the stream of a subscriber stands: in the log, and in the ring.
 
 use super::ring::Place;
-use curfew_core::domain::{ClusterId, LogIndex, Position};
+use curfew_model::domain::{ClusterId, LogIndex, Position};
 
 /// The cursor of a stream.
 #[derive(PartialEq, Eq, Debug)]

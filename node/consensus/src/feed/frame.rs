@@ -3,8 +3,8 @@
 
 use super::pulse::Pulse;
 use bytes::Bytes;
-use curfew_base::as_text::AsText;
-use curfew_core::domain::{
+use curfew_model::as_text::AsText;
+use curfew_model::domain::{
     ClusterId, LogIndex, Moment, Position, Revocation, RevocationEntry, RevocationScope, SessionId,
     UserGroup,
 };
@@ -335,7 +335,7 @@ impl<'a> RevocationShape<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_core::domain::{AllScope, SessionScope, SigningKeyScope, UserScope};
+    use curfew_model::domain::{AllScope, SessionScope, SigningKeyScope, UserScope};
 
     const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);
 

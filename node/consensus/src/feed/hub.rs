@@ -9,15 +9,15 @@ use super::signal::{Signal, Signals, Urgency};
 use super::subscribers::{
     AckError, StaleMode, StreamRegistry, SubscribeError, Subscriber, Subscription,
 };
-use curfew_base::as_text::AsText;
-use curfew_base::clock::{BootTime, Clock};
-use curfew_base::dice;
-use curfew_base::telemetry::names;
-use curfew_core::command::Event;
-use curfew_core::domain::{
+use curfew_model::as_text::AsText;
+use curfew_model::command::Event;
+use curfew_model::domain::{
     ClusterId, LogIndex, Moment, NodeId, PolicyInForce, Position, SecretHash,
 };
+use curfew_platform::clock::{BootTime, Clock};
+use curfew_platform::dice;
 use curfew_state::View;
+use curfew_telemetry::names;
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};

@@ -10,8 +10,8 @@
 //! This code is pure: time and policy are arguments. Each node answers only for its own streams.
 
 use super::subscribers::StaleMode;
-use curfew_base::clock::{BootTime, DRIFT_PPM};
-use curfew_core::domain::LogIndex;
+use curfew_model::domain::LogIndex;
+use curfew_platform::clock::{BootTime, DRIFT_PPM};
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound::{Excluded, Unbounded};
 

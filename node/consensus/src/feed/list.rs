@@ -4,7 +4,7 @@ use super::frame::ListedRevocation;
 use super::hub::Hub;
 use super::pulse::Pulse;
 use super::stream::PAGE_ENTRIES;
-use curfew_core::domain::{LogIndex, Moment, Position, RevocationEntry, UserGroup};
+use curfew_model::domain::{LogIndex, Moment, Position, RevocationEntry, UserGroup};
 use std::sync::Arc;
 
 /// A page of the list.

@@ -1,8 +1,8 @@
 //! The freshness of this node, as heartbeats report it (G2).
 
-use curfew_base::as_text::AsText;
-use curfew_base::clock::{BootTime, ClockReading};
-use curfew_core::domain::{LogIndex, Moment};
+use curfew_model::as_text::AsText;
+use curfew_model::domain::{LogIndex, Moment};
+use curfew_platform::clock::{BootTime, ClockReading};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

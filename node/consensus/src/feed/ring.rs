@@ -1,7 +1,7 @@
 //! The most recent frames, shared by all streams. Each stream only stores its place in the ring.
 
 use super::frame::{Frame, RevocationFrames};
-use curfew_core::domain::LogIndex;
+use curfew_model::domain::LogIndex;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -8,7 +8,7 @@ use super::ring::{Place, RingItem};
 use super::subscribers::Subscriber;
 use super::subscribers::{SubscribeError, Subscription};
 use bytes::Bytes;
-use curfew_core::domain::{LogIndex, RevocationEntry};
+use curfew_model::domain::{LogIndex, RevocationEntry};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::Poll;

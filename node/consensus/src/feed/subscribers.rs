@@ -2,7 +2,7 @@
 //! subscription.
 
 use super::ring::Place;
-use curfew_core::domain::{Position, SecretHash, UserGroup};
+use curfew_model::domain::{Position, SecretHash, UserGroup};
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 use std::sync::Arc;

@@ -5,15 +5,15 @@ mod keys;
 mod leases;
 
 use super::*;
-use curfew_base::clock::{Clock, ManualClock};
-use curfew_core::command::{
+use curfew_model::command::{
     Command, CreateApiKey, DeleteExpired, Event, Init, Outcome, Request, Revoke, RevokeApiKey,
     RotateApiKey, Selector, Start,
 };
-use curfew_core::domain::{
+use curfew_model::domain::{
     ApiKeyId, ClusterId, CommandId, Keyring, LogIndex, Moment, Policy, Position, SecretHash,
     SessionId, TokenHash,
 };
+use curfew_platform::clock::{Clock, ManualClock};
 use curfew_state::{State, StateWriter, View};
 use futures::FutureExt as _;
 use proptest::prelude::*;
@@ -373,7 +373,7 @@ fn accepting_verifier_needs_its_note_before_fresh() {
             .collect::<Vec<_>>()
     };
     let note = |accept_seconds| {
-        Command::NoteAccepting(curfew_core::command::NoteAccepting {
+        Command::NoteAccepting(curfew_model::command::NoteAccepting {
             key_name: "app".into(),
             accept_seconds,
         })
@@ -644,7 +644,7 @@ fn clock_set_back_causes_a_resync() {
     live.now();
     let position = live.last_id;
     let right = Moment(BEGINNING.0 - 86_400_000);
-    let recovered = node.told(Command::RecoverClock(curfew_core::command::RecoverClock {
+    let recovered = node.told(Command::RecoverClock(curfew_model::command::RecoverClock {
         to: right,
         keyring: Keyring::default(),
     }));

@@ -7,11 +7,12 @@ use super::{
 use crate::feed::{self, Hub};
 use crate::propose::ProposeError;
 use crate::test_store::Home;
-use curfew_base::clock::{Clock, ClusterClock, wait};
-use curfew_base::secret::{ClusterSecret, SecretRing};
-use curfew_base::{dice, tokens};
-use curfew_core::command::{Command, Event, Init, Outcome, Revoke, Selector, Start, UserSelector};
-use curfew_core::domain::{Blob, LogIndex, NodeId, Policy, SecretHash, TokenHash};
+use curfew_crypto::secret::{ClusterSecret, SecretRing};
+use curfew_crypto::tokens;
+use curfew_model::command::{Command, Event, Init, Outcome, Revoke, Selector, Start, UserSelector};
+use curfew_model::domain::{Blob, LogIndex, NodeId, Policy, SecretHash, TokenHash};
+use curfew_platform::clock::{Clock, ClusterClock, wait};
+use curfew_platform::dice;
 use curfew_store::{RealSync, Store, Syncer, is_in_use};
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -290,7 +291,7 @@ impl TestNode {
                 snapshot_min_entries: 1_000_000,
                 snapshot_state_share_percent: 0,
                 log_keep_entries: 0,
-                disabled_tasks: curfew_core::command::DisabledTasks::NONE,
+                disabled_tasks: curfew_model::command::DisabledTasks::NONE,
                 recorded_protocols: BTreeMap::new(),
             },
             hub: Hub::new(recovered.view.clone(), clock.clone(), feed),

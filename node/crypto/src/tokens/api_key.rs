@@ -4,7 +4,7 @@ use super::session_token::sha256;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_core::domain::SecretHash;
+use curfew_model::domain::SecretHash;
 
 /// The prefix of the API keys that Curfew makes. Secret scanners look for it.
 pub const API_KEY_PREFIX: &str = "cfk_";

@@ -13,7 +13,7 @@ use super::fixtures::{ring, sign, sign_text, with, without};
 use super::{JwtError, SigningKeys, VerifyError};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_core::domain::{Alg, SigningKeyState};
+use curfew_model::domain::{Alg, SigningKeyState};
 use curfew_verifier::jwt::{JsonError, JwsError};
 
 /// One attack: its name, the token, and the reason for which the token must be refused.

@@ -2,11 +2,11 @@
 //! any text with the signing key.
 
 use super::{Expect, Mint, SigningKeys, first_keyring};
-use crate::dice;
 use crate::secret::{ClusterSecret, SecretRing};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_core::domain::{Alg, Factor, Keyring, Moment, Policy, Session, SessionId, TokenHash};
+use curfew_model::domain::{Alg, Factor, Keyring, Moment, Policy, Session, SessionId, TokenHash};
+use curfew_platform::dice;
 use std::sync::OnceLock;
 
 pub(super) const ISSUER: &str = "https://sessions.example.com";

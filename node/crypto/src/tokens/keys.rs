@@ -7,7 +7,7 @@ use super::verify::KnownJwt;
 use crate::secret::{SecretRing, UnwrapError};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_core::domain::{Alg, JwtTyp, Keyring, SigningKeyRecord, SigningKeyState};
+use curfew_model::domain::{Alg, JwtTyp, Keyring, SigningKeyRecord, SigningKeyState};
 use curfew_verifier::jwt::VerifyingKey;
 use curfew_verifier::seen::Seen;
 use jsonwebtoken::jwk::{Jwk, JwkSet};
@@ -339,10 +339,10 @@ fn public_jwk(record: &SigningKeyRecord) -> Result<Jwk, SigningKeyError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dice;
     use crate::secret::ClusterSecret;
     use crate::tokens::fixtures::{NOW, keyring, keyring_of, keys_of, ring};
     use crate::tokens::make_key;
+    use curfew_platform::dice;
     use serde_json::{Value, json};
 
     #[test]

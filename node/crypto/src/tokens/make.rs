@@ -7,7 +7,7 @@ use aws_lc_rs::rsa::{self, KeySize};
 use aws_lc_rs::signature::{
     ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _,
 };
-use curfew_core::domain::{Alg, Keyring, Moment, Policy, SigningKeyRecord, SigningKeyState};
+use curfew_model::domain::{Alg, Keyring, Moment, Policy, SigningKeyRecord, SigningKeyState};
 
 /// Makes a key pair. Its kid is the RFC 7638 thumbprint of the public key. The private key is
 /// encrypted under the first cluster secret. `nonce` must be new random bytes for each key.

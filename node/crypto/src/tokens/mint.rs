@@ -5,7 +5,7 @@ use super::keys::signature_chars;
 use super::{SigningKeys, VerifiedJwt};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_core::domain::{Acr, Alg, Moment, Policy, Session};
+use curfew_model::domain::{Acr, Alg, Moment, Policy, Session};
 use curfew_verifier::jwt::{self, CLAIMS_DEPTH_MAX, JsonError};
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -435,7 +435,7 @@ mod tests {
     use crate::tokens::fixtures::{
         ISSUER, NOW, NOW_SECONDS, expect, factor, keys, keys_of, mint, ring, session,
     };
-    use curfew_core::domain::{Keyring, SessionId};
+    use curfew_model::domain::{Keyring, SessionId};
     use serde_json::json;
 
     fn part(jwt: &str, at: usize) -> Value {
@@ -806,7 +806,7 @@ mod tests {
                 rev: u64::MAX,
                 changed_at: u64::MAX,
                 claims: "{}".to_owned(),
-                actor: Some(curfew_core::domain::Actor {
+                actor: Some(curfew_model::domain::Actor {
                     rev: 1,
                     session_id: SessionId([1; 16]),
                     user_id: text.clone(),

@@ -3,7 +3,7 @@
 use super::der::{self, DerReader};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use curfew_core::domain::{Alg, SigningKeyRecord};
+use curfew_model::domain::{Alg, SigningKeyRecord};
 use jsonwebtoken::Algorithm;
 use jsonwebtoken::jwk::{
     AlgorithmParameters, CommonParameters, EllipticCurve, EllipticCurveKeyParameters,

@@ -2,7 +2,7 @@
 //! `curfew_verifier::jwt` check the signatures of the vectors.
 
 use super::public;
-use curfew_core::domain::Alg;
+use curfew_model::domain::Alg;
 use serde_json::Value;
 
 fn groups(text: &str) -> Vec<Value> {

@@ -9,7 +9,7 @@ use super::SigningKeys;
 use super::keys::KidStatus;
 use super::mint::Minted;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
-use curfew_core::domain::{Factor, LogIndex, Session, SessionId};
+use curfew_model::domain::{Factor, LogIndex, Session, SessionId};
 use curfew_verifier::jwt::{self, CLAIMS_DEPTH_MAX, Claims, Expect, Jws, JwtError, VerifyingKey};
 use curfew_verifier::seen::Kept;
 use serde_json::Value;
@@ -259,7 +259,7 @@ mod tests {
         NOW, NOW_SECONDS, claims, expect, header, keyring, keys, mint, object, ring, session, sign,
         with,
     };
-    use curfew_core::domain::{Factor, JwtTyp, Moment, Policy, Session, TokenHash};
+    use curfew_model::domain::{Factor, JwtTyp, Moment, Policy, Session, TokenHash};
     use curfew_verifier::jwt::AllClaims;
     use curfew_verifier::jwt::INTEGER_MAX;
     use curfew_verifier::jwt::JwsError;

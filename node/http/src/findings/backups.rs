@@ -3,7 +3,7 @@
 use super::check::{Check, Finding};
 use super::words::{SEE_STATUS, SET_BACKUP};
 use curfew_consensus::raft::{BackupStatus, MemberStatus};
-use curfew_core::domain::Moment;
+use curfew_model::domain::Moment;
 
 /// As in the alert `CurfewBackupMissing`, milliseconds.
 const AGE_MAX_MS: u64 = 25 * 3_600_000;

@@ -3,8 +3,7 @@
 use super::check::{Check, Finding};
 use super::words::listed;
 use curfew_connection::certificate::EXPIRES_SOON_MS;
-use curfew_consensus::raft::Validity;
-use curfew_core::domain::{Moment, NodeId};
+use curfew_model::domain::{Moment, NodeId, Validity};
 use std::collections::BTreeMap;
 
 /// Warnings begin only in this last part of the lifetime. A certificate that renews itself has been

@@ -6,7 +6,7 @@ use super::check::{Check, Finding};
 use super::refusals::refusals;
 use super::words::{SEE_STATUS, count, nodes_with, since};
 use curfew_consensus::raft::{ClusterStatus, MemberHealth, MemberStatus};
-use curfew_core::domain::{Moment, NodeId, NodeTiming};
+use curfew_model::domain::{Moment, NodeId, NodeTiming};
 
 /// With fewer voters, no node may fail.
 const VOTERS_MIN: usize = 3;

@@ -3,7 +3,7 @@
 use super::check::{Check, Finding};
 use super::words::{SEE_STATUS, count};
 use curfew_consensus::raft::{MemberStatus, is_loopback};
-use curfew_core::domain::{
+use curfew_model::domain::{
     Attempts, Moment, NodeId, RefusalKind, RefusedCommands, Webhook, WebhookPause,
 };
 use curfew_service::provider::link::UnlinkedToken;

@@ -3,7 +3,7 @@
 use super::check::{Check, Finding};
 use super::words::{SET_BACKUP, nodes_with};
 use curfew_consensus::raft::{MemberStatus, Provision};
-use curfew_core::domain::NodeId;
+use curfew_model::domain::NodeId;
 
 /// The formula of docs/reference/benchmarks.md: what a node needs besides twice its rows, and for each session.
 const BASE_BYTES: u64 = 350_000_000;

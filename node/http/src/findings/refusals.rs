@@ -3,7 +3,7 @@
 use super::check::{Check, Finding};
 use super::words::count;
 use curfew_consensus::raft::MemberStatus;
-use curfew_core::domain::{RefusalKind, RefusedCommands};
+use curfew_model::domain::{RefusalKind, RefusedCommands};
 use std::collections::BTreeMap;
 
 /// One finding for each application and kind, over all members that answer.

@@ -4,9 +4,9 @@ use super::cluster::CheckedCluster;
 use super::production::Production;
 use curfew_consensus::raft::{
     BackupStatus, ClusterStatus, Freshness, MemberHealth, MemberStatus, NodeStatus, PartsStatus,
-    Provision, Role, Validity,
+    Provision, Role,
 };
-use curfew_core::domain::{ClusterId, Moment, NodeTiming};
+use curfew_model::domain::{ClusterId, Moment, NodeTiming, Validity};
 
 const HOUR: u64 = 3_600_000;
 const DAY: u64 = 24 * HOUR;

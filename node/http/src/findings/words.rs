@@ -1,6 +1,6 @@
 //! Parts of the sentences in findings.
 
-use curfew_core::domain::Moment;
+use curfew_model::domain::Moment;
 use std::fmt::Display;
 
 /// Stands for a text that the caller may not see.

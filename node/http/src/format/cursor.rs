@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_core::domain::{LogIndex, decode_exact};
+use curfew_model::domain::{LogIndex, decode_exact};
 use curfew_service::error::Problem;
 
 /// The list that a cursor belongs to. A cursor of another list is refused.

@@ -2,7 +2,7 @@
 
 use super::cursor::{self, List};
 use super::query::Query;
-use curfew_core::domain::LogIndex;
+use curfew_model::domain::LogIndex;
 use curfew_service::error::Problem;
 
 /// The default number of entries on a page.

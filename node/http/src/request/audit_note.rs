@@ -4,7 +4,7 @@ use super::context::ApiContext;
 use super::route::Route;
 use crate::format::query;
 use actix_web::HttpRequest;
-use curfew_core::domain::{ApiKeyId, InvitationId, NodeId, SessionId};
+use curfew_model::domain::{ApiKeyId, InvitationId, NodeId, SessionId};
 use curfew_service::audit::{AuditNote, EndedCall};
 use curfew_service::error::Problem;
 use curfew_state::State;

@@ -8,9 +8,9 @@ use actix_web::http::header::{
     CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, TRANSFER_ENCODING, UPGRADE,
 };
 use bytes::{Bytes, BytesMut};
-use curfew_base::clock::wait;
 use curfew_connection::awake::earliest_arrival;
 use curfew_connection::connections::wake_soon;
+use curfew_platform::clock::wait;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::json::{self, JsonObject, Nothing};
 use futures::StreamExt as _;

@@ -3,13 +3,13 @@
 
 use super::call::Call;
 use super::context::ApiContext;
-use curfew_base::clock::BootTime;
 use curfew_consensus::feed::{LeaseCountUnknown, Report, WaitingVerifiers, Why};
 use curfew_consensus::raft::{
     ConfirmPlace, Confirmable, Confirmed, NodeConfirmed, NodeReply, Reports, UnvouchedGroup,
     WhyUnvouched,
 };
-use curfew_core::domain::NodeId;
+use curfew_model::domain::NodeId;
+use curfew_platform::clock::BootTime;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::write::AppliedWrite;
 use schemars::JsonSchema;

@@ -3,7 +3,7 @@
 
 use crate::format::header::one_header;
 use actix_web::http::header::{AUTHORIZATION, COOKIE, HOST, HeaderMap, HeaderName, ORIGIN};
-use curfew_base::tokens::SessionToken;
+use curfew_crypto::tokens::SessionToken;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::json::is_jwt;
 use std::net::IpAddr;

@@ -2,18 +2,18 @@
 
 use super::kept_responses::KeptResponses;
 use super::receipt_quota::ReceiptQuota;
-use curfew_base::clock::{Clock, wait};
-use curfew_base::secret::{LogKey, SecretRing};
-use curfew_base::telemetry::Telemetry;
 use curfew_connection::shown::ShownCertificates;
 use curfew_consensus::feed::Hub;
 use curfew_consensus::raft::Cluster;
-use curfew_core::domain::{NodeTiming, SecretHash};
+use curfew_crypto::secret::{LogKey, SecretRing};
+use curfew_model::domain::{NodeTiming, SecretHash};
+use curfew_platform::clock::{Clock, wait};
 use curfew_service::actors::Actors;
 use curfew_service::node::{Service, SigningKeySource};
 use curfew_service::outbound::network::IpNetwork;
 use curfew_service::outbound::{Outbound, OutboundRules};
 use curfew_service::refusals::RefusalCounts;
+use curfew_telemetry::Telemetry;
 use std::ops::Deref;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Weak};

@@ -15,12 +15,12 @@ use actix_web::http::header::{
 };
 use actix_web::http::{ConnectionType, Method};
 use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
-use curfew_base::clock::BootTime;
-use curfew_base::dice;
-use curfew_base::telemetry::names;
-use curfew_core::domain::AuditRecord;
+use curfew_model::domain::AuditRecord;
+use curfew_platform::clock::BootTime;
+use curfew_platform::dice;
 use curfew_service::audit::open;
 use curfew_service::error::Problem;
+use curfew_telemetry::names;
 use metrics::{Counter, Histogram};
 use std::cell::RefCell;
 use std::net::IpAddr;

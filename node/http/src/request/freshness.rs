@@ -3,7 +3,7 @@
 
 use super::call::Call;
 use super::position::POSITION;
-use curfew_core::domain::Position;
+use curfew_model::domain::Position;
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::error::Problem;
 use schemars::JsonSchema;

@@ -6,12 +6,12 @@
 use super::call::{Call, HandlerResult};
 use super::{idempotency, position};
 use actix_web::HttpResponse;
-use curfew_base::telemetry::names;
-use curfew_core::domain::Moment;
+use curfew_model::domain::Moment;
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::write::AppliedWrite;
 use curfew_state::State;
+use curfew_telemetry::names;
 
 /// A request that is answered from the state.
 pub(crate) trait ReadRequest: Sized {

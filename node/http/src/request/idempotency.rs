@@ -14,7 +14,7 @@ use crate::format::header::one_header;
 use actix_web::HttpResponse;
 use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue};
 use aws_lc_rs::digest::{Context, SHA256};
-use curfew_core::domain::Idempotency;
+use curfew_model::domain::Idempotency;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::write::AppliedWrite;
 

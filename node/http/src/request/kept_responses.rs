@@ -3,8 +3,8 @@
 //! has changed.
 
 use bytes::Bytes;
-use curfew_base::tokens::Minted;
-use curfew_core::domain::{Keyring, Moment, PolicyInForce, Session, SessionId};
+use curfew_crypto::tokens::Minted;
+use curfew_model::domain::{Keyring, Moment, PolicyInForce, Session, SessionId};
 use curfew_state::{SessionRow, State};
 use curfew_verifier::seen::{Kept, Seen};
 use std::sync::Arc;

@@ -9,8 +9,8 @@ use actix_web::http::header::AUTHORIZATION;
 use base64::Engine as _;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use curfew_base::tokens;
-use curfew_core::domain::SecretHash;
+use curfew_crypto::tokens;
+use curfew_model::domain::SecretHash;
 use curfew_service::error::{Kind, Problem};
 
 /// Padding is optional, because some clients leave it out.

@@ -6,7 +6,7 @@ use super::call::{Call, HandlerResult};
 use super::context::ApiContext;
 use actix_web::HttpResponse;
 use actix_web::http::header::{HeaderName, HeaderValue};
-use curfew_core::domain::{LogIndex, Position};
+use curfew_model::domain::{LogIndex, Position};
 use curfew_service::error::{Problem, problems};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! Limits how many receipts a node writes. Each receipt is one more log entry, and an application
 //! may confirm every logout.
 
-use curfew_base::clock::BootTime;
+use curfew_platform::clock::BootTime;
 use std::sync::{Mutex, PoisonError};
 
 /// The most receipts that a node writes in a second for calls on `api`.

@@ -5,7 +5,7 @@ use crate::format::form::Form;
 use crate::request::call::{Call, HandlerResult};
 use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
-use curfew_core::domain::AuditRecord;
+use curfew_model::domain::AuditRecord;
 use curfew_service::error::Problem;
 use curfew_service::provider::receive::PushedToken;
 use curfew_service::provider_keys::TokenKind;

@@ -10,8 +10,8 @@
 //! To add a member to the session (paths are below `node/`):
 //!
 //! 1. If the newest level in [`LEVELS`] is released, add a level.
-//! 2. Add the member to `Session` (`core/src/domain/session.rs`) and `Start`
-//!    (`core/src/command/mod.rs`), both with `#[serde(with = "Since::<LEVEL>")]`. Its default stands for
+//! 2. Add the member to `Session` (`model/src/domain/session.rs`) and `Start`
+//!    (`model/src/command/mod.rs`), both with `#[serde(with = "Since::<LEVEL>")]`. Its default stands for
 //!    old records, so it must never change. The leader checks entries, not rows: a row may need only
 //!    the level of the entry that writes it.
 //! 3. Copy it in `state/src/apply/sessions/session.rs`. If it can change later, also extend `Patch` and

@@ -41,7 +41,7 @@ pub use keys::api_key::{
     ApiKey, ApiKeyId, ApiKeyStatus, NEW_KEY_AT_LOGIN, OF_APPLICATION, OWN_SESSIONS, PreviousApiKey,
     ROOT_KEY_NAME,
 };
-pub use keys::ca::{Ca, CaChange, CaFingerprint, CaRing, OtherCa};
+pub use keys::ca::{Ca, CaChange, CaFingerprint, CaRing, OtherCa, Validity};
 pub use keys::encrypted::{EncryptedKind, Owner, SealedSecret};
 pub use keys::invitation::{Invitation, InvitationId, InvitationRefusal};
 pub use keys::keyring::{

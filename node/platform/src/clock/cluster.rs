@@ -5,9 +5,11 @@ use super::fence::{
     lower_median, signed_diff,
 };
 use super::{BootTime, Clock, ClockReading};
-use curfew_core::domain::{Moment, Stamp};
+use curfew_model::domain::{Moment, Stamp};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tracing::{info, warn};
+
+const LOG_TARGET: &str = "curfew_base::clock::cluster";
 
 /// How long a reading of the members' wall clocks may be used, milliseconds.
 const HEARD_LIFE_MS: u64 = 1_000;
@@ -497,7 +499,7 @@ impl Face {
         it.last = now.boot;
         if !it.is_logged && now.boot.ms_since(it.since) >= HEARD_LIFE_MS {
             it.is_logged = true;
-            warn!(last_entry = %outage.last_at, wall = %outage.wall, command = ACCEPT_COMMAND, "{}", outage.advice());
+            warn!(target: LOG_TARGET, last_entry = %outage.last_at, wall = %outage.wall, command = ACCEPT_COMMAND, "{}", outage.advice());
         }
         self.unconfirmed = Some(it);
     }
@@ -552,14 +554,14 @@ impl Face {
             return self.note_outage(now);
         }
         if !majority {
-            warn!(time = %shown, walls_ahead_ms = ?offsets, "the clocks of the members disagree; the cluster follows their lower median");
+            warn!(target: LOG_TARGET, time = %shown, walls_ahead_ms = ?offsets, "the clocks of the members disagree; the cluster follows their lower median");
         }
         self.begin(shown);
     }
 
     /// Discards the wrong time: what was returned, committed or sent by a leader.
     fn set_back(&mut self, to: Moment, boot: BootTime) -> FenceChange {
-        warn!(from = %self.now(boot), %to, "cluster time was set back");
+        warn!(target: LOG_TARGET, from = %self.now(boot), %to, "cluster time was set back");
         self.known = KnownTime {
             moment: to,
             at: boot,
@@ -572,12 +574,11 @@ impl Face {
     fn begin(&mut self, at: Moment) {
         (self.settled, self.waits_since) = (true, None);
         if self.unconfirmed.take().is_some_and(|it| it.is_logged) {
-            info!(time = %at, "the cluster knows the time again");
+            info!(target: LOG_TARGET, time = %at, "the cluster knows the time again");
         }
         let change = self.fence.begin(at.0);
         if self.fence.disbelief() == Some(ClockRejection::LongOutage) {
-            warn!(
-                time = %at, wall = %Moment(self.fence.real_ms()), command = ACCEPT_COMMAND,
+            warn!(target: LOG_TARGET, time = %at, wall = %Moment(self.fence.real_ms()), command = ACCEPT_COMMAND,
                 "clock_stepped: the wall clock is more than 30 days ahead of cluster time, and this node does not follow it; \
                  if the clock is right, run the command"
             );
@@ -590,11 +591,12 @@ impl Face {
 fn log_change(change: FenceChange, because: &'static str) {
     match change {
         FenceChange::None => {}
-        FenceChange::Stepped(step_ms) => warn!(
-            step_ms,
+        FenceChange::Stepped(step_ms) => warn!(target: LOG_TARGET, step_ms,
             "the wall clock jumped, and this node does not follow it"
         ),
-        FenceChange::Rejoined => info!(because, "this node follows its wall clock again"),
+        FenceChange::Rejoined => {
+            info!(target: LOG_TARGET, because, "this node follows its wall clock again")
+        }
     }
 }
 

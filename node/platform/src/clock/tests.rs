@@ -7,7 +7,7 @@
 //! entry when it knows the time.
 
 use super::{Clock, ClusterClock, LeaderTime, ManualClock, STEP_MS};
-use curfew_core::domain::Moment;
+use curfew_model::domain::Moment;
 use proptest::prelude::*;
 
 const HOUR_MS: i64 = 3_600_000;

@@ -4,7 +4,7 @@ use crate::availability::Availability;
 use crate::error::{CommandError, CommandResult};
 use crate::reply::Reply;
 use crate::request::Words;
-use curfew_core::domain::{Moment, exact_integer};
+use curfew_model::domain::{Moment, exact_integer};
 use curfew_service::error::Problem;
 use curfew_service::stored::{StoredSessions, StoredValue};
 use futures::{Stream, StreamExt as _, stream};

@@ -3,7 +3,7 @@
 use super::call::{CommandCall, CommandReply, integer, is_option};
 use crate::error::{CommandError, CommandResult};
 use crate::reply::Reply;
-use curfew_core::domain::RefusalKind;
+use curfew_model::domain::RefusalKind;
 use curfew_service::stored::StoredSessions;
 
 /// The longest beginning of a key that an error shows, bytes.

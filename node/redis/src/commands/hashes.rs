@@ -4,7 +4,7 @@ use super::call::{CommandCall, CommandReply, integer, is_option};
 use crate::error::{CommandError, CommandResult};
 use crate::reply::Reply;
 use bytes::Bytes;
-use curfew_core::command::{AddToCounter, CounterFault};
+use curfew_model::command::{AddToCounter, CounterFault};
 use curfew_values::StoredHash;
 use std::collections::BTreeSet;
 

@@ -5,8 +5,8 @@ use super::server::REDIS_VERSION;
 use crate::availability::{host_and_port, run_id};
 use crate::figures;
 use crate::reply::Reply;
-use curfew_base::telemetry::resident_memory_bytes;
 use curfew_service::scope::ApiScope;
+use curfew_telemetry::resident_memory_bytes;
 
 /// `INFO [section ..]`. The number of keys needs the section `keyspace` or `all`, so that clients get an
 /// answer while the cluster has no leader.

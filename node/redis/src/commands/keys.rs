@@ -4,7 +4,7 @@ use super::call::{CommandCall, CommandReply, integer, is_option};
 use crate::error::{CommandError, CommandResult};
 use crate::reply::Reply;
 use bytes::Bytes;
-use curfew_core::domain::{SESSION_KEY_MAX_BYTES, matches_pattern};
+use curfew_model::domain::{SESSION_KEY_MAX_BYTES, matches_pattern};
 use curfew_service::stored::ListedKey;
 use futures::TryStreamExt as _;
 

@@ -2,7 +2,7 @@
 
 use super::call::{integer, is_option};
 use crate::error::{CommandError, CommandResult};
-use curfew_core::domain::Moment;
+use curfew_model::domain::Moment;
 use curfew_service::stored::Lifetime;
 
 /// How a command gives a time.

@@ -5,7 +5,7 @@ use crate::availability::{host_and_port, run_id};
 use crate::error::CommandError;
 use crate::reply::Reply;
 use bytes::Bytes;
-use curfew_core::domain::matches_pattern;
+use curfew_model::domain::matches_pattern;
 
 /// The release of Redis whose commands and answers this listener follows. Clients choose commands by
 /// it.

@@ -5,7 +5,7 @@ use super::lifetime::{TimeUnit, invalid_time};
 use crate::error::{CommandError, CommandResult};
 use crate::reply::Reply;
 use crate::request::Words;
-use curfew_core::domain::Moment;
+use curfew_model::domain::Moment;
 use curfew_service::error::Problem;
 use curfew_service::stored::{Condition, Lifetime, StoredSessions, StoredValue};
 use futures::TryStreamExt as _;

@@ -12,7 +12,7 @@ use crate::socket::{AcceptedClient, RespService};
 use bytes::{Bytes, BytesMut};
 use curfew_connection::connections::InRequest;
 use curfew_connection::refusal::refuse;
-use curfew_core::domain::matches_pattern;
+use curfew_model::domain::matches_pattern;
 use std::collections::BTreeSet;
 use std::io;
 use std::pin::pin;

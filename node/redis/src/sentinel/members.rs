@@ -4,7 +4,7 @@ use crate::availability::host_and_port;
 use crate::connection::RedisService;
 use crate::error::{CommandError, CommandResult};
 use curfew_consensus::raft::RedisEndpoint;
-use curfew_core::domain::NodeId;
+use curfew_model::domain::NodeId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::broadcast;

@@ -1,8 +1,8 @@
 //! Watches this node and the other members for a Sentinel.
 
 use super::members::Sentinel;
-use curfew_base::clock::wait::{self, Deadline};
 use curfew_consensus::raft::{Cluster, RedisEndpoint};
+use curfew_platform::clock::wait::{self, Deadline};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use std::collections::BTreeSet;

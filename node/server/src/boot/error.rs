@@ -1,8 +1,8 @@
 //! The errors that keep a node from starting.
 
 use crate::config::ConfigError;
-use curfew_base::telemetry;
 use curfew_store::OpenError;
+use curfew_telemetry as telemetry;
 use std::io::{self, ErrorKind};
 
 /// Why a node could not start. Each text is one sentence for the operator.

@@ -4,7 +4,7 @@
 //! unused, which is a third of a small node. The kernel also joins pages of which only a small part is in
 //! use, so it would take back the memory that ended sessions have freed.
 
-use curfew_base::clock::wait;
+use curfew_platform::clock::wait;
 use curfew_store::{Health, Stats};
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -5,15 +5,15 @@
 //! the state is loaded, the listeners show the last one, from the data directory.
 
 use crate::config::{CA_FILE, Config, Secret, keep_secret_again};
-use curfew_base::ca::{self, NodeCertificate};
-use curfew_base::clock::wait;
-use curfew_base::dice;
-use curfew_base::secret::SecretRing;
 use curfew_connection::certificate::Certificate;
 use curfew_connection::tls::IssuedCertificate;
 use curfew_consensus::raft::Cluster;
-use curfew_core::command::{Command, Outcome};
-use curfew_core::domain::{CaChange, CaRing, Moment, NodeId};
+use curfew_crypto::ca::{self, NodeCertificate};
+use curfew_crypto::secret::SecretRing;
+use curfew_model::command::{Command, Outcome};
+use curfew_model::domain::{CaChange, CaRing, Moment, NodeId};
+use curfew_platform::clock::wait;
+use curfew_platform::dice;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -197,7 +197,7 @@ pub(super) fn is_published(cluster: &Cluster, data_dir: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_base::secret::ClusterSecret;
+    use curfew_crypto::secret::ClusterSecret;
 
     const DAY_MS: u64 = 86_400_000;
     /// 2030-01-01.

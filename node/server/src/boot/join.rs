@@ -9,8 +9,8 @@ use crate::config::{
     CLUSTER_SECRET_FILE, Config, Flags, Joined, KeptFlags, MEMBERS_MAX, NodeAddress, Secret,
     keep_secret_again,
 };
-use curfew_base::dice;
 use curfew_consensus::raft::{self, Admitted, InvitationCode, NewNode};
+use curfew_platform::dice;
 use curfew_store::{Identity, Store};
 use nix::ifaddrs::getifaddrs;
 use std::net::IpAddr;

@@ -4,16 +4,16 @@
 //! actors. A subscriber that receives the event `keys` fetches the keys at once, and must get the
 //! new ones. Opening a keyring takes less than a millisecond, and is rare.
 
-use curfew_base::secret::SecretRing;
-use curfew_base::telemetry;
-use curfew_base::tokens::SigningKeys;
 use curfew_consensus::feed::Hub;
 use curfew_consensus::raft::{FailedEntry, Listener};
-use curfew_core::command::Event;
-use curfew_core::domain::LogIndex;
+use curfew_crypto::secret::SecretRing;
+use curfew_crypto::tokens::SigningKeys;
+use curfew_model::command::Event;
+use curfew_model::domain::LogIndex;
 use curfew_service::actors::Actors;
 use curfew_service::node::SigningKeySource;
 use curfew_state::View;
+use curfew_telemetry as telemetry;
 use std::sync::{Arc, OnceLock};
 
 const LOG_TARGET: &str = "curfew_node::boot::listener";

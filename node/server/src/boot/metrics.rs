@@ -1,11 +1,11 @@
 //! Metrics that are read from the parts of the node at each scrape.
 
-use curfew_base::telemetry::{Telemetry, names};
 use curfew_consensus::feed::Hub;
 use curfew_consensus::raft::{Cluster, Role};
-use curfew_core::domain::{Alg, Keyring, Moment, NodeId};
+use curfew_model::domain::{Alg, Keyring, Moment, NodeId};
 use curfew_service::actors::Actors;
 use curfew_store::{Health, Stats};
+use curfew_telemetry::{Telemetry, names};
 use metrics::{counter, gauge, histogram};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};

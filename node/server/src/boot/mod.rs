@@ -17,6 +17,7 @@ mod huge_pages;
 mod issuing;
 mod join;
 mod listener;
+mod listeners;
 mod metrics;
 mod ports;
 mod provision;
@@ -43,25 +44,28 @@ pub use recovery::restore::{
     KeptState, Restored, RestoredCa, can_restore, count_encrypted, read_backup, restore,
 };
 
-use crate::config::Config;
+use crate::config::{Config, TlsOfListeners};
 use arc_swap::ArcSwapOption;
-use curfew_base::clock::{Clock, ClusterClock, wait};
-use curfew_base::open_files::Shares;
-use curfew_base::secret::SecretRing;
-use curfew_base::telemetry::{Telemetry, silence_raft};
-use curfew_base::{dice, tokens};
+use curfew_connection::shown::ShownCertificates;
 use curfew_connection::tls::IssuedCertificate;
 use curfew_consensus::feed::Hub;
 use curfew_consensus::raft::{Cluster, MakeInit, Parts};
-use curfew_core::command::Init;
-use curfew_core::domain::{ClusterId, Moment};
-use curfew_http::{ApiDeps, ListenerDeps, Listeners, TlsOfListeners};
+use curfew_crypto::secret::SecretRing;
+use curfew_crypto::tokens;
+use curfew_http::{ApiDeps, ListenerDeps};
+use curfew_model::command::Init;
+use curfew_model::domain::{ClusterId, Moment};
+use curfew_platform::clock::{Clock, ClusterClock, wait};
+use curfew_platform::dice;
+use curfew_platform::open_files::Shares;
 use curfew_service::actors::Actors;
 use curfew_service::node::SigningKeySource;
 use curfew_state::View;
 use curfew_store::{Health, Log};
+use curfew_telemetry::{Telemetry, silence_raft};
 use data_dir::{DataDir, recover};
 use listener::{EventListener, SigningKeyWatch};
+use listeners::Listeners;
 use ports::Ports;
 use runtimes::{OwnRuntime, aside};
 use settings::{
@@ -105,7 +109,7 @@ impl Node {
     /// See [`BootError`]. After an error, no part of the node is left running.
     pub async fn start(config: Config, telemetry: Telemetry) -> Result<Self, BootError> {
         let issued = IssuedCertificate::default();
-        let mut tls = read_certificates(config.clone(), issued.clone()).await?;
+        let tls = read_certificates(config.clone(), issued.clone()).await?;
         // A service that has taken over this node also has its ports.
         let ports = Ports::bind(&config).or_else(|error| {
             config
@@ -115,24 +119,30 @@ impl Node {
         })?;
         let addresses = ports.addresses()?;
         let shares = Shares::now(workers(&config));
-        let redis = redis_listener(&config, (ports.redis, ports.sentinel), tls.redis.take());
+        let mut shown = ShownCertificates::default();
+        let api_tls = shown.follow("api", tls.api);
+        let admin_tls = shown.follow("admin", tls.admin);
+        let redis_tls = shown.follow("redis", tls.redis.filter(|_| ports.redis.is_some()));
+        let redis = redis_listener(&config, (ports.redis, ports.sentinel), redis_tls);
         let disabled = config.disabled_tasks().warning();
         for warning in config.field_warnings().chain(disabled) {
             tracing::warn!(target: LOG_TARGET, "{warning}");
         }
         let (settings, clock, metrics) =
             (api_settings(&config), Clock::system(), telemetry.clone());
-        let listeners = Listeners::start(ListenerDeps {
+        let http = ListenerDeps {
             api: ports.api,
             admin: ports.admin,
-            redis,
-            tls,
+            api_tls,
+            admin_tls,
+            shown,
             shares,
             settings,
             clock,
             telemetry: metrics,
-        })
-        .map_err(|error| BootError::Runtime(error.to_string()))?;
+        };
+        let listeners =
+            Listeners::start(http, redis).map_err(|error| BootError::Runtime(error.to_string()))?;
         // Boxed, because the compiler limits how deep futures may nest.
         let started = Box::pin(Self::start_behind(
             listeners.clone(),

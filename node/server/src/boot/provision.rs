@@ -1,8 +1,8 @@
 //! Finds out what this machine has for production, so that `curfew doctor` can say what it lacks.
 
 use crate::config::{Config, ROOT_KEY_FILE};
-use curfew_base::clock::wait;
 use curfew_consensus::raft::Cluster;
+use curfew_platform::clock::wait;
 use std::time::Duration;
 
 /// How often the node looks for the file with the root API key.

@@ -4,8 +4,8 @@
 use super::Node;
 use super::error::fail;
 use crate::config::{Joined, MEMBERS_MAX};
-use curfew_base::telemetry::{FlushOnDrop, log_format};
 use curfew_consensus::raft::Admitted;
+use curfew_telemetry::{FlushOnDrop, log_format};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 

@@ -6,10 +6,11 @@ use crate::config::{
     CLUSTER_SECRET_FILE, Config, NodeSecrets, ROOT_KEY_FILE, Secret, close_to_others, keep_secret,
     keep_secret_again, read_kept_secret,
 };
-use curfew_base::secret::{self, ClusterSecret, SecretRing};
-use curfew_base::{dice, tokens};
 use curfew_consensus::raft::NodeKey;
-use curfew_core::domain::SecretHash;
+use curfew_crypto::secret::{self, ClusterSecret, SecretRing};
+use curfew_crypto::tokens;
+use curfew_model::domain::SecretHash;
+use curfew_platform::dice;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 

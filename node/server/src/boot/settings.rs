@@ -4,14 +4,14 @@
 use super::secrets::OwnRootKey;
 use super::{BootError, ListenAddresses};
 use crate::config::{CertificateSource, Config, Formed, Listen, MemberFile, NodeAddress};
-use curfew_base::clock::wait;
-use curfew_base::open_files::{Shares, Workers};
 use curfew_connection::tls::ListenerTls;
 use curfew_consensus::feed;
 use curfew_consensus::raft::{
     self, Advertised, ClientEndpoints, Cluster, Encryption, Endpoint, Inherited, SentinelEndpoint,
 };
-use curfew_core::domain::{ClusterId, NodeId};
+use curfew_model::domain::{ClusterId, NodeId};
+use curfew_platform::clock::wait;
+use curfew_platform::open_files::{Shares, Workers};
 use curfew_redis::listener::{RedisListener, SentinelListener};
 use curfew_service::actors;
 use curfew_state::State;

@@ -8,10 +8,19 @@ use super::{CertificateSource, Config};
 use aws_lc_rs::digest::{Context, SHA256};
 use curfew_connection::certificate::{Certificate, CertificateError};
 use curfew_connection::tls::{IssuedCertificate, ListenerTls};
-use curfew_http::TlsOfListeners;
 use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
+
+/// The certificates of the listeners that use TLS.
+pub struct TlsOfListeners {
+    /// The certificate of the `api` listener.
+    pub api: Option<ListenerTls>,
+    /// The certificate of the `admin` listener.
+    pub admin: Option<ListenerTls>,
+    /// The certificate of the Redis and Sentinel listeners.
+    pub redis: Option<ListenerTls>,
+}
 
 impl Config {
     /// Reads the certificate of each listener that has files. The other listeners with TLS get

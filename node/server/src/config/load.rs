@@ -419,7 +419,7 @@ mod tests {
         );
         assert_eq!(
             config.policy.policy(),
-            curfew_core::domain::Policy::default()
+            curfew_model::domain::Policy::default()
         );
     }
 

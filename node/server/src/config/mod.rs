@@ -26,8 +26,8 @@ mod tls;
 mod unknown;
 
 pub use address::{Listen, NodeAddress};
-pub use certificates::{certificates_in, read_public_file};
-pub use curfew_base::telemetry::{LogFormat, LogSettings};
+pub use certificates::{TlsOfListeners, certificates_in, read_public_file};
+pub use curfew_telemetry::{LogFormat, LogSettings};
 pub use document::SettingsDocument;
 pub use error::{ConfigError, SettingProblem};
 pub use interval::Interval;

@@ -7,9 +7,9 @@ use super::parts::{
     SentinelSettings, StoreSettings,
 };
 use super::policy::PolicySettings;
-use curfew_base::telemetry::LogSettings;
-use curfew_core::command::DisabledTasks;
-use curfew_core::domain::NodeTiming;
+use curfew_model::command::DisabledTasks;
+use curfew_model::domain::NodeTiming;
+use curfew_telemetry::LogSettings;
 use serde::{Deserialize, Serialize};
 
 /// The ports of `redis` and of the Sentinel beside the default peer port.

@@ -1,8 +1,8 @@
 //! `[policy]`: the first policy of a new cluster. After the cluster has formed, only the replicated
 //! policy counts.
 
-use curfew_core::domain::{Policy, Preset, SETTINGS, setting};
 use curfew_http::{AlgName, Exchange, LimitName, NamedSettings};
+use curfew_model::domain::{Policy, Preset, SETTINGS, setting};
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use std::fmt;

@@ -1,6 +1,6 @@
 //! Metrics and log lines of the sidecar.
 
-use curfew_base::telemetry::{Telemetry, names};
+use curfew_telemetry::{Telemetry, names};
 use curfew_verifier::{Fact, Refused, Status, Verified, Verifier};
 use metrics::{counter, gauge, histogram};
 use std::sync::Mutex;

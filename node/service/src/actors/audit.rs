@@ -2,11 +2,11 @@
 //! them once a second.
 
 use super::proposer::Proposer;
-use curfew_base::dice;
-use curfew_base::telemetry::names;
-use curfew_core::command::{Command, Outcome};
-use curfew_core::domain::{AuditRecord, CommandId, Moment};
+use curfew_model::command::{Command, Outcome};
+use curfew_model::domain::{AuditRecord, CommandId, Moment};
+use curfew_platform::dice;
 use curfew_state::AUDIT_BATCH_MAX;
+use curfew_telemetry::names;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 

@@ -1,7 +1,7 @@
 //! Why an operation on a session failed.
 
-use curfew_base::tokens::MintError;
 use curfew_consensus::propose::{NotDone, ProposeError};
+use curfew_crypto::tokens::MintError;
 
 /// Why an operation failed. The texts are for the operator.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

@@ -17,11 +17,11 @@ use super::uses::{self, Uses};
 use actix::dev::channel;
 use actix::{Actor, Addr, Arbiter, Context};
 use arc_swap::ArcSwapOption;
-use curfew_base::secret::SecretRing;
-use curfew_base::tokens::{HeldJwt, Minted, SigningKeys};
 use curfew_consensus::propose::{Done, NotDone, ProposeError};
-use curfew_core::command::{DisabledTasks, Event, Patch, PeriodicTask};
-use curfew_core::domain::{
+use curfew_crypto::secret::SecretRing;
+use curfew_crypto::tokens::{HeldJwt, Minted, SigningKeys};
+use curfew_model::command::{DisabledTasks, Event, Patch, PeriodicTask};
+use curfew_model::domain::{
     Alg, ApiKey, AuditRecord, Idempotency, LogIndex, Moment, RevocationScope, Session,
     SessionStatus,
 };

@@ -4,8 +4,8 @@ use super::error::ActError;
 use super::seen::Posted;
 use super::turn::TurnWork;
 use actix::Message;
-use curfew_base::tokens::Minted;
-use curfew_core::domain::{Moment, Session};
+use curfew_crypto::tokens::Minted;
+use curfew_model::domain::{Moment, Session};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 

@@ -1,11 +1,11 @@
 //! Makes the new key that a change of the keyring needs. `apply` decides what the change does.
 
 use super::proposer::Proposer;
-use curfew_base::dice;
-use curfew_base::secret::SecretRing;
-use curfew_base::tokens::make_key;
 use curfew_consensus::propose::NotDone;
-use curfew_core::domain::{Alg, Keyring, Moment, SigningKeyRecord, SigningKeyState};
+use curfew_crypto::secret::SecretRing;
+use curfew_crypto::tokens::make_key;
+use curfew_model::domain::{Alg, Keyring, Moment, SigningKeyRecord, SigningKeyState};
+use curfew_platform::dice;
 use std::sync::Arc;
 
 /// A new next key, and the keyring that it was made for.
@@ -71,9 +71,9 @@ fn make(ring: &SecretRing, keyring: &Keyring, alg: Alg, now: Moment) -> SigningK
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_base::secret::ClusterSecret;
-    use curfew_base::tokens::first_keyring;
-    use curfew_core::domain::Policy;
+    use curfew_crypto::secret::ClusterSecret;
+    use curfew_crypto::tokens::first_keyring;
+    use curfew_model::domain::Policy;
 
     fn ring(bytes: &[u8]) -> SecretRing {
         SecretRing::new(

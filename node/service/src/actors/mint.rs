@@ -4,10 +4,10 @@ use super::error::ActError;
 use super::seen::count;
 use super::shared::ActorContext;
 use super::slots::JwtSlot;
-use curfew_base::dice;
-use curfew_base::telemetry::names;
-use curfew_base::tokens::{HeldJwt, Mint, Minted, SigningKeys};
-use curfew_core::domain::{Moment, Policy, Session, SigningKeyRecord};
+use curfew_crypto::tokens::{HeldJwt, Mint, Minted, SigningKeys};
+use curfew_model::domain::{Moment, Policy, Session, SigningKeyRecord};
+use curfew_platform::dice;
+use curfew_telemetry::names;
 use metrics::counter;
 use std::sync::Arc;
 
@@ -112,13 +112,13 @@ pub(super) fn serving(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_core::domain::{SigningKeyState, WrappedSigningKey};
+    use curfew_model::domain::{SigningKeyState, WrappedSigningKey};
 
     #[test]
     fn jwt_lifetime_respects_the_signing_keys_record() {
         let key = |max_jwt_ttl_seconds| SigningKeyRecord {
             kid: "a".to_owned(),
-            alg: curfew_core::domain::Alg::Es256(()),
+            alg: curfew_model::domain::Alg::Es256(()),
             state: SigningKeyState::Verifying(()),
             created_at: Moment(0),
             signs_from: None,

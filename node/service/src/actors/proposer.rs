@@ -2,8 +2,8 @@
 
 use curfew_consensus::propose::{Done, ProposeError};
 use curfew_consensus::raft::Cluster;
-use curfew_core::command::Command;
-use curfew_core::domain::{CommandId, Idempotency, Moment};
+use curfew_model::command::Command;
+use curfew_model::domain::{CommandId, Idempotency, Moment};
 use curfew_state::View;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;

@@ -9,7 +9,7 @@ use super::session::SessionActor;
 use super::shared::ActorContext;
 use super::slots::{JwtSlot, Live};
 use actix::{Actor, Context, Handler, Message};
-use curfew_core::domain::{LogIndex, Moment, SessionStatus};
+use curfew_model::domain::{LogIndex, Moment, SessionStatus};
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};

@@ -1,7 +1,7 @@
 //! Periodic work of an actor. It waits with `clock::wait`, not with actix's own timers.
 
 use actix::{Actor, ActorStreamExt, AsyncContext, Context};
-use curfew_base::clock::wait;
+use curfew_platform::clock::wait;
 use std::time::Duration;
 
 /// Runs `round` after `period`, and again `period` after the end of each round, for as long as the

@@ -1,6 +1,6 @@
 //! How many JWTs this node has signed in each step of the last hour.
 
-use curfew_core::domain::Moment;
+use curfew_model::domain::Moment;
 use curfew_state::{ACTIVITY_STEP_MS, ACTIVITY_STEPS};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

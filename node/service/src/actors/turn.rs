@@ -2,10 +2,10 @@
 //! other changes of the session wait until it has ended.
 
 use super::proposer::Proposer;
-use curfew_base::dice;
 use curfew_consensus::propose::{Done, ProposeError};
-use curfew_core::command::{Command, Outcome, Patch, Refusal};
-use curfew_core::domain::{Idempotency, LogIndex, Session};
+use curfew_model::command::{Command, Outcome, Patch, Refusal};
+use curfew_model::domain::{Idempotency, LogIndex, Session};
+use curfew_platform::dice;
 use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

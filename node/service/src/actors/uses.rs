@@ -1,7 +1,7 @@
 //! The API keys that were used on this node and not reported yet.
 
-use curfew_core::command::NoteApiKeys;
-use curfew_core::domain::{ApiKeyId, Moment};
+use curfew_model::command::NoteApiKeys;
+use curfew_model::domain::{ApiKeyId, Moment};
 use curfew_state::{API_KEY_NOTE_INTERVAL_MS, API_KEYS_NOTED_MAX, State};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};

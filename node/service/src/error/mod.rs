@@ -3,9 +3,10 @@
 //! [`Kind::OutcomeUnknown`] means that a write may have been done; every other kind, that it was not.
 //! Only the logout of a provider is tried again after an error: it is idempotent, and must not be lost.
 
+pub mod document;
 pub mod problems;
 
-use curfew_core::domain::SecretHash;
+use curfew_model::domain::SecretHash;
 
 macro_rules! kinds {
     ($( $(#[$meta:meta])* $kind:ident = $status:literal $code:literal $title:literal; )+) => {

@@ -5,14 +5,14 @@
 
 use crate::actors::ActError;
 use crate::error::{Kind, Problem, RefusedBy};
-use curfew_base::clock::ACCEPT_COMMAND;
-use curfew_base::tokens::{MINTED_MAX_BYTES, MintError};
 use curfew_consensus::feed::{AckError, SubscribeError};
 use curfew_consensus::propose::{NotDone, ProposeError};
 use curfew_consensus::raft::{BarrierError, CatchUpError, InitError, MembershipError, RewrapError};
-use curfew_core::command::CounterFault;
-use curfew_core::command::Refusal;
-use curfew_core::domain::{Cause, Moment, SessionId, SessionStatus, StateLimit};
+use curfew_crypto::tokens::{MINTED_MAX_BYTES, MintError};
+use curfew_model::command::CounterFault;
+use curfew_model::command::Refusal;
+use curfew_model::domain::{Cause, Moment, SessionId, SessionStatus, StateLimit};
+use curfew_platform::clock::ACCEPT_COMMAND;
 
 const LOG_TARGET: &str = "curfew_api::error::problems";
 
@@ -547,7 +547,7 @@ pub(crate) fn surprise(command: &'static str) -> Problem {
 mod tests {
     use super::*;
     use crate::sample::session;
-    use curfew_core::domain::{Ending, Expired, Moment};
+    use curfew_model::domain::{Ending, Expired, Moment};
     use std::sync::Arc;
 
     fn status(problem: impl Into<Problem>) -> (u16, &'static str) {
@@ -613,7 +613,7 @@ mod tests {
     #[test]
     fn every_refusal_has_its_error() {
         let ended = || {
-            Arc::new(curfew_core::domain::Session {
+            Arc::new(curfew_model::domain::Session {
                 ended: Some(ending()),
                 ..session()
             })
@@ -645,7 +645,7 @@ mod tests {
         Ending {
             at: Moment(0),
             index: 9,
-            cause: curfew_core::domain::Cause::Expired(Expired { idle: false }),
+            cause: curfew_model::domain::Cause::Expired(Expired { idle: false }),
         }
     }
 }

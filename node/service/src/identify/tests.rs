@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::scope::{ApiScope, ApiScopes};
-use curfew_core::domain::{ApiKeyId, PreviousApiKey};
+use curfew_model::domain::{ApiKeyId, PreviousApiKey};
 
 const KEY: &str = "a-root-key-of-at-least-32-characters";
 

@@ -11,7 +11,7 @@ mod typed;
 pub use text::{holds_credential, is_jwt, printable};
 
 use crate::error::{Kind, Problem};
-use curfew_core::domain::Moment;
+use curfew_model::domain::Moment;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::{

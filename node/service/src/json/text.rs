@@ -1,8 +1,8 @@
 //! Texts from a caller, as errors and logs may repeat them.
 
-use curfew_base::tokens::API_KEY_PREFIX;
 use curfew_consensus::raft::INVITATION_PREFIX;
-use curfew_core::domain::SESSION_TOKEN_PREFIX;
+use curfew_crypto::tokens::API_KEY_PREFIX;
+use curfew_model::domain::SESSION_TOKEN_PREFIX;
 use serde_path_to_error::Segment;
 
 /// Whether a text looks like a JWT.

@@ -3,7 +3,7 @@
 
 use super::error::CallError;
 use super::network::IpNetwork;
-use curfew_base::clock::wait;
+use curfew_platform::clock::wait;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};

@@ -1,6 +1,6 @@
 //! IP networks, as settings name them.
 
-use curfew_core::domain::InvalidText;
+use curfew_model::domain::InvalidText;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::net::IpAddr;

@@ -2,8 +2,8 @@
 
 use crate::audit::open;
 use crate::error::Problem;
-use curfew_base::tokens::ForeignJwt;
-use curfew_core::domain::{Moment, PROVIDER_LEEWAY_MS, Provider, Subject};
+use curfew_crypto::tokens::ForeignJwt;
+use curfew_model::domain::{Moment, PROVIDER_LEEWAY_MS, Provider, Subject};
 use serde_json::{Map, Value};
 
 const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";

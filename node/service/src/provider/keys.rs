@@ -2,7 +2,7 @@
 
 use crate::node::Service;
 use crate::provider_keys::{KeySet, KeySource, Signature, SignatureCheck, TokenKind, lock};
-use curfew_base::clock::wait;
+use curfew_platform::clock::wait;
 use curfew_state::AddedProvider;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};

@@ -4,11 +4,11 @@
 use super::claims::{id, is_for, time};
 use crate::call::ServiceCall;
 use crate::error::Problem;
-use curfew_base::telemetry::names;
-use curfew_base::tokens::ForeignJwt;
-use curfew_core::domain::{
+use curfew_crypto::tokens::ForeignJwt;
+use curfew_model::domain::{
     ID_TOKEN_AGE_MAX_MS, Link, Moment, PROVIDER_LEEWAY_MS, Provider, check_user_id,
 };
+use curfew_telemetry::names;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

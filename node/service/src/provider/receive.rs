@@ -12,17 +12,17 @@ use crate::error::{Kind, Problem, problems};
 use crate::node::Service;
 use crate::provider_keys::{KeySource, Signature, SignatureCheck, TokenKind};
 use crate::write::{AppliedWrite, propose_as_node};
-use curfew_base::clock::wait::{self, Deadline};
-use curfew_base::telemetry::names;
-use curfew_base::tokens::ForeignJwt;
 use curfew_consensus::propose::NotDone;
-use curfew_core::codec::WATCHED_LOGOUTS_LEVEL;
-use curfew_core::command::{Command, NoteProvider, PeriodicTask, Refusal};
-use curfew_core::domain::{
+use curfew_crypto::tokens::ForeignJwt;
+use curfew_model::codec::WATCHED_LOGOUTS_LEVEL;
+use curfew_model::command::{Command, NoteProvider, PeriodicTask, Refusal};
+use curfew_model::domain::{
     Attempts, AuditRecord, ID_TOKEN_AGE_MAX_MS, Moment, PROVIDER_LEEWAY_MS, ProviderLogout,
     RefusalKind, StreamStatus, UnlinkedSessions,
 };
+use curfew_platform::clock::wait::{self, Deadline};
 use curfew_state::AddedProvider;
+use curfew_telemetry::names;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::sync::oneshot;

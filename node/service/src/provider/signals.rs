@@ -2,8 +2,8 @@
 
 use super::claims::{self, ReportedLogout, id, invalid};
 use crate::error::Problem;
-use curfew_base::tokens::ForeignJwt;
-use curfew_core::domain::{Moment, Provider, SignalStream, StreamStatus};
+use curfew_crypto::tokens::ForeignJwt;
+use curfew_model::domain::{Moment, Provider, SignalStream, StreamStatus};
 use serde_json::Value;
 
 const EVENT_PREFIX: &str = "https://schemas.openid.net/secevent/";

@@ -1,8 +1,8 @@
 use super::{claims, link, signals};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_base::tokens::{ForeignJwt, ForeignKeys};
-use curfew_core::domain::{Moment, Provider, SignalStream};
+use curfew_crypto::tokens::{ForeignJwt, ForeignKeys};
+use curfew_model::domain::{Moment, Provider, SignalStream};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ fn provider() -> Provider {
             audience: "shop".to_owned(),
             has_back_channel: false,
         }),
-        urls: curfew_core::domain::ProviderUrls::default(),
+        urls: curfew_model::domain::ProviderUrls::default(),
         created_by: "root".to_owned(),
     }
 }

@@ -3,7 +3,7 @@
 use super::claims::ReportedLogout;
 use crate::node::Service;
 use crate::provider_keys::lock;
-use curfew_base::clock::wait;
+use curfew_platform::clock::wait;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -8,7 +8,7 @@ use crate::consistency::ReadConsistency;
 use crate::credential::{accept_unexpired, must_be_active};
 use crate::error::{Kind, Problem};
 use crate::find;
-use curfew_core::domain::{Actor, Session};
+use curfew_model::domain::{Actor, Session};
 use std::sync::Arc;
 
 /// The staff member's own session, and why the staff member acts as the user.

@@ -12,9 +12,9 @@ use crate::credential::{
 use crate::error::{Kind, Problem, problems};
 use crate::node::Service;
 use crate::scope::ApiScope;
-use curfew_base::tokens::{HeldJwt, Minted};
-use curfew_core::command::{Command, Extend, Outcome, Refusal, Replayed};
-use curfew_core::domain::{LogIndex, Moment, Session, SessionId, SessionStatus};
+use curfew_crypto::tokens::{HeldJwt, Minted};
+use curfew_model::command::{Command, Extend, Outcome, Refusal, Replayed};
+use curfew_model::domain::{LogIndex, Moment, Session, SessionId, SessionStatus};
 use curfew_state::SessionData;
 use std::sync::Arc;
 
@@ -225,7 +225,7 @@ fn refused_credential(refusal: Refusal, now: Moment) -> Problem {
 mod tests {
     use super::*;
     use crate::sample::session;
-    use curfew_core::domain::{Cause, Ending, Expired};
+    use curfew_model::domain::{Cause, Ending, Expired};
 
     #[test]
     fn extension_of_an_ended_session_is_401() {

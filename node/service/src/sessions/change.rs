@@ -9,10 +9,10 @@ use crate::call::ServiceCall;
 use crate::error::{Kind, Problem, problems};
 use crate::scope::ApiScope;
 use crate::write::AppliedWrite;
-use curfew_base::dice;
-use curfew_base::tokens::SessionToken;
-use curfew_core::command::{Outcome, Patch, Refusal};
-use curfew_core::domain::{Factor, Policy, Session, SessionId, SessionStatus, TokenHash};
+use curfew_crypto::tokens::SessionToken;
+use curfew_model::command::{Outcome, Patch, Refusal};
+use curfew_model::domain::{Factor, Policy, Session, SessionId, SessionStatus, TokenHash};
+use curfew_platform::dice;
 use curfew_state::FACTORS_MAX;
 use serde_json::{Map, Value};
 

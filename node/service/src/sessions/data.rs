@@ -6,8 +6,8 @@ use crate::call::ServiceCall;
 use crate::error::{Kind, Problem};
 use crate::scope::ApiScope;
 use crate::write::AppliedWrite;
-use curfew_core::command::{Command, Outcome, PutData, Refusal};
-use curfew_core::domain::{Blob, Moment, SessionId, SessionStatus};
+use curfew_model::command::{Command, Outcome, PutData, Refusal};
+use curfew_model::domain::{Blob, Moment, SessionId, SessionStatus};
 use curfew_state::{SessionData, State};
 
 impl ServiceCall<'_> {

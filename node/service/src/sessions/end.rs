@@ -13,9 +13,9 @@ use crate::find::{self, FoundSession};
 use crate::jwt;
 use crate::scope::ApiScope;
 use crate::write::AppliedWrite;
-use curfew_base::tokens::claimed_session;
-use curfew_core::command::{LISTED_MAX, Refusal, Selector, SessionVersion, UserSelector};
-use curfew_core::domain::{LogIndex, Moment, Session, SessionId, SessionStatus, TokenHash};
+use curfew_crypto::tokens::claimed_session;
+use curfew_model::command::{LISTED_MAX, Refusal, Selector, SessionVersion, UserSelector};
+use curfew_model::domain::{LogIndex, Moment, Session, SessionId, SessionStatus, TokenHash};
 use curfew_state::State;
 use std::sync::Arc;
 

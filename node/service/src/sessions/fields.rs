@@ -2,7 +2,7 @@
 
 use crate::error::{Kind, Problem};
 use crate::json;
-use curfew_base::tokens;
+use curfew_crypto::tokens;
 use serde_json::{Map, Value};
 
 /// The longest canonical text of a session's attributes, bytes.

@@ -5,10 +5,10 @@ use crate::call::ServiceCall;
 use crate::error::{Problem, problems};
 use crate::scope::ApiScope;
 use crate::write::{AppliedWrite, in_part};
-use curfew_core::command::{
+use curfew_model::command::{
     Command, Exclude, Excluded, LISTED_MAX, Refusal, Selector, UserSelector,
 };
-use curfew_core::domain::{LogIndex, Moment, Session, SessionStatus};
+use curfew_model::domain::{LogIndex, Moment, Session, SessionStatus};
 use curfew_state::State;
 use std::collections::BTreeMap;
 use std::ops::Range;

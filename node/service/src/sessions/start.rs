@@ -12,11 +12,11 @@ use crate::jwt;
 use crate::node::Service;
 use crate::scope::ApiScope;
 use crate::write::AppliedWrite;
-use curfew_base::dice;
-use curfew_base::tokens::{Mint, Minted, SessionToken};
-use curfew_core::codec::APPLICATIONS_LEVEL;
-use curfew_core::command::{Command, EarlierLogin, Outcome, Refusal, Start, StartActor};
-use curfew_core::domain::{Blob, Factor, Moment, Policy, Session, SessionStatus, TokenHash};
+use curfew_crypto::tokens::{Mint, Minted, SessionToken};
+use curfew_model::codec::APPLICATIONS_LEVEL;
+use curfew_model::command::{Command, EarlierLogin, Outcome, Refusal, Start, StartActor};
+use curfew_model::domain::{Blob, Factor, Moment, Policy, Session, SessionStatus, TokenHash};
+use curfew_platform::dice;
 use std::borrow::Cow;
 use std::sync::Arc;
 

@@ -2,8 +2,8 @@
 
 use crate::error::Problem;
 use bytes::Bytes;
-use curfew_core::command::{AskedLifetime, PlainWrite, StoredVersion};
-use curfew_core::domain::{ImportOrigin, Link, Moment, PlainContent, Session, TokenHash};
+use curfew_model::command::{AskedLifetime, PlainWrite, StoredVersion};
+use curfew_model::domain::{ImportOrigin, Link, Moment, PlainContent, Session, TokenHash};
 use curfew_state::{PlainValue, SessionData};
 use std::sync::Arc;
 

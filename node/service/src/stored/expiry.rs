@@ -4,9 +4,9 @@ use super::draft::Present;
 use super::handle::{Lifetime, StoredSessions, token_of};
 use crate::error::Problem;
 use crate::scope::ApiScope;
-use curfew_base::telemetry::names;
-use curfew_core::command::{AskedLifetime, Command, PlainChange, RenewStoredSession};
-use curfew_core::domain::StoredLifetime;
+use curfew_model::command::{AskedLifetime, Command, PlainChange, RenewStoredSession};
+use curfew_model::domain::StoredLifetime;
+use curfew_telemetry::names;
 use std::sync::PoisonError;
 
 const LOG_TARGET: &str = "curfew_api::service::stored::expiry";

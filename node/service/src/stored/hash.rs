@@ -6,8 +6,8 @@ use super::write::Condition;
 use crate::error::Problem;
 use crate::scope::ApiScope;
 use bytes::Bytes;
-use curfew_core::codec::PLAIN_KEYS_LEVEL;
-use curfew_core::domain::Moment;
+use curfew_model::codec::PLAIN_KEYS_LEVEL;
+use curfew_model::domain::Moment;
 use curfew_values::StoredHash;
 
 impl StoredValue {

@@ -9,12 +9,12 @@ use crate::audit::open;
 use crate::call::ServiceCall;
 use crate::error::{Kind, Problem};
 use crate::scope::ApiScope;
-use curfew_base::tokens::hash_of_key;
-use curfew_core::codec::APPLICATIONS_LEVEL;
-use curfew_core::command::{
+use curfew_crypto::tokens::hash_of_key;
+use curfew_model::codec::APPLICATIONS_LEVEL;
+use curfew_model::command::{
     AskedLifetime, Command, OpenImport, PlainChange, PutCondition, RemoveCondition,
 };
-use curfew_core::domain::{
+use curfew_model::domain::{
     Blob, ImportOrigin, LogIndex, Moment, RevocationScope, TokenHash, plain_slot,
 };
 use curfew_values::{Reading, StoredHash};

@@ -1,7 +1,7 @@
 //! What a connection has read. From that, the state tells a late write: one whose request read the
 //! session before it was revoked.
 
-use curfew_core::domain::{LogIndex, TokenHash};
+use curfew_model::domain::{LogIndex, TokenHash};
 use std::collections::VecDeque;
 
 /// How many keys a connection remembers. A PHP process uses a few for each page, and has a

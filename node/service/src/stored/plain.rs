@@ -4,9 +4,9 @@ use super::draft::StoredValue;
 use super::handle::{StoredSessions, keys_have_changed, token_of};
 use crate::error::{Kind, Problem, problems};
 use crate::scope::ApiScope;
-use curfew_base::dice;
-use curfew_core::command::{AddToCounter, Command, PlainChange, PlainWrite, Refusal};
-use curfew_core::domain::{LogIndex, Moment, Owner, PlainContent, TokenHash, plain_slot};
+use curfew_model::command::{AddToCounter, Command, PlainChange, PlainWrite, Refusal};
+use curfew_model::domain::{LogIndex, Moment, Owner, PlainContent, TokenHash, plain_slot};
+use curfew_platform::dice;
 use curfew_values::StoredHash;
 
 /// A key that is plain by the fields of one version.

@@ -5,8 +5,8 @@ use super::handle::keys_have_changed;
 use super::handle::{StoredSessions, token_of};
 use crate::error::Problem;
 use crate::scope::ApiScope;
-use curfew_core::command::{ApplicationRead, Command};
-use curfew_core::domain::TokenHash;
+use curfew_model::command::{ApplicationRead, Command};
+use curfew_model::domain::TokenHash;
 
 impl StoredSessions<'_> {
     /// The value under a key.

@@ -5,10 +5,10 @@ use crate::actors::Audited;
 use crate::error::{Kind, Problem};
 use crate::scope::ApiScope;
 use crate::write::in_part;
-use curfew_core::command::{
+use curfew_model::command::{
     Command, EndStoredSession, Exclude, Excluded, PlainChange, RemoveCondition,
 };
-use curfew_core::domain::{Session, TokenHash};
+use curfew_model::domain::{Session, TokenHash};
 use futures::future::join_all;
 use std::sync::Arc;
 

@@ -5,8 +5,8 @@ use super::handle::{Lifetime, StoredSessions, token_of};
 use super::write::Condition;
 use crate::error::Problem;
 use crate::scope::ApiScope;
-use curfew_core::codec::APPLICATIONS_LEVEL;
-use curfew_core::command::AskedLifetime;
+use curfew_model::codec::APPLICATIONS_LEVEL;
+use curfew_model::command::AskedLifetime;
 
 impl StoredSessions<'_> {
     /// Ends the session under `from`, and starts it under `to` with its value, user, link and time

@@ -4,7 +4,7 @@ use crate::call::ServiceCall;
 use crate::error::{Problem, problems};
 use crate::node::Service;
 use crate::provider::link::{UnlinkedToken, unlinked_token};
-use curfew_core::domain::Session;
+use curfew_model::domain::Session;
 use curfew_state::SessionData;
 use curfew_values::{Survey, Surveyed, has_copy_in_database, inspect, text_at};
 use std::cell::Cell;

@@ -9,14 +9,14 @@ use super::write::as_other_application;
 use crate::error::{Kind, Problem};
 use crate::scope::ApiScope;
 use crate::write::in_part;
-use curfew_base::telemetry::names;
 use curfew_consensus::propose::NotDone;
-use curfew_core::codec::APPLICATIONS_LEVEL;
-use curfew_core::command::{
+use curfew_model::codec::APPLICATIONS_LEVEL;
+use curfew_model::command::{
     AskedLifetime, Command, PutCondition, RemoveCondition, StoreSession, StoredVersion,
     StoredWrite, Transaction,
 };
-use curfew_core::domain::{Link, TokenHash};
+use curfew_model::domain::{Link, TokenHash};
+use curfew_telemetry::names;
 use std::cell::RefCell;
 
 /// The versions that keys had when a connection began to watch them. `None`: the key was empty.

@@ -4,8 +4,8 @@ use crate::error::Problem;
 use crate::node::Service;
 use crate::provider::link::stored_login;
 use curfew_consensus::propose::NotDone;
-use curfew_core::command::RereadSession;
-use curfew_core::domain::{
+use curfew_model::command::RereadSession;
+use curfew_model::domain::{
     Link, LogIndex, Moment, Provider, Session, SessionFields, check_user_id,
 };
 use curfew_state::{ApplicationStore, SessionData, State};

@@ -7,13 +7,13 @@ use super::value::{ReadValue, ValueReader};
 use crate::error::{Kind, Problem};
 use crate::scope::ApiScope;
 use bytes::Bytes;
-use curfew_base::dice;
-use curfew_base::telemetry::names;
-use curfew_core::codec::APPLICATIONS_LEVEL;
-use curfew_core::command::{
+use curfew_model::codec::APPLICATIONS_LEVEL;
+use curfew_model::command::{
     AskedLifetime, Command, PlainChange, PutCondition, SetPlain, StoreSession, WriteFacts,
 };
-use curfew_core::domain::{Blob, RefusalKind, SessionWriter, TokenHash};
+use curfew_model::domain::{Blob, RefusalKind, SessionWriter, TokenHash};
+use curfew_platform::dice;
+use curfew_telemetry::names;
 use curfew_values::{Reading, StoredHash, Writer, has_copy_in_database};
 
 /// Fewer dropped saves under one key are usual after a revocation.

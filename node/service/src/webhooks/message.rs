@@ -5,14 +5,14 @@ use crate::outbound::CallError;
 use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use curfew_base::dice;
-use curfew_base::secret::UnwrapError;
 use curfew_consensus::feed::{RevocationData, RevocationShape};
-use curfew_core::command::NoteDelivery;
-use curfew_core::domain::{
+use curfew_crypto::secret::UnwrapError;
+use curfew_model::command::NoteDelivery;
+use curfew_model::domain::{
     ClusterId, LogIndex, Moment, Owner, Revocation, RevocationEntry, RevocationScope, Webhook,
     WebhookHeaders,
 };
+use curfew_platform::dice;
 use curfew_state::State;
 use serde::Serialize;
 use serde_json::json;
@@ -179,7 +179,7 @@ impl OutgoingMessage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_core::domain::{SessionId, SessionScope};
+    use curfew_model::domain::{SessionId, SessionScope};
 
     #[test]
     fn large_entry_becomes_small_messages() {

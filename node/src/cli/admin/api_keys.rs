@@ -11,12 +11,13 @@ use crate::cli::args::{
 use crate::cli::client::http::{NodeAnswer, NodeClient, segment};
 use crate::cli::error::CliError;
 use crate::cli::terminal::show::{self, word};
-use curfew_base::clock::wait;
-use curfew_base::{dice, tokens};
-use curfew_core::domain::ApiKeyId;
+use curfew_crypto::tokens;
 use curfew_http::types::{
     ApiKeyShape, ApiKeyShown, KeyPage, NewKeyRequest, RotateKeyRequest, WritePosition,
 };
+use curfew_model::domain::ApiKeyId;
+use curfew_platform::clock::wait;
+use curfew_platform::dice;
 use curfew_server::boot::{BootError, ResetRootRequest};
 use curfew_server::config::{ROOT_KEY_FILE, Secret, SecretWriter};
 use curfew_store::check_owner;

@@ -8,8 +8,8 @@ use crate::cli::args::{AuditArgs, AuditVerb, TargetArgs};
 use crate::cli::client::http::{NodeClient, segment, unreadable};
 use crate::cli::error::CliError;
 use crate::cli::terminal::show::{self, clean, word};
-use curfew_core::domain::AuditHash;
 use curfew_http::types::{AuditLink, AuditPage, AuditShape, ChainEnd};
+use curfew_model::domain::AuditHash;
 use curfew_service::json::{canonical, read_value};
 use serde::Deserialize as _;
 use serde_json::{Map, Value, json};
@@ -377,7 +377,7 @@ fn compare(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_core::domain::{AuditEntry, AuditRecord, Moment};
+    use curfew_model::domain::{AuditEntry, AuditRecord, Moment};
     use proptest::prelude::*;
 
     /// The lines of an export that begins with the entry `first`.

@@ -7,12 +7,12 @@ use crate::cli::client::http::{NodeClient, segment};
 use crate::cli::error::{CliError, ErrorFormat};
 use crate::cli::terminal::show::{self, word};
 use crate::cli::terminal::{ask, findings};
-use curfew_base::clock::{Clock, wait};
-use curfew_core::domain::Moment;
 use curfew_http::types::{
     ClusterShape, Finding, InvitationCreated, InvitationList, InviteRequest, MemberShape,
     MembershipChanged, NewMemberRequest, Nothing, ReplaceRequest, TransferRequest, WritePosition,
 };
+use curfew_model::domain::Moment;
+use curfew_platform::clock::{Clock, wait};
 use std::time::Duration;
 
 const STATUS: &str = "/admin/v1/cluster";

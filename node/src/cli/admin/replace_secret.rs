@@ -11,8 +11,9 @@ use crate::cli::terminal::ask;
 use crate::cli::terminal::show::word;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_base::{dice, tokens};
+use curfew_crypto::tokens;
 use curfew_http::types::{ReplaceSecretRequest, SecretHolder, SecretReplaced};
+use curfew_platform::dice;
 use curfew_server::config::{Secret, keep_secret};
 use std::time::Duration;
 

@@ -7,7 +7,7 @@ use crate::cli::args::{SecretArgs, SecretVerb};
 use crate::cli::client::http::NodeClient;
 use crate::cli::error::CliError;
 use crate::cli::terminal::show::{self, word};
-use curfew_base::secret::new_text;
+use curfew_crypto::secret::new_text;
 use curfew_http::types::{Nothing, Rewrapped};
 use curfew_server::config::{Secret, keep_secret};
 use serde_json::json;
@@ -195,7 +195,7 @@ mod tests {
     fn new_secret_is_printed_alone_or_kept_once() {
         let (printed, again) = (make(None, false).1, make(None, false).1);
         assert!(
-            printed.trim_end().len() >= curfew_base::secret::SECRET_MIN_BYTES
+            printed.trim_end().len() >= curfew_crypto::secret::SECRET_MIN_BYTES
                 && printed.lines().count() == 1
                 && printed != again,
             "{printed}"
@@ -218,7 +218,7 @@ mod tests {
         done.unwrap();
         let object: Value = serde_json::from_str(&printed).unwrap();
         assert!(
-            object["secret"].as_str().unwrap().len() >= curfew_base::secret::SECRET_MIN_BYTES,
+            object["secret"].as_str().unwrap().len() >= curfew_crypto::secret::SECRET_MIN_BYTES,
             "{printed}"
         );
         let dir = tempfile::tempdir().unwrap();

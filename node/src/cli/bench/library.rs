@@ -8,7 +8,7 @@ use crate::cli::client::http::NodeClient;
 use crate::cli::client::target::ListenerUrl;
 use crate::cli::error::CliError;
 use crate::cli::terminal::meter::Meter;
-use curfew_base::clock::{Clock, wait};
+use curfew_platform::clock::{Clock, wait};
 use curfew_verifier::{Fact, Refused, Verifier};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

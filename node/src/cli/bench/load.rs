@@ -6,7 +6,7 @@
 use super::sessions::{START, Supply};
 use crate::cli::client::http::NodeClient;
 use crate::cli::error::CliError;
-use curfew_base::clock::{BootTime, Clock, wait};
+use curfew_platform::clock::{BootTime, Clock, wait};
 use futures::StreamExt as _;
 use futures::stream::{self, FuturesUnordered};
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 
 use super::figures::Delays;
 use super::subject::JwtVerdict;
-use curfew_base::clock::BootTime;
+use curfew_platform::clock::BootTime;
 use serde::Serialize;
 
 /// Failures up to this number are listed; all are counted.

@@ -179,7 +179,7 @@ fn words(ms: f64) -> String {
 mod tests {
     use super::*;
     use crate::cli::bench::measured::{Moments, VerifierOutcome};
-    use curfew_base::clock::BootTime;
+    use curfew_platform::clock::BootTime;
 
     fn args() -> RevocationArgs {
         RevocationArgs {

@@ -1,7 +1,7 @@
 //! One round: one revocation, and the verdict of each verifier.
 
 use super::subject::{JwtVerdict, SessionEnd, Subject};
-use curfew_base::clock::{BootTime, Clock};
+use curfew_platform::clock::{BootTime, Clock};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock};

@@ -5,7 +5,7 @@ use super::probe::{ProbeTarget, RedisTarget};
 use crate::cli::client::target::{ListenerUrl, read_file};
 use crate::cli::client::trust::ServerTrust;
 use crate::cli::terminal::environment::value_in;
-use curfew_base::tokens::API_KEY_PREFIX;
+use curfew_crypto::tokens::API_KEY_PREFIX;
 use curfew_server::config::api_key_in;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

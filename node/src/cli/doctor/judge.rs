@@ -2,10 +2,10 @@
 
 use super::environment::{ApplicationEnvironment, CA_FILE, WrongSetting};
 use super::probe::{Probe, ProbeFault, Protocol, TimedCheckup};
-use curfew_base::clock::STEP_MS;
 use curfew_consensus::raft::is_loopback;
-use curfew_core::domain::Moment;
 use curfew_http::types::{Check, Finding, KEY_PLACEHOLDER, KeyFacts, Level, NodeListeners};
+use curfew_model::domain::Moment;
+use curfew_platform::clock::STEP_MS;
 use curfew_verifier::TlsFault;
 
 /// Warnings begin this long before an API key expires, milliseconds: 14 days.

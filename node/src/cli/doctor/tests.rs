@@ -2,9 +2,9 @@ use super::super::import::address::Endpoint;
 use super::environment::{ApplicationEnvironment, Variables};
 use super::probe::{Probe, ProbeFault, ProbeTarget, Protocol, TimedCheckup};
 use super::{judge, of_application, without_secrets};
-use curfew_base::as_text::AsText;
-use curfew_core::domain::{ClusterId, Moment};
 use curfew_http::types::{Check, Checkup, Finding, KeyFacts, Level, NodeListeners};
+use curfew_model::as_text::AsText;
+use curfew_model::domain::{ClusterId, Moment};
 use curfew_verifier::TlsFault;
 
 const NOW: u64 = 1_767_261_600_000;

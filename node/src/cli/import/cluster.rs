@@ -5,7 +5,7 @@ use super::super::error::CliError;
 use super::address::Endpoint;
 use super::redis::unexpected;
 use super::servers::Servers;
-use curfew_base::clock::wait::{self, Deadline};
+use curfew_platform::clock::wait::{self, Deadline};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::rc::Rc;

@@ -24,7 +24,7 @@ use super::error::CliError;
 use super::terminal::meter::Meter;
 use address::{Login, RedisAddress, SENTINEL_EXAMPLE};
 use counts::show_counts;
-use curfew_base::clock::{Clock, wait};
+use curfew_platform::clock::{Clock, wait};
 use pass::RunningImport;
 use send::NodeAccess;
 use std::path::Path;

@@ -5,12 +5,12 @@ use crate::cli::client::http::{NodeClient, segment};
 use crate::cli::client::target::ListenerUrl;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use curfew_base::clock::wait::{self, Deadline};
-use curfew_base::clock::{BootTime, Clock};
-use curfew_core::domain::TokenHash;
 use curfew_http::types::{
     ImportAnswer, ImportRequest, ImportResult, ImportedPage, SessionToImport,
 };
+use curfew_model::domain::TokenHash;
+use curfew_platform::clock::wait::{self, Deadline};
+use curfew_platform::clock::{BootTime, Clock};
 use std::collections::HashSet;
 use std::time::Duration;
 

@@ -16,7 +16,7 @@ use super::sentinel::Sentinels;
 use super::servers::Servers;
 use super::tls::Tls;
 use super::values::{self, Page};
-use curfew_base::clock::wait::{self, Deadline};
+use curfew_platform::clock::wait::{self, Deadline};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;

@@ -5,7 +5,7 @@ use super::address::Endpoint;
 use super::redis::{refusal, unexpected};
 use super::reply::{Reply, VALUE_MAX_BYTES};
 use super::servers::Servers;
-use curfew_base::clock::{BootTime, Clock};
+use curfew_platform::clock::{BootTime, Clock};
 use curfew_values::StoredHash;
 use std::collections::BTreeMap;
 use std::slice;

@@ -4,7 +4,7 @@ use super::layout::UNIT;
 use super::system::{self, data_dir_of, property};
 use crate::cli::client::http::NodeClient;
 use crate::cli::client::target::Sources;
-use curfew_base::clock::wait::{self, Deadline};
+use curfew_platform::clock::wait::{self, Deadline};
 use curfew_server::config::SYSTEM_FILE;
 use curfew_store::is_in_use;
 use rustix::process::{Pid, Signal, kill_process};

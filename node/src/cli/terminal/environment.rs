@@ -4,8 +4,8 @@
 //! line `NAME=value` without quotes and without special characters is what they all read alike.
 
 use super::show;
-use curfew_base::secret::hex;
-use curfew_base::tokens::hash_key;
+use curfew_crypto::secret::hex;
+use curfew_crypto::tokens::hash_key;
 use curfew_http::types::{CA_FILE, ConnectionShape, VariableShape};
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};

@@ -6,10 +6,10 @@ use crate::rows::StoredOutcome;
 use crate::{
     API_KEY_NOTE_INTERVAL_MS, API_KEY_OVERLAP_MAX_MS, API_KEYS_MAX, API_KEYS_NOTED_MAX, State,
 };
-use curfew_core::command::{
+use curfew_model::command::{
     CreateApiKey, Event, NoteApiKeys, Outcome, Refusal, RevokeApiKey, RotateApiKey,
 };
-use curfew_core::domain::{ApiKey, ApiKeyId, Moment, ROOT_KEY_NAME, SecretHash, StateLimit};
+use curfew_model::domain::{ApiKey, ApiKeyId, Moment, ROOT_KEY_NAME, SecretHash, StateLimit};
 use std::sync::Arc;
 
 impl State {

@@ -5,8 +5,8 @@ use super::remember::CommandResult;
 use crate::State;
 use crate::bounds::APPLICATIONS_MAX;
 use crate::rows::StoredOutcome;
-use curfew_core::command::{AddApplication, Refusal};
-use curfew_core::domain::{Application, StateLimit, UserGroup, Webhook};
+use curfew_model::command::{AddApplication, Refusal};
+use curfew_model::domain::{Application, StateLimit, UserGroup, Webhook};
 
 impl State {
     /// Adds the application and its first API key, or neither.

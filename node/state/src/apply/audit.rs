@@ -4,8 +4,8 @@ use super::Entry;
 use super::remember::CommandResult;
 use crate::rows::{AuditChain, AuditShares, StoredOutcome};
 use crate::{AUDIT_BATCH_MAX, AUDIT_ENTRIES_MAX, State};
-use curfew_core::command::{Outcome, Refusal, SetAuditEntriesMax};
-use curfew_core::domain::{AuditEntry, AuditRecord, Moment, PolicyInForce};
+use curfew_model::command::{Outcome, Refusal, SetAuditEntriesMax};
+use curfew_model::domain::{AuditEntry, AuditRecord, Moment, PolicyInForce};
 
 /// The two rows about the audit log, while a command changes the log.
 struct AuditLog {

@@ -3,8 +3,8 @@
 use super::remember::CommandResult;
 use crate::State;
 use crate::rows::StoredOutcome;
-use curfew_core::command::{Refusal, Resealed};
-use curfew_core::domain::{CaChange, CaFingerprint, CaRing};
+use curfew_model::command::{Refusal, Resealed};
+use curfew_model::domain::{CaChange, CaFingerprint, CaRing};
 
 impl State {
     /// The CAs; `None` until a node needs one.

@@ -5,9 +5,9 @@ use super::keys::begun;
 use super::remember::CommandResult;
 use crate::rows::{BytesBound, ClusterFacts, RetiredNode, RootKey, StoredOutcome};
 use crate::{RETIRED_NODES_MAX, State};
-use curfew_core::codec::APPLICATIONS_LEVEL;
-use curfew_core::command::{Event, Init, Outcome, Refusal, ResetRoot, RetireNode};
-use curfew_core::domain::{PolicyInForce, StateLimit};
+use curfew_model::codec::APPLICATIONS_LEVEL;
+use curfew_model::command::{Event, Init, Outcome, Refusal, ResetRoot, RetireNode};
+use curfew_model::domain::{PolicyInForce, StateLimit};
 
 impl State {
     pub(super) fn init(&mut self, entry: Entry, init: Init) -> Outcome {

@@ -4,8 +4,8 @@ use super::Entry;
 use super::remember::CommandResult;
 use crate::rows::StoredOutcome;
 use crate::{INVITATION_LIFE_MAX_MS, INVITATION_USES_MAX, INVITATIONS_MAX, State};
-use curfew_core::command::{CreateInvitation, Refusal, UseInvitation};
-use curfew_core::domain::{Invitation, InvitationId, Moment, StateLimit};
+use curfew_model::command::{CreateInvitation, Refusal, UseInvitation};
+use curfew_model::domain::{Invitation, InvitationId, Moment, StateLimit};
 use std::sync::Arc;
 
 impl State {

@@ -5,10 +5,10 @@ use super::Entry;
 use super::remember::CommandResult;
 use crate::rows::StoredOutcome;
 use crate::{KEYS_ENDED_MAX, KEYS_IN_USE_MAX, State};
-use curfew_core::command::{
+use curfew_model::command::{
     Event, Refusal, RetireSigningKeys, RewrapSigningKeys, RotateSigningKey, WithdrawSigningKey,
 };
-use curfew_core::domain::{
+use curfew_model::domain::{
     Keyring, Moment, Policy, Revocation, RevocationScope, SigningKeyRecord, SigningKeyScope,
     SigningKeyState, StateLimit, WrappedSigningKey,
 };

@@ -26,8 +26,8 @@ pub use restore::{INDEX_GAP, NewCluster, OldSessions};
 use super::bounds::{FORGOTTEN_PER_ENTRY, KEYED_FORGOTTEN_PER_ENTRY};
 use super::rows::{ClusterTime, StoredOutcome};
 use super::{Applied, State};
-use curfew_core::command::{COMMAND_ID_LIFE_MS, Command, Outcome, Refusal, Request};
-use curfew_core::domain::{LogIndex, Moment};
+use curfew_model::command::{COMMAND_ID_LIFE_MS, Command, Outcome, Refusal, Request};
+use curfew_model::domain::{LogIndex, Moment};
 use remember::{CommandResult, Drawn};
 
 /// The position and the time of a command in the log.

@@ -8,10 +8,10 @@ use super::keys::made;
 use super::remember::CommandResult;
 use crate::rows::{Issuers, StoredOutcome};
 use crate::{AUDIT_ENTRIES_MAX, EARLIER_ISSUERS_MAX, State};
-use curfew_core::command::{
+use curfew_model::command::{
     Event, Refusal, SetAuditEntriesMax, SetIssuer, SetJwtTyp, SetPolicy, SetSettings,
 };
-use curfew_core::domain::{
+use curfew_model::domain::{
     Keyring, LogIndex, Policy, PolicyInForce, SigningKeyRecord, SigningKeyState,
 };
 use std::collections::VecDeque;

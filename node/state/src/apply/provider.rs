@@ -8,9 +8,9 @@ use crate::bounds::{PROVIDER_LOGOUTS_MAX, PROVIDERS_MAX};
 use crate::index::live::UserHash;
 use crate::providers::{AddedProvider, KeptLogout, LinkedSession};
 use crate::rows::StoredOutcome;
-use curfew_core::codec::WATCHED_LOGOUTS_LEVEL;
-use curfew_core::command::{Excluded, LISTED_MAX, NoteProvider, Outcome, Refusal};
-use curfew_core::domain::{
+use curfew_model::codec::WATCHED_LOGOUTS_LEVEL;
+use curfew_model::command::{Excluded, LISTED_MAX, NoteProvider, Outcome, Refusal};
+use curfew_model::domain::{
     Attempts, Cause, Ending, Link, LogIndex, Moment, Provider, ProviderLogout, Session, StateLimit,
     StreamStatus,
 };

@@ -11,8 +11,8 @@ use super::remember::Drawn;
 use crate::State;
 use crate::activity::Activity;
 use crate::rows::{ClusterTime, StoredOutcome};
-use curfew_core::command::{Event, Outcome, RecoverClock, Refusal};
-use curfew_core::domain::{
+use curfew_model::command::{Event, Outcome, RecoverClock, Refusal};
+use curfew_model::domain::{
     ApiKey, Lingering, LogIndex, Moment, PolicyInForce, PreviousApiKey, SigningKeyRecord,
     SigningKeyState, StateLimit,
 };

@@ -5,10 +5,10 @@ use super::Entry;
 use crate::State;
 use crate::bounds::{DRAWN_AHEAD_MAX_MS, KEYED_LIFE_MIN_MS, KEYED_MAX};
 use crate::rows::{IdempotentWrite, Remembered, StoredOutcome};
-use curfew_core::command::{
+use curfew_model::command::{
     COMMAND_ID_LIFE_MS, Command, Outcome, REMEMBERED_OUTCOMES_MAX, Refusal, Replayed, Request,
 };
-use curfew_core::domain::{CommandId, Idempotency, LogIndex, Moment, StateLimit};
+use curfew_model::domain::{CommandId, Idempotency, LogIndex, Moment, StateLimit};
 use std::sync::Arc;
 
 /// The id of a command, and when the proposing node drew it by its own clock.

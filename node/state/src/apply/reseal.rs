@@ -4,8 +4,8 @@
 use crate::State;
 use crate::plain::PlainValue;
 use crate::rows::{IdempotentWrite, SessionData};
-use curfew_core::command::{Event, Reseal, Resealed, SWEEP_ENTRY_MAX};
-use curfew_core::domain::{EncryptedKind, Keyring, SealedSecret};
+use curfew_model::command::{Event, Reseal, Resealed, SWEEP_ENTRY_MAX};
+use curfew_model::domain::{EncryptedKind, Keyring, SealedSecret};
 
 impl State {
     /// Does a [`Reseal`] without a log entry, for a restore, which stores the whole state later.

@@ -12,8 +12,8 @@ use crate::index::live::UserHash;
 use crate::providers::KeptLogout;
 use crate::rows::{ClusterFacts, RootKey, SessionData};
 use crate::{LoadError, State};
-use curfew_core::codec::{self, DecodeError};
-use curfew_core::domain::{
+use curfew_model::codec::{self, DecodeError};
+use curfew_model::domain::{
     ApiKey, AuditRecord, Cause, ClusterId, Ending, Fingerprint, Keyring, LogIndex, Moment,
     RevocationScope, Revoked, SecretHash, Session, SessionId, SessionStatus,
 };

@@ -11,9 +11,9 @@ use super::sessions::ending::OPERATOR;
 use super::sessions::session::of_session;
 use crate::State;
 use crate::rows::{Floor, IdempotentWrite, RootKey, StolenEnded, StoredOutcome};
-use curfew_core::codec::APPLICATIONS_LEVEL;
-use curfew_core::command::{EndStolen, Event, GivenAway, LISTED_MAX, Refusal, RotateApiKey};
-use curfew_core::domain::{
+use curfew_model::codec::APPLICATIONS_LEVEL;
+use curfew_model::command::{EndStolen, Event, GivenAway, LISTED_MAX, Refusal, RotateApiKey};
+use curfew_model::domain::{
     ApiKey, Cause, EncryptedKind, Ending, LogIndex, Revoked, SecretHash, Session, SigningKeyRecord,
 };
 use std::sync::Arc;

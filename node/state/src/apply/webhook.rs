@@ -6,11 +6,11 @@ use crate::State;
 use crate::bounds::{OUTBOX_SIZE_MAX, WEBHOOK_OVERLAP_MS, WEBHOOKS_MAX};
 use crate::outbox::OutboxEntry;
 use crate::rows::StoredOutcome;
-use curfew_core::command::{
+use curfew_model::command::{
     ChangeWebhook, NewWebhook, NoteDelivery, Outcome, Refusal, Resealed, SWEEP_ENTRY_MAX,
     WebhookChange,
 };
-use curfew_core::domain::{
+use curfew_model::domain::{
     Attempts, LogIndex, Moment, Revocation, RevocationEntry, RevocationScope, RevokedSession,
     Session, StateLimit, Webhook, WebhookHeaders, WebhookPause, WebhookSecret,
 };

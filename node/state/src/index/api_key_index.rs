@@ -2,7 +2,7 @@
 
 use super::RandomKeyMap;
 use crate::load::LoadError;
-use curfew_core::domain::{ApiKey, ApiKeyId, LogIndex, Moment, SecretHash};
+use curfew_model::domain::{ApiKey, ApiKeyId, LogIndex, Moment, SecretHash};
 use std::collections::{BTreeSet, HashMap};
 
 /// The index over the table of API keys.

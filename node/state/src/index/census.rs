@@ -1,7 +1,7 @@
 //! Counts the sessions of users apart from those of visitors. No count visits the sessions.
 
 use crate::State;
-use curfew_core::domain::Session;
+use curfew_model::domain::Session;
 use std::collections::BTreeMap;
 use std::fmt;
 

@@ -5,7 +5,7 @@
 
 use crate::rows::{Cutoff, UserReach};
 use aws_lc_rs::digest::{SHA256, digest};
-use curfew_core::domain::{LogIndex, Session};
+use curfew_model::domain::{LogIndex, Session};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

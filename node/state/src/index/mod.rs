@@ -16,7 +16,7 @@ use super::rows::{Cutoff, Reach, Remembered, StateTables};
 use crate::queries::stores::StoredIndex;
 use api_key_index::ApiKeyIndex;
 use census::RecordsByApplication;
-use curfew_core::domain::{CommandId, Ending, LogIndex, Moment, OwnSessionKey, Session};
+use curfew_model::domain::{CommandId, Ending, LogIndex, Moment, OwnSessionKey, Session};
 use live::{LiveRevs, UserHash, UserIndex};
 use revs_by_key::{PrefixEntry, RevsByPrefix, first_bytes};
 use std::collections::{BTreeMap, BTreeSet, HashMap};

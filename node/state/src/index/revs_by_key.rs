@@ -7,7 +7,7 @@
 //! The index stores the first eight bytes of each key, with the start index of the session. Two keys can
 //! have the same first eight bytes, although this is rare. So the caller must compare the whole key.
 
-use curfew_core::domain::LogIndex;
+use curfew_model::domain::LogIndex;
 
 /// How many entries the buckets have on average at most.
 const BUCKET_ENTRIES: usize = 16;

@@ -2,7 +2,7 @@
 
 use crate::State;
 use crate::table::Record;
-use curfew_core::domain::{Application, LogIndex, UserGroup};
+use curfew_model::domain::{Application, LogIndex, UserGroup};
 use std::sync::Arc;
 
 // Key space 25: applications. Key: the index of the entry that added one. Written once.

@@ -2,11 +2,11 @@
 //! and names, but no credential and no hash of one.
 
 use crate::State;
-use curfew_core::command::{
+use curfew_model::command::{
     Command, Exclude, Excluded, PlainChange, PlainWrite, Selector, StoreSession, StoredWrite,
     UserSelector, WebhookChange,
 };
-use curfew_core::domain::{
+use curfew_model::domain::{
     ApiKeyId, CaChange, LogIndex, ProviderLogout, Session, SessionId, TokenHash,
 };
 use std::collections::BTreeSet;

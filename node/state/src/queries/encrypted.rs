@@ -3,8 +3,8 @@
 
 use crate::State;
 use crate::rows::StoredOutcome;
-use curfew_core::command::SWEEP_ENTRY_MAX;
-use curfew_core::domain::{
+use curfew_model::command::SWEEP_ENTRY_MAX;
+use curfew_model::domain::{
     CaRing, EncryptedKind, LogIndex, Moment, Owner, SealedSecret, Session, SessionStatus,
 };
 use std::sync::Arc;

@@ -4,8 +4,8 @@
 use crate::rows::{ApplicationStore, Exclusion, Import};
 use crate::{IMPORT_OPEN_MS, State};
 use aws_lc_rs::digest::{Context, SHA256};
-use curfew_core::command::{Excluded, StoreSession};
-use curfew_core::domain::{Cause, LogIndex, Moment, Session, TokenHash};
+use curfew_model::command::{Excluded, StoreSession};
+use curfew_model::domain::{Cause, LogIndex, Moment, Session, TokenHash};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -3,9 +3,9 @@
 
 use crate::rows::StoredOutcome;
 use crate::{Frozen, STAMP_AGE_MAX_MS, State, TOMBSTONE_LIFE_MIN_MS};
-use curfew_core::codec;
-use curfew_core::command::COMMAND_ID_LIFE_MS;
-use curfew_core::domain::{LogIndex, Moment, Session, SessionId};
+use curfew_model::codec;
+use curfew_model::command::COMMAND_ID_LIFE_MS;
+use curfew_model::domain::{LogIndex, Moment, Session, SessionId};
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;

@@ -5,8 +5,8 @@
 //! new command must be classified.
 
 use crate::State;
-use curfew_core::command::{Command, PlainChange, PlainWrite, StoreSession, StoredWrite};
-use curfew_core::domain::{Moment, plain_slot};
+use curfew_model::command::{Command, PlainChange, PlainWrite, StoreSession, StoredWrite};
+use curfew_model::domain::{Moment, plain_slot};
 
 impl State {
     /// Whether applying `command` at `now` would add application data.

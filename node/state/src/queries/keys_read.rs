@@ -2,9 +2,9 @@
 
 use crate::State;
 use crate::rows::SessionData;
-use curfew_core::codec::{APPLICATIONS_LEVEL, PLAIN_KEYS_LEVEL};
-use curfew_core::command::{PutCondition, StoreSession, StoredVersion};
-use curfew_core::domain::{
+use curfew_model::codec::{APPLICATIONS_LEVEL, PLAIN_KEYS_LEVEL};
+use curfew_model::command::{PutCondition, StoreSession, StoredVersion};
+use curfew_model::domain::{
     LogIndex, Moment, Session, SessionStatus, SessionWriter, StoredLifetime, TokenHash,
 };
 use std::sync::Arc;

@@ -8,8 +8,8 @@ use crate::{
     COUNTED_EXACTLY_MAX, EXPIRED_API_KEY_LIFE_MS, EXPIRED_INVITATION_LIFE_MS, State,
     TOMBSTONE_LIFE_MIN_MS, USER_COUNTED_EXACTLY_MAX,
 };
-use curfew_core::command::Selector;
-use curfew_core::domain::{
+use curfew_model::command::Selector;
+use curfew_model::domain::{
     ApiKey, ApiKeyId, ApiKeyStatus, AuditEntry, Ending, Invitation, InvitationId, JwtTyp, Keyring,
     LogIndex, Moment, NodeId, Policy, PolicyInForce, RevocationEntry, SecretHash, Session,
     SessionId, SessionStatus, StoreUuid, TokenHash,

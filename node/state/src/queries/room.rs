@@ -2,7 +2,7 @@
 
 use crate::bounds::KEY_TOMBSTONE_LIFE_MIN_MS;
 use crate::{State, TOMBSTONE_LIFE_MIN_MS};
-use curfew_core::domain::{LogIndex, Moment};
+use curfew_model::domain::{LogIndex, Moment};
 use std::collections::BTreeSet;
 
 impl State {

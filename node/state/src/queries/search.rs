@@ -3,8 +3,8 @@
 
 use crate::State;
 use crate::index::live::UserHash;
-use curfew_core::codec::decode_head;
-use curfew_core::domain::{LogIndex, Moment, Session, SessionStatus};
+use curfew_model::codec::decode_head;
+use curfew_model::domain::{LogIndex, Moment, Session, SessionStatus};
 
 /// How many live sessions of a user are read for a count, and how many ended ones.
 const READ_MAX: usize = if cfg!(test) { 4 } else { 500 };

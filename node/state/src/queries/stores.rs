@@ -2,7 +2,7 @@
 
 use crate::State;
 use crate::rows::{ApplicationStore, Walk};
-use curfew_core::domain::{
+use curfew_model::domain::{
     LogIndex, Moment, PLAIN_QUOTA_DEFAULT_BYTES, Session, SessionStatus, SessionWriter,
 };
 use std::collections::{BTreeMap, BTreeSet};

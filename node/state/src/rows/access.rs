@@ -3,9 +3,9 @@
 
 use crate::AUDIT_ENTRIES_DEFAULT;
 use crate::table::Record;
-use curfew_core::codec::Since;
-use curfew_core::command::GivenAwayCounts;
-use curfew_core::domain::{
+use curfew_model::codec::Since;
+use curfew_model::command::GivenAwayCounts;
+use curfew_model::domain::{
     AUDIT_KINDS, ApiKey, AuditEntry, AuditHash, AuditKind, Invitation, LogIndex, Moment, SecretHash,
 };
 use serde::{Deserialize, Serialize};

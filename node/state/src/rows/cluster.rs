@@ -1,8 +1,8 @@
 //! The rows about the cluster: its identity, its time, its settings and its signing keys.
 
 use crate::table::Record;
-use curfew_core::codec::LevelNumber;
-use curfew_core::domain::{
+use curfew_model::codec::LevelNumber;
+use curfew_model::domain::{
     CaRing, ClusterId, JwtTyp, Keyring, LogIndex, Moment, NodeId, PolicyInForce, StoreUuid,
 };
 use serde::{Deserialize, Serialize};

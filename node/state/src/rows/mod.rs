@@ -35,7 +35,7 @@ use super::plain::PlainValue;
 use super::proposers::ProposerWindow;
 use super::providers::{AddedProvider, KeptLogout, LinkedSession};
 use super::table::{PackedTable, Record, Table};
-use curfew_core::domain::{
+use curfew_model::domain::{
     ApiKey, Application, AuditEntry, CaRing, Invitation, JwtTyp, Keyring, PolicyInForce, Receipt,
     RevocationEntry, Session, Webhook,
 };

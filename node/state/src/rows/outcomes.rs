@@ -1,8 +1,8 @@
 //! The rows that remember the results of writes, so that a repeated write is done only once.
 
 use crate::table::Record;
-use curfew_core::domain::{CommandId, LogIndex, Moment, SealedSecret};
-use curfew_core::tagged;
+use curfew_model::domain::{CommandId, LogIndex, Moment, SealedSecret};
+use curfew_model::tagged;
 use serde::{Deserialize, Serialize};
 
 // Key space 8: remembered outcomes, so that a repeated command is done only once. Key: the index of
@@ -31,7 +31,7 @@ tagged! {
         1 => Done(()),
         /// The session with this start index. A repetition gets its current record.
         2 => Session(LogIndex),
-        /// A number, as in [`curfew_core::command::Outcome::Count`].
+        /// A number, as in [`curfew_model::command::Outcome::Count`].
         3 => Count(u64),
     }
 }
@@ -59,7 +59,7 @@ pub(crate) struct IdempotentWrite {
     /// The id of the command that did the write. It distinguishes a node that repeats its proposal
     /// from a caller that repeats its request.
     pub(crate) command: CommandId,
-    /// Identifies the write; see [`curfew_core::domain::Idempotency`].
+    /// Identifies the write; see [`curfew_model::domain::Idempotency`].
     pub(crate) scope: [u8; 32],
     /// The hash of the request body.
     pub(crate) body: [u8; 32],

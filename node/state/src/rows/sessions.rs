@@ -1,12 +1,12 @@
 //! The rows about sessions: their records, and what revocations have ended.
 
 use crate::table::Record;
-use curfew_core::codec::Since;
-use curfew_core::domain::{
+use curfew_model::codec::Since;
+use curfew_model::domain::{
     Blob, Cause, Ending, ImportOrigin, LogIndex, Moment, RevocationEntry, Revoked, SealedSecret,
     Session,
 };
-use curfew_core::tagged;
+use curfew_model::tagged;
 use serde::{Deserialize, Serialize};
 
 // Key space 5: sessions, both active ones and tombstones. Key: the index of the start entry.

@@ -1,8 +1,8 @@
 //! The rows about applications that keep their sessions under keys of their own.
 
 use crate::table::Record;
-use curfew_core::codec::Since;
-use curfew_core::domain::{LogIndex, Moment, PlainKeys, SessionFields};
+use curfew_model::codec::Since;
+use curfew_model::domain::{LogIndex, Moment, PlainKeys, SessionFields};
 use serde::{Deserialize, Serialize};
 
 // Key space 26: the stores of applications. Key: the index of the entry that first wrote the row.

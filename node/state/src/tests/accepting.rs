@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{ACCEPT_SECONDS_MAX, ACCEPTING_KEYS_MAX, LoadError, Loader};
-use curfew_core::command::NoteAccepting;
+use curfew_model::command::NoteAccepting;
 
 fn note(key_name: &str, accept_seconds: u64) -> Command {
     Command::NoteAccepting(NoteAccepting {

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::{AUDIT_BATCH_MAX, AUDIT_ENTRIES_MAX, LoadError, Loader};
-use curfew_core::command::{SetAuditEntriesMax, SetPolicy, SetSettings};
-use curfew_core::domain::{AuditHash, AuditRecord};
+use curfew_model::command::{SetAuditEntriesMax, SetPolicy, SetSettings};
+use curfew_model::domain::{AuditHash, AuditRecord};
 use proptest::prelude::*;
 
 fn record(n: u64) -> AuditRecord {

@@ -5,11 +5,11 @@ use super::providers::{link, provider, unlinked};
 use super::stored::found_later::{open_import, set_fields};
 use super::stored::own_keys::{EXPRESS, GORILLA, PHP};
 use super::*;
-use curfew_core::command::{
+use curfew_model::command::{
     AskedLifetime, EndStoredSession, PutCondition, PutData, RemoveCondition, RenewStoredSession,
     Reread, RereadSession, StartActor, StoreSession, WebhookChange, WriteFacts,
 };
-use curfew_core::domain::{Blob, LimitMode, ProviderLogout, SessionLimit};
+use curfew_model::domain::{Blob, LimitMode, ProviderLogout, SessionLimit};
 use proptest::prelude::*;
 
 const USERS: [Option<&str>; 3] = [None, Some("ann"), Some("bob")];
@@ -165,7 +165,7 @@ fn command(world: &World, n: u8, kind: u8, pick: u8) -> Command {
             }],
             next: Some(rev * u64::from(pick % 3)),
         }),
-        23 => Command::RaiseLevel(curfew_core::codec::NEWEST_LEVEL),
+        23 => Command::RaiseLevel(curfew_model::codec::NEWEST_LEVEL),
         25 => Command::AddProvider(Box::new(provider())),
         26 | 27 => Command::LogOut(ProviderLogout {
             unlinked: user_id.and_then(|user| unlinked(user, world.now)),

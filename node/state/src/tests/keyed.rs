@@ -3,8 +3,8 @@
 use super::*;
 use crate::bounds::KEYED_MAX;
 use crate::{IdempotentEnding, KEYED_LIFE_MIN_MS, Loader};
-use curfew_core::command::{COMMAND_ID_LIFE_MS, Extend, Replayed};
-use curfew_core::domain::{Idempotency, SealedSecret};
+use curfew_model::command::{COMMAND_ID_LIFE_MS, Extend, Replayed};
+use curfew_model::domain::{Idempotency, SealedSecret};
 
 fn sealed(n: u8) -> SealedSecret {
     SealedSecret {

@@ -1,8 +1,8 @@
 //! Repeated commands.
 
 use super::*;
-use curfew_core::command::{COMMAND_ID_LIFE_MS, Extend, ResetRoot, RetireNode};
-use curfew_core::domain::StoreUuid;
+use curfew_model::command::{COMMAND_ID_LIFE_MS, Extend, ResetRoot, RetireNode};
+use curfew_model::domain::StoreUuid;
 
 #[test]
 fn repeated_revocation_returns_the_first_count() {

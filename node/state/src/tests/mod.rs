@@ -20,11 +20,11 @@ mod time;
 mod webhooks;
 
 use super::{Applied, State};
-use curfew_core::command::{
+use curfew_model::command::{
     Command, DeleteExpired, Event, Expire, FinalizeEndings, Init, Outcome, Patch, Refusal, Request,
     Revoke, SWEEP_ENTRY_MAX, Selector, Start, Touch, UserSelector,
 };
-use curfew_core::domain::{
+use curfew_model::domain::{
     ClusterId, CommandId, Ending, Keyring, LogIndex, Moment, Policy, Revocation, SecretHash,
     Session, SessionId, SessionStatus, StateLimit, TokenHash,
 };
@@ -58,7 +58,7 @@ impl World {
     /// A cluster whose members all run this release.
     fn newest() -> Self {
         let mut world = Self::new();
-        world.run(Command::RaiseLevel(curfew_core::codec::NEWEST_LEVEL));
+        world.run(Command::RaiseLevel(curfew_model::codec::NEWEST_LEVEL));
         world
     }
 

@@ -3,9 +3,9 @@
 
 use super::*;
 use crate::AUDIT_ENTRIES_MAX;
-use curfew_core::command::{Extend, SetIssuer, SetJwtTyp, SetPolicy, SetSettings};
-use curfew_core::domain::JwtTyp;
-use curfew_core::domain::{
+use curfew_model::command::{Extend, SetIssuer, SetJwtTyp, SetPolicy, SetSettings};
+use curfew_model::domain::JwtTyp;
+use curfew_model::domain::{
     Alg, LimitMode, SessionLimit, SigningKeyRecord, SigningKeyState, WrappedSigningKey,
 };
 

@@ -4,8 +4,8 @@ use super::stored::found_later::open_import;
 use super::stored::own_keys::{EXPRESS, GORILLA, Read, found};
 use super::*;
 use crate::bounds::{PROVIDER_LOGOUT_LIFE_MS, PROVIDER_LOGOUTS_MAX};
-use curfew_core::command::{LISTED_MAX, NoteProvider, Reread, RereadSession};
-use curfew_core::domain::{
+use curfew_model::command::{LISTED_MAX, NoteProvider, Reread, RereadSession};
+use curfew_model::domain::{
     Cause, Link, Provider, ProviderLogout, ProviderUrls, SessionWriter, UnlinkedSessions,
 };
 
@@ -350,7 +350,7 @@ fn provider_is_untried_until_a_logout_arrives() {
 fn signal_is_no_trial_of_the_back_channel() {
     for has_back_channel in [false, true] {
         let (mut world, mut provider) = (World::with_provider(), provider());
-        provider.signals = Some(curfew_core::domain::SignalStream {
+        provider.signals = Some(curfew_model::domain::SignalStream {
             issuer: provider.issuer.clone(),
             audience: "curfew".to_owned(),
             has_back_channel,

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{OldSessions, RECEIPT_MAX_BYTES};
-use curfew_core::domain::{Position, Receipt, ReceiptScope, Revoked};
+use curfew_model::domain::{Position, Receipt, ReceiptScope, Revoked};
 
 const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);
 

@@ -3,8 +3,8 @@
 
 use super::*;
 use crate::Loader;
-use curfew_core::command::{CreateApiKey, NoteAccepting, NoteApiKeys, RecoverClock, RotateApiKey};
-use curfew_core::domain::{
+use curfew_model::command::{CreateApiKey, NoteAccepting, NoteApiKeys, RecoverClock, RotateApiKey};
+use curfew_model::domain::{
     Alg, ApiKeyId, ApiKeyStatus, Cause, RevocationScope, SigningKeyRecord, SigningKeyScope,
     SigningKeyState, Stamp, WrappedSigningKey,
 };
@@ -117,7 +117,7 @@ fn recovery_ends_all_keys_and_feed_positions() {
     assert_eq!(
         scopes,
         [
-            RevocationScope::All(curfew_core::domain::AllScope { rev_below: index }),
+            RevocationScope::All(curfew_model::domain::AllScope { rev_below: index }),
             kid("a"),
             kid("b")
         ]

@@ -3,9 +3,9 @@
 use super::recover::key;
 use super::*;
 use crate::{Loader, NewCluster, OldSessions};
-use curfew_core::command::RotateApiKey;
-use curfew_core::command::{CreateApiKey, CreateInvitation, RetireNode};
-use curfew_core::domain::{
+use curfew_model::command::RotateApiKey;
+use curfew_model::command::{CreateApiKey, CreateInvitation, RetireNode};
+use curfew_model::domain::{
     AllScope, ApiKeyId, AuditRecord, Cause, Fingerprint, InvitationId, RevocationScope,
     SessionScope, SigningKeyScope, SigningKeyState, StoreUuid, UserScope,
 };

@@ -3,8 +3,8 @@
 use super::stored::transactions::end;
 use super::*;
 use crate::proposers::{GAPS_MAX, PROPOSERS_MAX};
-use curfew_core::command::{RenewStoredSession, Ticket};
-use curfew_core::domain::{LimitMode, SessionLimit};
+use curfew_model::command::{RenewStoredSession, Ticket};
+use curfew_model::domain::{LimitMode, SessionLimit};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
@@ -65,7 +65,7 @@ fn g7_refused_start_never_happens() {
             mode: LimitMode::Refuse(()),
         });
     });
-    world.run(Command::RaiseLevel(curfew_core::codec::NEWEST_LEVEL));
+    world.run(Command::RaiseLevel(curfew_model::codec::NEWEST_LEVEL));
     world.run(world.write_of(1, "ada").into());
     let refused = Command::Start(start("ada", 2));
     assert!(matches!(

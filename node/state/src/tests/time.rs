@@ -1,7 +1,7 @@
 //! Cluster time: it never goes back, and what it has ended stays ended.
 
 use super::*;
-use curfew_core::domain::{Cause, Expired, SessionDeadline};
+use curfew_model::domain::{Cause, Expired, SessionDeadline};
 
 #[test]
 fn an_earlier_stamp_counts_as_the_last_one() {

@@ -5,11 +5,11 @@ use super::stored::own_keys::{EXPRESS, Read};
 use super::*;
 use crate::OldSessions;
 use crate::bounds::{OUTBOX_LIFE_MS, OUTBOX_SIZE_MAX};
-use curfew_core::command::{
+use curfew_model::command::{
     AddApplication, ChangeWebhook, CreateApiKey, EndStolen, GivenAway, GivenAwayCounts, NewWebhook,
     NoteDelivery, Reseal, Resealed, WebhookChange,
 };
-use curfew_core::domain::{
+use curfew_model::domain::{
     ApiKeyId, EncryptedKind, RevocationScope, SealedSecret, Webhook, WebhookHeaders, WebhookPause,
 };
 
@@ -145,7 +145,7 @@ fn shared_users_count_for_the_oldest_remaining_application() {
     let oldest = |world: &World| Some(world.state.first_application(users)?.name.clone());
     assert_eq!(oldest(&world).as_deref(), Some("wiki"));
     let id = ApiKeyId([1; 12]);
-    world.run(Command::RevokeApiKey(curfew_core::command::RevokeApiKey {
+    world.run(Command::RevokeApiKey(curfew_model::command::RevokeApiKey {
         id,
     }));
     world.run(Command::RemoveApplication("wiki".to_owned()));

@@ -12,7 +12,7 @@ use super::super::entry::LogEntry;
 use super::super::error::{OpenError, StoreError};
 use super::layout;
 use super::segments::Segments;
-use curfew_core::domain::StoreUuid;
+use curfew_model::domain::StoreUuid;
 use std::ops::Range;
 use std::sync::Arc;
 

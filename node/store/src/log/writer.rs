@@ -281,7 +281,7 @@ impl LogWriter {
         let entries = appended.entries;
         if entries > 0 {
             let count = f64::from(u32::try_from(entries).unwrap_or(u32::MAX));
-            metrics::histogram!(curfew_base::telemetry::names::STORE_SYNC_ENTRIES).record(count);
+            metrics::histogram!(curfew_telemetry::names::STORE_SYNC_ENTRIES).record(count);
             Stats::add(&stats.synced_entries, entries);
             Stats::add(&stats.synced_bytes, appended.bytes);
             stats

@@ -84,7 +84,7 @@ impl Block {
         unseal(&self.key, &self.record)
             .and_then(decode)
             .ok_or_else(|| {
-                let key = curfew_base::secret::hex(&self.key[1..]);
+                let key = curfew_crypto::secret::hex(&self.key[1..]);
                 db.damaged(format!("the rows up to {key} have a wrong checksum"))
             })
     }

@@ -7,7 +7,7 @@ use super::super::log::WatchedLog;
 use super::super::snapshots::SnapshotFile;
 use super::backlog::{Checkpoint, PendingChanges};
 use super::rows::Rows;
-use curfew_base::clock::wait::{self, Deadline};
+use curfew_platform::clock::wait::{self, Deadline};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

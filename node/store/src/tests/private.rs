@@ -45,7 +45,7 @@ fn use_it(opened: &Opened, upto: u64) {
     .unwrap();
     opened
         .identity
-        .set_cluster_id(curfew_core::domain::ClusterId(7))
+        .set_cluster_id(curfew_model::domain::ClusterId(7))
         .unwrap();
     let meta = SnapshotMeta {
         last: Some(at(upto - 1)),

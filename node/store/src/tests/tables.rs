@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::row::stored_bytes;
-use curfew_base::clock::wait::{Deadline, sleep_thread};
+use curfew_platform::clock::wait::{Deadline, sleep_thread};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

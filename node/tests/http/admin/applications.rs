@@ -4,7 +4,7 @@ use crate::node::{HttpNode, start_shared, start_with};
 use crate::redis::{RedisClient, with_redis};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use curfew_core::domain::OTHER_USER;
+use curfew_model::domain::OTHER_USER;
 use serde_json::{Value, json};
 use std::sync::OnceLock;
 

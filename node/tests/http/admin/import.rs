@@ -72,7 +72,7 @@ fn import_replaces_nothing_that_changed_or_ended_here() {
         import(&node, "import", None, &all(2)).0,
         json!(["stored", "ended_here", "changed_here"])
     );
-    let hash = |key: &str| STANDARD.encode(curfew_base::tokens::hash_of_key(key.as_bytes()).0);
+    let hash = |key: &str| STANDARD.encode(curfew_crypto::tokens::hash_of_key(key.as_bytes()).0);
     let removed = json!({"application": "import", "removed": [hash(kept), hash(changed)]});
     assert_eq!(node.post(PATH, &removed).expect(200, "").body["removed"], 1);
     assert!(!is_active(&node, kept) && is_active(&node, changed));

@@ -286,7 +286,7 @@ fn concurrent_rotations_count_once_each() {
 fn next_rotation_follows_the_policy() {
     let (node, _stopper) = crate::node::start_in("http-next-rotation");
     let moment = |value: &serde_json::Value| {
-        curfew_core::domain::Moment::from_rfc3339(value.as_str().expect("a text"))
+        curfew_model::domain::Moment::from_rfc3339(value.as_str().expect("a text"))
             .expect("a moment")
     };
     let change = |body| {

@@ -1,7 +1,7 @@
 //! The answer to a theft: what ends, and what is refused before anything ends.
 
 use crate::node::{HttpNode, KEY, start_in, wait_until};
-use curfew_base::tokens;
+use curfew_crypto::tokens;
 use serde_json::{Value, json};
 
 const REPLACE: &str = "/admin/v1/secrets/replace";

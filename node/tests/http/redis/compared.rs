@@ -5,7 +5,7 @@
 
 use crate::node::{fresh_dir, start_with, wait_until};
 use crate::redis::{RedisClient, with_redis};
-use curfew_base::clock::Clock;
+use curfew_platform::clock::Clock;
 use serde_json::json;
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};

@@ -2,7 +2,7 @@
 
 use super::stored::{NIL, OK, Shop, node};
 use crate::redis::{bulk, new_key};
-use curfew_base::clock::Clock;
+use curfew_platform::clock::Clock;
 
 const IDLE_MS: u64 = 1_800_000;
 const USER_FIELD: &str = "sessionAttr:org.springframework.session.FindByIndexNameSessionRepository.PRINCIPAL_NAME_INDEX_NAME";

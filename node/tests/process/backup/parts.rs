@@ -3,8 +3,8 @@
 use crate::backup::{ApiClient, TestFolders, curfew, text};
 use crate::node::wait_until;
 use crate::operator::OperatedNode;
-use curfew_base::backup::{BackupHeader, ExportFile, ExportLines};
-use curfew_base::clock::wait;
+use curfew_backup::{BackupHeader, ExportFile, ExportLines};
+use curfew_platform::clock::wait;
 use serde_json::{Value, json};
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};

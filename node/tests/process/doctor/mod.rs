@@ -6,7 +6,7 @@ use crate::node::{ServeProcess, wait_until};
 use crate::tls::{TestAuthority, curfew, new_ca};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use curfew_base::clock::Clock;
+use curfew_platform::clock::Clock;
 use serde_json::{Value, json};
 use std::fs;
 use std::net::{SocketAddr, TcpListener};

@@ -2,7 +2,7 @@
 //! this machine, so that nodes can use their usual ports.
 
 use super::page::{Block, commands};
-use curfew_base::clock::Clock;
+use curfew_platform::clock::Clock;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::{BufRead as _, BufReader, Read};

@@ -1,7 +1,7 @@
 //! Tests of the wait for acknowledgements.
 
 use super::*;
-use curfew_base::clock::{BootTime, wait};
+use curfew_platform::clock::{BootTime, wait};
 use std::time::Duration;
 
 const S_MS: u64 = 2_000;
@@ -202,7 +202,7 @@ fn first_bound_counts_after_it_is_lowered() {
         ..Policy::default()
     };
     let mut node = FeedNode::with_policy(SETTINGS, wide);
-    node.told(Command::SetPolicy(curfew_core::command::SetPolicy {
+    node.told(Command::SetPolicy(curfew_model::command::SetPolicy {
         expected_version: 1,
         policy: Policy::default(),
         next: None,
@@ -238,7 +238,7 @@ async fn earlier_larger_bound_still_counts() {
         ..Policy::default()
     };
     let set = |policy: Policy, version| {
-        Command::SetPolicy(curfew_core::command::SetPolicy {
+        Command::SetPolicy(curfew_model::command::SetPolicy {
             expected_version: version,
             policy,
             next: None,
@@ -260,7 +260,7 @@ async fn earlier_larger_bound_still_counts() {
 fn bound_from_before_restart_ends_by_cluster_time() {
     let mut node = FeedNode::settled();
     let set = |policy: Policy, version| {
-        Command::SetPolicy(curfew_core::command::SetPolicy {
+        Command::SetPolicy(curfew_model::command::SetPolicy {
             expected_version: version,
             policy,
             next: None,

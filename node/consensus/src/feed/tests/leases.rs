@@ -5,8 +5,8 @@ use crate::feed::{
     AckStatus, GONE_MAX, LeaseCountUnknown, Leases, Report, StaleMode, WaitingVerifiers, Why,
     lease_ms,
 };
-use curfew_base::clock::BootTime;
-use curfew_core::domain::LogIndex;
+use curfew_model::domain::LogIndex;
+use curfew_platform::clock::BootTime;
 use proptest::prelude::*;
 
 const S_MS: u64 = 2_000;

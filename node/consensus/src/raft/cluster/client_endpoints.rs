@@ -2,7 +2,7 @@
 
 use super::handle::Cluster;
 use crate::raft::peers::wire::{Answered, ClientEndpoints, PeerRequest};
-use curfew_core::domain::NodeId;
+use curfew_model::domain::NodeId;
 use futures::future::join_all;
 
 /// How long a member may take to answer, milliseconds.

@@ -4,8 +4,8 @@
 use super::handle::Cluster;
 use crate::raft::peers::local::Local;
 use crate::raft::peers::wire::{Answered, CallRefusal, PeerRequest, REFUSED_CLOCK};
-use curfew_base::clock::{SET_BACK_COMMAND, STEP_MS};
-use curfew_core::domain::{Moment, Stamp};
+use curfew_model::domain::{Moment, Stamp};
+use curfew_platform::clock::{SET_BACK_COMMAND, STEP_MS};
 
 /// How long the leader may take to accept or refuse a wall clock, milliseconds.
 const ACCEPT_TIMEOUT_MS: u64 = 500;

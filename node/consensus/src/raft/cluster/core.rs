@@ -20,8 +20,8 @@ use crate::raft::peers::calls::Calls;
 use crate::raft::peers::local::Local;
 use crate::raft::peers::wire::RedisEndpoint;
 use arc_swap::ArcSwapOption;
-use curfew_core::command::Init;
-use curfew_core::domain::{ClusterId, Moment};
+use curfew_model::command::Init;
+use curfew_model::domain::{ClusterId, Moment};
 use std::sync::{Arc, Mutex};
 use tokio::runtime::Handle;
 

@@ -2,7 +2,7 @@
 
 use super::handle::Cluster;
 use crate::feed::{HeartbeatFacts, Hub};
-use curfew_base::clock::wait;
+use curfew_platform::clock::wait;
 use std::time::Duration;
 
 /// Milliseconds between two checks whether the node has become fresh.

@@ -10,9 +10,9 @@ use crate::raft::peers::wire::{
     Ack, AckPulse, Answered, CallRefusal, Followers, PeerRequest, REFUSED_NO_STREAM,
     REFUSED_NOT_TOLD,
 };
-use curfew_base::as_text::AsText;
-use curfew_base::clock::BootTime;
-use curfew_core::domain::{LogIndex, NodeId};
+use curfew_model::as_text::AsText;
+use curfew_model::domain::{LogIndex, NodeId};
+use curfew_platform::clock::BootTime;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

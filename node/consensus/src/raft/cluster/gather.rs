@@ -5,7 +5,7 @@
 //! that is at once. On a busy node the callers wait for their threads, and so would those of the next
 //! batch: gathering costs them nothing, and saves the work of many small batches.
 
-use curfew_base::clock::wait::timeout;
+use curfew_platform::clock::wait::timeout;
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};

@@ -14,11 +14,11 @@ use crate::propose::{Done, ProposeError, WriteDeadline};
 use crate::raft::peers::join::Admitted;
 use crate::raft::peers::join::invitation_code::InvitationCode;
 use crate::raft::peers::wire::{Ack, MemberHealth, NewLearner, PeerRequest, Replacement};
-use curfew_base::clock::{Clock, ClockReading, ClockRejection, Outage};
-use curfew_core::command::Command;
-use curfew_core::domain::{
+use curfew_model::command::Command;
+use curfew_model::domain::{
     ClusterId, CommandId, Idempotency, InvitationId, LogIndex, Moment, NodeId,
 };
+use curfew_platform::clock::{Clock, ClockReading, ClockRejection, Outage};
 use curfew_state::View;
 use openraft::async_runtime::WatchReceiver;
 use std::collections::BTreeMap;
@@ -52,7 +52,7 @@ impl Cluster {
     }
 
     /// Like [`Self::propose`], with an optional idempotency key. If a write was done under that key
-    /// before, the outcome is [`Outcome::Replayed`](curfew_core::command::Outcome::Replayed).
+    /// before, the outcome is [`Outcome::Replayed`](curfew_model::command::Outcome::Replayed).
     ///
     /// # Errors
     /// As [`Self::propose`].
@@ -608,7 +608,7 @@ impl Cluster {
             }
             tables.stop_compacting();
             let Ok(synced) =
-                curfew_base::clock::wait::timeout(LAST_CHECKPOINT_WAIT, tables.sync()).await
+                curfew_platform::clock::wait::timeout(LAST_CHECKPOINT_WAIT, tables.sync()).await
             else {
                 tracing::warn!(
                     "the tables are not up to date yet; the next start takes the rest from the log"

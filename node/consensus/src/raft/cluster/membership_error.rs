@@ -4,7 +4,7 @@ use crate::propose::{NotDone, ProposeError};
 use crate::raft::peers::wire::{
     Answered, CallRefusal, REFUSED_MEMBERSHIP, REFUSED_NOT_LEADER, REFUSED_NOT_MEMBER,
 };
-use curfew_core::domain::{LogIndex, NodeId};
+use curfew_model::domain::{LogIndex, NodeId};
 
 /// Why a membership change was not made.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

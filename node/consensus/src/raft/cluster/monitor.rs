@@ -4,8 +4,8 @@
 use crate::raft::peers::calls::Calls;
 use crate::raft::peers::local::Local;
 use crate::raft::peers::wire::{Answered, MemberFacts, PeerRequest};
-use curfew_base::clock::{BootTime, ClockReading};
-use curfew_core::domain::{LogIndex, NodeId};
+use curfew_model::domain::{LogIndex, NodeId};
+use curfew_platform::clock::{BootTime, ClockReading};
 use openraft::Instant;
 use openraft::async_runtime::WatchReceiver;
 use std::collections::BTreeMap;
@@ -175,7 +175,7 @@ fn offset(wall_ms: u64, at: BootTime, own: ClockReading, age_max_ms: u64) -> Opt
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_base::clock::Clock;
+    use curfew_platform::clock::Clock;
 
     #[test]
     fn g5_old_offset_does_not_confirm_a_step() {

@@ -3,7 +3,7 @@
 use crate::raft::peers::calls::Calls;
 use crate::raft::peers::local::Local;
 use crate::raft::peers::wire::{Answered, MemberClock, PeerRequest};
-use curfew_core::domain::{NodeId, Stamp};
+use curfew_model::domain::{NodeId, Stamp};
 use futures::future::join_all;
 
 /// How long a member may take to report its clocks, milliseconds. It must end within a round of the

@@ -2,7 +2,7 @@
 
 use super::handle::Cluster;
 use crate::raft::peers::wire::{Answered, PeerRequest, RedisEndpoint};
-use curfew_core::domain::NodeId;
+use curfew_model::domain::NodeId;
 use std::sync::Arc;
 
 impl Cluster {

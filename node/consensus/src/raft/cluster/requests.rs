@@ -8,8 +8,8 @@ use crate::raft::peers::join::Decision;
 use crate::raft::peers::requests::Handler;
 use crate::raft::peers::wire::{Answered, Hello, Newcomer, PeerRequest};
 use bytes::Bytes;
-use curfew_core::codec;
-use curfew_core::command::{Command, Request};
+use curfew_model::codec;
+use curfew_model::command::{Command, Request};
 use std::sync::PoisonError;
 use std::time::Duration;
 

@@ -6,10 +6,10 @@ use super::reads::BarrierError;
 use super::reads::Reads;
 use crate::raft::peers::local::Local;
 use crate::raft::peers::wire::MemberFacts;
-use curfew_base::dice;
-use curfew_base::secret::{UnwrapError, hex};
-use curfew_core::command::RewrapSigningKeys;
-use curfew_core::domain::NodeId;
+use curfew_crypto::secret::{UnwrapError, hex};
+use curfew_model::command::RewrapSigningKeys;
+use curfew_model::domain::NodeId;
+use curfew_platform::dice;
 
 /// The ids of the cluster secrets that each member has announced; `None` for a member that was not
 /// heard yet.

@@ -2,7 +2,7 @@
 //! disks were put back from copies, and another majority has continued from an older state. A node
 //! with such a contradiction must serve nothing more (G5).
 
-use curfew_core::domain::{LogIndex, NodeId};
+use curfew_model::domain::{LogIndex, NodeId};
 use curfew_store::HistoryFile;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};

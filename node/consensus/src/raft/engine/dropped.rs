@@ -2,7 +2,7 @@
 
 use super::failed_entry::{FailedEntry, decode, try_apply};
 use super::types::{BATCH_BYTES_MAX, Proposal};
-use curfew_core::domain::{LogIndex, Moment};
+use curfew_model::domain::{LogIndex, Moment};
 use curfew_state::State;
 use curfew_store::{Log, LogEntry, Payload};
 use std::ops::Range;

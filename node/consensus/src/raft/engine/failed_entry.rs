@@ -2,10 +2,10 @@
 //! again at each start, so the operator must learn which one it is and how to get past it.
 
 use super::types::Proposal;
-use curfew_base::faults;
-use curfew_core::codec;
-use curfew_core::command::{Command, PeriodicTask, Request};
-use curfew_core::domain::{LogIndex, Stamp};
+use curfew_model::codec;
+use curfew_model::command::{Command, PeriodicTask, Request};
+use curfew_model::domain::{LogIndex, Stamp};
+use curfew_platform::faults;
 use curfew_state::{Applied, State};
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};

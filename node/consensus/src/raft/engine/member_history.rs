@@ -4,8 +4,8 @@
 //! This module does no I/O; time is an argument.
 
 use crate::feed::lease_ms;
-use curfew_base::clock::BootTime;
-use curfew_core::domain::NodeId;
+use curfew_model::domain::NodeId;
+use curfew_platform::clock::BootTime;
 use std::collections::BTreeSet;
 
 /// How many departed nodes are remembered. When there are more, all are forgotten, and for a while

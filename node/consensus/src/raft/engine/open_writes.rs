@@ -1,10 +1,10 @@
 //! The writes of this process whose callers wait. Each has a ticket, so only one of its attempts is decided
 //! (G7). The state machine notes that outcome here, because the response to that attempt may get lost.
 
-use curfew_base::dice;
-use curfew_base::telemetry::names;
-use curfew_core::command::{Outcome, Refusal, Ticket};
-use curfew_core::domain::LogIndex;
+use curfew_model::command::{Outcome, Refusal, Ticket};
+use curfew_model::domain::LogIndex;
+use curfew_platform::dice;
+use curfew_telemetry::names;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

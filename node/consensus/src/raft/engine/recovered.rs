@@ -4,7 +4,7 @@ use super::dropped::{self, DroppedEntry, RecoveryRefusal};
 use super::failed_entry::try_apply;
 use super::types::{BATCH_BYTES_MAX, Member, Proposal, decode_membership};
 use bytes::Bytes;
-use curfew_core::domain::{LogIndex, NodeId};
+use curfew_model::domain::{LogIndex, NodeId};
 use curfew_state::{Loader, Row, State, StateWriter, View};
 use curfew_store::{LogEntry, LogPos, Opened, Payload, StoreError};
 

@@ -14,9 +14,9 @@ use super::types::{
 use crate::machine;
 use crate::spans;
 use bytes::Bytes;
-use curfew_base::clock::{Clock, ClusterClock};
-use curfew_core::command::{Event, Outcome, Request};
-use curfew_core::domain::{LogIndex, NodeId, Stamp};
+use curfew_model::command::{Event, Outcome, Request};
+use curfew_model::domain::{LogIndex, NodeId, Stamp};
+use curfew_platform::clock::{Clock, ClusterClock};
 use curfew_state::{Applied, Frozen, Loader, Row, StateWriter};
 use curfew_store::{Health, LogPos, SnapshotFile, SnapshotMeta, Snapshots, Tables};
 use futures::{FutureExt as _, Stream, StreamExt};

@@ -6,10 +6,10 @@
 #[cfg(curfew_simulation)]
 use crate::machine::RaftRuntime;
 use bytes::{BufMut, Bytes, BytesMut};
-use curfew_core::codec::{self, DecodeError};
-use curfew_core::command::Outcome;
-use curfew_core::domain::{LogIndex, NodeId, NodeKeyHash, Stamp, StoreUuid};
-use curfew_core::tagged;
+use curfew_model::codec::{self, DecodeError};
+use curfew_model::command::Outcome;
+use curfew_model::domain::{LogIndex, NodeId, NodeKeyHash, Stamp, StoreUuid};
+use curfew_model::tagged;
 use curfew_store::{LogEntry, LogPos, Payload, Vote};
 #[cfg(not(curfew_simulation))]
 use openraft::TokioRuntime as RaftRuntime;
@@ -455,7 +455,7 @@ mod tests {
         assert_eq!(Proposal(Bytes::from_static(b"1234567")).open(), None);
         let stamp = Stamp {
             recoveries: 2,
-            at: curfew_core::domain::Moment(5),
+            at: curfew_model::domain::Moment(5),
         };
         assert_eq!(Proposal::new(stamp, b"").open(), Some((stamp, &b""[..])));
     }

@@ -4,7 +4,7 @@
 //! majority have new addresses, their nodes must find each other first. The handshake proves who
 //! responds, so a wrong address does no harm here.
 
-use curfew_core::domain::NodeId;
+use curfew_model::domain::NodeId;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -1,8 +1,8 @@
 //! Limits how often this node tries to connect to a node that it cannot reach. All kinds of
 //! connections share the limit.
 
-use curfew_base::clock::wait::Deadline;
-use curfew_core::domain::NodeId;
+use curfew_model::domain::NodeId;
+use curfew_platform::clock::wait::Deadline;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -63,7 +63,7 @@ impl Backoff {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_base::clock::wait::sleep;
+    use curfew_platform::clock::wait::sleep;
 
     #[tokio::test]
     async fn dead_node_gets_few_attempts_until_it_calls() {

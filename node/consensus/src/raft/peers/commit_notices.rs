@@ -7,7 +7,7 @@
 use super::local::Local;
 use super::wire::Append;
 use crate::raft::engine::types::{Engine, pos, to_vote};
-use curfew_core::domain::NodeId;
+use curfew_model::domain::NodeId;
 use curfew_store::{LogPos, Vote};
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver as _;

@@ -1,11 +1,11 @@
 //! What this node knows about the disks of the members, to recognise a disk that was put back from
-//! an older copy (G1). The rules are in `core/src/domain/disk.rs`.
+//! an older copy (G1). The rules are in `model/src/domain/disk.rs`.
 //!
 //! Two nodes tell each other about their disks in each handshake. The leader also knows what each
 //! member has acknowledged. Every member asks the leader for this knowledge once a second, and
 //! stores it on its own disk. So the next leader knows it too.
 
-use curfew_core::domain::{DiskFacts, DiskMemory, DiskVerdict, KnownDisk, LogIndex, NodeId};
+use curfew_model::domain::{DiskFacts, DiskMemory, DiskVerdict, KnownDisk, LogIndex, NodeId};
 use curfew_store::HistoryFile;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,6 +1,6 @@
 //! How far away the other nodes are, and what that adds to the time-outs.
 
-use curfew_core::domain::NodeId;
+use curfew_model::domain::NodeId;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -5,8 +5,8 @@
 //! same sessions, and neither gets the revocations of the other.
 
 use super::wire::Hello;
-use curfew_base::clock::BootTime;
-use curfew_core::domain::{ClusterId, NodeId};
+use curfew_model::domain::{ClusterId, NodeId};
+use curfew_platform::clock::BootTime;
 use std::sync::{Mutex, PoisonError};
 
 /// How long a meeting of two clusters is reported, milliseconds. The old members connect more often.

@@ -14,10 +14,10 @@ use super::wire::{
     Proof, WireError, frames, receive, send, within,
 };
 use crate::machine::{self, TcpStream, lookup_host, prepare};
-use curfew_base::dice;
-use curfew_base::secret::{PeerKey, SECRETS_MAX, SecretRing, hex};
-use curfew_core::codec;
-use curfew_core::domain::{ClusterId, NodeId, NodeKeyHash, StoreUuid};
+use curfew_crypto::secret::{PeerKey, SECRETS_MAX, SecretRing, hex};
+use curfew_model::codec;
+use curfew_model::domain::{ClusterId, NodeId, NodeKeyHash, StoreUuid};
+use curfew_platform::dice;
 use futures::FutureExt as _;
 use futures::future::select_ok;
 
@@ -603,8 +603,8 @@ async fn adopt(local: &Local, other: &Hello) -> Result<(), WireError> {
 mod tests {
     use super::*;
     use crate::raft::peers::wire::{OLDEST_PROTOCOL, PROTOCOL};
-    use curfew_base::secret::ClusterSecret;
-    use curfew_core::domain::LogIndex;
+    use curfew_crypto::secret::ClusterSecret;
+    use curfew_model::domain::LogIndex;
 
     const CLUSTER: ClusterId = ClusterId(7);
     const DISK_1: StoreUuid = StoreUuid([1; 16]);

@@ -2,8 +2,8 @@
 //! refused the other, and which members receive a snapshot from this node.
 
 use super::wire::{Place, WireError};
-use curfew_base::clock::{BootTime, Clock};
-use curfew_core::domain::{NodeId, StoreUuid};
+use curfew_model::domain::{NodeId, StoreUuid};
+use curfew_platform::clock::{BootTime, Clock};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -15,8 +15,8 @@ use crate::raft::engine::types::{
     BATCH_BYTES_MAX, Engine, Member, from_vote, log_id, pos, to_entry, to_vote,
 };
 use bytes::Bytes;
-use curfew_base::clock::wait::{Deadline, timeout_at};
-use curfew_core::domain::{LogIndex, NodeId};
+use curfew_model::domain::{LogIndex, NodeId};
+use curfew_platform::clock::wait::{Deadline, timeout_at};
 use curfew_store::{LogPos, SnapshotFile};
 use futures::future::OptionFuture;
 use futures::stream::{BoxStream, unfold};

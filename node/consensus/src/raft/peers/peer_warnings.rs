@@ -1,7 +1,7 @@
 //! Limits the warnings about peers. Any machine can connect to the peer port as often as it likes,
 //! and can choose a part of the reason that is logged.
 
-use curfew_base::clock::BootTime;
+use curfew_platform::clock::BootTime;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 

@@ -11,7 +11,7 @@ use crate::raft::engine::types::{
     Engine, from_entry, from_vote, log_id, pos, snapshot_meta, to_vote,
 };
 use bytes::{Bytes, BytesMut};
-use curfew_core::codec;
+use curfew_model::codec;
 use futures::{SinkExt, StreamExt};
 use openraft::Snapshot;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError};

@@ -11,7 +11,7 @@ use super::wire::{
 };
 use crate::raft::engine::types::{from_vote, log_id, pos, to_vote};
 use bytes::Bytes;
-use curfew_core::codec;
+use curfew_model::codec;
 use futures::StreamExt;
 use futures::stream::SplitStream;
 use openraft::raft::{TransferLeaderRequest, VoteRequest};

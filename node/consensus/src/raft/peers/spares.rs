@@ -5,7 +5,7 @@
 //! member has, which answers most of these steps.
 
 use super::wire::Frames;
-use curfew_core::domain::{LogIndex, NodeId};
+use curfew_model::domain::{LogIndex, NodeId};
 use futures::{FutureExt as _, StreamExt as _};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

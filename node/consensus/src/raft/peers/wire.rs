@@ -3,14 +3,15 @@
 
 use crate::machine::TcpStream;
 use bytes::Bytes;
-use curfew_base::clock::wait::timeout;
-use curfew_core::codec::{self, DecodeError};
-use curfew_core::command::Outcome;
-use curfew_core::domain::{
-    ClusterId, DiskFacts, InvitationId, KnownDisk, LogIndex, Moment, NodeId, NodeKeyHash, StoreUuid,
+use curfew_model::codec::{self, DecodeError};
+use curfew_model::command::Outcome;
+use curfew_model::domain::{
+    ClusterId, DiskFacts, InvitationId, KnownDisk, LogIndex, Moment, NodeId, NodeKeyHash,
+    StoreUuid, Validity,
 };
-use curfew_core::domain::{FailedHandshakes, RefusedCommands};
-use curfew_core::tagged;
+use curfew_model::domain::{FailedHandshakes, RefusedCommands};
+use curfew_model::tagged;
+use curfew_platform::clock::wait::timeout;
 use curfew_store::{LogEntry, LogPos, SnapshotMeta, Vote};
 use futures::{Sink, SinkExt, StreamExt};
 use serde::de::DeserializeOwned;
@@ -281,7 +282,7 @@ pub(crate) struct AskReadIndex {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct ReadIndex {
     pub(crate) index: LogIndex,
-    /// Cluster time on the leader, as the bits of a [`Stamp`](curfew_core::domain::Stamp).
+    /// Cluster time on the leader, as the bits of a [`Stamp`](curfew_model::domain::Stamp).
     pub(crate) stamp: u64,
     /// The leader's wall clock, milliseconds.
     pub(crate) wall_ms: u64,
@@ -320,7 +321,7 @@ pub(crate) struct MemberClock {
     pub(crate) wall_ms: u64,
     /// Whether its kernel reports that the wall clock is synchronised.
     pub(crate) synchronised: bool,
-    /// Cluster time, as the bits of a [`Stamp`](curfew_core::domain::Stamp); `None` if the member does
+    /// Cluster time, as the bits of a [`Stamp`](curfew_model::domain::Stamp); `None` if the member does
     /// not know it.
     pub(crate) stamp: Option<u64>,
 }
@@ -393,15 +394,6 @@ pub struct PartsStatus {
     pub has_gap: bool,
     /// Why the last attempt to write a part has failed.
     pub failure: Option<String>,
-}
-
-/// When clients accept a certificate. `None` if the time cannot be read.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Validity {
-    /// The first moment.
-    pub from: Option<Moment>,
-    /// When it expires.
-    pub until: Option<Moment>,
 }
 
 /// Where a node serves Redis clients.

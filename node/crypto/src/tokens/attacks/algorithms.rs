@@ -11,7 +11,7 @@ use aws_lc_rs::signature::{RSA_PKCS1_SHA512, RSA_PSS_SHA256, RsaEncoding, RsaKey
 use aws_lc_rs::{hmac, rsa};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use curfew_core::domain::{Alg, Keyring, SigningKeyState};
+use curfew_model::domain::{Alg, Keyring, SigningKeyState};
 use curfew_verifier::jwt::JwsError;
 use serde_json::Value;
 
@@ -167,7 +167,7 @@ fn token_passes_only_under_its_own_key() {
     assert_eq!(passed, 3);
     let nobody = together.mint(crate::tokens::fixtures::mint(
         &crate::tokens::fixtures::session(),
-        &curfew_core::domain::Policy::default(),
+        &curfew_model::domain::Policy::default(),
     ));
     assert_eq!(
         nobody.unwrap_err(),

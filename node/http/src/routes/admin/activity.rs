@@ -6,7 +6,7 @@ use crate::request::handler::ReadRequest;
 use crate::routes::sessions::device::{FoundDevice, SessionDevice};
 use crate::routes::sessions::shape::{RevokedShape, revoked_by};
 use actix_web::HttpResponse;
-use curfew_core::domain::{Moment, Position};
+use curfew_model::domain::{Moment, Position};
 use curfew_service::error::Problem;
 use curfew_service::scope::ApiScope;
 use curfew_state::{ACTIVITY_STEP_MS, ActivityPoint, Logout, LogoutScope, State};

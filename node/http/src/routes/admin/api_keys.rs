@@ -11,12 +11,13 @@ use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
 use crate::request::position::WritePosition;
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
 use actix_web::{HttpResponse, HttpResponseBuilder};
-use curfew_base::as_text::AsText;
-use curfew_base::{dice, tokens};
-use curfew_core::command::{Command, CreateApiKey, Refusal, RevokeApiKey, RotateApiKey};
-use curfew_core::domain::{
+use curfew_crypto::tokens;
+use curfew_model::as_text::AsText;
+use curfew_model::command::{Command, CreateApiKey, Refusal, RevokeApiKey, RotateApiKey};
+use curfew_model::domain::{
     ApiKey, ApiKeyId, LogIndex, Moment, NEW_KEY_AT_LOGIN, OWN_SESSIONS, check_name,
 };
+use curfew_platform::dice;
 use curfew_service::caller::Caller;
 use curfew_service::error::{Kind, Problem, problems};
 use curfew_service::json::{DateTime, JsonObject, check_count, holds_credential, printable};
@@ -494,7 +495,7 @@ fn overlap_ms(body: JsonObject) -> Result<u64, Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_core::domain::{PreviousApiKey, SecretHash};
+    use curfew_model::domain::{PreviousApiKey, SecretHash};
     use curfew_service::json;
     use serde_json::{Value, json};
 

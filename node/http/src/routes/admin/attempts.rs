@@ -1,6 +1,6 @@
 //! What providers and webhooks have in common: the rule for their names, and how they last fared.
 
-use curfew_core::domain::Attempts;
+use curfew_model::domain::Attempts;
 use curfew_service::error::Problem;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -6,8 +6,8 @@ use crate::format::page::page;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::ReadRequest;
 use actix_web::HttpResponse;
-use curfew_base::as_text::AsText;
-use curfew_core::domain::{ApiKeyId, AuditEntry, Moment};
+use curfew_model::as_text::AsText;
+use curfew_model::domain::{ApiKeyId, AuditEntry, Moment};
 use curfew_service::error::Problem;
 use curfew_state::{AuditChain, State};
 use schemars::JsonSchema;
@@ -188,8 +188,8 @@ impl ListAudit {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_core::domain::AuditHash;
-    use curfew_core::domain::AuditRecord;
+    use curfew_model::domain::AuditHash;
+    use curfew_model::domain::AuditRecord;
     use curfew_service::json::canonical;
     use serde_json::Value;
 

@@ -9,12 +9,12 @@ use crate::request::position;
 use crate::routes::health;
 use crate::routes::sessions::store_report::StoreReport;
 use actix_web::{HttpResponse, HttpResponseBuilder};
-use curfew_base::as_text::AsText;
-use curfew_base::secret::hex;
 use curfew_consensus::raft::{
-    BackupStatus, ClusterStatus, LeaderSeen, MemberStatus, NewMember, NodeStatus, Role, Validity,
+    BackupStatus, ClusterStatus, LeaderSeen, MemberStatus, NewMember, NodeStatus, Role,
 };
-use curfew_core::domain::{ClusterId, LogIndex, Moment, NodeId, StoreUuid};
+use curfew_crypto::secret::hex;
+use curfew_model::as_text::AsText;
+use curfew_model::domain::{ClusterId, LogIndex, Moment, NodeId, StoreUuid, Validity};
 use curfew_service::error::{Kind, Problem, problems};
 use curfew_service::json::JsonObject;
 use curfew_service::write::AppliedWrite;
@@ -450,7 +450,7 @@ impl ClusterShape {
         Self {
             cluster_id: status.cluster_id.map(AsText),
             position: status.cluster_id.map(|cluster| {
-                curfew_core::domain::Position {
+                curfew_model::domain::Position {
                     cluster,
                     index: applied,
                 }

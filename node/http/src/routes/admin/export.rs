@@ -9,13 +9,13 @@ use crate::request::call::{Call, HandlerResult};
 use crate::routes::revocations::position;
 use actix_web::HttpResponse;
 use actix_web::http::header::CACHE_CONTROL;
-use curfew_base::as_text::AsText;
-use curfew_base::backup::{
+use curfew_backup::{
     ChangedSession, EarlyEnd, EndedStep, ExistingApiKey, ExportPart, ExportedPolicy,
     ExportedRevocation,
 };
 use curfew_consensus::raft::Cluster;
-use curfew_core::domain::{
+use curfew_model::as_text::AsText;
+use curfew_model::domain::{
     ClusterId, Fingerprint, LogIndex, Moment, Policy, Position, RevocationEntry, Session, SessionId,
 };
 use curfew_service::consistency::ReadConsistency;
@@ -294,7 +294,7 @@ fn early_end((id, expires_at): (SessionId, Moment)) -> EarlyEnd {
     }
 }
 
-fn existing_api_key(key: &curfew_core::domain::ApiKey) -> ExistingApiKey {
+fn existing_api_key(key: &curfew_model::domain::ApiKey) -> ExistingApiKey {
     ExistingApiKey {
         key_id: AsText(key.id),
         fingerprint: AsText(Fingerprint::of_api_key(key)),

@@ -7,7 +7,7 @@ use crate::request::position;
 use actix_web::HttpResponse;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use curfew_core::domain::{LogIndex, Position, TokenHash};
+use curfew_model::domain::{LogIndex, Position, TokenHash};
 use curfew_service::error::{Kind, Problem};
 use curfew_service::stored::{ImportRun, Imported, ImportedValue};
 use curfew_service::write::AppliedWrite;

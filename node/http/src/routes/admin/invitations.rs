@@ -9,13 +9,13 @@ use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
 use crate::request::position::WritePosition;
 use actix_web::HttpResponse;
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
-use curfew_base::as_text::AsText;
-use curfew_base::dice;
 use curfew_consensus::raft::InvitationCode;
-use curfew_core::command::{self, Command};
-use curfew_core::domain::{
+use curfew_model::as_text::AsText;
+use curfew_model::command::{self, Command};
+use curfew_model::domain::{
     Invitation, InvitationId, InvitationRefusal, LogIndex, Moment, StoreUuid,
 };
+use curfew_platform::dice;
 use curfew_service::error::{Kind, Problem, problems};
 use curfew_service::scope::{ApiScope, ApiScopes};
 use curfew_service::write::{AppliedWrite, still_there};

@@ -4,10 +4,10 @@ use crate::format::display::display;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::confirm::{Confirmation, NodeProgress};
 use actix_web::HttpResponse;
-use curfew_base::clock::wait::{self, Deadline};
-use curfew_core::domain::{
+use curfew_model::domain::{
     LogIndex, Moment, NodeId, Position, Receipt, ReceiptDevice, ReceiptScope, SessionId,
 };
+use curfew_platform::clock::wait::{self, Deadline};
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::scope::ApiScope;

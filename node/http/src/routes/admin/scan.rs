@@ -6,8 +6,8 @@
 
 use crate::request::call::Call;
 use crate::routes::sessions::device::Attributes;
-use curfew_base::clock::wait;
-use curfew_core::domain::{CONSOLE_CLIENT_ID, LogIndex, Session};
+use curfew_model::domain::{CONSOLE_CLIENT_ID, LogIndex, Session};
+use curfew_platform::clock::wait;
 use curfew_service::error::{Kind, Problem};
 use curfew_state::{State, StoredSession, View};
 use std::net::{IpAddr, SocketAddr};

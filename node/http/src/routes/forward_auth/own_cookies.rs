@@ -6,7 +6,7 @@
 use crate::format::query::decode;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use curfew_core::domain::SESSION_TOKEN_PREFIX;
+use curfew_model::domain::SESSION_TOKEN_PREFIX;
 use curfew_service::json::is_jwt;
 use curfew_service::own_token::hash_of_own;
 

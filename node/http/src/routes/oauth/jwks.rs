@@ -9,8 +9,8 @@ use actix_web::http::header::{
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_base::tokens::SigningKeys;
-use curfew_core::domain::Alg;
+use curfew_crypto::tokens::SigningKeys;
+use curfew_model::domain::Alg;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::jwt;
 

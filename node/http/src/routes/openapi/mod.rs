@@ -11,7 +11,7 @@ use crate::error_response::{OAuthError, ProviderError};
 use crate::request::route::{ListenerName, Route, RouteAccess, SchemaOf};
 use actix_web::HttpResponse;
 use actix_web::http::header::CACHE_CONTROL;
-use curfew_connection::refusal::ProblemDocument;
+use curfew_service::error::document::ProblemDocument;
 use curfew_service::scope::ApiScope;
 use parameters::parameters;
 use responses::DATA;

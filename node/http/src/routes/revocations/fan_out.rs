@@ -9,8 +9,8 @@
 //! never waits for a whole round of heartbeats, here or at the receivers. A stream that still lacks
 //! the heartbeat sends both in one write.
 
-use curfew_base::clock::wait;
 use curfew_consensus::feed::{Hub, Urgency};
+use curfew_platform::clock::wait;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;

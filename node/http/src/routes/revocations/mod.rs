@@ -16,7 +16,7 @@ use actix_web::http::header::{CACHE_CONTROL, HeaderMap, HeaderName};
 use bytes::Bytes;
 use curfew_consensus::feed::{ListedRevocation, Pulse, StaleMode, Stream, Subscription};
 use curfew_consensus::raft::{CatchUpError, Cluster};
-use curfew_core::domain::{LogIndex, Position};
+use curfew_model::domain::{LogIndex, Position};
 use curfew_service::error::{Kind, Problem, problems};
 use curfew_service::json::JsonObject;
 use curfew_service::notes::{note_accepting, room_for_accepting};

@@ -1,6 +1,6 @@
 //! `actor`: a staff member starts a session as a user, to see what the user sees.
 
-use curfew_core::domain::{Actor, check_reason};
+use curfew_model::domain::{Actor, check_reason};
 use curfew_service::error::Problem;
 use curfew_service::json::is_jwt;
 use curfew_service::sessions::acting::{ActorSession, NewActor};

@@ -9,7 +9,7 @@ use crate::request::{idempotency, position};
 use actix_web::HttpResponse;
 use actix_web::http::header::ContentType;
 use bytes::Bytes;
-use curfew_core::domain::{Acr, SESSION_TOKEN_PREFIX};
+use curfew_model::domain::{Acr, SESSION_TOKEN_PREFIX};
 use curfew_service::caller::Access;
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::credential::{SessionCredential, StepUp, TOKEN_AS_JWT};
@@ -157,7 +157,7 @@ fn check_request(body: AuthenticateRequest) -> Result<CheckedAuthenticate, Probl
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_base::tokens::SessionToken;
+    use curfew_crypto::tokens::SessionToken;
     use curfew_service::json;
     use serde_json::{Value, json};
 

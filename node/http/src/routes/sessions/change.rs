@@ -10,8 +10,8 @@ use crate::request::confirm::ConfirmLevel;
 use crate::request::handler::{Unwritten, WriteRequest};
 use actix_web::HttpResponse;
 use actix_web::http::header::ETAG;
-use curfew_base::tokens::SessionToken;
-use curfew_core::domain::{Moment, SessionId};
+use curfew_crypto::tokens::SessionToken;
+use curfew_model::domain::{Moment, SessionId};
 use curfew_service::error::Problem;
 use curfew_service::find::{self, FoundSession};
 use curfew_service::sessions::change::{CheckedChange, Merge};
@@ -161,8 +161,8 @@ fn check_change(
 mod tests {
     use super::*;
     use crate::sample::session;
-    use curfew_core::command::Patch;
-    use curfew_core::domain::{Policy, Session};
+    use curfew_model::command::Patch;
+    use curfew_model::domain::{Policy, Session};
     use curfew_service::error::Kind;
     use curfew_service::json;
     use serde_json::json;

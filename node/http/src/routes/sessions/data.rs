@@ -7,7 +7,7 @@ use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
 use actix_web::HttpResponse;
 use actix_web::http::header::{ContentType, ETAG};
 use bytes::Bytes;
-use curfew_core::domain::{Moment, SessionId};
+use curfew_model::domain::{Moment, SessionId};
 use curfew_service::error::Problem;
 use curfew_service::find;
 use curfew_service::sessions::versions::Expected;

@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use curfew_core::domain::{Blob, Policy};
+use curfew_model::domain::{Blob, Policy};
 use curfew_service::error::Problem;
 
 /// Standard Base64. Not every client sends the padding.

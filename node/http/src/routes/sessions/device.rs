@@ -3,7 +3,7 @@
 use super::device_name::{browser, device_name, model, system};
 use super::shape::{RevokedShape, ended_at, revoked, status_name};
 use crate::format::display::{display, display_if_there};
-use curfew_core::domain::{Moment, Position, Session, SessionId, SessionStatus};
+use curfew_model::domain::{Moment, Position, Session, SessionId, SessionStatus};
 use curfew_state::State;
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -8,9 +8,9 @@ use crate::format::etag;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::confirm::ConfirmLevel;
 use crate::request::handler::{Unwritten, WriteRequest};
-use curfew_base::tokens::{claimed_session, hash_of_presented};
-use curfew_core::command::UserSelector;
-use curfew_core::domain::{SESSION_TOKEN_PREFIX, check_reason};
+use curfew_crypto::tokens::{claimed_session, hash_of_presented};
+use curfew_model::command::UserSelector;
+use curfew_model::domain::{SESSION_TOKEN_PREFIX, check_reason};
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::credential::{JWT_AS_TOKEN, TOKEN_AS_JWT};
 use curfew_service::error::Problem;
@@ -362,8 +362,8 @@ fn user_selector(user_id: String, except: Option<&str>) -> Result<UserSelector, 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_base::tokens::SessionToken;
-    use curfew_core::domain::SessionId;
+    use curfew_crypto::tokens::SessionToken;
+    use curfew_model::domain::SessionId;
     use curfew_service::error::Kind;
     use curfew_service::json;
     use serde_json::{Value, json};

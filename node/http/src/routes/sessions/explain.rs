@@ -9,9 +9,9 @@ use crate::request::call::{Call, HandlerResult, about};
 use crate::request::context::ApiContext;
 use crate::request::handler::ReadRequest;
 use actix_web::HttpResponse;
-use curfew_base::as_text::AsText;
-use curfew_base::tokens::{JwtError, VerifiedJwt, VerifyError, claimed_session};
-use curfew_core::domain::{
+use curfew_crypto::tokens::{JwtError, VerifiedJwt, VerifyError, claimed_session};
+use curfew_model::as_text::AsText;
+use curfew_model::domain::{
     Cause, Moment, Policy, SESSION_TOKEN_PREFIX, Session, SessionDeadline, SessionId,
     SessionStatus, TokenHash,
 };
@@ -327,7 +327,7 @@ impl<'a> Explained<'a> {
 mod tests {
     use super::*;
     use crate::sample::session;
-    use curfew_core::domain::{Ending, Evicted, Expired, Revoked};
+    use curfew_model::domain::{Ending, Evicted, Expired, Revoked};
     use curfew_service::error::Kind;
     use curfew_service::json;
     use curfew_verifier::jwt::{AllClaims, Claims};

@@ -2,7 +2,7 @@
 
 use super::actor::ActorRequest;
 use super::data_text;
-use curfew_core::domain::{
+use curfew_model::domain::{
     Acr, Factor, METHOD_MAX_CHARS, Moment, Policy, TokenHash, check_user_id, is_method,
 };
 use curfew_service::credential::SessionCredential;
@@ -332,9 +332,9 @@ fn audience(entries: Vec<String>) -> Result<Vec<String>, Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_base::tokens;
-    use curfew_core::domain::Blob;
-    use curfew_core::domain::Preset;
+    use curfew_crypto::tokens;
+    use curfew_model::domain::Blob;
+    use curfew_model::domain::Preset;
     use curfew_service::error::Kind;
     use curfew_service::sessions::fields::*;
     use proptest::prelude::*;

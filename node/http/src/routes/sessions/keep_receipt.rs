@@ -5,12 +5,12 @@ use super::device::DeviceFacts;
 use crate::request::call::Call;
 use crate::request::confirm::ConfirmResult;
 use crate::request::context::ApiContext;
-use curfew_base::clock::BootTime;
-use curfew_core::codec::{self, RECEIPTS_LEVEL};
-use curfew_core::domain::{
+use curfew_model::codec::{self, RECEIPTS_LEVEL};
+use curfew_model::domain::{
     LogIndex, Position, Receipt, ReceiptDevice, ReceiptScope, Revoked, Session, SessionId,
     TokenHash,
 };
+use curfew_platform::clock::BootTime;
 use curfew_service::notes::keep_receipt;
 use curfew_service::write::AppliedWrite;
 use curfew_state::{RECEIPT_MAX_BYTES, State};

@@ -10,7 +10,7 @@ use crate::request::call::{Call, HandlerResult, about};
 use crate::request::handler::ReadRequest;
 use actix_web::HttpResponse;
 use actix_web::http::header::ETAG;
-use curfew_core::domain::{LogIndex, Moment, SessionId};
+use curfew_model::domain::{LogIndex, Moment, SessionId};
 use curfew_service::error::Problem;
 use curfew_service::find::{self, FoundPage, FoundSession};
 use curfew_state::State;

@@ -3,7 +3,7 @@
 use crate::request::call::Call;
 use crate::request::confirm::{ConfirmLevel, Confirmation};
 use crate::request::position;
-use curfew_core::domain::LogIndex;
+use curfew_model::domain::LogIndex;
 use curfew_service::error::Problem;
 use curfew_service::write::AppliedWrite;
 use schemars::JsonSchema;

@@ -6,9 +6,9 @@ use super::receipt::ChangeReceipt;
 use actix_web::http::header::ContentType;
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use bytes::Bytes;
-use curfew_base::as_text::AsText;
-use curfew_base::tokens::Minted;
-use curfew_core::domain::{
+use curfew_crypto::tokens::Minted;
+use curfew_model::as_text::AsText;
+use curfew_model::domain::{
     Cause, Ending, Factor, LogIndex, Moment, Session, SessionId, SessionStatus,
 };
 use curfew_service::error::{Kind, Problem};
@@ -300,8 +300,8 @@ fn raw_json(text: &str) -> Result<&RawValue, Problem> {
 mod tests {
     use super::*;
     use crate::sample::session;
-    use curfew_base::tokens::SessionToken;
-    use curfew_core::domain::{Evicted, Expired, Revoked, SessionDeadline};
+    use curfew_crypto::tokens::SessionToken;
+    use curfew_model::domain::{Evicted, Expired, Revoked, SessionDeadline};
     use serde_json::{Value, json};
 
     fn shown(session: &Session, status: &SessionStatus) -> Value {

@@ -1,7 +1,7 @@
 //! What Curfew sees in the stored sessions of an application, and what an operator should do about it.
 
 use crate::findings::check::{Check, Finding};
-use curfew_core::domain::StoredLifetime;
+use curfew_model::domain::StoredLifetime;
 use curfew_state::{State, StoredCounts};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -10,6 +10,15 @@ use serde::{Deserialize, Serialize};
 /// The SHA-256 of the certificate of a CA, in DER.
 pub type CaFingerprint = [u8; 32];
 
+/// The validity period of a certificate. A bound is `None` if it cannot be parsed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Validity {
+    /// When the certificate becomes valid.
+    pub from: Option<Moment>,
+    /// When the certificate expires.
+    pub until: Option<Moment>,
+}
+
 /// One CA.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Ca {

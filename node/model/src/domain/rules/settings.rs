@@ -6,11 +6,11 @@
 //!
 //! To add a setting (paths are below `node/`):
 //!
-//! 1. Add the member to `Policy` (`core/src/domain/rules/policy.rs`), with a format level as for a member
-//!    of the session (`core/src/codec/level.rs`). `SinceOr` gives a number its old value.
+//! 1. Add the member to `Policy` (`model/src/domain/rules/policy.rs`), with a format level as for a member
+//!    of the session (`model/src/codec/level.rs`). `SinceOr` gives a number its old value.
 //! 2. Add a line to [`SETTINGS`]. If the setting is not a number, also extend `NamedSettings` in
 //!    `http/src/routes/admin/policy/settings.rs`. Rules that compare settings are in
-//!    `core/src/domain/rules/policy_rules.rs`.
+//!    `model/src/domain/rules/policy_rules.rs`.
 //! 3. Describe it in `configs/reference.toml`.
 
 use crate::domain::{LimitMode, Policy, SessionLimit};

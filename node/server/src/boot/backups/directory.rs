@@ -4,8 +4,8 @@ use super::files::{BackupFiles, NewBackup};
 use super::parts::{self, PartEnds};
 use crate::bucket::is_s3;
 use crate::config::BackupSettings;
-use curfew_base::backup::{BackupError, BackupHeader};
-use curfew_core::domain::{ClusterId, Moment, NodeId, Position};
+use curfew_backup::{BackupError, BackupHeader};
+use curfew_model::domain::{ClusterId, Moment, NodeId, Position};
 use rustix::fs::{Access, access};
 use std::collections::BTreeSet;
 use std::fs;
@@ -308,8 +308,8 @@ fn age_key(written: u64, now_seconds: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_base::backup::Protection;
-    use curfew_core::domain::LogIndex;
+    use curfew_backup::Protection;
+    use curfew_model::domain::LogIndex;
     use std::time::Duration;
 
     const AT: Moment = Moment(1_767_261_600_123);

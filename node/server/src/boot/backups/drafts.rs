@@ -1,7 +1,7 @@
 //! The parts that a node has yet to store. They wait here while the place of the backups fails.
 
-use curfew_base::backup::{EndedStep, ExistingApiKey, ExportedPolicy};
-use curfew_core::domain::{LogIndex, Moment, Position};
+use curfew_backup::{EndedStep, ExistingApiKey, ExportedPolicy};
+use curfew_model::domain::{LogIndex, Moment, Position};
 use std::collections::VecDeque;
 
 /// A part ends with this many bytes, because each change writes all of it again.
@@ -92,9 +92,9 @@ impl Drafts {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_base::as_text::AsText;
-    use curfew_base::backup::{ExportPart, ExportedRevocation};
-    use curfew_core::domain::ClusterId;
+    use curfew_backup::{ExportPart, ExportedRevocation};
+    use curfew_model::as_text::AsText;
+    use curfew_model::domain::ClusterId;
 
     /// From the index before to this one, with a revocation of so many bytes.
     fn step(index: LogIndex, bytes: usize) -> EndedStep {

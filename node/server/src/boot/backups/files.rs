@@ -2,7 +2,7 @@
 //! names an object.
 
 use crate::bucket::{Bucket, S3Address, S3Settings, Upload, is_s3};
-use curfew_base::backup::{Backup, BackupError, BackupHeader, NewBackupFile};
+use curfew_backup::{Backup, BackupError, BackupHeader, NewBackupFile};
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, BufReader, Read, Write};

@@ -5,7 +5,7 @@
 //! where it ends. A node replaces its newest part until it begins the next one.
 
 use super::files::BackupFiles;
-use curfew_core::domain::{ClusterId, LogIndex, NodeId, Position};
+use curfew_model::domain::{ClusterId, LogIndex, NodeId, Position};
 use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};

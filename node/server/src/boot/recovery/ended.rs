@@ -6,12 +6,12 @@ use crate::boot::backups::files::BackupFiles;
 use crate::boot::backups::parts::{self, Gap, PartFile};
 use crate::boot::{BootError, secrets};
 use crate::config::NodeSecrets;
-use curfew_base::backup::{
+use curfew_backup::{
     BackupError, BackupHeader, EndedStep, ExistingApiKey, ExportError, ExportLines, ExportPart,
     ExportedPolicy,
 };
-use curfew_core::codec::TICKETS_LEVEL;
-use curfew_core::domain::{AllScope, ApiKey, Fingerprint, LogIndex, Moment, RevocationScope};
+use curfew_model::codec::TICKETS_LEVEL;
+use curfew_model::domain::{AllScope, ApiKey, Fingerprint, LogIndex, Moment, RevocationScope};
 use curfew_state::State;
 use std::fs::File;
 use std::io::BufReader;
@@ -340,9 +340,9 @@ impl Limits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_base::as_text::AsText;
-    use curfew_base::backup::{ExportFile, Protection};
-    use curfew_core::domain::{ClusterId, Position};
+    use curfew_backup::{ExportFile, Protection};
+    use curfew_model::as_text::AsText;
+    use curfew_model::domain::{ClusterId, Position};
 
     const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);
 

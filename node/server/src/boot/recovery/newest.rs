@@ -3,7 +3,7 @@
 use crate::boot::BootError;
 use crate::boot::backups::files::BackupFiles;
 use crate::boot::backups::parts;
-use curfew_base::backup::{BackupError, BackupHeader, Protection};
+use curfew_backup::{BackupError, BackupHeader, Protection};
 use curfew_state::INDEX_GAP;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -6,9 +6,9 @@
 use super::part::Part;
 use crate::boot::backups::files::BackupFiles;
 use crate::boot::backups::parts::PartFile;
-use curfew_base::backup::EndedStep;
-use curfew_base::secret::SecretRing;
-use curfew_core::domain::{ApiKey, Moment};
+use curfew_backup::EndedStep;
+use curfew_crypto::secret::SecretRing;
+use curfew_model::domain::{ApiKey, Moment};
 use curfew_state::State;
 use std::collections::BTreeSet;
 

@@ -2,9 +2,9 @@
 
 use crate::boot::backups::files::BackupFiles;
 use crate::boot::backups::parts::PartFile;
-use curfew_base::backup::{BackupError, BackupHeader, Content, EndedStep, ExistingApiKey};
-use curfew_base::secret::SecretRing;
-use curfew_core::domain::{ApiKey, ApiKeyId, Fingerprint, LogIndex};
+use curfew_backup::{BackupError, BackupHeader, Content, EndedStep, ExistingApiKey};
+use curfew_crypto::secret::SecretRing;
+use curfew_model::domain::{ApiKey, ApiKeyId, Fingerprint, LogIndex};
 use std::collections::HashMap;
 use std::io::Read as _;
 

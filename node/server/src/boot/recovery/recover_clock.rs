@@ -7,13 +7,14 @@
 
 use crate::boot::runtimes::OwnRuntime;
 use crate::config::{Secret, keep_secret_again, read_request};
-use curfew_base::clock::wait::{self, Deadline};
-use curfew_base::clock::{STEP_MS, WALL_FLOOR_MS};
-use curfew_base::secret::SecretRing;
-use curfew_base::{dice, tokens};
 use curfew_consensus::raft::{Cluster, RecoveryBlocked};
-use curfew_core::command::{Command, Outcome, RecoverClock, Refusal};
-use curfew_core::domain::{CommandId, Moment};
+use curfew_crypto::secret::SecretRing;
+use curfew_crypto::tokens;
+use curfew_model::command::{Command, Outcome, RecoverClock, Refusal};
+use curfew_model::domain::{CommandId, Moment};
+use curfew_platform::clock::wait::{self, Deadline};
+use curfew_platform::clock::{STEP_MS, WALL_FLOOR_MS};
+use curfew_platform::dice;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

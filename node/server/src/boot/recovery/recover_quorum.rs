@@ -12,10 +12,10 @@ use super::restore::{KeptState, Origin, Restored, begin_cluster};
 use crate::boot::BootError;
 use crate::boot::settings::store_settings;
 use crate::config::Config;
-use curfew_base::dice;
 use curfew_consensus::raft::{self, RecoveryRefusal, Survivor};
-use curfew_core::command::PeriodicTask;
-use curfew_core::domain::{ClusterId, LogIndex, Moment, NodeId};
+use curfew_model::command::PeriodicTask;
+use curfew_model::domain::{ClusterId, LogIndex, Moment, NodeId};
+use curfew_platform::dice;
 use curfew_state::Census;
 use curfew_store::{
     LogPos, OpenError, SetAside, Store, belongs_to_cluster, check_owner, is_in_use,

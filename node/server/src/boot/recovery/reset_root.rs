@@ -4,11 +4,11 @@
 //! The file contains only the hash of the key, but has the permissions of a secret.
 
 use crate::config::{Secret, keep_secret_again, read_request};
-use curfew_base::clock::wait;
-use curfew_base::dice;
 use curfew_consensus::raft::Cluster;
-use curfew_core::command::{Command, ResetRoot};
-use curfew_core::domain::SecretHash;
+use curfew_model::command::{Command, ResetRoot};
+use curfew_model::domain::SecretHash;
+use curfew_platform::clock::wait;
+use curfew_platform::dice;
 use std::fmt::Write as _;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -4,14 +4,14 @@
 use crate::boot::settings::{check_cluster_settings, store_settings};
 use crate::boot::{BootError, secrets};
 use crate::config::{Config, NodeSecrets, Secret, keep_secret_again};
-use curfew_base::backup::{Backup, BackupHeader, BackupKey};
-use curfew_base::clock::{Clock, WALL_FLOOR_MS};
-use curfew_base::dice;
-use curfew_base::rewrap::{self, EncryptedCount};
-use curfew_base::secret::SecretRing;
-use curfew_base::tokens::{SigningKeys, first_keyring};
+use curfew_backup::{Backup, BackupHeader, BackupKey};
 use curfew_consensus::raft::{self, Advertised};
-use curfew_core::domain::{AuditRecord, Ca, ClusterId, Moment, Owner};
+use curfew_crypto::secret::SecretRing;
+use curfew_crypto::tokens::{SigningKeys, first_keyring};
+use curfew_model::domain::{AuditRecord, Ca, ClusterId, Moment, Owner};
+use curfew_platform::clock::{Clock, WALL_FLOOR_MS};
+use curfew_platform::dice;
+use curfew_service::rewrap::{self, EncryptedCount};
 use curfew_state::{Census, LoadError, Loader, NewCluster, OldSessions, State};
 use curfew_store::{
     LogPos, NewStore, SnapshotMeta, StoreError, check_owner, check_vacant, read_snapshot,

@@ -4,7 +4,7 @@ use super::{ConfigCheck, MIB};
 use crate::config::kept::formed::is_joined_file;
 use crate::config::limits::MEMBERS_MAX;
 use crate::config::{Config, Listen};
-use curfew_base::open_files::WORKERS_MAX;
+use curfew_platform::open_files::WORKERS_MAX;
 use std::collections::BTreeSet;
 
 /// The most names in `redis.user_fields`.

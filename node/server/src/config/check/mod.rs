@@ -6,9 +6,9 @@ use super::Config;
 use super::error::SettingProblem;
 use super::limits::AUDIENCE_MAX_BYTES;
 use crate::bucket::{S3Address, is_s3};
-use curfew_base::open_files::WORKERS_MAX;
-use curfew_core::domain::check_issuer;
 use curfew_http::LimitName;
+use curfew_model::domain::check_issuer;
+use curfew_platform::open_files::WORKERS_MAX;
 use std::ops::RangeInclusive;
 
 /// Returns all problems of `config`. `source_of` returns the origin of a key's value.
@@ -113,7 +113,7 @@ impl ConfigCheck<'_> {
         self.within("feed.heartbeat_ms", config.feed.heartbeat_ms, 50..=10_000);
     }
 
-    /// `curfew-core` has these rules, because the admin API checks policies too.
+    /// `curfew-model` has these rules, because the admin API checks policies too.
     fn policy(&mut self, config: &Config) {
         for broken in config
             .policy
@@ -213,7 +213,7 @@ impl ConfigCheck<'_> {
                 format!("must be 1m to 366d, not {}", backup.every),
             );
         }
-        if let Err(message) = curfew_base::telemetry::check_level(&log.level) {
+        if let Err(message) = curfew_telemetry::check_level(&log.level) {
             self.refuse("log.level", message);
         }
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::config::{Listen, MemberAddresses};
-use curfew_core::domain::Preset;
+use curfew_model::domain::Preset;
 
 fn refused(change: impl FnOnce(&mut Config)) -> Vec<String> {
     let mut config = Config::default();

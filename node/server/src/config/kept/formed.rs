@@ -13,7 +13,7 @@ use crate::config::error::{ConfigError, SettingProblem};
 use crate::config::settings_file::text_of;
 use crate::config::{Config, MEMBERS_MAX, NodeAddress, Secret, keep_secret_again, text_file};
 use curfew_consensus::raft::is_loopback;
-use curfew_core::domain::NodeId;
+use curfew_model::domain::NodeId;
 use curfew_store::belongs_to_cluster;
 use figment::providers::{Format as _, Toml};
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,7 @@
 
 use crate::config::error::ConfigError;
 use crate::config::{Config, text_file};
-use curfew_core::domain::{ClusterId, NodeId};
+use curfew_model::domain::{ClusterId, NodeId};
 use curfew_store::belongs_to_cluster;
 use std::fs::{File, remove_file};
 use std::io::{self, Write as _};

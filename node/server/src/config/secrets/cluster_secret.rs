@@ -7,7 +7,7 @@
 
 use super::secret_value::Secret;
 use crate::config::text_file::{bare, decode, line_at};
-use curfew_base::secret::{SECRET_MIN_BYTES, SECRETS_MAX};
+use curfew_crypto::secret::{SECRET_MIN_BYTES, SECRETS_MAX};
 
 /// The advice in every error.
 const REMEDY: &str = "`curfew secret new` creates a valid one";

@@ -10,7 +10,7 @@ use super::limits::ROOT_KEY_MAX_CHARS;
 use super::text_file::{bare, decode};
 use super::{Config, ROOT_KEY_MIN_CHARS};
 use cluster_secret::ClusterSecrets;
-use curfew_base::tokens::API_KEY_PREFIX;
+use curfew_crypto::tokens::API_KEY_PREFIX;
 use secret_file::{SecretFileError, SecretLocation, read_secret_file};
 use secret_value::Secret;
 use std::ffi::OsString;

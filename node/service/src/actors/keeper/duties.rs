@@ -4,15 +4,15 @@
 
 use crate::actors::keys::successor;
 use crate::actors::proposer::Proposer;
-use curfew_base::clock::wait::Deadline;
-use curfew_base::dice;
-use curfew_base::secret::SecretRing;
-use curfew_base::telemetry::names;
 use curfew_consensus::propose::ProposeError;
-use curfew_core::command::{
+use curfew_crypto::secret::SecretRing;
+use curfew_model::command::{
     Command, DeleteExpired, DisabledTasks, Expire, FinalizeEndings, Outcome, PeriodicTask, Refusal,
     RetireSigningKeys, RewrapSigningKeys, RotateSigningKey, SWEEP_ENTRY_MAX,
 };
+use curfew_platform::clock::wait::Deadline;
+use curfew_platform::dice;
+use curfew_telemetry::names;
 use std::sync::Arc;
 use std::time::Duration;
 

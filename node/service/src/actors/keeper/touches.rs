@@ -1,8 +1,8 @@
 //! The last-seen times that are not committed yet, and the requests that wait for them.
 
 use curfew_consensus::propose::ProposeError;
-use curfew_core::command::Touch;
-use curfew_core::domain::{LogIndex, Moment};
+use curfew_model::command::Touch;
+use curfew_model::domain::{LogIndex, Moment};
 use std::collections::BTreeMap;
 use tokio::sync::oneshot;
 

@@ -1,7 +1,7 @@
 //! Calls on their way to the audit log.
 
 use super::*;
-use curfew_core::domain::AuditRecord;
+use curfew_model::domain::AuditRecord;
 
 fn record(path: &str) -> AuditRecord {
     AuditRecord {

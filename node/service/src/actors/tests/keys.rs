@@ -3,8 +3,8 @@
 use super::*;
 use crate::actors::keeper::duties;
 use crate::actors::keys::successor;
-use curfew_core::command::{RotateSigningKey, WithdrawSigningKey};
-use curfew_core::domain::{Keyring, SigningKeyState};
+use curfew_model::command::{RotateSigningKey, WithdrawSigningKey};
+use curfew_model::domain::{Keyring, SigningKeyState};
 
 impl House {
     fn keyring(&self) -> Arc<Keyring> {

@@ -6,18 +6,18 @@ mod keys;
 use super::proposer::Proposer;
 use super::*;
 use arc_swap::ArcSwapOption;
-use curfew_base::clock::BootTime;
-use curfew_base::secret::{ClusterSecret, SecretRing};
-use curfew_base::tokens;
-use curfew_base::tokens::{Expect, Minted, SigningKeys, first_keyring};
 use curfew_consensus::propose::{Done, NotDone, ProposeError};
-use curfew_core::command::{
+use curfew_crypto::secret::{ClusterSecret, SecretRing};
+use curfew_crypto::tokens;
+use curfew_crypto::tokens::{Expect, Minted, SigningKeys, first_keyring};
+use curfew_model::command::{
     Command, Event, Extend, Init, Outcome, Patch, Request, Revoke, Selector, Start, UserSelector,
 };
-use curfew_core::domain::{
+use curfew_model::domain::{
     ClusterId, CommandId, Idempotency, LogIndex, Moment, Policy, SecretHash, Session, SessionId,
     TokenHash,
 };
+use curfew_platform::clock::BootTime;
 use curfew_state::{State, StateWriter, View};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
@@ -31,7 +31,7 @@ const SETTINGS: ActorSettings = ActorSettings {
     live_max: 1_000,
     dormant_after: Duration::from_secs(60),
     mailbox_max: 512,
-    disabled_tasks: curfew_core::command::DisabledTasks::NONE,
+    disabled_tasks: curfew_model::command::DisabledTasks::NONE,
 };
 /// For tests in which sessions must share a thread.
 const ONE_THREAD: ActorSettings = ActorSettings {
@@ -493,7 +493,7 @@ async fn a_changed_record_gets_another_jwt() {
         .shared
         .proposer
         .propose(
-            curfew_base::dice::command_id(),
+            curfew_platform::dice::command_id(),
             Command::Extend(Extend {
                 session_id: session.id,
                 ttl_ms: 100_000_000,
@@ -565,7 +565,7 @@ async fn an_actor_ends_with_its_session() {
         .shared
         .proposer
         .propose(
-            curfew_base::dice::command_id(),
+            curfew_platform::dice::command_id(),
             Command::Revoke(revoke(Selector::SessionId(one.id))),
         )
         .await
@@ -580,7 +580,7 @@ async fn an_actor_ends_with_its_session() {
         .shared
         .proposer
         .propose(
-            curfew_base::dice::command_id(),
+            curfew_platform::dice::command_id(),
             Command::Revoke(revoke(Selector::User(user))),
         )
         .await

@@ -5,8 +5,8 @@ use super::session::{capped, of_session};
 use crate::State;
 use crate::apply::Entry;
 use crate::bounds::ACTING_SESSIONS_MAX;
-use curfew_core::command::{Refusal, Start};
-use curfew_core::domain::{
+use curfew_model::command::{Refusal, Start};
+use curfew_model::domain::{
     ACTING_MS_MAX, Actor, Cause, Ending, LogIndex, Moment, Revoked, Session, SessionStatus,
     StateLimit,
 };

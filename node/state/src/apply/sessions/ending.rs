@@ -7,8 +7,8 @@ use crate::apply::keys::{begun, withdrawn};
 use crate::index::live::UserHash;
 use crate::rows::{Cutoff, Reach};
 use crate::{REVOCATIONS_MAX, State};
-use curfew_core::command::{Event, LISTED_MAX, Refusal};
-use curfew_core::domain::{
+use curfew_model::command::{Event, LISTED_MAX, Refusal};
+use curfew_model::domain::{
     AllScope, Cause, Ending, Expired, Keyring, LogIndex, Moment, Revocation, RevocationEntry,
     RevocationScope, RevokedSession, Session, SessionDeadline, SessionId, SessionStatus,
     SigningKeyRecord, SigningKeyScope, StateLimit,

@@ -5,10 +5,10 @@ use crate::State;
 use crate::apply::Entry;
 use crate::apply::remember::CommandResult;
 use crate::rows::{Cutoff, Reach, StoredOutcome, UserReach};
-use curfew_core::command::{
+use curfew_model::command::{
     Excluded, LISTED_MAX, Refusal, Revoke, Selector, SessionVersion, UserSelector,
 };
-use curfew_core::domain::{
+use curfew_model::domain::{
     AllScope, Cause, Ending, LogIndex, Moment, Revocation, RevocationScope, Revoked, Session,
     SessionId, SessionStatus, UserScope,
 };

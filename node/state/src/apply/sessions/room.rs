@@ -9,9 +9,9 @@ use crate::bounds::{
     TOMBSTONE_LIFE_MIN_MS, TOMBSTONES_DROPPED_PER_START, VISITORS_DROPPED_PER_ENTRY,
     VISITORS_DROPPED_PER_VISITOR, VISITORS_DROPPED_PER_WRITE_MAX,
 };
-use curfew_core::codec::TICKETS_LEVEL;
-use curfew_core::command::{Refusal, Start};
-use curfew_core::domain::{LogIndex, Session, StateLimit};
+use curfew_model::codec::TICKETS_LEVEL;
+use curfew_model::command::{Refusal, Start};
+use curfew_model::domain::{LogIndex, Session, StateLimit};
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;

@@ -8,9 +8,9 @@ use crate::bounds::TOMBSTONES_DROPPED_PER_START;
 use crate::index::live::UserHash;
 use crate::rows::StoredOutcome;
 use crate::{EVICTIONS_MAX, FACTORS_MAX, State, TOMBSTONE_LIFE_MIN_MS, TOUCHES_MAX};
-use curfew_core::codec::APPLICATIONS_LEVEL;
-use curfew_core::command::{Event, Extend, Outcome, Patch, Refusal, Start, Touch};
-use curfew_core::domain::{
+use curfew_model::codec::APPLICATIONS_LEVEL;
+use curfew_model::command::{Event, Extend, Outcome, Patch, Refusal, Start, Touch};
+use curfew_model::domain::{
     CONSOLE_CLIENT_ID, Cause, ChangeScope, Ending, Evicted, LimitMode, LogIndex, Moment,
     OwnSessionKey, Revocation, RevocationScope, Revoked, Session, SessionScope, StateLimit,
 };

@@ -4,8 +4,8 @@
 use crate::State;
 use crate::apply::Entry;
 use crate::rows::Floor;
-use curfew_core::command::{DeleteExpired, Expire, FinalizeEndings, Outcome, SWEEP_ENTRY_MAX};
-use curfew_core::domain::{LogIndex, Moment};
+use curfew_model::command::{DeleteExpired, Expire, FinalizeEndings, Outcome, SWEEP_ENTRY_MAX};
+use curfew_model::domain::{LogIndex, Moment};
 
 const SWEEP_MAX: usize = SWEEP_ENTRY_MAX as usize;
 

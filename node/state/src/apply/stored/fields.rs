@@ -9,8 +9,10 @@ use crate::apply::sessions::ending::OPERATOR;
 use crate::apply::sessions::session::{of_change, of_session};
 use crate::bounds::APPLICATIONS_MAX;
 use crate::rows::{ApplicationStore, Floor, KeyMove, StoredOutcome, Walk};
-use curfew_core::command::{Event, LISTED_MAX, Outcome, Refusal, Reread, RereadSession, SetFields};
-use curfew_core::domain::{Cause, Ending, LogIndex, Revoked, Session, SessionFields, StateLimit};
+use curfew_model::command::{
+    Event, LISTED_MAX, Outcome, Refusal, Reread, RereadSession, SetFields,
+};
+use curfew_model::domain::{Cause, Ending, LogIndex, Revoked, Session, SessionFields, StateLimit};
 
 /// The reason in the record of a session that a revocation reaches only now.
 const FOUND_LATER: &str = "the user was revoked before Curfew found the user in this session";

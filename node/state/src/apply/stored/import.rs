@@ -6,8 +6,8 @@ use crate::apply::remember::CommandResult;
 use crate::bounds::EXCLUSIONS_MAX;
 use crate::queries::exclusions::exclusion_hash;
 use crate::rows::{ApplicationStore, Exclusion, Import, StoredOutcome};
-use curfew_core::command::{Exclude, Excluded, OpenImport, Outcome, Refusal};
-use curfew_core::domain::{LogIndex, Moment, Session};
+use curfew_model::command::{Exclude, Excluded, OpenImport, Outcome, Refusal};
+use curfew_model::domain::{LogIndex, Moment, Session};
 
 impl State {
     pub(crate) fn open_import(

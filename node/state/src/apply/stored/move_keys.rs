@@ -5,11 +5,11 @@ use crate::State;
 use crate::apply::Entry;
 use crate::apply::sessions::ending::OPERATOR;
 use crate::plain::PlainValue;
-use curfew_core::command::{
+use curfew_model::command::{
     AskedLifetime, LISTED_MAX, MoveKeys, MoveStep, MovedValue, PutCondition, Refusal, StoreSession,
     WriteFacts,
 };
-use curfew_core::domain::{
+use curfew_model::domain::{
     Cause, LogIndex, Moment, PlainContent, Revoked, Session, SessionStatus, SessionWriter,
     plain_slot,
 };

@@ -10,12 +10,12 @@ use crate::bounds::DATA_WRITES_REMEMBERED;
 use crate::queries::keys_read::needs_note;
 use crate::rows::{SessionData, StoredOutcome};
 use crate::{PUT_AGE_MAX_MS, State};
-use curfew_core::codec::{APPLICATIONS_LEVEL, PLAIN_KEYS_LEVEL};
-use curfew_core::command::{
+use curfew_model::codec::{APPLICATIONS_LEVEL, PLAIN_KEYS_LEVEL};
+use curfew_model::command::{
     AskedLifetime, EndStoredSession, Outcome, PutCondition, PutData, REMEMBERED_OUTCOMES_MAX,
     Refusal, RemoveCondition, RenewStoredSession, Start, StoreSession,
 };
-use curfew_core::domain::{
+use curfew_model::domain::{
     Cause, Ending, Expired, KeyNotes, Link, LogIndex, OwnSessionKey, Revoked, Session, SessionId,
     SessionWriter, StateLimit, TokenHash,
 };

@@ -7,8 +7,8 @@ use crate::apply::Entry;
 use crate::apply::sessions::room::AddedData;
 use crate::bounds::{ENDED_PER_KEY_MAX, VISITORS_DROPPED_PER_ENTRY, VISITORS_DROPPED_PER_VISITOR};
 use crate::rows::SessionData;
-use curfew_core::command::{Outcome, Refusal, SWEEP_ENTRY_MAX};
-use curfew_core::domain::{Blob, LogIndex, Session, StateLimit};
+use curfew_model::command::{Outcome, Refusal, SWEEP_ENTRY_MAX};
+use curfew_model::domain::{Blob, LogIndex, Session, StateLimit};
 use std::sync::Arc;
 
 impl State {

@@ -4,8 +4,8 @@ use crate::State;
 use crate::apply::Entry;
 use crate::plain::PlainValue;
 use crate::rows::Floor;
-use curfew_core::command::{Excluded, PlainChange, PlainWrite, Refusal};
-use curfew_core::domain::{Moment, StateLimit, plain_slot};
+use curfew_model::command::{Excluded, PlainChange, PlainWrite, Refusal};
+use curfew_model::domain::{Moment, StateLimit, plain_slot};
 
 /// How many expired values a write deletes. It adds fewer, so they cannot pile up.
 const FORGOTTEN_PER_WRITE: usize = 4;

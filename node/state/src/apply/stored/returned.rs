@@ -3,9 +3,9 @@
 
 use crate::State;
 use crate::apply::Entry;
-use curfew_core::codec::PLAIN_KEYS_LEVEL;
-use curfew_core::command::{PutCondition, StoreSession};
-use curfew_core::domain::{AuditRecord, Cause, LOGIN_RETURNED, Session, SessionWriter};
+use curfew_model::codec::PLAIN_KEYS_LEVEL;
+use curfew_model::command::{PutCondition, StoreSession};
+use curfew_model::domain::{AuditRecord, Cause, LOGIN_RETURNED, Session, SessionWriter};
 use std::sync::Arc;
 
 /// A framework that changes its key at a login may store the visitor under the new key first. It stores

@@ -4,7 +4,7 @@ use crate::State;
 use crate::apply::Entry;
 use crate::apply::remember::{CommandResult, Drawn};
 use crate::rows::StoredOutcome;
-use curfew_core::command::{Refusal, StoredWrite, Transaction};
+use curfew_model::command::{Refusal, StoredWrite, Transaction};
 
 impl State {
     /// The outcome counts the writes that were done. A limit that refuses a later write leaves the

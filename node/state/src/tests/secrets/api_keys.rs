@@ -5,8 +5,8 @@ use crate::{
     API_KEY_NOTE_INTERVAL_MS, API_KEY_OVERLAP_MAX_MS, API_KEYS_MAX, EXPIRED_API_KEY_LIFE_MS,
     LoadError, Loader,
 };
-use curfew_core::command::{CreateApiKey, NoteApiKeys, RevokeApiKey, RotateApiKey};
-use curfew_core::domain::{ApiKey, ApiKeyId, ApiKeyStatus, ROOT_KEY_NAME};
+use curfew_model::command::{CreateApiKey, NoteApiKeys, RevokeApiKey, RotateApiKey};
+use curfew_model::domain::{ApiKey, ApiKeyId, ApiKeyStatus, ROOT_KEY_NAME};
 
 fn key(n: u8) -> SecretHash {
     SecretHash([100 + n; 32])
@@ -354,7 +354,7 @@ fn keys_are_reloaded_and_duplicates_refused() {
     let mut with_twin = rows;
     let mut row_key = vec![12];
     row_key.extend_from_slice(&1_u64.to_be_bytes());
-    with_twin.push((row_key, curfew_core::codec::encode(&twin)));
+    with_twin.push((row_key, curfew_model::codec::encode(&twin)));
     assert!(matches!(
         load(&with_twin).map(|_| ()),
         Err(LoadError::Contradiction(_))

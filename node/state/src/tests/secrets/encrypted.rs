@@ -6,9 +6,11 @@ use crate::Encrypted;
 use crate::tests::sessions::acting::acting;
 use crate::tests::stored::own_keys::Read;
 use crate::tests::*;
-use curfew_core::codec::APPLICATIONS_LEVEL;
-use curfew_core::command::{EndStolen, GivenAway, GivenAwayCounts, Reseal, Resealed, StoreSession};
-use curfew_core::domain::{Cause, EncryptedKind, RevocationScope, SealedSecret, SessionWriter};
+use curfew_model::codec::APPLICATIONS_LEVEL;
+use curfew_model::command::{
+    EndStolen, GivenAway, GivenAwayCounts, Reseal, Resealed, StoreSession,
+};
+use curfew_model::domain::{Cause, EncryptedKind, RevocationScope, SealedSecret, SessionWriter};
 
 const SESSION_KEY: EncryptedKind = EncryptedKind::SessionKey(());
 const SHOWN_SECRET: EncryptedKind = EncryptedKind::ShownSecret(());

@@ -2,8 +2,8 @@
 
 use crate::tests::{Command, DAY, MINUTE, Outcome, Refusal, World};
 use crate::{INVITATION_LIFE_MAX_MS, INVITATIONS_MAX};
-use curfew_core::command::{CreateInvitation, UseInvitation};
-use curfew_core::domain::{InvitationId, SecretHash, StateLimit, StoreUuid};
+use curfew_model::command::{CreateInvitation, UseInvitation};
+use curfew_model::domain::{InvitationId, SecretHash, StateLimit, StoreUuid};
 
 fn id(n: u16) -> InvitationId {
     let mut id = [0; 12];

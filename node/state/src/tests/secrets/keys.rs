@@ -2,8 +2,8 @@
 
 use crate::tests::*;
 use crate::{KEYS_ENDED_MAX, KEYS_IN_USE_MAX};
-use curfew_core::command::{RetireSigningKeys, RotateSigningKey, WithdrawSigningKey};
-use curfew_core::domain::{
+use curfew_model::command::{RetireSigningKeys, RotateSigningKey, WithdrawSigningKey};
+use curfew_model::domain::{
     Alg, LimitMode, RefreshByExpiredJwt, RevocationScope, SessionLimit, SigningKeyRecord,
     SigningKeyScope, SigningKeyState, WrappedSigningKey,
 };

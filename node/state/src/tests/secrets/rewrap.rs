@@ -1,8 +1,8 @@
 //! Encrypting the private keys under another cluster secret.
 
 use crate::tests::*;
-use curfew_core::command::RewrapSigningKeys;
-use curfew_core::domain::{Alg, SigningKeyRecord, SigningKeyState, WrappedSigningKey};
+use curfew_model::command::RewrapSigningKeys;
+use curfew_model::domain::{Alg, SigningKeyRecord, SigningKeyState, WrappedSigningKey};
 
 fn under(secret: u8) -> WrappedSigningKey {
     WrappedSigningKey {

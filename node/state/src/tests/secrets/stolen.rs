@@ -3,8 +3,8 @@
 use crate::tests::recover::key;
 use crate::tests::*;
 use crate::{IdempotentEnding, Loader, Stolen};
-use curfew_core::command::{CreateApiKey, CreateInvitation, EndStolen};
-use curfew_core::domain::{ApiKeyId, Idempotency, InvitationId, SealedSecret, SigningKeyState};
+use curfew_model::command::{CreateApiKey, CreateInvitation, EndStolen};
+use curfew_model::domain::{ApiKeyId, Idempotency, InvitationId, SealedSecret, SigningKeyState};
 
 const OLD_ROOT: SecretHash = SecretHash([7; 32]);
 const NEW_ROOT: SecretHash = SecretHash([8; 32]);
@@ -179,7 +179,7 @@ fn sessions_and_api_keys_can_be_kept() {
     assert!(
         told(&applied)
             .iter()
-            .all(|it| matches!(it.scope, curfew_core::domain::RevocationScope::Key(_)))
+            .all(|it| matches!(it.scope, curfew_model::domain::RevocationScope::Key(_)))
             && told(&applied).len() == 2
     );
     assert!(

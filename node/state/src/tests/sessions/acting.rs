@@ -2,8 +2,8 @@
 
 use crate::bounds::ACTING_SESSIONS_MAX;
 use crate::tests::*;
-use curfew_core::command::{Extend, StartActor};
-use curfew_core::domain::{
+use curfew_model::command::{Extend, StartActor};
+use curfew_model::domain::{
     ACTING_MS_MAX, Cause, LimitMode, RevocationScope, SessionLimit, SessionScope,
 };
 

@@ -2,7 +2,7 @@
 
 use crate::LogoutScope;
 use crate::tests::*;
-use curfew_core::domain::CONSOLE_CLIENT_ID;
+use curfew_model::domain::CONSOLE_CLIENT_ID;
 
 impl World {
     /// Each point as active sessions, logins and logouts.

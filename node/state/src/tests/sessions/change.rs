@@ -2,8 +2,8 @@
 
 use crate::FACTORS_MAX;
 use crate::tests::*;
-use curfew_core::command::Extend;
-use curfew_core::domain::{ChangeScope, Factor, RevocationScope};
+use curfew_model::command::Extend;
+use curfew_model::domain::{ChangeScope, Factor, RevocationScope};
 
 fn factor(method: &str) -> Factor {
     Factor {

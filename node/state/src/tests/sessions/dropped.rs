@@ -2,7 +2,7 @@
 
 use crate::tests::stored::transactions::end;
 use crate::tests::*;
-use curfew_core::command::{ResetRoot, Transaction};
+use curfew_model::command::{ResetRoot, Transaction};
 
 #[test]
 fn every_selector_names_what_it_ends() {

@@ -1,8 +1,8 @@
 //! Revocations of single sessions and of all sessions of a user.
 
 use crate::tests::*;
-use curfew_core::command::SessionVersion;
-use curfew_core::domain::{Cause, RevocationScope, Revoked, SessionScope, UserScope};
+use curfew_model::command::SessionVersion;
+use curfew_model::domain::{Cause, RevocationScope, Revoked, SessionScope, UserScope};
 
 fn by_root() -> Cause {
     Cause::Revoked(Revoked {

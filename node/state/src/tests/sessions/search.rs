@@ -1,7 +1,7 @@
 //! The queries for operators who search for sessions.
 
 use crate::tests::*;
-use curfew_core::command::StartActor;
+use curfew_model::command::StartActor;
 
 #[test]
 fn stored_members_are_those_of_the_record() {

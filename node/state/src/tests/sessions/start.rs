@@ -1,8 +1,8 @@
 //! Session starts: refusals, evictions and repetitions.
 
 use crate::tests::*;
-use curfew_core::command::EarlierLogin;
-use curfew_core::domain::{
+use curfew_model::command::EarlierLogin;
+use curfew_model::domain::{
     CONSOLE_CLIENT_ID, Cause, Evicted, LimitMode, RevocationScope, SessionLimit, SessionScope,
 };
 

@@ -2,7 +2,7 @@
 
 use crate::COUNTED_EXACTLY_MAX;
 use crate::tests::*;
-use curfew_core::domain::{AllScope, Cause, RevocationScope};
+use curfew_model::domain::{AllScope, Cause, RevocationScope};
 
 fn issued_before(moment: Moment) -> Command {
     revoke(Selector::IssuedBefore(moment))
@@ -186,9 +186,9 @@ fn earliest_revocation_is_the_recorded_cause() {
 #[test]
 fn revoked_sessions_do_not_count_towards_the_limit() {
     let mut world = World::with(|policy| {
-        policy.sessions_per_user = Some(curfew_core::domain::SessionLimit {
+        policy.sessions_per_user = Some(curfew_model::domain::SessionLimit {
             max: 2,
-            mode: curfew_core::domain::LimitMode::Refuse(()),
+            mode: curfew_model::domain::LimitMode::Refuse(()),
         })
     });
     world.start("ann", 1);

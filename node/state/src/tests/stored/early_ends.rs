@@ -3,7 +3,7 @@
 use super::own_keys::{EXPRESS, GORILLA, Read};
 use crate::early_ends::EARLY_ENDS_MAX;
 use crate::tests::*;
-use curfew_core::command::{AskedLifetime, EndStoredSession, RemoveCondition, RenewStoredSession};
+use curfew_model::command::{AskedLifetime, EndStoredSession, RemoveCondition, RenewStoredSession};
 
 impl World {
     fn save_for(&mut self, key: u8, user: &str, lifetime: AskedLifetime) -> Arc<Session> {
@@ -160,7 +160,7 @@ fn replaced_early_ends_are_noticed() {
 #[test]
 fn earlier_level_has_no_row_for_an_early_end() {
     let mut world = World::new();
-    world.run(Command::RaiseLevel(curfew_core::codec::APPLICATIONS_LEVEL));
+    world.run(Command::RaiseLevel(curfew_model::codec::APPLICATIONS_LEVEL));
     let session = world.save_for(1, "ada", ONE_DAY);
     world.expire_in(&session, SECOND);
     assert_eq!(world.early_ends(), []);

@@ -4,10 +4,10 @@ use super::own_keys::{EXPRESS, Read, found};
 use crate::IMPORT_OPEN_MS;
 use crate::bounds::EXCLUSIONS_MAX;
 use crate::tests::*;
-use curfew_core::command::{
+use curfew_model::command::{
     OpenImport, PutCondition, Reread, RereadSession, SetFields, SetKeyRules, StoreSession,
 };
-use curfew_core::domain::{ImportOrigin, LimitMode, RevocationScope, SessionLimit};
+use curfew_model::domain::{ImportOrigin, LimitMode, RevocationScope, SessionLimit};
 
 pub(crate) fn set_fields() -> Command {
     Command::SetFields(SetFields {
@@ -30,7 +30,7 @@ impl World {
             let mode = LimitMode::EvictOldest(());
             policy.sessions_per_user = Some(SessionLimit { max: 1, mode });
         });
-        world.run(Command::RaiseLevel(curfew_core::codec::NEWEST_LEVEL));
+        world.run(Command::RaiseLevel(curfew_model::codec::NEWEST_LEVEL));
         for key in 1..=keys {
             world.put(EXPRESS, Read::default(), key, "", "data");
         }
@@ -221,7 +221,7 @@ fn import_refuses_when_logouts_are_forgotten() {
         let with_source = |world: &mut World| {
             let mut put = world.put_of(EXPRESS, Read::default(), 1, "bob", "old");
             put.condition = PutCondition::Import(());
-            put.facts.origin = Some(curfew_core::domain::ImportOrigin {
+            put.facts.origin = Some(curfew_model::domain::ImportOrigin {
                 source: 1,
                 expires_at: None,
             });

@@ -3,11 +3,11 @@
 use super::own_keys::{GORILLA, Read};
 use super::transactions::end;
 use crate::tests::*;
-use curfew_core::command::{
+use curfew_model::command::{
     AddToCounter, AskedLifetime, PlainChange, PlainWrite, RenewStoredSession, SetPlain,
     StoredWrite, Transaction,
 };
-use curfew_core::domain::Blob;
+use curfew_model::domain::Blob;
 
 fn plain(key: u8, change: PlainChange) -> StoredWrite {
     StoredWrite::Plain(PlainWrite {

@@ -2,7 +2,7 @@
 
 use super::own_keys::{EXPRESS, GORILLA, PHP, Read, found};
 use crate::tests::*;
-use curfew_core::command::{EndStoredSession, RemoveCondition};
+use curfew_model::command::{EndStoredSession, RemoveCondition};
 
 impl World {
     pub(crate) fn delete_key(&mut self, key: u8) {
@@ -92,7 +92,7 @@ fn new_php_connection_saves_only_an_active_login() {
 #[test]
 fn deleted_visitors_give_way_to_logins() {
     let mut world = World::with(|policy| policy.sessions_max = 1);
-    world.run(Command::RaiseLevel(curfew_core::codec::NEWEST_LEVEL));
+    world.run(Command::RaiseLevel(curfew_model::codec::NEWEST_LEVEL));
     world.put(EXPRESS, Read::default(), 1, "", "crawler");
     world.delete_key(1);
     world.wait(2 * MINUTE);

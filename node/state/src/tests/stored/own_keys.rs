@@ -2,11 +2,11 @@
 //! beside a session.
 
 use crate::tests::*;
-use curfew_core::command::{
+use curfew_model::command::{
     AskedLifetime, EndStoredSession, PutCondition, PutData, RemoveCondition, RenewStoredSession,
     StoreSession, WriteFacts,
 };
-use curfew_core::domain::{Blob, LimitMode, SessionLimit, SessionWriter};
+use curfew_model::domain::{Blob, LimitMode, SessionLimit, SessionWriter};
 
 pub(crate) const PHP: SessionWriter = SessionWriter::ReadsOnItsConnection(());
 pub(crate) const EXPRESS: SessionWriter = SessionWriter::NewKeyIfEmpty(());

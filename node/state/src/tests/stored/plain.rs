@@ -1,8 +1,8 @@
 //! Plain values: their expiry, and what a restore, a theft and a new secret do to them.
 
 use crate::tests::*;
-use curfew_core::command::{AskedLifetime, PlainChange, PlainWrite, SetPlain};
-use curfew_core::domain::{Blob, EncryptedKind, SealedSecret, plain_slot};
+use curfew_model::command::{AskedLifetime, PlainChange, PlainWrite, SetPlain};
+use curfew_model::domain::{Blob, EncryptedKind, SealedSecret, plain_slot};
 
 impl World {
     pub(crate) fn set_plain(&mut self, key: u8, lifetime: AskedLifetime) {

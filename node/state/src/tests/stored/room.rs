@@ -2,9 +2,9 @@
 
 use super::own_keys::{EXPRESS, Read};
 use crate::tests::*;
-use curfew_core::codec::TICKETS_LEVEL;
-use curfew_core::command::SetPolicy;
-use curfew_core::domain::{Blob, LimitMode, SessionLimit};
+use curfew_model::codec::TICKETS_LEVEL;
+use curfew_model::command::SetPolicy;
+use curfew_model::domain::{Blob, LimitMode, SessionLimit};
 
 fn world_at(level: u32, change: impl FnOnce(&mut Policy)) -> World {
     let mut world = World::with(change);

@@ -3,12 +3,12 @@
 use super::own_keys::Read;
 use crate::PUT_AGE_MAX_MS;
 use crate::tests::*;
-use curfew_core::codec::APPLICATIONS_LEVEL;
-use curfew_core::command::{
+use curfew_model::codec::APPLICATIONS_LEVEL;
+use curfew_model::command::{
     EndStoredSession, PutData, RemoveCondition, RenewStoredSession, StoredVersion, StoredWrite,
     Transaction,
 };
-use curfew_core::domain::{Blob, LimitMode, SessionLimit, SessionWriter};
+use curfew_model::domain::{Blob, LimitMode, SessionLimit, SessionWriter};
 
 impl World {
     pub(crate) fn write_of(&self, key: u8, user: &str) -> StoredWrite {

@@ -10,7 +10,7 @@
 
 use super::super::super::entry::LogPos;
 use super::super::super::fields::{FieldReader, SEAL_BYTES, seal_to, unseal};
-use curfew_core::domain::StoreUuid;
+use curfew_model::domain::StoreUuid;
 
 /// The length of a header, in bytes.
 pub(super) const HEADER_BYTES: usize = SEAL_BYTES + 4 + 8 + 1 + LogPos::LEN;

@@ -9,7 +9,7 @@ use super::super::layout;
 use super::frame::{FrameHeader, FramePlace, HEADER_BYTES};
 use super::index::StoredRun;
 use super::reader::{EXTENSION, Segments, path_of};
-use curfew_core::domain::StoreUuid;
+use curfew_model::domain::StoreUuid;
 use std::ops::Range;
 use std::path::Path;
 use std::{fs, io};

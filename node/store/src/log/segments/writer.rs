@@ -8,7 +8,7 @@ use super::FoundSegments;
 use super::frame::{FrameHeader, FramePlace, HEADER_BYTES};
 use super::index::StoredRun;
 use super::reader::{Segments, path_of};
-use curfew_core::domain::StoreUuid;
+use curfew_model::domain::StoreUuid;
 use std::fs::{self, File};
 use std::io;
 use std::ops::Range;

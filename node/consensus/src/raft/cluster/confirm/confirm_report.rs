@@ -3,8 +3,8 @@
 
 use crate::feed::{LeaseCountUnknown, Report, WaitingVerifiers, Why, lease_ms};
 use crate::raft::peers::wire::{ConfirmReport, ConfirmRow};
-use curfew_base::clock::BootTime;
-use curfew_core::domain::NodeId;
+use curfew_model::domain::NodeId;
+use curfew_platform::clock::BootTime;
 use curfew_state::Accepting;
 use std::sync::Arc;
 

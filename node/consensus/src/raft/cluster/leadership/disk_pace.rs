@@ -5,7 +5,7 @@
 //! durable too. But applying waits when the disk is so slow that too many rows are queued for the
 //! tables. Then no write through this leader ends in time.
 
-use curfew_core::domain::LogIndex;
+use curfew_model::domain::LogIndex;
 
 /// After this many checks, an entry has waited long: 2 s, at 5 checks per second.
 const LONG_WAIT_CHECKS: u32 = 10;

@@ -17,9 +17,9 @@ use crate::raft::peers::local::Local;
 use crate::raft::peers::wire::{
     Answered, NOT_DONE_DISK_FULL, NOT_DONE_DISK_SLOW, PeerRequest, ProposalResult, Proposed,
 };
-use curfew_base::clock::wait::{sleep, timeout};
-use curfew_base::clock::{BootTime, STEP_MS, lower_median};
-use curfew_core::domain::{Moment, NodeId};
+use curfew_model::domain::{Moment, NodeId};
+use curfew_platform::clock::wait::{sleep, timeout};
+use curfew_platform::clock::{BootTime, STEP_MS, lower_median};
 use disk_pace::DiskPace;
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;

@@ -2,8 +2,8 @@
 
 use crate::raft::cluster::monitor::PROMOTE_LAG_MAX;
 use crate::raft::peers::wire::Place;
-use curfew_base::clock::BootTime;
-use curfew_core::domain::{LogIndex, NodeId};
+use curfew_model::domain::{LogIndex, NodeId};
+use curfew_platform::clock::BootTime;
 use std::cmp::Reverse;
 
 /// How long a voter must be the better place before it gets the leadership, milliseconds.

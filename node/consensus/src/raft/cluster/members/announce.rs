@@ -18,8 +18,8 @@ use crate::raft::peers::local::{Advertised, Local};
 use crate::raft::peers::wire::{
     ANNOUNCE_SINCE, Addresses, Answered, ConnectionKind, Hello, PeerRequest, Reached,
 };
-use curfew_base::clock::wait;
-use curfew_core::domain::{NodeId, NodeKeyHash};
+use curfew_model::domain::{NodeId, NodeKeyHash};
+use curfew_platform::clock::wait;
 use futures::future::join_all;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

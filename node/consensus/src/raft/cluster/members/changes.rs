@@ -9,8 +9,8 @@ use crate::raft::cluster::membership_error::{Changed, MembershipError, answer};
 use crate::raft::peers::calls::{Calls, PeerCallError};
 use crate::raft::peers::local::Local;
 use crate::raft::peers::wire::{Answered, PeerRequest};
-use curfew_base::clock::BootTime;
-use curfew_core::domain::{NodeId, NodeKeyHash};
+use curfew_model::domain::{NodeId, NodeKeyHash};
+use curfew_platform::clock::BootTime;
 use std::sync::Arc;
 
 const LOG_TARGET: &str = "curfew_consensus::raft::cluster::changes";

@@ -6,8 +6,8 @@ use crate::raft::cluster::membership_error::MembershipError;
 use crate::raft::cluster::monitor::{MemberMonitor, REACHABLE_MS};
 use crate::raft::peers::join::check_address;
 use crate::raft::peers::local::Local;
-use curfew_base::clock::wait::sleep;
-use curfew_core::domain::{NodeId, NodeKeyHash, StoreUuid};
+use curfew_model::domain::{NodeId, NodeKeyHash, StoreUuid};
+use curfew_platform::clock::wait::sleep;
 use futures::future::join_all;
 use std::time::Duration;
 

@@ -12,11 +12,11 @@ use crate::raft::cluster::writes::Writes;
 use crate::raft::peers::join::invitation_code::InvitationCode;
 use crate::raft::peers::join::{Admitted, Applicant, JoinError, ask_once};
 use crate::raft::peers::local::Local;
-use curfew_base::clock::wait::{Deadline, sleep};
-use curfew_base::dice;
-use curfew_base::secret::AdmissionSecret;
-use curfew_core::command::{Command, CreateInvitation, Outcome};
-use curfew_core::domain::{ClusterId, InvitationId, LogIndex, NodeId};
+use curfew_crypto::secret::AdmissionSecret;
+use curfew_model::command::{Command, CreateInvitation, Outcome};
+use curfew_model::domain::{ClusterId, InvitationId, LogIndex, NodeId};
+use curfew_platform::clock::wait::{Deadline, sleep};
+use curfew_platform::dice;
 use std::time::Duration;
 
 /// How long a member waits for the empty node, milliseconds.

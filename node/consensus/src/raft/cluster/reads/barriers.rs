@@ -2,7 +2,7 @@
 //! one that began before it. This type does no I/O.
 
 use crate::raft::cluster::gather::{Pickup, Pickups};
-use curfew_core::domain::LogIndex;
+use curfew_model::domain::LogIndex;
 use std::collections::VecDeque;
 use tokio::sync::oneshot;
 

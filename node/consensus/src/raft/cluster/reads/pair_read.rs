@@ -5,7 +5,7 @@
 //! its vote after the read began, and sends it with its request. `verifier/docs/freshness.md` has the
 //! proof, and `cluster-tests/lease` runs this function in a model of Raft.
 
-use curfew_core::domain::{LogIndex, NodeId};
+use curfew_model::domain::{LogIndex, NodeId};
 use std::collections::BTreeSet;
 
 /// A node's whole vote.

@@ -12,9 +12,9 @@ use crate::raft::peers::wire::{
     Answered, AskReadIndex, CallRefusal, DISKS_SINCE, DISTANCE_SINCE, Hello, LeaderState,
     PeerRequest, REFUSED_CLOCK, REFUSED_NOT_LEADER, REFUSED_NOT_MEMBER, ReadIndex,
 };
-use curfew_base::clock::wait::timeout;
-use curfew_base::clock::{BootTime, LeaderTime};
-use curfew_core::domain::{LogIndex, Stamp};
+use curfew_model::domain::{LogIndex, Stamp};
+use curfew_platform::clock::wait::timeout;
+use curfew_platform::clock::{BootTime, LeaderTime};
 use openraft::async_runtime::WatchReceiver;
 use openraft::{LinearizerOption, RaftState, ReadPolicy, ServerState};
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ use crate::raft::engine::state_machine::AppliedIndex;
 use crate::raft::engine::types::{Engine, pos, to_vote};
 use crate::raft::peers::calls::Calls;
 use crate::raft::peers::local::Local;
-use curfew_core::domain::NodeId;
+use curfew_model::domain::NodeId;
 use curfew_store::Vote;
 
 /// How long one round may take within one LAN, milliseconds.

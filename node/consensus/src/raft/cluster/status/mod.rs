@@ -14,8 +14,8 @@ use crate::raft::peers::local::{Local, RELEASE};
 use crate::raft::peers::wire::{
     Answered, BackupStatus, MemberFacts, MemberHealth, NodeFacts, PROTOCOL, PeerRequest, Provision,
 };
-use curfew_core::codec::TICKETS_LEVEL;
-use curfew_core::domain::{ClusterId, LogIndex, Moment, NodeId, StoreUuid};
+use curfew_model::codec::TICKETS_LEVEL;
+use curfew_model::domain::{ClusterId, LogIndex, Moment, NodeId, StoreUuid};
 use curfew_store::Stats;
 use futures::future::{join, join_all};
 use openraft::ServerState;

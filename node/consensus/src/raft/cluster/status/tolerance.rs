@@ -3,8 +3,8 @@
 
 use crate::raft::cluster::monitor::{MemberMonitor, is_reachable};
 use crate::raft::peers::local::Local;
-use curfew_base::clock::BootTime;
-use curfew_core::domain::NodeId;
+use curfew_model::domain::NodeId;
+use curfew_platform::clock::BootTime;
 use std::collections::BTreeSet;
 
 const LOG_TARGET: &str = "curfew_consensus::raft::cluster::tolerance";

@@ -3,7 +3,7 @@
 use crate::raft::peers::handshake::dial_member;
 use crate::raft::peers::wire::{ConnectionKind, WireError};
 use crate::raft::testing::{Plan, TestNode, wait_for};
-use curfew_base::clock::wait::{Deadline, sleep};
+use curfew_platform::clock::wait::{Deadline, sleep};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};

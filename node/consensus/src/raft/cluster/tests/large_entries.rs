@@ -3,9 +3,9 @@
 use crate::raft::cluster::writes::write_queues::WriteQueue;
 use crate::raft::testing::{Plan, TestNode, wait_for};
 use bytes::Bytes;
-use curfew_core::codec;
-use curfew_core::command::Outcome;
-use curfew_core::domain::{Blob, LogIndex};
+use curfew_model::codec;
+use curfew_model::command::Outcome;
+use curfew_model::domain::{Blob, LogIndex};
 use std::sync::Arc;
 use tokio::runtime::{Builder, Runtime};
 

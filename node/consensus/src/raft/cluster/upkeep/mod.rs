@@ -10,10 +10,10 @@ use super::reads::Reads;
 use super::status::tolerance::ToleranceLog;
 use crate::machine;
 use crate::raft::peers::local::Local;
-use curfew_base::clock::{BootTime, wait};
-use curfew_base::dice;
-use curfew_core::codec;
-use curfew_core::command::{Command, Init, Outcome, PeriodicTask};
+use curfew_model::codec;
+use curfew_model::command::{Command, Init, Outcome, PeriodicTask};
+use curfew_platform::clock::{BootTime, wait};
+use curfew_platform::dice;
 use curfew_store::Stats;
 use openraft::async_runtime::WatchReceiver;
 use purge::{clean_from, purge_log};
@@ -281,8 +281,8 @@ pub(crate) async fn keep_disk_history(local: Arc<Local>, reads: Arc<Reads>) {
 mod tests {
     use super::*;
     use crate::raft::testing::{PATIENCE, Plan, TestNode, root_key_of, wait_for};
-    use curfew_base::clock::Clock;
-    use curfew_core::domain::{NodeId, SecretHash};
+    use curfew_model::domain::{NodeId, SecretHash};
+    use curfew_platform::clock::Clock;
     use std::sync::atomic::{AtomicBool, Ordering};
 
     /// Forms a cluster of three, and moves the leadership to node 2. A node can make the root key

@@ -7,7 +7,7 @@
 use crate::raft::cluster::monitor::MemberMonitor;
 use crate::raft::peers::known_peers::AWAY_MS;
 use crate::raft::peers::local::Local;
-use curfew_core::domain::LogIndex;
+use curfew_model::domain::LogIndex;
 use openraft::async_runtime::WatchReceiver;
 
 /// How many entries below its last snapshot the leader keeps at most for a slow member. A member
@@ -98,8 +98,8 @@ mod tests {
     use super::*;
     use crate::raft::testing::{Plan, TestNode, wait_for};
     use crate::test_store::SyncGate;
-    use curfew_base::dice;
-    use curfew_core::command::{Command, Revoke, Selector};
+    use curfew_model::command::{Command, Revoke, Selector};
+    use curfew_platform::dice;
     use curfew_store::Syncer;
     use std::fs::File;
     use std::io;

@@ -17,11 +17,11 @@ use crate::raft::peers::wire::{
 };
 use crate::spans;
 use bytes::Bytes;
-use curfew_base::clock::wait::{Deadline, sleep, timeout, timeout_at};
-use curfew_base::dice;
-use curfew_core::codec;
-use curfew_core::command::{Command, DeleteExpired, Outcome, Refusal, Request};
-use curfew_core::domain::{CommandId, Idempotency, LogIndex, Moment};
+use curfew_model::codec;
+use curfew_model::command::{Command, DeleteExpired, Outcome, Refusal, Request};
+use curfew_model::domain::{CommandId, Idempotency, LogIndex, Moment};
+use curfew_platform::clock::wait::{Deadline, sleep, timeout, timeout_at};
+use curfew_platform::dice;
 use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,7 +5,7 @@
 
 use crate::raft::engine::Raft;
 use crate::raft::peers::local::Local;
-use curfew_base::clock::wait::timeout;
+use curfew_platform::clock::wait::timeout;
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
 use std::time::Duration;

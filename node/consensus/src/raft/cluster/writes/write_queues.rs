@@ -12,9 +12,9 @@ use crate::raft::peers::wire::{
     REFUSED_NOT_MEMBER, WireError,
 };
 use bytes::Bytes;
-use curfew_core::codec;
-use curfew_core::command::{Command, Request};
-use curfew_core::domain::Moment;
+use curfew_model::codec;
+use curfew_model::command::{Command, Request};
+use curfew_model::domain::Moment;
 use futures::{FutureExt as _, StreamExt};
 use openraft::error::ClientWriteError;
 use openraft::raft::WriteResult;
@@ -376,7 +376,7 @@ fn is_readable(body: &[u8], level: u32) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_core::domain::CommandId;
+    use curfew_model::domain::CommandId;
 
     #[test]
     fn batch_ends_at_a_megabyte() {

@@ -3,8 +3,8 @@
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_core::codec;
-use curfew_core::domain::{ClusterId, InvitationId, SecretHash};
+use curfew_model::codec;
+use curfew_model::domain::{ClusterId, InvitationId, SecretHash};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;

@@ -15,10 +15,10 @@ use super::wire::{
 use crate::machine::{BoundListener, TcpListener, TcpStream, prepare};
 use aws_lc_rs::hmac;
 use bytes::Bytes;
-use curfew_base::clock::wait::{Deadline, sleep};
-use curfew_core::codec;
-use curfew_core::domain::{ClusterId, InvitationId, NodeId, NodeKeyHash, SecretHash, StoreUuid};
-use curfew_core::tagged;
+use curfew_model::codec;
+use curfew_model::domain::{ClusterId, InvitationId, NodeId, NodeKeyHash, SecretHash, StoreUuid};
+use curfew_model::tagged;
+use curfew_platform::clock::wait::{Deadline, sleep};
 use futures::SinkExt as _;
 use invitation_code::{InvitationCode, hash_of};
 use serde::{Deserialize, Serialize};
@@ -481,8 +481,8 @@ pub(crate) async fn check_address(
 mod tests {
     use super::*;
     use crate::raft::testing::{Plan, TestNode};
-    use curfew_base::dice;
-    use curfew_core::command::{Command, CreateInvitation, Outcome};
+    use curfew_model::command::{Command, CreateInvitation, Outcome};
+    use curfew_platform::dice;
 
     async fn invitation(member: &TestNode, uses: u64) -> InvitationCode {
         let code = member

@@ -5,16 +5,16 @@ use crate::request::confirm::{self, ConfirmLevel};
 use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
 use crate::request::position;
 use actix_web::HttpResponse;
-use curfew_base::as_text::AsText;
-use curfew_base::telemetry::names;
-use curfew_core::command::{Command, Outcome, Refusal, RotateSigningKey, WithdrawSigningKey};
-use curfew_core::domain::{
+use curfew_model::as_text::AsText;
+use curfew_model::command::{Command, Outcome, Refusal, RotateSigningKey, WithdrawSigningKey};
+use curfew_model::domain::{
     Keyring, LogIndex, Moment, SigningKeyRecord, SigningKeyState, check_reason,
 };
 use curfew_service::actors::Successor;
 use curfew_service::error::{Problem, problems};
 use curfew_service::write::AppliedWrite;
 use curfew_state::State;
+use curfew_telemetry::names;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

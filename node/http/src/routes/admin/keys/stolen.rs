@@ -9,21 +9,22 @@ use crate::request::handler::{Unwritten, WriteRequest};
 use crate::request::position;
 use crate::routes::admin::scan;
 use actix_web::HttpResponse;
-use curfew_base::as_text::AsText;
-use curfew_base::secret::hex;
-use curfew_base::telemetry::names;
-use curfew_base::tokens::first_keyring;
-use curfew_base::{dice, rewrap};
 use curfew_consensus::propose::NotDone;
 use curfew_consensus::raft::Holders;
-use curfew_core::command::{Command, EndStolen, GivenAway, GivenAwayCounts, LISTED_MAX};
-use curfew_core::domain::{
+use curfew_crypto::secret::hex;
+use curfew_crypto::tokens::first_keyring;
+use curfew_model::as_text::AsText;
+use curfew_model::command::{Command, EndStolen, GivenAway, GivenAwayCounts, LISTED_MAX};
+use curfew_model::domain::{
     EncryptedKind, Keyring, LogIndex, Moment, SecretHash, SessionStatus, decode_exact,
 };
+use curfew_platform::dice;
 use curfew_service::error::{Kind, Problem};
+use curfew_service::rewrap;
 use curfew_service::scope::{ApiScope, ApiScopes};
 use curfew_service::write::{AppliedWrite, still_there};
 use curfew_state::{State, Stolen};
+use curfew_telemetry::names;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -3,7 +3,7 @@
 
 use super::settings::{NamedSettings, schemas};
 use super::values::{LimitName, TypName};
-use curfew_core::domain::{
+use curfew_model::domain::{
     ACR_SETS_MAX, AUDIT_RETENTION_SECONDS, AcrTable, JwtTyp, NodeTiming, Policy, check_issuer,
 };
 use curfew_service::error::Problem;
@@ -256,7 +256,7 @@ impl PolicyChange {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_core::domain::{Alg, LimitMode, Preset, RefreshByExpiredJwt, SessionLimit};
+    use curfew_model::domain::{Alg, LimitMode, Preset, RefreshByExpiredJwt, SessionLimit};
     use curfew_service::error::Kind;
     use curfew_service::json::parse_object;
     use serde_json::{Value, json};

@@ -14,10 +14,10 @@ use crate::routes::sessions::change::PATCH_TYPES;
 use actix_web::HttpResponse;
 use actix_web::http::header::ETAG;
 pub(crate) use change::PolicyRequest;
-use curfew_core::command::{
+use curfew_model::command::{
     Command, Outcome, Refusal, SetAuditEntriesMax, SetIssuer, SetJwtTyp, SetPolicy, SetSettings,
 };
-use curfew_core::domain::{JwtTyp, LogIndex, Moment, Policy, PolicyInForce, SigningKeyRecord};
+use curfew_model::domain::{JwtTyp, LogIndex, Moment, Policy, PolicyInForce, SigningKeyRecord};
 use curfew_service::error::{Kind, Problem, problems};
 use curfew_service::sessions::versions::Expected;
 use curfew_service::write::AppliedWrite;

@@ -2,7 +2,7 @@
 //! them.
 
 use super::values::{AlgName, Exchange, LimitName};
-use curfew_core::domain::{
+use curfew_model::domain::{
     AcrTable, NumberSetting, Policy, Preset, SETTINGS, SETTINGS_BESIDE, SessionLimit, setting,
 };
 use schemars::{JsonSchema, SchemaGenerator};
@@ -206,7 +206,7 @@ pub struct SettingShape {
 impl SettingList {
     /// All settings, in the order in which the policy shows them.
     pub(super) fn all() -> Self {
-        let shape = |setting: &'static curfew_core::domain::Setting| {
+        let shape = |setting: &'static curfew_model::domain::Setting| {
             let number = setting.number.as_ref();
             let bounds = number
                 .map(|number| &number.range)
@@ -236,7 +236,7 @@ struct AcrRequest {
 
 /// The schemas of all settings, by name.
 pub(super) fn schemas(generator: &mut SchemaGenerator) -> Map<String, Value> {
-    let schema = |setting: &curfew_core::domain::Setting| {
+    let schema = |setting: &curfew_model::domain::Setting| {
         let mut schema = match (&setting.number, setting.name) {
             (Some(number), _) => of_number(number),
             (None, "refresh_by_expired_jwt") => generator.subschema_for::<Exchange>().to_value(),

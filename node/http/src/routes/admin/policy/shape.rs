@@ -3,8 +3,8 @@
 use super::change::besides;
 use super::settings::{ShownSettings, schemas};
 use super::values::TypName;
-use curfew_base::as_text::AsText;
-use curfew_core::domain::{JwtTyp, Lingering, Moment, Policy, PolicyInForce};
+use curfew_model::as_text::AsText;
+use curfew_model::domain::{JwtTyp, Lingering, Moment, Policy, PolicyInForce};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::ser::{SerializeMap, Serializer};
 use serde::{Deserialize, Serialize};
@@ -159,7 +159,7 @@ impl JsonSchema for PolicyShape<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_core::domain::RefreshByExpiredJwt;
+    use curfew_model::domain::RefreshByExpiredJwt;
 
     #[test]
     fn policy_is_shown_with_configuration_names() {

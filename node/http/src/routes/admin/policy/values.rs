@@ -1,6 +1,6 @@
 //! Named values of policy settings. The configuration file and the API share these types.
 
-use curfew_core::domain::{Alg, JwtTyp, LimitMode, RefreshByExpiredJwt};
+use curfew_model::domain::{Alg, JwtTyp, LimitMode, RefreshByExpiredJwt};
 use schemars::JsonSchema;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error, IntoDeserializer, MapAccess, Visitor};

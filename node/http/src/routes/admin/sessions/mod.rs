@@ -10,7 +10,7 @@ use crate::request::handler::ReadRequest;
 use crate::routes::sessions::device::{FoundDevice, SessionDevice};
 use crate::routes::sessions::input;
 use actix_web::HttpResponse;
-use curfew_core::domain::{LogIndex, Moment, Session, SessionId, SessionStatus};
+use curfew_model::domain::{LogIndex, Moment, Session, SessionId, SessionStatus};
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::error::Problem;
 use curfew_service::find;

@@ -5,7 +5,7 @@ use crate::format::display::display;
 use crate::request::call::{Call, HandlerResult};
 use crate::routes::admin::scan::{self, SessionScan};
 use actix_web::HttpResponse;
-use curfew_core::domain::{CONSOLE_CLIENT_ID, Moment};
+use curfew_model::domain::{CONSOLE_CLIENT_ID, Moment};
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::error::Problem;
 use curfew_service::scope::ApiScope;

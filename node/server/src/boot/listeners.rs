@@ -1,0 +1,74 @@
+//! Starts, drains, and stops the HTTP and Redis listeners together.
+
+use curfew_connection::server::RunningServer;
+use curfew_http::{ApiDeps, HttpListeners, ListenerDeps, StartProgress};
+use curfew_redis::listener::{RedisListener, RunningRedis};
+use futures::future::{join, join_all};
+use std::io;
+
+/// The client-facing listeners of a node. All clones control the same listeners.
+#[derive(Clone)]
+pub(super) struct Listeners {
+    http: HttpListeners,
+    redis: Option<RunningRedis>,
+}
+
+impl Listeners {
+    /// Starts the listeners. Until [`Self::open`], they report that the node is starting. Must be
+    /// called on an actix system.
+    pub(super) fn start(http: ListenerDeps, redis: Option<RedisListener>) -> io::Result<Self> {
+        let (connections_max, clock, timing) =
+            (http.shares.redis, http.clock.clone(), http.settings.timing);
+        Ok(Self {
+            http: HttpListeners::start(http)?,
+            redis: redis
+                .map(|redis| redis.start(connections_max, clock, timing))
+                .transpose()?,
+        })
+    }
+
+    /// Where the starting node reports its progress.
+    pub(super) fn progress(&self) -> StartProgress {
+        self.http.progress()
+    }
+
+    /// Begins to serve requests, including on connections that are already open.
+    pub(super) fn open(&self, deps: ApiDeps) {
+        let service = self.http.open(deps);
+        if let Some(redis) = &self.redis {
+            redis.open(&service);
+        }
+    }
+
+    /// Tells load balancers and clients to use another node, but keeps serving requests.
+    pub(super) fn drain(&self) {
+        self.http.drain();
+        if let Some(redis) = &self.redis {
+            redis.drain();
+        }
+    }
+
+    /// After [`Self::drain`], gives Redis clients time to switch to another node.
+    pub(super) async fn hand_over(&self) {
+        if let Some(redis) = &self.redis {
+            redis.hand_over().await;
+        }
+    }
+
+    /// Stops accepting connections, and gives in-flight requests a few seconds to finish.
+    pub(super) async fn stop(&self) {
+        self.drain();
+        let redis = join_all(self.redis_servers().map(RunningServer::stop));
+        join(self.http.stop(), redis).await;
+    }
+
+    /// Closes all connections immediately, after a failed start.
+    pub(super) async fn abort(&self) {
+        let redis = join_all(self.redis_servers().map(RunningServer::abort));
+        join(self.http.abort(), redis).await;
+    }
+
+    fn redis_servers(&self) -> impl Iterator<Item = &RunningServer> {
+        self.redis.iter().flat_map(|redis| &redis.servers)
+    }
+}

@@ -1,0 +1,42 @@
+//! The JSON representation of an error, which every listener uses.
+
+use super::{Kind, Problem};
+use curfew_platform::dice;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// An error (RFC 9457). Branch on `code`. `docs/reference/http-api.md` says what to do for each
+/// code.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(rename = "Problem", !default)]
+pub struct ProblemDocument {
+    pub r#type: String,
+    pub title: String,
+    pub status: u16,
+    pub detail: String,
+    pub code: String,
+    pub request_id: String,
+}
+
+/// The JSON of a [`ProblemDocument`].
+pub fn problem_document(problem: &Problem, status: u16, request_id: &str) -> String {
+    let code = problem.kind().code();
+    let document = ProblemDocument {
+        r#type: format!("urn:curfew:problem:{code}"),
+        title: problem.kind().title().to_owned(),
+        status,
+        detail: problem.detail().to_owned(),
+        code: code.to_owned(),
+        request_id: request_id.to_owned(),
+    };
+    serde_json::to_string(&document).expect("texts and numbers always serialise")
+}
+
+/// A complete HTTP 400 response for an HTTP client that connected to the wrong kind of port.
+pub fn http_refusal(detail: &str) -> String {
+    let problem = Problem::new(Kind::InvalidRequest, detail);
+    let body = problem_document(&problem, problem.kind().status(), &dice::request_id());
+    let head = "HTTP/1.1 400 Bad Request\r\nContent-Type: application/problem+json\r\nConnection: close\r\nContent-Length: ";
+    format!("{head}{}\r\n\r\n{body}", body.len())
+}
