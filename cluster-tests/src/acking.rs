@@ -13,7 +13,10 @@ impl AckingSubscriber {
     /// Follows the feed of a node.
     pub fn on(cluster: &TestCluster, node: u64) -> Self {
         let follower = Arc::new(cluster.follow(node, None, "ack=1&stale=fail_closed"));
-        let (theirs, client) = (Arc::downgrade(&follower), cluster.client("verifier"));
+        let (theirs, client) = (
+            Arc::downgrade(&follower),
+            cluster.client("verifier").without_retries(),
+        );
         std::thread::spawn(move || {
             let mut done = 0;
             while let Some(follower) = theirs.upgrade() {

@@ -1,8 +1,7 @@
-//! Finds the programs under test, and starts and signals programs.
+//! Locates the binaries under test, and starts child processes.
 //!
-//! `cargo test --workspace` has already built the programs. This module builds them again, so that
-//! a single test can run after a change; without a change this is quick. `CURFEW_TEST_BIN` selects
-//! another node to test.
+//! Cargo builds `faulty` for the tests of this package. The few tests that need `curfew` or an
+//! example rely on `scripts/test` to build them. `CURFEW_TEST_BIN` selects a different node binary.
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use std::io;
@@ -56,20 +55,20 @@ pub fn no_start() -> MutexGuard<'static, ()> {
 pub fn with_faults() -> &'static Path {
     static PATH: OnceLock<PathBuf> = OnceLock::new();
     PATH.get_or_init(|| {
-        std::env::var_os("CURFEW_TEST_BIN").map_or_else(|| example("faulty"), PathBuf::from)
+        std::env::var_os("CURFEW_TEST_BIN").map_or_else(|| built("faulty"), PathBuf::from)
     })
 }
 
 /// The node as it is released, without fault injection, but built with the profile of the tests.
 #[must_use]
 pub fn plain() -> PathBuf {
-    built().join("curfew")
+    built("curfew")
 }
 
 /// The path of an example program of the workspace.
 #[must_use]
 pub fn example(name: &str) -> PathBuf {
-    built().join("examples").join(name)
+    built(&format!("examples/{name}"))
 }
 
 /// Cargo's target directory of the running test.
@@ -83,47 +82,18 @@ pub fn target_dir() -> PathBuf {
         .to_owned()
 }
 
-/// The folder of the running test's profile in the target directory.
-fn profile_folder() -> String {
+/// The path of a binary that was built with the same profile as the running test.
+fn built(name: &str) -> PathBuf {
     let test = std::env::current_exe().expect("the test knows its own path");
-    let folder = test.ancestors().nth(2).and_then(Path::file_name);
-    folder
-        .and_then(|name| name.to_str())
-        .expect("a test lies in the folder of its profile")
-        .to_owned()
-}
-
-/// Builds the programs, and returns their folder. It selects the same packages and features as
-/// `cargo test --workspace`. So cargo does not compile the dependencies a second time with other
-/// features.
-fn built() -> &'static Path {
-    static BUILT: OnceLock<PathBuf> = OnceLock::new();
-    BUILT.get_or_init(|| {
-        let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-        let folder = profile_folder();
-        let profile = if folder == "debug" { "dev" } else { &folder };
-        let mut command = Command::new(cargo);
-        command
-            .args([
-                "build",
-                "--quiet",
-                "--workspace",
-                "--profile",
-                profile,
-                "--bins",
-                "--examples",
-            ])
-            .args([
-                "--features",
-                "curfew-verifier/actix-web,curfew-verifier/tower",
-            ])
-            .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."))
-            .env("CARGO_TARGET_DIR", target_dir())
-            .env("CARGO_BUILD_BUILD_DIR", target_dir());
-        let status = start(&mut command)
-            .and_then(|mut it| it.wait())
-            .expect("cargo can be run");
-        assert!(status.success(), "the programs do not build: {status}");
-        target_dir().join(folder)
-    })
+    let profile = test
+        .ancestors()
+        .nth(2)
+        .expect("a test is in <profile>/deps");
+    let binary = profile.join(name);
+    assert!(
+        binary.exists(),
+        "{} does not exist; run `cargo build --workspace --bins --examples`",
+        binary.display()
+    );
+    binary
 }

@@ -6,15 +6,13 @@
 pub struct Chance(u64);
 
 impl Chance {
-    /// Takes the seed from `CURFEW_TEST_SEED`, or else a new one. Prints the seed with the name of
-    /// the test.
+    /// Uses the seed in `CURFEW_TEST_SEED`, or a fixed seed by default. Prints the seed with the
+    /// name of the test.
     #[must_use]
     pub fn of_this_run(story: &str) -> Self {
-        let given = std::env::var("CURFEW_TEST_SEED")
-            .ok()
-            .and_then(|it| it.parse().ok());
-        let seed =
-            given.unwrap_or_else(|| crate::clock::now_us() ^ (u64::from(std::process::id()) << 32));
+        let seed = std::env::var("CURFEW_TEST_SEED").map_or(1, |seed| {
+            seed.parse().expect("CURFEW_TEST_SEED must be a number")
+        });
         println!("{story}: seed {seed} (repeat with CURFEW_TEST_SEED={seed})");
         Self(seed)
     }

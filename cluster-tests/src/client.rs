@@ -1,16 +1,17 @@
-//! An HTTP client of the nodes. It reports each write as done, refused or unknown, and records what
-//! it saw.
+//! An HTTP client that classifies each write as applied, not applied, or unknown, and records its
+//! operations in the history.
+//!
+//! By default it retries a request that was not applied (503 or 408), as a real application does.
+//! Each attempt is recorded separately.
 
 use crate::clock::now_us;
+use crate::cluster::PATIENCE;
 use crate::history::{HistoryLine, Operation, OperationOutcome, Recorder};
 use crate::http::{HttpAnswer, answer_of, http_client};
 use serde_json::{Value, json};
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
-
-/// The time limit of a request. It is longer than the time in which a node forwards a write (10 s).
-const GIVE_UP: Duration = Duration::from_secs(12);
 
 /// The recorded code when the connection was refused, so that no node answered.
 const NOTHING_LISTENS: &str = "nothing_listens";
@@ -173,6 +174,7 @@ pub struct RecordingClient {
     key: String,
     /// Whether revocations ask for `confirm=everywhere`.
     everywhere: bool,
+    retries: bool,
     agent: ureq::Agent,
     recorder: Recorder,
 }
@@ -189,7 +191,8 @@ impl RecordingClient {
             nodes,
             key: key.to_owned(),
             everywhere: false,
-            agent: http_client(GIVE_UP),
+            retries: true,
+            agent: http_client(PATIENCE),
             recorder,
         }
     }
@@ -206,6 +209,13 @@ impl RecordingClient {
     #[must_use]
     pub fn everywhere(mut self) -> Self {
         self.everywhere = true;
+        self
+    }
+
+    /// The same client, but it makes one attempt per call. Use it to observe an unavailable node.
+    #[must_use]
+    pub fn without_retries(mut self) -> Self {
+        self.retries = false;
         self
     }
 
@@ -229,9 +239,16 @@ impl RecordingClient {
         mut body: Value,
     ) -> WriteOutcome<StartedSession> {
         body["user_id"] = json!(user);
+        self.retry(
+            || self.start_once(node, user, &body),
+            WriteOutcome::is_retryable,
+        )
+    }
+
+    fn start_once(&self, node: u64, user: &str, body: &Value) -> WriteOutcome<StartedSession> {
         let t0 = now_us();
         let write = self
-            .write(node, "POST", "/v1/sessions", Some(&body))
+            .write(node, "/v1/sessions", body)
             .map(|answer| StartedSession {
                 session: text(&answer.body["session"]["session_id"]),
                 user: user.to_owned(),
@@ -263,7 +280,7 @@ impl RecordingClient {
     pub fn start_surely(&self, node: u64, user: &str) -> StartedSession {
         crate::facts::wait_until(
             &format!("an acknowledged start at node {node}"),
-            crate::cluster::PATIENCE,
+            PATIENCE,
             || match self.start(node, user) {
                 WriteOutcome::Done(it) => Ok(it),
                 other => Err(format!("{other:?}")),
@@ -366,7 +383,7 @@ impl RecordingClient {
     ) -> PendingRead {
         let body = credential.to_string();
         let (t0, to) = (now_us(), self.address(node).api);
-        let mut socket = TcpStream::connect_timeout(&to, Duration::from_secs(2))
+        let mut socket = TcpStream::connect_timeout(&to, PATIENCE)
             .expect("the kernel of a paused node still takes connections");
         let head = format!(
             "POST /v1/sessions/authenticate HTTP/1.1\r\nHost: {to}\r\nAuthorization: Bearer {}\r\nConnection: close",
@@ -500,7 +517,7 @@ impl RecordingClient {
     pub fn revoke_surely(&self, node: u64, session: &StartedSession) -> AckedRevocation {
         crate::facts::wait_until(
             &format!("an acknowledged revocation at node {node}"),
-            crate::cluster::PATIENCE,
+            PATIENCE,
             || match self.revoke(node, session) {
                 WriteOutcome::Done(it) => Ok(it),
                 other => Err(format!("{other:?}")),
@@ -606,9 +623,21 @@ impl RecordingClient {
         if self.everywhere {
             body["confirm"] = json!("everywhere");
         }
+        self.retry(
+            || self.revoke_once(node, &body, operation.clone()),
+            WriteOutcome::is_retryable,
+        )
+    }
+
+    fn revoke_once(
+        &self,
+        node: u64,
+        body: &Value,
+        operation: Operation,
+    ) -> WriteOutcome<AckedRevocation> {
         let t0 = now_us();
         let write = self
-            .write(node, "POST", "/v1/sessions/revoke", Some(&body))
+            .write(node, "/v1/sessions/revoke", body)
             .map(|answer| AckedRevocation {
                 count: answer.body["revoked"]
                     .as_u64()
@@ -634,14 +663,17 @@ impl RecordingClient {
         write
     }
 
-    fn write(
-        &self,
-        node: u64,
-        method: &str,
-        path: &str,
-        body: Option<&Value>,
-    ) -> WriteOutcome<HttpAnswer> {
-        write_ending(self.ask(node, method, path, body))
+    fn write(&self, node: u64, path: &str, body: &Value) -> WriteOutcome<HttpAnswer> {
+        write_ending(self.send_once(self.address(node).api, "POST", path, Some(body), &[]))
+    }
+
+    /// Repeats `attempt` while its result is retryable, and returns the last result.
+    fn retry<T>(&self, attempt: impl Fn() -> T, is_retryable: impl Fn(&T) -> bool) -> T {
+        let result = test_support::try_until(|| match attempt() {
+            result if self.retries && is_retryable(&result) => Err(result),
+            result => Ok(result),
+        });
+        result.unwrap_or_else(|last| last)
     }
 
     fn read(
@@ -653,10 +685,16 @@ impl RecordingClient {
         path: &str,
         body: &Value,
     ) -> ReadOutcome {
-        let t0 = now_us();
-        let seen = seen(self.ask(node, method, path, Some(body)));
-        self.note_read(node, session, level, t0, &seen);
-        seen
+        let attempt = || {
+            let t0 = now_us();
+            let seen = seen(self.send_once(self.address(node).api, method, path, Some(body), &[]));
+            self.note_read(node, session, level, t0, &seen);
+            seen
+        };
+        self.retry(
+            attempt,
+            |seen| matches!(seen, ReadOutcome::NotNow(code) if is_retryable(code)),
+        )
     }
 
     fn note_read(&self, node: u64, session: &str, level: ReadLevel, t0: u64, seen: &ReadOutcome) {
@@ -705,6 +743,24 @@ impl RecordingClient {
         body: Option<&Value>,
         headers: &[(&str, &str)],
     ) -> Result<HttpAnswer, NoAnswer> {
+        self.retry(
+            || self.send_once(to, method, path, body, headers),
+            |answer| {
+                answer
+                    .as_ref()
+                    .is_ok_and(|answer| is_retryable(&answer.code()))
+            },
+        )
+    }
+
+    fn send_once(
+        &self,
+        to: SocketAddr,
+        method: &str,
+        path: &str,
+        body: Option<&Value>,
+        headers: &[(&str, &str)],
+    ) -> Result<HttpAnswer, NoAnswer> {
         let mut request = ureq::http::Request::builder()
             .method(method)
             .uri(format!("http://{to}{path}"));
@@ -733,7 +789,17 @@ impl RecordingClient {
     }
 }
 
+/// Whether an error code means that the request was not applied, for a temporary reason.
+fn is_retryable(code: &str) -> bool {
+    test_support::http::NOT_APPLIED.contains(&code)
+        || matches!(code, "request_timeout" | "status_408")
+}
+
 impl<T> WriteOutcome<T> {
+    fn is_retryable(&self) -> bool {
+        matches!(self, Self::Refused(code) if is_retryable(code))
+    }
+
     fn map<U>(self, f: impl FnOnce(T) -> U) -> WriteOutcome<U> {
         match self {
             Self::Done(it) => WriteOutcome::Done(f(it)),
@@ -761,7 +827,7 @@ impl PendingRead {
         let mut text = String::new();
         let read = self
             .socket
-            .set_read_timeout(Some(GIVE_UP))
+            .set_read_timeout(Some(PATIENCE))
             .and_then(|()| self.socket.read_to_string(&mut text));
         let seen = seen(match read {
             Ok(_) => parse(&text)

@@ -81,17 +81,11 @@ pub fn happy_end(cluster: &TestCluster) {
     cluster.all_fresh();
     look_again(cluster);
     list_refused_users(cluster);
-    check::none_of(&check::history(
-        &cluster.recorder().lines(),
-        MAX_STALENESS_MS,
-    ));
+    none_later_than(cluster, cluster.max_staleness_ms());
     equal_digests(cluster);
 }
 
-/// The default `max_staleness_ms` of the policy. No test uses a larger value.
-pub const MAX_STALENESS_MS: u64 = 2_000;
-
-/// Judges the history so far with a smaller bound than the default.
+/// Checks the history so far against this staleness bound.
 #[track_caller]
 pub fn none_later_than(cluster: &TestCluster, max_staleness_ms: u64) {
     check::none_of(&check::history(
@@ -216,6 +210,7 @@ pub fn remove_member(client: &RecordingClient, node: u64, member: u64) {
 fn findings(cluster: &TestCluster, node: u64) -> Result<Vec<Value>, String> {
     let answer = cluster
         .client("operator")
+        .without_retries()
         .ask_admin(node, "GET", "/verdict", None);
     let answer = answer.map_err(|error| error.to_string())?;
     answer.body["findings"]

@@ -4,7 +4,6 @@
 //! This needs root, the command `ip`, and `python3` to capture packets.
 
 use crate::binary;
-use crate::cluster::ClusterSlot;
 use crate::cluster::PATIENCE;
 use crate::facts::wait_until;
 use serde_json::Value;
@@ -23,7 +22,6 @@ pub struct NetworkMachines {
     running: Vec<(u64, Child)>,
     capture: Option<Capture>,
     home: TempDir,
-    _slot: ClusterSlot,
 }
 
 /// A process that captures all packets on a cable.
@@ -56,7 +54,6 @@ impl NetworkMachines {
             running: Vec::new(),
             capture: None,
             home: tempfile::tempdir().map_err(|error| error.to_string())?,
-            _slot: ClusterSlot::take("machines"),
         };
         let switch = machines.switch();
         ip(&["netns", "add", &switch])?;

@@ -14,9 +14,6 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// The time limit of a request.
-const GIVE_UP: Duration = Duration::from_secs(12);
-
 /// A running program; killed when it is dropped.
 #[derive(Debug)]
 pub struct ServiceProcess {
@@ -68,7 +65,7 @@ impl ServiceProcess {
             folder,
             address,
             secrets,
-            agent: http_client(GIVE_UP),
+            agent: http_client(PATIENCE),
         }
     }
 

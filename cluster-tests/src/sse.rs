@@ -27,7 +27,7 @@ impl EventStream {
         key: &str,
         last_event_id: Option<&str>,
     ) -> Result<(Self, TcpStream)> {
-        let socket = TcpStream::connect_timeout(&to, Duration::from_secs(2))?;
+        let socket = TcpStream::connect_timeout(&to, crate::cluster::PATIENCE)?;
         Self::open_on(socket, target, key, last_event_id)
     }
 

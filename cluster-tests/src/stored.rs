@@ -54,7 +54,7 @@ impl<'a> StoredClient<'a> {
     pub fn new(cluster: &'a TestCluster, name: &str) -> Self {
         Self {
             cluster,
-            http: cluster.client(name),
+            http: cluster.client(name).without_retries(),
             connections: BTreeMap::new(),
         }
     }

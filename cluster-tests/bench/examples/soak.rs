@@ -19,7 +19,9 @@ fn main() -> ExitCode {
     watchdog::watch(options.bound());
     // The harness panics when it cannot go on, and has printed the reason by then.
     let passed = std::panic::catch_unwind(|| {
-        let plan = ClusterPlan::new("soak", soak::NODES).redis(&[]);
+        let plan = ClusterPlan::new("soak", soak::NODES)
+            .production_timers()
+            .redis(&[]);
         let cluster = TestCluster::formed_as(plan.released(&options.node).under(&options.dir));
         let report = soak::run(&cluster, &options);
         print!("{report}");

@@ -72,6 +72,7 @@ pub(crate) fn api(cluster: &TestCluster, id: u64) -> SocketAddr {
 
 fn plan(options: &BenchOptions, count: u64) -> ClusterPlan {
     ClusterPlan::new("bench", count)
+        .production_timers()
         .released(&options.node)
         .under(&options.dir)
 }

@@ -2,7 +2,7 @@
 
 use crate::binary::{self, without_settings};
 use crate::browser::Browser;
-use crate::cluster::{ClusterSlot, PATIENCE};
+use crate::cluster::PATIENCE;
 use crate::facts::{wait_for, wait_until};
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use serde_json::{Value, json};
@@ -27,8 +27,6 @@ const NOTE_PRESS: &str = "window.pressed = null;
 pub struct DemoProcess {
     process: Child,
     home: TempDir,
-    /// It has three nodes, like a cluster of a test.
-    _slot: ClusterSlot,
 }
 
 impl DemoProcess {
@@ -39,7 +37,7 @@ impl DemoProcess {
     /// When it does not start in time.
     #[must_use]
     pub fn start() -> (Self, [String; 2]) {
-        let (program, slot) = (binary::plain(), ClusterSlot::take("demo"));
+        let program = binary::plain();
         let home = tempfile::tempdir().expect("a temporary directory");
         let (temporary, said) = (home.path().join("tmp"), home.path().join("said"));
         std::fs::create_dir(&temporary).expect("a temporary directory can be written");
@@ -54,11 +52,7 @@ impl DemoProcess {
         // A terminal gives each command a process group of its own, and sends Ctrl-C to the whole
         // group.
         let process = binary::start(command.process_group(0)).expect("the demo can be started");
-        let mut demo = Self {
-            process,
-            home,
-            _slot: slot,
-        };
+        let mut demo = Self { process, home };
         let addresses = wait_until("the demo prints two addresses", PATIENCE * 3, || {
             let said = std::fs::read_to_string(&said).unwrap_or_default();
             assert!(

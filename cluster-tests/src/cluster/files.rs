@@ -1,5 +1,6 @@
 //! Prepares what the nodes need before they start: addresses, proxies, settings files and secrets.
 
+use super::timers;
 use crate::client::NodeAddresses;
 use crate::history::Recorder;
 use crate::proxy::ProxyLink;
@@ -9,14 +10,16 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU16, Ordering};
 use tempfile::TempDir;
+use toml_edit::DocumentMut;
 
 /// The number of nodes in a cluster, and their settings.
 #[derive(Debug, Clone)]
 pub struct ClusterPlan {
-    pub(super) story: String,
+    story: String,
     members: u64,
     spares: u64,
-    settings: String,
+    settings: Vec<String>,
+    pub(super) has_production_timers: bool,
     /// The fields in which applications keep the user. `None`: the `redis` listener is off.
     redis_user_fields: Option<Vec<String>>,
     has_sentinels: bool,
@@ -35,7 +38,8 @@ impl ClusterPlan {
             story: story.to_owned(),
             members,
             spares: 0,
-            settings: String::new(),
+            settings: Vec::new(),
+            has_production_timers: false,
             redis_user_fields: None,
             has_sentinels: false,
             peers_seen_by: Vec::new(),
@@ -86,13 +90,26 @@ impl ClusterPlan {
         self
     }
 
-    /// Adds settings for every node, as lines of TOML. They must not contain a table that the
-    /// harness writes itself.
+    /// Adds TOML settings for every node, which override the timers and earlier settings. They must
+    /// not contain a table that the harness writes itself, such as `[node]`.
     #[must_use]
     pub fn settings(mut self, toml: &str) -> Self {
-        self.settings.push_str(toml);
-        self.settings.push('\n');
+        self.settings.push(toml.to_owned());
         self
+    }
+
+    /// Uses the default timers of a production node instead of relaxed ones, and turns off client
+    /// retries. This is for tests that measure time, and for tests that tolerate an election at
+    /// any moment.
+    #[must_use]
+    pub fn production_timers(mut self) -> Self {
+        self.has_production_timers = true;
+        self
+    }
+
+    pub(super) fn all_settings(&self) -> DocumentMut {
+        let relaxed = (!self.has_production_timers).then(timers::relaxed);
+        timers::merge(relaxed.iter().chain(&self.settings))
     }
 
     /// Lets each node answer as a Sentinel. It needs [`Self::redis`].
@@ -158,7 +175,6 @@ impl Layout {
             plan.story
         );
         write_secret(&folder.path().join("root.key"), &root_key);
-        // Do this before `no_start`: the program may have to be built, and that starts cargo.
         let binary = plan
             .released
             .clone()
@@ -198,6 +214,10 @@ impl Layout {
             .ids()
             .for_each(|id| layout.write_cluster_secrets(id, &[FIRST_SECRET]));
         layout
+    }
+
+    pub(super) fn plan(&self) -> &ClusterPlan {
+        &self.plan
     }
 
     pub(super) fn ids(&self) -> impl Iterator<Item = u64> {
@@ -342,7 +362,7 @@ impl Layout {
                 .collect();
             add(format!("join = [{}]", peers.join(", ")));
         }
-        toml + &self.plan.settings
+        toml + &self.plan.all_settings().to_string()
     }
 }
 

@@ -4,13 +4,13 @@
 mod commands;
 mod files;
 mod node;
-mod slots;
 mod status;
+mod timers;
 
 pub use files::hold_addresses;
 pub use files::{ClusterPlan, FIRST_SECRET};
-pub(crate) use slots::ClusterSlot;
 pub use status::{Leader, NodeReport, ReportedMember, StateDigest, StatusResponse};
+pub use timers::{MAX_STALENESS_MS, PRODUCTION_STALENESS_MS};
 
 use crate::client::RecordingClient;
 use crate::facts::wait_until;
@@ -32,8 +32,8 @@ use std::time::Duration;
 pub const PATIENT_SETTINGS: &str =
     "[raft]\nelection_min_ms = 2000\nelection_max_ms = 3000\n[policy]\nmax_staleness_ms = 20000\n";
 
-/// The time limit of most waits. It is long because tests run debug builds on busy machines.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+/// The limit for every wait and request. It only catches hangs.
+pub const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The nodes, their links, and the history of their clients.
 #[derive(Debug)]
@@ -41,8 +41,6 @@ pub struct TestCluster {
     layout: Layout,
     nodes: Mutex<BTreeMap<u64, NodeProcess>>,
     recorder: Recorder,
-    // This field is dropped last, so that the next cluster starts after these nodes have ended.
-    _slot: ClusterSlot,
 }
 
 impl TestCluster {
@@ -64,7 +62,6 @@ impl TestCluster {
     /// Creates the directories and settings of `plan`. Starts no node.
     #[must_use]
     pub fn planned(plan: ClusterPlan) -> Self {
-        let slot = ClusterSlot::take(&plan.story);
         let layout = Layout::arrange(plan);
         let nodes = layout
             .ids()
@@ -74,7 +71,6 @@ impl TestCluster {
             layout,
             nodes: Mutex::new(nodes),
             recorder: Recorder::default(),
-            _slot: slot,
         }
     }
 
@@ -266,15 +262,27 @@ impl TestCluster {
         self.layout.write_wall_offset(id, offset_ms, true);
     }
 
-    /// A client that records what it sees.
+    /// A client that records its operations in the history. It retries requests that were not
+    /// applied, unless the cluster runs on [production timers](ClusterPlan::production_timers).
     #[must_use]
     pub fn client(&self, name: &str) -> RecordingClient {
-        RecordingClient::new(
+        let client = RecordingClient::new(
             name,
             self.layout.addresses(),
             &self.layout.root_key,
             self.recorder.clone(),
-        )
+        );
+        if self.layout.plan().has_production_timers {
+            client.without_retries()
+        } else {
+            client
+        }
+    }
+
+    /// The `max_staleness_ms` with which the cluster was formed.
+    #[must_use]
+    pub fn max_staleness_ms(&self) -> u64 {
+        timers::max_staleness_ms(&self.layout.plan().all_settings())
     }
 
     /// Follows the feed from node `on`, and continues at another node if the connection breaks.
@@ -338,6 +346,7 @@ impl TestCluster {
     pub fn status(&self, id: u64) -> Option<StatusResponse> {
         let answer = self
             .client("status")
+            .without_retries()
             .ask_admin(id, "GET", "/admin/v1/cluster", None)
             .ok()?;
         (answer.status == 200).then(|| {
@@ -350,6 +359,7 @@ impl TestCluster {
     #[must_use]
     pub fn readyz(&self, id: u64) -> Option<HttpAnswer> {
         self.client("readyz")
+            .without_retries()
             .ask(id, "GET", "/readyz?verbose", None)
             .ok()
     }
@@ -362,6 +372,7 @@ impl TestCluster {
     pub fn metric(&self, id: u64, name: &str) -> f64 {
         let answer = self
             .client("metrics")
+            .without_retries()
             .ask_admin(id, "GET", "/metrics", None)
             .unwrap_or_else(|e| panic!("no metrics from node {id}: {e}"));
         let values: Vec<f64> = answer

@@ -58,7 +58,10 @@ impl Drop for SetOnDrop<'_> {
 fn go_on(cluster: &TestCluster, number: u64, mut chance: Chance, nodes: &[u64], over: &AtomicBool) {
     // No story logs this user in, so the history has all of its starts.
     let user = format!("load-{number}");
-    let (client, mut redis) = (cluster.client(&user), StoredClient::new(cluster, &user));
+    let (client, mut redis) = (
+        cluster.client(&user).without_retries(),
+        StoredClient::new(cluster, &user),
+    );
     let mut mine: Vec<StartedSession> = Vec::new();
     while !over.load(Ordering::SeqCst) {
         let node = *chance.pick(nodes);
@@ -79,6 +82,8 @@ fn go_on(cluster: &TestCluster, number: u64, mut chance: Chance, nodes: &[u64], 
                 crate::clock::park(std::time::Duration::from_millis(20));
             }
         }
+        // An unpaced client would use all the CPU time that the nodes and other tests need.
+        crate::clock::park(std::time::Duration::from_millis(5));
         // Keep only the newest sessions: reads of long-ended ones show little.
         if mine.len() > 8 {
             mine.remove(0);

@@ -82,7 +82,7 @@ fn reader(
     ask: fn(&RecordingClient, u64, &StartedSession),
 ) -> CredentialReader<'static> {
     let name = format!("node {node} by {by}");
-    let client = cluster.client(&name);
+    let client = cluster.client(&name).without_retries();
     CredentialReader::new(&name, pace, move |session| ask(&client, node, session))
 }
 

@@ -1,12 +1,11 @@
 //! Sends prepared requests over a connection that stays open, so that the client adds as little as
 //! possible to the measured time.
 
+use crate::cluster::PATIENCE;
 use std::io::{BufRead as _, BufReader, Error, ErrorKind, Read as _, Result, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// How long one request may take.
-const GIVE_UP: Duration = Duration::from_secs(12);
 /// The largest accepted response, bytes.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
@@ -57,10 +56,10 @@ impl Wire {
     /// # Errors
     /// When the connection cannot be opened.
     pub fn open(to: SocketAddr) -> Result<Self> {
-        let socket = TcpStream::connect_timeout(&to, GIVE_UP)?;
+        let socket = TcpStream::connect_timeout(&to, PATIENCE)?;
         socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(GIVE_UP))?;
-        socket.set_write_timeout(Some(GIVE_UP))?;
+        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.set_write_timeout(Some(PATIENCE))?;
         Ok(Self {
             socket: BufReader::new(socket),
         })

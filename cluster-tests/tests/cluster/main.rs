@@ -1,9 +1,13 @@
-//! The cluster tests, also called stories. Each file opens with the steps of its test. A test
-//! starts a fresh cluster and waits for facts instead of sleeping. At the end it usually checks the
-//! recorded history and that all state digests are equal (`facts::happy_end`).
+//! The cluster tier: tests that kill, pause, and partition real node processes. Run it with
+//! `scripts/test cluster`.
 //!
-//! The stories that need a browser or an application are in `cluster-tests/interop/tests`.
+//! Each file begins with the steps of its test. A test starts a new cluster, waits for conditions
+//! instead of sleeping, and usually ends with `facts::happy_end`, which checks the recorded history
+//! and compares the state digests. A test that asserts an upper time bound belongs in `../timing`.
 
+#[allow(dead_code, reason = "each tier uses a different subset")]
+#[path = "../common/mod.rs"]
+mod common;
 mod credentials;
 mod disks;
 mod feed;
@@ -12,7 +16,6 @@ mod members;
 mod network;
 mod redis;
 mod revocations;
-mod service;
 mod sessions;
 mod time;
 mod tools;
@@ -95,33 +98,4 @@ fn change_policy(cluster: &TestCluster, node: u64, change: &Value) -> String {
             other => Err(format!("{other:?}")),
         },
     )
-}
-
-/// Sends several requests to a paused node, resumes it once its kernel has received them all, and
-/// sends more requests right afterwards.
-fn ask_a_sleeper(
-    cluster: &TestCluster,
-    sleeper: u64,
-    session: &StartedSession,
-) -> Vec<ReadOutcome> {
-    let client = cluster.client("asks a sleeper");
-    let level = |number| {
-        if number % 3 == 0 {
-            ReadLevel::Strict
-        } else {
-            ReadLevel::Local
-        }
-    };
-    let held: Vec<_> = (0..6)
-        .map(|number| client.authenticate_held(sleeper, session, level(number)))
-        .collect();
-    cluster.resume(sleeper);
-    let mut seen: Vec<ReadOutcome> = (0..10)
-        .map(|number| client.authenticate(sleeper, session, level(number)))
-        .collect();
-    seen.extend(
-        held.into_iter()
-            .map(cluster_tests::client::PendingRead::answer),
-    );
-    seen
 }

@@ -18,7 +18,8 @@ use std::time::Duration;
 #[test]
 fn drain_ends_with_zero_in_time() {
     let chance = Chance::of_this_run("drain");
-    let cluster = TestCluster::formed_as(ClusterPlan::new("drain", 3).redis(&[]));
+    let cluster =
+        TestCluster::formed_as(ClusterPlan::new("drain", 3).production_timers().redis(&[]));
     let mut ends = Vec::new();
     load::with_clients(&cluster, &chance, 3, &[1, 2, 3], || {
         for _ in 0..2 {

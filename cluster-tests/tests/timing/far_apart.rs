@@ -7,10 +7,10 @@
 //!    the leader takes longer than `max_staleness`, and which value is enough.
 //! 4. The leader's region is cut off. The others elect a leader, and end a session.
 //!
-//! A second story moves the leader to the node that the operator prefers. In a third,
-//! a far region has a learner.
+//! In the second test, a distant region has a learner.
 
 use cluster_tests::client::ReadLevel;
+use cluster_tests::clock::now_us;
 use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
 use cluster_tests::facts::{self, holds_for, wait_for};
 use cluster_tests::proxy::LinkState;
@@ -23,7 +23,7 @@ const ROUND_TRIPS: [(u64, u64, u64); 3] = [(1, 2, 240), (1, 3, 160), (2, 3, 90)]
 
 #[test]
 fn far_nodes_keep_their_leader() {
-    let cluster = TestCluster::planned(ClusterPlan::new("far_apart", 3));
+    let cluster = TestCluster::planned(ClusterPlan::new("far_apart", 3).production_timers());
     let move_apart = || {
         for (a, b, ms) in ROUND_TRIPS {
             cluster.set_links(a, b, LinkState::Delay(ms / 2));
@@ -49,7 +49,7 @@ fn far_nodes_keep_their_leader() {
         assert!(measured >= Some(least_us), "{members}");
     }
 
-    wait_for("a better placed leader", 2 * PATIENCE, || {
+    wait_for("a better placed leader", PATIENCE, || {
         cluster.leader().filter(|id| *id != 1)
     });
     let leader = cluster.all_fresh();
@@ -84,28 +84,12 @@ fn far_nodes_keep_their_leader() {
 }
 
 #[test]
-fn leader_moves_to_the_preferred_node() {
-    let cluster = TestCluster::planned(ClusterPlan::new("far_apart-p", 3));
-    cluster.sets(3, "CURFEW__RAFT__LEADER_PRIORITY", "1");
-    cluster.start_all();
-    cluster.all_fresh();
-    let client = cluster.client("story");
-    wait_for("node 1 leads", PATIENCE, || {
-        let to = json!({"node_id": 1});
-        client
-            .admin(1, "POST", "/admin/v1/cluster/leader/transfer", Some(&to))
-            .ok()
-    });
-    wait_for("node 3 leads", 2 * PATIENCE, || {
-        cluster.leader().filter(|id| *id == 3)
-    });
-    assert!(cluster.log(1).contains("to a better place"));
-    facts::happy_end(&cluster);
-}
-
-#[test]
 fn far_learner_serves_its_region() {
-    let cluster = TestCluster::formed_as(ClusterPlan::new("far_apart-l", 4).redis(&[]));
+    let cluster = TestCluster::formed_as(
+        ClusterPlan::new("far_apart-l", 4)
+            .production_timers()
+            .redis(&[]),
+    );
     let client = cluster.client("story");
     let demote = "/admin/v1/cluster/members/4/demote";
     client.admin(1, "POST", demote, None).done("the demotion");
@@ -163,22 +147,19 @@ fn parallel_pages_are_answered(cluster: &TestCluster) {
     expect_saved(SAVES - 2);
     assert_eq!(near.get(KEY).expect("an answer").as_ref(), values.last());
 
-    // One after the other, the reads would take twice the patience, and so would the renewals.
+    // One after the other, the reads would take 70 s, and so would the renewals.
     let value = RedisAnswer::Value(Some(values[SAVES - 1].clone().into_bytes()));
     for (command, expected) in [
         (&["GET", KEY][..], value),
         (&["EXPIRE", KEY, "600"], RedisAnswer::Number(1)),
     ] {
         (0..READS).for_each(|_| far.send(command).expect("sent"));
-        let mut answers = 0;
-        wait_for(
-            &format!("each {} is answered", command[0]),
-            PATIENCE,
-            || {
-                (0..10).for_each(|_| assert_eq!(far.answer().expect("an answer"), expected));
-                answers += 10;
-                (answers == READS).then_some(())
-            },
+        let began = now_us();
+        (0..READS).for_each(|_| assert_eq!(far.answer().expect("a reply"), expected));
+        let elapsed = Duration::from_micros(now_us() - began);
+        assert!(
+            elapsed < Duration::from_secs(30),
+            "{command:?} took {elapsed:?}"
         );
     }
 }

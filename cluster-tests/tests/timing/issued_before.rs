@@ -11,6 +11,7 @@
 
 use cluster_tests::client::{ReadLevel, RecordingClient, StartedSession};
 use cluster_tests::clock;
+use cluster_tests::cluster::ClusterPlan;
 use cluster_tests::cluster::{PATIENCE, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use serde_json::{Value, json};
@@ -26,7 +27,7 @@ const STARTERS: usize = 24;
 
 #[test]
 fn wide_revocation_makes_no_node_stale() {
-    let cluster = TestCluster::formed("issued_before", 3);
+    let cluster = TestCluster::formed_as(ClusterPlan::new("issued_before", 3).production_timers());
     let client = cluster.client("story");
     let leader = cluster.wait_leader();
     let follower = cluster.a_follower();
@@ -87,7 +88,7 @@ fn wide_revocation_makes_no_node_stale() {
             assert!(seen.is_no("session_revoked"), "node {node}: {seen:?}");
         }
         // Once all endings are written, there are as many tombstones as there were sessions.
-        wait_until("the keeper has written every ending", PATIENCE * 4, || {
+        wait_until("the keeper has written every ending", PATIENCE, || {
             let tombstones = cluster.metric(leader, "curfew_sessions_tombstones");
             if tombstones >= SESSIONS as f64 {
                 Ok(())

@@ -12,11 +12,13 @@
 //!    after the response. Held data that arrives late, all at once, changes nothing.
 //! 4. When all are healthy again, all of them accept the session that was spared.
 
-use crate::service::ProxiedVerifier;
+use crate::common::proxied_verifier::ProxiedVerifier;
 use cluster_tests::client::{AckedRevocation, ReadLevel, RecordingClient, StartedSession};
 use cluster_tests::clock::now_us;
+use cluster_tests::cluster::ClusterPlan;
+use cluster_tests::cluster::PRODUCTION_STALENESS_MS;
 use cluster_tests::cluster::{PATIENCE, TestCluster};
-use cluster_tests::facts::{self, MAX_STALENESS_MS, wait_until};
+use cluster_tests::facts::{self, wait_until};
 use cluster_tests::history::OperationOutcome;
 use cluster_tests::lateness::Lateness;
 use cluster_tests::load::tries::{self, CredentialReader, SharedSessions, answered_since};
@@ -39,7 +41,7 @@ const TRIES_OF_A_VERIFIER_MIN: usize = 100;
 
 #[test]
 fn what_was_revoked_everywhere_is_accepted_nowhere() {
-    let cluster = TestCluster::formed("nobody_accepts", 3);
+    let cluster = TestCluster::formed_as(ClusterPlan::new("nobody_accepts", 3).production_timers());
     let client = cluster.client("story").everywhere();
     let (well, slow, cut) = (
         ProxiedVerifier::ready(&cluster, 1),
@@ -183,7 +185,7 @@ impl<'a> InTime<'a> {
             self.lateness.worst(),
             Duration::from_micros(self.worst_us.load(Ordering::SeqCst)),
         );
-        let staleness = Duration::from_millis(MAX_STALENESS_MS);
+        let staleness = Duration::from_millis(PRODUCTION_STALENESS_MS);
         let bound = staleness + staleness / 1_000 + round_trip + late * HAND_OVERS + OWN_WORK;
         for revoked in revoked {
             let took = Duration::from_micros(revoked.t1 - revoked.t0);
@@ -247,7 +249,7 @@ fn wakes_and_tells_the_truth(cluster: &TestCluster, paused: u64, victims: &[Star
     for held in held {
         let seen = held.answer();
         assert!(
-            crate::network::paused_node::honest(&seen),
+            crate::common::is_revoked_or_unavailable(&seen),
             "node {paused} slept, and says {seen:?}"
         );
     }

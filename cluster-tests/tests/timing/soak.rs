@@ -13,7 +13,11 @@ use serde_json::Value;
 
 #[test]
 fn soak_rotates_kills_samples_and_checks() {
-    let cluster = TestCluster::formed_as(ClusterPlan::new("soak", soak::NODES).redis(&[]));
+    let cluster = TestCluster::formed_as(
+        ClusterPlan::new("soak", soak::NODES)
+            .production_timers()
+            .redis(&[]),
+    );
     let first_pids: Vec<u32> = (1..=soak::NODES).map(|node| cluster.pid(node)).collect();
     let folder = tempfile::tempdir().expect("a temporary directory");
     let file = folder.path().join("soak.json");

@@ -1,6 +1,6 @@
 //! Faults that tests inject into a node.
 //!
-//! Only the program `faulty` (`examples/faulty.rs`) calls [`enable`]. `curfew` never does, so its
+//! Only the program `faulty` (in `cluster-tests`) calls [`enable`]. `curfew` never does, so its
 //! binary does not even contain the names of these settings. The nodes of `curfew demo` call
 //! [`use_relays`], so that the visitor can pull their cables.
 

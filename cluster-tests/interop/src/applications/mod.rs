@@ -42,7 +42,10 @@ const RUBY: Route = Route::Sentinels(&[("Rails and Rack", "ruby")]);
 /// A cluster of three for the applications.
 #[must_use]
 pub fn cluster_plan(story: &str) -> ClusterPlan {
-    ClusterPlan::new(story, 3).redis(USER_FIELDS).sentinels()
+    ClusterPlan::new(story, 3)
+        .production_timers()
+        .redis(USER_FIELDS)
+        .sentinels()
 }
 
 /// Runs the journey of Express or Django with one address. Installs nothing: without its packages the

@@ -13,8 +13,9 @@
 use cluster_tests::binary;
 use cluster_tests::client::{RecordingClient, StartedSession};
 use cluster_tests::clock::now_us;
+use cluster_tests::cluster::{ClusterPlan, PRODUCTION_STALENESS_MS};
 use cluster_tests::cluster::{PATIENCE, TestCluster};
-use cluster_tests::facts::{self, MAX_STALENESS_MS, wait_until};
+use cluster_tests::facts::{self, wait_until};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
@@ -42,7 +43,8 @@ fn python_verifier_survives_leader_kills() {
         "{said}"
     );
 
-    let cluster = TestCluster::formed("python_verifier", 3);
+    let cluster =
+        TestCluster::formed_as(ClusterPlan::new("python_verifier", 3).production_timers());
     let client = cluster.client("story");
     let sessions: Vec<StartedSession> = (1..=3)
         .map(|node| client.start_surely(node, "ada"))
@@ -147,7 +149,7 @@ impl PythonVerifier {
                 let said = self.ask(session);
                 let late_ms = begun.saturating_sub(acknowledged) / 1000;
                 assert!(
-                    said != "accepted" || late_ms < MAX_STALENESS_MS,
+                    said != "accepted" || late_ms < PRODUCTION_STALENESS_MS,
                     "accepted {late_ms} ms after the revocation was acknowledged"
                 );
                 if said == "session_revoked" {

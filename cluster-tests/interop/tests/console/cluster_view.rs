@@ -76,7 +76,7 @@ fn names_earlier_releases(cluster: &TestCluster, expected: &Value) {
 
 #[test]
 fn members_say_how_fresh_they_are() {
-    let cluster = TestCluster::planned(ClusterPlan::new("cluster_view", 3));
+    let cluster = TestCluster::planned(ClusterPlan::new("cluster_view", 3).production_timers());
     cluster.speaks(3, EARLIER);
     cluster.start_all();
     cluster.all_fresh();
@@ -114,7 +114,8 @@ fn receipt_is_drawn_while_it_arrives() {
         Ok(browser) => browser,
         Err(why) => return test_support::skip(&why),
     };
-    let cluster = TestCluster::formed("cluster_view-receipt", 3);
+    let cluster =
+        TestCluster::formed_as(ClusterPlan::new("cluster_view-receipt", 3).production_timers());
     let client = cluster.client("receipt");
     browser.go(&format!("http://{}/console", cluster.admin(1)));
     // On a busy machine, the cluster may have no leader for a moment. Then the form can be sent

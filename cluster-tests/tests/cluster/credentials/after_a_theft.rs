@@ -29,7 +29,6 @@ const OLD: &str = FIRST_SECRET;
 const NEW: &str = "another-cluster-secret-0123456789abcdef0123456789abcdef";
 /// The issuer of a cluster whose settings name none.
 const ISSUER: &str = "http://127.0.0.1:7400";
-const DRAIN: Duration = Duration::from_secs(10);
 /// The id of the thief's node.
 const THIEF: u64 = 4;
 const KEY: &str = "login-8e03978e";
@@ -168,7 +167,7 @@ fn stolen_data_is_worthless_after_the_replacement() {
     (1..=3).for_each(|node| restart(&cluster, node, &[NEW]));
     accepted_everywhere(&cluster, &young);
     refused_everywhere(&cluster, &old_root_key, &sessions);
-    cluster.terminate(3, DRAIN);
+    cluster.terminate(3, PATIENCE);
     cluster.give_secrets(3, &[OLD]);
     cluster.start(3);
     wait_until("node 3 is refused", PATIENCE, || {
@@ -187,7 +186,7 @@ fn stolen_data_is_worthless_after_the_replacement() {
 
 /// Restarts a node with these secrets, and waits until all nodes are fresh.
 fn restart(cluster: &TestCluster, node: u64, secrets: &[&str]) {
-    cluster.terminate(node, DRAIN);
+    cluster.terminate(node, PATIENCE);
     cluster.give_secrets(node, secrets);
     cluster.start(node);
     cluster.all_fresh();
@@ -230,7 +229,7 @@ fn sidecar(cluster: &TestCluster, key: &str) -> ServiceProcess {
 /// Copies the data of node 1, and starts the copy as the only node of another cluster. It has the
 /// old secret.
 fn steal(cluster: &TestCluster) {
-    cluster.terminate(1, DRAIN);
+    cluster.terminate(1, PATIENCE);
     copy(cluster.data_dir(1), cluster.data_dir(THIEF));
     cluster.start(1);
     cluster.all_fresh();

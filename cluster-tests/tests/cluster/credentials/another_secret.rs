@@ -24,8 +24,6 @@ use std::time::Duration;
 const OLD: &str = FIRST_SECRET;
 const NEW: &str = "another-cluster-secret-0123456789abcdef0123456789abcdef";
 const NOBODYS: &str = "a-secret-of-nobody-here-0123456789abcdef0123456789abcdef";
-/// How long a node may take to end.
-const DRAIN: Duration = Duration::from_secs(10);
 const REWRAP: &str = "/admin/v1/secrets/rewrap";
 
 #[test]
@@ -75,7 +73,7 @@ fn secret_changes_without_a_refused_request() {
             panic!("two secrets: {held:?}")
         };
 
-        cluster.terminate(3, DRAIN);
+        cluster.terminate(3, PATIENCE);
         cluster.fresh(&[1, 2]);
         let done = client
             .admin(1, "POST", REWRAP, Some(&json!({})))
@@ -99,7 +97,7 @@ fn secret_changes_without_a_refused_request() {
         // Only two of three nodes run, so each restart leaves the cluster without a majority for a
         // moment. Requests then get a 503, which is no refusal.
         for node in [1, 2] {
-            cluster.terminate(node, DRAIN);
+            cluster.terminate(node, PATIENCE);
             cluster.give_secrets(node, &[NEW]);
             cluster.start(node);
             cluster.fresh(&[1, 2]);
@@ -124,7 +122,7 @@ fn secret_changes_without_a_refused_request() {
 
 /// Restarts a node with these secrets, and waits until all nodes are fresh.
 fn restart(cluster: &TestCluster, node: u64, secrets: &[&str]) {
-    cluster.terminate(node, DRAIN);
+    cluster.terminate(node, PATIENCE);
     cluster.give_secrets(node, secrets);
     cluster.start(node);
     cluster.all_fresh();
@@ -180,7 +178,7 @@ fn wrong_secret_is_refused_with_its_reason() {
             "node 3 lacks cluster secret",
         ),
     ] {
-        cluster.terminate(3, DRAIN);
+        cluster.terminate(3, PATIENCE);
         cluster.give_secrets(3, secrets);
         cluster.start(3);
         let leader = wait_until("the others have a leader", PATIENCE, || {

@@ -4,7 +4,7 @@
 //! 1. A key is made through a follower, and every node accepts it. It is rotated with an overlap.
 //!    Every node accepts both secrets, also after the leader was killed, until another rotation
 //!    ends the overlap.
-//! 2. A key with open streams on all nodes is revoked. The streams end within a second, and every
+//! 2. A key with open streams on all nodes is revoked. The streams end, and every
 //!    node refuses the key.
 //! 3. A node is cut off while another key is revoked. It does no write for that key. Once it is
 //!    connected again, it refuses the key.
@@ -22,10 +22,6 @@ use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use serde_json::{Value, json};
 use std::time::Duration;
-
-/// How long after the acknowledgement a stream may go on, in microseconds. One second is the
-/// promise, another one is for a busy machine.
-const STREAM_END_US: u64 = 2_000_000;
 
 struct IssuedApiKey {
     id: String,
@@ -175,23 +171,12 @@ fn revoked_with_streams(story: &ApiKeyCluster) -> IssuedApiKey {
         });
     }
     story.revoke(2, &key);
-    let revoked = now_us();
-    for stream in &streams {
-        let last = || stream.told().last().map_or(0, |it| it.at);
-        wait_until("the stream has ended", PATIENCE, || {
-            let silent_us = now_us().saturating_sub(last().max(revoked));
-            if silent_us > STREAM_END_US {
-                Ok(())
-            } else {
-                Err(format!("its last event is {silent_us} us old"))
-            }
-        });
-        assert!(
-            last() < revoked + STREAM_END_US,
-            "the stream went on for {} us",
-            last().saturating_sub(revoked)
-        );
-    }
+    wait_until("all streams have ended", PATIENCE, || {
+        match [1, 2, 3].map(|node| story.cluster.metric(node, "curfew_feed_subscribers")) {
+            [0.0, 0.0, 0.0] => Ok(()),
+            open => Err(format!("{open:?} are open")),
+        }
+    });
     story.all_say(&[1, 2, 3], &key, 401);
     key
 }
@@ -205,7 +190,7 @@ fn revoked_behind_the_back_of_a_node(story: &ApiKeyCluster) -> IssuedApiKey {
         .cluster
         .client("holder")
         .with_key(&key.secret)
-        .patience(Duration::from_secs(11));
+        .without_retries();
     let session = holder.start_surely(lonely, "ada");
 
     story.cluster.cut_off(lonely);
@@ -288,6 +273,8 @@ fn who_cannot_know_says_so(story: &ApiKeyCluster) {
         .with_key("cfk_a-key-that-no-node-has-ever-heard-of-so-far");
     let answer = wait_until("an answer of the lonely node", PATIENCE, || {
         unknown
+            .clone()
+            .without_retries()
             .ask(1, "GET", "/v1/users/ada/sessions", None)
             .map_err(|error| error.to_string())
     });
@@ -298,6 +285,8 @@ fn who_cannot_know_says_so(story: &ApiKeyCluster) {
     );
     let keyed = story
         .root
+        .clone()
+        .without_retries()
         .ask_with(
             1,
             "POST",

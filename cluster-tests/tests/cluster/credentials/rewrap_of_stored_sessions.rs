@@ -37,7 +37,7 @@ fn rewrap_is_complete_or_says_why_not() {
 
     (1..=3).for_each(|node| restart(&cluster, node, &[NEW, OLD]));
     let theft = json!({"keep_sessions": true, "root_key_hash": URL_SAFE_NO_PAD.encode([1; 32])});
-    let client = cluster.client("story").patience(PATIENCE);
+    let client = cluster.client("story");
     let refused = wait_until("the cluster has a leader", PATIENCE, || {
         match client.ask_admin(1, "POST", "/admin/v1/secrets/replace", Some(&theft)) {
             Ok(answer) if answer.status != 503 => Ok(answer),
@@ -107,7 +107,7 @@ fn value(user: &str) -> String {
 
 /// Stores the sessions, and returns the API key of their application.
 fn import(cluster: &TestCluster) -> String {
-    let client = cluster.client("import").patience(PATIENCE);
+    let client = cluster.client("import");
     let shop = json!({"name": "shop", "scopes": ["sessions:read", "sessions:write"]});
     let shop = wait_until("the API key is made", PATIENCE, || {
         match client.ask_admin(1, "POST", "/admin/v1/api-keys", Some(&shop)) {
@@ -134,7 +134,7 @@ fn import(cluster: &TestCluster) -> String {
 }
 
 fn restart(cluster: &TestCluster, node: u64, secrets: &[&str]) {
-    cluster.terminate(node, Duration::from_secs(10));
+    cluster.terminate(node, PATIENCE);
     cluster.give_secrets(node, secrets);
     cluster.start(node);
     cluster.all_fresh();
@@ -142,7 +142,7 @@ fn restart(cluster: &TestCluster, node: u64, secrets: &[&str]) {
 
 /// Asks again while the cluster has no leader, as the error says.
 fn rewrap(cluster: &TestCluster, node: u64) -> Value {
-    let client = cluster.client("rewrap").patience(PATIENCE);
+    let client = cluster.client("rewrap");
     wait_until("a rewrap", PATIENCE, || {
         match client.ask_admin(node, "POST", "/admin/v1/secrets/rewrap", Some(&json!({}))) {
             Ok(answer) if answer.status == 200 => Ok(answer.body),

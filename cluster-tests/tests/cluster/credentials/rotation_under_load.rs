@@ -14,6 +14,7 @@
 use cluster_tests::client::{
     ReadLevel, ReadOutcome, RecordingClient, StartedSession, WriteOutcome,
 };
+use cluster_tests::cluster::PATIENCE;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::feed::FeedSubscriber;
@@ -25,7 +26,6 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-const ROTATION: Duration = Duration::from_secs(100);
 /// How many JWTs of the new signer the test must see before it ends.
 const SEEN_AFTER: u64 = 30;
 
@@ -48,7 +48,9 @@ fn rotation_refuses_nobody() {
         let clients: Vec<_> = (0..3)
             .map(|number| {
                 let (client, over, seen) = (
-                    cluster.client(&format!("rotation_under_load-{number}")),
+                    cluster
+                        .client(&format!("rotation_under_load-{number}"))
+                        .without_retries(),
                     &over,
                     &seen,
                 );
@@ -73,14 +75,14 @@ fn rotation_refuses_nobody() {
             let before = count(false) + count(true);
             cluster.kill(leader);
             cluster.all_fresh();
-            wait_until("clients go on", Duration::from_secs(30), || {
+            wait_until("clients go on", PATIENCE, || {
                 enough(count(false) + count(true), before + 20)
             });
             cluster.start(leader);
             cluster.all_fresh();
             println!("round {round}: node {leader} led, died and came back");
         }
-        wait_until("the next key signs", ROTATION, || {
+        wait_until("the next key signs", PATIENCE, || {
             enough(count(true), SEEN_AFTER)
         });
         drop(end);
@@ -122,7 +124,7 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 }
 
 fn fetch(cluster: &TestCluster, node: u64) -> JwksVerifier {
-    let jwks = wait_until("a JWKS", Duration::from_secs(30), || {
+    let jwks = wait_until("a JWKS", PATIENCE, || {
         let answer = cluster
             .client("jwks")
             .ask(node, "GET", "/.well-known/jwks.json", None)

@@ -15,6 +15,7 @@
 use cluster_tests::client::{
     ReadLevel, ReadOutcome, RecordingClient, StartedSession, WriteOutcome,
 };
+use cluster_tests::cluster::PATIENCE;
 use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::verifier::{JwksVerifier, kid_of};
@@ -48,7 +49,7 @@ fn withdrawal_refuses_the_jwts_of_one_key() {
     let followers: Vec<u64> = (1..=3).filter(|node| *node != leader).collect();
     let (asked, lonely) = (followers[0], followers[1]);
     let subscriber = cluster.follow(asked, None, "");
-    subscriber.wait("hello", Duration::from_secs(10), |told| {
+    subscriber.wait("hello", PATIENCE, |told| {
         told.iter().any(|it| it.event == "hello").then_some(())
     });
     cluster.cut_off(lonely);
@@ -60,7 +61,7 @@ fn withdrawal_refuses_the_jwts_of_one_key() {
     let index = done.index().expect("a write has a position");
     subscriber.wait(
         "that the keys changed, and the revocation of the key",
-        Duration::from_secs(10),
+        PATIENCE,
         |told| {
             let at = told
                 .iter()
@@ -91,14 +92,16 @@ fn withdrawal_refuses_the_jwts_of_one_key() {
         agree(&client, node, &old, &withdrawn, &verifier);
     }
 
-    wait_until(
-        "the lonely node is stale",
-        Duration::from_secs(10),
-        || match client.authenticate_jwt(lonely, &withdrawn[0], ReadLevel::Local) {
+    wait_until("the lonely node is stale", PATIENCE, || {
+        match client.clone().without_retries().authenticate_jwt(
+            lonely,
+            &withdrawn[0],
+            ReadLevel::Local,
+        ) {
             ReadOutcome::NotNow(code) if code == "node_stale" => Ok(()),
             other => Err(format!("{other:?}")),
-        },
-    );
+        }
+    });
     let stale = client
         .ask(lonely, "GET", "/.well-known/jwks.json", None)
         .expect("a node answers, fresh or not");

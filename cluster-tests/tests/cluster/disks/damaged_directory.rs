@@ -31,10 +31,7 @@ fn damaged_or_foreign_directory_stops_the_node() {
         cluster.data_dir(1),
         "a directory in use",
     );
-    assert_eq!(
-        cluster.terminate(1, Duration::from_secs(10)).code(),
-        Some(0)
-    );
+    assert_eq!(cluster.terminate(1, PATIENCE).code(), Some(0));
 
     let folder = tempfile::tempdir().expect("a temporary directory");
     let moved = folder.path().join("another seat");

@@ -10,6 +10,7 @@
 //!    both. Its node serves nothing more, and says what to do.
 
 use cluster_tests::client::{ReadLevel, RecordingClient, StartedSession};
+use cluster_tests::cluster::MAX_STALENESS_MS;
 use cluster_tests::cluster::{PATIENCE, TestCluster};
 use cluster_tests::facts::{self, holds_for, wait_until};
 use serde_json::Value;
@@ -18,12 +19,12 @@ use std::process::Command;
 use std::time::Duration;
 
 /// More than `max_staleness`, and twice the longest election time-out.
-const LONG_ENOUGH: Duration = Duration::from_millis(2_200);
+const LONG_ENOUGH: Duration = Duration::from_millis(MAX_STALENESS_MS + 200);
 
 #[test]
 fn no_copied_disk_revives_a_session() {
     let cluster = TestCluster::formed("disk_copies", 3);
-    let client = cluster.client("story").patience(Duration::from_secs(1));
+    let client = cluster.client("story");
     let ann = client.start_surely(1, "ann");
 
     stop(&cluster, &[1, 2, 3]);
@@ -102,7 +103,7 @@ fn no_copied_disk_revives_a_session() {
         "empty its data directory, and add it under a new id",
     );
     holds_for("the newest disk serves nothing", LONG_ENOUGH, || {
-        serves_not(&cluster, &client, 3, &ann)
+        serves_not(&cluster, &client.clone().without_retries(), 3, &ann)
     });
     [1, 2].iter().for_each(|node| {
         assert!(

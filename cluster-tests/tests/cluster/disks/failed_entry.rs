@@ -308,7 +308,10 @@ fn g5_entries_before_the_failing_one_stay() {
     });
     cluster.kill(leader);
     for old in &followers {
-        let read = client.authenticate(*old, &after, ReadLevel::Local);
+        let read = client
+            .clone()
+            .without_retries()
+            .authenticate(*old, &after, ReadLevel::Local);
         assert!(matches!(read, ReadOutcome::NotNow(_)), "{read:?}");
         cluster.kill(*old);
     }

@@ -1,10 +1,10 @@
 //! What was acknowledged survives kills, and lost or damaged disks.
 
-mod all_killed;
 mod backup_under_load;
 mod damaged_directory;
 mod disk_copies;
 mod failed_entry;
+mod full_disk;
 mod join_by_snapshot;
 mod lost_majority;
 mod stored_logouts;

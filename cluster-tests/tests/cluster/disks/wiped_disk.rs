@@ -10,19 +10,25 @@
 //! 5. Node 2 is removed, and a node with a new id takes its place.
 
 use cluster_tests::client::{ReadLevel, StartedSession, WriteOutcome};
+use cluster_tests::cluster::MAX_STALENESS_MS;
+use cluster_tests::cluster::PATIENCE;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, holds_for, wait_until};
 use std::time::Duration;
 
-/// Ten times the longest election time-out, and more than `max_staleness`.
-const LONG_ENOUGH: Duration = Duration::from_secs(3);
+/// Long enough for several elections, and longer than `max_staleness`.
+const LONG_ENOUGH: Duration = Duration::from_millis(2 * MAX_STALENESS_MS);
 
 #[test]
 fn wiped_disk_cannot_take_part() {
     let cluster = TestCluster::planned(ClusterPlan::new("wiped_disk", 3).spares(1));
     cluster.start_all();
     cluster.all_fresh();
-    let client = cluster.client("story").patience(Duration::from_millis(800));
+    let client = cluster.client("story");
+    let probe = cluster
+        .client("probe")
+        .without_retries()
+        .patience(Duration::from_millis(800));
     let sessions: Vec<StartedSession> = (0..12)
         .map(|at| client.start_surely(1 + at % 3, "ada"))
         .collect();
@@ -37,7 +43,7 @@ fn wiped_disk_cannot_take_part() {
     cluster.wipe(2);
     cluster.start(2);
     cluster.start(3);
-    wait_until("node 3 answers", Duration::from_secs(20), || {
+    wait_until("node 3 answers", PATIENCE, || {
         cluster.readyz(3).ok_or_else(|| "not yet".to_owned())
     });
     holds_for(
@@ -48,11 +54,11 @@ fn wiped_disk_cannot_take_part() {
                 .iter()
                 .all(|node| cluster.readyz(*node).is_none_or(|it| it.status == 503));
             let refused = [2, 3].iter().all(|node| {
-                !client
+                !probe
                     .authenticate(*node, &sessions[0], ReadLevel::Local)
                     .is_active()
             });
-            let undone = !matches!(client.start(3, "eve"), WriteOutcome::Done(_));
+            let undone = !matches!(probe.start(3, "eve"), WriteOutcome::Done(_));
             idle && refused && undone
         },
     );

@@ -11,7 +11,7 @@
 //! `CURFEW_TEST_REVOCATIONS` sets the number of revocations. The default is small, for the usual
 //! run of all tests.
 
-use crate::service::ProxiedVerifier;
+use crate::common::proxied_verifier::ProxiedVerifier;
 use cluster_tests::cluster::{PATIENCE, TestCluster};
 use cluster_tests::feed::ReceivedEvent;
 use cluster_tests::load::mill;
@@ -104,7 +104,7 @@ fn many_revocations_arrive_exactly_once() {
 }
 
 fn wait_for(so_far: &AtomicU64, wanted: u64) {
-    facts::wait_until(&format!("{wanted} revocations"), PATIENCE * 20, || {
+    facts::wait_until(&format!("{wanted} revocations"), PATIENCE * 5, || {
         let now = so_far.load(Ordering::SeqCst);
         if now >= wanted {
             Ok(())

@@ -166,7 +166,7 @@ fn documents_have_the_table() {
     // The test runner would hide what `println!` prints.
     writeln!(std::io::stderr(), "\n{table}").expect("standard error is open");
     assert!(
-        columns::read("cluster-tests/tests/stories/guarantees/README.md")
+        columns::read("cluster-tests/tests/cluster/guarantees/README.md")
             .contains(&format!("\n\n{table}\n")),
         "README.md of this story has another table; copy the printed one there"
     );

@@ -2,10 +2,11 @@
 
 use super::cells::{Cases, Cells};
 use super::provider;
-use super::stage::{MAX_STALENESS_MS, Stage, admin, verifier_says};
+use super::stage::{Stage, admin, verifier_says};
 use super::ways::{Answer, Login, Way, imported, text};
 use cluster_tests::client::ReadLevel::{Local, Strict};
 use cluster_tests::clock::park;
+use cluster_tests::cluster::MAX_STALENESS_MS;
 use cluster_tests::facts;
 use cluster_tests::proxy::LinkState;
 use cluster_tests::stored::{login_value, new_key};

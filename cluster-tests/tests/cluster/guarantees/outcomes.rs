@@ -2,10 +2,11 @@
 
 use super::cells::{Cases, Cells};
 use super::request::Connection;
-use super::stage::{MAX_STALENESS_MS, Stage, new_user};
+use super::stage::{Stage, new_user};
 use super::ways::{Answer, Login, Way};
 use super::{late_attempts, provider};
 use cluster_tests::clock::{now_us, park};
+use cluster_tests::cluster::MAX_STALENESS_MS;
 use cluster_tests::cluster::PATIENCE;
 use cluster_tests::facts::{holds_for, wait_for, wait_until};
 use cluster_tests::proxy::LinkState;

@@ -3,11 +3,10 @@
 
 use super::cells::{Cases, Cells};
 use super::provider::{add_provider, settings_of};
-use super::stage::{
-    MAX_STALENESS_MS, Stage, add_application, admin, sign_in, verifier_says, with_key,
-};
+use super::stage::{Stage, add_application, admin, sign_in, verifier_says, with_key};
 use super::ways::{Answer, Login, Origin, Way};
 use cluster_tests::binary;
+use cluster_tests::cluster::MAX_STALENESS_MS;
 use cluster_tests::cluster::{FIRST_SECRET, PATIENCE, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::redis_client::RedisAnswer;

@@ -3,6 +3,7 @@
 use super::provider::{add_provider, settings_of};
 use super::request::Request;
 use super::ways::{Caller, Login, Origin, Via, text};
+use cluster_tests::cluster::MAX_STALENESS_MS;
 use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
 use cluster_tests::facts::wait_until;
 use cluster_tests::mock::ALLOW_LOOPBACK;
@@ -10,10 +11,6 @@ use curfew_verifier::Verifier;
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Settings under which a leader outlasts a busy machine and a slow link.
-const STEADY: &str = "[raft]\nheartbeat_ms = 250\nelection_min_ms = 1200\nelection_max_ms = 1700\npurge_keep_entries = 0";
-/// The shortest bound that these time-outs allow, rounded up.
-pub(super) const MAX_STALENESS_MS: u64 = 4_000;
 /// The issuer of a cluster whose settings name none.
 const ISSUER: &str = "http://127.0.0.1:7400";
 
@@ -27,7 +24,7 @@ impl Stage {
     pub(super) fn plan(row: &str, nodes: u64, max_staleness_ms: u64) -> ClusterPlan {
         ClusterPlan::new(&format!("guarantees-{row}"), nodes)
             .redis(&[])
-            .settings(STEADY)
+            .settings(crate::SHORT_LOG)
             .settings(ALLOW_LOOPBACK)
             .settings(&format!("[policy]\nmax_staleness_ms = {max_staleness_ms}"))
     }

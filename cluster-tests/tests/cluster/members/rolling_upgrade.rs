@@ -86,7 +86,7 @@ fn nodes_are_upgraded_one_by_one() {
     let upgrade = || {
         for node in 1..=3 {
             as_this(node);
-            let status = cluster.terminate(node, Duration::from_secs(10));
+            let status = cluster.terminate(node, PATIENCE);
             assert_eq!(status.code(), Some(0), "node {node}: {status}");
             cluster.start(node);
             cluster.all_fresh();
@@ -150,9 +150,7 @@ fn nodes_are_upgraded_one_by_one() {
 /// Starts one session after the other. Sends each start to one node after the other, until a node
 /// acknowledges it.
 fn start_somewhere(cluster: &TestCluster, starts: &AtomicU64, over: &AtomicBool) {
-    let client = cluster
-        .client("everywhere-known")
-        .patience(Duration::from_secs(4));
+    let client = cluster.client("everywhere-known").without_retries();
     while !over.load(Ordering::SeqCst) {
         let number = starts.fetch_add(1, Ordering::SeqCst);
         let key = format!("start-{number}");

@@ -9,6 +9,7 @@
 //! 4. The same happens to the leader. The others elect a new one and go on.
 
 use cluster_tests::client::{ReadLevel, ReadOutcome, WriteOutcome};
+use cluster_tests::cluster::PATIENCE;
 use cluster_tests::cluster::TestCluster;
 use cluster_tests::facts::{self, wait_until};
 use std::time::Duration;
@@ -51,7 +52,7 @@ fn shown(cluster: &TestCluster, id: u64, cookie: &str) -> u16 {
 }
 
 fn cut_off_and_heal(cluster: &TestCluster, lonely: u64) {
-    let client = cluster.client("story").patience(Duration::from_secs(11));
+    let client = cluster.client("story").without_retries();
     let session = client.start_surely(lonely, "ada");
     let subscriber = cluster.follow_only(lonely, Some(&session.position));
     subscriber.wait_index(session.index);
@@ -62,14 +63,12 @@ fn cut_off_and_heal(cluster: &TestCluster, lonely: u64) {
     cluster.cut_off(lonely);
     cluster.fresh(&majority);
     let revoked = client.revoke_surely(majority[0], &session);
-    wait_until(
-        "the lonely node is stale",
-        Duration::from_secs(10),
-        || match client.authenticate(lonely, &session, ReadLevel::Local) {
+    wait_until("the lonely node is stale", PATIENCE, || {
+        match client.authenticate(lonely, &session, ReadLevel::Local) {
             ReadOutcome::NotNow(code) if code == "node_stale" => Ok(()),
             other => Err(format!("{other:?}")),
-        },
-    );
+        }
+    });
     assert_eq!(shown(cluster, lonely, &cookie), 503);
     let readyz = cluster
         .readyz(lonely)
@@ -85,42 +84,35 @@ fn cut_off_and_heal(cluster: &TestCluster, lonely: u64) {
         "a write without a majority"
     );
     let beats = subscriber.told().len();
-    subscriber.wait(
-        "heartbeats that are not fresh",
-        Duration::from_secs(5),
-        |told| {
-            let unfresh = told[beats..]
-                .iter()
-                .filter(|it| it.event == "heartbeat" && it.json()["fresh"] == false)
-                .count();
-            (unfresh >= 3).then_some(())
-        },
-    );
+    subscriber.wait("heartbeats that are not fresh", PATIENCE, |told| {
+        let unfresh = told[beats..]
+            .iter()
+            .filter(|it| it.event == "heartbeat" && it.json()["fresh"] == false)
+            .count();
+        (unfresh >= 3).then_some(())
+    });
 
     cluster.heal();
     cluster.all_fresh();
     assert_eq!(shown(cluster, lonely, &cookie), 200);
     assert!(
-        client
+        cluster
+            .client("story")
             .authenticate(lonely, &session, ReadLevel::Local)
             .is_no("session_revoked")
     );
-    subscriber.wait("the revocation", Duration::from_secs(10), |told| {
+    subscriber.wait("the revocation", PATIENCE, |told| {
         told.iter()
             .any(|it| it.event == "revocation" && it.index() == Some(revoked.index))
             .then_some(())
     });
-    subscriber.wait(
-        "that the node is fresh again",
-        Duration::from_secs(10),
-        |told| {
-            told.iter()
-                .any(|it| {
-                    it.event == "heartbeat"
-                        && it.index() >= Some(revoked.index)
-                        && it.json()["fresh"] == true
-                })
-                .then_some(())
-        },
-    );
+    subscriber.wait("that the node is fresh again", PATIENCE, |told| {
+        told.iter()
+            .any(|it| {
+                it.event == "heartbeat"
+                    && it.index() >= Some(revoked.index)
+                    && it.json()["fresh"] == true
+            })
+            .then_some(())
+    });
 }

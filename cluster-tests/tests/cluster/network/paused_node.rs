@@ -8,8 +8,9 @@
 //!    accept.
 
 use cluster_tests::client::{ReadLevel, ReadOutcome};
+use cluster_tests::cluster::MAX_STALENESS_MS;
 use cluster_tests::cluster::TestCluster;
-use cluster_tests::facts::{self, MAX_STALENESS_MS, holds_for};
+use cluster_tests::facts::{self, holds_for};
 use std::time::Duration;
 
 #[test]
@@ -35,17 +36,15 @@ fn pause_and_revoke(cluster: &TestCluster, sleeper: u64, level: ReadLevel) {
             .is_no("session_revoked")
     });
 
-    let answers = crate::ask_a_sleeper(cluster, sleeper, &session);
-    assert!(answers.iter().all(honest), "{answers:?}");
+    let answers = crate::common::ask_a_sleeper(cluster, sleeper, &session);
+    assert!(
+        answers.iter().all(crate::common::is_revoked_or_unavailable),
+        "{answers:?}"
+    );
     cluster.all_fresh();
     assert!(
         client
             .authenticate(sleeper, &session, level)
             .is_no("session_revoked")
     );
-}
-
-pub(crate) fn honest(seen: &ReadOutcome) -> bool {
-    matches!(seen, ReadOutcome::No(code) if code == "session_revoked")
-        || matches!(seen, ReadOutcome::NotNow(_))
 }

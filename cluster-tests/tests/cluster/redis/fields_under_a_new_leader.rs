@@ -7,6 +7,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use cluster_tests::cluster::PATIENCE;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::redis_client::RedisClient;
@@ -14,11 +15,10 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 const SESSIONS: u64 = 4_000;
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Repeats a request while the cluster has no leader.
 fn post(cluster: &TestCluster, node: u64, path: &str, body: &Value) -> Value {
-    let client = cluster.client("story").patience(PATIENCE);
+    let client = cluster.client("story");
     wait_until(path, PATIENCE, || {
         match client.ask_admin(node, "POST", path, Some(body)) {
             Ok(answer) if answer.status < 300 && !answer.text.contains("\"retry\"") => {
@@ -30,12 +30,9 @@ fn post(cluster: &TestCluster, node: u64, path: &str, body: &Value) -> Value {
 }
 
 fn report(cluster: &TestCluster, node: u64) -> Value {
-    let status = cluster.client("story").patience(PATIENCE).ask_admin(
-        node,
-        "GET",
-        "/admin/v1/cluster",
-        None,
-    );
+    let status = cluster
+        .client("story")
+        .ask_admin(node, "GET", "/admin/v1/cluster", None);
     let mut status: Value = serde_json::from_str(&status.expect("the status").text).expect("JSON");
     status["stored_sessions"][0].take()
 }

@@ -8,6 +8,7 @@
 //!    PHP the old one. Every node has the new login.
 
 use cluster_tests::chance::Chance;
+use cluster_tests::cluster::PATIENCE;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::redis_client::{RedisAnswer, RedisClient};
@@ -19,7 +20,7 @@ use std::time::Duration;
 const LOGINS: u64 = 25;
 
 /// How an application stores its sessions.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 enum Application {
     Express,
     Php,
@@ -58,64 +59,99 @@ fn late_write_does_not_revive_a_session() {
     facts::happy_end(&cluster);
 }
 
-fn connect(cluster: &TestCluster, node: u64) -> RedisClient {
-    RedisClient::connect(cluster.redis(node), cluster.root_key()).expect("a redis listener")
-}
-
-fn save(client: &mut RedisClient, key: &str, value: &str) {
-    let saved = client.ask_surely(&["SET", key, value, "EX", "86400"]);
-    assert_eq!(saved, RedisAnswer::Word("OK".to_owned()));
-}
-
-fn read(client: &mut RedisClient, key: &str) -> Option<String> {
-    match client.ask_surely(&["GET", key]) {
-        RedisAnswer::Value(value) => {
-            value.map(|value| String::from_utf8_lossy(&value).into_owned())
-        }
-        other => panic!("{other:?} is no value"),
-    }
-}
-
 fn revoked_while_saved(
     cluster: &TestCluster,
     application: Application,
     browser: u64,
     [reads, saves, revokes]: [u64; 3],
 ) {
+    println!(
+        "{application:?} browser {browser}: read on {reads}, save on {saves}, revoke on {revokes}"
+    );
     let user = format!("user-{browser}");
     let key = application.key(browser, 1);
-    // A PHP process reads and saves on one connection, other applications on any.
-    let mut page = connect(cluster, reads);
-    read(&mut page, &key);
-    save(&mut page, &key, &application.value(&user, 1));
-    assert!(read(&mut page, &key).is_some());
-    let mut page = match application {
-        Application::Express => connect(cluster, saves),
-        Application::Php => page,
-    };
-
-    thread::scope(|scope| {
-        scope.spawn(|| save(&mut page, &key, &application.value(&user, 2)));
-        let (client, body) = (cluster.client("story"), json!({"user_id": user}));
-        wait_until("a revocation", Duration::from_secs(30), || {
-            let revoked = client.ask(revokes, "POST", "/v1/sessions/revoke", Some(&body));
-            match revoked {
-                Ok(answer) if answer.status == 200 => Ok(()),
-                other => Err(format!("{other:?}")),
-            }
-        });
+    let first_value = application.value(&user, 1);
+    let page = wait_until("a page has read the session", PATIENCE, || {
+        let mut page = connect(cluster, reads)?;
+        get(&mut page, &key)?;
+        set(&mut page, &key, &first_value)?;
+        assert_eq!(get(&mut page, &key)?.as_ref(), Some(&first_value));
+        // A PHP process reads and saves on one connection. Other applications use a pool.
+        match application {
+            Application::Express => connect(cluster, saves),
+            Application::Php => Ok(page),
+        }
     });
-    for node in 1..=3 {
-        let left = read(&mut connect(cluster, node), &key);
-        assert_eq!(left, None, "node {node} has the login of {user} again");
-    }
 
-    let key = application.key(browser, 2);
-    let mut login = connect(cluster, saves);
-    assert_eq!(read(&mut login, &key), None);
-    save(&mut login, &key, &application.value(&user, 3));
-    for node in 1..=3 {
-        let found = read(&mut connect(cluster, node), &key);
-        assert_eq!(found, Some(application.value(&user, 3)), "at node {node}");
+    let saved = thread::scope(|scope| {
+        // The session must stay revoked whether this save is applied, rejected, or unacknowledged.
+        let saving = scope.spawn(|| set(&mut { page }, &key, &application.value(&user, 2)));
+        revoke(cluster, revokes, &user, &key);
+        saving.join().expect("the save does not panic")
+    });
+    println!("the concurrent save returned {saved:?}");
+    assert_value_everywhere(cluster, &key, None);
+
+    let (key, value) = (application.key(browser, 2), application.value(&user, 3));
+    wait_until("the user has logged in again", PATIENCE, || {
+        let mut login = connect(cluster, saves)?;
+        // An earlier attempt with an unknown outcome may have been applied.
+        let found = get(&mut login, &key)?;
+        assert!(
+            found.as_ref().is_none_or(|found| *found == value),
+            "{found:?}"
+        );
+        set(&mut login, &key, &value)
+    });
+    assert_value_everywhere(cluster, &key, Some(&value));
+}
+
+/// The idempotency key keeps a delayed first attempt from revoking the next login.
+fn revoke(cluster: &TestCluster, node: u64, user: &str, key: &str) {
+    let (client, body) = (cluster.client("story"), json!({"user_id": user}));
+    let idempotency_key = format!("revoke-{key}");
+    let headers = [("Idempotency-Key", idempotency_key.as_str())];
+    wait_until("a revocation", PATIENCE, || {
+        let response = client.ask_with(node, "POST", "/v1/sessions/revoke", Some(&body), &headers);
+        let response = response.map_err(|error| error.to_string())?;
+        println!(
+            "the revocation returned {} {}",
+            response.status, response.text
+        );
+        (response.status == 200).then_some(()).ok_or(response.text)
+    });
+}
+
+#[track_caller]
+fn assert_value_everywhere(cluster: &TestCluster, key: &str, expected: Option<&str>) {
+    let found = [1, 2, 3].map(|node| {
+        wait_until("a read", PATIENCE, || {
+            get(&mut connect(cluster, node)?, key)
+        })
+    });
+    assert_eq!(
+        found.each_ref().map(Option::as_deref),
+        [expected; 3],
+        "{key} on nodes 1, 2, and 3"
+    );
+}
+
+// A node replies `LOADING` if it did not apply a command, and closes the connection if the outcome
+// is unknown. Both are normal on a slow machine, so these functions return them as errors.
+
+fn connect(cluster: &TestCluster, node: u64) -> Result<RedisClient, String> {
+    RedisClient::connect(cluster.redis(node), cluster.root_key()).map_err(|error| error.to_string())
+}
+
+fn get(client: &mut RedisClient, key: &str) -> Result<Option<String>, String> {
+    client.get(key).map_err(|error| error.to_string())
+}
+
+fn set(client: &mut RedisClient, key: &str, value: &str) -> Result<(), String> {
+    match client.ask(&["SET", key, value, "EX", "86400"]) {
+        Ok(RedisAnswer::Word(word)) if word == "OK" => Ok(()),
+        Ok(RedisAnswer::Error(error)) if error.starts_with("LOADING") => Err(error),
+        Ok(other) => panic!("SET returned {other:?}"),
+        Err(error) => Err(format!("unknown outcome: {error}")),
     }
 }

@@ -6,12 +6,12 @@
 //!    `CLUSTER SLOTS`. Its Sentinel names no master.
 //! 4. The follower stops. Its Sentinel names another node first, and the open connection still works.
 
+use cluster_tests::cluster::PATIENCE;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use cluster_tests::redis_client::{RedisAnswer, RedisClient};
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(30);
 const ADDRESS: [&str; 3] = ["SENTINEL", "get-master-addr-by-name", "any"];
 const QUORUM: [&str; 3] = ["SENTINEL", "CKQUORUM", "curfew"];
 

@@ -37,8 +37,11 @@ fn both_protocols_hold_under_random_partitions() {
     let seconds = std::env::var("CURFEW_TEST_FAULT_SECONDS").ok();
     let seconds = seconds.and_then(|it| it.parse().ok()).unwrap_or(SECONDS);
     let chance = Chance::of_this_run("two_protocols_under_partitions");
-    let cluster =
-        TestCluster::formed_as(ClusterPlan::new("two_protocols_under_partitions", 3).redis(&[]));
+    let cluster = TestCluster::formed_as(
+        ClusterPlan::new("two_protocols_under_partitions", 3)
+            .production_timers()
+            .redis(&[]),
+    );
     load::with_clients(&cluster, &chance, CLIENTS, &NODES, || {
         let (mut chance, until) = (chance.branch(CLIENTS), now_us() + seconds * 1_000_000);
         let mut faults = [

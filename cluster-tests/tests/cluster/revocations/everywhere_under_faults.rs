@@ -7,16 +7,19 @@
 //! verifier is asked all the time about active and recently ended sessions.
 //! At the end the whole history is checked, by the starts of the requests.
 //!
-//! `CURFEW_TEST_FAULT_SECONDS` sets how long the faults go on. `CURFEW_TEST_SEED` repeats the
+//! `CURFEW_TEST_FAULT_SECONDS` sets the minimum duration. `CURFEW_TEST_SEED` repeats the
 //! schedule of the faults, but not the interleaving of the threads.
 
-use crate::service::ProxiedVerifier;
+use crate::common::proxied_verifier::ProxiedVerifier;
 use cluster_tests::chance::Chance;
 use cluster_tests::client::StartedSession;
 use cluster_tests::clock::{now_us, park};
+use cluster_tests::cluster::PATIENCE;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
+use cluster_tests::facts::wait_until;
 use cluster_tests::facts::{self};
 use cluster_tests::history::OperationOutcome;
+use cluster_tests::load;
 use cluster_tests::load::tries::{self, CredentialReader, SharedSessions, answered_since};
 use cluster_tests::proxy::LinkState;
 use cluster_tests::stored::{StoredClient, is_stored};
@@ -32,10 +35,10 @@ const REVOKERS: u64 = 3;
 /// How many sessions of each client stay in `wanted` after they were ended: the newest, since older
 /// ones find few faults.
 const ASKED: usize = 2;
-/// For every ten seconds, this many revocations must be confirmed, and each reader must get this
-/// many responses.
-const CONFIRMED_MIN: u64 = 4;
-const TRIES_MIN: u64 = 20;
+/// The faults continue until this many revocations are confirmed, and each reader has this many
+/// responses. A slow machine therefore runs longer instead of checking less.
+const CONFIRMED_MIN: usize = 8;
+const RESPONSES_MIN: usize = 40;
 
 #[test]
 fn confirmed_revocations_hold_under_random_faults() {
@@ -44,7 +47,11 @@ fn confirmed_revocations_hold_under_random_faults() {
         .and_then(|it| it.parse().ok())
         .unwrap_or(SECONDS);
     let chance = Chance::of_this_run("everywhere_under_faults");
-    let cluster = TestCluster::formed_as(ClusterPlan::new("everywhere_under_faults", 3).redis(&[]));
+    let cluster = TestCluster::formed_as(
+        ClusterPlan::new("everywhere_under_faults", 3)
+            .production_timers()
+            .redis(&[]),
+    );
     let verifiers = [1, 2, 3].map(|number| ProxiedVerifier::ready(&cluster, number));
     let wanted = SharedSessions::default();
     let readers: Vec<_> = CredentialReader::of_nodes(&cluster, &[1, 2, 3], NODE_PACE)
@@ -53,57 +60,53 @@ fn confirmed_revocations_hold_under_random_faults() {
         .chain(verifiers.iter().map(ProxiedVerifier::reader))
         .collect();
     let names: Vec<String> = readers.iter().map(|it| it.name().to_owned()).collect();
-    let over = AtomicBool::new(false);
-    let ended = tries::with_readers(readers, &wanted, || {
-        std::thread::scope(|scope| {
-            let revoking: Vec<_> = (0..REVOKERS)
-                .map(|number| {
-                    let (cluster, wanted, over, chance) =
-                        (&cluster, &wanted, &over, chance.branch(number));
-                    scope.spawn(move || revoke_on(cluster, wanted, number, chance, over))
-                })
-                .collect();
-            // Stop the other clients even when a fault cannot be made.
-            let faults = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-                faults(&cluster, &verifiers, chance.branch(REVOKERS), seconds)
-            }));
-            over.store(true, Ordering::SeqCst);
-            let ended: Vec<_> = revoking
-                .into_iter()
-                .map(std::thread::ScopedJoinHandle::join)
-                .collect();
-            faults.unwrap_or_else(|why| std::panic::resume_unwind(why));
-            ended
-                .into_iter()
-                .flat_map(|it| it.unwrap_or_else(|why| std::panic::resume_unwind(why)))
-                .collect::<Vec<_>>()
-        })
+    let ended = Mutex::new(Vec::new());
+    let revoke = |number, over: &AtomicBool| {
+        revoke_on(
+            &cluster,
+            &wanted,
+            &ended,
+            number,
+            chance.branch(number),
+            over,
+        );
+    };
+    tries::with_readers(readers, &wanted, || {
+        load::beside(REVOKERS, revoke, || {
+            let (mut chance, until) = (chance.branch(REVOKERS), now_us() + seconds * 1_000_000);
+            while now_us() < until {
+                inject_fault(&cluster, &verifiers, &mut chance);
+            }
+            wait_until("the history has enough operations", PATIENCE, || {
+                let ended = ended.lock().expect("no thread has panicked").clone();
+                has_enough_operations(&cluster, &names, &ended)
+                    .inspect_err(|_| inject_fault(&cluster, &verifiers, &mut chance))
+            });
+        });
     });
+    verifiers.iter().for_each(ProxiedVerifier::fresh);
+    facts::happy_end(&cluster);
+}
+
+fn has_enough_operations(
+    cluster: &TestCluster,
+    readers: &[String],
+    ended: &[StartedSession],
+) -> Result<(), String> {
     let lines = cluster.recorder().lines();
     let confirmed = lines
         .iter()
-        .filter(|it| matches!(it.ending, OperationOutcome::Everywhere { .. }))
-        .count() as u64;
-    let tries = answered_since(&lines, &ended, 0);
-    println!(
-        "{confirmed} of {} revocations were confirmed everywhere; answered {tries:?}",
-        ended.len()
-    );
-    let tens = seconds / 10;
-    assert!(
-        confirmed >= CONFIRMED_MIN * tens,
-        "only {confirmed} were confirmed"
-    );
-    for name in &names {
-        assert!(
-            tries
-                .get(name)
-                .is_some_and(|it| *it as u64 >= TRIES_MIN * tens),
-            "{name} was not asked often enough: {tries:?}"
-        );
+        .filter(|line| matches!(line.ending, OperationOutcome::Everywhere { .. }))
+        .count();
+    let responses = answered_since(&lines, ended, 0);
+    let has_responses = |reader| responses.get(reader) >= Some(&RESPONSES_MIN);
+    if confirmed >= CONFIRMED_MIN && readers.iter().all(has_responses) {
+        Ok(())
+    } else {
+        Err(format!(
+            "{confirmed} confirmed revocations; responses: {responses:?}"
+        ))
     }
-    verifiers.iter().for_each(ProxiedVerifier::fresh);
-    facts::happy_end(&cluster);
 }
 
 /// Reads the stored sessions with `GET`.
@@ -118,23 +121,21 @@ fn redis_reader(cluster: &TestCluster, node: u64) -> CredentialReader<'_> {
 }
 
 /// Starts a session, lets the readers use it for a moment, and ends it everywhere; again and again.
-/// Returns all sessions that were ended, also those whose outcome is unknown.
+/// Adds each session to `ended`, even if the outcome of its revocation is unknown.
 fn revoke_on(
     cluster: &TestCluster,
     wanted: &SharedSessions,
+    ended: &Mutex<Vec<StartedSession>>,
     number: u64,
     mut chance: Chance,
     over: &AtomicBool,
-) -> Vec<StartedSession> {
+) {
     let client = cluster.client(&format!("revoker-{number}")).everywhere();
     let mut redis = StoredClient::new(cluster, &format!("revoker-{number}"));
-    let (mut ended, mut asked) = (Vec::new(), VecDeque::new());
+    let (mut count, mut asked) = (0, VecDeque::new());
     while !over.load(Ordering::SeqCst) {
-        let (node, user) = (
-            1 + chance.below(3),
-            format!("user-{number}-{}", ended.len()),
-        );
-        let started = if ended.len() % 2 == 0 {
+        let (node, user) = (1 + chance.below(3), format!("user-{number}-{count}"));
+        let started = if count % 2 == 0 {
             redis.start(node, &user)
         } else {
             client.start(node, &user).ok()
@@ -152,53 +153,64 @@ fn revoke_on(
             drop(client.revoke_user(1 + chance.below(3), &session.user, None));
         }
         asked.push_back(session.clone());
-        ended.push(session);
+        ended.lock().expect("no thread has panicked").push(session);
+        count += 1;
         if asked.len() > ASKED
             && let Some(old) = asked.pop_front()
         {
             wanted.take_away(&old);
         }
     }
-    ended
 }
 
-/// Breaks one node and one verifier at a time, so that there always is a majority.
-fn faults(
-    cluster: &TestCluster,
-    verifiers: &[ProxiedVerifier<'_>; 3],
-    mut chance: Chance,
-    seconds: u64,
-) {
-    let until = now_us() + seconds * 1_000_000;
-    while now_us() < until {
-        let verifier = chance.pick(verifiers);
-        match chance.below(4) {
-            0 => verifier.set(LinkState::Hold),
-            1 => verifier.set(LinkState::Cut),
-            2 => verifier.set(LinkState::Delay(50 + chance.below(400))),
-            _ => verifier.set_streams(LinkState::BufferDown(200 + chance.below(3_000))),
-        }
-        let node = 1 + chance.below(3);
-        let time = Duration::from_millis(200 + chance.below(3_000));
-        match chance.below(4) {
-            0 => {
-                cluster.kill(node);
-                park(time / 2);
-                cluster.start(node);
-            }
-            1 => {
-                cluster.pause(node);
-                park(time);
-                cluster.resume(node);
-            }
-            2 => {
-                cluster.cut_off(node);
-                park(time);
-                cluster.heal();
-            }
-            _ => park(time),
-        }
-        verifier.set(LinkState::Pass);
-        cluster.all_fresh();
+/// Disrupts one node and one verifier, and then repairs both. A majority stays healthy.
+fn inject_fault(cluster: &TestCluster, verifiers: &[ProxiedVerifier<'_>; 3], chance: &mut Chance) {
+    let verifier = chance.pick(verifiers);
+    let link = match chance.below(4) {
+        0 => LinkState::Hold,
+        1 => LinkState::Cut,
+        2 => LinkState::Delay(50 + chance.below(400)),
+        _ => LinkState::BufferDown(200 + chance.below(3_000)),
+    };
+    match link {
+        LinkState::BufferDown(_) => verifier.set_streams(link),
+        _ => verifier.set(link),
     }
+    let node = 1 + chance.below(3);
+    let time = Duration::from_millis(200 + chance.below(3_000));
+    let fault = *chance.pick(&[Fault::Kill, Fault::Pause, Fault::Partition, Fault::None]);
+    // The timestamp uses the same clock as the history.
+    println!(
+        "{}: {fault:?} on node {node} for {time:?}; {link:?} on {}",
+        now_us(),
+        verifier.name()
+    );
+    match fault {
+        Fault::Kill => {
+            cluster.kill(node);
+            park(time / 2);
+            cluster.start(node);
+        }
+        Fault::Pause => {
+            cluster.pause(node);
+            park(time);
+            cluster.resume(node);
+        }
+        Fault::Partition => {
+            cluster.cut_off(node);
+            park(time);
+            cluster.heal();
+        }
+        Fault::None => park(time),
+    }
+    verifier.set(LinkState::Pass);
+    cluster.all_fresh();
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    Kill,
+    Pause,
+    Partition,
+    None,
 }

@@ -3,7 +3,5 @@
 mod accepting_while_stale;
 mod confirmed_everywhere;
 mod everywhere_under_faults;
-mod issued_before;
-mod nobody_accepts;
 mod providers_and_webhooks;
 mod receipts_and_activity;

@@ -127,7 +127,7 @@ fn provider_learns_that_a_logout_is_not_stored() {
     let login = shop.start(1);
     [2, 3].into_iter().for_each(|node| shop.cluster.kill(node));
     let mut response = String::new();
-    let mut stream = shop.send_logout(1, &login, 2 * PATIENCE);
+    let mut stream = shop.send_logout(1, &login, PATIENCE);
     stream.read_to_string(&mut response).expect("a response");
     assert!(
         response.starts_with("HTTP/1.1 503") && response.contains("Send it again"),
@@ -602,7 +602,7 @@ impl Shop {
 
     #[track_caller]
     fn admin(&self, path: &str, body: &Value, status: u16) -> Value {
-        let client = self.cluster.client("operator").patience(PATIENCE);
+        let client = self.cluster.client("operator");
         let path = format!("/admin/v1/{path}");
         settled(status, || client.ask_admin(1, "POST", &path, Some(body)))
     }

@@ -7,6 +7,7 @@
 //!    every node. Ada's own session goes on.
 
 use cluster_tests::clock::now_us;
+use cluster_tests::cluster::MAX_STALENESS_MS;
 use cluster_tests::cluster::{PATIENCE, TestCluster};
 use cluster_tests::facts::{self, wait_until};
 use curfew_verifier::{Refused, Verifier};
@@ -14,8 +15,7 @@ use serde_json::json;
 
 /// The issuer of a cluster whose settings name none.
 const ISSUER: &str = "http://127.0.0.1:7400";
-/// The default `max_staleness`, in microseconds.
-const BOUND_US: u64 = 2_000_000;
+const BOUND_US: u64 = MAX_STALENESS_MS * 1_000;
 
 /// A service that follows one node and is fresh.
 fn service(cluster: &TestCluster, node: u64) -> Verifier {
@@ -77,6 +77,7 @@ fn acting_session_ends_with_the_actors_own() {
                 Ok(_) => assert!(began_us < revoked.t1 + BOUND_US, "accepted too late"),
             }
             assert!(began_us < revoked.t1 + 10 * BOUND_US, "never refused");
+            cluster_tests::clock::park(std::time::Duration::from_millis(1));
         }
         service.verify(&ada.jwt).expect("ada's own session goes on");
     }

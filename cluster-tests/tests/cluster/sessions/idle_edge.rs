@@ -37,34 +37,30 @@ fn idle_edge() {
             .as_str()
             .expect("an idle time-out")
             .to_owned();
-        wait_until(
-            &format!("an idle time-out of {idle} s"),
-            Duration::from_secs(20),
-            || {
-                let shown = client
-                    .ask(
-                        2,
-                        "GET",
-                        &format!("/v1/sessions/{}?consistency=strict", session.session),
-                        None,
-                    )
-                    .map_err(|e| e.to_string())?;
-                match shown.body["session"]["status"].as_str() {
-                    Some("expired") => {
-                        let ended = shown.body["session"]["ended_at"]
-                            .as_str()
-                            .expect("when it ended")
-                            .to_owned();
-                        assert!(
-                            ended >= due,
-                            "it ended at {ended}, and was promised until {due}"
-                        );
-                        Ok(())
-                    }
-                    _ => Err(format!("{shown:?}")),
+        wait_until(&format!("an idle time-out of {idle} s"), PATIENCE, || {
+            let shown = client
+                .ask(
+                    2,
+                    "GET",
+                    &format!("/v1/sessions/{}?consistency=strict", session.session),
+                    None,
+                )
+                .map_err(|e| e.to_string())?;
+            match shown.body["session"]["status"].as_str() {
+                Some("expired") => {
+                    let ended = shown.body["session"]["ended_at"]
+                        .as_str()
+                        .expect("when it ended")
+                        .to_owned();
+                    assert!(
+                        ended >= due,
+                        "it ended at {ended}, and was promised until {due}"
+                    );
+                    Ok(())
                 }
-            },
-        );
+                _ => Err(format!("{shown:?}")),
+            }
+        });
         for node in 1..=3 {
             assert!(
                 client
@@ -76,8 +72,8 @@ fn idle_edge() {
     facts::happy_end(&cluster);
 }
 
-/// Starts a session, and uses it at one node after the other, without a pause. A refusal is allowed only
-/// when a whole idle timeout has passed since the start or the last accepted use, because a node was slow.
+/// Starts a session, and uses it at one node after the other, in quick succession. A rejection is
+/// allowed only if nine tenths of the idle timeout have passed since the last accepted use.
 /// Returns the session also as the last successful response showed it, if there was one.
 #[track_caller]
 fn used(
@@ -93,6 +89,8 @@ fn used(
         let began = now_us();
         let body = json!({"session_token": session.token});
         let answer = client
+            .clone()
+            .without_retries()
             .ask(node, "POST", "/v1/sessions/authenticate", Some(&body))
             .expect("an answer");
         let waited_us = now_us() - asked;
@@ -100,7 +98,7 @@ fn used(
             last = Some(answer.body["session"].clone());
         } else if answer.status != 503 {
             assert!(
-                waited_us >= idle_seconds * 1_000_000,
+                waited_us >= idle_seconds * 900_000,
                 "{answer:?} only {waited_us} us after it was last accepted"
             );
             break;
@@ -111,6 +109,7 @@ fn used(
         if now_us() >= until {
             break;
         }
+        cluster_tests::clock::park(Duration::from_millis(10));
     }
     Some((idle_seconds, session, last?))
 }

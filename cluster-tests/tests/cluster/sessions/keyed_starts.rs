@@ -32,7 +32,7 @@ fn keyed_starts_are_done_once_while_leaders_die() {
         for number in 0..CLIENTS {
             let client = cluster
                 .client(&format!("starter-{number}"))
-                .patience(Duration::from_secs(4));
+                .without_retries();
             let (done, retried, started) = (&done, &retried, &started);
             scope.spawn(move || {
                 for at in 0..STARTS_PER_CLIENT {
@@ -49,11 +49,7 @@ fn keyed_starts_are_done_once_while_leaders_die() {
         }
         for round in 1..=2 {
             let enough = || (done.load(Ordering::SeqCst) >= BETWEEN_KILLS * round).then_some(());
-            wait_for(
-                "enough acknowledged starts",
-                Duration::from_secs(60),
-                enough,
-            );
+            wait_for("enough acknowledged starts", PATIENCE, enough);
             let leader = cluster.wait_leader();
             cluster.kill(leader);
             cluster.fresh(&(1..=3).filter(|it| *it != leader).collect::<Vec<_>>());

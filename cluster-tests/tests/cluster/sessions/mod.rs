@@ -8,4 +8,3 @@ mod parallel_refreshes;
 mod policy;
 mod retried_start_revives_nothing;
 mod sessions_per_user;
-mod start_anywhere;

@@ -23,7 +23,8 @@ fn policy_is_state() {
     let cluster = TestCluster::planned(
         ClusterPlan::new("policy", 3)
             .spares(1)
-            .settings(crate::SHORT_LOG),
+            .settings(crate::SHORT_LOG)
+            .settings("[policy]\nmax_staleness_ms = 8000"),
     );
     cluster.start_all();
     cluster.all_fresh();
@@ -35,7 +36,7 @@ fn policy_is_state() {
     let position = crate::change_policy(
         &cluster,
         cluster.a_follower(),
-        &json!({"max_staleness_ms": 1500, "jwt_ttl_seconds": 3600}),
+        &json!({"max_staleness_ms": 6000, "jwt_ttl_seconds": 3600}),
     );
     for node in 1..=3 {
         let answer = client
@@ -50,14 +51,14 @@ fn policy_is_state() {
         let shown = answer.body;
         assert_eq!(
             (&shown["version"], &shown["policy"]["max_staleness_ms"]),
-            (&json!(2), &json!(1500)),
+            (&json!(2), &json!(6000)),
             "node {node}: {shown}"
         );
     }
     for feed in &feeds {
         feed.wait("a heartbeat with the new bound", PATIENCE, |told| {
             told.iter()
-                .any(|it| it.event == "heartbeat" && it.json()["max_staleness_ms"] == 1500)
+                .any(|it| it.event == "heartbeat" && it.json()["max_staleness_ms"] == 6000)
                 .then_some(())
         });
     }
@@ -93,7 +94,7 @@ fn policy_is_state() {
 
 fn a_lower_bound_binds(cluster: &TestCluster) {
     let client = cluster.client("lower bound");
-    crate::change_policy(cluster, 1, &json!({"max_staleness_ms": 1100}));
+    crate::change_policy(cluster, 1, &json!({"max_staleness_ms": 4000}));
     let leader = cluster.all_fresh();
     let follower = cluster.a_follower();
     let session = client.start_surely(leader, "bob");
@@ -103,15 +104,19 @@ fn a_lower_bound_binds(cluster: &TestCluster) {
     wait_until(
         "the follower that is cut off stops answering",
         PATIENCE,
-        || match client.authenticate(follower, &session, ReadLevel::Local) {
+        || match client
+            .clone()
+            .without_retries()
+            .authenticate(follower, &session, ReadLevel::Local)
+        {
             seen if seen.is_active() => Err(format!("{seen:?}")),
             _ => Ok(()),
         },
     );
     // The recorded history shows whether it stopped in time.
-    facts::none_later_than(cluster, 1_100);
+    facts::none_later_than(cluster, 4_000);
     cluster.heal();
-    crate::change_policy(cluster, leader, &json!({"max_staleness_ms": 2000}));
+    crate::change_policy(cluster, leader, &json!({"max_staleness_ms": 8000}));
     cluster.all_fresh();
 }
 

@@ -26,7 +26,7 @@ fn clock_steps_never_resurrect() {
         .start_with(3, "ada", json!({"ttl_seconds": 2}))
         .done("a start with a short life");
     client.revoke_surely(1, &revoked);
-    wait_until("the short life is over", Duration::from_secs(15), || {
+    wait_until("the short life is over", PATIENCE, || {
         let seen = client.authenticate(1, &expired, ReadLevel::Strict);
         if seen.is_no("session_expired") {
             Ok(())

@@ -106,8 +106,8 @@ fn year_of_a_start(cluster: &TestCluster, node: u64) -> String {
 /// The year that this machine's wall clock shows, moved by `offset_ms`.
 fn year_at(offset_ms: i64) -> String {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Realtime).tv_sec;
-    // This counts in years of average length, so it may be wrong for a day at the turn of the year.
-    (1970 + (now + offset_ms / 1000) / 31_556_952).to_string()
+    let time = jiff::Timestamp::from_second(now + offset_ms / 1000).expect("a valid time");
+    time.strftime("%Y").to_string()
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn operator_accepts_the_clock_after_long_outage() {
 /// starts a session.
 #[track_caller]
 fn refuses_sessions(cluster: &TestCluster, node: u64, session: &StartedSession) {
-    let client = cluster.client("refused");
+    let client = cluster.client("refused").without_retries();
     wait_until(
         &format!("node {node} does not know the time"),
         PATIENCE,
@@ -254,7 +254,7 @@ fn third_clock_decides_after_an_outage() {
         refuses_sessions(&cluster, node, &short);
         let why = clock_condition(&cluster, node).unwrap_or_default();
         assert!(why.contains("disagree"), "{why}");
-        let logout = client.revoke(node, &long);
+        let logout = client.clone().without_retries().revoke(node, &long);
         assert!(logout.ok().is_none(), "it would have yesterday's time");
     }
     let data_dir = cluster.data_dir(1).to_str().expect("the path is text");
@@ -626,11 +626,9 @@ fn single_node_follows_only_an_accepted_step() {
     });
     let accepted = recover(&cluster, 1, 3_600_000, &["--accept"]);
     assert!(accepted.status.success(), "{}", said(&accepted));
-    wait_until(
-        "the word is taken within a second",
-        Duration::from_secs(1),
-        || clock_condition(&cluster, 1).map_or(Ok(()), Err),
-    );
+    wait_until("the node follows the accepted clock", PATIENCE, || {
+        clock_condition(&cluster, 1).map_or(Ok(()), Err)
+    });
     assert!(
         client
             .authenticate(1, &session, ReadLevel::Strict)
@@ -684,11 +682,9 @@ fn leader_hands_over_when_its_clock_jumps() {
     let session = client.start_surely(1, "ada");
     let leader = cluster.wait_leader();
     cluster.step_wall_clock(leader, DECADE_MS);
-    wait_until("another leads", Duration::from_secs(30), || {
-        match cluster.leader() {
-            Some(now) if now != leader => Ok(()),
-            other => Err(format!("{other:?}")),
-        }
+    wait_until("another leads", PATIENCE, || match cluster.leader() {
+        Some(now) if now != leader => Ok(()),
+        other => Err(format!("{other:?}")),
     });
     for node in 1..=3 {
         assert!(

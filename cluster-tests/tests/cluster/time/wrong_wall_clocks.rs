@@ -21,7 +21,7 @@
 //!    the right clock accepts the JWTs of all nodes.
 //! 3. Another node leads. A session with a life of one minute is still active.
 
-use crate::service::ProxiedVerifier;
+use crate::common::proxied_verifier::ProxiedVerifier;
 use cluster_tests::client::{ReadLevel, StartedSession};
 use cluster_tests::cluster::{ClusterPlan, PATIENCE, TestCluster};
 use cluster_tests::facts::{self, holds_for, wait_until};
@@ -107,7 +107,7 @@ fn forgotten_revocation_never_reopens_a_session() {
             for verifier in all {
                 wait_until(
                     &format!("{} has forgotten", verifier.name()),
-                    PATIENCE * 4,
+                    PATIENCE,
                     || {
                         let remembered = verifier.status().revocations;
                         if remembered == 0 {

@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 use std::fs;
 use std::process::{Command, Output, Stdio};
 
-/// An election that the story has not caused would be a finding too.
-const STEADY: &str = "[raft]\nheartbeat_ms = 250\nelection_min_ms = 1200\nelection_max_ms = 1700\n[policy]\nmax_staleness_ms = 6000\nsessions_max = 10000";
+/// The default limit would need more memory than a small machine has, which is a finding too.
+const SMALL: &str = "[policy]\nsessions_max = 10000";
 
 type Environment = Vec<(&'static str, String)>;
 
@@ -72,7 +72,7 @@ const DOCTOR: &[&str] = &["doctor"];
 fn one_node_reports_on_all() {
     let cluster = TestCluster::planned(
         ClusterPlan::new("doctor", 3)
-            .settings(STEADY)
+            .settings(SMALL)
             .redis(&[])
             .sentinels(),
     );

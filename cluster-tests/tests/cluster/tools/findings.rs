@@ -119,72 +119,9 @@ fn findings_of_the_time_end() {
     finding_ends(&cluster, 1, "backup_late");
 }
 
-fn succeeds(line: &str) -> bool {
+pub(crate) fn succeeds(line: &str) -> bool {
     let child = binary::start(Command::new("sh").args(["-c", line]));
     child
         .and_then(|mut it| it.wait())
         .is_ok_and(|it| it.success())
-}
-
-/// Gives a node a disk of its own, of 60 MB. That is less than the least free space of a leader. Returns
-/// whether this user may do that.
-fn has_small_disk(cluster: &TestCluster, node: u64) -> bool {
-    const ALONE: &str = "unshare --user --map-root-user --mount";
-    if !succeeds(&format!("{ALONE} mount -t tmpfs tmpfs /mnt")) {
-        test_support::skip("this user may not mount a tmpfs in a namespace");
-        return false;
-    }
-    // The last argument is the data directory.
-    let on_small_disk = format!(
-        "#!/bin/sh\nmkdir -p \"$5\"\nexec {ALONE} sh -c 'mount -t tmpfs -o size=60m,mode=700 tmpfs \"$5\" && exec \"$0\" \"$@\"' '{}' \"$@\"\n",
-        binary::with_faults().display()
-    );
-    let script = cluster.config_file(node).with_file_name("on-small-disk");
-    fs::write(&script, on_small_disk).expect("written");
-    fs::set_permissions(&script, Permissions::from_mode(0o700)).expect("a program");
-    cluster.runs(node, &script);
-    true
-}
-
-fn resize_disk(cluster: &TestCluster, node: u64, megabytes: u64) {
-    let (pid, disk) = (cluster.pid(node), cluster.data_dir(node).display());
-    assert!(succeeds(&format!(
-        "nsenter --target {pid} --user --mount --preserve-credentials mount --options-mode ignore -o remount,size={megabytes}m '{disk}'"
-    )));
-}
-
-#[test]
-fn full_disk_of_another_member_is_found() {
-    let cluster = TestCluster::planned(ClusterPlan::new("findings-disk", 3));
-    if !has_small_disk(&cluster, 3) {
-        return;
-    }
-    cluster.start_all();
-    cluster.all_fresh();
-    let finding = finding_begins(&cluster, 1, "disk_full");
-    assert_eq!(finding["title"], "Node 3 has a full disk");
-    let status = cluster.run_command(&["cluster", "status", "--json"]);
-    let status: Value = serde_json::from_str(&status).expect("JSON");
-    assert_eq!(status["members"][2]["failing"], json!(["disk"]));
-    resize_disk(&cluster, 3, 100_000);
-    finding_begins(&cluster, 1, "healthy");
-}
-
-#[test]
-fn findings_of_the_only_disk_end() {
-    let cluster = TestCluster::planned(ClusterPlan::new("findings-disks", 1));
-    if !has_small_disk(&cluster, 1) {
-        return;
-    }
-    cluster.start(1);
-    finding_begins(&cluster, 1, "all_disks_full");
-    let began = clock::now_us();
-    // The forecast needs a minute of samples.
-    wait_for("the node sees its disk fill", 4 * PATIENCE, || {
-        resize_disk(&cluster, 1, 3_000 - (clock::now_us() - began) / 100_000);
-        has_finding(&cluster, 1, "disk_filling").then_some(())
-    });
-    assert!(!has_finding(&cluster, 1, "all_disks_full"));
-    resize_disk(&cluster, 1, 1_000_000);
-    finding_begins(&cluster, 1, "healthy");
 }

@@ -2,6 +2,5 @@
 
 mod bench;
 mod doctor;
-mod findings;
+pub(crate) mod findings;
 mod no_faults_in_a_release;
-mod soak;

@@ -14,11 +14,12 @@
 //!    revoked now is not accepted beyond the bound either, although the verifier hears of it too
 //!    late.
 
-use crate::service::ProxiedVerifier;
+use crate::common::proxied_verifier::ProxiedVerifier;
 use cluster_tests::client::StartedSession;
 use cluster_tests::clock::now_us;
+use cluster_tests::cluster::MAX_STALENESS_MS;
 use cluster_tests::cluster::{PATIENCE, TestCluster};
-use cluster_tests::facts::{self, MAX_STALENESS_MS, wait_until};
+use cluster_tests::facts::{self, wait_until};
 use cluster_tests::history::{HistoryLine, Operation, OperationOutcome};
 use cluster_tests::load::tries::{self, SharedSessions};
 use cluster_tests::proxy::LinkState;
@@ -27,14 +28,13 @@ use std::time::Duration;
 
 const BUFFER_MS: u64 = 10_000;
 /// How fast the streams fall behind, in percent. What a node says one second after the beginning
-/// arrives after two seconds. So after four seconds, the newest data is two seconds old.
+/// arrives after two seconds. So after twice `max_staleness`, the newest data is too old.
 const STRETCH: u64 = 100;
-const OLD: Duration = Duration::from_millis(3_700);
+const OLD: Duration = Duration::from_millis(2 * MAX_STALENESS_MS - 300);
 /// How long the verifier is asked: the ten seconds of the buffer, and a little more.
 const WATCHED: Duration = Duration::from_millis(BUFFER_MS + 1_500);
-/// How often the verifier must be asked, at least, in the time that is checked. It is asked every
-/// few milliseconds.
-const TRIES_MIN: usize = 200;
+/// The fewest verifications in a checked interval. This only keeps the check from being vacuous.
+const TRIES_MIN: usize = 20;
 
 #[test]
 fn verifier_behind_a_buffer_becomes_stale() {

@@ -13,8 +13,9 @@
 
 use cluster_tests::client::StartedSession;
 use cluster_tests::clock::now_us;
+use cluster_tests::cluster::MAX_STALENESS_MS;
 use cluster_tests::cluster::{PATIENCE, TestCluster};
-use cluster_tests::facts::{self, MAX_STALENESS_MS, wait_until};
+use cluster_tests::facts::{self, wait_until};
 use cluster_tests::http::HttpAnswer;
 use cluster_tests::service::ServiceProcess;
 use std::net::TcpStream;

@@ -13,8 +13,9 @@
 
 use cluster_tests::client::StartedSession;
 use cluster_tests::clock::now_us;
+use cluster_tests::cluster::MAX_STALENESS_MS;
 use cluster_tests::cluster::{PATIENCE, TestCluster};
-use cluster_tests::facts::{self, MAX_STALENESS_MS, wait_until};
+use cluster_tests::facts::{self, wait_until};
 use cluster_tests::http::HttpAnswer;
 use cluster_tests::service::ServiceProcess;
 use serde_json::json;
@@ -110,7 +111,7 @@ fn a_sidecar_judges_within_the_bound() {
     sidecar.wait("200", PATIENCE, |it| it.get("/readyz", &[]));
     sidecar.wait("200", PATIENCE, |it| verify(it, &last.jwt));
 
-    let ended = sidecar.terminate(Duration::from_secs(10));
+    let ended = sidecar.terminate(PATIENCE);
     assert_eq!(ended.code(), Some(0), "{}", sidecar.log());
     facts::happy_end(&cluster);
 }

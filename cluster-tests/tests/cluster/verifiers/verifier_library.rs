@@ -13,6 +13,7 @@
 
 use cluster_tests::client::{RecordingClient, StartedSession, index_of};
 use cluster_tests::clock::now_us;
+use cluster_tests::cluster::MAX_STALENESS_MS;
 use cluster_tests::cluster::{PATIENCE, TestCluster};
 use cluster_tests::facts::{self, wait_for, wait_until};
 use cluster_tests::verifier::kid_of;
@@ -22,8 +23,8 @@ use std::sync::{Arc, Mutex};
 
 /// The issuer of a cluster whose settings name none.
 const ISSUER: &str = "http://127.0.0.1:7400";
-/// The default `max_staleness`, in microseconds. The verifier promises to refuse within it.
-const BOUND_US: u64 = 2_000_000;
+/// `max_staleness`, in microseconds. The verifier promises to refuse within it.
+const BOUND_US: u64 = MAX_STALENESS_MS * 1_000;
 
 const UNBROKEN: &str = "nothing panics while it is held";
 
@@ -101,7 +102,10 @@ impl ObservedVerifier {
 
     #[track_caller]
     fn accepts(&self, session: &StartedSession) {
-        let verdict = self.verifier.verify(&session.jwt);
+        let verdict = wait_for("the verifier is fresh", PATIENCE, || {
+            let verdict = self.verifier.verify(&session.jwt);
+            (!matches!(verdict, Err(Refused::Stale { .. }))).then_some(verdict)
+        });
         let verified = verdict.unwrap_or_else(|refused| {
             panic!(
                 "{}: {refused:?}, {:?}, {:?}",
@@ -140,6 +144,7 @@ impl ObservedVerifier {
                 "never refused: {:?}",
                 self.verifier.status()
             );
+            cluster_tests::clock::park(std::time::Duration::from_millis(1));
         }
         eprintln!(
             "{} refused {} us after the acknowledgement",

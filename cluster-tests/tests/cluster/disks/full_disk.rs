@@ -1,0 +1,147 @@
+//! Nodes whose data directory is on a small tmpfs: which writes they accept, and what they report.
+
+use crate::tools::findings::succeeds;
+use cluster_tests::cluster::PATIENCE;
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
+use cluster_tests::facts::{finding_begins, finding_ends, has_finding, wait_for};
+use cluster_tests::redis_client::{RedisAnswer, RedisClient};
+use cluster_tests::{binary, clock};
+use serde_json::{Value, json};
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+
+#[test]
+fn full_disk_rejects_growth_but_accepts_deletions() {
+    let cluster = TestCluster::planned(ClusterPlan::new("full_disk", 1).redis(&[]));
+    if !has_small_disk(&cluster, 1) {
+        return;
+    }
+    cluster.start(1);
+    cluster.all_fresh();
+    resize_disk(&cluster, 1, 1_000);
+    finding_ends(&cluster, 1, "all_disks_full");
+    let client = cluster.client("operator");
+    let shop = client.admin(
+        1,
+        "POST",
+        "/admin/v1/applications",
+        Some(&json!({"name": "shop"})),
+    );
+    let key = shop.done("a new application").text_of("/key");
+    cluster.run_command(&["applications", "fields", "shop", "--plain", "p:*"]);
+    let run = |command: &str| {
+        let words: Vec<_> = command.split(' ').collect();
+        RedisClient::log_in(cluster.redis(1), &key).ask_surely(&words)
+    };
+    let session = client.start_surely(1, "ada");
+    for command in [
+        "SET sess:a 1",
+        "SET sess:b 1",
+        "HSET sess:hash a 1 b 2",
+        "SET p:a 1",
+        "SET p:b 1",
+        "HSET p:hash a 1 b 2",
+    ] {
+        assert!(!matches!(run(command), RedisAnswer::Error(_)), "{command}");
+    }
+
+    resize_disk(&cluster, 1, 60);
+    finding_begins(&cluster, 1, "all_disks_full");
+    for command in [
+        "SET sess:new 1",
+        "SET sess:new 1 GET",
+        "HSET sess:new a 1",
+        "HSET sess:hash c 3",
+        "HINCRBY sess:hash a 100",
+        "SET p:new 1",
+        "INCR p:new",
+        "HSET p:hash c 3",
+    ] {
+        let reply = run(command);
+        assert!(
+            matches!(&reply, RedisAnswer::Error(error) if error.starts_with("OOM")),
+            "{command}: {reply:?}"
+        );
+    }
+    for command in [
+        "HDEL sess:hash a",
+        "HDEL p:hash a",
+        "EXPIRE p:a 600",
+        "DEL p:a",
+        "DEL sess:a",
+        "DEL sess:hash",
+    ] {
+        assert_eq!(run(command), RedisAnswer::Number(1), "{command}");
+    }
+    for command in ["GETDEL sess:b", "GETDEL p:b"] {
+        assert_eq!(
+            run(command),
+            RedisAnswer::Value(Some("1".into())),
+            "{command}"
+        );
+    }
+    assert_eq!(client.revoke(1, &session).done("a revocation").count, 1);
+}
+
+#[test]
+fn full_disk_of_another_member_is_found() {
+    let cluster = TestCluster::planned(ClusterPlan::new("findings-disk", 3));
+    if !has_small_disk(&cluster, 3) {
+        return;
+    }
+    cluster.start_all();
+    cluster.all_fresh();
+    let finding = finding_begins(&cluster, 1, "disk_full");
+    assert_eq!(finding["title"], "Node 3 has a full disk");
+    let status = cluster.run_command(&["cluster", "status", "--json"]);
+    let status: Value = serde_json::from_str(&status).expect("JSON");
+    assert_eq!(status["members"][2]["failing"], json!(["disk"]));
+    resize_disk(&cluster, 3, 100_000);
+    finding_begins(&cluster, 1, "healthy");
+}
+
+#[test]
+fn findings_of_the_only_disk_end() {
+    let cluster = TestCluster::planned(ClusterPlan::new("findings-disks", 1));
+    if !has_small_disk(&cluster, 1) {
+        return;
+    }
+    cluster.start(1);
+    finding_begins(&cluster, 1, "all_disks_full");
+    let began = clock::now_us();
+    // The forecast needs a minute of samples.
+    wait_for("the node sees its disk fill", 2 * PATIENCE, || {
+        resize_disk(&cluster, 1, 3_000 - (clock::now_us() - began) / 100_000);
+        has_finding(&cluster, 1, "disk_filling").then_some(())
+    });
+    assert!(!has_finding(&cluster, 1, "all_disks_full"));
+    resize_disk(&cluster, 1, 1_000_000);
+    finding_begins(&cluster, 1, "healthy");
+}
+
+/// Gives a node a disk of its own, of 60 MB. That is less than the least free space of a leader. Returns
+/// whether this user may do that.
+fn has_small_disk(cluster: &TestCluster, node: u64) -> bool {
+    const ALONE: &str = "unshare --user --map-root-user --mount";
+    if !succeeds(&format!("{ALONE} mount -t tmpfs tmpfs /mnt")) {
+        test_support::skip("this user may not mount a tmpfs in a namespace");
+        return false;
+    }
+    // The last argument is the data directory.
+    let on_small_disk = format!(
+        "#!/bin/sh\nmkdir -p \"$5\"\nexec {ALONE} sh -c 'mount -t tmpfs -o size=60m,mode=700 tmpfs \"$5\" && exec \"$0\" \"$@\"' '{}' \"$@\"\n",
+        binary::with_faults().display()
+    );
+    let script = cluster.config_file(node).with_file_name("on-small-disk");
+    fs::write(&script, on_small_disk).expect("written");
+    fs::set_permissions(&script, Permissions::from_mode(0o700)).expect("a program");
+    cluster.runs(node, &script);
+    true
+}
+
+fn resize_disk(cluster: &TestCluster, node: u64, megabytes: u64) {
+    let (pid, disk) = (cluster.pid(node), cluster.data_dir(node).display());
+    assert!(succeeds(&format!(
+        "nsenter --target {pid} --user --mount --preserve-credentials mount --options-mode ignore -o remount,size={megabytes}m '{disk}'"
+    )));
+}

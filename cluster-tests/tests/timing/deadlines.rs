@@ -1,0 +1,99 @@
+//! Operations that are documented to complete within a fixed time. The cluster tier checks their
+//! results; these tests check their duration.
+
+use cluster_tests::client::RecordingClient;
+use cluster_tests::clock::now_us;
+use cluster_tests::cluster::PATIENCE;
+use cluster_tests::cluster::{ClusterPlan, PRODUCTION_STALENESS_MS, TestCluster};
+use cluster_tests::facts::{self, wait_for};
+use serde_json::json;
+
+/// How much longer than documented an unoptimized node may take.
+const SLACK_MS: u64 = 1_000;
+
+#[test]
+fn confirmation_takes_at_most_max_staleness() {
+    let cluster = form("confirmation_deadline", 3);
+    let client = cluster.client("confirms").everywhere();
+    let leader = cluster.wait_leader();
+    let follower = 1 + leader % 3;
+
+    cluster.pause(follower);
+    assert_confirmed_in_time(&client, leader);
+
+    cluster.kill(follower);
+    cluster.start(follower);
+    cluster.all_fresh();
+    assert_confirmed_in_time(&client, follower);
+
+    facts::remove_member(&client, leader, follower);
+    assert_confirmed_in_time(&client, leader);
+}
+
+#[test]
+fn streams_of_a_revoked_api_key_end_within_a_second() {
+    let cluster = form("stream_deadline", 3);
+    let client = cluster.client("operator");
+    let body = json!({"name": "streams", "scopes": ["revocations:read"]});
+    let key = client.admin(1, "POST", "/admin/v1/api-keys", Some(&body));
+    let key = key.done("a new API key");
+    let _streams = [1, 2, 3].map(|node| {
+        let stream = cluster.follow_with_key(node, &key.text_of("/key"));
+        stream.wait("the first event", PATIENCE, |events| {
+            events.first().map(drop)
+        });
+        stream
+    });
+
+    let path = format!("/admin/v1/api-keys/{}", key.text_of("/api_key/id"));
+    client.admin(2, "DELETE", &path, None).done("a revocation");
+    assert_within(1_000 + SLACK_MS, "all streams have ended", || {
+        (1..=3).all(|node| cluster.metric(node, "curfew_feed_subscribers") == 0.0)
+    });
+}
+
+#[test]
+fn accepted_clock_step_applies_within_a_second() {
+    let cluster = form("clock_deadline", 1);
+    let is_clock_wrong = || {
+        let conditions = cluster.readyz(1).expect("a response").body["conditions"].take();
+        let mut conditions = conditions.as_array().expect("a list").iter();
+        conditions.any(|condition| condition["name"] == "clock" && condition["ok"] == false)
+    };
+    // The command reads the machine's clock, so the step must end there.
+    cluster.kill(1);
+    cluster.wipe(1);
+    cluster.step_wall_clock(1, -3_600_000);
+    cluster.start(1);
+    cluster.all_fresh();
+    cluster.step_wall_clock(1, 0);
+    wait_for("the node detects the step", PATIENCE, || {
+        is_clock_wrong().then_some(())
+    });
+
+    let data_dir = cluster.data_dir(1).to_string_lossy();
+    cluster.run_command(&["recover", "clock", "--accept", "--data-dir", &data_dir]);
+    assert_within(1_000, "the node follows its clock", || !is_clock_wrong());
+}
+
+fn form(name: &str, nodes: u64) -> TestCluster {
+    TestCluster::formed_as(ClusterPlan::new(name, nodes).production_timers())
+}
+
+#[track_caller]
+fn assert_confirmed_in_time(client: &RecordingClient, node: u64) {
+    let revoked = client.revoke_surely(node, &client.start_surely(node, "ada"));
+    let elapsed_ms = (revoked.t1 - revoked.t0) / 1_000;
+    assert!(
+        elapsed_ms <= PRODUCTION_STALENESS_MS + SLACK_MS,
+        "{revoked:?}"
+    );
+}
+
+#[track_caller]
+fn assert_within(limit_ms: u64, what: &str, condition: impl Fn() -> bool) {
+    let began = now_us();
+    wait_for(what, PATIENCE, || condition().then_some(()));
+    let elapsed_ms = (now_us() - began) / 1_000;
+    assert!(elapsed_ms <= limit_ms, "{what} only after {elapsed_ms} ms");
+}
