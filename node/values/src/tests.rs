@@ -1,7 +1,6 @@
 //! Time and memory grow no faster than the value, also if it is made to be expensive.
 
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 
 use crate::fields::Value;
 use crate::formats::inner;
@@ -89,10 +88,7 @@ fn long(number: usize) -> [u8; 4] {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig {
-        rng_seed: RngSeed::Fixed(17),
-        ..ProptestConfig::with_cases(20)
-    })]
+    #![proptest_config(ProptestConfig::with_cases(20))]
 
     #[test]
     fn work_and_memory_are_linear(length in 300..20_000_usize, count in 1..2000_usize) {
@@ -157,10 +153,7 @@ fn expensive_streams(text: &str, count: usize) -> [Vec<u8>; 3] {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig {
-        rng_seed: RngSeed::Fixed(18),
-        ..ProptestConfig::with_cases(10)
-    })]
+    #![proptest_config(ProptestConfig::with_cases(10))]
 
     #[test]
     fn work_on_java_streams_is_linear(length in 300..20_000_usize, count in 1..2000_usize) {

@@ -2,7 +2,6 @@
 
 use curfew_values::{Survey, check_path, text_at};
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 
 use super::samples::SAMPLES;
 use super::{sample, user_in};
@@ -126,10 +125,7 @@ fn deep_values_do_not_overflow_the_stack() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig {
-        rng_seed: RngSeed::Fixed(2),
-        ..ProptestConfig::with_cases(5000)
-    })]
+    #![proptest_config(ProptestConfig::with_cases(5000))]
 
     #[test]
     fn no_bytes_panic(start in prop::sample::select(STARTS), bytes: Vec<u8>) {

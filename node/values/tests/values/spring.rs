@@ -2,7 +2,6 @@
 
 use curfew_values::{Reading, StoredHash, Survey, Writer, check_path, whole_text_at};
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 
 use super::{inspect_with, sample, user_in};
 
@@ -275,10 +274,7 @@ fn deep_or_circular_classes_are_unreadable() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig {
-        rng_seed: RngSeed::Fixed(3),
-        ..ProptestConfig::with_cases(1000)
-    })]
+    #![proptest_config(ProptestConfig::with_cases(1000))]
 
     #[test]
     fn changed_streams_do_not_panic(
