@@ -369,7 +369,7 @@ fn run(seed: u64, mistake: Option<DiskMistake>) -> (Option<String>, bool) {
 #[test]
 fn no_ready_node_lacks_an_acknowledged_entry() {
     let mut went_on = 0;
-    for seed in 0..SCHEDULES {
+    for seed in crate::seeds(SCHEDULES) {
         let (error, is_on) = run(seed, None);
         assert_eq!(error, None);
         went_on += u64::from(is_on);

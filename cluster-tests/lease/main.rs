@@ -14,9 +14,10 @@
 //! code is simulated, in true time and from a seed. Some tests plant a mistake in the wiring, to
 //! check that the simulation finds it.
 //!
-//! `cargo test -p lease-tests` runs 20,000 schedules. `CURFEW_LEASE_SCHEDULES=5000000` sets
-//! another number, `CURFEW_LEASE_FROM=…` begins at another seed, and `CURFEW_LEASE_SEED=…` prints
-//! the events of one schedule.
+//! `cargo test -p lease-tests --test cluster` runs 20,000 schedules.
+//! `CURFEW_LEASE_SCHEDULES=5000000` sets another number, `CURFEW_TEST_SEED=…` or
+//! `CURFEW_LEASE_FROM=…` sets the first seed, and `CURFEW_LEASE_SEED=…` prints the events of one
+//! schedule.
 
 mod confirm;
 mod dice;
@@ -34,6 +35,7 @@ mod verifier;
 mod world;
 
 use mistakes::Mistake;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use world::{LeaseSimulation, Nature, RunCounts};
 
@@ -47,6 +49,17 @@ fn number(variable: &str) -> Option<u64> {
         text.parse()
             .unwrap_or_else(|_| panic!("{variable} must be a number"))
     })
+}
+
+/// Returns `count` consecutive seeds for a safety check, and prints them. The searches for planted
+/// mistakes always start at 0, because another range might not contain a failing schedule.
+fn seeds(count: u64) -> Range<u64> {
+    let first = number("CURFEW_LEASE_FROM")
+        .or_else(|| number("CURFEW_TEST_SEED"))
+        // The mask leaves room to count upward.
+        .map_or(0, |seed| seed & (u64::MAX >> 1));
+    println!("{count} schedules, starting at CURFEW_TEST_SEED={first}");
+    first..first + count
 }
 
 fn story(seed: u64, nature: Nature) -> String {
@@ -72,16 +85,14 @@ fn no_schedule_breaks_the_bound() {
         assert_eq!(run(seed, nature).1, None);
         return;
     }
-    let (from, schedules) = (
-        number("CURFEW_LEASE_FROM").unwrap_or(0),
-        number("CURFEW_LEASE_SCHEDULES").unwrap_or(SCHEDULES),
-    );
-    let next = AtomicU64::new(from);
+    let schedules = number("CURFEW_LEASE_SCHEDULES").unwrap_or(SCHEDULES);
+    let seeds = seeds(schedules);
+    let next = AtomicU64::new(seeds.start);
     let work = || {
         let mut sum = RunCounts::default();
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= from + schedules {
+            if seed >= seeds.end {
                 return sum;
             }
             let (counts, violation) = run(seed, nature);

@@ -41,7 +41,7 @@ enum Omission {
 /// Checks that no schedule has a stale read, and counts what happened.
 fn holds_without(omitted: &'static [Omission], schedules: u64) -> ReadCounts {
     let mut counts = ReadCounts::default();
-    for seed in 0..schedules {
+    for seed in crate::seeds(schedules) {
         let violation = World::new(seed, omitted, &mut counts).run();
         assert_eq!(violation, None, "seed {seed}");
     }
