@@ -1,7 +1,7 @@
 //! Measures allocations: a cached JWT causes none, and a stored revocation takes at most 64 bytes.
 
-mod support;
-
+use crate::support::signer::Signer;
+use crate::support::{claims, core, revocation, session};
 use allocation_counter::{AllocationInfo, measure};
 use curfew_verifier::SessionId;
 use curfew_verifier::clock::{Clock as _, Reading, SystemClock};
@@ -9,8 +9,6 @@ use curfew_verifier::feed::Tracker;
 use curfew_verifier::memory::{Memory, Revocation, Scope};
 use serde_json::{Value, json};
 use std::hint::black_box;
-use support::signer::Signer;
-use support::{claims, core, revocation, session};
 
 #[test]
 fn cached_jwt_allocates_nothing() {

@@ -1,11 +1,9 @@
 //! The default crypto provider of `jsonwebtoken` belongs to the service. There is one for each
-//! process, so this file has only one test.
+//! process, so no other test in this binary may use it.
 
-mod support;
-
+use crate::support::signer::Signer;
+use crate::support::{claims, core};
 use jsonwebtoken::crypto::{CryptoProvider, KeyUtils};
-use support::signer::Signer;
-use support::{claims, core};
 
 static OF_THE_SERVICE: CryptoProvider = CryptoProvider {
     signer_factory: |_, _| panic!("the verifier signs with the default provider"),
