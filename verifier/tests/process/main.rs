@@ -1,0 +1,3 @@
+//! Tests that need files from outside the repository.
+
+mod wycheproof;

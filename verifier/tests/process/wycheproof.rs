@@ -1,0 +1,159 @@
+//! Checks `Jws::parse` and `VerifyingKey::check` against the public Wycheproof vectors for JWS and
+//! JWK.
+
+use curfew_verifier::Keys;
+use curfew_verifier::jwt::{Jws, VerifyingKey};
+use jsonwebtoken::jwk::Jwk;
+use serde::Deserialize;
+use serde_json::Value;
+
+/// Defective vectors, for which the strict verifier is right.
+const JWS_EXCEPTIONS: &[(u64, &str)] = &[
+    (346, "the key says PS256, the token PS384"),
+    (347, "the key says ES521, which is no algorithm"),
+    (350, "the key says PS256, the token PS384"),
+    (351, "the key says ES521, which is no algorithm"),
+    (367, "marked invalid, but well-formed and correctly signed"),
+    (370, "marked invalid, but well-formed and correctly signed"),
+    (372, "marked valid, but has a question mark in its header"),
+    (373, "marked valid, but has a question mark in its payload"),
+];
+
+/// Key vectors that this layer does not judge. `Keys::from_jwks` checks key sets. A cluster makes
+/// its own keys, so the verifier looks for no weak RSA generator, and there are no HMAC keys in
+/// production.
+const KEY_EXCEPTIONS: &[(u64, &str)] = &[
+    (1, "a set with shared secrets and public keys"),
+    (4, "a set with one kid twice"),
+    (7, "an RSA key of the ROCA generator"),
+    (10, "a short HMAC key"),
+    (11, "a short HMAC key"),
+    (12, "a short HMAC key"),
+    (16, "an empty HMAC key"),
+    (17, "an empty HMAC key"),
+    (18, "an empty HMAC key"),
+];
+
+#[derive(Deserialize)]
+struct Vectors {
+    #[serde(rename = "numberOfTests")]
+    number_of_tests: usize,
+    #[serde(rename = "testGroups")]
+    groups: Vec<Group>,
+}
+
+#[derive(Deserialize)]
+struct Group {
+    /// A symmetric key has only this form.
+    private: Option<Value>,
+    public: Option<Value>,
+    tests: Vec<Test>,
+}
+
+#[derive(Deserialize)]
+struct Test {
+    #[serde(rename = "tcId")]
+    id: u64,
+    comment: String,
+    result: String,
+    jws: Value,
+}
+
+/// Returns `None` if the vectors are not installed.
+fn vectors(file: &str) -> Option<Vectors> {
+    let vectors: Vectors = serde_json::from_slice(&test_support::wycheproof(file)?)
+        .expect("the vectors have their known form");
+    let found: usize = vectors.groups.iter().map(|group| group.tests.len()).sum();
+    assert_eq!(found, vectors.number_of_tests, "vectors are missing");
+    Some(vectors)
+}
+
+fn accepts(key: &VerifyingKey, jws: &str) -> bool {
+    Jws::parse(jws).and_then(|jws| key.check(&jws)).is_ok()
+}
+
+#[test]
+fn all_sound_jws_vectors_match() {
+    let Some(vectors) = vectors("json_web_signature_test.json") else {
+        return;
+    };
+    only_these_disagree(vectors, JWS_EXCEPTIONS);
+}
+
+#[test]
+fn key_vectors_match_with_known_exceptions() {
+    let Some(vectors) = vectors("json_web_key_test.json") else {
+        return;
+    };
+    only_these_disagree(vectors, KEY_EXCEPTIONS);
+}
+
+/// `Keys::from_jwks` refuses the sets that the vectors call bad.
+#[test]
+fn bad_key_sets_are_refused() {
+    let Some(vectors) = vectors("json_web_key_test.json") else {
+        return;
+    };
+    let sets = vectors
+        .groups
+        .iter()
+        .flat_map(|group| &group.tests)
+        .filter(|test| test.id == 1 || test.id == 4)
+        .count();
+    assert_eq!(sets, 2);
+    for group in vectors
+        .groups
+        .iter()
+        .filter(|group| group.tests.iter().any(|test| [1, 4].contains(&test.id)))
+    {
+        let set = group
+            .public
+            .as_ref()
+            .or(group.private.as_ref())
+            .expect("each group has a key");
+        assert!(
+            Keys::from_jwks(set.to_string().as_bytes()).is_err(),
+            "{set}"
+        );
+    }
+}
+
+fn only_these_disagree(vectors: Vectors, exceptions: &[(u64, &str)]) {
+    let mut disagreements = Vec::new();
+    for group in vectors.groups {
+        let keys = keys_of(
+            group
+                .public
+                .or(group.private)
+                .expect("each group has a key"),
+        );
+        for test in group.tests {
+            let jws = test.jws;
+            // A JWS in JSON form is not compact. Its text must be refused too.
+            let text = jws
+                .as_str()
+                .map_or_else(|| jws.to_string(), ToOwned::to_owned);
+            if keys.iter().any(|key| accepts(key, &text)) != (test.result == "valid") {
+                disagreements.push((test.id, test.comment));
+            }
+        }
+    }
+    let expected: Vec<u64> = exceptions.iter().map(|(id, _)| *id).collect();
+    let found: Vec<u64> = disagreements.iter().map(|(id, _)| *id).collect();
+    assert_eq!(found, expected, "disagreements: {disagreements:?}");
+}
+
+/// The usable keys of a JWK or a JWK Set.
+fn keys_of(mut jwk: Value) -> Vec<VerifyingKey> {
+    let jwks = jwk
+        .get_mut("keys")
+        .map(Value::take)
+        .and_then(|keys| keys.as_array().cloned())
+        .unwrap_or_else(|| vec![jwk]);
+    let usable = |jwk| {
+        serde_json::from_value::<Jwk>(jwk)
+            .ok()
+            .and_then(|jwk| VerifyingKey::from_jwk(&jwk).ok())
+    };
+    jwks.into_iter().filter_map(usable).collect()
+}
