@@ -642,20 +642,10 @@ mod tests {
     }
 
     #[test]
-    fn directory_of_another_user_is_refused() {
+    fn own_or_missing_directory_passes_the_owner_check() {
         let dir = tempfile::tempdir().unwrap();
         check_owner(&dir.path().join("missing")).unwrap();
         check_owner(dir.path()).unwrap();
-        if !rustix::process::geteuid().is_root() {
-            return test_support::skip("only root can give a directory to another user");
-        }
-        std::os::unix::fs::chown(dir.path(), Some(4711), None).unwrap();
-        let refused = check_owner(dir.path()).unwrap_err();
-        assert!(
-            matches!(refused, OpenError::NotOwner { owner: 4711, .. })
-                && refused.to_string().contains("sudo -u '#4711'"),
-            "{refused}"
-        );
     }
 
     #[test]

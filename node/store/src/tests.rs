@@ -6,10 +6,9 @@ mod killed;
 mod load;
 mod private;
 mod segments;
+mod support;
 mod tables;
 
-use super::log::LogBounds;
-use super::row::TablesMeta;
 use super::testing::{Home, STORE, SyncGate, at, entries};
 use super::*;
 use curfew_state::Row;
@@ -17,35 +16,7 @@ use futures::executor::block_on;
 use std::fs;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
-
-fn append(opened: &Opened, new: Vec<LogEntry>) {
-    let (told, ending) = channel();
-    block_on(
-        opened
-            .log
-            .append(new, move |result| told.send(result).unwrap()),
-    )
-    .unwrap();
-    ending.recv().unwrap().unwrap();
-}
-
-fn row(key: u64, value: Option<Vec<u8>>) -> Row {
-    Row {
-        key: [&b"s"[..], &key.to_be_bytes()].concat(),
-        value: value.map(Arc::from),
-        old_len: Some(0),
-    }
-}
-
-#[allow(clippy::type_complexity)]
-fn load(tables: &Tables) -> (Vec<(Vec<u8>, Vec<u8>)>, TablesMeta) {
-    let mut rows = Vec::new();
-    let meta = tables.load(&mut |key, value| {
-        rows.push((key.to_vec(), value.to_vec()));
-        Ok(())
-    });
-    (rows, meta.unwrap())
-}
+use support::{ExpectedRows, append, filled, load, row};
 
 /// Changes a database of a closed store.
 fn meddle(home: &Home, database: &str, change: impl FnOnce(&mut database::Batch)) {

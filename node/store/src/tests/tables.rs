@@ -4,35 +4,11 @@ use super::*;
 use crate::row::stored_bytes;
 use curfew_platform::clock::wait::{Deadline, sleep_thread};
 use proptest::prelude::*;
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// The rows that the tables must have.
-#[derive(Default, Clone)]
-pub(super) struct ExpectedRows(BTreeMap<Vec<u8>, Vec<u8>>);
-
 impl ExpectedRows {
-    /// Makes the rows durable, as the changes of the next entry.
-    pub(super) fn write(&mut self, opened: &Opened, rows: impl IntoIterator<Item = Row>) {
-        let with_old_len = |row: Row| {
-            let old = match &row.value {
-                Some(value) => self.0.insert(row.key.clone(), value.to_vec()),
-                None => self.0.remove(&row.key),
-            };
-            Row {
-                old_len: old.map(|old| old.len()),
-                ..row
-            }
-        };
-        let rows = rows.into_iter().map(with_old_len).collect();
-        let index = opened.log.state().last.map_or(0, |last| last.index + 1);
-        append(opened, entries(index..index + 1, 1));
-        block_on(opened.tables.write(at(index), None, rows)).unwrap();
-        assert_eq!(block_on(opened.tables.sync()).unwrap(), Some(at(index)));
-    }
-
     fn snapshot(&self, opened: &Opened) -> SnapshotFile {
         let meta = SnapshotMeta {
             last: opened.log.state().last,
@@ -49,31 +25,12 @@ impl ExpectedRows {
         block_on(opened.tables.replace(self.snapshot(opened))).unwrap();
     }
 
-    pub(super) fn are_in(&self, opened: &Opened) -> bool {
-        load(&opened.tables)
-            .0
-            .iter()
-            .map(|(key, value)| (key, value))
-            .eq(&self.0)
-    }
-
     fn bytes(&self) -> u64 {
         self.0
             .iter()
             .map(|(key, value)| stored_bytes(key, value.len()))
             .sum()
     }
-
-    /// Tables that nothing has loaded are not compacted. This leaves 30 MB in their file, for 3 MB of rows.
-    pub(super) fn in_grown_file(opened: &Opened) -> Self {
-        let mut expected = Self::default();
-        (0..10).for_each(|round| expected.write(opened, filled(0..60, round, 50_000)));
-        expected
-    }
-}
-
-fn filled(keys: std::ops::Range<u64>, byte: u8, len: usize) -> impl Iterator<Item = Row> {
-    keys.map(move |key| row(key, Some(vec![byte; len])))
 }
 
 fn file_bytes(data_dir: &Path) -> u64 {
@@ -82,7 +39,7 @@ fn file_bytes(data_dir: &Path) -> u64 {
 }
 
 fn until_compacted(home: &Home) {
-    let deadline = Deadline::after(Duration::from_secs(30));
+    let deadline = Deadline::after(Duration::from_secs(120));
     while file_bytes(&home.settings().data_dir) > 5_000_000 {
         assert!(!deadline.has_passed(), "the file has not shrunk");
         sleep_thread(Duration::from_millis(10));

@@ -1,0 +1,86 @@
+//! Helpers that write and read a store through its public API. `tests/process` uses them too.
+
+use crate::testing::{at, entries};
+use curfew_state::Row;
+use curfew_store::{LogEntry, Opened, Tables, TablesMeta};
+use futures::executor::block_on;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::mpsc::channel;
+
+pub(super) fn append(opened: &Opened, new: Vec<LogEntry>) {
+    let (told, ending) = channel();
+    block_on(
+        opened
+            .log
+            .append(new, move |result| told.send(result).unwrap()),
+    )
+    .unwrap();
+    ending.recv().unwrap().unwrap();
+}
+
+pub(super) fn row(key: u64, value: Option<Vec<u8>>) -> Row {
+    Row {
+        key: [&b"s"[..], &key.to_be_bytes()].concat(),
+        value: value.map(Arc::from),
+        old_len: Some(0),
+    }
+}
+
+#[allow(clippy::type_complexity)]
+pub(super) fn load(tables: &Tables) -> (Vec<(Vec<u8>, Vec<u8>)>, TablesMeta) {
+    let mut rows = Vec::new();
+    let meta = tables.load(&mut |key, value| {
+        rows.push((key.to_vec(), value.to_vec()));
+        Ok(())
+    });
+    (rows, meta.unwrap())
+}
+
+/// The rows that the tables must have.
+#[derive(Default, Clone)]
+pub(super) struct ExpectedRows(pub(super) BTreeMap<Vec<u8>, Vec<u8>>);
+
+impl ExpectedRows {
+    /// Makes the rows durable, as the changes of the next entry.
+    pub(super) fn write(&mut self, opened: &Opened, rows: impl IntoIterator<Item = Row>) {
+        let with_old_len = |row: Row| {
+            let old = match &row.value {
+                Some(value) => self.0.insert(row.key.clone(), value.to_vec()),
+                None => self.0.remove(&row.key),
+            };
+            Row {
+                old_len: old.map(|old| old.len()),
+                ..row
+            }
+        };
+        let rows = rows.into_iter().map(with_old_len).collect();
+        let index = opened.log.state().last.map_or(0, |last| last.index + 1);
+        append(opened, entries(index..index + 1, 1));
+        block_on(opened.tables.write(at(index), None, rows)).unwrap();
+        assert_eq!(block_on(opened.tables.sync()).unwrap(), Some(at(index)));
+    }
+
+    pub(super) fn are_in(&self, opened: &Opened) -> bool {
+        load(&opened.tables)
+            .0
+            .iter()
+            .map(|(key, value)| (key, value))
+            .eq(&self.0)
+    }
+
+    /// Tables that nothing has loaded are not compacted. This leaves 30 MB in their file, for 3 MB of rows.
+    pub(super) fn in_grown_file(opened: &Opened) -> Self {
+        let mut expected = Self::default();
+        (0..10).for_each(|round| expected.write(opened, filled(0..60, round, 50_000)));
+        expected
+    }
+}
+
+pub(super) fn filled(
+    keys: std::ops::Range<u64>,
+    byte: u8,
+    len: usize,
+) -> impl Iterator<Item = Row> {
+    keys.map(move |key| row(key, Some(vec![byte; len])))
+}
