@@ -404,22 +404,6 @@ mod tests {
     }
 
     #[test]
-    fn request_of_another_user_is_refused() {
-        let dir = tempfile::tempdir().unwrap();
-        if std::os::unix::fs::chown(dir.path(), Some(4711), None).is_err() {
-            return test_support::skip("only root can give a directory to another user");
-        }
-        assert!(
-            run(dir.path(), true, true, WALL, Duration::ZERO)
-                .0
-                .unwrap_err()
-                .to_string()
-                .contains("belongs to another user")
-        );
-        assert!(!dir.path().join(RECOVER_CLOCK_FILE).exists());
-    }
-
-    #[test]
     fn request_that_a_running_node_leaves_is_withdrawn() {
         let dir = tempfile::tempdir().unwrap();
         let lock = std::fs::File::create(dir.path().join("LOCK")).unwrap();

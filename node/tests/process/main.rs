@@ -6,6 +6,7 @@ mod backup;
 mod ca;
 mod connect;
 mod connections;
+mod data_dir_owner;
 mod demo;
 mod doctor;
 mod documents;

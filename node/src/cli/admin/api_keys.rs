@@ -434,22 +434,6 @@ mod tests {
     }
 
     #[test]
-    fn request_of_another_user_is_refused() {
-        let dir = tempfile::tempdir().unwrap();
-        if std::os::unix::fs::chown(dir.path(), Some(4711), None).is_err() {
-            return test_support::skip("only root can give a directory to another user");
-        }
-        assert!(
-            reset(dir.path(), Duration::ZERO)
-                .0
-                .unwrap_err()
-                .to_string()
-                .contains("belongs to another user")
-        );
-        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
-    }
-
-    #[test]
     fn without_a_data_directory_nothing_is_written() {
         let dir = tempfile::tempdir().unwrap();
         let missing = dir.path().join("missing");
