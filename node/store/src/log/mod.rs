@@ -15,7 +15,7 @@ mod sizes;
 mod writer;
 
 pub(crate) use files::LogFiles;
-pub(crate) use memory::LogBounds;
+pub use memory::LogBounds;
 pub(crate) use recover::RecoveredLog;
 pub(crate) use shared::{LogState, WatchedLog};
 
