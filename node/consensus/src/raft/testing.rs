@@ -1,16 +1,17 @@
 //! Test nodes with real openraft, stores and sockets in this process, but without HTTP.
 
 use super::{
-    Advertised, Cluster, ConsensusSettings, Listener, MakeInit, NewMember, NodeKey, Parts, Peer,
-    recover,
+    Advertised, Cluster, ConsensusSettings, Listener, MakeInit, MembershipError, NewMember,
+    NodeKey, Parts, Peer, recover,
 };
 use crate::feed::{self, Hub};
-use crate::propose::ProposeError;
+use crate::propose::{NotDone, ProposeError, WriteDeadline};
 use crate::test_store::Home;
 use curfew_crypto::secret::{ClusterSecret, SecretRing};
 use curfew_crypto::tokens;
 use curfew_model::command::{Command, Event, Init, Outcome, Revoke, Selector, Start, UserSelector};
 use curfew_model::domain::{Blob, LogIndex, NodeId, Policy, SecretHash, TokenHash};
+use curfew_platform::clock::wait::Deadline;
 use curfew_platform::clock::{Clock, ClusterClock, wait};
 use curfew_platform::dice;
 use curfew_store::{RealSync, Store, Syncer, is_in_use};
@@ -21,8 +22,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::runtime::{Handle, Runtime};
 
-/// How long to wait for a condition on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+/// The deadline for every wait. It only catches hangs, so that a slow machine fails no test.
+pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How to start a test node.
 pub(crate) struct Plan {
@@ -283,8 +285,10 @@ impl TestNode {
                 join,
                 listening_ms: plan.listening_ms,
                 heartbeat_ms: 50,
-                election_min_ms: 500,
-                election_max_ms: 1_000,
+                // Followers wait at least 9 s for their leader, so that load causes no election.
+                // The first election and leadership transfers do not wait for these timeouts.
+                election_min_ms: 3_000,
+                election_max_ms: 6_000,
                 elections_follow_distance: false,
                 leader_priority: 0,
                 refresh_interval_ms: 100,
@@ -326,13 +330,60 @@ impl TestNode {
             ..
         } = self;
         let stopping = tokio::task::spawn_blocking(move || {
-            runtime.shutdown_timeout(PATIENCE);
+            runtime.shutdown_timeout(HANG_TIMEOUT);
             drop(cluster);
         });
         stopping.await.expect("the node stops");
         let data_dir = home.settings().data_dir;
         wait_for("the store is closed", || !is_in_use(&data_dir)).await;
         StoppedNode { peer, home, key }
+    }
+
+    /// Transfers the leadership to this node.
+    pub(crate) async fn take_leadership(&self) {
+        let transferred = async {
+            while !self.cluster.is_leader() {
+                // A transfer fails until a leader has been elected and has reached this node.
+                let _ = self.cluster.transfer(Some(self.cluster.node_id())).await;
+                wait::sleep(POLL_INTERVAL).await;
+            }
+        };
+        let transferred = wait::timeout(HANG_TIMEOUT, transferred).await;
+        transferred.expect("the node becomes the leader");
+    }
+
+    /// Adds a learner, and waits until this node reports it as a member.
+    pub(crate) async fn add_learner(&self, learner: &Self) {
+        change_membership(|| self.cluster.add_learner(learner.new_member())).await;
+        wait_for("the learner is a member", || {
+            let members = self.cluster.member_addresses();
+            members.contains_key(&learner.cluster.node_id())
+        })
+        .await;
+    }
+
+    /// Proposes a command. Like a client, resubmits it if it was not applied for lack of a leader.
+    pub(crate) async fn propose(&self, command: Command) -> Result<Outcome, ProposeError> {
+        let deadline = Deadline::after(HANG_TIMEOUT);
+        loop {
+            match self.propose_once(command.clone()).await {
+                Err(ProposeError::NotDone(NotDone::NoLeader | NotDone::TooOld))
+                    if !deadline.has_passed() => {}
+                result => return result,
+            }
+        }
+    }
+
+    /// Proposes a command, and returns the result of the first attempt.
+    pub(crate) async fn propose_once(&self, command: Command) -> Result<Outcome, ProposeError> {
+        let deadline = WriteDeadline {
+            end_ms: HANG_TIMEOUT.as_secs() * 1000,
+            ..WriteDeadline::usual(self.cluster.clock().boot())
+        };
+        let proposal = self
+            .cluster
+            .propose_until(deadline, dice::command_id(), command, None);
+        proposal.await.map(|done| done.outcome)
     }
 
     /// This node, as the argument of `add_learner`.
@@ -355,29 +406,7 @@ impl TestNode {
         &self,
         data: Option<Blob>,
     ) -> Result<Outcome, ProposeError> {
-        let session_id = dice::session_id();
-        let start = Start {
-            session_id,
-            token: TokenHash(dice::bytes()),
-            user_id: Some("ada".into()),
-            client_id: "tests".into(),
-            ttl_ms: None,
-            idle_timeout_ms: None,
-            attributes: "{}".into(),
-            claims: "{}".into(),
-            factors: vec![],
-            audience: vec!["tests".into()],
-            own_token: false,
-            visitor: None,
-            earlier: None,
-            link: None,
-            data,
-            actor: None,
-        };
-        self.cluster
-            .propose(dice::command_id(), Command::Start(start))
-            .await
-            .map(|done| done.outcome)
+        self.propose(new_session(data)).await
     }
 
     /// Ends all sessions of a user through this node.
@@ -391,10 +420,7 @@ impl TestNode {
             reason: None,
             by: "tests".into(),
         };
-        self.cluster
-            .propose(dice::command_id(), Command::Revoke(revoke))
-            .await
-            .map(|done| done.outcome)
+        self.propose(Command::Revoke(revoke)).await
     }
 
     /// Writes `count` sessions through this node.
@@ -407,6 +433,47 @@ impl TestNode {
     /// How many snapshots from other nodes this node has installed.
     pub(crate) fn snapshots_installed(&self) -> u64 {
         self.heard.snapshots.load(Ordering::Relaxed)
+    }
+}
+
+/// The command that starts a session with this data.
+pub(crate) fn new_session(data: Option<Blob>) -> Command {
+    Command::Start(Start {
+        session_id: dice::session_id(),
+        token: TokenHash(dice::bytes()),
+        user_id: Some("ada".into()),
+        client_id: "tests".into(),
+        ttl_ms: None,
+        idle_timeout_ms: None,
+        attributes: "{}".into(),
+        claims: "{}".into(),
+        factors: vec![],
+        audience: vec!["tests".into()],
+        own_token: false,
+        visitor: None,
+        earlier: None,
+        link: None,
+        data,
+        actor: None,
+    })
+}
+
+/// Makes a membership change that a test needs for its setup. Resubmits the change while it is
+/// rejected, because on a slow machine the leader can briefly consider a member unreachable.
+pub(crate) async fn change_membership<T, F>(change: impl Fn() -> F) -> T
+where
+    F: Future<Output = Result<T, MembershipError>>,
+{
+    let deadline = Deadline::after(HANG_TIMEOUT);
+    loop {
+        match change().await {
+            Ok(result) => return result,
+            Err(error) => assert!(
+                error != MembershipError::Unknown && !deadline.has_passed(),
+                "the membership change failed: {error}"
+            ),
+        }
+        wait::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -446,11 +513,11 @@ pub(crate) fn root_key_of(id: NodeId) -> SecretHash {
 pub(crate) async fn wait_for(what: &str, fact: impl Fn() -> bool) {
     let looking = async {
         while !fact() {
-            wait::sleep(Duration::from_millis(5)).await;
+            wait::sleep(POLL_INTERVAL).await;
         }
     };
     assert!(
-        wait::timeout(PATIENCE, looking).await.is_ok(),
+        wait::timeout(HANG_TIMEOUT, looking).await.is_ok(),
         "waited in vain: {what}"
     );
 }

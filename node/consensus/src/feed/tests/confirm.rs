@@ -295,7 +295,7 @@ async fn thousand_calls_can_wait_at_once() {
         tokio::task::yield_now().await;
         node.ack(&reader, revoked);
     };
-    let (reports, ()) = wait::timeout(Duration::from_secs(30), async {
+    let (reports, ()) = wait::timeout(Duration::from_secs(120), async {
         tokio::join!(waits, acknowledge)
     })
     .await

@@ -63,21 +63,24 @@ impl Backoff {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::raft::testing::HANG_TIMEOUT;
     use curfew_platform::clock::wait::sleep;
 
     #[tokio::test]
     async fn dead_node_gets_few_attempts_until_it_calls() {
         let (backoff, mut attempts) = (Backoff::default(), 0);
-        let end = Deadline::after(Duration::from_secs(1));
-        while !end.has_passed() {
+        // The attempts are due after 0, 20, 60, 140, 300, and 620 ms.
+        let sixth_attempt_due = Deadline::after(Duration::from_millis(620));
+        let hang = Deadline::after(HANG_TIMEOUT);
+        while attempts < 6 {
+            assert!(!hang.has_passed(), "only {attempts} attempts were allowed");
             if backoff.attempt(2).is_ok() {
                 attempts += 1;
                 backoff.note_failure(2, "refused".to_owned());
             }
             sleep(Duration::from_millis(1)).await;
         }
-        // After 0, 20, 60, 140, 300 and 620 ms.
-        assert!((2..=7).contains(&attempts), "{attempts}");
+        assert!(sixth_attempt_due.has_passed(), "the pauses are too short");
         assert_eq!(backoff.attempt(3), Ok(()), "another node");
         backoff.note_reached(2);
         assert_eq!((backoff.attempt(2), backoff.attempt(2)), (Ok(()), Ok(())));

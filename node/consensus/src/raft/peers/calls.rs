@@ -289,6 +289,7 @@ async fn deliver(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::raft::testing::HANG_TIMEOUT;
     use futures::SinkExt as _;
 
     const LARGE: usize = 1 << 20;
@@ -337,7 +338,7 @@ mod tests {
                 .expect("sent");
         };
         let both = async { tokio::join!(answerer, &mut first.answer, &mut second.answer) };
-        let ((), first, second) = timeout(Duration::from_secs(10), both)
+        let ((), first, second) = timeout(HANG_TIMEOUT, both)
             .await
             .expect("nobody waits for ever");
         assert!(first.is_ok() && second.is_ok());

@@ -391,7 +391,7 @@ fn reported_disk_fault(answered: Option<Answered>) -> Option<Unfit> {
 mod tests {
     use super::*;
     use crate::propose::{NotDone, ProposeError};
-    use crate::raft::testing::{Plan, TestNode, wait_for};
+    use crate::raft::testing::{HANG_TIMEOUT, Plan, TestNode, wait_for};
     use crate::test_store::SyncGate;
 
     #[test]
@@ -469,17 +469,7 @@ mod tests {
             Plan::new(3),
         ];
         let nodes = TestNode::together(plans).await;
-        wait_for("a leader is known", || {
-            nodes.iter().any(|node| node.cluster.is_leader())
-        })
-        .await;
-        if let Some(leader) = nodes[1..].iter().find(|node| node.cluster.is_leader()) {
-            leader
-                .cluster
-                .transfer(Some(1))
-                .await
-                .expect("node 1 leads");
-        }
+        nodes[0].take_leadership().await;
 
         disk.shut(true);
         let writes = async {
@@ -492,7 +482,7 @@ mod tests {
                 sleep(Duration::from_millis(5)).await;
             }
         };
-        let handed_on = timeout(Duration::from_secs(60), async {
+        let handed_on = timeout(HANG_TIMEOUT, async {
             tokio::select! {
                 () = writes => {}
                 () = hand_on => {}
@@ -520,10 +510,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn leader_stays_when_all_disks_are_full() {
         let nodes = TestNode::together(vec![Plan::new(1).full(), Plan::new(2).full()]).await;
-        let leader = nodes
-            .iter()
-            .find(|node| node.cluster.is_leader())
-            .expect("the leader made the first command");
+        let leader = &nodes[0];
+        leader.take_leadership().await;
         let mut last = None;
         leader.cluster.0.changes.transfer_if_unfit(&mut last).await;
         assert_eq!(last, None);

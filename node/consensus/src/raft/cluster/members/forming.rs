@@ -383,7 +383,7 @@ async fn form(local: &Local, members: BTreeMap<NodeId, Member>) -> Result<(), In
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::testing::{Plan, TestNode, wait_for};
+    use crate::raft::testing::{Plan, TestNode, change_membership, wait_for};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn joining_node_learns_that_its_id_was_used() {
@@ -396,11 +396,7 @@ mod tests {
                 .is_some_and(|why| why.contains("add it as node 2"))
         })
         .await;
-        leader
-            .cluster
-            .add_learner(member.new_member())
-            .await
-            .expect("added");
+        leader.add_learner(&member).await;
         let wiped = TestNode::joining(Plan::new(2), &leader).await;
         wait_for("a wiped disk is named", || {
             wiped
@@ -409,7 +405,7 @@ mod tests {
                 .is_some_and(|why| why.contains("under a new id"))
         })
         .await;
-        leader.cluster.remove(2).await.expect("removed");
+        change_membership(|| leader.cluster.remove(2)).await;
         wait_for("a used id is named", || {
             wiped
                 .cluster
@@ -466,11 +462,7 @@ mod tests {
                 .is_some_and(|why| why.contains("`curfew cluster admit 3`"))
         })
         .await;
-        let (_, id) = member
-            .cluster
-            .admit(3, "tests".to_owned())
-            .await
-            .expect("admitted");
+        let (_, id) = change_membership(|| member.cluster.admit(3, "tests".to_owned())).await;
         let admitted = empty.cluster.admitted().await;
         assert_eq!(
             (admitted.node_id, id, admitted.members),

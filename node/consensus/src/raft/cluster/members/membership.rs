@@ -579,7 +579,7 @@ mod tests {
     use super::*;
     use crate::propose::{NotDone, ProposeError};
     use crate::raft::engine::types::encode_membership;
-    use crate::raft::testing::{Plan, TestNode, wait_for};
+    use crate::raft::testing::{Plan, TestNode, change_membership, new_session, wait_for};
     use curfew_model::domain::AuditRecord;
     use curfew_store::MEMBERSHIP_BYTES_MAX;
     use openraft::Membership;
@@ -606,23 +606,13 @@ mod tests {
     async fn silent_learner_is_not_promoted() {
         let leader = TestNode::alone(Plan::new(1)).await;
         let learner = TestNode::joining(Plan::new(2), &leader).await;
-        leader
-            .cluster
-            .add_learner(learner.new_member())
-            .await
-            .expect("added");
-        leader
-            .cluster
-            .promote(2)
-            .await
-            .expect("a learner that answers is promoted");
-        leader.cluster.remove(2).await.expect("removed");
+        leader.add_learner(&learner).await;
+        change_membership(|| leader.cluster.promote(2)).await;
+        change_membership(|| leader.cluster.remove(2)).await;
         let silent = TestNode::joining(Plan::new(3), &leader).await;
-        leader
-            .cluster
-            .add_learner(silent.new_member())
-            .await
-            .expect("added");
+        leader.add_learner(&silent).await;
+        let monitor = &leader.cluster.0.monitor;
+        wait_for("the learner responds", || monitor.answers(3)).await;
         silent.cluster.shutdown().await.expect("stopped");
         drop(silent);
         wait_for("the learner is silent", || {
@@ -650,8 +640,7 @@ mod tests {
         let leader = TestNode::alone(Plan::new(1)).await;
         let learner = TestNode::joining(Plan::new(2), &leader).await;
         let (cluster, local) = (&leader.cluster, &leader.cluster.0.local);
-        let added = cluster.add_learner(learner.new_member()).await;
-        added.expect("added");
+        leader.add_learner(&learner).await;
         let invited = Member {
             promotion: Promotion::WithAnother(()),
             ..local.member(2).expect("a member")
@@ -664,7 +653,7 @@ mod tests {
             promotion() == Some(Promotion::WithAnother(()))
         })
         .await;
-        cluster.demote(2).await.expect("demoted");
+        change_membership(|| cluster.demote(2)).await;
         wait_for("only the operator promotes node 2", || {
             promotion() == Some(Promotion::ByOperator(()))
         })
@@ -673,7 +662,12 @@ mod tests {
 
     async fn cluster_of(ids: std::ops::RangeInclusive<NodeId>) -> Vec<TestNode> {
         let nodes = TestNode::together(ids.map(Plan::new).collect()).await;
-        wait_for("node 1 leads", || nodes[0].cluster.is_leader()).await;
+        nodes[0].take_leadership().await;
+        let monitor = &nodes[0].cluster.0.monitor;
+        wait_for("the followers respond", || {
+            (nodes[1..].iter()).all(|node| monitor.answers(node.cluster.node_id()))
+        })
+        .await;
         nodes
     }
 
@@ -698,11 +692,7 @@ mod tests {
                 "{refused}"
             );
         }
-        nodes[0]
-            .cluster
-            .remove(3)
-            .await
-            .expect("the silent node can go");
+        change_membership(|| nodes[0].cluster.remove(3)).await;
         nodes[0].start_session().await.expect("the cluster goes on");
     }
 
@@ -780,19 +770,11 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn removed_node_still_writes_its_last_calls() {
         let nodes = cluster_of(1..=3).await;
-        let audit = || {
-            nodes[2].cluster.propose(
-                dice::command_id(),
-                Command::Audit(vec![AuditRecord::default()]),
-            )
-        };
-        nodes[2].cluster.remove(3).await.expect("removed");
+        let audit = Command::Audit(vec![AuditRecord::default()]);
+        change_membership(|| nodes[2].cluster.remove(3)).await;
+        assert_eq!(nodes[2].propose_once(audit).await, Ok(Outcome::Count(1)));
         assert_eq!(
-            audit().await.map(|done| done.outcome),
-            Ok(Outcome::Count(1))
-        );
-        assert_eq!(
-            nodes[2].start_session().await,
+            nodes[2].propose_once(new_session(None)).await,
             Err(ProposeError::NotDone(NotDone::Removed)),
             "nothing else"
         );
@@ -812,12 +794,8 @@ mod tests {
             "{unknown}"
         );
         let new = TestNode::joining(Plan::new(4), &nodes[0]).await;
-        nodes[0]
-            .cluster
-            .add_learner(new.new_member())
-            .await
-            .expect("added");
-        nodes[1].cluster.replace(3, 4).await.expect("replaced");
+        nodes[0].add_learner(&new).await;
+        change_membership(|| nodes[1].cluster.replace(3, 4)).await;
         let voters = || {
             nodes[0]
                 .cluster
@@ -831,13 +809,13 @@ mod tests {
         })
         .await;
         assert!(nodes[0].cluster.0.local.member(3).is_none());
-        let refused = nodes[2].start_session().await;
+        let refused = nodes[2].propose_once(new_session(None)).await;
         assert_eq!(
             refused,
             Err(ProposeError::NotDone(NotDone::Removed)),
             "a removed node says so at once"
         );
-        nodes[0].cluster.demote(4).await.expect("demoted");
+        change_membership(|| nodes[0].cluster.demote(4)).await;
         // openraft responds before it publishes its metrics.
         wait_for("node 4 has no vote", || voters() == Some(vec![1, 2])).await;
         assert!(
@@ -851,11 +829,7 @@ mod tests {
     async fn leader_finishes_a_joint_membership() {
         let leader = TestNode::alone(Plan::new(1)).await;
         let learner = TestNode::joining(Plan::new(2), &leader).await;
-        leader
-            .cluster
-            .add_learner(learner.new_member())
-            .await
-            .expect("added");
+        leader.add_learner(&learner).await;
         let raft = leader.cluster.0.local.raft().expect("it runs");
         let nodes: BTreeMap<NodeId, Member> = {
             let metrics = raft.metrics().borrow_watched().clone();

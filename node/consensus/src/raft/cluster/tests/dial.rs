@@ -2,7 +2,7 @@
 
 use crate::raft::peers::handshake::dial_member;
 use crate::raft::peers::wire::{ConnectionKind, WireError};
-use crate::raft::testing::{Plan, TestNode, wait_for};
+use crate::raft::testing::{HANG_TIMEOUT, Plan, TestNode, wait_for};
 use curfew_platform::clock::wait::{Deadline, sleep};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -33,14 +33,23 @@ async fn member_that_has_moved_far_away_is_reached() {
         local.round_trips.ms_to(2).is_some_and(|ms| ms < 20)
     })
     .await;
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let far = listener.local_addr().expect("an address").to_string();
-    tokio::spawn(relay(listener, nodes[1].peer.clone()));
 
-    let time_of_a_lan = Deadline::after(Duration::from_millis(1_100));
-    dial_member(local, 2, &far, CALLS)
-        .await
-        .expect("a connection");
+    let hang = Deadline::after(HANG_TIMEOUT);
+    // A slow machine can add enough delay to exceed even the timeout for distant nodes. With the
+    // timeout for a LAN, however, no attempt could succeed.
+    let time_of_a_lan = loop {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let far = listener.local_addr().expect("an address").to_string();
+        tokio::spawn(relay(listener, nodes[1].peer.clone()));
+        let time_of_a_lan = Deadline::after(Duration::from_millis(1_100));
+        match dial_member(local, 2, &far, CALLS).await {
+            Ok(_) => break time_of_a_lan,
+            Err(WireError::TimedOut(_) | WireError::BackingOff(_)) if !hang.has_passed() => {
+                sleep(ROUND_TRIP).await;
+            }
+            Err(error) => panic!("no connection: {error}"),
+        }
+    };
     assert!(time_of_a_lan.has_passed(), "the relay has delayed nothing");
 }
 

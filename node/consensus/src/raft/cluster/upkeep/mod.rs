@@ -280,7 +280,7 @@ pub(crate) async fn keep_disk_history(local: Arc<Local>, reads: Arc<Reads>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::testing::{PATIENCE, Plan, TestNode, root_key_of, wait_for};
+    use crate::raft::testing::{Plan, TestNode, root_key_of, wait_for};
     use curfew_model::domain::{NodeId, SecretHash};
     use curfew_platform::clock::Clock;
     use std::sync::atomic::{AtomicBool, Ordering};
@@ -292,15 +292,7 @@ mod tests {
         let plans = (1..).zip(&can_init);
         let plans = plans.map(|(id, flag)| Plan::new(id).can_init(flag.clone()));
         let nodes = TestNode::forming(plans.collect()).await;
-        // On a busy machine, an election can come between. Then the transfer says that it failed.
-        let moved = async {
-            while !nodes[1].cluster.is_leader() {
-                if nodes[1].cluster.transfer(Some(2)).await.is_err() {
-                    wait::sleep(Duration::from_millis(20)).await;
-                }
-            }
-        };
-        wait::timeout(PATIENCE, moved).await.expect("node 2 leads");
+        nodes[1].take_leadership().await;
         (nodes, can_init)
     }
 

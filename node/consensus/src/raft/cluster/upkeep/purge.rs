@@ -133,10 +133,7 @@ mod tests {
                 reason: Some("x".repeat(1 << 20)),
                 by: String::new(),
             };
-            node.cluster
-                .propose(dice::command_id(), Command::Revoke(revoke))
-                .await
-                .unwrap();
+            node.propose(Command::Revoke(revoke)).await.unwrap();
         }
         let log = &node.cluster.0.local.store.log;
         wait_for("the log is purged", || log.state().last_purged.is_some()).await;
@@ -188,11 +185,7 @@ mod tests {
         )
         .await;
         disk.shut(true);
-        leader
-            .cluster
-            .add_learner(member.new_member())
-            .await
-            .expect("the member is added");
+        leader.add_learner(&member).await;
         tokio::task::spawn_blocking({
             let disk = disk.clone();
             move || disk.until_one_waits()

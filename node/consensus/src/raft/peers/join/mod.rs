@@ -493,15 +493,11 @@ mod tests {
             id: code.id,
             hash: code.hash(),
             uses,
-            life_ms: 60_000,
+            life_ms: 600_000,
             by: "tests".to_owned(),
         };
-        let done = member
-            .cluster
-            .propose(dice::command_id(), Command::CreateInvitation(create))
-            .await
-            .expect("made");
-        assert_eq!(done.outcome, Outcome::Done(()));
+        let outcome = member.propose(Command::CreateInvitation(create)).await;
+        assert_eq!(outcome, Ok(Outcome::Done(())));
         code
     }
 
