@@ -6,6 +6,8 @@
 
 #![forbid(unsafe_code)]
 
+#[cfg(test)]
+extern crate self as curfew_consensus;
 #[cfg(curfew_simulation)]
 extern crate simulated_machine as curfew_store;
 #[cfg(curfew_simulation)]

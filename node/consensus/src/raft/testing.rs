@@ -1,15 +1,22 @@
 //! Test nodes with real openraft, stores and sockets in this process, but without HTTP.
+//!
+//! `tests/cluster` includes this file too, so it may use only the public API of the crate.
 
-use super::{
-    Advertised, Cluster, ConsensusSettings, Listener, MakeInit, MembershipError, NewMember,
-    NodeKey, Parts, Peer, recover,
-};
-use crate::feed::{self, Hub};
-use crate::propose::{NotDone, ProposeError, WriteDeadline};
+#![allow(dead_code, reason = "each test binary uses only a part")]
+
 use crate::test_store::Home;
+use curfew_consensus::feed::{self, Hub};
+use curfew_consensus::propose::{NotDone, ProposeError, WriteDeadline};
+use curfew_consensus::raft::{
+    Advertised, ClientEndpoints, Cluster, ConsensusSettings, Encryption, Endpoint, Inherited,
+    InvitationCode, Listener, MakeInit, MembershipError, NewMember, NewNode, NodeKey, Parts, Peer,
+    recover,
+};
 use curfew_crypto::secret::{ClusterSecret, SecretRing};
 use curfew_crypto::tokens;
-use curfew_model::command::{Command, Event, Init, Outcome, Revoke, Selector, Start, UserSelector};
+use curfew_model::command::{
+    Command, CreateInvitation, Event, Init, Outcome, Revoke, Selector, Start, UserSelector,
+};
 use curfew_model::domain::{Blob, LogIndex, NodeId, Policy, SecretHash, TokenHash};
 use curfew_platform::clock::wait::Deadline;
 use curfew_platform::clock::{Clock, ClusterClock, wait};
@@ -272,15 +279,15 @@ impl TestNode {
                     peer: advertised,
                     api: at.clone(),
                 },
-                endpoints: super::ClientEndpoints {
-                    api: super::Endpoint {
+                endpoints: ClientEndpoints {
+                    api: Endpoint {
                         address: at.clone(),
-                        encryption: super::Encryption::Plain(()),
+                        encryption: Encryption::Plain(()),
                     },
                     redis: None,
                     sentinel: None,
                 },
-                inherited: super::Inherited::default(),
+                inherited: Inherited::default(),
                 peers,
                 join,
                 listening_ms: plan.listening_ms,
@@ -475,6 +482,38 @@ where
         }
         wait::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Creates an invitation that admits `uses` nodes.
+pub(crate) async fn invitation(member: &TestNode, uses: u64) -> InvitationCode {
+    let code = member
+        .cluster
+        .invitation_code(dice::invitation_id(), dice::bytes())
+        .expect("the cluster has formed");
+    let create = CreateInvitation {
+        id: code.id,
+        hash: code.hash(),
+        uses,
+        life_ms: 600_000,
+        by: "tests".to_owned(),
+    };
+    let outcome = member.propose(Command::CreateInvitation(create)).await;
+    assert_eq!(outcome, Ok(Outcome::Done(())));
+    code
+}
+
+/// A node that wants to join, and its peer listener.
+pub(crate) fn new_node() -> (NewNode, TcpListener) {
+    let (listener, peer) = listener();
+    (
+        NewNode {
+            key: NodeKey::generate(),
+            store_uuid: dice::store_uuid(),
+            peer,
+            api: "127.0.0.1:7400".to_owned(),
+        },
+        listener,
+    )
 }
 
 fn listener() -> (TcpListener, String) {

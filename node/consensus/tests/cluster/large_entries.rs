@@ -1,8 +1,6 @@
 //! Tests with log entries of up to a megabyte.
 
-use crate::raft::cluster::writes::write_queues::WriteQueue;
-use crate::raft::testing::{Plan, TestNode, wait_for};
-use bytes::Bytes;
+use crate::testing::{Plan, TestNode, wait_for};
 use curfew_model::codec;
 use curfew_model::command::Outcome;
 use curfew_model::domain::{Blob, LogIndex};
@@ -62,8 +60,10 @@ async fn returning_node_gets_large_entries() {
     let plans = vec![Plan::new(1), Plan::new(2), Plan::new(3).on(&runtime)];
     let mut nodes = TestNode::together(plans).await;
     wait_for("entries may have data", || {
-        let level = |node: &TestNode| node.cluster.0.local.writable_level();
-        nodes.iter().all(|node| level(node) == codec::NEWEST_LEVEL)
+        nodes.iter().all(|node| {
+            let state = node.cluster.view().read();
+            state.has_level(codec::NEWEST_LEVEL)
+        })
     })
     .await;
     let away = nodes.pop().expect("three nodes").stop(runtime).await;
@@ -85,8 +85,8 @@ async fn returning_node_gets_large_entries() {
     }
     wait_for("the entries are purged", || {
         nodes.iter().all(|node| {
-            let purged = node.cluster.0.local.store.log.state().last_purged;
-            purged.is_some_and(|purged| purged.index > last)
+            let purged = node.cluster.node_status().purged_index;
+            purged.is_some_and(|purged| purged > last)
         })
     })
     .await;
@@ -96,16 +96,4 @@ async fn returning_node_gets_large_entries() {
     same_state(&nodes, &returned).await;
     assert_eq!(returned.snapshots_installed(), 1);
     returned.stop(runtime).await;
-}
-
-#[test]
-fn queue_of_writes_is_bounded_in_bytes() {
-    let (queue, mut waiting) = WriteQueue::new();
-    let megabyte = Bytes::from(vec![0; (1 << 20) - 1]);
-    let endings: Vec<_> = (0..65).map(|_| queue.push(megabyte.clone())).collect();
-    assert_eq!(endings.iter().flatten().count(), 64);
-    assert!(queue.push(Bytes::from_static(b"small")).is_none());
-    // A write gives its room back when it has its result.
-    drop(waiting.waiting.try_recv().expect("the first write"));
-    assert!(queue.push(megabyte).is_some());
 }

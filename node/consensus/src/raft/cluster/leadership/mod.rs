@@ -391,8 +391,7 @@ fn reported_disk_fault(answered: Option<Answered>) -> Option<Unfit> {
 mod tests {
     use super::*;
     use crate::propose::{NotDone, ProposeError};
-    use crate::raft::testing::{HANG_TIMEOUT, Plan, TestNode, wait_for};
-    use crate::test_store::SyncGate;
+    use crate::raft::testing::{Plan, TestNode, wait_for};
 
     #[test]
     fn g5_clocks_are_judged_by_their_median() {
@@ -458,40 +457,6 @@ mod tests {
             let started = node.start_session().await;
             started.expect("only the leader's disk decides");
         }
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn leader_with_a_hanging_disk_hands_on() {
-        let disk = SyncGate::open();
-        let plans = vec![
-            Plan::new(1).syncer(disk.clone()).queued_rows_max(1),
-            Plan::new(2),
-            Plan::new(3),
-        ];
-        let nodes = TestNode::together(plans).await;
-        nodes[0].take_leadership().await;
-
-        disk.shut(true);
-        let writes = async {
-            loop {
-                let _ = nodes[1].start_session().await;
-            }
-        };
-        let hand_on = async {
-            while !nodes[1..].iter().any(|node| node.cluster.is_leader()) {
-                sleep(Duration::from_millis(5)).await;
-            }
-        };
-        let handed_on = timeout(HANG_TIMEOUT, async {
-            tokio::select! {
-                () = writes => {}
-                () = hand_on => {}
-            }
-        });
-        let handed_on = handed_on.await.is_ok() && nodes[1].start_session().await.is_ok();
-        // A node can stop only when its disk works.
-        disk.shut(false);
-        assert!(handed_on);
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

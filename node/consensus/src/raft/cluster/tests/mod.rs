@@ -1,4 +1,3 @@
 //! Tests with several nodes.
 
 mod dial;
-mod large_entries;

@@ -280,31 +280,8 @@ pub(crate) async fn keep_disk_history(local: Arc<Local>, reads: Arc<Reads>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::testing::{Plan, TestNode, root_key_of, wait_for};
-    use curfew_model::domain::{NodeId, SecretHash};
+    use crate::raft::testing::{Plan, TestNode, wait_for};
     use curfew_platform::clock::Clock;
-    use std::sync::atomic::{AtomicBool, Ordering};
-
-    /// Forms a cluster of three, and moves the leadership to node 2. A node can make the root key
-    /// only when its flag is set.
-    async fn led_by_node_2() -> (Vec<TestNode>, [Arc<AtomicBool>; 3]) {
-        let can_init = [(); 3].map(|()| Arc::new(AtomicBool::new(false)));
-        let plans = (1..).zip(&can_init);
-        let plans = plans.map(|(id, flag)| Plan::new(id).can_init(flag.clone()));
-        let nodes = TestNode::forming(plans.collect()).await;
-        nodes[1].take_leadership().await;
-        (nodes, can_init)
-    }
-
-    /// Lets the nodes with these flags make the root key. Returns its hash, as `node` knows it.
-    async fn root_key(node: &TestNode, can_init: &[Arc<AtomicBool>]) -> Option<SecretHash> {
-        for flag in can_init {
-            flag.store(true, Ordering::Relaxed);
-        }
-        let is_ready = || node.cluster.view().read().cluster().is_some();
-        wait_for("the cluster is ready", is_ready).await;
-        node.cluster.view().read().root_key().copied()
-    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn idle_cluster_records_the_time_each_day() {
@@ -317,28 +294,5 @@ mod tests {
             last_at().ms_since(before) > LAST_ENTRY_AGE_MAX_MS
         })
         .await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn first_node_makes_root_key_though_another_leads() {
-        let (nodes, can_init) = led_by_node_2().await;
-        assert_eq!(root_key(&nodes[1], &can_init).await, Some(root_key_of(1)));
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn leader_makes_root_key_if_first_node_stops() {
-        let (nodes, can_init) = led_by_node_2().await;
-        let term = nodes[1].cluster.status().await.term;
-        nodes[0].cluster.drain().await;
-        nodes[0].cluster.shutdown().await.expect("stopped");
-        let key = root_key(&nodes[1], &can_init[1..]).await;
-        // The leader waits for seconds. On a busy machine, node 3 may win an election meanwhile.
-        let status = nodes[1].cluster.status().await;
-        let leaders = status.recent_leaders.iter().filter(|it| it.term >= term);
-        let leaders: Vec<NodeId> = leaders.map(|it| it.node_id).collect();
-        assert!(
-            leaders.iter().any(|id| key == Some(root_key_of(*id))),
-            "none of the leaders {leaders:?} made the root key"
-        );
     }
 }

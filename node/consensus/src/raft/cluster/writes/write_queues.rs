@@ -407,4 +407,16 @@ mod tests {
         );
         assert!(is_readable(&old, 13) && is_readable(&new, 14) && !is_readable(&new, 13));
     }
+
+    #[test]
+    fn queue_of_writes_is_bounded_in_bytes() {
+        let (queue, mut waiting) = WriteQueue::new();
+        let megabyte = Bytes::from(vec![0; (1 << 20) - 1]);
+        let endings: Vec<_> = (0..65).map(|_| queue.push(megabyte.clone())).collect();
+        assert_eq!(endings.iter().flatten().count(), 64);
+        assert!(queue.push(Bytes::from_static(b"small")).is_none());
+        // A write gives its room back when it has its result.
+        drop(waiting.waiting.try_recv().expect("the first write"));
+        assert!(queue.push(megabyte).is_some());
+    }
 }

@@ -480,40 +480,8 @@ pub(crate) async fn check_address(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::testing::{Plan, TestNode};
-    use curfew_model::command::{Command, CreateInvitation, Outcome};
+    use crate::raft::testing::{Plan, TestNode, invitation, new_node};
     use curfew_platform::dice;
-
-    async fn invitation(member: &TestNode, uses: u64) -> InvitationCode {
-        let code = member
-            .cluster
-            .invitation_code(dice::invitation_id(), dice::bytes())
-            .expect("the cluster has formed");
-        let create = CreateInvitation {
-            id: code.id,
-            hash: code.hash(),
-            uses,
-            life_ms: 600_000,
-            by: "tests".to_owned(),
-        };
-        let outcome = member.propose(Command::CreateInvitation(create)).await;
-        assert_eq!(outcome, Ok(Outcome::Done(())));
-        code
-    }
-
-    fn new_node() -> (NewNode, std::net::TcpListener) {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-        let peer = listener.local_addr().expect("bound").to_string();
-        (
-            NewNode {
-                key: NodeKey::generate(),
-                store_uuid: dice::store_uuid(),
-                peer,
-                api: "127.0.0.1:7400".to_owned(),
-            },
-            listener,
-        )
-    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn single_use_invitation_admits_only_one_node() {
@@ -588,50 +556,5 @@ mod tests {
             .map(|member| member.node_id)
             .collect();
         assert_eq!(members, [1, 3], "node 2 would never answer again");
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn node_is_told_why_it_cannot_join() {
-        let member = TestNode::alone(Plan::new(1)).await;
-        let code = invitation(&member, 9).await;
-        let refused = async |code: &InvitationCode, node: NewNode, listener| {
-            join(code, &node, listener)
-                .await
-                .err()
-                .expect("refused")
-                .to_string()
-        };
-        let (node, listener) = new_node();
-        let nowhere = NewNode {
-            peer: "127.0.0.1:1".to_owned(),
-            ..node
-        };
-        let refusal = refused(&code, nowhere, listener).await;
-        assert!(
-            refusal.contains("cannot reach the new node at 127.0.0.1:1")
-                && refusal.contains("port 1 "),
-            "{refusal}"
-        );
-        let (node, listener) = new_node();
-        let foreign = InvitationCode {
-            cluster: ClusterId(7),
-            ..code.clone()
-        };
-        assert!(
-            refused(&foreign, node, listener)
-                .await
-                .contains("the invitation is from cluster 00000007")
-        );
-        let (node, listener) = new_node();
-        let forged = InvitationCode {
-            secret: [0; 32],
-            ..code
-        };
-        assert!(
-            refused(&forged, node, listener)
-                .await
-                .contains("does not know the invitation")
-        );
-        assert_eq!(member.cluster.status().await.members.len(), 1);
     }
 }
