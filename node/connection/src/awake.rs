@@ -55,13 +55,10 @@ mod tests {
             wait::sleep(Duration::from_millis(1)).await;
         }
         assert!(earliest_arrival(&clock) <= before);
-        let woken = clock.boot();
-        while TICKS
-            .get()
-            .is_some_and(|[oldest, ..]| oldest <= woken.plus_ms(10))
-        {
+        let hang = wait::Deadline::after(Duration::from_secs(120));
+        while earliest_arrival(&clock) <= before.plus_ms(100) {
+            assert!(!hang.has_passed(), "the stall still counts");
             wait::sleep(TICK).await;
         }
-        assert!(earliest_arrival(&clock) > before.plus_ms(100));
     }
 }

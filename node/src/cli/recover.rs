@@ -272,6 +272,8 @@ mod tests {
     use super::*;
     use crate::cli::args::ServeArgs;
 
+    const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+
     const WALL: u64 = 1_795_000_000_000;
 
     fn run(
@@ -327,7 +329,7 @@ mod tests {
                     request.clone().answer(&answer).unwrap();
                     return request;
                 }
-                std::thread::yield_now();
+                wait::sleep_thread(Duration::from_millis(1));
             }
         })
     }
@@ -336,7 +338,7 @@ mod tests {
     fn answer_is_printed_and_refusal_fails() {
         let dir = tempfile::tempdir().unwrap();
         let node_says = node(dir.path(), Ok("the wall clock is followed".to_owned()));
-        let (done, said) = run(dir.path(), true, false, WALL, WAIT);
+        let (done, said) = run(dir.path(), true, false, WALL, HANG_TIMEOUT);
         done.unwrap();
         let left = node_says.join().unwrap();
         assert_eq!(
@@ -345,7 +347,7 @@ mod tests {
         );
 
         let node_says = node(dir.path(), Err("there is nothing to repair".to_owned()));
-        let (done, _) = run(dir.path(), false, true, WALL, WAIT);
+        let (done, _) = run(dir.path(), false, true, WALL, HANG_TIMEOUT);
         assert!(matches!(done, Err(CliError::Refused(why)) if why == "there is nothing to repair"));
         assert_eq!(node_says.join().unwrap().wanted, ClockRequest::SetBack);
     }

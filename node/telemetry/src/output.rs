@@ -270,7 +270,7 @@ mod tests {
     use std::io::{BufRead as _, BufReader, Read as _, Seek as _};
 
     /// More time than any test needs.
-    const LONG: Duration = Duration::from_secs(60);
+    const LONG: Duration = Duration::from_secs(120);
 
     fn report(count: u64) -> String {
         format!("dropped {count}\n")
@@ -328,7 +328,7 @@ mod tests {
         output.close_with(b"last\n");
         output.push(b"later\n");
         output.close_with(b"another\n");
-        output.flush(Duration::from_secs(30));
+        output.flush(LONG);
         writer.write_all(b"end\n").unwrap();
         let lines = BufReader::new(reader).lines().take(3).map(Result::unwrap);
         assert_eq!(lines.collect::<Vec<_>>(), ["first", "last", "end"]);

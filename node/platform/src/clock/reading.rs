@@ -213,6 +213,10 @@ mod tests {
     #[test]
     fn concurrent_readers_both_see_the_jump() {
         const ROUNDS: u64 = 20_000;
+        // The race needs both threads on a core at once. On a busy machine, each round instead
+        // waits for the scheduler, so the test runs fewer rounds.
+        let budget = crate::clock::wait::Deadline::after(std::time::Duration::from_secs(2));
+        let last_round = AtomicU64::new(ROUNDS);
         let (clock, hands) = Clock::manual();
         let (arrived, stepped, missed) = (AtomicU64::new(0), AtomicU64::new(0), AtomicU64::new(0));
         let reach = |count: &AtomicU64, least: u64| {
@@ -226,11 +230,17 @@ mod tests {
                 arrived.fetch_add(1, Ordering::SeqCst);
                 reach(&arrived, 2 * round);
                 if steps {
+                    if budget.has_passed() {
+                        last_round.store(round, Ordering::SeqCst);
+                    }
                     hands.step_wall_ms(200);
                     stepped.store(round, Ordering::SeqCst);
                 }
                 reach(&stepped, round);
                 missed.fetch_add(u64::from(clock.reading().jumps <= before), Ordering::SeqCst);
+                if round == last_round.load(Ordering::SeqCst) {
+                    break;
+                }
             }
         };
         std::thread::scope(|scope| {

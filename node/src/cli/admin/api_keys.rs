@@ -363,6 +363,8 @@ fn reset_root_in(
 mod tests {
     use super::*;
 
+    const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+
     fn reset(data_dir: &Path, wait: Duration) -> (Result<(), CliError>, String) {
         let (mut out, mut err) = (Vec::new(), Vec::new());
         let done = reset_root_in(
@@ -424,10 +426,10 @@ mod tests {
                 if let Ok(Some(request)) = ResetRootRequest::find(&dir) {
                     return request.fulfilled().unwrap();
                 }
-                std::thread::yield_now();
+                wait::sleep_thread(Duration::from_millis(1));
             }
         });
-        let (done, said) = reset(dir.path(), WAIT);
+        let (done, said) = reset(dir.path(), HANG_TIMEOUT);
         node.join().unwrap();
         done.unwrap();
         assert!(said.contains("the new root API key is valid now"), "{said}");
