@@ -38,6 +38,7 @@ pub struct OutboundRules {
 pub struct Outbound {
     rules: OutboundRules,
     look_up: LookUp,
+    document_timeout: Duration,
     /// For `http` and for `https`. A resolver does not learn the scheme, so each has its own.
     clients: [OnceLock<Result<Client, CallError>>; 2],
 }
@@ -47,6 +48,7 @@ impl Outbound {
         Self {
             rules,
             look_up: Arc::new(addresses::look_up),
+            document_timeout: DOCUMENT_WAIT_MAX,
             clients: Default::default(),
         }
     }
@@ -72,9 +74,9 @@ impl Outbound {
             .client(&url)?
             .get(url)
             .header(ACCEPT, "application/json, */*;q=0.5");
-        let mut response = send(request, DOCUMENT_WAIT_MAX).await?;
+        let mut response = send(request, self.document_timeout).await?;
         let mut body = Vec::new();
-        let failed = |error| failure(&error, DOCUMENT_WAIT_MAX);
+        let failed = |error| failure(&error, self.document_timeout);
         while let Some(chunk) = response.chunk().await.map_err(failed)? {
             if body.len() + chunk.len() > DOCUMENT_MAX_BYTES {
                 return Err(CallError::TooLarge);

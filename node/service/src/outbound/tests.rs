@@ -28,6 +28,7 @@ fn client(listed: &[&str], addresses: &[&str]) -> Outbound {
     };
     Outbound {
         look_up: Arc::new(look_up),
+        document_timeout: Duration::from_secs(120),
         ..Outbound::new(rules)
     }
 }
@@ -135,12 +136,20 @@ async fn responses_are_bounded_and_never_followed() {
             response("200 OK", &" ".repeat(DOCUMENT_MAX_BYTES + 1)),
             CallError::TooLarge,
         ),
-        (unfinished, CallError::TimedOut(5)),
     ] {
         let url = format!("http://127.0.0.1:{}/", server(sent).await.0);
         assert_eq!(client.get(&url).await, Err(error));
     }
     assert_eq!(connections.load(Ordering::SeqCst), 0);
+
+    let production = Outbound::new(OutboundRules::default());
+    assert_eq!(production.document_timeout, Duration::from_secs(5));
+    let impatient = Outbound {
+        document_timeout: Duration::from_secs(1),
+        ..client
+    };
+    let url = format!("http://127.0.0.1:{}/", server(unfinished).await.0);
+    assert_eq!(impatient.get(&url).await, Err(CallError::TimedOut(1)));
 }
 
 #[actix_rt::test]
