@@ -1,18 +1,31 @@
-//! Tests of the client against simulated nodes.
+//! Tests of the client against fake nodes, over real sockets but in virtual time.
+//!
+//! The follower runs on the test's thread, and only while the test waits for something. Time stands
+//! still while a request is in flight, so the speed of the machine does not affect the results.
 
 mod node;
+pub(super) mod virtual_time;
 
-use crate::clock::{Clock, SystemClock};
-use crate::fixtures::{ISSUER, Signer, claims, session};
-use crate::{Fact, Loss, Refused, StaleMode, Verified, Verifier};
+use crate::clock::Clock;
+use crate::fixtures::{ISSUER, SetClock, Signer, claims, session};
+use crate::{Builder, Fact, Loss, Refused, StaleMode, Verified, Verifier};
 use node::{MockHealth, MockNode};
 use serde_json::json;
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
+use tokio::runtime::Runtime;
 
-/// How long a test waits for what must happen.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// The real time after which a wait counts as hung.
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+/// The virtual time within which an expected event must happen.
+const EVENT_TIMEOUT_MS: u64 = 20_000;
+/// The virtual time that passes in one step.
+const STEP_MS: u64 = 5;
 
 /// A service with a verifier, and the nodes of its cluster.
 struct Service {
@@ -20,6 +33,9 @@ struct Service {
     facts: Receiver<Fact>,
     nodes: Vec<MockNode>,
     signer: Arc<Signer>,
+    clock: Arc<SetClock>,
+    runtime: Runtime,
+    loopback: Loopback,
 }
 
 impl Service {
@@ -28,40 +44,72 @@ impl Service {
     }
 
     fn with(count: usize, stale: StaleMode, prepare: impl Fn(&MockNode)) -> Self {
-        let signer = Arc::new(Signer::new("ES256", "k1"));
-        let nodes: Vec<MockNode> = (0..count).map(|_| MockNode::new(&signer)).collect();
+        let (signer, clock) = (Arc::new(Signer::new("ES256", "k1")), SetClock::new());
+        let nodes: Vec<MockNode> = (0..count)
+            .map(|_| MockNode::new(&signer, clock.clone()))
+            .collect();
         nodes.iter().for_each(prepare);
-        let (tell, facts) = channel();
-        let builder = Verifier::builder()
-            .nodes(nodes.iter().map(MockNode::url))
-            .api_key("cfk_test")
-            .issuer(ISSUER)
-            .stale(stale);
-        let verifier = builder
-            .observer(move |fact| drop(tell.send(fact.clone())))
-            .start()
+        let (builder, facts) = observed_builder(&nodes, clock.clone());
+        let (verifier, follower) = builder.stale(stale).build().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
             .unwrap();
+        runtime.spawn(follower.run());
         Self {
             verifier,
             facts,
             nodes,
             signer,
+            clock,
+            runtime,
+            loopback: Loopback::new(),
         }
+    }
+
+    /// Runs the follower until `work` is done. No virtual time passes.
+    #[expect(clippy::disallowed_methods, reason = "a hang is measured in real time")]
+    fn run<T>(&self, work: impl Future<Output = T>) -> T {
+        let bounded = async { tokio::time::timeout(HANG_TIMEOUT, work).await };
+        self.runtime.block_on(bounded).expect("the follower hangs")
+    }
+
+    /// Lets one step of virtual time pass, and lets the follower react.
+    fn step(&self) {
+        self.clock.pass_ms(STEP_MS);
+        virtual_time::advance(Duration::from_millis(STEP_MS));
+        self.nodes.iter().for_each(MockNode::send_due_heartbeat);
+        self.loopback.wait_for_delivery();
+        self.run(virtual_time::settle());
+    }
+
+    /// Lets virtual time pass until `check` returns a value. Returns `None` on a timeout.
+    fn step_until<T>(&self, mut check: impl FnMut() -> Option<T>) -> Option<T> {
+        (0..EVENT_TIMEOUT_MS / STEP_MS).find_map(|_| {
+            check().or_else(|| {
+                self.step();
+                check()
+            })
+        })
+    }
+
+    /// Lets virtual time pass, and returns all facts that the test has not seen yet.
+    fn facts_after_ms(&self, ms: u64) -> Vec<Fact> {
+        (0..ms / STEP_MS).for_each(|_| self.step());
+        self.facts.try_iter().collect()
     }
 
     /// Waits for a fact that `wanted` takes.
     #[track_caller]
     fn wait<T>(&self, what: &str, wanted: impl Fn(&Fact) -> Option<T>) -> T {
-        let mut told = Vec::new();
-        loop {
-            let fact = super::wait::receive(&self.facts, PATIENCE).unwrap_or_else(|| {
-                panic!("no {what}; told was {told:?}; {:?}", self.verifier.status())
-            });
-            if let Some(found) = wanted(&fact) {
-                return found;
-            }
-            told.push(fact);
-        }
+        let mut seen = Vec::new();
+        let found = self.step_until(|| {
+            self.facts.try_iter().find_map(|fact| {
+                seen.push(fact.clone());
+                wanted(&fact)
+            })
+        });
+        found.unwrap_or_else(|| panic!("no {what} in {seen:?}; {:?}", self.verifier.status()))
     }
 
     /// Waits for the next connection, and returns the number of its node.
@@ -82,52 +130,68 @@ impl Service {
 
     #[track_caller]
     fn fresh(&self) {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .build()
-            .unwrap();
-        assert!(runtime.block_on(self.verifier.ready()));
+        let mut ready = pin!(self.verifier.ready());
+        let mut context = Context::from_waker(Waker::noop());
+        let ready = self.step_until(|| match ready.as_mut().poll(&mut context) {
+            Poll::Ready(ready) => Some(ready),
+            Poll::Pending => None,
+        });
+        assert_eq!(ready, Some(true), "{:?}", self.verifier.status());
     }
 
-    /// A JWT that was issued now.
+    /// A JWT that was issued at the start of the test.
     fn jwt(&self, byte: u8) -> String {
         jwt(&self.signer, byte)
     }
 
-    /// The verdict of `verify_async`. On a busy machine a fetch of the keys can outlast the wait of
-    /// that method. Then the answer is `Stale`, and this function asks again. A `Stale` that comes
-    /// sooner is an error, unless the verifier may have become stale meanwhile.
-    #[track_caller]
+    /// The verdict of `verify_async`.
     fn verdict(&self, jwt: &str) -> Result<Verified, Refused> {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .build()
-            .unwrap();
-        let begun = SystemClock.boot_us();
-        while SystemClock.boot_us() - begun < PATIENCE.as_micros() as u64 {
-            let (asked, before) = (SystemClock.boot_us(), self.verifier.status());
-            let verdict = runtime.block_on(self.verifier.verify_async(jwt));
-            if !matches!(verdict, Err(Refused::Stale { .. })) {
-                return verdict;
-            }
-            let took_ms = (SystemClock.boot_us() - asked).div_ceil(1000);
-            let stays_fresh = before
-                .staleness_ms
-                .zip(before.max_staleness_ms)
-                .is_some_and(|(age, bound)| age + took_ms < bound);
-            assert!(
-                took_ms >= 300 || !stays_fresh,
-                "called stale after {took_ms} ms; before: {before:?}"
-            );
-        }
-        panic!("stale for {PATIENCE:?}; {:?}", self.verifier.status());
+        self.run(self.verifier.verify_async(jwt))
+    }
+
+    /// Makes a blocking call on another thread, and runs the follower meanwhile.
+    fn call_blocking<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(Verifier) -> T + Send + 'static,
+    ) -> T {
+        let (verifier, (sender, result)) = (self.verifier.clone(), tokio::sync::oneshot::channel());
+        std::thread::spawn(move || sender.send(call(verifier)));
+        self.run(result).expect("the call does not panic")
     }
 }
 
+/// A connection that reveals when the kernel has delivered earlier writes to loopback sockets. It
+/// keeps virtual time from running ahead of the heartbeats.
+struct Loopback(TcpStream, TcpStream);
+
+impl Loopback {
+    fn new() -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let sender = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        sender.set_nodelay(true).unwrap();
+        Self(sender, listener.accept().unwrap().0)
+    }
+
+    fn wait_for_delivery(&self) {
+        (&self.0).write_all(&[0]).unwrap();
+        (&self.1).read_exact(&mut [0]).unwrap();
+    }
+}
+
+/// A builder for a verifier of these nodes, and the facts that the verifier will report.
+fn observed_builder(nodes: &[MockNode], clock: Arc<dyn Clock>) -> (Builder, Receiver<Fact>) {
+    let (sender, facts) = channel();
+    let builder = Verifier::builder()
+        .nodes(nodes.iter().map(MockNode::url))
+        .api_key("cfk_test")
+        .issuer(ISSUER)
+        .clock(clock)
+        .observer(move |fact| drop(sender.send(fact.clone())));
+    (builder, facts)
+}
+
 fn jwt(signer: &Signer, byte: u8) -> String {
-    let now = SystemClock.wall_ms() / 1000;
-    let mut claims = claims(session(byte), "ada", 5);
-    (claims["iat"], claims["exp"], claims["auth_time"]) =
-        (json!(now), json!(now + 300), json!(now));
-    signer.jwt(&claims)
+    signer.jwt(&claims(session(byte), "ada", 5))
 }
 
 /// How many requests all nodes together got for a path.
@@ -307,9 +371,7 @@ fn broken_connection_to_the_only_node_is_replaced() {
 fn node_with_rare_heartbeats_is_kept() {
     let service = Service::with_nodes(2, |node| node.beats_every(Duration::from_millis(1_200)));
     service.fresh();
-    let told: Vec<Fact> =
-        std::iter::from_fn(|| super::wait::receive(&service.facts, Duration::from_millis(1_800)))
-            .collect();
+    let told = service.facts_after_ms(5_000);
     assert!(
         !told
             .iter()
@@ -382,8 +444,7 @@ fn refused_api_key_is_reported_and_retried_slowly() {
             matches!(fact, Fact::KeyRefused { status: 401, .. }).then_some(())
         });
     }
-    let again =
-        std::iter::from_fn(|| super::wait::receive(&service.facts, Duration::from_millis(1_500)));
+    let again = service.facts_after_ms(4_000);
     assert!(
         !again
             .into_iter()
@@ -498,9 +559,7 @@ fn refused_acknowledgement_does_not_drop_the_node() {
     service.wait("revocation", |fact| {
         matches!(fact, Fact::Revoked { .. }).then_some(())
     });
-    let lost =
-        std::iter::from_fn(|| super::wait::receive(&service.facts, Duration::from_millis(500)))
-            .take(5);
+    let lost = service.facts_after_ms(3_000);
     assert!(
         !lost
             .into_iter()
@@ -530,22 +589,23 @@ fn gap_is_filled_while_the_stream_continues() {
 
 #[test]
 fn dropping_the_last_clone_stops_the_follower() {
-    let service = Service::with_nodes(1, |_| {});
-    service.fresh();
-    let clone = service.verifier.clone();
-    let mut watch = clone.watch(&clone.verify(&service.jwt(1)).unwrap());
-    let Service {
-        verifier,
-        facts,
-        nodes,
-        ..
-    } = service;
+    // This follower runs on its own thread, where no virtual time passes.
+    let (signer, clock) = (Signer::new("ES256", "k1"), SetClock::new());
+    let nodes = [MockNode::new(&signer, clock.clone())];
+    let (builder, facts) = observed_builder(&nodes, clock);
+    let verifier = builder.start().unwrap();
+    let next_fact = || super::wait::receive(&facts, HANG_TIMEOUT);
+    while !matches!(next_fact().expect("it connects"), Fact::Connected { .. }) {}
+    let runtime = tokio::runtime::Builder::new_current_thread().build();
+    assert!(runtime.unwrap().block_on(verifier.ready()));
+    let clone = verifier.clone();
+    let mut watch = clone.watch(&clone.verify(&jwt(&signer, 1)).unwrap());
     drop(verifier);
     assert!(clone.status().fresh);
     drop(clone);
-    while super::wait::receive(&facts, PATIENCE).expect("it stops") != Fact::Stopped {}
+    while next_fact().expect("it stops") != Fact::Stopped {}
     assert!(
-        super::wait::receive(&facts, PATIENCE).is_none(),
+        next_fact().is_none(),
         "the observer is dropped with the thread"
     );
     assert_eq!(
@@ -568,61 +628,39 @@ fn node_is_asked_only_about_genuine_jwts() {
             .for_each(|node| node.authenticates(status, body))
     };
     let active = |byte: u8| json!({"session": {"session_id": session(byte).to_string(), "user_id": "ada", "status": "active"}, "session_jwt": "x"});
+    let verify = |jwt: String| service.call_blocking(move |verifier| verifier.verify(&jwt));
 
     says(200, &active(1));
     assert_eq!(
-        service
-            .verifier
-            .verify(&service.jwt(1))
-            .unwrap()
-            .claims()
-            .session_id,
+        verify(service.jwt(1)).unwrap().claims().session_id,
         session(1)
     );
     assert!(
-        matches!(
-            service.verifier.verify(&service.jwt(2)),
-            Err(Refused::Stale { .. })
-        ),
+        matches!(verify(service.jwt(2)), Err(Refused::Stale { .. })),
         "it speaks of another session"
     );
     says(401, &json!({"code": "session_revoked"}));
-    assert_eq!(
-        service.verifier.verify(&service.jwt(1)),
-        Err(Refused::Revoked)
-    );
+    assert_eq!(verify(service.jwt(1)), Err(Refused::Revoked));
     says(401, &json!({"code": "session_expired"}));
     assert_eq!(
-        service.verifier.verify(&service.jwt(1)),
+        verify(service.jwt(1)),
         Err(Refused::ByNode("session_expired".to_owned()))
     );
     says(401, &json!({"code": "api_key_invalid"}));
-    assert!(matches!(
-        service.verifier.verify(&service.jwt(1)),
-        Err(Refused::Stale { .. })
-    ));
+    assert!(matches!(verify(service.jwt(1)), Err(Refused::Stale { .. })));
     says(503, &json!({"code": "node_stale"}));
     other.authenticates(200, &active(1));
-    assert!(
-        service.verifier.verify(&service.jwt(1)).is_ok(),
-        "one of them knows"
-    );
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .build()
-        .unwrap();
-    assert!(
-        runtime
-            .block_on(service.verifier.verify_async(&service.jwt(1)))
-            .is_ok(),
-        "whatever the runtime of the caller has"
-    );
+    assert!(verify(service.jwt(1)).is_ok(), "one of them knows");
+    let genuine = service.jwt(1);
+    let verdict = service.call_blocking(move |verifier| {
+        let runtime = tokio::runtime::Builder::new_current_thread().build();
+        runtime.unwrap().block_on(verifier.verify_async(&genuine))
+    });
+    assert!(verdict.is_ok(), "whatever the runtime of the caller has");
 
     let before = asked(&service.nodes, "/v1/sessions/authenticate");
     let forged = Signer::new("ES256", "k1");
-    assert!(matches!(
-        service.verifier.verify(&jwt(&forged, 1)),
-        Err(Refused::Invalid(_))
-    ));
+    assert!(matches!(verify(jwt(&forged, 1)), Err(Refused::Invalid(_))));
     assert_eq!(
         asked(&service.nodes, "/v1/sessions/authenticate"),
         before,

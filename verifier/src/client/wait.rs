@@ -2,19 +2,23 @@
 //! about freshness.
 #![allow(clippy::disallowed_methods, reason = "the one door for waits")]
 
+#[cfg(test)]
+use super::tests::virtual_time as time;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
+#[cfg(not(test))]
+use tokio::time;
 
 /// Waits for a duration.
 pub(super) async fn sleep(duration: Duration) {
-    tokio::time::sleep(duration).await;
+    time::sleep(duration).await;
 }
 
 /// The output of a future, or `None` if it takes longer than `duration`.
 pub(super) async fn within<T>(duration: Duration, future: impl Future<Output = T>) -> Option<T> {
-    tokio::time::timeout(duration, future).await.ok()
+    time::timeout(duration, future).await.ok()
 }
 
 /// A message from another thread, or `None` if none arrives within `duration`. Blocks the thread.
@@ -24,15 +28,15 @@ pub(super) fn receive<T>(from: &Receiver<T>, duration: Duration) -> Option<T> {
 
 /// An alarm that rings once. Setting it again replaces the earlier time.
 #[derive(Default)]
-pub(super) struct Alarm(Option<Pin<Box<tokio::time::Sleep>>>);
+pub(super) struct Alarm(Option<Pin<Box<time::Sleep>>>);
 
 impl Alarm {
     /// Sets the alarm to ring after `duration`.
     pub(super) fn set(&mut self, duration: Duration) {
-        let at = tokio::time::Instant::now() + duration;
+        let at = time::Instant::now() + duration;
         match &mut self.0 {
             Some(sleep) => sleep.as_mut().reset(at),
-            none => *none = Some(Box::pin(tokio::time::sleep_until(at))),
+            none => *none = Some(Box::pin(time::sleep_until(at))),
         }
     }
 

@@ -1,11 +1,12 @@
 //! A simulated node: it answers as a test tells it to, and records its requests.
 
-use crate::clock::{Clock, SystemClock};
-use crate::fixtures::{Signer, jwks, session};
+use super::HANG_TIMEOUT;
+use crate::clock::Clock;
+use crate::fixtures::{SetClock, Signer, jwks, session};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -44,6 +45,7 @@ pub(super) struct MockNode {
 }
 
 struct Script {
+    clock: Arc<SetClock>,
     health: MockHealth,
     /// Since when the node is in this condition: the boot clock, microseconds.
     since_us: u64,
@@ -54,16 +56,19 @@ struct Script {
     authenticates: (u16, String),
     acks_with: u16,
     asked: Vec<MockRequest>,
-    streams: Vec<Sender<Option<String>>>,
+    streams: Vec<TcpStream>,
+    /// When the streams last received an event: the boot clock, microseconds.
+    written_us: u64,
     left: Sender<()>,
 }
 
 impl MockNode {
-    pub(super) fn new(signer: &Signer) -> Self {
+    pub(super) fn new(signer: &Signer, clock: Arc<SetClock>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let (leaves, left) = channel();
         let script = Arc::new(Mutex::new(Script {
+            clock,
             health: MockHealth::Well,
             since_us: 0,
             heartbeat: HEARTBEAT,
@@ -74,6 +79,7 @@ impl MockNode {
             acks_with: 200,
             asked: Vec::new(),
             streams: Vec::new(),
+            written_us: 0,
             left: leaves,
         }));
         let shared = script.clone();
@@ -96,7 +102,7 @@ impl MockNode {
 
     pub(super) fn is(&self, health: MockHealth) {
         let mut script = self.script();
-        (script.health, script.since_us) = (health, SystemClock.boot_us());
+        (script.health, script.since_us) = (health, script.clock.boot_us());
     }
 
     pub(super) fn beats_every(&self, heartbeat: Duration) {
@@ -105,7 +111,7 @@ impl MockNode {
 
     pub(super) fn lists(&self, index: u64, sessions: &[u8]) {
         let mut script = self.script();
-        (script.index, script.listed) = (index, sessions.iter().map(|byte| ended(*byte)).collect());
+        (script.index, script.listed) = (index, script.revocations(sessions));
     }
 
     pub(super) fn publishes(&self, signers: &[&Signer]) {
@@ -122,7 +128,7 @@ impl MockNode {
 
     /// The event for a log entry that revokes sessions.
     pub(super) fn revocation(&self, index: u64, sessions: &[u8]) -> String {
-        let revocations: Vec<Value> = sessions.iter().map(|byte| ended(*byte)).collect();
+        let revocations = self.script().revocations(sessions);
         format!(
             "id: 7f3ac210.{index}\nevent: revocation\ndata: {}\n\n",
             json!({"index": index, "revocations": revocations})
@@ -137,10 +143,17 @@ impl MockNode {
 
     /// Writes to every open stream.
     pub(super) fn write(&self, text: &str) {
-        self.script()
-            .streams
-            .iter()
-            .for_each(|stream| drop(stream.send(Some(text.to_owned()))));
+        self.script().write(text);
+    }
+
+    /// Writes a heartbeat to every open stream, if one is due.
+    pub(super) fn send_due_heartbeat(&self) {
+        let mut script = self.script();
+        let quiet = Duration::from_micros(script.clock.boot_us() - script.written_us);
+        if quiet >= script.heartbeat {
+            let heartbeat = beat(&script);
+            script.write(&heartbeat);
+        }
     }
 
     /// Ends every stream, and refuses new ones.
@@ -150,7 +163,7 @@ impl MockNode {
         script
             .streams
             .drain(..)
-            .for_each(|stream| drop(stream.send(None)));
+            .for_each(|stream| drop(stream.shutdown(Shutdown::Both)));
     }
 
     /// The requests so far whose target begins with `path`.
@@ -184,7 +197,7 @@ impl MockNode {
         self.left
             .lock()
             .unwrap()
-            .recv_timeout(Duration::from_secs(20))
+            .recv_timeout(HANG_TIMEOUT)
             .expect("the subscriber goes");
     }
 
@@ -193,20 +206,31 @@ impl MockNode {
     }
 }
 
-fn ended(byte: u8) -> Value {
-    let now = i64::try_from(SystemClock.wall_ms()).unwrap();
+fn ended(byte: u8, now_ms: u64) -> Value {
+    let now = i64::try_from(now_ms).unwrap();
     let moment = |ms| jiff::Timestamp::from_millisecond(ms).unwrap().to_string();
     let id = session(byte).to_string();
     json!({"index": 1, "scope": "session", "session_id": id, "user_id": "ada", "at": moment(now), "until": moment(now + 320_000)})
 }
 
 impl Script {
+    fn revocations(&self, sessions: &[u8]) -> Vec<Value> {
+        let now_ms = self.clock.wall_ms();
+        sessions.iter().map(|byte| ended(*byte, now_ms)).collect()
+    }
+
+    fn write(&mut self, text: &str) {
+        self.streams
+            .retain_mut(|stream| stream.write_all(text.as_bytes()).is_ok());
+        self.written_us = self.clock.boot_us();
+    }
+
     fn with_pulse(&self, more: &Value) -> String {
-        let now = jiff::Timestamp::from_millisecond(i64::try_from(SystemClock.wall_ms()).unwrap())
+        let now = jiff::Timestamp::from_millisecond(i64::try_from(self.clock.wall_ms()).unwrap())
             .unwrap()
             .to_string();
         let cut_off_ms = if self.health == MockHealth::CutOff {
-            (SystemClock.boot_us() - self.since_us) / 1000
+            (self.clock.boot_us() - self.since_us) / 1000
         } else {
             0
         };
@@ -216,7 +240,7 @@ impl Script {
         ) && cut_off_ms < 2_000;
         let mut all = json!({
             "index": self.index, "fresh": fresh, "staleness_ms": 5 + cut_off_ms, "max_staleness_ms": 2_000,
-            "boot": "boot-1", "t_ms": SystemClock.boot_us().div_ceil(1000), "now": now,
+            "boot": "boot-1", "t_ms": self.clock.boot_us().div_ceil(1000), "now": now,
         });
         all.as_object_mut()
             .unwrap()
@@ -226,6 +250,8 @@ impl Script {
 }
 
 fn serve(socket: TcpStream, script: &Mutex<Script>) {
+    // Otherwise the kernel holds small writes back, in real time.
+    let _ = socket.set_nodelay(true);
     let mut reader = BufReader::new(socket);
     while let Some(request) = read(&mut reader) {
         let target = request
@@ -260,15 +286,16 @@ fn serve(socket: TcpStream, script: &Mutex<Script>) {
                 (200, script_now.with_pulse(&json!({"revocations": script_now.listed, "position": position, "nonce": nonce, "next_cursor": null})))
             }
             ("/v1/revocations/stream", _) => {
-                let (sender, receiver) = channel();
-                script_now.streams.push(sender);
-                drop(script_now);
-                stream(
-                    reader.get_mut(),
+                let left = script_now.left.clone();
+                open_stream(
+                    reader.get_ref(),
                     &nonce.unwrap_or_default(),
-                    script,
-                    &receiver,
+                    &mut script_now,
                 );
+                drop(script_now);
+                // The subscriber sends nothing more, so this returns when the stream is closed.
+                let _ = reader.read(&mut [0]);
+                let _ = left.send(());
                 return;
             }
             _ => (404, "{}".to_owned()),
@@ -288,36 +315,19 @@ fn serve(socket: TcpStream, script: &Mutex<Script>) {
     }
 }
 
-/// Writes to a stream until the test or the subscriber ends it.
-fn stream(
-    socket: &mut TcpStream,
-    nonce: &str,
-    script: &Mutex<Script>,
-    told: &Receiver<Option<String>>,
-) {
-    let (hello, heartbeat) = {
-        let script = script.lock().unwrap();
-        let more = json!({"subscriber": "1-abc", "cluster": "7f3ac210", "nonce": nonce, "heartbeat_ms": script.heartbeat.as_millis() as u64});
-        (
-            format!(
-                "id: 7f3ac210.{}\nevent: hello\ndata: {}\n\n",
-                script.index,
-                script.with_pulse(&more)
-            ),
-            script.heartbeat,
-        )
-    };
-    let mut text = format!(
-        "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nConnection: close\r\n\r\n{hello}"
+/// Sends the response head and `hello`, and adds the socket to the open streams.
+fn open_stream(mut socket: &TcpStream, nonce: &str, script: &mut Script) {
+    let more = json!({"subscriber": "1-abc", "cluster": "7f3ac210", "nonce": nonce, "heartbeat_ms": script.heartbeat.as_millis() as u64});
+    let response = format!(
+        "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nConnection: close\r\n\r\n\
+         id: 7f3ac210.{}\nevent: hello\ndata: {}\n\n",
+        script.index,
+        script.with_pulse(&more)
     );
-    while socket.write_all(text.as_bytes()).is_ok() {
-        text = match told.recv_timeout(heartbeat) {
-            Ok(Some(text)) => text,
-            Err(RecvTimeoutError::Timeout) => beat(&script.lock().unwrap()),
-            Ok(None) | Err(RecvTimeoutError::Disconnected) => return,
-        };
+    if socket.write_all(response.as_bytes()).is_ok() {
+        script.streams.push(socket.try_clone().unwrap());
+        script.written_us = script.clock.boot_us();
     }
-    let _ = script.lock().unwrap().left.send(());
 }
 
 fn beat(script: &Script) -> String {
