@@ -1,8 +1,9 @@
 //! The history: what the clients saw, one line per operation, with times of one clock.
-//! [`crate::check`] judges it.
+//! [`crate::check`] checks it.
 
 use crate::secrets::SeenSecrets;
 use serde::Serialize;
+use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// How an operation ended, as its client saw it.
@@ -114,6 +115,16 @@ impl HistoryLine {
             OperationOutcome::Done { .. }
                 | OperationOutcome::Everywhere { .. }
                 | OperationOutcome::Acknowledged
+        )
+    }
+}
+
+impl fmt::Display for HistoryLine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} to {} us, client {:?}, node {}: {:?} -> {:?}",
+            self.t0, self.t1, self.client, self.node, self.operation, self.ending
         )
     }
 }

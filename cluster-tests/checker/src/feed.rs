@@ -1,31 +1,81 @@
-//! The feed has every revocation, in order and once (G8).
+//! The feed delivers every revocation, in order and exactly once (G8).
 
-use super::Violation;
-use crate::history::{Call, History, Reach, Request, Response};
-use std::collections::BTreeSet;
+use crate::history::{Call, FeedEvent, History, Reach, Request, Response};
+use crate::report::Violation;
+use crate::rules;
+use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) fn check(history: &History) -> Result<(), Violation> {
-    let sent = history.stretches.iter().flat_map(|it| &it.revocations);
-    let acknowledged = history.calls.iter().filter(|it| revokes_jwts(history, it));
-    let known: BTreeSet<u64> =
-        (sent.copied().chain(acknowledged.filter_map(Call::index))).collect();
-    for stretch in &history.stretches {
-        let later = known.range(stretch.after + 1..);
-        let expected: Vec<u64> = later
-            .copied()
-            .take_while(|it| *it <= stretch.upto)
-            .collect();
-        if stretch.revocations != expected {
-            return Err(Violation {
-                rule: "G8: a stream has a gap, a duplicate, or a wrong order",
-                evidence: vec![format!("{stretch:?}"), format!("expected {expected:?}")],
-            });
+/// Checks feed streams against each other and against the log indexes of acknowledged revocations.
+#[must_use]
+pub fn check_feed(
+    streams: &[Vec<FeedEvent>],
+    acknowledged: impl IntoIterator<Item = u64>,
+) -> Vec<Violation> {
+    let mut violations = Vec::new();
+    let mut first_at: BTreeMap<u64, &FeedEvent> = BTreeMap::new();
+    for event in streams
+        .iter()
+        .flatten()
+        .filter(|event| event.revocation.is_some())
+    {
+        let Some(index) = event.position else {
+            violations.push(violation(rules::FEED_POSITION_MISSING, &[event]));
+            continue;
+        };
+        let first = first_at.entry(index).or_insert(event);
+        if first.revocation != event.revocation {
+            violations.push(violation(rules::FEED_DATA_DIFFERS, &[first, event]));
         }
     }
-    Ok(())
+    let known = first_at.into_keys().chain(acknowledged).collect();
+    for stream in streams {
+        check_stream(stream, &known, &mut violations);
+    }
+    violations
 }
 
-/// A visitor has no JWT, and only the first withdrawal of a key changes something.
+/// The log indexes of the acknowledged writes that must appear in the feed.
+pub(crate) fn acknowledged(history: &History) -> impl Iterator<Item = u64> {
+    let revocations = history
+        .calls
+        .iter()
+        .filter(|call| revokes_jwts(history, call));
+    revocations.filter_map(Call::index)
+}
+
+/// A revocation must advance the position. Other events must not lower it, because a subscriber that
+/// resumed there would receive revocations twice. The stream owes nothing up to its first position.
+fn check_stream(stream: &[FeedEvent], known: &BTreeSet<u64>, violations: &mut Vec<Violation>) {
+    let revocations = stream.iter().filter(|event| event.revocation.is_some());
+    let received: BTreeSet<u64> = revocations.filter_map(|event| event.position).collect();
+    let mut events = stream
+        .iter()
+        .filter_map(|event| Some((event.position?, event)));
+    let Some((mut position, mut previous)) = events.next() else {
+        return;
+    };
+    for (index, event) in events {
+        if index > position {
+            let passed = known.range(position + 1..=index);
+            let missing: Vec<_> = passed.filter(|index| !received.contains(index)).collect();
+            if !missing.is_empty() {
+                let mut gap = violation(rules::FEED_GAP, &[previous, event]);
+                gap.evidence.push(format!("missing positions: {missing:?}"));
+                violations.push(gap);
+            }
+            (position, previous) = (index, event);
+        } else if index < position || event.revocation.is_some() {
+            violations.push(violation(rules::FEED_ORDER, &[previous, event]));
+        }
+    }
+}
+
+fn violation(rule: &'static str, events: &[&FeedEvent]) -> Violation {
+    let evidence = events.iter().map(|event| format!("{event:?}")).collect();
+    Violation { rule, evidence }
+}
+
+/// An anonymous session has no JWT, and only the first withdrawal of a key has an effect.
 fn revokes_jwts(history: &History, call: &Call) -> bool {
     let has_user = |session: usize| matches!(history.calls[session].request, Request::Start(new) if new.user.is_some());
     let has_ended_some = matches!(call.response, Response::Done { count: 1.., .. });
@@ -36,7 +86,7 @@ fn revokes_jwts(history: &History, call: &Call) -> bool {
                 matches!(other.request, Request::Revoke(Reach::SigningKey(it)) if it == key);
             is_same
                 && other.number != call.number
-                && other.may_be_done()
+                && other.may_be_applied()
                 && other.index() < call.index()
         }),
         Request::Revoke(Reach::Session(session)) => has_ended_some && has_user(session),

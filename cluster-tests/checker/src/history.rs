@@ -1,4 +1,4 @@
-//! What the callers asked and saw. The judge knows nothing else.
+//! The history model: what clients requested and observed. The checker has no other input.
 //!
 //! Sessions, users, signing keys and stored keys are numbers here. A session has the number of the call
 //! that tried to start it, and a saved value that of the call that tried to save it.
@@ -8,20 +8,35 @@ use std::fmt;
 /// The place of a call in the history.
 pub type CallNumber = usize;
 
-/// A moment of true time.
+/// A timestamp of the one clock that all clients share. If two timestamps are equal, their order is
+/// unknown.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Time {
-    /// Milliseconds since the start of the simulation.
-    pub ms: u64,
-    /// Orders the moments within one millisecond.
+    /// Microseconds since an arbitrary origin.
+    pub us: u64,
+    /// Orders the events within one microsecond, if the recorder knows their order.
     pub step: u64,
+}
+
+impl Time {
+    /// The end of a call with an unknown outcome, which may take effect at any later time.
+    pub const NEVER: Self = Self {
+        us: u64::MAX / 2,
+        step: 0,
+    };
+
+    /// Milliseconds since the origin.
+    #[must_use]
+    pub fn ms(self) -> u64 {
+        self.us / 1_000
+    }
 }
 
 /// Who was asked.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Place {
     /// The node with this id.
-    Node(u8),
+    Node(u64),
     /// The verifier on this host after so many restarts. It keeps nothing, so each restart makes another one.
     Verifier(u8, u32),
 }
@@ -41,6 +56,8 @@ pub struct NewSession {
     pub linked_at: Option<u64>,
     /// The first call with the same idempotency key, which may be this one.
     pub retries: Option<CallNumber>,
+    /// Whether the client never learned the session ID, so that only a listing can reveal the session.
+    pub is_unidentified: bool,
 }
 
 /// What a revocation ends.
@@ -50,7 +67,7 @@ pub enum Reach {
     Session(CallNumber),
     /// The sessions of a user, except one.
     User(u64, Option<CallNumber>),
-    /// The sessions that started before this cluster time.
+    /// The sessions that started before this time. Any scale that orders the starts will do.
     Before(u64),
     /// The sessions of a user who logged in at the provider up to this second.
     Linked(u64, u64),
@@ -65,6 +82,8 @@ pub struct StoredKey {
     pub number: u64,
     /// The user.
     pub user: u64,
+    /// The session, if the key only ever holds one.
+    pub session: Option<CallNumber>,
 }
 
 /// What a JWT was made from.
@@ -98,6 +117,8 @@ pub enum Request {
         /// Whether it asks for a barrier.
         is_strict: bool,
     },
+    /// List all sessions of a user, including ended ones, with a barrier.
+    List(u64),
     /// Verify a JWT.
     Verify(JwtFacts),
     /// Store the number of this call under a key.
@@ -124,7 +145,7 @@ impl Request {
     pub fn is_write(&self) -> bool {
         !matches!(
             self,
-            Self::Confirm(_) | Self::Read { .. } | Self::Verify(_) | Self::Load(_)
+            Self::Confirm(_) | Self::Read { .. } | Self::List(_) | Self::Verify(_) | Self::Load(_)
         )
     }
 }
@@ -134,7 +155,7 @@ impl Request {
 pub struct SeenSession {
     /// The log index of its start.
     pub rev: u64,
-    /// The cluster time of its start.
+    /// The time of its start, on the scale of [`Reach::Before`].
     pub started_at: u64,
     /// The version of its record.
     pub version: u64,
@@ -179,14 +200,18 @@ pub enum Response {
         /// The session that it has started or changed.
         session: Option<SeenSession>,
     },
+    /// The write was applied, but the response has no log index, as in the Redis protocol.
+    Acknowledged,
     /// An earlier call with the same idempotency key has started this session.
     Replayed(CallNumber),
     /// The write holds everywhere.
     Confirmed,
     /// The verdict about a session or a JWT.
-    Judged(Verdict, Option<SeenSession>),
-    /// The value under a key.
+    Verdict(Verdict, Option<SeenSession>),
+    /// The value under a key. A number that is not in the history is a value that no client saved.
     Value(Option<CallNumber>),
+    /// The number of listed sessions whose ID no start has returned.
+    Unidentified(usize),
 }
 
 /// One request with its response.
@@ -216,22 +241,42 @@ impl Call {
         }
     }
 
-    /// Whether a write was done, or its outcome is unknown.
+    /// Whether the client was told that a write was applied.
     #[must_use]
-    pub fn may_be_done(&self) -> bool {
-        matches!(self.response, Response::Done { .. } | Response::Unknown)
+    pub fn is_acknowledged(&self) -> bool {
+        matches!(
+            self.response,
+            Response::Done { .. } | Response::Acknowledged
+        )
+    }
+
+    /// Whether a write was applied, or its outcome is unknown.
+    #[must_use]
+    pub fn may_be_applied(&self) -> bool {
+        self.is_acknowledged() || self.response == Response::Unknown
+    }
+
+    /// Whether this is a session read with a barrier.
+    pub(crate) fn is_strict(&self) -> bool {
+        matches!(
+            self.request,
+            Request::Read {
+                is_strict: true,
+                ..
+            }
+        )
     }
 }
 
 impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ended = Some(self.ended.ms).filter(|_| self.response != Response::Unknown);
+        let ended = Some(self.ended.ms()).filter(|_| self.response != Response::Unknown);
         write!(
             f,
             "call {} at {:?}, {} to {} ms: {:?} -> {:?}",
             self.number,
             self.place,
-            self.began.ms,
+            self.began.ms(),
             ended.map_or("?".to_owned(), |ms| ms.to_string()),
             self.request,
             self.response
@@ -239,15 +284,15 @@ impl fmt::Display for Call {
     }
 }
 
-/// What one stream of the feed has sent, without a `resync` in between.
-#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub struct Stretch {
-    /// The position at its start.
-    pub after: u64,
-    /// The last position that it has named.
-    pub upto: u64,
-    /// The log indexes of its revocations.
-    pub revocations: Vec<u64>,
+/// One event of the revocation feed.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct FeedEvent {
+    /// The log index in the event's position, if it has one.
+    pub position: Option<u64>,
+    /// The data, if the event is a revocation.
+    pub revocation: Option<String>,
+    /// Who received the event, from where, and when. Only reports use it.
+    pub origin: String,
 }
 
 /// The digest that a node showed after an entry.
@@ -261,20 +306,26 @@ pub struct ShownDigest {
     pub digest: [u8; 32],
 }
 
-/// All that the callers saw in one simulation.
+/// Everything that the clients observed in one run.
 #[derive(Default)]
 pub struct History {
-    /// The largest `max_staleness` that the operator has set.
-    pub max_staleness_ms: u64,
+    /// The longest time after a write for which a local read may still miss it.
+    pub max_staleness_us: u64,
+    /// Whether a response can reach the client some time after the read took effect. If so, two
+    /// overlapping reads at one node may have taken effect in either order.
+    pub delays_responses: bool,
+    /// Whether session lifetimes are unknown. If so, a session may expire at any time, but its expiry
+    /// is as final as a revocation, and its record must never disappear.
+    pub lacks_lifetimes: bool,
     /// Whether the policy lets a new session end older ones of its user.
     pub evicts: bool,
     /// How long the machines of nodes have stood still, added up. A node takes such a pause for a step of its
     /// wall clock, and does not follow it at once.
     pub frozen_ms: u64,
-    /// The calls, in the order in which they began.
+    /// The calls, indexed by their number.
     pub calls: Vec<Call>,
-    /// The streams of all verifiers.
-    pub stretches: Vec<Stretch>,
+    /// The feed streams of all subscribers. A `resync` begins a new stream.
+    pub streams: Vec<Vec<FeedEvent>>,
     /// The digests of all nodes.
     pub digests: Vec<ShownDigest>,
     step: u64,
@@ -289,10 +340,7 @@ impl History {
             request,
             response: Response::Unknown,
             began: self.time(now_ms),
-            ended: Time {
-                ms: u64::MAX / 2,
-                step: 0,
-            },
+            ended: Time::NEVER,
         };
         self.calls.push(call);
         call.number
@@ -309,7 +357,7 @@ impl History {
     fn time(&mut self, ms: u64) -> Time {
         self.step += 1;
         Time {
-            ms,
+            us: ms * 1_000,
             step: self.step,
         }
     }

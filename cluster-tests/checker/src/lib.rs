@@ -1,58 +1,45 @@
-//! Checks a history against the guarantees G1 to G10. It has two kinds of rules: whatever was acknowledged
-//! must show in time, and whatever shows must come from a call that may have been done.
+//! Checks a history of client operations against the guarantees G1 to G10.
+//!
+//! The simulator records a [`History`] directly, and the process harness converts its recording to
+//! one. The [`rules`] are of two kinds: an acknowledged write must become visible in time, and
+//! whatever is visible must come from a write that may have been applied.
 
 mod feed;
-mod lives;
+pub mod history;
+mod lifecycle;
 mod log;
 mod plain;
+mod report;
+pub mod rules;
 mod sessions;
 #[cfg(test)]
 mod tests;
 mod values;
 
-pub(crate) use sessions::CLOCK_ERROR_MS;
+pub use feed::check_feed;
+pub use report::Violation;
+pub use sessions::CLOCK_ERROR_MS;
 
-use crate::history::{Call, History};
-use std::fmt;
+use history::{Call, History};
+use report::Report;
 
-/// A rule that a history breaks, with the evidence.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Violation {
-    /// The rule. It begins with the number of its guarantee, if it has one.
-    pub rule: &'static str,
-    /// One line for each call or fact that shows it.
-    pub evidence: Vec<String>,
+/// Returns all violations in a history.
+#[must_use]
+pub fn check(history: &History) -> Vec<Violation> {
+    check_with(history, &Call::to_string)
 }
 
-impl Violation {
-    fn new(rule: &'static str, calls: &[&Call]) -> Self {
-        let evidence = calls.iter().map(ToString::to_string).collect();
-        Self { rule, evidence }
-    }
-}
-
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.rule)?;
-        let mut lines = self.evidence.iter();
-        lines.try_for_each(|line| write!(f, "\n  {line}"))
-    }
-}
-
-/// Returns the first violation that it finds.
-pub fn check(history: &History) -> Result<(), Violation> {
-    log::check_digests(history)?;
-    log::check_order(history)?;
-    sessions::check(history)?;
-    values::check(history)?;
-    plain::check(history)?;
-    feed::check(history)
-}
-
-fn require(holds: bool, rule: &'static str, calls: &[&Call]) -> Result<(), Violation> {
-    if holds {
-        Ok(())
-    } else {
-        Err(Violation::new(rule, calls))
-    }
+/// Like [`check`], but the evidence shows each call as `describe` formats it.
+#[must_use]
+pub fn check_with(history: &History, describe: &dyn Fn(&Call) -> String) -> Vec<Violation> {
+    let mut report = Report::new(history, describe);
+    log::check_digests(history, &mut report);
+    log::check_order(history, &mut report);
+    sessions::check(history, &mut report);
+    values::check(history, &mut report);
+    plain::check_counter(history, &mut report);
+    plain::check_lock(history, &mut report);
+    let mut violations = report.violations;
+    violations.extend(check_feed(&history.streams, feed::acknowledged(history)));
+    violations
 }

@@ -1,164 +1,217 @@
-//! Collects for each session when it may have ended at the earliest, and when it had certainly ended.
+//! Groups a history by session. A session only moves from absent to active to ended, so it is enough
+//! to know which calls may have ended it, and after which call it had certainly ended.
 
 use crate::history::{
     Call, CallNumber, History, NewSession, Reach, Request, Response, SeenSession, Verdict,
 };
 use std::collections::BTreeMap;
 
-/// The first calls after which a revocation or a change certainly held.
+/// The earliest calls that prove that a revocation or a change had taken effect.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Holds<'a> {
-    /// After this call, it was committed.
-    pub(super) committed: Option<&'a Call>,
-    /// After this call, it held everywhere.
-    pub(super) confirmed: Option<&'a Call>,
+pub(crate) struct Proof<'a> {
+    /// After this call, the write was committed.
+    pub(crate) committed: Option<&'a Call>,
+    /// After this call, the write was in effect everywhere.
+    pub(crate) confirmed: Option<&'a Call>,
 }
 
-impl<'a> Holds<'a> {
-    /// Keeps the earlier calls of both.
-    pub(super) fn add(&mut self, other: Self) {
-        let first = |one: Option<&'a Call>, other| {
-            let both = one.into_iter().chain(other);
-            both.min_by_key(|call: &&Call| call.ended)
-        };
-        self.committed = first(self.committed, other.committed);
-        self.confirmed = first(self.confirmed, other.confirmed);
+impl<'a> Proof<'a> {
+    /// Keeps the earlier calls of both proofs.
+    pub(crate) fn merge(&mut self, other: Self) {
+        self.committed = earliest(self.committed.into_iter().chain(other.committed));
+        self.confirmed = earliest(self.confirmed.into_iter().chain(other.confirmed));
     }
 }
 
-/// All that the history says about one session.
-pub(super) struct Life<'a> {
-    pub(super) start: &'a Call,
-    pub(super) new: NewSession,
-    /// What the start or a read has shown, and the call that has shown it.
-    pub(super) seen: Option<(SeenSession, &'a Call)>,
-    /// The first call that may have revoked it.
-    pub(super) first_cause: Option<&'a Call>,
-    pub(super) ending: Holds<'a>,
-    /// The changes that may have been done.
-    pub(super) changes: Vec<&'a Call>,
-    /// The reads and verifications that got a verdict.
-    pub(super) verdicts: Vec<(Verdict, &'a Call)>,
+/// The call that ended first.
+pub(crate) fn earliest<'a>(calls: impl Iterator<Item = &'a Call>) -> Option<&'a Call> {
+    calls.min_by_key(|call| call.ended)
 }
 
-/// The sessions and the withdrawals of a history.
+/// Everything that the history says about one session.
+pub(crate) struct Lifecycle<'a> {
+    pub(crate) start: &'a Call,
+    pub(crate) new: NewSession,
+    /// The session's record, if the start or a read returned it.
+    seen: Option<SeenSession>,
+    /// The earliest call that proves that the session exists.
+    pub(crate) created: Option<&'a Call>,
+    /// The calls that may have revoked or evicted the session.
+    pub(crate) causes: Vec<&'a Call>,
+    pub(crate) ended: Proof<'a>,
+    /// The changes that may have been applied.
+    pub(crate) changes: Vec<&'a Call>,
+    /// The reads and verifications that returned a verdict.
+    pub(crate) verdicts: Vec<(Verdict, &'a Call)>,
+    /// The ones among them that showed that the session had ended permanently.
+    pub(crate) rejections: Vec<&'a Call>,
+}
+
+/// The sessions and key withdrawals of a history.
 #[derive(Default)]
-pub(super) struct Lives<'a> {
-    pub(super) sessions: BTreeMap<CallNumber, Life<'a>>,
-    /// The withdrawals that may have been done, by their signing key.
-    pub(super) withdrawals: BTreeMap<usize, Vec<&'a Call>>,
+pub(crate) struct Lifecycles<'a> {
+    pub(crate) sessions: BTreeMap<CallNumber, Lifecycle<'a>>,
+    /// The withdrawals that may have been applied, by signing key.
+    pub(crate) withdrawals: BTreeMap<usize, Vec<&'a Call>>,
     confirmations: BTreeMap<CallNumber, &'a Call>,
+    /// The writes that may end sessions, indexed because a history can have thousands of each.
+    endings: BTreeMap<Target, Vec<&'a Call>>,
 }
 
-impl<'a> Lives<'a> {
-    pub(super) fn new(history: &'a History) -> Self {
-        let mut lives = Self::default();
-        history.calls.iter().for_each(|call| lives.note(call));
-        let may_end = |call: &&Call| match call.request {
-            Request::Start(new) => history.evicts || new.earlier.is_some(),
-            Request::Save(_) | Request::Move(..) => history.evicts,
-            Request::Revoke(_) => true,
-            _ => false,
-        };
-        let possible = history.calls.iter().filter(|call| call.may_be_done());
-        let endings: Vec<&Call> = possible.filter(may_end).collect();
-        // The session of an actor comes before those in which the actor acts.
-        for session in lives.sessions.keys().copied().collect::<Vec<_>>() {
-            let (first_cause, ending) = lives.find_ending(session, &endings, history.evicts);
-            let life = lives.life(session);
-            (life.first_cause, life.ending) = (first_cause, ending);
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Target {
+    Session(CallNumber),
+    User(u64),
+    All,
+}
+
+impl<'a> Lifecycles<'a> {
+    pub(crate) fn new(history: &'a History) -> Self {
+        let mut all = Self::default();
+        for call in &history.calls {
+            if let Request::Start(new) = call.request {
+                all.sessions.insert(call.number, Lifecycle::new(call, new));
+            }
         }
-        lives
+        for call in &history.calls {
+            all.add_response(call, history);
+            if call.may_be_applied() {
+                all.add_write(call, history);
+            }
+        }
+        // An actor's session has a lower number than the sessions that inherit its end.
+        for session in all.sessions.keys().copied().collect::<Vec<_>>() {
+            let (causes, ended) = all.find_end(&all.sessions[&session], history);
+            let session = all.session(session);
+            (session.causes, session.ended) = (causes, ended);
+        }
+        all
     }
 
-    /// When a write certainly held.
-    pub(super) fn holds(&self, write: &'a Call) -> Holds<'a> {
-        Holds {
-            committed: write.index().map(|_| write),
+    /// The calls that prove that a write had taken effect.
+    pub(crate) fn proof(&self, write: &'a Call) -> Proof<'a> {
+        Proof {
+            committed: write.is_acknowledged().then_some(write),
             confirmed: self.confirmations.get(&write.number).copied(),
         }
     }
 
-    fn life(&mut self, session: CallNumber) -> &mut Life<'a> {
-        let life = self.sessions.get_mut(&session);
-        life.expect("a call names only sessions that an earlier one has tried to start")
+    fn session(&mut self, session: CallNumber) -> &mut Lifecycle<'a> {
+        let session = self.sessions.get_mut(&session);
+        session.expect("a session's number is that of its start")
     }
 
-    fn note(&mut self, call: &'a Call) {
-        match (call.request, call.response) {
-            (Request::Start(new), response) => {
-                let seen = match response {
-                    Response::Done { session, .. } => session.map(|seen| (seen, call)),
-                    _ => None,
-                };
-                let life = Life {
-                    start: call,
-                    new,
-                    seen,
-                    first_cause: None,
-                    ending: Holds::default(),
-                    changes: Vec::new(),
-                    verdicts: Vec::new(),
-                };
-                self.sessions.insert(call.number, life);
-            }
-            (Request::Change(session), _) if call.may_be_done() => {
-                self.life(session).changes.push(call);
-            }
-            (Request::Revoke(Reach::SigningKey(key)), _) if call.may_be_done() => {
-                self.withdrawals.entry(key).or_default().push(call);
-            }
+    fn add_response(&mut self, call: &'a Call, history: &History) {
+        let (session, verdict, seen) = match (call.request, call.response) {
             (Request::Confirm(write), Response::Confirmed) => {
                 self.confirmations.insert(write, call);
+                return;
             }
-            (Request::Read { session, .. }, Response::Judged(verdict, seen)) => {
-                let life = self.life(session);
-                life.seen = life.seen.or(seen.map(|seen| (seen, call)));
-                life.verdicts.push((verdict, call));
+            (Request::Read { session, .. }, Response::Verdict(verdict, seen)) => {
+                (session, verdict, seen)
             }
-            (Request::Verify(jwt), Response::Judged(verdict, _)) => {
-                self.life(jwt.session).verdicts.push((verdict, call));
+            (Request::Verify(jwt), Response::Verdict(verdict, _)) => (jwt.session, verdict, None),
+            _ => return,
+        };
+        let session = self.session(session);
+        session.seen = session.seen.or(seen);
+        session.created = earliest(session.created.into_iter().chain(seen.map(|_| call)));
+        session.verdicts.push((verdict, call));
+        if verdict == Verdict::Revoked || verdict == Verdict::Expired && history.lacks_lifetimes {
+            session.rejections.push(call);
+        }
+    }
+
+    fn add_write(&mut self, call: &'a Call, history: &History) {
+        let mut may_end = |target| self.endings.entry(target).or_default().push(call);
+        match call.request {
+            Request::Start(new) => {
+                let evicted = new.user.filter(|_| history.evicts).map(Target::User);
+                let replaced = new.earlier.map(Target::Session);
+                replaced.into_iter().chain(evicted).for_each(may_end);
             }
+            Request::Save(key) | Request::Move(_, key) if history.evicts => {
+                may_end(Target::User(key.user))
+            }
+            Request::Revoke(Reach::Session(session)) => may_end(Target::Session(session)),
+            Request::Revoke(Reach::User(user, _) | Reach::Linked(user, _)) => {
+                may_end(Target::User(user))
+            }
+            Request::Revoke(Reach::Before(_)) => may_end(Target::All),
+            Request::Revoke(Reach::SigningKey(key)) => {
+                self.withdrawals.entry(key).or_default().push(call)
+            }
+            Request::Change(session) => self.session(session).changes.push(call),
             _ => {}
         }
     }
 
-    fn find_ending(
-        &self,
-        session: CallNumber,
-        endings: &[&'a Call],
-        evicts: bool,
-    ) -> (Option<&'a Call>, Holds<'a>) {
-        let life = &self.sessions[&session];
-        let Some((seen, _)) = life.seen else {
-            return (None, Holds::default());
-        };
-        let actor = life.new.actor.map(|actor| &self.sessions[&actor]);
-        let mut first_cause = actor.and_then(|actor| actor.first_cause);
-        let mut ending = actor.map(|actor| actor.ending).unwrap_or_default();
-        let later = endings.iter().copied();
-        for call in later.filter(|call| call.index().is_none_or(|index| index > seen.rev)) {
-            let is_meant = life.is_meant_by(call, seen);
-            if is_meant {
-                ending.add(self.holds(call));
-            }
-            let is_cause = is_meant || evicts && life.may_give_way_to(call);
-            if is_cause && first_cause.is_none_or(|first| call.began < first.began) {
-                first_cause = Some(call);
+    fn find_end(&self, session: &Lifecycle<'a>, history: &History) -> (Vec<&'a Call>, Proof<'a>) {
+        let actor = session.new.actor.map(|actor| &self.sessions[&actor]);
+        let (mut causes, mut ended) = actor
+            .map(|actor| (actor.causes.clone(), actor.ended))
+            .unwrap_or_default();
+        let targets = [Target::Session(session.start.number), Target::All];
+        let targets = targets
+            .into_iter()
+            .chain(session.new.user.map(Target::User));
+        let endings = targets
+            .filter_map(|target| self.endings.get(&target))
+            .flatten();
+        for call in endings.filter(|call| session.may_precede(call)) {
+            if session.is_revoked_by(call) {
+                ended.merge(self.proof(call));
+                causes.push(call);
+            } else if history.evicts && session.may_be_evicted_by(call) {
+                causes.push(call);
             }
         }
-        for (_, refusal) in life.verdicts.iter().filter(|it| it.0 == Verdict::Revoked) {
-            ending.add(Holds {
-                committed: Some(refusal),
-                confirmed: None,
-            });
-        }
-        (first_cause, ending)
+        let committed = earliest(session.rejections.iter().copied());
+        ended.merge(Proof {
+            committed,
+            confirmed: None,
+        });
+        (causes, ended)
     }
 }
 
-impl Life<'_> {
-    fn is_meant_by(&self, call: &Call, seen: SeenSession) -> bool {
+impl<'a> Lifecycle<'a> {
+    fn new(start: &'a Call, new: NewSession) -> Self {
+        Self {
+            start,
+            new,
+            seen: match start.response {
+                Response::Done { session, .. } => session,
+                _ => None,
+            },
+            created: start.is_acknowledged().then_some(start),
+            causes: Vec::new(),
+            ended: Proof::default(),
+            changes: Vec::new(),
+            verdicts: Vec::new(),
+            rejections: Vec::new(),
+        }
+    }
+
+    /// The reads and verifications that returned this verdict.
+    pub(crate) fn with_verdict(&self, verdict: Verdict) -> impl Iterator<Item = &'a Call> {
+        let matching = self
+            .verdicts
+            .iter()
+            .filter(move |(other, _)| *other == verdict);
+        matching.map(|(_, call)| *call)
+    }
+
+    /// Whether the session may have started before a write. The log indexes decide. If one is unknown,
+    /// the write counts as later unless it was acknowledged before the start began.
+    fn may_precede(&self, write: &Call) -> bool {
+        match self.seen.zip(write.index()) {
+            Some((seen, index)) => seen.rev < index,
+            None => self.start.began <= write.ended,
+        }
+    }
+
+    fn is_revoked_by(&self, call: &Call) -> bool {
         let own = self.start.number;
         match call.request {
             Request::Start(new) => new.earlier == Some(own) && self.new.user.is_some(),
@@ -166,7 +219,9 @@ impl Life<'_> {
             Request::Revoke(Reach::User(user, except)) => {
                 self.new.user == Some(user) && except != Some(own)
             }
-            Request::Revoke(Reach::Before(moment)) => seen.started_at < moment,
+            Request::Revoke(Reach::Before(time)) => {
+                self.seen.is_none_or(|seen| seen.started_at < time)
+            }
             Request::Revoke(Reach::Linked(user, second)) => {
                 self.new.user == Some(user) && self.new.linked_at.is_some_and(|at| at <= second)
             }
@@ -174,7 +229,7 @@ impl Life<'_> {
         }
     }
 
-    fn may_give_way_to(&self, call: &Call) -> bool {
+    fn may_be_evicted_by(&self, call: &Call) -> bool {
         let user = match call.request {
             Request::Start(new) if call.number != self.start.number => new.user,
             Request::Save(key) | Request::Move(_, key) => Some(key.user),

@@ -1,194 +1,256 @@
 //! The rules for what nodes and verifiers say about a session.
 
-use super::lives::{Holds, Life, Lives};
-use super::{Violation, require};
-use crate::history::{Call, History, JwtFacts, Reach, Request, Response, SeenSession, Verdict};
+use crate::history::{Call, History, JwtFacts, Reach, Request, Response, Verdict};
+use crate::lifecycle::{Lifecycle, Lifecycles, Proof, earliest};
+use crate::report::Report;
+use crate::rules;
 use std::collections::BTreeMap;
 
-/// How far the cluster time of a node may be from true time, milliseconds: a node follows a step of its
-/// clock of up to 5 s, and an entry may have passed on the step of another.
-pub(crate) const CLOCK_ERROR_MS: u64 = 11_000;
-/// A node keeps the record of an ended session at least this long, by true time.
-const RECORD_LIFE_MS: u64 = 60_000 - CLOCK_ERROR_MS;
+/// How far a node's cluster time may be from true time. A node follows a clock step of up to 5 s, and
+/// a log entry may pass on another node's step.
+pub const CLOCK_ERROR_MS: u64 = 11_000;
+/// A node keeps the record of an ended session for at least this long, in true time.
+const RECORD_RETENTION_MS: u64 = 60_000 - CLOCK_ERROR_MS;
 
-pub(super) fn check(history: &History) -> Result<(), Violation> {
-    let judge = SessionJudge {
-        history,
-        lives: Lives::new(history),
-    };
-    judge.check_retries()?;
-    for life in judge.lives.sessions.values() {
-        if let Some((_, read)) = life.seen {
-            let rule = "G7: a session exists although its start was refused";
-            require(life.start.may_be_done(), rule, &[life.start, read])?;
+pub(crate) fn check(history: &History, report: &mut Report) {
+    let all = Lifecycles::new(history);
+    check_retries(history, &all, report);
+    check_starts(history, &all, report);
+    for session in all.sessions.values() {
+        for accept in session.with_verdict(Verdict::Active) {
+            check_accept(history, &all, session, accept, report);
         }
-        let mut first_refusal_at = BTreeMap::new();
-        let mut verdicts = life.verdicts.clone();
-        verdicts.sort_by_key(|(_, call)| call.ended);
-        for (verdict, call) in verdicts {
-            judge.check_verdict(life, verdict, call)?;
-            if verdict == Verdict::Revoked {
-                first_refusal_at.entry(call.place).or_insert(call);
-            } else if let Some(refusal) = first_refusal_at.get(&call.place) {
-                let rule = "G5: a node or a verifier accepts what it has refused";
-                require(verdict != Verdict::Active, rule, &[refusal, call])?;
-            }
+        check_revocation_point(session, report);
+        for (verdict, call) in &session.verdicts {
+            check_rejection(history, &all, session, (*verdict, call), report);
         }
+        check_no_revival(history, session, report);
     }
-    Ok(())
 }
 
-struct SessionJudge<'a> {
-    history: &'a History,
-    lives: Lives<'a>,
+/// All calls with one idempotency key start at most one session.
+fn check_retries(history: &History, all: &Lifecycles, report: &mut Report) {
+    let mut started = BTreeMap::new();
+    for session in all.sessions.values() {
+        let number = match session.start.response {
+            Response::Replayed(number) => Some(number),
+            _ => session.created.map(|_| session.start.number),
+        };
+        if let Some((key, number)) = session.new.retries.zip(number) {
+            let first = &history.calls[*started.entry(key).or_insert(number)];
+            let is_once = first.number == number && first.may_be_applied();
+            report.require(is_once, rules::RETRY_DUPLICATED, &[first, session.start]);
+        }
+    }
 }
 
-impl SessionJudge<'_> {
-    /// All calls with one idempotency key start at most one session.
-    fn check_retries(&self) -> Result<(), Violation> {
-        let mut started = BTreeMap::new();
-        for life in self.lives.sessions.values() {
-            let session = match life.start.response {
-                Response::Replayed(session) => Some(session),
-                _ => life.seen.map(|_| life.start.number),
-            };
-            if let Some((key, session)) = life.new.retries.zip(session) {
-                let first = &self.history.calls[*started.entry(key).or_insert(session)];
-                let rule = "G7: a retry has started a second session, or names a refused one";
-                let is_once = first.number == session && first.may_be_done();
-                require(is_once, rule, &[first, life.start])?;
-            }
+/// Every session that a read or a listing shows comes from a start that may have been applied. Each
+/// start that returned no session ID explains one unidentified session.
+fn check_starts(history: &History, all: &Lifecycles, report: &mut Report) {
+    let mut unidentified: BTreeMap<_, Vec<&Call>> = BTreeMap::new();
+    for session in all.sessions.values() {
+        let start = session.start;
+        if let Some(read) = session.created {
+            report.require(
+                start.may_be_applied(),
+                rules::SESSION_WITHOUT_START,
+                &[start, read],
+            );
         }
-        Ok(())
-    }
-
-    fn check_verdict(&self, life: &Life, verdict: Verdict, call: &Call) -> Result<(), Violation> {
-        let has_begun = |cause: &Call| cause.began < call.ended;
-        let evidence = [life.start, call];
-        match (verdict, call.request) {
-            (Verdict::Active, _) => self.check_acceptance(life, call),
-            (Verdict::Revoked, _) => {
-                let rule = "G7: a session is revoked although each revocation was refused";
-                require(life.first_cause.is_some_and(has_begun), rule, &evidence)
-            }
-            (Verdict::NotFound, _) => {
-                let rule = "G1, G10: an acknowledged session is not found";
-                require(may_be_absent(life, call), rule, &evidence)
-            }
-            (Verdict::Changed, _) => {
-                let rule = "G7: a session is changed although each change was refused";
-                require(life.changes.iter().any(|it| has_begun(it)), rule, &evidence)
-            }
-            (Verdict::KeyWithdrawn, Request::Verify(jwt)) => {
-                let rule = "G6: a key is withdrawn although each withdrawal was refused";
-                require(self.withdrawals(jwt).any(has_begun), rule, &evidence)
-            }
-            (Verdict::Invalid, Request::Verify(jwt)) => {
-                let is_valid = jwt.is_young
-                    && !self.withdrawals(jwt).any(has_begun)
-                    && !self.may_lack_signer(call);
-                require(!is_valid, "G6: a valid JWT is called invalid", &evidence)
-            }
-            // The wall clock of a verifier may be wrong.
-            (_, Request::Verify(_)) => Ok(()),
-            (_, _) => {
-                let rule = "G5: a session has expired before its time";
-                let at_ms = call.ended.ms + self.history.frozen_ms;
-                require(may_have_expired(life, at_ms), rule, &evidence)
-            }
+        if session.new.is_unidentified && start.may_be_applied() {
+            unidentified
+                .entry(session.new.user)
+                .or_default()
+                .push(start);
         }
     }
-
-    fn check_acceptance(&self, life: &Life, call: &Call) -> Result<(), Violation> {
-        self.check_in_time(life.ending, call)?;
-        let version = match (call.request, call.response) {
-            (Request::Verify(jwt), _) => {
-                for withdrawal in self.withdrawals(jwt) {
-                    self.check_in_time(self.lives.holds(withdrawal), call)?;
-                }
-                jwt.version
-            }
-            (_, Response::Judged(_, Some(seen))) => {
-                self.check_claims(life, seen, call)?;
-                seen.version
-            }
-            _ => return Ok(()),
-        };
-        for change in &life.changes {
-            if matches!(change.response, Response::Done { session: Some(new), .. } if new.version > version)
-            {
-                self.check_in_time(self.lives.holds(change), call)?;
-            }
-        }
-        let expiries = life.verdicts.iter().filter(|it| it.0 == Verdict::Expired);
-        for (_, expiry) in expiries.filter(|it| matches!(it.1.request, Request::Read { .. })) {
-            let rule = "G5: an expired session is active again";
-            let is_soon = call.began.ms <= expiry.ended.ms + CLOCK_ERROR_MS;
-            require(is_soon, rule, &[expiry, call])?;
-        }
-        Ok(())
-    }
-
-    fn check_claims(&self, life: &Life, seen: SeenSession, read: &Call) -> Result<(), Violation> {
-        let Some(change) = seen.change.map(|change| &self.history.calls[change]) else {
-            return Ok(());
-        };
-        let rule = "G7: a session shows a change that was refused";
-        require(life.changes.contains(&change), rule, &[change, read])
-    }
-
-    /// Checks that an acceptance does not come too late after a revocation or a change.
-    fn check_in_time(&self, holds: Holds, accept: &Call) -> Result<(), Violation> {
-        if let Some(confirmed) = holds.confirmed {
-            let rule = "G4: a session is accepted after the confirmation";
-            require(accept.began < confirmed.ended, rule, &[confirmed, accept])?;
-        }
-        let Some(committed) = holds.committed else {
-            return Ok(());
-        };
-        if let Request::Read {
-            is_strict: true, ..
-        } = accept.request
+    for list in &history.calls {
+        if let (Request::List(user), Response::Unidentified(listed)) = (list.request, list.response)
         {
-            let rule = "G2: a strict read misses a write that was acknowledged before it";
-            return require(accept.began < committed.ended, rule, &[committed, accept]);
+            let starts = unidentified.get(&Some(user)).into_iter().flatten();
+            let possible = starts.filter(|start| start.began < list.ended).count();
+            report.require(listed <= possible, rules::SESSION_WITHOUT_START, &[list]);
         }
-        let rule = "G3: a session is accepted for longer than max_staleness";
-        let is_in_time = accept.began.ms <= committed.ended.ms + self.history.max_staleness_ms;
-        require(is_in_time, rule, &[committed, accept])
-    }
-
-    /// A withdrawal makes the next key the signer at once. If that key is new itself, a fresh verifier
-    /// need not know it yet.
-    fn may_lack_signer(&self, verify: &Call) -> bool {
-        let is_withdrawal = |it: &Call| matches!(it.request, Request::Revoke(Reach::SigningKey(_)));
-        let changes = self.history.calls.iter().filter(|it| {
-            (is_withdrawal(it) || it.request == Request::Other("RotateSigningKey"))
-                && it.may_be_done()
-                && it.began < verify.ended
-                && verify.began.ms <= it.ended.ms.saturating_add(self.history.max_staleness_ms)
-        });
-        let changes: Vec<_> = changes.collect();
-        changes.len() > 1 && changes.into_iter().any(is_withdrawal)
-    }
-
-    fn withdrawals(&self, jwt: JwtFacts) -> impl Iterator<Item = &Call> {
-        let withdrawals = self.lives.withdrawals.get(&jwt.key);
-        withdrawals.into_iter().flatten().copied()
     }
 }
 
-/// The session of a visitor is deleted when others need its room.
-fn may_be_absent(life: &Life, read: &Call) -> bool {
-    let was_shown = life.seen.is_some_and(|(_, shown)| shown.ended < read.began);
-    let long_ago = read.ended.ms.saturating_sub(RECORD_LIFE_MS);
-    !was_shown
-        || life.new.user.is_none()
-        || life.first_cause.is_some_and(|it| it.began.ms < long_ago)
-        || may_have_expired(life, long_ago)
+/// An accept must reflect the session's end, withdrawals of the JWT's key, and newer versions.
+fn check_accept(
+    history: &History,
+    all: &Lifecycles,
+    session: &Lifecycle,
+    accept: &Call,
+    report: &mut Report,
+) {
+    let mut missed = session.ended;
+    let mut version = u64::MAX;
+    if let Request::Verify(jwt) = accept.request {
+        version = jwt.version;
+        withdrawals(all, jwt).for_each(|withdrawal| missed.merge(all.proof(withdrawal)));
+    } else if let Response::Verdict(_, Some(seen)) = accept.response {
+        version = seen.version;
+        if let Some(change) = seen.change.map(|change| &history.calls[change]) {
+            let is_possible = session.changes.contains(&change);
+            report.require(is_possible, rules::CLAIMS_WITHOUT_CHANGE, &[change, accept]);
+        }
+    }
+    for change in &session.changes {
+        if matches!(change.response, Response::Done { session: Some(new), .. } if new.version > version)
+        {
+            missed.merge(all.proof(change));
+        }
+    }
+    check_in_time(history, missed, accept, report);
 }
 
-fn may_have_expired(life: &Life, at_ms: u64) -> bool {
-    let expires_ms = life.new.ttl_ms.map(|ttl_ms| life.start.began.ms + ttl_ms);
+/// An accept may miss a write only until the bound of its read level, or until the confirmation.
+fn check_in_time(history: &History, missed: Proof, accept: &Call, report: &mut Report) {
+    if let Some(committed) = missed.committed {
+        let (is_in_time, rule) = if accept.is_strict() {
+            (accept.began <= committed.ended, rules::STRICT_READ_STALE)
+        } else {
+            let bound_us = committed.ended.us + history.max_staleness_us;
+            (accept.began.us <= bound_us, rules::STALENESS_EXCEEDED)
+        };
+        report.require(is_in_time, rule, &[committed, accept]);
+    }
+    if let Some(confirmed) = missed.confirmed {
+        let is_in_time = accept.began <= confirmed.ended;
+        report.require(
+            is_in_time,
+            rules::ACCEPTED_AFTER_CONFIRMATION,
+            &[confirmed, accept],
+        );
+    }
+}
+
+/// Some revocation must be able to take effect between the last strict accept and the first strict
+/// rejection. Other rules report a session without any revocation, and reads in the wrong order.
+fn check_revocation_point(session: &Lifecycle, report: &mut Report) {
+    let accepts = session
+        .with_verdict(Verdict::Active)
+        .filter(|call| call.is_strict());
+    let rejections = session
+        .rejections
+        .iter()
+        .copied()
+        .filter(|call| call.is_strict());
+    if let Some(accept) = accepts.max_by_key(|call| call.began)
+        && let Some(rejection) = earliest(rejections)
+        && matches!(rejection.response, Response::Verdict(Verdict::Revoked, _))
+        && accept.began <= rejection.ended
+        && !session.causes.is_empty()
+    {
+        let fits = |cause: &&Call| cause.began <= rejection.ended && accept.began <= cause.ended;
+        let has_point = session.causes.iter().any(fits);
+        report.require(has_point, rules::NO_REVOCATION_POINT, &[accept, rejection]);
+    }
+}
+
+/// Each rejection needs a cause that began before the rejection ended.
+fn check_rejection(
+    history: &History,
+    all: &Lifecycles,
+    session: &Lifecycle,
+    (verdict, call): (Verdict, &Call),
+    report: &mut Report,
+) {
+    let has_begun = |cause: &Call| cause.began <= call.ended;
+    let any_has_begun = |causes: &[&Call]| causes.iter().copied().any(has_begun);
+    let (has_cause, rule) = match (verdict, call.request) {
+        (Verdict::Active, _) => return,
+        (Verdict::Revoked, _) => (any_has_begun(&session.causes), rules::REVOKED_WITHOUT_CAUSE),
+        (Verdict::NotFound, _) => (may_be_absent(history, session, call), rules::SESSION_LOST),
+        (Verdict::Changed, _) => (
+            any_has_begun(&session.changes),
+            rules::CHANGED_WITHOUT_CAUSE,
+        ),
+        (Verdict::KeyWithdrawn, Request::Verify(jwt)) => (
+            withdrawals(all, jwt).any(has_begun),
+            rules::WITHDRAWN_WITHOUT_CAUSE,
+        ),
+        (Verdict::Invalid, Request::Verify(jwt)) => (
+            !jwt.is_young || withdrawals(all, jwt).any(has_begun) || may_lack_signer(history, call),
+            rules::VALID_JWT_REJECTED,
+        ),
+        // A verifier's wall clock may be wrong.
+        (_, Request::Verify(_)) => return,
+        (_, _) => (
+            history.lacks_lifetimes
+                || may_have_expired(session, call.ended.ms() + history.frozen_ms),
+            rules::EXPIRED_EARLY,
+        ),
+    };
+    report.require(has_cause, rule, &[session.start, call]);
+}
+
+/// A node or verifier never accepts what it has rejected, and nobody accepts a session once the clock
+/// error can no longer explain that a node showed it as expired.
+fn check_no_revival(history: &History, session: &Lifecycle, report: &mut Report) {
+    let mut first_at = BTreeMap::new();
+    for rejection in &session.rejections {
+        let first = first_at.entry(rejection.place).or_insert(*rejection);
+        if rejection.ended < first.ended {
+            *first = rejection;
+        }
+    }
+    let expiries = session.with_verdict(Verdict::Expired);
+    let expiry = earliest(expiries.filter(|call| matches!(call.request, Request::Read { .. })));
+    for accept in session.with_verdict(Verdict::Active) {
+        if let Some(rejection) = first_at.get(&accept.place) {
+            let decided = if history.delays_responses {
+                accept.began
+            } else {
+                accept.ended
+            };
+            let is_earlier = decided <= rejection.ended;
+            report.require(
+                is_earlier,
+                rules::ACCEPTED_AFTER_REJECTION,
+                &[rejection, accept],
+            );
+        }
+        if let Some(expiry) = expiry {
+            let is_soon = accept.began.ms() <= expiry.ended.ms() + CLOCK_ERROR_MS;
+            report.require(is_soon, rules::EXPIRY_UNDONE, &[expiry, accept]);
+        }
+    }
+}
+
+/// A withdrawal makes the next key the signer immediately. If that key is also new, a fresh verifier
+/// may not know it yet.
+fn may_lack_signer(history: &History, verify: &Call) -> bool {
+    let is_withdrawal = |call: &Call| matches!(call.request, Request::Revoke(Reach::SigningKey(_)));
+    let changes = history.calls.iter().filter(|call| {
+        (is_withdrawal(call) || call.request == Request::Other("RotateSigningKey"))
+            && call.may_be_applied()
+            && call.began < verify.ended
+            && verify.began.us <= call.ended.us + history.max_staleness_us
+    });
+    let changes: Vec<_> = changes.collect();
+    changes.len() > 1 && changes.into_iter().any(is_withdrawal)
+}
+
+fn withdrawals<'a>(all: &Lifecycles<'a>, jwt: JwtFacts) -> impl Iterator<Item = &'a Call> {
+    all.withdrawals.get(&jwt.key).into_iter().flatten().copied()
+}
+
+/// An anonymous session can be evicted without a trace, and the record of an ended one is purged.
+fn may_be_absent(history: &History, session: &Lifecycle, read: &Call) -> bool {
+    let existed = session.created.is_some_and(|call| call.ended <= read.began);
+    let purge_ms = read.ended.ms().saturating_sub(RECORD_RETENTION_MS);
+    let may_be_purged = may_have_expired(session, purge_ms)
+        || session
+            .causes
+            .iter()
+            .any(|cause| cause.began.ms() < purge_ms);
+    !existed || session.new.user.is_none() || may_be_purged && !history.lacks_lifetimes
+}
+
+fn may_have_expired(session: &Lifecycle, at_ms: u64) -> bool {
+    let expires_ms = session
+        .new
+        .ttl_ms
+        .map(|ttl_ms| session.start.began.ms() + ttl_ms);
     expires_ms.is_some_and(|expires_ms| expires_ms <= at_ms + CLOCK_ERROR_MS)
 }

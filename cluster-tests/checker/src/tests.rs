@@ -1,11 +1,11 @@
 //! Each rule finds a history that breaks it, and passes the nearest one that does not.
 
-use super::check;
 use crate::history::Verdict::{Active, Expired, Invalid, KeyWithdrawn, NotFound, Revoked};
 use crate::history::{
-    History, JwtFacts, NewSession, Place, Reach, Request, Response, SeenSession, ShownDigest,
-    StoredKey, Stretch, Verdict,
+    FeedEvent, History, JwtFacts, NewSession, Place, Reach, Request, Response, SeenSession,
+    ShownDigest, StoredKey, Verdict,
 };
+use crate::{check, rules};
 
 type Step = (u64, Request, Response);
 
@@ -15,7 +15,11 @@ const SEEN: SeenSession = SeenSession {
     version: 1,
     change: None,
 };
-const KEY: StoredKey = StoredKey { number: 0, user: 1 };
+const KEY: StoredKey = StoredKey {
+    number: 0,
+    user: 1,
+    session: None,
+};
 const REVOKE: Request = Request::Revoke(Reach::User(1, None));
 const VERIFY: Request = Request::Verify(JwtFacts {
     session: 0,
@@ -27,7 +31,7 @@ const VERIFY: Request = Request::Verify(JwtFacts {
 /// Each call ends before the next one begins, and goes to another node.
 fn history(steps: &[Step]) -> History {
     let mut history = History::default();
-    history.max_staleness_ms = 2_000;
+    history.max_staleness_us = 2_000_000;
     for (node, (ms, request, response)) in (0..).zip(steps) {
         let call = history.begin(*ms, Place::Node(node), *request);
         history.end(*ms, call, *response);
@@ -37,7 +41,8 @@ fn history(steps: &[Step]) -> History {
 
 /// The guarantee that the history breaks; empty if it breaks none.
 fn broken(history: &History) -> &'static str {
-    check(history).map_or_else(|it| it.rule.split(':').next().unwrap(), |()| "")
+    let first = check(history).into_iter().next();
+    first.map_or("", |violation| violation.rule.split(':').next().unwrap())
 }
 
 fn after_a_start(steps: &[Step]) -> &'static str {
@@ -59,8 +64,23 @@ fn done(index: u64) -> Response {
 }
 
 fn read(ms: u64, session: usize, is_strict: bool, verdict: Verdict) -> Step {
-    let response = Response::Judged(verdict, (verdict != NotFound).then_some(SEEN));
+    let response = Response::Verdict(verdict, (verdict != NotFound).then_some(SEEN));
     (ms, Request::Read { session, is_strict }, response)
+}
+
+fn event(index: u64, is_revocation: bool) -> FeedEvent {
+    FeedEvent {
+        position: Some(index),
+        revocation: is_revocation.then(String::new),
+        origin: String::new(),
+    }
+}
+
+fn broken_rules(history: &History) -> Vec<&'static str> {
+    check(history)
+        .iter()
+        .map(|violation| violation.rule)
+        .collect()
 }
 
 #[test]
@@ -143,7 +163,7 @@ fn acknowledged_write_must_stay() {
 #[test]
 fn only_a_withdrawal_ends_a_key() {
     let withdraw = (5, Request::Revoke(Reach::SigningKey(0)), done(11));
-    let verify = |verdict| (3_000, VERIFY, Response::Judged(verdict, None));
+    let verify = |verdict| (3_000, VERIFY, Response::Verdict(verdict, None));
     assert_eq!(after_a_start(&[verify(Invalid)]), "G6");
     assert_eq!(after_a_start(&[verify(KeyWithdrawn)]), "G6");
     assert_eq!(after_a_start(&[withdraw, verify(KeyWithdrawn)]), "");
@@ -154,11 +174,11 @@ fn only_a_withdrawal_ends_a_key() {
 fn stream_must_have_each_revocation_once() {
     let with = |revocations: &[u64]| {
         let mut history = history(&[(1, REVOKE, done(11)), (2, REVOKE, done(12))]);
-        history.stretches.push(Stretch {
-            after: 10,
-            upto: 12,
-            revocations: revocations.to_vec(),
-        });
+        let events = revocations.iter().map(|index| event(*index, true));
+        let stream = [event(10, false)].into_iter().chain(events);
+        history
+            .streams
+            .push(stream.chain([event(12, false)]).collect());
         broken(&history)
     };
     assert_eq!(with(&[11, 12]), "");
@@ -220,9 +240,76 @@ fn lock_has_one_holder() {
 #[test]
 fn only_a_signer_just_published_may_be_unknown() {
     let withdraw = |ms, key| (ms, Request::Revoke(Reach::SigningKey(key)), done(11 + ms));
-    let refusal = |ms| (ms, VERIFY, Response::Judged(Invalid, None));
+    let refusal = |ms| (ms, VERIFY, Response::Verdict(Invalid, None));
     let (first, second) = (withdraw(5, 1), withdraw(9, 2));
     assert_eq!(after_a_start(&[second, refusal(10)]), "G6");
     assert_eq!(after_a_start(&[first, second, refusal(2_005)]), "");
     assert_eq!(after_a_start(&[first, second, refusal(2_006)]), "G6");
+}
+
+#[test]
+fn change_needs_a_cause_and_must_show() {
+    let login = (0, start(NewSession::default()), done(10));
+    let then =
+        |response, step| broken_rules(&history(&[login, (5, Request::Change(0), response), step]));
+    let seen = Some(SeenSession {
+        version: 2,
+        change: Some(1),
+        ..SEEN
+    });
+    let old = read(9, 0, true, Active);
+    let new = (9, old.1, Response::Verdict(Active, seen));
+    let outdated = (9, VERIFY, Response::Verdict(Verdict::Changed, None));
+    for (step, rule) in [
+        (new, rules::CLAIMS_WITHOUT_CHANGE),
+        (outdated, rules::CHANGED_WITHOUT_CAUSE),
+    ] {
+        assert_eq!(then(Response::Refused, step), [rule]);
+        assert!(then(Response::Unknown, step).is_empty());
+    }
+    let changed = Response::Done {
+        index: 11,
+        count: 0,
+        session: seen,
+    };
+    assert_eq!(then(changed, old), [rules::STRICT_READ_STALE]);
+}
+
+#[test]
+fn expiry_is_final_after_the_clock_error() {
+    let login = start(NewSession {
+        ttl_ms: Some(5),
+        ..NewSession::default()
+    });
+    let accept_at = |ms| {
+        broken_rules(&history(&[
+            (0, login, done(10)),
+            read(5, 0, true, Expired),
+            read(ms, 0, true, Active),
+        ]))
+    };
+    assert!(accept_at(11_005).is_empty());
+    assert_eq!(accept_at(11_006), [rules::EXPIRY_UNDONE]);
+}
+
+#[test]
+fn overlapping_reads_are_ordered_unless_responses_are_delayed() {
+    let login = (0, start(NewSession::default()), done(10));
+    let mut history = history(&[login, (1, REVOKE, done(11))]);
+    let (accept, reject) = (read(0, 0, false, Active), read(0, 0, false, Revoked));
+    let calls = [accept.1, reject.1].map(|read| history.begin(2, Place::Node(1), read));
+    history.end(3, calls[1], reject.2);
+    history.end(4, calls[0], accept.2);
+    assert_eq!(broken_rules(&history), [rules::ACCEPTED_AFTER_REJECTION]);
+    history.delays_responses = true;
+    assert!(broken_rules(&history).is_empty());
+}
+
+#[test]
+fn stream_must_have_what_another_stream_received() {
+    let streams = [
+        vec![event(11, true)],
+        vec![event(10, false), event(12, false)],
+    ];
+    assert_eq!(crate::check_feed(&streams, [])[0].rule, rules::FEED_GAP);
 }

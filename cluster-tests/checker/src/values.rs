@@ -1,73 +1,120 @@
-//! Each key of an application has the value of its last save (G1, G2, G7).
+//! A strict read of a stored session returns the value of its last save (G1, G2, G7). Each save has a
+//! unique value, so a read identifies the save that it observed.
 
-use super::{Violation, require};
-use crate::history::{Call, History, Reach, Request, Response, StoredKey};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::history::{Call, CallNumber, History, Reach, Request, Response, StoredKey, Time};
+use crate::report::Report;
+use crate::rules;
+use std::collections::BTreeMap;
 
-pub(super) fn check(history: &History) -> Result<(), Violation> {
-    let mut writes_under: BTreeMap<StoredKey, Vec<&Call>> = BTreeMap::new();
-    let mut loads = Vec::new();
+type Load<'a> = (&'a Call, Option<CallNumber>);
+
+pub(crate) fn check(history: &History, report: &mut Report) {
+    let mut loads_by_key: BTreeMap<StoredKey, Vec<Load>> = BTreeMap::new();
     for call in &history.calls {
         if let (Request::Load(key), Response::Value(value)) = (call.request, call.response) {
-            loads.push((call, key, value));
+            loads_by_key.entry(key).or_default().push((call, value));
         }
     }
-    for key in loads.iter().map(|it| it.1).collect::<BTreeSet<_>>() {
-        let is_write = |call: &&Call| may_save(call, key) || may_end(call, key);
-        writes_under.insert(key, history.calls.iter().filter(is_write).collect());
-    }
-    for (load, key, value) in loads {
-        let writes = writes_under[&key].iter().copied();
-        let writes = writes.filter(|write| write.began < load.ended);
-        let before = writes.clone().filter(|write| write.ended < load.began);
-        let last = (before.filter(|it| has_saved(it) || has_ended(it))).max_by_key(|it| it.index());
-        match (value.map(|save| &history.calls[save]), last) {
-            (Some(save), last) => {
-                let rule = "G7: a key has the value of a save that was refused";
-                require(may_save(save, key), rule, &[save, load])?;
-                if let Some(last) = last.filter(|_| save.index().is_some()) {
-                    let rule = "G2: a read sees a value that an acknowledged write has replaced";
-                    require(save.index() >= last.index(), rule, &[save, last, load])?;
+    let all_writes: Vec<_> = history
+        .calls
+        .iter()
+        .filter(|call| call.request.is_write())
+        .collect();
+    for (key, loads) in loads_by_key {
+        let mut writes = all_writes.clone();
+        writes.retain(|write| may_save(write, key) || may_end(write, key));
+        let applied_by = applied_by(&writes, &loads);
+        for (load, value) in loads {
+            let applied = writes.iter().copied().filter(|write| {
+                applied_by
+                    .get(&write.number)
+                    .is_some_and(|time| *time < load.began)
+            });
+            match value.map(|save| history.calls.get(save)) {
+                Some(Some(save)) if may_save(save, key) && save.began <= load.ended => {
+                    check_current(save, load, applied, applied_by[&save.number], report);
                 }
+                Some(save) => {
+                    let calls: Vec<_> = save.into_iter().chain([load]).collect();
+                    report.require(false, rules::VALUE_WITHOUT_SAVE, &calls);
+                }
+                None if history.evicts => {}
+                None => check_absent(key, load, &writes, report),
             }
-            (None, Some(save)) if has_saved(save) && !history.evicts => {
-                let may_follow = |end: &Call| end.index().is_none_or(|it| Some(it) > save.index());
-                let has_cause = writes.clone().any(|it| may_end(it, key) && may_follow(it));
-                require(has_cause, "G1: an acknowledged save is lost", &[save, load])?;
-            }
-            (None, _) => {}
         }
     }
-    Ok(())
 }
 
-/// A save that counts 0 was dropped as late.
+/// The time by which each write had certainly taken effect: it was acknowledged, or a read saw it.
+fn applied_by(writes: &[&Call], loads: &[Load]) -> BTreeMap<CallNumber, Time> {
+    let certain = writes.iter().filter(|write| is_certain(write));
+    let mut times: BTreeMap<_, _> = certain.map(|write| (write.number, write.ended)).collect();
+    for (load, value) in loads {
+        if let Some(save) = value {
+            let time = times.entry(*save).or_insert(load.ended);
+            *time = load.ended.min(*time);
+        }
+    }
+    times
+}
+
+/// None of the writes `applied` before the load may follow the save, in the log or in real time.
+fn check_current<'a>(
+    save: &Call,
+    load: &Call,
+    mut applied: impl Iterator<Item = &'a Call>,
+    saved_by: Time,
+    report: &mut Report,
+) {
+    let follows = |write: &&Call| {
+        write.began > saved_by || save.index().is_some() && write.index() > save.index()
+    };
+    if let Some(newer) = applied.find(follows) {
+        report.require(false, rules::VALUE_STALE, &[save, newer, load]);
+    }
+}
+
+/// If the last acknowledged write was a save, the key is empty only if a later write may have ended it.
+fn check_absent(key: StoredKey, load: &Call, writes: &[&Call], report: &mut Report) {
+    let acknowledged = writes
+        .iter()
+        .filter(|write| is_certain(write) && write.ended < load.began);
+    let last = acknowledged.max_by_key(|write| write.index());
+    if let Some(save) = last.filter(|write| matches!(write.request, Request::Save(_))) {
+        let has_cause = writes.iter().any(|end| {
+            let may_follow = end.index().is_none() || end.index() > save.index();
+            may_end(end, key) && end.began <= load.ended && may_follow
+        });
+        report.require(has_cause, rules::VALUE_LOST, &[save, load]);
+    }
+}
+
+/// A save with a count of 0 was dropped as a late save.
 fn may_save(call: &Call, key: StoredKey) -> bool {
     let is_dropped = matches!(call.response, Response::Done { count: 0, .. });
     matches!(call.request, Request::Save(to) | Request::Move(_, to) if to == key)
-        && call.may_be_done()
+        && call.may_be_applied()
         && !is_dropped
 }
 
 fn may_end(call: &Call, key: StoredKey) -> bool {
-    let is_meant = match call.request {
+    let is_target = match call.request {
         Request::Remove(from) | Request::Move(from, _) => from == key,
-        Request::Revoke(Reach::User(user, _)) => user == key.user,
+        Request::Revoke(Reach::User(user, except)) => {
+            user == key.user && (except.is_none() || except != key.session)
+        }
         Request::Revoke(Reach::Before(_)) => true,
         _ => false,
     };
-    is_meant && call.may_be_done()
+    is_target && call.may_be_applied()
 }
 
-/// A transaction does not say whether its save was dropped.
-fn has_saved(write: &Call) -> bool {
-    matches!(write.request, Request::Save(_)) && write.index().is_some()
-}
-
-fn has_ended(write: &Call) -> bool {
-    let is_certain = matches!(
+/// Whether a write to a key certainly replaced or removed its value. A transaction does not report
+/// whether its save was dropped, and a cutoff may have spared the session.
+fn is_certain(write: &Call) -> bool {
+    let is_unconditional = matches!(
         write.request,
-        Request::Remove(_) | Request::Revoke(Reach::User(..))
+        Request::Save(_) | Request::Remove(_) | Request::Revoke(Reach::User(..))
     );
-    is_certain && write.index().is_some()
+    is_unconditional && write.is_acknowledged()
 }

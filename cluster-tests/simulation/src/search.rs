@@ -1,8 +1,8 @@
 //! Runs seeds on all cores until one fails, and says how to repeat that one.
 
-use crate::judge::Violation;
 use crate::world::{self, Summary};
 use curfew_platform::clock::Clock;
+use history_checker::Violation;
 use std::fmt::Display;
 use std::ops::Range;
 use std::process::ExitCode;

@@ -1,36 +1,44 @@
-//! Checks whether the guarantees allow what the clients saw. It does not read any log of a node.
+//! Checks what the clients observed against the guarantees. The rules are in the `history-checker`
+//! crate, which the simulator also uses; this module converts the harness's recordings to its model.
 
-mod feeds;
-mod sessions;
-mod values;
+mod convert;
+#[cfg(test)]
+mod tests;
 
-pub use feeds::feeds;
-pub use sessions::history;
+pub use history_checker::Violation;
 
+use crate::feed::ReceivedEvent;
 use crate::history::HistoryLine;
-use std::fmt;
+use convert::Conversion;
+use history_checker::history::FeedEvent;
+use std::collections::BTreeSet;
 
-/// A broken rule.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Violation {
-    /// The number of the rule. [`history()`] and [`feeds()`] list the rules.
-    pub rule: u8,
-    /// What happened, and the lines of the history that show it.
-    pub what: String,
+/// Checks a history, whose lines may be in any order. `max_staleness_ms` is the policy's value. A
+/// verifier must follow the same rules as a node that reads with `local`.
+#[must_use]
+pub fn history(lines: &[HistoryLine], max_staleness_ms: u64) -> Vec<Violation> {
+    let conversion = Conversion::new(lines, max_staleness_ms);
+    history_checker::check_with(&conversion.history, &|call| conversion.describe(call))
 }
 
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "rule {}: {}", self.rule, self.what)
+/// Checks the events of each subscriber against the log indexes of all acknowledged revocations. All
+/// connections of a subscriber form one stream, until a `resync`.
+#[must_use]
+pub fn feeds(subscribers: &[Vec<ReceivedEvent>], acknowledged: &BTreeSet<u64>) -> Vec<Violation> {
+    let mut streams = Vec::new();
+    for (subscriber, events) in subscribers.iter().enumerate() {
+        let convert = |event: &ReceivedEvent| FeedEvent {
+            position: event.index(),
+            revocation: (event.event == "revocation").then(|| event.data.clone()),
+            origin: format!(
+                "{} for subscriber {subscriber} on connection {} to node {} at {} us",
+                event.event, event.connection, event.node, event.at
+            ),
+        };
+        let runs = events.split(|event| event.event == "resync");
+        streams.extend(runs.map(|run| run.iter().map(convert).collect()));
     }
-}
-
-fn broken(rule: u8, what: &str, lines: &[&HistoryLine]) -> Violation {
-    let told: Vec<String> = lines.iter().map(|it| format!("    {it:?}")).collect();
-    Violation {
-        rule,
-        what: format!("{what}:\n{}", told.join("\n")),
-    }
+    history_checker::check_feed(&streams, acknowledged.iter().copied())
 }
 
 /// Fails if there are violations, and lists them all.
@@ -39,11 +47,11 @@ fn broken(rule: u8, what: &str, lines: &[&HistoryLine]) -> Violation {
 /// When there is a violation.
 #[track_caller]
 pub fn none_of(violations: &[Violation]) {
-    let told: Vec<String> = violations.iter().map(Violation::to_string).collect();
+    let messages: Vec<String> = violations.iter().map(Violation::to_string).collect();
     assert!(
-        told.is_empty(),
-        "{} promises were broken:\n{}",
-        told.len(),
-        told.join("\n")
+        messages.is_empty(),
+        "the history has {} violations:\n{}",
+        messages.len(),
+        messages.join("\n")
     );
 }

@@ -1,8 +1,11 @@
-//! For each rule, a minimal history that breaks it and a similar one that is allowed. The last test
-//! changes one line of valid histories, and the checker must notice it.
+//! Runs recorded histories through the conversion and the checker: for each rule, a minimal history
+//! that breaks it and a similar one that is allowed.
 
 use super::*;
 use crate::chance::Chance;
+use crate::history::{Operation, OperationOutcome};
+use OperationOutcome::{Accepted, Acknowledged, Refused, Unknown};
+use history_checker::rules::*;
 
 const STALENESS_MS: u64 = 2_000;
 
@@ -115,7 +118,7 @@ fn no(node: u64, strict: bool, code: &str, t0: u64, t1: u64) -> HistoryLine {
 }
 
 #[track_caller]
-fn breaks(rules: &[u8], lines: &[HistoryLine]) {
+fn breaks(rules: &[&str], lines: &[HistoryLine]) {
     let told = history(lines, STALENESS_MS);
     assert_eq!(
         told.iter().map(|it| it.rule).collect::<Vec<_>>(),
@@ -126,8 +129,8 @@ fn breaks(rules: &[u8], lines: &[HistoryLine]) {
 
 #[test]
 fn rule_2_indexes_follow_real_time() {
-    breaks(&[2], &[started(5, 0, 10), revoked(4, 20, 30)]);
-    breaks(&[2], &[started(5, 0, 10), revoked(5, 5, 30)]);
+    breaks(&[INDEX_ORDER], &[started(5, 0, 10), revoked(4, 20, 30)]);
+    breaks(&[INDEX_REUSED], &[started(5, 0, 10), revoked(5, 5, 30)]);
     breaks(&[], &[started(5, 0, 10), revoked(4, 10, 30)]);
     breaks(&[], &[started(5, 0, 10), revoked(6, 20, 30)]);
 }
@@ -135,7 +138,7 @@ fn rule_2_indexes_follow_real_time() {
 #[test]
 fn rule_3_no_strict_accept_after_the_acknowledgement() {
     breaks(
-        &[3],
+        &[STRICT_READ_STALE],
         &[started(1, 0, 10), revoked(2, 20, 30), yes(2, true, 31, 40)],
     );
     breaks(
@@ -151,7 +154,7 @@ fn rule_3_no_strict_accept_after_the_acknowledgement() {
         ],
     );
     breaks(
-        &[3],
+        &[STRICT_READ_STALE],
         &[
             started(1, 0, 10),
             all_revoked(2, None, 20, 30),
@@ -181,11 +184,11 @@ fn rule_3_no_strict_accept_after_the_acknowledgement() {
 fn rule_11_nobody_accepts_what_was_ended_everywhere() {
     let verifier = crate::load::tries::NOT_A_NODE + 1;
     breaks(
-        &[11],
+        &[ACCEPTED_AFTER_CONFIRMATION],
         &[started(1, 0, 10), confirmed(20, 30), yes(2, false, 31, 40)],
     );
     breaks(
-        &[11],
+        &[ACCEPTED_AFTER_CONFIRMATION],
         &[
             started(1, 0, 10),
             confirmed(20, 30),
@@ -193,7 +196,7 @@ fn rule_11_nobody_accepts_what_was_ended_everywhere() {
         ],
     );
     breaks(
-        &[11, 11],
+        &[ACCEPTED_AFTER_CONFIRMATION, ACCEPTED_AFTER_CONFIRMATION],
         &[
             started(1, 0, 10),
             confirmed(20, 30),
@@ -214,7 +217,7 @@ fn rule_11_nobody_accepts_what_was_ended_everywhere() {
         ],
     );
     breaks(
-        &[3, 11],
+        &[STRICT_READ_STALE, ACCEPTED_AFTER_CONFIRMATION],
         &[started(1, 0, 10), confirmed(20, 30), yes(2, true, 31, 40)],
     );
 }
@@ -222,7 +225,7 @@ fn rule_11_nobody_accepts_what_was_ended_everywhere() {
 #[test]
 fn rule_4_one_instant_of_ending_fits_all() {
     breaks(
-        &[4, 7],
+        &[STRICT_READ_STALE, ACCEPTED_AFTER_REJECTION],
         &[
             started(1, 0, 10),
             perhaps_revoked(20, 30),
@@ -231,7 +234,7 @@ fn rule_4_one_instant_of_ending_fits_all() {
         ],
     );
     breaks(
-        &[4, 12],
+        &[STRICT_READ_STALE],
         &[
             started(1, 0, 10),
             perhaps_revoked(20, 30),
@@ -250,7 +253,7 @@ fn rule_4_one_instant_of_ending_fits_all() {
     );
     // The only possible revocation was over before the accept began.
     breaks(
-        &[3, 4],
+        &[STRICT_READ_STALE, NO_REVOCATION_POINT],
         &[
             started(1, 0, 10),
             revoked(2, 20, 30),
@@ -263,11 +266,11 @@ fn rule_4_one_instant_of_ending_fits_all() {
 #[test]
 fn rule_5_a_refusal_has_its_cause() {
     breaks(
-        &[5],
+        &[REVOKED_WITHOUT_CAUSE],
         &[started(1, 0, 10), no(2, false, "session_revoked", 20, 30)],
     );
     breaks(
-        &[5],
+        &[REVOKED_WITHOUT_CAUSE],
         &[
             started(1, 0, 10),
             no(2, false, "session_revoked", 20, 30),
@@ -292,7 +295,7 @@ fn rule_5_a_refusal_has_its_cause() {
 fn rule_6_local_reads_keep_the_bound() {
     let s = STALENESS_MS * 1_000;
     breaks(
-        &[6],
+        &[STALENESS_EXCEEDED],
         &[
             started(1, 0, 10),
             revoked(2, 20, 30),
@@ -313,7 +316,7 @@ fn rule_6_local_reads_keep_the_bound() {
 fn rules_7_and_12_what_ended_stays_ended() {
     let s = STALENESS_MS * 1_000;
     breaks(
-        &[7],
+        &[ACCEPTED_AFTER_REJECTION],
         &[
             started(1, 0, 10),
             revoked(2, 20, 90),
@@ -332,7 +335,7 @@ fn rules_7_and_12_what_ended_stays_ended() {
         ],
     );
     breaks(
-        &[12],
+        &[STALENESS_EXCEEDED],
         &[
             started(1, 0, 10),
             perhaps_revoked(20, 90),
@@ -345,7 +348,7 @@ fn rules_7_and_12_what_ended_stays_ended() {
 #[test]
 fn rule_10_an_acknowledged_session_is_found() {
     breaks(
-        &[10],
+        &[SESSION_LOST],
         &[started(1, 0, 10), no(3, false, "session_not_found", 10, 30)],
     );
     breaks(
@@ -403,7 +406,7 @@ fn valid_histories_pass_and_changed_ones_fail() {
 fn lies(good: &[HistoryLine]) -> Vec<Vec<HistoryLine>> {
     let mut bad = Vec::new();
     let done: Vec<usize> = (0..good.len())
-        .filter(|at| index(&good[*at]).is_some())
+        .filter(|at| good[*at].is_acknowledged())
         .collect();
     if let [.., before, last] = done[..] {
         // Swap the indexes of two writes that did not overlap.
@@ -412,7 +415,10 @@ fn lies(good: &[HistoryLine]) -> Vec<Vec<HistoryLine>> {
         lines[before].ending = std::mem::replace(&mut lines[last].ending, moved);
         bad.push(lines);
     }
-    if let Some(at) = good.iter().position(|it| says(it, "session_revoked")) {
+    if let Some(at) = good
+        .iter()
+        .position(|line| matches!(line.ending, OperationOutcome::Refused { .. }))
+    {
         // Move a refusal to a time before the first revocation, or turn it into a strict accept.
         let mut lines = good.to_vec();
         lines[at].t0 = good[0].t1 + 1;
@@ -455,7 +461,207 @@ fn session_of_a_refused_start_is_found() {
     let code = "no_leader".to_owned();
     let refused = OperationOutcome::Refused { code };
     assert!(rules(refused.clone(), &["s"]).is_empty());
-    assert_eq!(rules(refused, &["s", "late"]), [15]);
+    assert_eq!(rules(refused, &["s", "late"]), [SESSION_WITHOUT_START]);
     assert!(rules(OperationOutcome::Unknown, &["s", "late"]).is_empty());
-    assert_eq!(rules(OperationOutcome::Unknown, &["s", "a", "b"]), [15]);
+    assert_eq!(
+        rules(OperationOutcome::Unknown, &["s", "a", "b"]),
+        [SESSION_WITHOUT_START]
+    );
+}
+
+/// The rules that a sequence of operations breaks. A step with an outcome is a save, and others are loads.
+fn value_rules(steps: &[(u64, Option<OperationOutcome>)]) -> Vec<&'static str> {
+    let lines = steps.iter().zip(0..).map(|((save, ending), at)| {
+        let (session, save) = ("s".to_owned(), *save);
+        HistoryLine {
+            client: "c".to_owned(),
+            node: 1,
+            operation: match ending {
+                Some(_) => Operation::Save { session, save },
+                None => Operation::Load { session, save },
+            },
+            t0: 10 * at,
+            t1: 10 * at + 5,
+            ending: ending.clone().unwrap_or(Accepted),
+        }
+    });
+    let broken = history(&lines.collect::<Vec<_>>(), 2_000);
+    broken.iter().map(|it| it.rule).collect()
+}
+
+#[test]
+fn refused_or_unsent_value_breaks_rule_13() {
+    let code = "LOADING".to_owned();
+    assert_eq!(
+        value_rules(&[(1, Some(Refused { code })), (1, None)]),
+        [VALUE_WITHOUT_SAVE]
+    );
+    assert_eq!(
+        value_rules(&[(1, None), (1, Some(Acknowledged))]),
+        [VALUE_WITHOUT_SAVE]
+    );
+}
+
+#[test]
+fn replaced_value_breaks_rule_14() {
+    let done = |save| (save, Some(Acknowledged));
+    assert_eq!(value_rules(&[done(1), done(2), (1, None)]), [VALUE_STALE]);
+    let seen = [done(1), (2, Some(Unknown)), (2, None), (1, None)];
+    assert_eq!(value_rules(&seen), [VALUE_STALE]);
+}
+
+#[test]
+fn unknown_save_may_come_late_or_never() {
+    let (unknown, done) = ((1, Some(Unknown)), (2, Some(Acknowledged)));
+    assert!(value_rules(&[done.clone(), unknown.clone(), (2, None)]).is_empty());
+    assert!(value_rules(&[unknown, done, (2, None), (1, None)]).is_empty());
+}
+
+fn event(connection: u64, event: &str, index: u64) -> ReceivedEvent {
+    ReceivedEvent {
+        connection,
+        node: 1,
+        at: 0,
+        id: Some(format!("7f3ac210.{index}")),
+        event: event.to_owned(),
+        data: format!("{{\"index\":{index}}}"),
+    }
+}
+
+#[track_caller]
+fn feed_violations(events: Vec<ReceivedEvent>, acknowledged: &[u64]) -> usize {
+    feeds(&[events], &acknowledged.iter().copied().collect()).len()
+}
+
+#[test]
+fn complete_events_in_order_pass() {
+    let good = vec![
+        event(1, "hello", 3),
+        event(1, "revocation", 4),
+        event(1, "heartbeat", 6),
+        event(2, "hello", 6),
+        event(2, "revocation", 7),
+        event(2, "heartbeat", 7),
+    ];
+    assert_eq!(feed_violations(good, &[2, 4, 7]), 0);
+    let resynced = vec![
+        event(1, "revocation", 4),
+        event(2, "hello", 9),
+        event(2, "resync", 9),
+        event(2, "revocation", 4),
+        event(2, "revocation", 10),
+    ];
+    assert_eq!(feed_violations(resynced, &[4, 10]), 0);
+}
+
+#[test]
+fn gaps_repetitions_and_reversals_are_caught() {
+    assert_eq!(
+        feed_violations(vec![event(1, "hello", 3), event(1, "heartbeat", 6)], &[4]),
+        1,
+        "skipped in silence"
+    );
+    assert_eq!(
+        feed_violations(
+            vec![event(1, "revocation", 4), event(2, "revocation", 4)],
+            &[4]
+        ),
+        1,
+        "told twice across a resume"
+    );
+    assert_eq!(
+        feed_violations(
+            vec![event(1, "revocation", 5), event(1, "revocation", 4)],
+            &[]
+        ),
+        1,
+        "out of order"
+    );
+    assert_eq!(
+        feed_violations(
+            vec![event(1, "heartbeat", 6), event(1, "revocation", 5)],
+            &[]
+        ),
+        1,
+        "a heartbeat ran ahead"
+    );
+    assert_eq!(
+        feed_violations(vec![event(1, "hello", 6), event(1, "revocation", 5)], &[]),
+        1,
+        "the hello ran ahead"
+    );
+    assert_eq!(
+        feed_violations(vec![event(1, "heartbeat", 6), event(2, "hello", 5)], &[]),
+        1,
+        "the hello fell back"
+    );
+    let mut other = event(1, "revocation", 4);
+    other.data.push(' ');
+    assert_eq!(
+        feeds(
+            &[vec![event(1, "revocation", 4)], vec![other]],
+            &BTreeSet::new()
+        )
+        .len(),
+        1,
+        "bytes differ"
+    );
+}
+
+#[test]
+fn revocation_event_needs_a_position() {
+    let event = ReceivedEvent {
+        id: None,
+        ..event(1, "revocation", 4)
+    };
+    assert_eq!(
+        feeds(&[vec![event]], &BTreeSet::new())[0].rule,
+        FEED_POSITION_MISSING
+    );
+}
+
+#[test]
+fn observed_expiry_is_final() {
+    let expired = || no(2, false, "session_expired", 20, 30);
+    breaks(
+        &[],
+        &[expired(), yes(2, true, 25, 40), yes(3, false, 31, 40)],
+    );
+    breaks(&[STRICT_READ_STALE], &[expired(), yes(3, true, 31, 40)]);
+    breaks(
+        &[ACCEPTED_AFTER_REJECTION],
+        &[expired(), yes(2, false, 31, 40)],
+    );
+}
+
+#[test]
+fn cutoff_revokes_only_earlier_sessions() {
+    let cutoff = |below| line(1, Operation::RevokeBefore { below }, 20, 30, Acknowledged);
+    breaks(&[], &[started(5, 0, 10), cutoff(5), yes(2, true, 31, 40)]);
+    breaks(
+        &[STRICT_READ_STALE],
+        &[started(5, 0, 10), cutoff(6), yes(2, true, 31, 40)],
+    );
+}
+
+#[test]
+fn violation_lists_the_related_operations_in_time_order() {
+    let session = "unrelated".to_owned();
+    let lines = [
+        yes(2, true, 31, 40),
+        line(1, Operation::RevokeSession { session }, 5, 6, Unknown),
+        all_revoked(2, None, 20, 30),
+        no(3, false, "node_stale", 12, 15),
+        started(1, 0, 10),
+    ];
+    let [accept, _, revoke, stale, start] = &lines;
+    let expected = format!(
+        "{STRICT_READ_STALE}\n  {revoke}\n  {accept}\n  all related operations, by start time:\n    \
+         {start}\n    {stale}\n  > {revoke}\n  > {accept}"
+    );
+    assert_eq!(history(&lines, STALENESS_MS)[0].to_string(), expected);
+    assert_eq!(
+        accept.to_string(),
+        r#"31 to 40 us, client "c", node 2: Read { session: "s", strict: true } -> Accepted"#
+    );
 }

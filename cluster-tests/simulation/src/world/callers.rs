@@ -116,7 +116,11 @@ fn new_session(user: u64, other: CallNumber, its: NewSession) -> NewSession {
 fn any_key(plan: &Plan) -> StoredKey {
     let number = below(STORED_KEYS);
     let user = number % plan.users;
-    StoredKey { number, user }
+    StoredKey {
+        number,
+        user,
+        session: None,
+    }
 }
 
 /// Lets each node try to write until it has done that once.
@@ -155,6 +159,15 @@ pub(super) fn read_everything(plan: &Plan, hosts: &Hosts) {
     }
     for number in 0..STORED_KEYS {
         let user = number % plan.users;
-        any_member().call(|node| reads::load(node, StoredKey { number, user }));
+        any_member().call(|node| {
+            reads::load(
+                node,
+                StoredKey {
+                    number,
+                    user,
+                    session: None,
+                },
+            )
+        });
     }
 }

@@ -6,7 +6,7 @@ use super::node::{Node, NodeHost};
 use super::notes;
 use super::plan::Plan;
 use super::verifier::VerifierHost;
-use crate::judge::Violation;
+use history_checker::Violation;
 use simulated_machine::chance::{below, within};
 use simulated_machine::network::{self, Host, now_ms};
 use std::ops::RangeInclusive;

@@ -4,9 +4,9 @@
 use super::machine::WALL_MS_AT_START;
 use super::node::Node;
 use super::notes;
-use crate::judge::{CLOCK_ERROR_MS, Violation};
 use curfew_consensus::raft::BarrierError;
 use curfew_model::domain::Session;
+use history_checker::{CLOCK_ERROR_MS, Violation};
 use simulated_machine::network::{self, Host, now_ms};
 
 /// When the cluster first applied its entries, on whichever node.

@@ -21,8 +21,8 @@ mod writes;
 pub(crate) use summary::Summary;
 
 use crate::history::{Call, Response};
-use crate::judge::{self, Violation};
 use faults::Faults;
+use history_checker::Violation;
 use hosts::Hosts;
 use plan::Plan;
 use simulated_machine::network::{self, now_ms};
@@ -49,7 +49,9 @@ pub(crate) fn run(seed: u64) -> Result<Summary, Violation> {
     drop(hosts);
     let (history, reached) = notes::take();
     // A wrong response says more than the standstill that may follow it.
-    judge::check(&history)?;
+    if let Some(violation) = history_checker::check(&history).into_iter().next() {
+        return Err(violation);
+    }
     lived?;
     Ok(Summary::new(&history, reached))
 }
@@ -98,11 +100,11 @@ fn check_calm(plan: &Plan, began_ms: u64) -> Result<(), Violation> {
     let round_trip_ms = 2 * plan.one_way_ms.end() + 2;
     let bound_ms = 2 * round_trip_ms + CALM_WORK_MAX_MS;
     // The periodic tasks never stop, so the end of the simulation may cut their last calls.
-    let judged_ms = began_ms..now_ms() - bound_ms;
+    let checked_ms = began_ms..now_ms() - bound_ms;
     let is_late = |call: &&Call| {
         let has_failed = matches!(call.response, Response::Unknown | Response::Unavailable);
-        let is_slow = call.ended.ms - call.began.ms > bound_ms;
-        judged_ms.contains(&call.began.ms) && call.request.is_write() && (has_failed || is_slow)
+        let is_slow = call.ended.ms() - call.began.ms() > bound_ms;
+        checked_ms.contains(&call.began.ms()) && call.request.is_write() && (has_failed || is_slow)
     };
     match notes::with(|notes| notes.history.calls.iter().find(is_late).copied()) {
         None => Ok(()),

@@ -6,7 +6,6 @@ use super::own_build::for_consensus;
 use super::plan::{HEARTBEAT_MS, Plan};
 use super::{api, duties, notes};
 use crate::history::ShownDigest;
-use crate::judge::Violation;
 use curfew_consensus::feed::{FeedLimits, Hub};
 use curfew_consensus::raft::{
     Advertised, ClientEndpoints, Cluster, ConsensusSettings, Encryption, Endpoint, Inherited,
@@ -20,6 +19,7 @@ use curfew_model::domain::LogIndex;
 use curfew_platform::clock::{Clock, ClusterClock, wait};
 use curfew_platform::dice;
 use curfew_state::View;
+use history_checker::Violation;
 use simulated_machine::Disk;
 use simulated_machine::network::{self, Host};
 use simulated_machine::process::TcpListener;

@@ -3,8 +3,8 @@
 use super::invariants::AppliedTimes;
 use super::plan::Plan;
 use crate::history::{CallNumber, History, JwtFacts, NewSession, Place, Request, Response};
-use crate::judge::Violation;
 use curfew_model::domain::{LimitMode, SessionId};
+use history_checker::Violation;
 use simulated_machine::chance::magnitude;
 use simulated_machine::network::{Host, now_ms};
 use std::cell::RefCell;
@@ -67,7 +67,7 @@ pub(super) fn begin(plan: &Plan) {
     with(|notes| {
         let limit = plan.policy.sessions_per_user;
         notes.history.evicts = limit.is_some_and(|it| it.mode == LimitMode::EvictOldest(()));
-        notes.history.max_staleness_ms = *plan.max_staleness_ms.end();
+        notes.history.max_staleness_us = plan.max_staleness_ms.end() * 1_000;
     });
 }
 

@@ -1,4 +1,4 @@
-//! The commands for plain values. The judge follows one counter and one lock. Other keys expire, and
+//! The commands for plain values. The checker follows one counter and one lock. Other keys expire, and
 //! become sessions and plain values in turn.
 
 use super::node::Node;

@@ -28,12 +28,15 @@ pub(super) fn seen(session: &Session) -> SeenSession {
 }
 
 pub(super) async fn read(node: Arc<Node>, session: CallNumber, is_strict: bool) {
-    let call = notes::begin_call(Place::Node(node.id), Request::Read { session, is_strict });
+    let call = notes::begin_call(
+        Place::Node(node.id.into()),
+        Request::Read { session, is_strict },
+    );
     let mut response = Response::Unavailable;
     let mut needs_barrier = is_strict;
     if !is_strict && node.cluster.freshness().fresh {
         response = look_up(&node, session);
-        needs_barrier = matches!(response, Response::Judged(Verdict::NotFound, _));
+        needs_barrier = matches!(response, Response::Verdict(Verdict::NotFound, _));
     }
     if needs_barrier {
         let barrier = checked_barrier(&node).await;
@@ -43,7 +46,7 @@ pub(super) async fn read(node: Arc<Node>, session: CallNumber, is_strict: bool) 
 }
 
 pub(super) async fn load(node: Arc<Node>, key: StoredKey) {
-    let call = notes::begin_call(Place::Node(node.id), Request::Load(key));
+    let call = notes::begin_call(Place::Node(node.id.into()), Request::Load(key));
     let value = |()| {
         let (now, state) = (node.cluster.now(), node.cluster.view().read());
         let session = state.active_by_token(&key_hash(key), now);
@@ -58,7 +61,7 @@ pub(super) async fn load(node: Arc<Node>, key: StoredKey) {
 fn look_up(node: &Node, number: CallNumber) -> Response {
     let (now, state) = (node.cluster.now(), node.cluster.view().read());
     let Some(session) = state.session(&session_id(number)) else {
-        return Response::Judged(Verdict::NotFound, None);
+        return Response::Verdict(Verdict::NotFound, None);
     };
     let verdict = match state.session_status(&session, now) {
         SessionStatus::Active => Verdict::Active,
@@ -73,7 +76,7 @@ fn look_up(node: &Node, number: CallNumber) -> Response {
     if verdict == Verdict::Active {
         mint_if_due(node, number, &session);
     }
-    Response::Judged(verdict, Some(seen(&session)))
+    Response::Verdict(verdict, Some(seen(&session)))
 }
 
 /// Makes a JWT if the callers hold none of this version and this signing key. A session that expires gets

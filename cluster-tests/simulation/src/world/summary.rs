@@ -20,19 +20,21 @@ impl Summary {
     pub(super) fn new(history: &History, mut reached: Reached) -> Self {
         for call in &history.calls {
             let what = match call.response {
-                Response::Done { .. } => "writes done",
+                Response::Done { .. } | Response::Acknowledged => "writes done",
                 Response::Refused => "writes refused",
                 Response::Replayed(_) => "writes replayed",
                 Response::Unknown => "calls with an unknown outcome",
                 Response::Unavailable => "calls while unavailable",
                 Response::Confirmed => "confirmations",
-                Response::Judged(..) | Response::Value(_) => "reads and verifications",
+                Response::Verdict(..) | Response::Value(_) | Response::Unidentified(_) => {
+                    "reads and verifications"
+                }
             };
             *reached.entry(what).or_default() += 1;
         }
         let mut trace = DefaultHasher::new();
         let packets = network::with(|network| network.trace());
-        (packets, &history.calls, &history.stretches).hash(&mut trace);
+        (packets, &history.calls, &history.streams).hash(&mut trace);
         Self {
             seeds: 1,
             simulated_ms: network::now_ms(),

@@ -6,7 +6,7 @@ use super::hosts::NODES;
 use super::machine::{Machine, WALL_MS_AT_START};
 use super::node::ISSUER;
 use super::notes::{self, HeldJwt};
-use crate::history::{JwtFacts, Place, Request, Response, Stretch, Verdict};
+use crate::history::{FeedEvent, JwtFacts, Place, Request, Response, Verdict};
 use bytes::BytesMut;
 use curfew_platform::clock::Clock;
 use curfew_platform::clock::wait::{Deadline, sleep, timeout, timeout_at};
@@ -105,7 +105,7 @@ impl VerifierHost {
                     Verdict::Invalid
                 }
             };
-            notes::end_call(call, Response::Judged(verdict, None));
+            notes::end_call(call, Response::Verdict(verdict, None));
         });
     }
 }
@@ -160,12 +160,12 @@ async fn attend(tracker: &mut Tracker, node: Host) -> Option<()> {
         .await
         .ok()??;
     tracker.opened();
-    let mut stretch = begin_stretch(position.index);
+    let mut stream = begin_stream(node, position.index);
     let patience = Duration::from_millis(magnitude(1_000..=8_000));
     let mut renewal_due = Deadline::after(patience);
     loop {
         let event = timeout_at(renewal_due, events.next()).await.ok()??.ok()?;
-        note_event(&mut stretch, &event);
+        note_event(node, &mut stream, &event);
         let due = tracker.stream(&event).expect("a node has written it");
         if due.renewed {
             renewal_due = Deadline::after(patience);
@@ -209,20 +209,25 @@ fn new_nonce(tracker: &mut Tracker) -> String {
     nonce
 }
 
-/// Returns the place of the new stretch in the history.
-fn begin_stretch(after: u64) -> usize {
+/// Returns the index of the new stream in the history.
+fn begin_stream(node: Host, after: u64) -> usize {
+    let start = feed_event(node, after, None);
     notes::with(|notes| {
-        notes.history.stretches.push(Stretch {
-            after,
-            upto: after,
-            revocations: Vec::new(),
-        });
-        notes.history.stretches.len() - 1
+        notes.history.streams.push(vec![start]);
+        notes.history.streams.len() - 1
     })
 }
 
+fn feed_event(node: Host, index: u64, revocation: Option<&str>) -> FeedEvent {
+    FeedEvent {
+        position: Some(index),
+        revocation: revocation.map(str::to_owned),
+        origin: format!("node {node} at {} ms", now_ms()),
+    }
+}
+
 /// Reads the event without the verifier's parser, as a plain subscriber would.
-fn note_event(stretch: &mut usize, event: &[u8]) {
+fn note_event(node: Host, stream: &mut usize, event: &[u8]) {
     let event = std::str::from_utf8(event).expect("an event is text");
     let field = |name| event.lines().find_map(|line| line.strip_prefix(name));
     let index = |position: &str| {
@@ -232,14 +237,11 @@ fn note_event(stretch: &mut usize, event: &[u8]) {
     };
     if field("event: ") == Some("resync") {
         notes::reach("resyncs");
-        *stretch = begin_stretch(index(field("data: ").expect("it names a position")));
+        *stream = begin_stream(node, index(field("data: ").expect("it names a position")));
     } else if let Some(index) = field("id: ").map(index) {
-        notes::with(|notes| {
-            let stretch = &mut notes.history.stretches[*stretch];
-            stretch.upto = index;
-            if field("event: ") == Some("revocation") {
-                stretch.revocations.push(index);
-            }
-        });
+        let is_revocation = field("event: ") == Some("revocation");
+        let data = is_revocation.then(|| field("data: ").expect("a revocation has data"));
+        let event = feed_event(node, index, data);
+        notes::with(|notes| notes.history.streams[*stream].push(event));
     }
 }

@@ -57,9 +57,12 @@ pub(super) fn next_key(node: &Node) -> SigningKeyRecord {
     )
 }
 
-/// Proposes a command that the judge need not understand. Returns whether it was done.
+/// Proposes a command that the checker need not understand. Returns whether it was done.
 pub(super) async fn propose_other(node: &Node, command: Command) -> bool {
-    let call = notes::begin_call(Place::Node(node.id), Request::Other(command.variant()));
+    let call = notes::begin_call(
+        Place::Node(node.id.into()),
+        Request::Other(command.variant()),
+    );
     let response = response(&node.cluster.propose(dice::command_id(), command).await);
     notes::end_call(call, response);
     matches!(response, Response::Done { .. })
@@ -67,7 +70,7 @@ pub(super) async fn propose_other(node: &Node, command: Command) -> bool {
 
 /// Proposes the command for a request, and sometimes waits until it holds everywhere.
 pub(super) async fn write(node: Arc<Node>, request: Request) {
-    let (place, began_ms) = (Place::Node(node.id), now_ms());
+    let (place, began_ms) = (Place::Node(node.id.into()), now_ms());
     let call = notes::begin_call(place, request);
     let mut idempotency = None;
     if let Request::Start(new) = request {
@@ -108,7 +111,7 @@ pub(super) async fn write(node: Arc<Node>, request: Request) {
 }
 
 async fn confirm(node: &Node, write: CallNumber, done: &Done) -> Option<()> {
-    let call = notes::begin_call(Place::Node(node.id), Request::Confirm(write));
+    let call = notes::begin_call(Place::Node(node.id.into()), Request::Confirm(write));
     let (what, place) = (
         Confirmable::from_done(done),
         node.cluster.admit_confirm().await?,

@@ -1,0 +1,129 @@
+//! Collects violations, each with the operations needed to diagnose it.
+
+use crate::history::{Call, CallNumber, History, Reach, Request, StoredKey};
+use std::collections::BTreeSet;
+use std::fmt;
+
+/// A rule that a history breaks, with the evidence.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Violation {
+    /// The rule. The checker's own rules are in [`crate::rules`].
+    pub rule: &'static str,
+    /// The calls or facts that break the rule. The first violation for a session, user, or key also
+    /// lists all related operations in time order.
+    pub evidence: Vec<String>,
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.rule)?;
+        let mut lines = self.evidence.iter();
+        lines.try_for_each(|line| write!(f, "\n  {line}"))
+    }
+}
+
+pub(crate) struct Report<'a> {
+    pub(crate) violations: Vec<Violation>,
+    history: &'a History,
+    describe: &'a dyn Fn(&Call) -> String,
+    /// One bug can fail thousands of reads, so each timeline is printed only once.
+    printed: BTreeSet<Subject>,
+}
+
+/// What a call operates on.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Subject {
+    Session(CallNumber),
+    Key(StoredKey),
+    User(u64),
+    AllUsers,
+    Counter,
+    Lock,
+    Other,
+}
+
+impl<'a> Report<'a> {
+    pub(crate) fn new(history: &'a History, describe: &'a dyn Fn(&Call) -> String) -> Self {
+        Self {
+            violations: Vec::new(),
+            history,
+            describe,
+            printed: BTreeSet::new(),
+        }
+    }
+
+    /// Reports a violation unless `holds`. The last of `calls` selects the timeline.
+    pub(crate) fn require(&mut self, holds: bool, rule: &'static str, calls: &[&Call]) {
+        if holds {
+            return;
+        }
+        let mut evidence: Vec<_> = calls.iter().map(|call| (self.describe)(call)).collect();
+        if let Some(subject) = calls.last().map(|call| self.subject(call))
+            && self.printed.insert(subject)
+        {
+            evidence.push("all related operations, by start time:".to_owned());
+            evidence.extend(self.timeline(subject).into_iter().map(|call| {
+                let marker = if calls.contains(&call) { '>' } else { ' ' };
+                format!("{marker} {}", (self.describe)(call))
+            }));
+        }
+        self.violations.push(Violation { rule, evidence });
+    }
+
+    /// All calls on the subject, and all writes that could affect it through its user or its actor.
+    fn timeline(&self, subject: Subject) -> Vec<&'a Call> {
+        let mut users = Vec::from_iter(self.user(subject));
+        if let Subject::Session(session) = subject
+            && let Request::Start(new) = self.history.calls[session].request
+        {
+            users.extend(
+                new.actor
+                    .and_then(|actor| self.user(Subject::Session(actor))),
+            );
+        }
+        let is_related = |call: &&Call| match (call.request, self.subject(call)) {
+            (_, other) if other == subject => true,
+            (Request::Read { .. } | Request::Verify(_) | Request::Load(_), _) => false,
+            (Request::Move(from, _), _) if Subject::Key(from) == subject => true,
+            (Request::Start(new), _) if new.earlier.map(Subject::Session) == Some(subject) => true,
+            (_, Subject::AllUsers) => !matches!(subject, Subject::Counter | Subject::Lock),
+            (_, other) => self.user(other).is_some_and(|user| users.contains(&user)),
+        };
+        let mut calls: Vec<_> = self.history.calls.iter().filter(is_related).collect();
+        calls.sort_by_key(|call| call.began);
+        calls
+    }
+
+    fn subject(&self, call: &Call) -> Subject {
+        match call.request {
+            Request::Start(_) => Subject::Session(call.number),
+            Request::Change(session)
+            | Request::Read { session, .. }
+            | Request::Revoke(Reach::Session(session)) => Subject::Session(session),
+            Request::Verify(jwt) => Subject::Session(jwt.session),
+            Request::Save(key)
+            | Request::Remove(key)
+            | Request::Move(_, key)
+            | Request::Load(key) => key.session.map_or(Subject::Key(key), Subject::Session),
+            Request::List(user)
+            | Request::Revoke(Reach::User(user, _) | Reach::Linked(user, _)) => Subject::User(user),
+            Request::Revoke(Reach::Before(_) | Reach::SigningKey(_))
+            | Request::Other("RotateSigningKey") => Subject::AllUsers,
+            Request::Confirm(write) => self.subject(&self.history.calls[write]),
+            Request::Count => Subject::Counter,
+            Request::Lock | Request::Unlock => Subject::Lock,
+            Request::Other(_) => Subject::Other,
+        }
+    }
+
+    fn user(&self, subject: Subject) -> Option<u64> {
+        match subject {
+            Subject::Session(session) => match self.history.calls[session].request {
+                Request::Start(new) => new.user,
+                _ => None,
+            },
+            Subject::Key(StoredKey { user, .. }) | Subject::User(user) => Some(user),
+            Subject::AllUsers | Subject::Counter | Subject::Lock | Subject::Other => None,
+        }
+    }
+}
