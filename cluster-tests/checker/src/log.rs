@@ -2,7 +2,7 @@
 
 use crate::history::{Call, History};
 use crate::report::{Report, Violation};
-use crate::rules;
+use crate::rules::*;
 use std::collections::BTreeMap;
 
 pub(crate) fn check_digests(history: &History, report: &mut Report) {
@@ -12,7 +12,7 @@ pub(crate) fn check_digests(history: &History, report: &mut Report) {
         if first.digest != shown.digest {
             let (one, other, index) = (first.node, shown.node, shown.index);
             report.violations.push(Violation {
-                rule: rules::STATES_DIFFER,
+                rule: STATES_DIFFER,
                 evidence: vec![format!("nodes {one} and {other}, entry {index}")],
             });
         }
@@ -28,14 +28,10 @@ pub(crate) fn check_order(history: &History, report: &mut Report) {
         return;
     };
     for pair in writes.windows(2) {
-        report.require(
-            pair[0].index() != pair[1].index(),
-            rules::INDEX_REUSED,
-            pair,
-        );
+        report.require(pair[0].index() != pair[1].index(), INDEX_REUSED, pair);
         report.require(
             latest.began <= pair[1].ended,
-            rules::INDEX_ORDER,
+            INDEX_ORDER,
             &[pair[1], latest],
         );
         if pair[1].began > latest.began {

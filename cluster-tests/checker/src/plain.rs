@@ -2,21 +2,21 @@
 
 use crate::history::{Call, History, Request, Response};
 use crate::report::Report;
-use crate::rules;
+use crate::rules::*;
 
 pub(crate) fn check_counter(history: &History, report: &mut Report) {
     let counted = acknowledged(history, Request::Count);
     for pair in counted.windows(2) {
         report.require(
             pair[0].1 < pair[1].1,
-            rules::INCREMENT_LOST,
+            INCREMENT_LOST,
             &[pair[0].0, pair[1].0],
         );
     }
     let possible: Vec<_> = may_be_applied(history, Request::Count).collect();
     for (call, count) in counted {
         let before = possible.partition_point(|it| it.began < call.ended);
-        report.require(count <= before as u64, rules::INCREMENT_DUPLICATED, &[call]);
+        report.require(count <= before as u64, INCREMENT_DUPLICATED, &[call]);
     }
 }
 
@@ -32,7 +32,7 @@ pub(crate) fn check_lock(history: &History, report: &mut Report) {
         };
         report.require(
             unlocks.iter().any(is_between),
-            rules::LOCK_SHARED,
+            LOCK_SHARED,
             &[first, second],
         );
     }

@@ -3,7 +3,7 @@
 use crate::history::{Call, History, JwtFacts, Reach, Request, Response, Verdict};
 use crate::lifecycle::{Lifecycle, Lifecycles, Proof, earliest};
 use crate::report::Report;
-use crate::rules;
+use crate::rules::*;
 use std::collections::BTreeMap;
 
 /// How far a node's cluster time may be from true time. A node follows a clock step of up to 5 s, and
@@ -39,7 +39,7 @@ fn check_retries(history: &History, all: &Lifecycles, report: &mut Report) {
         if let Some((key, number)) = session.new.retries.zip(number) {
             let first = &history.calls[*started.entry(key).or_insert(number)];
             let is_once = first.number == number && first.may_be_applied();
-            report.require(is_once, rules::RETRY_DUPLICATED, &[first, session.start]);
+            report.require(is_once, RETRY_DUPLICATED, &[first, session.start]);
         }
     }
 }
@@ -53,7 +53,7 @@ fn check_starts(history: &History, all: &Lifecycles, report: &mut Report) {
         if let Some(read) = session.created {
             report.require(
                 start.may_be_applied(),
-                rules::SESSION_WITHOUT_START,
+                SESSION_WITHOUT_START,
                 &[start, read],
             );
         }
@@ -69,7 +69,7 @@ fn check_starts(history: &History, all: &Lifecycles, report: &mut Report) {
         {
             let starts = unidentified.get(&Some(user)).into_iter().flatten();
             let possible = starts.filter(|start| start.began < list.ended).count();
-            report.require(listed <= possible, rules::SESSION_WITHOUT_START, &[list]);
+            report.require(listed <= possible, SESSION_WITHOUT_START, &[list]);
         }
     }
 }
@@ -91,7 +91,7 @@ fn check_accept(
         version = seen.version;
         if let Some(change) = seen.change.map(|change| &history.calls[change]) {
             let is_possible = session.changes.contains(&change);
-            report.require(is_possible, rules::CLAIMS_WITHOUT_CHANGE, &[change, accept]);
+            report.require(is_possible, CLAIMS_WITHOUT_CHANGE, &[change, accept]);
         }
     }
     for change in &session.changes {
@@ -107,10 +107,10 @@ fn check_accept(
 fn check_in_time(history: &History, missed: Proof, accept: &Call, report: &mut Report) {
     if let Some(committed) = missed.committed {
         let (is_in_time, rule) = if accept.is_strict() {
-            (accept.began <= committed.ended, rules::STRICT_READ_STALE)
+            (accept.began <= committed.ended, STRICT_READ_STALE)
         } else {
             let bound_us = committed.ended.us + history.max_staleness_us;
-            (accept.began.us <= bound_us, rules::STALENESS_EXCEEDED)
+            (accept.began.us <= bound_us, STALENESS_EXCEEDED)
         };
         report.require(is_in_time, rule, &[committed, accept]);
     }
@@ -118,7 +118,7 @@ fn check_in_time(history: &History, missed: Proof, accept: &Call, report: &mut R
         let is_in_time = accept.began <= confirmed.ended;
         report.require(
             is_in_time,
-            rules::ACCEPTED_AFTER_CONFIRMATION,
+            ACCEPTED_AFTER_CONFIRMATION,
             &[confirmed, accept],
         );
     }
@@ -143,7 +143,7 @@ fn check_revocation_point(session: &Lifecycle, report: &mut Report) {
     {
         let fits = |cause: &&Call| cause.began <= rejection.ended && accept.began <= cause.ended;
         let has_point = session.causes.iter().any(fits);
-        report.require(has_point, rules::NO_REVOCATION_POINT, &[accept, rejection]);
+        report.require(has_point, NO_REVOCATION_POINT, &[accept, rejection]);
     }
 }
 
@@ -159,26 +159,23 @@ fn check_rejection(
     let any_has_begun = |causes: &[&Call]| causes.iter().copied().any(has_begun);
     let (has_cause, rule) = match (verdict, call.request) {
         (Verdict::Active, _) => return,
-        (Verdict::Revoked, _) => (any_has_begun(&session.causes), rules::REVOKED_WITHOUT_CAUSE),
-        (Verdict::NotFound, _) => (may_be_absent(history, session, call), rules::SESSION_LOST),
-        (Verdict::Changed, _) => (
-            any_has_begun(&session.changes),
-            rules::CHANGED_WITHOUT_CAUSE,
-        ),
+        (Verdict::Revoked, _) => (any_has_begun(&session.causes), REVOKED_WITHOUT_CAUSE),
+        (Verdict::NotFound, _) => (may_be_absent(history, session, call), SESSION_LOST),
+        (Verdict::Changed, _) => (any_has_begun(&session.changes), CHANGED_WITHOUT_CAUSE),
         (Verdict::KeyWithdrawn, Request::Verify(jwt)) => (
             withdrawals(all, jwt).any(has_begun),
-            rules::WITHDRAWN_WITHOUT_CAUSE,
+            WITHDRAWN_WITHOUT_CAUSE,
         ),
         (Verdict::Invalid, Request::Verify(jwt)) => (
             !jwt.is_young || withdrawals(all, jwt).any(has_begun) || may_lack_signer(history, call),
-            rules::VALID_JWT_REJECTED,
+            VALID_JWT_REJECTED,
         ),
         // A verifier's wall clock may be wrong.
         (_, Request::Verify(_)) => return,
         (_, _) => (
             history.lacks_lifetimes
                 || may_have_expired(session, call.ended.ms() + history.frozen_ms),
-            rules::EXPIRED_EARLY,
+            EXPIRED_EARLY,
         ),
     };
     report.require(has_cause, rule, &[session.start, call]);
@@ -204,15 +201,11 @@ fn check_no_revival(history: &History, session: &Lifecycle, report: &mut Report)
                 accept.ended
             };
             let is_earlier = decided <= rejection.ended;
-            report.require(
-                is_earlier,
-                rules::ACCEPTED_AFTER_REJECTION,
-                &[rejection, accept],
-            );
+            report.require(is_earlier, ACCEPTED_AFTER_REJECTION, &[rejection, accept]);
         }
         if let Some(expiry) = expiry {
             let is_soon = accept.began.ms() <= expiry.ended.ms() + CLOCK_ERROR_MS;
-            report.require(is_soon, rules::EXPIRY_UNDONE, &[expiry, accept]);
+            report.require(is_soon, EXPIRY_UNDONE, &[expiry, accept]);
         }
     }
 }
