@@ -3,19 +3,16 @@
 
 use super::*;
 use crate::chance::Chance;
-use crate::history::{Operation, OperationOutcome};
-use OperationOutcome::{Accepted, Acknowledged, Refused, Unknown};
+use crate::history::Operation::{self, Read, RevokeSession, RevokeUser, Start};
+use crate::history::OperationOutcome::{
+    self as Outcome, Accepted, Acknowledged, Done, Everywhere, Refused, Unknown,
+};
 use history_checker::rules::*;
 
 const STALENESS_MS: u64 = 2_000;
+const STALENESS_US: u64 = STALENESS_MS * 1_000;
 
-fn line(
-    node: u64,
-    operation: Operation,
-    t0: u64,
-    t1: u64,
-    ending: OperationOutcome,
-) -> HistoryLine {
+fn line(node: u64, operation: Operation, t0: u64, t1: u64, ending: Outcome) -> HistoryLine {
     HistoryLine {
         client: "c".to_owned(),
         node,
@@ -27,104 +24,54 @@ fn line(
 }
 
 fn started(index: u64, t0: u64, t1: u64) -> HistoryLine {
-    line(
-        1,
-        Operation::Start {
-            user: "u".to_owned(),
-            session: Some("s".to_owned()),
-        },
-        t0,
-        t1,
-        OperationOutcome::Done { index },
-    )
+    let (user, session) = ("u".to_owned(), Some("s".to_owned()));
+    line(1, Start { user, session }, t0, t1, Done { index })
+}
+
+fn revocation(t0: u64, t1: u64, ending: Outcome) -> HistoryLine {
+    let session = "s".to_owned();
+    line(1, RevokeSession { session }, t0, t1, ending)
 }
 
 fn revoked(index: u64, t0: u64, t1: u64) -> HistoryLine {
-    line(
-        1,
-        Operation::RevokeSession {
-            session: "s".to_owned(),
-        },
-        t0,
-        t1,
-        OperationOutcome::Done { index },
-    )
+    revocation(t0, t1, Done { index })
 }
 
-fn confirmed(t0: u64, t1: u64) -> HistoryLine {
-    line(
-        1,
-        Operation::RevokeSession {
-            session: "s".to_owned(),
-        },
-        t0,
-        t1,
-        OperationOutcome::Everywhere { index: 2 },
-    )
+fn all_revoked(except: Option<&str>) -> HistoryLine {
+    let (user, except) = ("u".to_owned(), except.map(str::to_owned));
+    line(1, RevokeUser { user, except }, 20, 30, Done { index: 2 })
 }
 
-fn perhaps_revoked(t0: u64, t1: u64) -> HistoryLine {
-    line(
-        1,
-        Operation::RevokeSession {
-            session: "s".to_owned(),
-        },
-        t0,
-        t1,
-        OperationOutcome::Unknown,
-    )
-}
-
-fn all_revoked(index: u64, except: Option<&str>, t0: u64, t1: u64) -> HistoryLine {
-    line(
-        1,
-        Operation::RevokeUser {
-            user: "u".to_owned(),
-            except: except.map(str::to_owned),
-        },
-        t0,
-        t1,
-        OperationOutcome::Done { index },
-    )
-}
-
-fn read(node: u64, strict: bool, t0: u64, t1: u64, ending: OperationOutcome) -> HistoryLine {
-    line(
-        node,
-        Operation::Read {
-            session: "s".to_owned(),
-            strict,
-        },
-        t0,
-        t1,
-        ending,
-    )
+fn read(node: u64, strict: bool, t0: u64, t1: u64, ending: Outcome) -> HistoryLine {
+    let session = "s".to_owned();
+    line(node, Read { session, strict }, t0, t1, ending)
 }
 
 fn yes(node: u64, strict: bool, t0: u64, t1: u64) -> HistoryLine {
-    read(node, strict, t0, t1, OperationOutcome::Accepted)
+    read(node, strict, t0, t1, Accepted)
 }
 
 fn no(node: u64, strict: bool, code: &str, t0: u64, t1: u64) -> HistoryLine {
-    read(
-        node,
-        strict,
-        t0,
-        t1,
-        OperationOutcome::Refused {
-            code: code.to_owned(),
-        },
-    )
+    let code = code.to_owned();
+    read(node, strict, t0, t1, Refused { code })
+}
+
+fn broken_rules(lines: &[HistoryLine]) -> Vec<&'static str> {
+    let violations = history(lines, STALENESS_MS);
+    violations.iter().map(|violation| violation.rule).collect()
 }
 
 #[track_caller]
 fn breaks(rules: &[&str], lines: &[HistoryLine]) {
-    let told = history(lines, STALENESS_MS);
-    assert_eq!(
-        told.iter().map(|it| it.rule).collect::<Vec<_>>(),
-        rules,
-        "{told:#?}"
-    );
+    assert_eq!(broken_rules(lines), rules, "{lines:#?}");
+}
+
+/// Like `breaks`, for lines that follow the session's start.
+#[track_caller]
+fn then_breaks(rules: &[&str], lines: &[&HistoryLine]) {
+    let start = started(1, 0, 10);
+    let lines = [&start].into_iter().chain(lines.iter().copied());
+    breaks(rules, &lines.cloned().collect::<Vec<_>>());
 }
 
 #[test]
@@ -137,224 +84,79 @@ fn rule_2_indexes_follow_real_time() {
 
 #[test]
 fn rule_3_no_strict_accept_after_the_acknowledgement() {
-    breaks(
-        &[STRICT_READ_STALE],
-        &[started(1, 0, 10), revoked(2, 20, 30), yes(2, true, 31, 40)],
-    );
-    breaks(
-        &[],
-        &[started(1, 0, 10), revoked(2, 20, 30), yes(2, true, 30, 40)],
-    );
-    breaks(
-        &[],
-        &[
-            started(1, 0, 10),
-            perhaps_revoked(20, 30),
-            yes(2, true, 31, 40),
-        ],
-    );
-    breaks(
-        &[STRICT_READ_STALE],
-        &[
-            started(1, 0, 10),
-            all_revoked(2, None, 20, 30),
-            yes(2, true, 31, 40),
-        ],
-    );
-    breaks(
-        &[],
-        &[
-            started(1, 0, 10),
-            all_revoked(2, Some("s"), 20, 30),
-            yes(2, true, 31, 40),
-        ],
-    );
+    let accept = yes(2, true, 31, 40);
+    then_breaks(&[STRICT_READ_STALE], &[&revoked(2, 20, 30), &accept]);
+    then_breaks(&[], &[&revoked(2, 20, 30), &yes(2, true, 30, 40)]);
+    then_breaks(&[], &[&revocation(20, 30, Unknown), &accept]);
+    then_breaks(&[STRICT_READ_STALE], &[&all_revoked(None), &accept]);
+    then_breaks(&[], &[&all_revoked(Some("s")), &accept]);
     // In the log, the start is after the revocation of all sessions.
-    breaks(
-        &[],
-        &[
-            started(3, 0, 40),
-            all_revoked(2, None, 20, 30),
-            yes(2, true, 41, 50),
-        ],
-    );
+    let lines = [started(3, 0, 40), all_revoked(None), yes(2, true, 41, 50)];
+    breaks(&[], &lines);
 }
 
 #[test]
 fn rule_11_nobody_accepts_what_was_ended_everywhere() {
-    let verifier = crate::load::tries::NOT_A_NODE + 1;
-    breaks(
-        &[ACCEPTED_AFTER_CONFIRMATION],
-        &[started(1, 0, 10), confirmed(20, 30), yes(2, false, 31, 40)],
-    );
-    breaks(
-        &[ACCEPTED_AFTER_CONFIRMATION],
-        &[
-            started(1, 0, 10),
-            confirmed(20, 30),
-            yes(verifier, false, 31, 40),
-        ],
-    );
-    breaks(
-        &[ACCEPTED_AFTER_CONFIRMATION, ACCEPTED_AFTER_CONFIRMATION],
-        &[
-            started(1, 0, 10),
-            confirmed(20, 30),
-            yes(3, false, 31, 40),
-            yes(2, false, 900, 990),
-        ],
-    );
-    breaks(
-        &[],
-        &[started(1, 0, 10), confirmed(20, 30), yes(2, false, 30, 40)],
-    );
-    breaks(
-        &[],
-        &[
-            started(1, 0, 10),
-            revoked(2, 20, 30),
-            yes(verifier, false, 31, 40),
-        ],
-    );
-    breaks(
-        &[STRICT_READ_STALE, ACCEPTED_AFTER_CONFIRMATION],
-        &[started(1, 0, 10), confirmed(20, 30), yes(2, true, 31, 40)],
-    );
+    let rule = ACCEPTED_AFTER_CONFIRMATION;
+    let confirmed = revocation(20, 30, Everywhere { index: 2 });
+    let by_verifier = yes(crate::load::tries::NOT_A_NODE + 1, false, 31, 40);
+    then_breaks(&[rule], &[&confirmed, &yes(2, false, 31, 40)]);
+    then_breaks(&[rule], &[&confirmed, &by_verifier]);
+    let (first, second) = (yes(3, false, 31, 40), yes(2, false, 900, 990));
+    then_breaks(&[rule, rule], &[&confirmed, &first, &second]);
+    then_breaks(&[], &[&confirmed, &yes(2, false, 30, 40)]);
+    then_breaks(&[], &[&revoked(2, 20, 30), &by_verifier]);
+    let strict = yes(2, true, 31, 40);
+    then_breaks(&[STRICT_READ_STALE, rule], &[&confirmed, &strict]);
 }
 
 #[test]
 fn rule_4_one_instant_of_ending_fits_all() {
-    breaks(
-        &[STRICT_READ_STALE, ACCEPTED_AFTER_REJECTION],
-        &[
-            started(1, 0, 10),
-            perhaps_revoked(20, 30),
-            no(2, true, "session_revoked", 31, 40),
-            yes(2, true, 41, 50),
-        ],
-    );
-    breaks(
-        &[STRICT_READ_STALE],
-        &[
-            started(1, 0, 10),
-            perhaps_revoked(20, 30),
-            no(3, true, "session_revoked", 31, 40),
-            yes(2, true, 41, 50),
-        ],
-    );
-    breaks(
-        &[],
-        &[
-            started(1, 0, 10),
-            perhaps_revoked(20, 30),
-            no(2, true, "session_revoked", 31, 60),
-            yes(2, true, 41, 50),
-        ],
-    );
+    let (unknown, accept) = (revocation(20, 30, Unknown), yes(2, true, 41, 50));
+    let reject = |node, t0, t1| no(node, true, "session_revoked", t0, t1);
+    let rules = [STRICT_READ_STALE, ACCEPTED_AFTER_REJECTION];
+    then_breaks(&rules, &[&unknown, &reject(2, 31, 40), &accept]);
+    then_breaks(&rules[..1], &[&unknown, &reject(3, 31, 40), &accept]);
+    then_breaks(&[], &[&unknown, &reject(2, 31, 60), &accept]);
     // The only possible revocation was over before the accept began.
-    breaks(
-        &[STRICT_READ_STALE, NO_REVOCATION_POINT],
-        &[
-            started(1, 0, 10),
-            revoked(2, 20, 30),
-            yes(2, true, 35, 60),
-            no(3, true, "session_revoked", 40, 65),
-        ],
-    );
+    let (revoke, accept) = (revoked(2, 20, 30), yes(2, true, 35, 60));
+    let rules = [STRICT_READ_STALE, NO_REVOCATION_POINT];
+    then_breaks(&rules, &[&revoke, &accept, &reject(3, 40, 65)]);
 }
 
 #[test]
 fn rule_5_a_refusal_has_its_cause() {
-    breaks(
-        &[REVOKED_WITHOUT_CAUSE],
-        &[started(1, 0, 10), no(2, false, "session_revoked", 20, 30)],
-    );
-    breaks(
-        &[REVOKED_WITHOUT_CAUSE],
-        &[
-            started(1, 0, 10),
-            no(2, false, "session_revoked", 20, 30),
-            revoked(2, 31, 40),
-        ],
-    );
-    breaks(
-        &[],
-        &[
-            started(1, 0, 10),
-            no(2, false, "session_revoked", 20, 30),
-            revoked(2, 29, 40),
-        ],
-    );
-    breaks(
-        &[],
-        &[started(1, 0, 10), no(2, false, "node_stale", 20, 30)],
-    );
+    let reject = no(2, false, "session_revoked", 20, 30);
+    then_breaks(&[REVOKED_WITHOUT_CAUSE], &[&reject]);
+    then_breaks(&[REVOKED_WITHOUT_CAUSE], &[&reject, &revoked(2, 31, 40)]);
+    then_breaks(&[], &[&reject, &revoked(2, 29, 40)]);
+    then_breaks(&[], &[&no(2, false, "node_stale", 20, 30)]);
 }
 
 #[test]
 fn rule_6_local_reads_keep_the_bound() {
-    let s = STALENESS_MS * 1_000;
-    breaks(
-        &[STALENESS_EXCEEDED],
-        &[
-            started(1, 0, 10),
-            revoked(2, 20, 30),
-            yes(2, false, 30 + s, 40 + s),
-        ],
-    );
-    breaks(
-        &[],
-        &[
-            started(1, 0, 10),
-            revoked(2, 20, 30),
-            yes(2, false, 29 + s, 40 + s),
-        ],
-    );
+    let accept = |t0| yes(2, false, t0 + STALENESS_US, 40 + STALENESS_US);
+    then_breaks(&[STALENESS_EXCEEDED], &[&revoked(2, 20, 30), &accept(30)]);
+    then_breaks(&[], &[&revoked(2, 20, 30), &accept(29)]);
 }
 
 #[test]
 fn rules_7_and_12_what_ended_stays_ended() {
-    let s = STALENESS_MS * 1_000;
-    breaks(
-        &[ACCEPTED_AFTER_REJECTION],
-        &[
-            started(1, 0, 10),
-            revoked(2, 20, 90),
-            no(2, false, "session_revoked", 31, 40),
-            yes(2, false, 41, 50),
-        ],
-    );
+    let (revoke, reject) = (revoked(2, 20, 90), no(2, false, "session_revoked", 31, 40));
+    let accept = yes(2, false, 41, 50);
+    then_breaks(&[ACCEPTED_AFTER_REJECTION], &[&revoke, &reject, &accept]);
     // Another node may lag behind, but not longer than max_staleness.
-    breaks(
-        &[],
-        &[
-            started(1, 0, 10),
-            revoked(2, 20, 90),
-            no(2, false, "session_revoked", 31, 40),
-            yes(3, false, 41, 50),
-        ],
-    );
-    breaks(
-        &[STALENESS_EXCEEDED],
-        &[
-            started(1, 0, 10),
-            perhaps_revoked(20, 90),
-            no(2, false, "session_revoked", 31, 40),
-            yes(3, false, 41 + s, 50 + s),
-        ],
-    );
+    then_breaks(&[], &[&revoke, &reject, &yes(3, false, 41, 50)]);
+    let unknown = revocation(20, 90, Unknown);
+    let late = yes(3, false, 41 + STALENESS_US, 50 + STALENESS_US);
+    then_breaks(&[STALENESS_EXCEEDED], &[&unknown, &reject, &late]);
 }
 
 #[test]
 fn rule_10_an_acknowledged_session_is_found() {
-    breaks(
-        &[SESSION_LOST],
-        &[started(1, 0, 10), no(3, false, "session_not_found", 10, 30)],
-    );
-    breaks(
-        &[],
-        &[started(1, 0, 10), no(3, false, "session_not_found", 9, 30)],
-    );
+    let not_found = |t0| no(3, false, "session_not_found", t0, 30);
+    then_breaks(&[SESSION_LOST], &[&not_found(10)]);
+    then_breaks(&[], &[&not_found(9)]);
 }
 
 /// Simulates a cluster with one variable. Each operation takes effect at one moment between its
@@ -417,7 +219,7 @@ fn lies(good: &[HistoryLine]) -> Vec<Vec<HistoryLine>> {
     }
     if let Some(at) = good
         .iter()
-        .position(|line| matches!(line.ending, OperationOutcome::Refused { .. }))
+        .position(|line| matches!(line.ending, Refused { .. }))
     {
         // Move a refusal to a time before the first revocation, or turn it into a strict accept.
         let mut lines = good.to_vec();
@@ -425,17 +227,17 @@ fn lies(good: &[HistoryLine]) -> Vec<Vec<HistoryLine>> {
         lines[at].t1 = good[0].t1 + 1;
         if good
             .iter()
-            .find(|it| matches!(it.operation, Operation::RevokeSession { .. }))
+            .find(|it| matches!(it.operation, RevokeSession { .. }))
             .is_some_and(|it| it.t0 > lines[at].t1)
         {
             bad.push(lines);
         }
         let mut lines = good.to_vec();
-        let Operation::Read { strict, .. } = &mut lines[at].operation else {
+        let Read { strict, .. } = &mut lines[at].operation else {
             unreachable!("only reads are refused")
         };
         *strict = true;
-        lines[at].ending = OperationOutcome::Accepted;
+        lines[at].ending = Accepted;
         bad.push(lines);
     }
     bad
@@ -443,9 +245,9 @@ fn lies(good: &[HistoryLine]) -> Vec<Vec<HistoryLine>> {
 
 #[test]
 fn session_of_a_refused_start_is_found() {
-    let rules = |ending: OperationOutcome, sessions: &[&str]| {
+    let rules = |ending: Outcome, sessions: &[&str]| {
         let (user, session) = ("u".to_owned(), None);
-        let start = Operation::Start { user, session };
+        let start = Start { user, session };
         let list = Operation::List {
             user: "u".to_owned(),
             sessions: sessions.iter().map(ToString::to_string).collect(),
@@ -453,40 +255,30 @@ fn session_of_a_refused_start_is_found() {
         let lines = [
             started(1, 0, 10),
             line(1, start, 20, 30, ending),
-            line(2, list, 40, 50, OperationOutcome::Accepted),
+            line(2, list, 40, 50, Accepted),
         ];
-        let violations = history(&lines, STALENESS_MS);
-        violations.iter().map(|it| it.rule).collect::<Vec<_>>()
+        broken_rules(&lines)
     };
     let code = "no_leader".to_owned();
-    let refused = OperationOutcome::Refused { code };
+    let refused = Refused { code };
     assert!(rules(refused.clone(), &["s"]).is_empty());
     assert_eq!(rules(refused, &["s", "late"]), [SESSION_WITHOUT_START]);
-    assert!(rules(OperationOutcome::Unknown, &["s", "late"]).is_empty());
-    assert_eq!(
-        rules(OperationOutcome::Unknown, &["s", "a", "b"]),
-        [SESSION_WITHOUT_START]
-    );
+    assert!(rules(Unknown, &["s", "late"]).is_empty());
+    assert_eq!(rules(Unknown, &["s", "a", "b"]), [SESSION_WITHOUT_START]);
 }
 
 /// The rules that a sequence of operations breaks. A step with an outcome is a save, and others are loads.
-fn value_rules(steps: &[(u64, Option<OperationOutcome>)]) -> Vec<&'static str> {
+fn value_rules(steps: &[(u64, Option<Outcome>)]) -> Vec<&'static str> {
     let lines = steps.iter().zip(0..).map(|((save, ending), at)| {
         let (session, save) = ("s".to_owned(), *save);
-        HistoryLine {
-            client: "c".to_owned(),
-            node: 1,
-            operation: match ending {
-                Some(_) => Operation::Save { session, save },
-                None => Operation::Load { session, save },
-            },
-            t0: 10 * at,
-            t1: 10 * at + 5,
-            ending: ending.clone().unwrap_or(Accepted),
-        }
+        let operation = match ending {
+            Some(_) => Operation::Save { session, save },
+            None => Operation::Load { session, save },
+        };
+        let ending = ending.clone().unwrap_or(Accepted);
+        line(1, operation, 10 * at, 10 * at + 5, ending)
     });
-    let broken = history(&lines.collect::<Vec<_>>(), 2_000);
-    broken.iter().map(|it| it.rule).collect()
+    broken_rules(&lines.collect::<Vec<_>>())
 }
 
 #[test]
@@ -528,9 +320,9 @@ fn event(connection: u64, event: &str, index: u64) -> ReceivedEvent {
     }
 }
 
-#[track_caller]
-fn feed_violations(events: Vec<ReceivedEvent>, acknowledged: &[u64]) -> usize {
-    feeds(&[events], &acknowledged.iter().copied().collect()).len()
+fn feed_rules(subscribers: &[Vec<ReceivedEvent>], acknowledged: &[u64]) -> Vec<&'static str> {
+    let violations = feeds(subscribers, &acknowledged.iter().copied().collect());
+    violations.iter().map(|violation| violation.rule).collect()
 }
 
 #[test]
@@ -543,7 +335,7 @@ fn complete_events_in_order_pass() {
         event(2, "revocation", 7),
         event(2, "heartbeat", 7),
     ];
-    assert_eq!(feed_violations(good, &[2, 4, 7]), 0);
+    assert!(feed_rules(&[good], &[2, 4, 7]).is_empty());
     let resynced = vec![
         event(1, "revocation", 4),
         event(2, "hello", 9),
@@ -551,97 +343,54 @@ fn complete_events_in_order_pass() {
         event(2, "revocation", 4),
         event(2, "revocation", 10),
     ];
-    assert_eq!(feed_violations(resynced, &[4, 10]), 0);
+    assert!(feed_rules(&[resynced], &[4, 10]).is_empty());
 }
 
 #[test]
 fn gaps_repetitions_and_reversals_are_caught() {
-    assert_eq!(
-        feed_violations(vec![event(1, "hello", 3), event(1, "heartbeat", 6)], &[4]),
-        1,
-        "skipped in silence"
+    let (hello, heartbeat) = (
+        |connection, index| event(connection, "hello", index),
+        || event(1, "heartbeat", 6),
     );
-    assert_eq!(
-        feed_violations(
-            vec![event(1, "revocation", 4), event(2, "revocation", 4)],
-            &[4]
-        ),
-        1,
-        "told twice across a resume"
-    );
-    assert_eq!(
-        feed_violations(
-            vec![event(1, "revocation", 5), event(1, "revocation", 4)],
-            &[]
-        ),
-        1,
-        "out of order"
-    );
-    assert_eq!(
-        feed_violations(
-            vec![event(1, "heartbeat", 6), event(1, "revocation", 5)],
-            &[]
-        ),
-        1,
-        "a heartbeat ran ahead"
-    );
-    assert_eq!(
-        feed_violations(vec![event(1, "hello", 6), event(1, "revocation", 5)], &[]),
-        1,
-        "the hello ran ahead"
-    );
-    assert_eq!(
-        feed_violations(vec![event(1, "heartbeat", 6), event(2, "hello", 5)], &[]),
-        1,
-        "the hello fell back"
-    );
-    let mut other = event(1, "revocation", 4);
+    let revoked = |connection, index| event(connection, "revocation", index);
+    for (events, acknowledged, rule) in [
+        ([hello(1, 3), heartbeat()], Some(4), FEED_GAP),
+        ([revoked(1, 4), revoked(2, 4)], Some(4), FEED_ORDER),
+        ([revoked(1, 5), revoked(1, 4)], None, FEED_ORDER),
+        ([heartbeat(), revoked(1, 5)], None, FEED_ORDER),
+        ([hello(1, 6), revoked(1, 5)], None, FEED_ORDER),
+        ([heartbeat(), hello(2, 5)], None, FEED_ORDER),
+    ] {
+        let broken = feed_rules(&[events.to_vec()], acknowledged.as_slice());
+        assert_eq!(broken, [rule], "{events:?}");
+    }
+    let mut other = revoked(1, 4);
     other.data.push(' ');
-    assert_eq!(
-        feeds(
-            &[vec![event(1, "revocation", 4)], vec![other]],
-            &BTreeSet::new()
-        )
-        .len(),
-        1,
-        "bytes differ"
-    );
+    let subscribers = [vec![revoked(1, 4)], vec![other]];
+    assert_eq!(feed_rules(&subscribers, &[]), [FEED_DATA_DIFFERS]);
 }
 
 #[test]
 fn revocation_event_needs_a_position() {
-    let event = ReceivedEvent {
-        id: None,
-        ..event(1, "revocation", 4)
-    };
-    assert_eq!(
-        feeds(&[vec![event]], &BTreeSet::new())[0].rule,
-        FEED_POSITION_MISSING
-    );
+    let mut event = event(1, "revocation", 4);
+    event.id = None;
+    assert_eq!(feed_rules(&[vec![event]], &[]), [FEED_POSITION_MISSING]);
 }
 
 #[test]
 fn observed_expiry_is_final() {
-    let expired = || no(2, false, "session_expired", 20, 30);
-    breaks(
-        &[],
-        &[expired(), yes(2, true, 25, 40), yes(3, false, 31, 40)],
-    );
-    breaks(&[STRICT_READ_STALE], &[expired(), yes(3, true, 31, 40)]);
-    breaks(
-        &[ACCEPTED_AFTER_REJECTION],
-        &[expired(), yes(2, false, 31, 40)],
-    );
+    let expiry = no(2, false, "session_expired", 20, 30);
+    let accept = |node, strict| yes(node, strict, 31, 40);
+    then_breaks(&[], &[&expiry, &yes(2, true, 25, 40), &accept(3, false)]);
+    then_breaks(&[STRICT_READ_STALE], &[&expiry, &accept(3, true)]);
+    then_breaks(&[ACCEPTED_AFTER_REJECTION], &[&expiry, &accept(2, false)]);
 }
 
 #[test]
 fn cutoff_revokes_only_earlier_sessions() {
     let cutoff = |below| line(1, Operation::RevokeBefore { below }, 20, 30, Acknowledged);
-    breaks(&[], &[started(5, 0, 10), cutoff(5), yes(2, true, 31, 40)]);
-    breaks(
-        &[STRICT_READ_STALE],
-        &[started(5, 0, 10), cutoff(6), yes(2, true, 31, 40)],
-    );
+    then_breaks(&[], &[&cutoff(1), &yes(2, true, 31, 40)]);
+    then_breaks(&[STRICT_READ_STALE], &[&cutoff(2), &yes(2, true, 31, 40)]);
 }
 
 #[test]
@@ -649,8 +398,8 @@ fn violation_lists_the_related_operations_in_time_order() {
     let session = "unrelated".to_owned();
     let lines = [
         yes(2, true, 31, 40),
-        line(1, Operation::RevokeSession { session }, 5, 6, Unknown),
-        all_revoked(2, None, 20, 30),
+        line(1, RevokeSession { session }, 5, 6, Unknown),
+        all_revoked(None),
         no(3, false, "node_stale", 12, 15),
         started(1, 0, 10),
     ];
