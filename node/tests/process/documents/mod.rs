@@ -89,7 +89,7 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     (
         "docs/run/cluster.md",
         "10.0.1.",
-        "it needs machines with new addresses; cluster-tests/tests/stories/members/renumbered_machines.rs has them",
+        "it needs machines with new addresses; cluster-tests/tests/cluster/members/renumbered_machines.rs has them",
     ),
     (
         "docs/contribute/simulator.md",
@@ -99,12 +99,12 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     (
         "docs/run/failed-entry.md",
         "4711",
-        "it needs an injected fault; cluster-tests/tests/stories/disks/failed_entry.rs has one",
+        "it needs an injected fault; cluster-tests/tests/cluster/disks/failed_entry.rs has one",
     ),
     (
         "docs/run/failed-entry.md",
         "disabled_tasks",
-        "it needs an injected fault; cluster-tests/tests/stories/disks/failed_entry.rs has one",
+        "it needs an injected fault; cluster-tests/tests/cluster/disks/failed_entry.rs has one",
     ),
     (
         "docs/run/monitoring.md",
@@ -124,7 +124,7 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     (
         "docs/reference/benchmarks.md",
         "curfew bench revocation",
-        "it takes 30 s; cluster-tests/tests/stories/tools/bench.rs runs it for 2 s",
+        "it takes 30 s; cluster-tests/tests/cluster/tools/bench.rs runs it for 2 s",
     ),
     (
         "docs/use/import.md",
