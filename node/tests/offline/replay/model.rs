@@ -1,9 +1,9 @@
 //! A simple model of the state, to compare with. Every revocation searches all sessions. There are
 //! no indexes, and nothing is stored twice.
 
-use crate::api_keys::ApiKeys;
-use crate::invitations::Invitations;
-use crate::keys::ModelKeyring;
+use super::api_keys::ApiKeys;
+use super::invitations::Invitations;
+use super::keys::ModelKeyring;
 use curfew_model::command::{
     COMMAND_ID_LIFE_MS, Command, Expire, Extend, Outcome, Patch, Refusal, Replayed, Request,
     Revoke, Selector, SetPolicy, Start, Touch,

@@ -1,7 +1,7 @@
 //! Logs for the replay tests. They have few users, ids and tokens, so that commands collide, and
 //! timestamps that no correct clock would give.
 
-use crate::keys::{first_keyring, key};
+use super::keys::{first_keyring, key};
 use curfew_model::codec::NEWEST_LEVEL;
 use curfew_model::command::{
     Command, CreateApiKey, CreateInvitation, DeleteExpired, Expire, Extend, FinalizeEndings, Init,

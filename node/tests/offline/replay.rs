@@ -1,15 +1,10 @@
 //! Properties that hold for every log. The same log gives the same state, whatever restarts,
 //! snapshots and clocks do. A session that has ended never becomes active again.
 
-#[path = "replay/api_keys.rs"]
 mod api_keys;
-#[path = "replay/invitations.rs"]
 mod invitations;
-#[path = "replay/keys.rs"]
 mod keys;
-#[path = "replay/log.rs"]
 mod log;
-#[path = "replay/model.rs"]
 mod model;
 
 use curfew_model::command::{Command, Event, Selector, UserSelector};
