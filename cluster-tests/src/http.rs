@@ -1,63 +1,11 @@
-//! HTTP requests to nodes, examples and browsers, and their responses.
+//! HTTP requests to nodes, examples, and browsers through `ureq`, which can time out a request to a
+//! paused node and reports whether a failed request was sent.
 
-use serde_json::Value;
 use std::time::Duration;
 use ureq::http::Response;
 use ureq::{Agent, Body, Error};
 
-/// A response.
-#[derive(Debug, Clone)]
-pub struct HttpAnswer {
-    /// The HTTP status.
-    pub status: u16,
-    /// The body as text.
-    pub text: String,
-    /// The body as JSON; null if it is not JSON.
-    pub body: Value,
-    /// The header `Curfew-Position`.
-    pub position: Option<String>,
-    /// All headers, with names in lower case.
-    pub headers: Vec<(String, String)>,
-}
-
-impl HttpAnswer {
-    /// The value of a header. The name must be in lower case.
-    #[must_use]
-    pub fn header(&self, name: &str) -> Option<&str> {
-        self.headers
-            .iter()
-            .find(|it| it.0 == name)
-            .map(|it| it.1.as_str())
-    }
-
-    /// The code of the problem document, or `status_<status>` without one.
-    #[must_use]
-    pub fn code(&self) -> String {
-        self.body["code"]
-            .as_str()
-            .map_or_else(|| format!("status_{}", self.status), str::to_owned)
-    }
-
-    /// Status and code, for example `401 session_revoked`. Only the status if the body is not a
-    /// problem document.
-    #[must_use]
-    pub fn verdict(&self) -> String {
-        self.body["code"].as_str().map_or_else(
-            || self.status.to_string(),
-            |code| format!("{} {code}", self.status),
-        )
-    }
-
-    /// The log index of the response's position, which is in the header `Curfew-Position` or in the
-    /// body.
-    #[must_use]
-    pub fn index(&self) -> Option<u64> {
-        self.position
-            .as_deref()
-            .or_else(|| self.body["position"].as_str())
-            .and_then(crate::client::index_of)
-    }
-}
+pub use test_support::http::HttpResponse as HttpAnswer;
 
 /// A client that returns every status as a response, and gives up after this time.
 pub fn http_client(give_up: Duration) -> Agent {
@@ -77,20 +25,11 @@ pub fn http_client(give_up: Duration) -> Agent {
 /// Reads a whole response.
 pub fn answer_of(sent: Result<Response<Body>, Error>) -> Result<HttpAnswer, Error> {
     let mut response = sent?;
-    let text = response.body_mut().read_to_string()?;
+    let body = response.body_mut().read_to_vec()?;
     let headers = response.headers().iter().map(|(name, value)| {
         let value = String::from_utf8_lossy(value.as_bytes());
         (name.to_string(), value.into_owned())
     });
-    let headers: Vec<_> = headers.collect();
-    Ok(HttpAnswer {
-        status: response.status().as_u16(),
-        body: serde_json::from_str(&text).unwrap_or(Value::Null),
-        text,
-        position: headers
-            .iter()
-            .find(|it| it.0 == "curfew-position")
-            .map(|it| it.1.clone()),
-        headers,
-    })
+    let status = response.status().as_u16();
+    Ok(HttpAnswer::new(status, headers.collect(), &body))
 }

@@ -1,7 +1,16 @@
-//! What the tests of all crates share.
+//! Helpers that the tests of all crates share.
 
+pub mod http;
 mod ports;
+mod process;
+pub mod redis;
+pub mod repository;
+mod serve;
 mod skip;
+mod wait;
 
-pub use ports::{free_address, free_ports};
-pub use skip::{is_forbidden, skip, wycheproof};
+pub use ports::{connect, free_address, free_ports};
+pub use process::{Process, clean_command};
+pub use serve::ServeProcess;
+pub use skip::{is_forbidden, skip, skip_unless_installed, wycheproof};
+pub use wait::{Condition, DEADLINE, try_until, wait_until};

@@ -3,6 +3,8 @@
 //! A port from `bind(0)` does not stay free. The kernel may give it to the next socket, and a process
 //! that another thread has just forked keeps a copy of the listener.
 
+use crate::DEADLINE;
+use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::ops::Range;
 use std::sync::Mutex;
@@ -35,6 +37,15 @@ pub fn free_ports(count: u16) -> u16 {
             return first;
         }
     }
+}
+
+/// Opens a connection whose reads and writes time out after [`DEADLINE`].
+pub fn connect(to: SocketAddr) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(to)?;
+    stream.set_read_timeout(Some(DEADLINE))?;
+    stream.set_write_timeout(Some(DEADLINE))?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
 }
 
 /// A UDP socket on the first port of a block tells other test programs that the block is taken.

@@ -7,6 +7,7 @@
 use std::io::{ErrorKind, Write as _};
 use std::panic::Location;
 use std::path::PathBuf;
+use std::process::Command;
 
 const FORBID: &str = "CURFEW_FORBID_SKIPS";
 
@@ -21,6 +22,18 @@ pub fn skip(why: &str) {
         "this test cannot run, and {FORBID} forbids a skip: {why}"
     );
     announce(why);
+}
+
+/// Calls [`skip`] and returns `true` if one of these programs is not installed.
+#[must_use]
+#[track_caller]
+pub fn skip_unless_installed(programs: &[&str]) -> bool {
+    let is_missing = |program: &&&str| Command::new(program).arg("--version").output().is_err();
+    let Some(missing) = programs.iter().find(is_missing) else {
+        return false;
+    };
+    skip(&format!("{missing} is not installed"));
+    true
 }
 
 /// Whether a skip counts as a failure.
@@ -70,7 +83,6 @@ fn announce(why: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::process::Command;
 
     /// The test runs itself again, and skips there.
     #[test]

@@ -1,17 +1,16 @@
 //! The process of one node: starts it, sends it signals and ends it.
 
 use super::files::Seat;
-use crate::binary::without_settings;
 use rustix::process::Signal;
-use std::fs::OpenOptions;
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::ExitStatus;
+use test_support::{Process, clean_command};
 
 /// A node's settings, and its process if there is one.
 #[derive(Debug)]
 pub(super) struct NodeProcess {
     seat: Seat,
-    process: Option<Child>,
+    process: Option<Process>,
     paused: bool,
     ended: Option<ExitStatus>,
 }
@@ -28,32 +27,19 @@ impl NodeProcess {
 
     pub(super) fn start(&mut self) {
         assert!(!self.lives(), "node {} runs already", self.seat.id);
-        let log = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .open(&self.seat.log_file)
-            .expect("the log can be written");
-        let mut command = Command::new(&self.seat.binary);
+
+        let mut command = clean_command(&self.seat.binary);
         command
             .arg("serve")
             .arg("--config")
             .arg(&self.seat.config_file)
             .arg("--data-dir")
-            .arg(&self.seat.data_dir);
-        without_settings(&mut command).envs(
-            self.seat
-                .environment
-                .iter()
-                .map(|(name, value)| (name, value)),
-        );
-        command
-            .stdin(Stdio::null())
-            .stderr(log.try_clone().expect("a descriptor"))
-            .stdout(log);
-        self.process = Some(
-            crate::binary::start(&mut command)
-                .unwrap_or_else(|e| panic!("node {} cannot be started: {e}", self.seat.id)),
-        );
+            .arg(&self.seat.data_dir)
+            .envs(self.seat.environment.iter().cloned());
+        let _turn = crate::binary::no_start();
+        let process = Process::spawn_with_log(&mut command, &self.seat.log_file)
+            .unwrap_or_else(|error| panic!("node {} cannot be started: {error}", self.seat.id));
+        self.process = Some(process);
         self.paused = false;
         self.ended = None;
     }
@@ -77,34 +63,28 @@ impl NodeProcess {
     }
 
     pub(super) fn kill(&mut self) {
-        if let Some(process) = &mut self.process {
-            // The process may have ended by itself. Then `kill` does nothing, and `wait` says how
-            // it ended.
-            let _ = process.kill();
-            self.ended = process.wait().ok();
+        if let Some(process) = self.process.take() {
+            self.ended = process.kill();
         }
-        self.process = None;
     }
 
     pub(super) fn terminate(&mut self) {
-        self.signal(Signal::TERM);
+        self.running().signal(Signal::TERM);
     }
 
     pub(super) fn pause(&mut self) {
-        self.signal(Signal::STOP);
+        self.running().signal(Signal::STOP);
         self.paused = true;
     }
 
     pub(super) fn resume(&mut self) {
-        self.signal(Signal::CONT);
+        self.running().signal(Signal::CONT);
         self.paused = false;
     }
 
     /// How the process ended, if it has.
     pub(super) fn exited(&mut self) -> Option<ExitStatus> {
-        if let Some(process) = &mut self.process
-            && let Some(status) = process.try_wait().expect("a child can be waited for")
-        {
+        if let Some(status) = self.process.as_ref().and_then(Process::exit_status) {
             self.ended = Some(status);
             self.process = None;
         }
@@ -117,10 +97,7 @@ impl NodeProcess {
     }
 
     pub(super) fn pid(&self) -> u32 {
-        self.process
-            .as_ref()
-            .unwrap_or_else(|| panic!("node {} does not run", self.seat.id))
-            .id()
+        self.running().id()
     }
 
     pub(super) fn wipe(&mut self) {
@@ -137,8 +114,8 @@ impl NodeProcess {
         self.process.is_some()
     }
 
-    fn signal(&mut self, signal: Signal) {
-        crate::binary::signal(self.pid(), signal)
-            .unwrap_or_else(|e| panic!("node {} cannot be signalled: {e}", self.seat.id));
+    fn running(&self) -> &Process {
+        let process = self.process.as_ref();
+        process.unwrap_or_else(|| panic!("node {} does not run", self.seat.id))
     }
 }

@@ -1,0 +1,39 @@
+//! The files of this repository, for tests of the documentation.
+
+use std::path::{Path, PathBuf};
+
+/// Directories that contain build output or downloads.
+const GENERATED: &[&str] = &["target", "node_modules", "dist", "build", "venv"];
+
+/// The root directory.
+#[must_use]
+pub fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
+/// The path of every file, relative to [`root`], except hidden and generated ones.
+#[must_use]
+pub fn files() -> Vec<String> {
+    let (mut files, mut folders) = (Vec::new(), vec![String::new()]);
+    while let Some(folder) = folders.pop() {
+        for entry in std::fs::read_dir(root().join(&folder)).expect("the directory exists") {
+            let entry = entry.expect("an entry");
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let is_source = !name.starts_with('.') && !GENERATED.contains(&&*name);
+            match entry.file_type().expect("a type") {
+                kind if is_source && kind.is_dir() => folders.push(format!("{folder}{name}/")),
+                kind if is_source && kind.is_file() => files.push(format!("{folder}{name}")),
+                _ => {}
+            }
+        }
+    }
+    files
+}
+
+/// The path of every documentation page, relative to [`root`].
+#[must_use]
+pub fn pages() -> Vec<String> {
+    let is_page =
+        |file: &String| file.ends_with(".md") && (file.contains("docs/") || file == "README.md");
+    files().into_iter().filter(is_page).collect()
+}

@@ -1,0 +1,74 @@
+//! Waits for conditions, so that a slow machine makes a test slower instead of failing it.
+
+#![allow(clippy::disallowed_methods, reason = "tests use the real clock")]
+
+use std::fmt::Debug;
+use std::time::{Duration, Instant};
+
+/// The limit for every wait and socket timeout. It only catches hangs: a test that asserts how long
+/// something takes belongs in a `timing` target.
+pub const DEADLINE: Duration = Duration::from_secs(120);
+
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+const PAUSE_MAX: Duration = Duration::from_millis(250);
+
+/// The result of one check: `true`, `Some`, or `Ok` ends the wait.
+pub trait Condition {
+    /// What the wait returns.
+    type Value;
+
+    /// Returns the value, or a description of why the condition is not met.
+    fn into_result(self) -> Result<Self::Value, String>;
+}
+
+impl Condition for bool {
+    type Value = ();
+
+    fn into_result(self) -> Result<(), String> {
+        self.then_some(()).ok_or_else(|| "false".to_owned())
+    }
+}
+
+impl<T> Condition for Option<T> {
+    type Value = T;
+
+    fn into_result(self) -> Result<T, String> {
+        self.ok_or_else(|| "None".to_owned())
+    }
+}
+
+impl<T, E: Debug> Condition for Result<T, E> {
+    type Value = T;
+
+    fn into_result(self) -> Result<T, String> {
+        self.map_err(|error| format!("{error:?}"))
+    }
+}
+
+/// Calls `check` until its condition is met.
+///
+/// # Panics
+/// After [`DEADLINE`], with `what` and the result of the last check.
+#[track_caller]
+pub fn wait_until<C: Condition>(what: &str, mut check: impl FnMut() -> C) -> C::Value {
+    match try_until(|| check().into_result()) {
+        Ok(value) => value,
+        Err(last) => panic!("timed out waiting until {what}; the last check returned {last}"),
+    }
+}
+
+/// Calls `attempt` until it succeeds. The pause grows with the time already spent, so short waits
+/// end promptly and long waits use little CPU.
+///
+/// # Errors
+/// The last error, after [`DEADLINE`].
+pub fn try_until<T, E>(mut attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+    let start = Instant::now();
+    loop {
+        let result = attempt();
+        if result.is_ok() || start.elapsed() >= DEADLINE {
+            return result;
+        }
+        std::thread::sleep((start.elapsed() / 8).clamp(PAUSE_MIN, PAUSE_MAX));
+    }
+}
